@@ -1,0 +1,77 @@
+//! Values as servers serialise them, and RDB files.
+//!
+//! - Any bytes end in a value or in an error, never in a panic or an allocation that a length alone asked for.
+//! - What was read takes no more than a small multiple of its bytes and of what compressed texts may take.
+//! - A value that was read is written, and read again as the same.
+//! - What a file holds does not depend on how its bytes are cut.
+//! - A value in a file is the same as in a payload.
+
+use ringfort_rdb::{Dialect, FileError, FileLimits, FileReader, Record, Value, dump, restore, write};
+
+use super::input::{Input, pieces};
+
+/// What compressed texts may take: little, so that inputs pass it.
+const EXPANDED_BYTES_MAX: usize = 50_000;
+const LIMITS: FileLimits = FileLimits { record_bytes_max: 2000, expanded_bytes_max: EXPANDED_BYTES_MAX };
+
+/// Runs the target. Layout: kind (1), seed of the pieces (1), then a file, or type and value of a payload.
+pub fn run(data: &[u8]) {
+    let mut input = Input(data);
+    let (kind, seed) = (input.u8(), input.u8());
+    let bytes = input.rest();
+    match kind % 3 {
+        0 => payload(bytes, 14, Dialect::Redis, b"REDIS0014"),
+        1 => payload(bytes, 80, Dialect::Valkey, b"VALKEY080"),
+        _ => {
+            let whole = records(&[bytes], LIMITS);
+            assert_eq!(records(&pieces(bytes, seed), LIMITS), whole, "cut into pieces");
+            for record in whole.into_iter().flatten() {
+                if let Record::Key(key) = record {
+                    again(&key.value, Dialect::Redis);
+                }
+            }
+        }
+    }
+}
+
+/// A payload whose checksum is right, and a file that begins with the same value.
+fn payload(body: &[u8], version: u16, dialect: Dialect, header: &[u8]) {
+    let mut payload = body.to_vec();
+    write::seal(version, &mut payload);
+    if let Ok(value) = restore(&payload, EXPANDED_BYTES_MAX) {
+        // The digits of an integer take up to five times its bytes.
+        assert!(text_bytes(&value) <= 5 * (body.len() + EXPANDED_BYTES_MAX), "{} bytes", text_bytes(&value));
+        again(&value, dialect);
+        let limits = FileLimits { record_bytes_max: usize::MAX, ..LIMITS };
+        let found = records(&[header, &body[..1], b"\x01k", &body[1..]], limits);
+        let is_same = matches!(&found[..], [Ok(Record::Key(key)), ..] if key.value == value);
+        assert!(is_same, "{value:?} is in a file {found:?}");
+    }
+}
+
+fn text_bytes(value: &Value) -> usize {
+    match value {
+        Value::String(text) => text.len(),
+        Value::List(texts) | Value::Set(texts) => texts.iter().map(<[u8]>::len).sum(),
+        Value::Hash(hash) => hash.iter().map(|(field, value, _)| field.len() + value.len()).sum(),
+        Value::SortedSet(set) => set.iter().map(|(member, _)| member.len()).sum(),
+        Value::Stream(stream) => stream.entries.iter().flat_map(|(_, texts)| texts).map(<[u8]>::len).sum(),
+    }
+}
+
+fn again(value: &Value, dialect: Dialect) {
+    let again = restore(&dump(value, dialect), usize::MAX);
+    assert_eq!(again.as_ref(), Ok(value), "written and read again");
+}
+
+fn records(pieces: &[&[u8]], limits: FileLimits) -> Vec<Result<Record, FileError>> {
+    let mut reader = FileReader::new(limits);
+    let mut records = Vec::new();
+    for piece in pieces {
+        reader.push(piece);
+        while let Some(record) = reader.next_record().transpose() {
+            records.push(record);
+        }
+    }
+    records
+}

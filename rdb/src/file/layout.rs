@@ -1,0 +1,98 @@
+//! What the records of a file are made of: enough to find their ends.
+
+use crate::Dialect;
+
+/// A part of a record.
+#[derive(Debug)]
+pub(super) enum Part {
+    /// So many bytes.
+    Bytes(u64),
+    /// So many numbers in the form of lengths.
+    Lens(u64),
+    /// A text in any of its forms.
+    Text,
+    /// A score in decimal digits.
+    Score,
+    /// A length, and as many times these parts.
+    Many(&'static [Self]),
+    /// Numbers, each of which says what follows it, up to a 0: what modules write.
+    Module,
+}
+
+use Part::{Bytes, Lens, Many, Module, Score, Text};
+
+/// Records that are no values.
+pub(super) mod opcode {
+    pub(in crate::file) const SLOT_INFO: u8 = 244;
+    pub(in crate::file) const FUNCTION: u8 = 245;
+    pub(in crate::file) const MODULE_AUX: u8 = 247;
+    pub(in crate::file) const IDLE: u8 = 248;
+    pub(in crate::file) const FREQUENCY: u8 = 249;
+    pub(in crate::file) const AUX: u8 = 250;
+    pub(in crate::file) const SIZES: u8 = 251;
+    pub(in crate::file) const EXPIRY_MS: u8 = 252;
+    pub(in crate::file) const EXPIRY_S: u8 = 253;
+    pub(in crate::file) const DATABASE: u8 = 254;
+    pub(in crate::file) const END: u8 = 255;
+}
+
+/// The parts behind the first byte of a record, which is an opcode or the type of a value; `None` when that is not known.
+/// The first part of a value's record is the key.
+pub(super) fn layout(code: u8, dialect: Dialect) -> Option<&'static [Part]> {
+    Some(match (code, dialect) {
+        (opcode::SLOT_INFO, _) => &[Lens(3)],
+        (opcode::FUNCTION, _) => &[Text],
+        // The module, when it was written, and what.
+        (opcode::MODULE_AUX, _) => &[Lens(3), Module],
+        (opcode::IDLE | opcode::DATABASE, _) => &[Lens(1)],
+        (opcode::FREQUENCY, _) => &[Bytes(1)],
+        (opcode::AUX, _) => &[Text, Text],
+        (opcode::SIZES, _) => &[Lens(2)],
+        (opcode::EXPIRY_S, _) => &[Bytes(4)],
+        (opcode::EXPIRY_MS | opcode::END, _) => &[Bytes(8)],
+        (0 | 9..=13 | 16 | 17 | 20, _) | (23, Dialect::Redis) => &[Text, Text],
+        (1 | 2 | 14, _) => &[Text, Many(&[Text])],
+        (3, _) => &[Text, Many(&[Text, Score])],
+        (4, _) => &[Text, Many(&[Text, Text])],
+        (5, _) => &[Text, Many(&[Text, Bytes(8)])],
+        (7, _) => &[Text, Lens(1), Module],
+        (18, _) => &[Text, Many(&[Lens(1), Text])],
+        (22, Dialect::Valkey) => &[Text, Many(&[Text, Text, Bytes(8)])],
+        (22, Dialect::Redis) => &[Text, Many(&[Lens(1), Text, Text])],
+        (24, Dialect::Redis) => &[Text, Bytes(8), Many(&[Lens(1), Text, Text])],
+        (25, Dialect::Redis) => &[Text, Bytes(8), Text],
+        (15, _) => &[Text, BLOCKS, Lens(3), Many(&[Text, Lens(2), PENDING, Many(&[Text, Bytes(8), IDS])])],
+        (19, _) => &[Text, BLOCKS, Lens(8), Many(&[Text, Lens(3), PENDING, Many(&[Text, Bytes(8), IDS])])],
+        (21, _) => &[Text, BLOCKS, Lens(8), Many(&[Text, Lens(3), PENDING, CONSUMERS])],
+        (26, Dialect::Redis) => {
+            &[Text, BLOCKS, Lens(8), Many(&[Text, Lens(3), PENDING, CONSUMERS]), Lens(2), PRODUCERS, Lens(2)]
+        }
+        (27, Dialect::Redis) => &[
+            Text,
+            BLOCKS,
+            Lens(8),
+            Many(&[Text, Lens(3), PENDING, CONSUMERS, IDS]),
+            Lens(2),
+            PRODUCERS,
+            Lens(2),
+        ],
+        _ => return None,
+    })
+}
+
+const BLOCKS: Part = Many(&[Text, Text]);
+const IDS: Part = Many(&[Bytes(16)]);
+const PENDING: Part = Many(&[Bytes(16 + 8), Lens(1)]);
+const CONSUMERS: Part = Many(&[Text, Bytes(8 + 8), IDS]);
+const PRODUCERS: Part = Many(&[Text, Many(&[Text, Lens(2)])]);
+
+/// What follows a number within [`Part::Module`]: signed and unsigned numbers, floats, doubles, texts.
+pub(super) fn module_layout(code: u64) -> Option<&'static [Part]> {
+    Some(match code {
+        1 | 2 => &[Lens(1)],
+        3 => &[Bytes(4)],
+        4 => &[Bytes(8)],
+        5 => &[Text],
+        _ => return None,
+    })
+}

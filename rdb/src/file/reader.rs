@@ -1,0 +1,220 @@
+//! The reader: finds one record after the other, and reads it when it is there whole.
+
+use super::{
+    FileError, FileLimits, KeyRecord, Record,
+    extent::Extent,
+    layout::{layout, opcode},
+};
+use crate::{Dialect, ReadError, Value, crc::crc64, input::Input, read::read_value};
+
+const HEADER_BYTES: usize = 9;
+/// Files of older versions, from before Redis 2.6, have no checksum.
+const VERSION_MIN: u16 = 5;
+
+/// Reads a file.
+///
+/// [`push`](Self::push) takes its bytes, [`next_record`](Self::next_record) gives what they hold.
+/// A file is whole when [`Record::End`] came; bytes behind that are ignored.
+#[derive(Debug)]
+pub struct FileReader {
+    limits: FileLimits,
+    /// The record under way begins at `start`; what stands before it was read.
+    bytes: Vec<u8>,
+    start: usize,
+    /// Where `bytes` begins in the file.
+    offset: u64,
+    /// Of all that was read.
+    crc: u64,
+    /// Who wrote the file; known from its header on.
+    dialect: Option<Dialect>,
+    /// The record under way: its extent, and how far it was gone through.
+    record: Option<(Extent, usize)>,
+    has_ended: bool,
+    database: u64,
+    about_next: AboutNext,
+}
+
+/// What was said of the next key.
+#[derive(Debug, Default)]
+struct AboutNext {
+    expires_ms: Option<u64>,
+    idle_s: Option<u64>,
+    frequency: Option<u8>,
+}
+
+impl FileReader {
+    /// A reader at the beginning of a file.
+    pub fn new(limits: FileLimits) -> Self {
+        Self {
+            limits,
+            bytes: Vec::new(),
+            start: 0,
+            offset: 0,
+            crc: 0,
+            dialect: None,
+            record: None,
+            has_ended: false,
+            database: 0,
+            about_next: AboutNext::default(),
+        }
+    }
+
+    /// Takes the next bytes of the file.
+    pub fn push(&mut self, bytes: &[u8]) {
+        if self.has_ended {
+            return;
+        }
+        self.bytes.drain(..self.start);
+        self.offset += self.start as u64;
+        if let Some((_, at)) = &mut self.record {
+            *at -= self.start;
+        }
+        self.start = 0;
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    /// The next record; `None` when it is not there whole yet, and after the end.
+    ///
+    /// # Errors
+    /// The file is to blame. After [`FileError::Key`] the rest can be read, after any other nothing more comes.
+    pub fn next_record(&mut self) -> Result<Option<Record>, FileError> {
+        while !self.has_ended {
+            let Some(dialect) = self.dialect else {
+                if self.header()? {
+                    continue;
+                }
+                return Ok(None);
+            };
+            let Some(end) = self.find_end(dialect).map_err(|error| self.end_with(error))? else {
+                return Ok(None);
+            };
+            let found = read(&self.bytes[self.start..end], dialect, self.limits.expanded_bytes_max);
+            let found = found.map_err(|error| self.end_with(error))?;
+            if let Found::End(stated) = found {
+                self.has_ended = true;
+                // The byte that says so counts, the checksum itself does not; 0 stands for none.
+                let is_right = stated == 0 || stated == crc64(self.crc, &[opcode::END]);
+                return if is_right { Ok(Some(Record::End)) } else { Err(FileError::Checksum) };
+            }
+            self.crc = crc64(self.crc, &self.bytes[self.start..end]);
+            self.start = end;
+            if let Some(record) = self.tell(found)? {
+                return Ok(Some(record));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Remembers what belongs to later records, and gives the others out.
+    fn tell(&mut self, found: Found) -> Result<Option<Record>, FileError> {
+        match found {
+            Found::Record(record) => return Ok(Some(record)),
+            Found::Key(key, value) => {
+                let about = core::mem::take(&mut self.about_next);
+                let value = match value {
+                    Ok(value) => value,
+                    Err(error) => return Err(FileError::Key { key, error }),
+                };
+                return Ok(Some(Record::Key(Box::new(KeyRecord {
+                    database: self.database,
+                    key,
+                    value,
+                    expires_ms: about.expires_ms,
+                    idle_s: about.idle_s,
+                    frequency: about.frequency,
+                }))));
+            }
+            Found::Database(database) => self.database = database,
+            Found::Expiry(at) => self.about_next.expires_ms = Some(at),
+            Found::Idle(seconds) => self.about_next.idle_s = Some(seconds),
+            Found::Frequency(frequency) => self.about_next.frequency = Some(frequency),
+            Found::Nothing | Found::End(_) => {}
+        }
+        Ok(None)
+    }
+
+    fn end_with(&mut self, error: ReadError) -> FileError {
+        self.has_ended = true;
+        FileError::Record { at: self.offset + self.start as u64, error }
+    }
+
+    /// Reads the header, if it is there.
+    fn header(&mut self) -> Result<bool, FileError> {
+        let Some(header) = self.bytes.first_chunk::<HEADER_BYTES>() else { return Ok(false) };
+        let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"));
+        let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+        self.has_ended = true;
+        let version: u16 = version.ok_or(FileError::NoRdbFile)?;
+        let dialect = Dialect::of_version(version).filter(|_| VERSION_MIN <= version);
+        self.dialect = Some(dialect.ok_or(FileError::Version(version))?);
+        self.has_ended = false;
+        self.crc = crc64(0, header);
+        self.start = HEADER_BYTES;
+        Ok(true)
+    }
+
+    /// Where the record under way ends, if that is there.
+    fn find_end(&mut self, dialect: Dialect) -> Result<Option<usize>, ReadError> {
+        let Some(code) = self.bytes.get(self.start) else { return Ok(None) };
+        let (extent, at) = match &mut self.record {
+            Some((extent, at)) => (extent, at),
+            none => {
+                let parts = layout(*code, dialect).ok_or(ReadError::Unsupported(*code))?;
+                let (extent, at) = none.insert((Extent::new(parts), self.start + 1));
+                (extent, at)
+            }
+        };
+        // Nobody looks beyond the bound, so what is found does not depend on how much came at once.
+        let bytes_max = self.limits.record_bytes_max;
+        let seen = self.bytes.len().min(self.start.saturating_add(bytes_max).saturating_add(1));
+        let is_whole = extent.advance(&self.bytes[..seen], at)?;
+        let end = *at;
+        let bytes_min = ((end - self.start) as u64).saturating_add(extent.missing_bytes());
+        if (bytes_max as u64) < bytes_min || (!is_whole && seen < self.bytes.len()) {
+            return Err(ReadError::TooLarge);
+        }
+        if !is_whole {
+            return Ok(None);
+        }
+        self.record = None;
+        Ok(Some(end))
+    }
+}
+
+/// What a record holds.
+enum Found {
+    Record(Record),
+    Key(Vec<u8>, Result<Value, ReadError>),
+    Database(u64),
+    Expiry(u64),
+    Idle(u64),
+    Frequency(u8),
+    /// Sizes of tables, and what modules keep beside the keys.
+    Nothing,
+    /// The checksum.
+    End(u64),
+}
+
+fn read(record: &[u8], dialect: Dialect, expanded_bytes_max: usize) -> Result<Found, ReadError> {
+    let mut input = Input::new(record, expanded_bytes_max);
+    Ok(match input.u8()? {
+        opcode::AUX => Found::Record(Record::Aux(input.text()?.into_vec(), input.text()?.into_vec())),
+        opcode::FUNCTION => Found::Record(Record::Function(input.text()?.into_vec())),
+        opcode::DATABASE => Found::Database(input.len()?),
+        opcode::EXPIRY_MS => Found::Expiry(input.u64()?),
+        opcode::EXPIRY_S => Found::Expiry(u64::from(u32::from_le_bytes(input.array()?)) * 1000),
+        opcode::IDLE => Found::Idle(input.len()?),
+        opcode::FREQUENCY => Found::Frequency(input.u8()?),
+        opcode::SIZES | opcode::SLOT_INFO | opcode::MODULE_AUX => Found::Nothing,
+        opcode::END => Found::End(input.u64()?),
+        code => {
+            let key = input.text()?.into_vec();
+            let value = read_value(code, dialect, &mut input);
+            debug_assert!(
+                value.is_err() || input.left() == 0,
+                "type {code} is read up to the end that was found"
+            );
+            Found::Key(key, value)
+        }
+    })
+}

@@ -1,0 +1,81 @@
+//! LZF: how servers compress texts of more than 20 bytes.
+//!
+//! ```text
+//! 000LLLLL                     L + 1 bytes as they are follow
+//! LLLooooo oooooooo            L + 2 bytes (L < 7) that stand o + 1 bytes before the end of what is there
+//! 111ooooo LLLLLLLL oooooooo   the same of L + 9 bytes
+//! ```
+
+use crate::ReadError;
+
+/// Most bytes that one compressed byte can become: three give a run of up to 255 + 9.
+const GROWTH_MAX: usize = 88;
+
+/// What `compressed` was, which had `len` bytes.
+///
+/// `len` is believed only as far as the compressed bytes could justify it.
+pub(crate) fn inflate(compressed: &[u8], len: usize) -> Result<Vec<u8>, ReadError> {
+    const DAMAGED: ReadError = ReadError::Damaged("a compressed text");
+    if compressed.len().saturating_mul(GROWTH_MAX) < len {
+        return Err(DAMAGED);
+    }
+    let mut out: Vec<u8> = Vec::with_capacity(len);
+    let mut rest = compressed.iter();
+    while let Some(&control) = rest.next() {
+        let mut byte = || rest.next().copied().map(usize::from).ok_or(DAMAGED);
+        let control = usize::from(control);
+        if control < 0x20 {
+            let run = rest.as_slice().get(..=control).ok_or(DAMAGED)?;
+            out.extend_from_slice(run);
+            rest = rest.as_slice()[run.len()..].iter();
+        } else {
+            let run_len = match control >> 5 {
+                7 => byte()? + 9,
+                short => short + 2,
+            };
+            let back = ((control & 0x1f) << 8) + byte()? + 1;
+            let from = out.len().checked_sub(back).ok_or(DAMAGED)?;
+            if len < out.len() + run_len {
+                return Err(DAMAGED);
+            }
+            // The run may reach into itself: then it repeats what stands between.
+            let end = out.len() + run_len;
+            while out.len() < end {
+                let part_len = (end - out.len()).min(out.len() - from);
+                out.extend_from_within(from..from + part_len);
+            }
+        }
+        if len < out.len() {
+            return Err(DAMAGED);
+        }
+    }
+    if out.len() == len { Ok(out) } else { Err(DAMAGED) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::inflate;
+
+    #[test]
+    fn repeats_what_stands_before() {
+        // "ab", then 9 + 4 bytes from two bytes back.
+        assert_eq!(inflate(&[1, b'a', b'b', 0xe0, 4, 1], 15).unwrap(), b"abababababababa");
+        assert_eq!(inflate(&[2, b'a', b'b', b'c', 0x20, 2], 6).unwrap(), b"abcabc");
+    }
+
+    #[test]
+    fn refuses_what_is_cut_reaches_too_far_back_or_has_another_length() {
+        for (bytes, len) in [
+            (&[1, b'a'][..], 2),
+            (&[0, b'a', 0x20], 4),
+            (&[0, b'a', 0xe0, 0], 10),
+            (&[0, b'a', 0x20, 1], 4),
+            (&[0, b'a'], 2),
+            (&[1, b'a', b'b'], 1),
+            (&[0, b'a', 0x20, 0], 3),
+            (&[0, b'a'], usize::MAX),
+        ] {
+            assert!(inflate(bytes, len).is_err(), "{bytes:?} as {len} bytes");
+        }
+    }
+}

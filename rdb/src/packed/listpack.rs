@@ -1,0 +1,153 @@
+//! Listpack: the packed form since Redis 7.0, in streams since 5.0.
+//!
+//! | offset | size | field, little-endian |
+//! | --- | --- | --- |
+//! | 0 | 4 | bytes in all |
+//! | 4 | 2 | elements, 0xffff when there are more |
+//! | 6 | | elements, then 0xff |
+//!
+//! ```text
+//! 0nnnnnnn                       integer n of up to 127
+//! 10LLLLLL                       text of L bytes, which follow
+//! 110nnnnn nnnnnnnn              integer of 13 bits with its sign
+//! 1110LLLL LLLLLLLL              text of up to 4095 bytes
+//! 11110000 and 4 bytes           text of that length
+//! 11110001 to 11110100           integer of 2, 3, 4 or 8 bytes
+//! ```
+//!
+//! Behind each element stands its own length, for walks backwards: 7 bits in each byte, the highest first; all but the first
+//! have their highest bit set.
+
+use super::{check_len, int};
+use crate::{ReadError, Texts, number::parse_i64, texts::Text};
+
+const DAMAGED: ReadError = ReadError::Damaged("a listpack");
+const HEAD_BYTES: usize = 6;
+
+pub(crate) fn read_listpack(bytes: &[u8], out: &mut Texts) -> Result<(), ReadError> {
+    let (head, mut rest) = bytes.split_first_chunk::<HEAD_BYTES>().ok_or(DAMAGED)?;
+    let [a, b, c, d, stated @ ..] = *head;
+    if u32::from_le_bytes([a, b, c, d]) as usize != bytes.len() {
+        return Err(DAMAGED);
+    }
+    let len_before = out.len();
+    while rest != [0xff] {
+        let (text, element_len) = element(rest).ok_or(DAMAGED)?;
+        let (len_bytes, len_len) = backwards_len(element_len);
+        rest = rest[element_len..].strip_prefix(&len_bytes[..len_len]).ok_or(DAMAGED)?;
+        out.push_text(&text);
+    }
+    check_len(u16::from_le_bytes(stated), out.len() - len_before, DAMAGED)
+}
+
+/// The first element, and how many bytes it takes without its length for walks backwards.
+fn element(bytes: &[u8]) -> Option<(Text<'_>, usize)> {
+    let (first, rest) = bytes.split_first()?;
+    let wide = |len: usize| rest.get(..len).map(|bytes| (int(bytes), 1 + len));
+    let text = |from: usize, len: usize| Some((Text::Bytes(rest.get(from..)?.get(..len)?), 1 + from + len));
+    match first {
+        0..0x80 => Some((Text::Int(i64::from(*first)), 1)),
+        0x80..0xc0 => text(0, usize::from(first & 0x3f)),
+        0xc0..0xe0 => {
+            // The sign moves to the highest bit and back.
+            let bits = i16::from_be_bytes([*first, *rest.first()?]) << 3;
+            Some((Text::Int((bits >> 3).into()), 2))
+        }
+        0xe0..0xf0 => text(1, usize::from(first & 0x0f) << 8 | usize::from(*rest.first()?)),
+        0xf0 => text(4, u32::from_le_bytes(*rest.first_chunk()?) as usize),
+        0xf1 => wide(2),
+        0xf2 => wide(3),
+        0xf3 => wide(4),
+        0xf4 => wide(8),
+        _ => None,
+    }
+}
+
+/// The length of an element as it stands behind it, and how many of these bytes count.
+fn backwards_len(element_len: usize) -> ([u8; 5], usize) {
+    // One more byte from 2^14 - 1, 2^21 - 1, ... on: a byte earlier than needed, but so it is written everywhere.
+    let groups = match element_len {
+        0..=0x7f => 1,
+        0x80..0x3fff => 2,
+        0x3fff..0x1f_ffff => 3,
+        0x1f_ffff..0xfff_ffff => 4,
+        _ => 5,
+    };
+    let mut bytes = [0; 5];
+    for (at, byte) in bytes[..groups].iter_mut().enumerate() {
+        let group = (element_len >> (7 * (groups - 1 - at))) as u8 & 0x7f;
+        *byte = if at == 0 { group } else { group | 0x80 };
+    }
+    (bytes, groups)
+}
+
+/// The listpack of texts. Those that are integers in the only form that Redis writes become integers.
+pub(crate) fn write_listpack(texts: &Texts) -> Vec<u8> {
+    let mut out = vec![0; HEAD_BYTES];
+    for text in texts {
+        let start = out.len();
+        match parse_i64(text) {
+            Some(n) => write_int(n, &mut out),
+            None => {
+                match text.len() {
+                    len @ 0..0x40 => out.push(0x80 | len as u8),
+                    len @ 0x40..0x1000 => out.extend_from_slice(&(0xe000 | len as u16).to_be_bytes()),
+                    len => {
+                        out.push(0xf0);
+                        out.extend_from_slice(&(len as u32).to_le_bytes());
+                    }
+                }
+                out.extend_from_slice(text);
+            }
+        }
+        let (bytes, len) = backwards_len(out.len() - start);
+        out.extend_from_slice(&bytes[..len]);
+    }
+    out.push(0xff);
+    let bytes = out.len() as u32;
+    out[..4].copy_from_slice(&bytes.to_le_bytes());
+    let len = u16::try_from(texts.len()).unwrap_or(u16::MAX);
+    out[4..HEAD_BYTES].copy_from_slice(&len.to_le_bytes());
+    out
+}
+
+fn write_int(n: i64, out: &mut Vec<u8>) {
+    if (0..0x80).contains(&n) {
+        return out.push(n as u8);
+    }
+    if (-0x1000..0x1000).contains(&n) {
+        return out.extend_from_slice(&(0xc000 | (n as u16 & 0x1fff)).to_be_bytes());
+    }
+    let fits = |width: usize| n << (64 - 8 * width) >> (64 - 8 * width) == n;
+    let (code, width) =
+        [(0xf1, 2), (0xf2, 3), (0xf3, 4)].into_iter().find(|(_, width)| fits(*width)).unwrap_or((0xf4, 8));
+    out.push(code);
+    out.extend_from_slice(&n.to_le_bytes()[..width]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{read_listpack, write_listpack};
+    use crate::Texts;
+
+    #[test]
+    fn what_is_written_is_read_again() {
+        let ints =
+            [0_i64, 127, 128, -1, 4095, 4096, -4096, -4097, 32_767, 32_768, 8_388_607, 8_388_608, -8_388_609];
+        let wide = [i64::from(i32::MAX), i64::from(i32::MIN) - 1, i64::MAX, i64::MIN];
+        let mut texts: Texts = ints.iter().chain(&wide).map(i64::to_string).collect();
+        // Around each change of form, and of the length behind an element.
+        for len in
+            [0, 1, 63, 64, 125, 126, 127, 4095, 4096, 16_377, 16_378, 16_379, 2_097_145, 2_097_146, 2_097_147]
+        {
+            texts.push(&vec![b'x'; len]);
+        }
+        let bytes = write_listpack(&texts);
+        let mut again = Texts::default();
+        assert_eq!(read_listpack(&bytes, &mut again), Ok(()));
+        assert!(again == texts);
+        for cut in 0..100 {
+            assert!(read_listpack(&bytes[..cut], &mut Texts::default()).is_err(), "cut at {cut}");
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Lists, sets, hashes and sorted sets in all their forms.
+
+use std::{
+    collections::HashSet,
+    hash::{BuildHasher as _, RandomState},
+};
+
+use crate::{
+    Hash, ReadError, SortedSet, Texts,
+    input::Input,
+    number::{parse_i64, parse_score},
+    packed::{Unpack, read_listpack},
+};
+
+const SCORE: ReadError = ReadError::Damaged("a score");
+const EXPIRY: ReadError = ReadError::Damaged("the expiry of a field");
+
+/// As many texts as stand in front of them, times `each`.
+fn texts(input: &mut Input<'_>, each: u64) -> Result<Texts, ReadError> {
+    let mut texts = Texts::default();
+    // Every text takes a byte at least, so the bytes bound this, whatever the length says.
+    for _ in 0..input.collection_len()?.saturating_mul(each) {
+        texts.push_text(&input.text()?);
+    }
+    Ok(texts)
+}
+
+/// What is in a text of a packed form.
+fn unpacked(input: &mut Input<'_>, unpack: Unpack) -> Result<Texts, ReadError> {
+    let mut texts = Texts::default();
+    input.text()?.with(|bytes| unpack(bytes, &mut texts))?;
+    if texts.is_empty() { Err(ReadError::Empty) } else { Ok(texts) }
+}
+
+/// Refuses elements that are there twice.
+pub(super) fn check_distinct<'a>(elements: impl Iterator<Item = &'a [u8]> + Clone) -> Result<(), ReadError> {
+    // Sorted hashes take 8 bytes an element, a third of what a table takes. Only when two are equal it is built as well.
+    let random = RandomState::new();
+    let mut hashes: Vec<u64> = elements.clone().map(|element| random.hash_one(element)).collect();
+    hashes.sort_unstable();
+    if hashes.is_sorted_by(|a, b| a < b) {
+        return Ok(());
+    }
+    let mut seen = HashSet::new();
+    if elements.into_iter().all(|element| seen.insert(element)) { Ok(()) } else { Err(ReadError::Duplicate) }
+}
+
+pub(super) fn list(input: &mut Input<'_>) -> Result<Texts, ReadError> {
+    texts(input, 1)
+}
+
+pub(super) fn packed_list(input: &mut Input<'_>, unpack: Unpack) -> Result<Texts, ReadError> {
+    unpacked(input, unpack)
+}
+
+/// Several packed forms; where nodes have a kind, an element that is large stands there as it is.
+pub(super) fn quicklist(input: &mut Input<'_>, unpack: Unpack, has_kinds: bool) -> Result<Texts, ReadError> {
+    const PLAIN: u64 = 1;
+    const PACKED: u64 = 2;
+    let mut list = Texts::default();
+    for _ in 0..input.collection_len()? {
+        let kind = if has_kinds { input.len()? } else { PACKED };
+        let node = input.text()?;
+        match kind {
+            PLAIN => list.push_text(&node),
+            PACKED => node.with(|bytes| unpack(bytes, &mut list))?,
+            _ => return Err(ReadError::Damaged("a node of a list")),
+        }
+    }
+    if list.is_empty() { Err(ReadError::Empty) } else { Ok(list) }
+}
+
+pub(super) fn set(input: &mut Input<'_>) -> Result<Texts, ReadError> {
+    let members = texts(input, 1)?;
+    check_distinct(members.iter())?;
+    Ok(members)
+}
+
+pub(super) fn packed_set(input: &mut Input<'_>, unpack: Unpack) -> Result<Texts, ReadError> {
+    let members = unpacked(input, unpack)?;
+    check_distinct(members.iter())?;
+    Ok(members)
+}
+
+fn checked_hash(hash: Hash) -> Result<Hash, ReadError> {
+    check_distinct(hash.fields())?;
+    Ok(hash)
+}
+
+pub(super) fn hash(input: &mut Input<'_>) -> Result<Hash, ReadError> {
+    checked_hash(Hash::from_pairs(texts(input, 2)?))
+}
+
+pub(super) fn packed_hash(input: &mut Input<'_>, unpack: Unpack) -> Result<Hash, ReadError> {
+    let texts = unpacked(input, unpack)?;
+    if texts.len() % 2 != 0 {
+        return Err(ReadError::Damaged("a field without a value"));
+    }
+    checked_hash(Hash::from_pairs(texts))
+}
+
+/// When a field expires; a time that is no signed integer is none that a server would write.
+fn expiry(at: u64) -> Result<Option<u64>, ReadError> {
+    if i64::try_from(at).is_ok() { Ok(Some(at)) } else { Err(EXPIRY) }
+}
+
+/// Redis: before each field stands when it expires, 0 for never, else 1 + the time since `earliest`.
+pub(super) fn expiring_hash(input: &mut Input<'_>, earliest: u64) -> Result<Hash, ReadError> {
+    let mut hash = Hash::default();
+    for _ in 0..input.collection_len()? {
+        let expires_ms = match input.len()? {
+            0 => None,
+            after => expiry(earliest.saturating_add(after - 1))?,
+        };
+        let (field, value) = (input.text()?, input.text()?);
+        field.with(|field| value.with(|value| hash.push(field, value, expires_ms)));
+    }
+    checked_hash(hash)
+}
+
+/// Redis: field, value and the time of expiry, 0 for never, take turns.
+pub(super) fn expiring_listpack(input: &mut Input<'_>) -> Result<Hash, ReadError> {
+    let texts = unpacked(input, read_listpack)?;
+    let (mut texts, mut hash) = (texts.iter(), Hash::default());
+    while let Some(field) = texts.next() {
+        let (value, at) =
+            texts.next().zip(texts.next()).ok_or(ReadError::Damaged("a field without a value"))?;
+        let at = parse_i64(at).and_then(|at| u64::try_from(at).ok()).ok_or(EXPIRY)?;
+        hash.push(field, value, (at != 0).then_some(at));
+    }
+    checked_hash(hash)
+}
+
+/// Valkey: behind each value stands when the field expires, -1 for never.
+pub(super) fn valkey_hash(input: &mut Input<'_>) -> Result<Hash, ReadError> {
+    let mut hash = Hash::default();
+    for _ in 0..input.collection_len()? {
+        let (field, value) = (input.text()?, input.text()?);
+        let expires_ms = match input.u64()? {
+            u64::MAX => None,
+            at => expiry(at)?,
+        };
+        field.with(|field| value.with(|value| hash.push(field, value, expires_ms)));
+    }
+    checked_hash(hash)
+}
+
+fn checked_sorted_set(set: SortedSet) -> Result<SortedSet, ReadError> {
+    check_distinct(set.members())?;
+    Ok(set)
+}
+
+/// A member and its score, as many times as the length says.
+pub(super) fn sorted_set(
+    input: &mut Input<'_>,
+    mut score: impl FnMut(&mut Input<'_>) -> Result<f64, ReadError>,
+) -> Result<SortedSet, ReadError> {
+    let mut set = SortedSet::default();
+    for _ in 0..input.collection_len()? {
+        let (member, score) = (input.text()?, score(input)?);
+        if score.is_nan() {
+            return Err(SCORE);
+        }
+        member.with(|member| set.push(member, score));
+    }
+    checked_sorted_set(set)
+}
+
+/// A score of Redis before 4.0: decimal digits behind their number, or one of three special lengths.
+pub(super) fn text_score(input: &mut Input<'_>) -> Result<f64, ReadError> {
+    match input.u8()? {
+        253 => Err(SCORE),
+        254 => Ok(f64::INFINITY),
+        255 => Ok(f64::NEG_INFINITY),
+        len => parse_score(input.take(len.into())?).ok_or(SCORE),
+    }
+}
+
+pub(super) fn packed_sorted_set(input: &mut Input<'_>, unpack: Unpack) -> Result<SortedSet, ReadError> {
+    let texts = unpacked(input, unpack)?;
+    let (mut texts, mut set) = (texts.iter(), SortedSet::default());
+    while let Some(member) = texts.next() {
+        set.push(member, texts.next().and_then(parse_score).ok_or(SCORE)?);
+    }
+    checked_sorted_set(set)
+}

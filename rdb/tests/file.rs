@@ -1,0 +1,113 @@
+//! Files made by hand: records that servers rarely write, and bounds.
+
+use ringfort_rdb::{FileError, FileLimits, FileReader, KeyRecord, ReadError, Record, Value};
+
+const LIMITS: FileLimits = FileLimits { record_bytes_max: 100, expanded_bytes_max: 1000 };
+
+/// What a file holds that is read in pieces of `len` bytes, up to the first error that ends the reader.
+fn read(file: &[u8], len: usize) -> Vec<Result<Record, FileError>> {
+    let mut reader = FileReader::new(LIMITS);
+    let mut found = Vec::new();
+    for piece in file.chunks(len) {
+        reader.push(piece);
+        while let Some(record) = reader.next_record().transpose() {
+            found.push(record);
+        }
+    }
+    found
+}
+
+/// The same however it is cut.
+fn read_all(file: &[u8]) -> Vec<Result<Record, FileError>> {
+    let whole = read(file, file.len());
+    for len in 1..10 {
+        assert_eq!(read(file, len), whole, "in pieces of {len} bytes");
+    }
+    whole
+}
+
+fn key(database: u64, key: &str, value: &str, expires_ms: Option<u64>) -> Result<Record, FileError> {
+    Ok(Record::Key(Box::new(KeyRecord {
+        database,
+        key: key.into(),
+        value: Value::String(value.into()),
+        expires_ms,
+        idle_s: None,
+        frequency: None,
+    })))
+}
+
+#[test]
+fn what_belongs_to_no_key_is_skipped() {
+    let file = [
+        &b"REDIS0012"[..],
+        b"\xfb\x05\x01",
+        b"\xf4\x07\x01\x01",
+        // What a module keeps: a signed and an unsigned number, a float, a double, a text.
+        b"\xf7\x81\0\0\0\0\0\0\0\x07\x02\x01\x01\x07\x02\x40\x80\x03abcd\x04abcdefgh\x05\x03xyz\0",
+        b"\0\x01a\x01b",
+        b"\xfe\x02\xfd\x01\0\0\0\0\x01c\x01d",
+        b"\0\x01e\x01f",
+        b"\xff\0\0\0\0\0\0\0\0",
+    ]
+    .concat();
+    let found =
+        [key(0, "a", "b", None), key(2, "c", "d", Some(1000)), key(2, "e", "f", None), Ok(Record::End)];
+    assert_eq!(read_all(&file), found);
+}
+
+#[test]
+fn a_key_that_is_refused_hides_no_other() {
+    let file = [
+        &b"REDIS0009"[..],
+        // A module's value, a set with a member that is there twice, and one without members.
+        b"\xfc\x01\0\0\0\0\0\0\0\x07\x01m\x05\x05\x02ab\0",
+        b"\x02\x01s\x02\x01a\x01a",
+        b"\x02\x01t\0",
+        b"\0\x01a\x01b",
+    ]
+    .concat();
+    let refused = |key: &str, error| Err(FileError::Key { key: key.into(), error });
+    let found = [
+        refused("m", ReadError::Unsupported(7)),
+        refused("s", ReadError::Duplicate),
+        refused("t", ReadError::Empty),
+        key(0, "a", "b", None),
+    ];
+    assert_eq!(read_all(&file), found);
+}
+
+#[test]
+fn what_cannot_be_read_ends_the_file() {
+    let ended = |at, error| [Err(FileError::Record { at, error })];
+    for (file, found) in [
+        (&b"REDIS0015\0\x01a\x01b"[..], [Err(FileError::Version(15))]),
+        (b"REDIS0004\0\x01a\x01b", [Err(FileError::Version(4))]),
+        (b"VALKEY081\0\x01a\x01b", [Err(FileError::Version(81))]),
+        (b"RUBIS0009\0\x01a\x01b", [Err(FileError::NoRdbFile)]),
+        (b"REDIS\x30\x30\x30x\0\x01a\x01b", [Err(FileError::NoRdbFile)]),
+        (b"REDIS0009\x1c\x01a\x01b", ended(9, ReadError::Unsupported(28))),
+        (b"REDIS0009\0\x01a\x82b", ended(9, ReadError::Damaged("a length"))),
+        (b"REDIS0009\xff\x01\x02\x03\x04\x05\x06\x07\x08", [Err(FileError::Checksum)]),
+    ] {
+        assert_eq!(read_all(file), found, "{}", file.escape_ascii());
+    }
+}
+
+/// A length is believed only as far as the bound, and no more than that is kept.
+#[test]
+fn a_record_that_is_too_long_is_refused_before_it_is_there() {
+    let mut reader = FileReader::new(LIMITS);
+    reader.push(b"REDIS0009\0\x01a\x81\0\0\0\xff\0\0\0\0");
+    let error = ReadError::TooLarge;
+    assert_eq!(reader.next_record(), Err(FileError::Record { at: 9, error }));
+    assert_eq!(reader.next_record(), Ok(None));
+}
+
+#[test]
+fn a_record_that_is_too_long_is_so_whatever_follows() {
+    let text = [&[50][..], &[b'x'; 50]].concat();
+    // A list whose fourth element is damaged, far beyond the bound.
+    let file = [&b"REDIS0009\x01\x01k\x04"[..], &text, &text, &text, &[0xff]].concat();
+    assert_eq!(read_all(&file), [Err(FileError::Record { at: 9, error: ReadError::TooLarge })]);
+}
