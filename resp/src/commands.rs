@@ -10,7 +10,7 @@ mod table;
 pub use describe::{syntax, write_command_docs, write_command_info, write_help, write_key_flags};
 pub use errors::{unknown_command_error, unknown_subcommand_error, wrong_arity_error};
 pub use refused::refusal;
-pub use spec::{CommandSpec, Keys, Scope};
+pub use spec::{CommandSpec, KeyIndexes, Keys, Scope};
 
 use table::{INTERNAL, SPECS};
 
@@ -103,6 +103,55 @@ pub enum Command {
     SDiff = 81,
     SDiffStore = 82,
     SScan = 83,
+    LPush = 84,
+    RPush = 85,
+    LPushX = 86,
+    RPushX = 87,
+    LPop = 88,
+    RPop = 89,
+    LLen = 90,
+    LIndex = 91,
+    LRange = 92,
+    LSet = 93,
+    LInsert = 94,
+    LRem = 95,
+    LTrim = 96,
+    LPos = 97,
+    LMove = 98,
+    RPopLPush = 99,
+    LMPop = 100,
+    ZAdd = 101,
+    ZIncrBy = 102,
+    ZRem = 103,
+    ZCard = 104,
+    ZScore = 105,
+    ZMScore = 106,
+    ZRank = 107,
+    ZRevRank = 108,
+    ZRange = 109,
+    ZRangeStore = 110,
+    ZRevRange = 111,
+    ZRangeByScore = 112,
+    ZRevRangeByScore = 113,
+    ZRangeByLex = 114,
+    ZRevRangeByLex = 115,
+    ZCount = 116,
+    ZLexCount = 117,
+    ZRemRangeByRank = 118,
+    ZRemRangeByScore = 119,
+    ZRemRangeByLex = 120,
+    ZPopMin = 121,
+    ZPopMax = 122,
+    ZMPop = 123,
+    ZUnion = 124,
+    ZInter = 125,
+    ZDiff = 126,
+    ZUnionStore = 127,
+    ZInterStore = 128,
+    ZDiffStore = 129,
+    ZInterCard = 130,
+    ZRandMember = 131,
+    ZScan = 132,
     // From here on: answered by the session that holds the connection; never in a log.
     Ping = 1000,
     Echo = 1001,
@@ -334,6 +383,13 @@ mod tests {
             Command::SInterCard.spec().keys(words.len(), |i| words[i].as_bytes()).collect::<Vec<_>>()
         };
         assert_eq!(counted("SINTERCARD 2 a b LIMIT 1"), [2, 3]);
+        let stored = |line: &str| {
+            let words: Vec<_> = line.split(' ').collect();
+            Command::ZUnionStore.spec().keys(words.len(), |i| words[i].as_bytes()).collect::<Vec<_>>()
+        };
+        assert_eq!(stored("ZUNIONSTORE to 2 a b WEIGHTS 1 2"), [1, 3, 4]);
+        assert_eq!(stored("ZUNIONSTORE to 2 a"), [1]);
+        assert_eq!(stored("ZUNIONSTORE"), []);
         for none in [
             "SINTERCARD",
             "SINTERCARD 1",

@@ -1,6 +1,8 @@
 //! Replies -> bytes.
 
-use crate::ProtocolError;
+use core::fmt::{self, Write as _};
+
+use crate::{ProtocolError, decimal::parse_i64};
 
 /// Protocol version of a connection (`HELLO 2` or `HELLO 3`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, PartialOrd, Ord)]
@@ -173,7 +175,7 @@ impl<'a> ReplyWriter<'a> {
 
     /// A floating point number in its shortest exact form (RESP2: a bulk string).
     pub fn double(&mut self, n: f64) {
-        let text = double_text(n);
+        let text = DoubleText::new(n);
         match self.protocol {
             Protocol::Resp2 => self.bulk(text.as_bytes()),
             Protocol::Resp3 => self.line(b',', text.as_bytes()),
@@ -256,18 +258,72 @@ impl<'a> ReplyWriter<'a> {
 /// Digits of the largest `u64`.
 const DECIMAL_BYTES_MAX: usize = 20;
 
-/// Shortest text that reads back as `n`, in the spelling of Redis: `inf`, `-inf`, `nan`, `1e+20`.
-fn double_text(n: f64) -> String {
-    let magnitude = n.abs();
-    if n.is_nan() {
-        "nan".to_owned()
-    } else if n.is_infinite() {
-        if n > 0.0 { "inf" } else { "-inf" }.to_owned()
-    } else if magnitude != 0.0 && !(1e-4..1e17).contains(&magnitude) {
-        let text = format!("{n:e}");
-        if magnitude >= 1.0 { text.replace('e', "e+") } else { text }
-    } else {
-        format!("{n}")
+/// The text of a floating point number as Redis 7.2 writes it.
+///
+/// Whole numbers up to 2^62 have all their digits, others the fewest that read back equal. An exponent takes the place of
+/// many zeroes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DoubleText {
+    bytes: [u8; DOUBLE_BYTES_MAX],
+    len: usize,
+}
+
+/// Longest text of a floating point number: 17 digits and 7 zeroes, or a sign, 17 digits, a point and an exponent.
+const DOUBLE_BYTES_MAX: usize = 32;
+
+/// Up to here a whole number has all its digits.
+const WHOLE_MAX: f64 = (1_u64 << 62) as f64;
+
+impl DoubleText {
+    /// Writes a number down.
+    pub fn new(n: f64) -> Self {
+        let mut text = Self::default();
+        text.write(n).expect("there is room for every number");
+        text
+    }
+
+    /// The text.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.bytes[..self.len]
+    }
+
+    fn write(&mut self, n: f64) -> fmt::Result {
+        if n.is_nan() {
+            return self.write_str("nan");
+        }
+        if n.is_infinite() {
+            return self.write_str(if n > 0.0 { "inf" } else { "-inf" });
+        }
+        let whole = n as i64;
+        if n.abs() <= WHOLE_MAX && (whole as f64).to_bits() == n.to_bits() {
+            return write!(self, "{whole}");
+        }
+        write!(self, "{n:e}")?;
+        let mark = self.as_bytes().iter().rposition(|byte| *byte == b'e').unwrap_or(self.len);
+        let (digits, exponent) = self.as_bytes().split_at(mark);
+        let len = digits.iter().filter(|byte| byte.is_ascii_digit()).count() as i64;
+        let exponent = parse_i64(exponent.get(1..).unwrap_or_default()).unwrap_or(0);
+        // How many zeroes stand behind the digits, or how many digits behind the point if it is negative.
+        let zeroes = exponent + 1 - len;
+        let is_plain = if zeroes < 0 { -7 < zeroes || exponent.abs() < 4 } else { exponent < len + 7 };
+        if is_plain {
+            self.len = 0;
+            return write!(self, "{n}");
+        }
+        if 0 < exponent {
+            self.len = mark;
+            return write!(self, "e+{exponent}");
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Write for DoubleText {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        let end = self.len + text.len();
+        self.bytes.get_mut(self.len..end).ok_or(fmt::Error)?.copy_from_slice(text.as_bytes());
+        self.len = end;
+        Ok(())
     }
 }
 
@@ -353,13 +409,31 @@ mod tests {
     }
 
     #[test]
-    fn doubles_read_back_exactly() {
+    fn doubles_are_written_as_redis_7_2_does() {
+        let double_text = |n: f64| String::from_utf8(DoubleText::new(n).as_bytes().to_vec()).unwrap();
         for (n, text) in [
             (0.0, "0"),
+            (-0.0, "-0"),
             (-3.0, "-3"),
             (0.1, "0.1"),
+            (-0.5, "-0.5"),
+            (1e17, "100000000000000000"),
+            (1_234_567_890_123_456_789.0, "1234567890123456768"),
+            (4_611_686_018_427_387_904.0, "4611686018427387904"),
+            (9_223_372_036_854_775_807.0, "9223372036854776000"),
+            (1e19, "1e+19"),
             (1e20, "1e+20"),
+            (123.456e20, "1.23456e+22"),
+            (12_345_678_901_234_567_890.0, "12345678901234567000"),
+            (1.2e-5, "0.000012"),
+            (1e-6, "0.000001"),
+            (1.2e-6, "1.2e-6"),
+            (0.000_123_45, "1.2345e-4"),
+            (1e-7, "1e-7"),
             (1.5e-7, "1.5e-7"),
+            (123_456.000_001, "123456.000001"),
+            (f64::MAX, "1.7976931348623157e+308"),
+            (5e-324, "5e-324"),
             (f64::INFINITY, "inf"),
             (f64::NEG_INFINITY, "-inf"),
             (f64::NAN, "nan"),

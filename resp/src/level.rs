@@ -14,6 +14,7 @@
 //! | 1 | 0.1.0 | everything that commit `34473f5` has |
 //! | 2 | 0.2.0 | a clock that leaps ahead ends no session ([`QUIET_LEAPS`]); 0.1.0 cannot open the map any more |
 //! | 3 | 0.2.0 | hashes and sets; snapshots that hold them, and databases other than 0 ([`COLLECTIONS`]) |
+//! | 4 | 0.2.0 | lists and sorted sets ([`LISTS`]) |
 //!
 //! Who changes what is replicated adds a row, a constant, and raises [`NEWEST`]; the change itself asks the level that it is
 //! given.
@@ -27,8 +28,11 @@ pub const QUIET_LEAPS: u16 = 2;
 /// From here on there are hashes and sets.
 pub const COLLECTIONS: u16 = 3;
 
+/// From here on there are lists and sorted sets.
+pub const LISTS: u16 = 4;
+
 /// The newest level that this version knows.
-pub const NEWEST: u16 = COLLECTIONS;
+pub const NEWEST: u16 = LISTS;
 
 /// What a process is told that does not know the level of its cluster. `who`: the process, as its reader knows it.
 pub fn too_old(who: &str, known: u16, needed: u16) -> String {

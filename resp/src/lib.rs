@@ -21,7 +21,7 @@ pub mod scan;
 
 pub use commands::{Command, CommandSpec, Keys, Scope};
 pub use decode::{CommandDecoder, Limits, ProtocolError, Status};
-pub use encode::{Protocol, ReplyWriter, write_command};
+pub use encode::{DoubleText, Protocol, ReplyWriter, write_command};
 pub use glob::Glob;
 pub use reply::{FrameScanner, ReplyError, Value};
 pub use scan::{Cursor, ScanArgs, ScanError};

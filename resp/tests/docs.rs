@@ -57,13 +57,18 @@ const PARTLY: &[(&str, &str)] = &[
     ("latency|latest", "always empty: no events are watched"),
     ("latency|reset", "always 0: no events are watched"),
     ("lcs", "keys of one slot"),
+    ("lmove", "keys of one slot"),
+    ("lmpop", "keys of one slot"),
     ("lolwut", "art of its own"),
     ("memory|usage", "the bytes that Ringfort counts for key, value and expiry; SAMPLES has no effect"),
     ("mget", "over several partitions not one step; through a node keys of one slot"),
     ("monitor", "the commands of the process that is asked"),
     ("mset", "over several partitions not one step; through a node keys of one slot"),
     ("msetnx", "keys of one slot"),
-    ("object|encoding", "of a string as after a SET: APPEND and the like leave no trace"),
+    (
+        "object|encoding",
+        "of a string as after a SET: APPEND and the like leave no trace; a list that has shrunk may be `listpack` again sooner",
+    ),
     ("randomkey", "of a random partition that has keys; on a node of those that it leads"),
     (
         "readonly",
@@ -72,6 +77,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("rename", "keys of one slot"),
     ("renamenx", "keys of one slot"),
     ("role", "always a master without replicas: roles belong to partitions, see `ringfort status`"),
+    ("rpoplpush", "keys of one slot"),
     ("scan", "through a proxy over the whole cluster; on a node over the partitions that it leads"),
     ("sdiff", "keys of one slot"),
     ("sdiffstore", "keys of one slot"),
@@ -93,6 +99,16 @@ const PARTLY: &[(&str, &str)] = &[
         "answers at once with the number of followers that hold every answered write: half of the replicas, rounded down",
     ),
     ("waitaof", "as WAIT; counts disks under `durability = \"fsync\"` only"),
+    ("zdiff", "keys of one slot"),
+    ("zdiffstore", "keys of one slot"),
+    ("zinter", "keys of one slot"),
+    ("zintercard", "keys of one slot"),
+    ("zinterstore", "keys of one slot"),
+    ("zmpop", "keys of one slot"),
+    ("zrandmember", "a negative count down to -1048576"),
+    ("zrangestore", "keys of one slot"),
+    ("zunion", "keys of one slot"),
+    ("zunionstore", "keys of one slot"),
 ];
 
 /// Why commands are not there yet, as long as they are not; the others have the reason of their group.
@@ -103,8 +119,8 @@ const NOT_YET: &[(&str, &str)] = &[
     ("pfselftest", "internal to Redis"),
     ("restore", "to come, to move keys between clusters"),
     ("restore-asking", "internal to Redis"),
-    ("sort", "to come, with lists and sorted sets"),
-    ("sort_ro", "to come, with lists and sorted sets"),
+    ("sort", "to come"),
+    ("sort_ro", "to come"),
 ];
 
 const GROUPS: &[(&str, &str, &str)] = &[
@@ -115,9 +131,9 @@ const GROUPS: &[(&str, &str, &str)] = &[
     ("cluster", "Cluster", "to come"),
     ("bitmap", "Bitmaps", "strings come first"),
     ("hash", "Hashes", "a data type to come"),
-    ("list", "Lists", "a data type to come"),
+    ("list", "Lists", "commands that wait for an element are to come"),
     ("set", "Sets", "a data type to come"),
-    ("sorted-set", "Sorted sets", "a data type to come"),
+    ("sorted-set", "Sorted sets", "commands that wait for a member are to come"),
     ("hyperloglog", "HyperLogLog", "a data type to come"),
     ("geo", "Geo", "a data type to come"),
     ("stream", "Streams", "a data type to come"),
@@ -136,7 +152,7 @@ Where nothing else is said, a command behaves as in Redis, for values up to 32 M
 \"Partly\" says what differs, \"no\" what to do instead, \"not yet\" why.
 A node's port is Redis Cluster: a command whose keys lie in several slots answers CROSSSLOT, one for another node MOVED.
 A proxy takes DEL, EXISTS, MGET, MSET, TOUCH and UNLINK over any keys.
-One command that stores or takes out a million members (SUNIONSTORE, SPOP) takes about a second. The partitions of its worker answer nobody meanwhile, and others may come to lead them.
+One command that stores or takes out a million members (SUNIONSTORE, SPOP, LREM) takes about a second. The partitions of its worker answer nobody meanwhile, and others may come to lead them.
 
 ";
 

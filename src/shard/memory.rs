@@ -16,7 +16,7 @@ use ringfort_wire::request::CommandBody;
 use ringfort_wire::settings::{
     HASH_MAX_LISTPACK_ENTRIES, HASH_MAX_LISTPACK_VALUE, LFU_DECAY_TIME, LFU_LOG_FACTOR, MAXMEMORY,
     MAXMEMORY_POLICY, MAXMEMORY_SAMPLES, SET_MAX_INTSET_ENTRIES, SET_MAX_LISTPACK_ENTRIES,
-    SET_MAX_LISTPACK_VALUE,
+    SET_MAX_LISTPACK_VALUE, ZSET_MAX_LISTPACK_ENTRIES, ZSET_MAX_LISTPACK_VALUE,
 };
 use ringfort_wire::{ClusterMap, level};
 
@@ -76,6 +76,8 @@ pub fn share(map: &ClusterMap) -> MemoryLimit {
                 set_integers: word(SET_MAX_INTSET_ENTRIES),
                 set_entries: word(SET_MAX_LISTPACK_ENTRIES),
                 set_value_bytes: word(SET_MAX_LISTPACK_VALUE),
+                sorted_set_entries: word(ZSET_MAX_LISTPACK_ENTRIES),
+                sorted_set_value_bytes: word(ZSET_MAX_LISTPACK_VALUE),
             }
         },
     }

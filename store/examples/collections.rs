@@ -1,8 +1,10 @@
-//! What hashes and sets cost: memory, and the longest step of what is done with a whole large one.
+//! What hashes, sets, lists and sorted sets cost: memory, and the longest step of what is done with a whole large one.
 //!
 //! ```text
 //! cargo run --release -p ringfort-store --example collections -- hashes 1000000     so many small hashes of 5 fields
 //! cargo run --release -p ringfort-store --example collections -- set 10000000       one set of so many members
+//! cargo run --release -p ringfort-store --example collections -- list 1000000       one list of so many elements
+//! cargo run --release -p ringfort-store --example collections -- zset 1000000       one sorted set of so many members
 //! ```
 //!
 //! The second one is snapshotted, copied, deleted and expired in the slices that a node's worker takes, while members come and
@@ -117,11 +119,85 @@ fn set(count: usize) {
     free(&mut store);
 }
 
+/// Repeats a command with what `words` makes of a number; prints what it takes on average.
+fn time(store: &mut Store, command: Command, count: usize, words: impl Fn(usize) -> Vec<String>) {
+    let lines: Vec<Vec<String>> = (0..count).map(words).collect();
+    let before = thread_us();
+    for words in &lines {
+        let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
+        apply(store, command, &args);
+    }
+    let us = (thread_us() - before) / count as f64;
+    println!("{} {}: {us:.2} us", command.spec().name, lines[0].join(" "));
+}
+
+fn list(count: usize) {
+    let line = |words: &str| words.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    let item = |n: usize| line(&format!("list element:{n:08}"));
+    let mut store = Store::new(0, 16383);
+    let empty = rss();
+    for first in (0..count).step_by(BATCH) {
+        let items = (first..count.min(first + BATCH)).flat_map(|n| item(n).pop());
+        let words: Vec<String> = ["list".to_owned()].into_iter().chain(items).collect();
+        let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
+        apply(&mut store, Command::RPush, &args);
+    }
+    println!("a list of {count}: {:.1} bytes an element", (rss() - empty) as f64 / count as f64);
+    let few = 100_000.min(count / 4);
+    let somewhere = |n: usize| n * 7919 % (count / 2);
+    time(&mut store, Command::RPush, few, item);
+    time(&mut store, Command::LPush, few, item);
+    time(&mut store, Command::LPop, few, |_| line("list"));
+    time(&mut store, Command::RPop, few, |_| line("list"));
+    time(&mut store, Command::LIndex, few, |n| line(&format!("list {}", somewhere(n))));
+    time(&mut store, Command::LRange, few, |n| line(&format!("list {} {}", somewhere(n), somewhere(n) + 99)));
+    time(&mut store, Command::LSet, few, |n| line(&format!("list {} new-element", somewhere(n))));
+    time(&mut store, Command::RPopLPush, few, |_| line("list list"));
+    time(&mut store, Command::LPos, 10, |_| line("list none"));
+    time(&mut store, Command::LRem, 1, |_| line("list 0 new-element"));
+    time(&mut store, Command::LTrim, 1, |_| line("list 1 1000"));
+    slices(&mut store, "  its memory", |store| !store.reclaim(SLICE.1));
+    time(&mut store, Command::RPush, few, |_| line("short element:00000000 element:00000001"));
+    time(&mut store, Command::LTrim, 1, |_| line("short 0 9"));
+    time(&mut store, Command::RPopLPush, few, |_| line("short short"));
+}
+
+/// A sorted set whose members have scattered scores with all their digits.
+fn sorted_set(count: usize) {
+    let line = |words: &str| words.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    let score = |n: usize| (n as f64 * 0.618_033_988_749_894_9).fract();
+    let somewhere = |n: usize| n * 7919 % count;
+    let mut store = Store::new(0, 16383);
+    let empty = rss();
+    for first in (0..count).step_by(BATCH) {
+        let entries = (first..count.min(first + BATCH)).flat_map(|n| [score(n).to_string(), member(n)]);
+        let words: Vec<String> = ["zset".to_owned()].into_iter().chain(entries).collect();
+        let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
+        apply(&mut store, Command::ZAdd, &args);
+    }
+    println!("a sorted set of {count}: {:.1} bytes a member", (rss() - empty) as f64 / count as f64);
+    let few = 100_000.min(count / 4);
+    time(&mut store, Command::ZAdd, few, |n| line(&format!("zset {} {}", score(n + 7), member(count + n))));
+    time(&mut store, Command::ZAdd, few, |n| {
+        line(&format!("zset {} {}", score(n + 9), member(somewhere(n))))
+    });
+    time(&mut store, Command::ZIncrBy, few, |n| line(&format!("zset 0.000001 {}", member(somewhere(n)))));
+    time(&mut store, Command::ZScore, few, |n| line(&format!("zset {}", member(somewhere(n)))));
+    time(&mut store, Command::ZRank, few, |n| line(&format!("zset {}", member(somewhere(n)))));
+    time(&mut store, Command::ZRange, few, |n| line(&format!("zset {} {}", somewhere(n), somewhere(n) + 99)));
+    time(&mut store, Command::ZPopMin, few, |_| line("zset"));
+    time(&mut store, Command::ZUnionStore, 1, |_| line("copy 2 zset none"));
+    time(&mut store, Command::ZUnionStore, 1, |_| line("both 2 zset copy"));
+    println!("after that: {:.1} bytes a member", (rss() - empty) as f64 / count as f64);
+}
+
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match &args[..] {
         [what, count] if what == "hashes" => hashes(count.parse().expect("a number")),
         [what, count] if what == "set" => set(count.parse().expect("a number")),
-        _ => panic!("hashes COUNT, or set COUNT"),
+        [what, count] if what == "list" => list(count.parse().expect("a number")),
+        [what, count] if what == "zset" => sorted_set(count.parse().expect("a number")),
+        _ => panic!("hashes COUNT, set COUNT, list COUNT or zset COUNT"),
     }
 }

@@ -50,6 +50,46 @@ pub enum Event {
     SUnionStore,
     /// A difference was stored.
     SDiffStore,
+    /// Elements were put in front of a list.
+    LPush,
+    /// Elements were put at the end of a list.
+    RPush,
+    /// The first elements of a list were removed.
+    LPop,
+    /// The last elements of a list were removed.
+    RPop,
+    /// An element of a list was replaced.
+    LSet,
+    /// An element was put beside another one.
+    LInsert,
+    /// Equal elements of a list were removed.
+    LRem,
+    /// A list was cut to a part of it.
+    LTrim,
+    /// Members of a sorted set were added, or have new scores.
+    ZAdd,
+    /// A number was added to a score.
+    ZIncr,
+    /// Members of a sorted set were removed.
+    ZRem,
+    /// Members were removed by their numbers.
+    ZRemRangeByRank,
+    /// Members were removed by their scores.
+    ZRemRangeByScore,
+    /// Members were removed by their texts.
+    ZRemRangeByLex,
+    /// The members with the least scores were removed.
+    ZPopMin,
+    /// The members with the greatest scores were removed.
+    ZPopMax,
+    /// A part of a sorted set was stored.
+    ZRangeStore,
+    /// A union of sorted sets was stored.
+    ZUnionStore,
+    /// An intersection of sorted sets was stored.
+    ZInterStore,
+    /// A difference of sorted sets was stored.
+    ZDiffStore,
     /// The key was deleted.
     Del,
     /// The key was renamed; this is its old name.
@@ -86,11 +126,15 @@ pub enum EventClass {
     Expired = 1 << 4,
     /// Keys that were evicted (`e`).
     Evicted = 1 << 5,
+    /// Lists (`l`).
+    List = 1 << 6,
+    /// Sorted sets (`z`).
+    SortedSet = 1 << 7,
 }
 
 impl Event {
     /// Every event with its name and class in Redis.
-    const ALL: [(Self, &'static str, EventClass); 24] = [
+    const ALL: [(Self, &'static str, EventClass); 44] = [
         (Self::Set, "set", EventClass::String),
         (Self::Append, "append", EventClass::String),
         (Self::SetRange, "setrange", EventClass::String),
@@ -106,6 +150,26 @@ impl Event {
         (Self::SInterStore, "sinterstore", EventClass::Set),
         (Self::SUnionStore, "sunionstore", EventClass::Set),
         (Self::SDiffStore, "sdiffstore", EventClass::Set),
+        (Self::LPush, "lpush", EventClass::List),
+        (Self::RPush, "rpush", EventClass::List),
+        (Self::LPop, "lpop", EventClass::List),
+        (Self::RPop, "rpop", EventClass::List),
+        (Self::LSet, "lset", EventClass::List),
+        (Self::LInsert, "linsert", EventClass::List),
+        (Self::LRem, "lrem", EventClass::List),
+        (Self::LTrim, "ltrim", EventClass::List),
+        (Self::ZAdd, "zadd", EventClass::SortedSet),
+        (Self::ZIncr, "zincr", EventClass::SortedSet),
+        (Self::ZRem, "zrem", EventClass::SortedSet),
+        (Self::ZRemRangeByRank, "zremrangebyrank", EventClass::SortedSet),
+        (Self::ZRemRangeByScore, "zremrangebyscore", EventClass::SortedSet),
+        (Self::ZRemRangeByLex, "zremrangebylex", EventClass::SortedSet),
+        (Self::ZPopMin, "zpopmin", EventClass::SortedSet),
+        (Self::ZPopMax, "zpopmax", EventClass::SortedSet),
+        (Self::ZRangeStore, "zrangestore", EventClass::SortedSet),
+        (Self::ZUnionStore, "zunionstore", EventClass::SortedSet),
+        (Self::ZInterStore, "zinterstore", EventClass::SortedSet),
+        (Self::ZDiffStore, "zdiffstore", EventClass::SortedSet),
         (Self::Del, "del", EventClass::Generic),
         (Self::RenameFrom, "rename_from", EventClass::Generic),
         (Self::RenameTo, "rename_to", EventClass::Generic),
@@ -146,6 +210,26 @@ impl Event {
             Command::SInterStore => Self::SInterStore,
             Command::SUnionStore => Self::SUnionStore,
             Command::SDiffStore => Self::SDiffStore,
+            Command::LPush | Command::LPushX => Self::LPush,
+            Command::RPush | Command::RPushX => Self::RPush,
+            Command::LPop => Self::LPop,
+            Command::RPop => Self::RPop,
+            Command::LSet => Self::LSet,
+            Command::LInsert => Self::LInsert,
+            Command::LRem => Self::LRem,
+            Command::LTrim => Self::LTrim,
+            Command::ZIncrBy => Self::ZIncr,
+            Command::ZAdd => Self::ZAdd,
+            Command::ZRem => Self::ZRem,
+            Command::ZRemRangeByRank => Self::ZRemRangeByRank,
+            Command::ZRemRangeByScore => Self::ZRemRangeByScore,
+            Command::ZRemRangeByLex => Self::ZRemRangeByLex,
+            Command::ZPopMin => Self::ZPopMin,
+            Command::ZPopMax => Self::ZPopMax,
+            Command::ZRangeStore => Self::ZRangeStore,
+            Command::ZUnionStore => Self::ZUnionStore,
+            Command::ZInterStore => Self::ZInterStore,
+            Command::ZDiffStore => Self::ZDiffStore,
             _ => Self::Set,
         }
     }
@@ -281,6 +365,39 @@ mod tests {
             ("SDIFFSTORE u t s", "sdiffstore u"),
             ("SPOP u", "spop u"),
             ("SPOP u 5", "spop u, del u"),
+            ("RPUSH l a b c d e f", "rpush l"),
+            ("LPUSH l x", "lpush l"),
+            ("RPUSHX m x", ""),
+            ("LPOP l", "lpop l"),
+            ("RPOP l 1", "rpop l"),
+            ("LSET l 0 x", "lset l"),
+            ("LINSERT l BEFORE x y", "linsert l"),
+            ("LINSERT l BEFORE none y", ""),
+            ("LREM l 0 none", ""),
+            ("LREM l 0 y", "lrem l"),
+            ("LTRIM l 0 2", "ltrim l"),
+            ("LTRIM l 0 -1", "ltrim l"),
+            ("LTRIM none 0 -1", ""),
+            ("RPOPLPUSH l l", "lpush l, rpop l"),
+            ("LMOVE l m LEFT RIGHT", "rpush m, lpop l"),
+            ("LMPOP 1 l RIGHT", "rpop l"),
+            ("RPOPLPUSH l m", "lpush m, rpop l, del l"),
+            ("LTRIM m 5 6", "ltrim m, del m"),
+            ("ZADD z 1 a 2 b 3 c 4 d 5 e 6 f", "zadd z"),
+            ("ZADD z 1 a", ""),
+            ("ZADD z INCR 1 a", "zincr z"),
+            ("ZINCRBY z 1 a", "zincr z"),
+            ("ZREM z x a", "zrem z"),
+            ("ZPOPMIN z", "zpopmin z"),
+            ("ZMPOP 1 z MAX", "zpopmax z"),
+            ("ZREMRANGEBYRANK z 7 8", ""),
+            ("ZREMRANGEBYRANK z 0 0", "zremrangebyrank z"),
+            ("ZUNIONSTORE y 1 z", "zunionstore y"),
+            ("ZINTERSTORE y 1 none", "del y"),
+            ("ZDIFFSTORE y 1 z", "zdiffstore y"),
+            ("ZRANGESTORE y z 0 0", "zrangestore y"),
+            ("ZREMRANGEBYSCORE z 0 4", "zremrangebyscore z"),
+            ("ZREMRANGEBYLEX z - +", "zremrangebylex z, del z"),
             ("FLUSHALL", "flush "),
             ("SET k v PX 5", "set k, expire k"),
         ] {

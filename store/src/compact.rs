@@ -77,7 +77,22 @@ impl<'a> Run<'a> {
 
     /// Its elements.
     pub(crate) fn elements(self) -> Elements<'a> {
-        Elements(&self.0[HEAD_BYTES..])
+        self.elements_at(HEAD_BYTES)
+    }
+
+    /// Those from a place on.
+    pub(crate) fn elements_at(self, at: usize) -> Elements<'a> {
+        Elements(&self.0[at..])
+    }
+
+    /// Those before a place.
+    pub(crate) fn elements_before(self, at: usize) -> Elements<'a> {
+        Elements(&self.0[HEAD_BYTES..at])
+    }
+
+    /// The bytes of its entries.
+    pub(crate) fn entries(self) -> &'a [u8] {
+        &self.0[HEAD_BYTES..]
     }
 
     /// Where an entry begins whose first element is this one; `width`: elements of an entry.
@@ -154,15 +169,15 @@ impl RunBuf {
         self.set_len(self.as_run().len() + 1);
     }
 
-    /// Inserts an entry of one element before a place.
-    pub(crate) fn insert(&mut self, at: usize, element: Element<'_>) {
-        self.splice(at..at, element);
+    /// Inserts an entry before a place.
+    pub(crate) fn insert(&mut self, at: usize, entry: &[Element<'_>]) {
+        self.splice(at..at, entry);
         self.set_len(self.as_run().len() + 1);
     }
 
     /// Puts an element in the place of another one.
     pub(crate) fn replace(&mut self, at: usize, element: Element<'_>) {
-        self.splice(at..self.as_run().behind(at, 1), element);
+        self.splice(at..self.as_run().behind(at, 1), &[element]);
     }
 
     /// Removes an entry of so many elements.
@@ -171,13 +186,32 @@ impl RunBuf {
         self.set_len(self.as_run().len() - 1);
     }
 
-    fn splice(&mut self, old: Range<usize>, element: Element<'_>) {
-        let (bytes, len) = (&mut self.0, element.encoded_len());
+    /// Keeps the entries of these numbers alone, each of one element.
+    pub(crate) fn keep(&mut self, numbers: Range<usize>) {
+        let run = self.as_run();
+        let start = run.behind(HEAD_BYTES, numbers.start);
+        let end = run.behind(start, numbers.len());
+        self.0.truncate(end);
+        self.0.drain(HEAD_BYTES..start);
+        self.set_len(numbers.len());
+    }
+
+    /// Removes the entries of these numbers, each of so many elements.
+    pub(crate) fn cut(&mut self, numbers: Range<usize>, width: usize) {
+        let run = self.as_run();
+        let (len, start) = (run.len(), run.behind(HEAD_BYTES, width * numbers.start));
+        let end = run.behind(start, width * numbers.len());
+        self.0.drain(start..end);
+        self.set_len(len - numbers.len());
+    }
+
+    fn splice(&mut self, old: Range<usize>, entry: &[Element<'_>]) {
+        let (bytes, len) = (&mut self.0, entry.iter().map(Element::encoded_len).sum::<usize>());
         let (end, new_end) = (bytes.len(), old.start + len);
         bytes.resize(end.max(end + len - old.len()), 0);
         bytes.copy_within(old.end..end, new_end);
         bytes.truncate(end + len - old.len());
-        element.write(&mut bytes[old.start..new_end]);
+        entry.iter().fold(old.start, |at, element| at + element.write(&mut bytes[at..new_end]));
     }
 
     fn set_len(&mut self, len: usize) {
@@ -199,7 +233,7 @@ mod tests {
     proptest! {
         #[test]
         fn holds_what_a_list_holds(
-            ops in prop::collection::vec((0_u8..4, 0_usize..20, "[a-z0-9]{0,300}"), 0..40),
+            ops in prop::collection::vec((0_u8..5, 0_usize..20, "[a-z0-9]{0,300}"), 0..40),
         ) {
             let mut run = RunBuf::new(vec![7; 9]);
             let mut model: Vec<String> = Vec::new();
@@ -212,7 +246,7 @@ mod tests {
                         model.push(text.clone());
                     }
                     1 => {
-                        run.insert(at, element(text));
+                        run.insert(at, &[element(text)]);
                         model.insert(n, text.clone());
                     }
                     2 if n < model.len() => {
@@ -222,6 +256,16 @@ mod tests {
                     3 if n < model.len() => {
                         run.remove(at, 1);
                         model.remove(n);
+                    }
+                    4 if text.len() % 2 == 0 => {
+                        let end = model.len().min(n + 3);
+                        run.cut(n..end, 1);
+                        model.drain(n..end);
+                    }
+                    4 => {
+                        let end = model.len().min(n + 12);
+                        run.keep(n..end);
+                        model = model[n..end].to_vec();
                     }
                     _ => {}
                 }

@@ -71,19 +71,24 @@ impl Store {
         at: At,
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        let thresholds = *self.thresholds();
-        let (mut done, mut is_empty) = (Err(CommandError::WrongType), false);
-        self.update_large(place, key, at, |body| {
+        let (thresholds, expires_at_ms) = (*self.thresholds(), self.record(at).expires_at_ms());
+        let (mut done, mut is_changed, mut is_empty) = (Err(CommandError::WrongType), false, false);
+        let mut compact = None;
+        self.update_large(place, at, |body| {
             let mut collection = C::open(body.kind(), Form::Large(core::mem::take(body)), thresholds);
             done = change(&mut collection);
-            let is_changed = collection.is_changed();
-            let (_, form) = collection.close();
-            is_empty = form.is_empty();
-            if let Form::Large(changed) = form {
-                *body = changed;
+            (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
+            match collection.close() {
+                (_, Form::Large(changed)) => *body = changed,
+                small => compact = Some(small),
             }
             is_changed
         });
+        if let Some(form) = compact {
+            self.put_form(place, Some(at), key, form, expires_at_ms);
+        } else if is_changed {
+            self.changes.push_written(place.name(key));
+        }
         if is_empty {
             self.remove(place, key);
         }

@@ -37,6 +37,24 @@ pub(crate) enum CommandError {
     /// RENAME of a key that does not exist.
     #[error("ERR no such key")]
     NoSuchKey,
+    /// LSET of an element that is not there.
+    #[error("ERR index out of range")]
+    IndexOutOfRange,
+    /// LPOS of no match at all.
+    #[error(
+        "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start \
+         from the end of the list"
+    )]
+    RankZero,
+    /// A COUNT of LPOS that is no number, or negative.
+    #[error("ERR COUNT can't be negative")]
+    NegativeCount,
+    /// A MAXLEN of LPOS that is no number, or negative.
+    #[error("ERR MAXLEN can't be negative")]
+    NegativeMaxLen,
+    /// A COUNT of LMPOP that is none, or not positive.
+    #[error("ERR count should be greater than 0")]
+    CountZero,
     /// COPY of a key to itself.
     #[error("ERR source and destination objects are the same")]
     SameKey,
@@ -82,6 +100,9 @@ pub(crate) enum CommandError {
     /// As [`Self::ReplyTooLong`], of elements of a collection.
     #[error("ERR the reply is too large; ask for fewer elements at once, or use HSCAN or SSCAN")]
     ElementsTooLong,
+    /// The same of a list, which has no cursor.
+    #[error("ERR the reply is too large; ask for fewer elements at once")]
+    ItemsTooLong,
     /// A number of elements whose negation is no 64-bit integer.
     #[error("ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807")]
     NotLong,
@@ -109,6 +130,36 @@ pub(crate) enum CommandError {
     /// A LIMIT that is no number, or negative.
     #[error("ERR LIMIT can't be negative")]
     NegativeLimit,
+    /// Options of ZADD that exclude each other.
+    #[error("ERR XX and NX options at the same time are not compatible")]
+    XxWithNx,
+    /// Options of ZADD that exclude each other.
+    #[error("ERR GT, LT, and/or NX options at the same time are not compatible")]
+    GtLtNx,
+    /// ZADD INCR of several members.
+    #[error("ERR INCR option supports a single increment-element pair")]
+    SeveralIncrements,
+    /// A score of infinity less infinity.
+    #[error("ERR resulting score is not a number (NaN)")]
+    ScoreNaN,
+    /// A bound of scores that is none.
+    #[error("ERR min or max is not a float")]
+    ScoreBound,
+    /// A bound of members that does not begin with `[` or `(`.
+    #[error("ERR min or max not valid string range item")]
+    MemberBound,
+    /// LIMIT of a range of numbers.
+    #[error("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")]
+    LimitByNumber,
+    /// WITHSCORES of a range of members.
+    #[error("ERR syntax error, WITHSCORES not supported in combination with BYLEX")]
+    ScoresByMember,
+    /// ZUNION and its kin of no key.
+    #[error("ERR at least 1 input key is needed for '{0}' command")]
+    NoInputKeys(&'static str),
+    /// A weight that is no number.
+    #[error("ERR weight value is not a float")]
+    Weight,
     /// The arguments of SCAN, or a pattern.
     #[error(transparent)]
     Scan(#[from] ScanError),

@@ -243,6 +243,35 @@ fn parse_hexadecimal(text: &[u8]) -> Option<Extended> {
     nonzero(Extended::round(false, significand << 1 | u128::from(has_rest), scale)?)
 }
 
+/// Reads a double behind its `0x`: the nearest one, infinite if it is too large, and whether the text says zero.
+pub(crate) fn parse_hexadecimal_double(text: &[u8]) -> Option<(f64, bool)> {
+    /// Exponent of the least bit of the smallest double.
+    const DOUBLE_EXPONENT_MIN: i32 = -1074;
+    let digits = digits(text, 16)?;
+    let scale = exponent(digits.rest, b'p')? - 4 * digits.behind_point;
+    // 15 digits have at least 57 bits: enough to round, and a rest below them.
+    let (head, tail) = digits.values.split_at(digits.values.len().min(15));
+    let significand = head.iter().fold(0, |n: u64, digit| n << 4 | u64::from(*digit));
+    if significand == 0 {
+        return Some((0.0, true));
+    }
+    let has_rest = tail.iter().any(|digit| *digit != 0);
+    let scale = (scale + 4 * tail.len() as i64 - 1).clamp(-EXPONENT_CLAMP, EXPONENT_CLAMP) as i32;
+    let significand = u128::from(significand << 1 | u64::from(has_rest));
+    let len = (u128::BITS - significand.leading_zeros()).cast_signed();
+    let dropped =
+        (len - f64::MANTISSA_DIGITS.cast_signed()).max(DOUBLE_EXPONENT_MIN.saturating_sub(scale)).max(0);
+    let kept = rounded_shr(significand, dropped.unsigned_abs()) as f64;
+    // Both steps are exact: what is kept has few enough bits, and no bit below the least one.
+    let power = |exponent: i32| match exponent {
+        ..-1022 => f64::from_bits(1 << (exponent - DOUBLE_EXPONENT_MIN)),
+        -1022..=1023 => f64::from_bits(((exponent + 1023) as u64) << (f64::MANTISSA_DIGITS - 1)),
+        _ => f64::INFINITY,
+    };
+    let exponent = scale.saturating_add(dropped);
+    Some((if kept == 0.0 { 0.0 } else { kept * power(exponent) }, false))
+}
+
 /// The number nearest to a fraction above 0; `None` when that is too large or is zero.
 fn nearest(mut numerator: Natural, mut denominator: Natural) -> Option<Extended> {
     // Scaled so that the quotient has 67 or 68 bits.

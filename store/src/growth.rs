@@ -4,9 +4,11 @@ use ringfort_resp::Command;
 
 use crate::{
     Name, Store, VALUE_BYTES_MAX,
+    commands::RangeQuery,
     element::{Digits, Element},
     number::parse_i64,
-    record::{LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES, Record},
+    record::{Kind, LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES, Record},
+    score::ENCODED_BYTES_MAX,
     types::{COMPACT_BYTES_MAX, Hash, Set},
 };
 
@@ -18,6 +20,10 @@ const FLOAT_BYTES_MAX: usize = 5000;
 const FRACTION_BYTES_MAX: usize = 20;
 /// Most that an element costs beside its text, compact or large.
 const ELEMENT_BYTES_MAX: u64 = 16;
+/// The same of a score or a member, beside its text twice.
+const SCORED_BYTES_MAX: u64 = 24;
+/// Entries of a range that are walked over to tell its size.
+const WALKED_MAX: usize = 1000;
 /// Most that a collection costs beside its record and elements.
 const COLLECTION_BYTES_MAX: u64 = 128;
 
@@ -74,6 +80,43 @@ impl Store {
             (Command::Incr | Command::IncrBy | Command::Decr | Command::DecrBy, [key, ..]) => {
                 pair(key, &|old| old.max(NUMBER_BYTES_MAX))
             }
+            (Command::ZAdd | Command::ZIncrBy, [key, scored @ ..]) => {
+                self.entries_growth_max(key, scored, true)
+            }
+            (
+                Command::ZUnionStore | Command::ZInterStore | Command::ZDiffStore,
+                [target, count, keys @ ..],
+            ) => {
+                let count = parse_i64(count).and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
+                let sources = keys[..count.min(keys.len())].iter().map(|key| self.scored_bytes_max(key));
+                self.scored_growth_max(
+                    target,
+                    match command {
+                        Command::ZUnionStore => sources.sum(),
+                        Command::ZInterStore => sources.min().unwrap_or(0),
+                        _ => sources.take(1).sum(),
+                    },
+                )
+            }
+            (Command::ZRangeStore, [target, source, query @ ..]) => {
+                let set =
+                    self.record_of(source).and_then(|record| record.sorted_set().ok()).unwrap_or_default();
+                let numbers = RangeQuery::parse(command, query).map_or(0..0, |query| query.numbers(set));
+                let bytes = if numbers.len() <= WALKED_MAX {
+                    let entries = set.range(numbers.clone(), false).take(numbers.len());
+                    entries.map(|(member, _)| scored_entry_bytes(1, member.encoded_len())).sum()
+                } else {
+                    self.scored_bytes_max(source)
+                };
+                self.scored_growth_max(target, bytes)
+            }
+            (Command::LMove | Command::RPopLPush, [source, target, ..]) => {
+                let list = self.record_of(source).and_then(|record| record.list().ok()).unwrap_or_default();
+                let ends = [Some(0), list.len().checked_sub(1)].map(|n| n.and_then(|n| list.nth(n)));
+                let mut digits = [Digits::default(); 2];
+                let texts = ends.iter().flatten().zip(&mut digits).map(|(end, digits)| end.text(digits));
+                texts.map(|text| self.elements_growth_max(target, &[text])).max().unwrap_or(0)
+            }
             (_, [key, elements @ ..]) if command.spec().may_need_memory() => {
                 self.elements_growth_max(key, elements)
             }
@@ -117,17 +160,52 @@ impl Store {
         COLLECTION_BYTES_MAX + members as u64 * ELEMENT_BYTES_MAX
     }
 
+    /// Most bytes of a sorted set of all that a key holds.
+    fn scored_bytes_max(&self, key: &[u8]) -> u64 {
+        let Some(record) = self.record_of(key) else { return 0 };
+        let set = record.set().map(|set| (set.len(), set.bytes_len()));
+        let (len, bytes) =
+            set.or_else(|_| record.sorted_set().map(|set| (set.len(), set.bytes_len()))).unwrap_or((0, 0));
+        scored_entry_bytes(len, bytes)
+    }
+
+    /// The same where `target` comes to hold a sorted set whose entries have at most so many bytes.
+    fn scored_growth_max(&self, target: &[u8], bytes: u64) -> u64 {
+        if bytes == 0 {
+            return 0;
+        }
+        let old_bytes = self.record_of(target).map_or(0, Record::logical_bytes);
+        let new_bytes = LOGICAL_OVERHEAD_BYTES + target.len() as u64 + COLLECTION_BYTES_MAX + bytes;
+        new_bytes.saturating_sub(old_bytes)
+    }
+
     /// The same where these elements, and maybe more that are none, come to the collection of a key.
     fn elements_growth_max(&self, key: &[u8], elements: &[&[u8]]) -> u64 {
-        let added: u64 = elements.iter().map(|text| text.len() as u64 + ELEMENT_BYTES_MAX).sum();
+        self.entries_growth_max(key, elements, false)
+    }
+
+    /// The same; `is_scored`: they are scores and members of a sorted set.
+    fn entries_growth_max(&self, key: &[u8], elements: &[&[u8]], is_scored: bool) -> u64 {
+        let cost = |text: &&[u8]| match is_scored {
+            true => 2 * text.len() as u64 + SCORED_BYTES_MAX,
+            false => text.len() as u64 + ELEMENT_BYTES_MAX,
+        };
+        let added: u64 = elements.iter().map(cost).sum();
         let new_bytes = LOGICAL_OVERHEAD_BYTES + key.len() as u64 + COLLECTION_BYTES_MAX;
         let Some(record) = self.record_of(key) else { return new_bytes + added };
         let (hash, set) = (record.hash().map_or(0, Hash::len), record.set().map_or(0, Set::len));
-        let entries = if record.is_large() { 0 } else { hash.max(set) };
+        let list = record.list().unwrap_or_default();
+        let scored = record.sorted_set().unwrap_or_default();
+        let entries = if record.is_large() { 0 } else { hash.max(set).max(list.len()).max(scored.len()) };
         let is_long = COMPACT_BYTES_MAX < record.stored().len() + added as usize;
+        let may_pass = match record.kind() {
+            Kind::List => list.becomes_large(elements.iter().map(|text| text.len()).sum()),
+            kind => self.thresholds().may_pass(kind, entries, elements),
+        };
         // What it has costs more when it becomes large.
-        let joins = entries != 0 && (is_long || self.thresholds().may_pass(record.kind(), entries, elements));
-        let grown = if joins { COLLECTION_BYTES_MAX + entries as u64 * ELEMENT_BYTES_MAX } else { 0 };
+        let joins = entries != 0 && (is_long || may_pass);
+        let again = if is_scored { scored.bytes_len() as u64 } else { 0 };
+        let grown = if joins { COLLECTION_BYTES_MAX + entries as u64 * ELEMENT_BYTES_MAX + again } else { 0 };
         // Where it has expired, another one is made.
         added + if record.expires_at_ms().is_some() { grown.max(new_bytes) } else { grown }
     }
@@ -135,6 +213,12 @@ impl Store {
     fn record_of(&self, key: &[u8]) -> Option<Record<'_>> {
         self.find(self.locate(Name::of_first(key)).ok()?, key)
     }
+}
+
+/// Most bytes of so many members of a sorted set, which have so many as they are encoded, and of their scores: large, it has all
+/// of them twice.
+fn scored_entry_bytes(len: usize, bytes: usize) -> u64 {
+    2 * (bytes + len * ENCODED_BYTES_MAX) as u64 + len as u64 * ELEMENT_BYTES_MAX
 }
 
 /// Most bytes of the text of a sum of two numbers. One with an exponent may have any number of digits.
@@ -218,6 +302,29 @@ mod tests {
             "SDIFFSTORE d u t".into(),
             format!("SADD s{}", many(0, 200)),
             "SUNIONSTORE s s t u".into(),
+            format!("RPUSH l{}", many(0, 1000)),
+            format!("RPUSH l{}", many(0, 1000)),
+            "LPUSH l x".into(),
+            "LSET l 7 a-longer-element".into(),
+            "LINSERT l BEFORE m7 x".into(),
+            "RPOPLPUSH l k".into(),
+            "LMOVE l k LEFT LEFT".into(),
+            "ZADD z 1 a 2.5 b".into(),
+            "ZADD z 0.1 a".into(),
+            "ZINCRBY z 0.1 c".into(),
+            format!("ZADD z{}", (0..60).map(|n| format!(" 0.{n} m{n}")).collect::<String>()),
+            format!("ZADD z{}", (0..100).map(|n| format!(" 0.{n} n{n}")).collect::<String>()),
+            "ZADD z 0.1 n7".into(),
+            "ZADD other 1 ".to_owned() + &"x".repeat(65),
+            "ZADD other 1 ".to_owned() + &"x".repeat(300),
+            "ZUNIONSTORE y 2 z s WEIGHTS 0.1 0.2".into(),
+            "ZUNIONSTORE y 1 other".into(),
+            "ZINTERSTORE x 2 z z".into(),
+            "ZDIFFSTORE x 2 z other".into(),
+            "ZRANGESTORE w z 3 9".into(),
+            "ZRANGESTORE w z 0 -1".into(),
+            "COPY z another-copy".into(),
+            "COPY l copy".into(),
             "COPY s another".into(),
             "COPY h other".into(),
         ] {

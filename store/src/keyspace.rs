@@ -390,14 +390,8 @@ impl Store {
     }
 
     /// Has `change` change a large collection where it stands, as a new version of it unless it says that nothing changed.
-    /// Does nothing where there is none.
-    pub(crate) fn update_large(
-        &mut self,
-        place: Place,
-        key: &[u8],
-        at: At,
-        change: impl FnOnce(&mut Body) -> bool,
-    ) {
+    /// Does nothing where there is none. The caller tells of the change.
+    pub(crate) fn update_large(&mut self, place: Place, at: At, change: impl FnOnce(&mut Body) -> bool) {
         self.before_write(place.table());
         let Some(large) = self.tables.large_mut(at) else { return };
         let old_bytes = large.logical_bytes();
@@ -405,7 +399,6 @@ impl Store {
             return;
         }
         large.stamp = self.stamp;
-        self.changes.push_written(place.name(key));
         let new_bytes = large.logical_bytes();
         self.totals.logical_bytes = self.totals.logical_bytes - old_bytes + new_bytes;
         let record = self.tables.record(at);

@@ -7,16 +7,21 @@ use twox_hash::XxHash3_64;
 use crate::{
     element::Element,
     record::{Kind, Name, digest_seed},
+    scored::Scored,
     slots::Slab,
-    tree::{ByHash, Remains, Sum, Text, Tree},
+    tree::{ByHash, ByPlace, ByScore, Remains, Sum, Text, Tree},
 };
 
 /// Deterministic cost of a large collection beside its record and elements, bytes; with the number in the record it is 128.
 const LOGICAL_BYTES: u64 = 124;
 /// Deterministic cost of a member beside its bytes: what leaves and inner nodes take for one.
 const LOGICAL_MEMBER_BYTES: u64 = 7;
+/// The same of an element of a list.
+const LOGICAL_ITEM_BYTES: u64 = 2;
 /// The same of a field.
 const LOGICAL_FIELD_BYTES: u64 = 11;
+/// The same of a member of a sorted set, whose bytes count twice, for two trees have them.
+const LOGICAL_SCORED_BYTES: u64 = 14;
 
 /// Bytes of elements that enter a digest at a time.
 const DIGEST_STEP_BYTES: usize = 4096;
@@ -25,6 +30,8 @@ const DIGEST_STEP_BYTES: usize = 4096;
 pub(crate) type Members = Tree<ByHash<()>>;
 /// The fields of a large hash, in the order of their hashes.
 pub(crate) type Fields = Tree<ByHash<Text>>;
+/// The elements of a large list.
+pub(crate) type Items = Tree<ByPlace>;
 /// The large collections of some tables, by number. Boxed, so that little is moved when there are many.
 pub(crate) type Larges = Slab<Box<Large>>;
 
@@ -41,6 +48,8 @@ pub(crate) struct Large {
 pub(crate) enum Body {
     Set(Members),
     Hash(Fields),
+    List(Items),
+    SortedSet(Scored),
 }
 
 impl Default for Body {
@@ -53,6 +62,7 @@ impl Large {
     /// Its deterministic size, bytes, beside that of its record.
     pub(crate) fn logical_bytes(&self) -> u64 {
         let Sum { len, bytes } = self.body.sum();
+        let bytes = if matches!(self.body, Body::SortedSet(_)) { 2 * bytes } else { bytes };
         LOGICAL_BYTES + bytes + len * self.body.logical_entry_bytes()
     }
 
@@ -76,6 +86,8 @@ impl Body {
         match self {
             Self::Set(_) => Kind::Set,
             Self::Hash(_) => Kind::Hash,
+            Self::List(_) => Kind::List,
+            Self::SortedSet(_) => Kind::SortedSet,
         }
     }
 
@@ -84,6 +96,8 @@ impl Body {
         match self {
             Self::Set(members) => members.sum(),
             Self::Hash(fields) => fields.sum(),
+            Self::List(items) => items.sum(),
+            Self::SortedSet(scored) => scored.sum(),
         }
     }
 
@@ -92,10 +106,12 @@ impl Body {
         match self {
             Self::Set(members) => Self::Set(members.share()),
             Self::Hash(fields) => Self::Hash(fields.share()),
+            Self::List(items) => Self::List(items.share()),
+            Self::SortedSet(scored) => Self::SortedSet(scored.share()),
         }
     }
 
-    /// Appends the elements of the entries from number `from` on, in canonical order, until the next one would make them more
+    /// Appends the elements of the entries from number `from` on, in canonical order (of a list or a sorted set its own), until the next one would make them more
     /// than `bytes_max`; one at least. Returns how many entries they are; 0: there are no more.
     pub(crate) fn write_entries(&self, from: u64, bytes_max: usize, out: &mut Vec<u8>) -> u64 {
         match self {
@@ -104,6 +120,12 @@ impl Body {
             }
             Self::Hash(fields) => {
                 write(fields.iter_at(from).map(|item| [Some(item.element), Some(item.value)]), bytes_max, out)
+            }
+            Self::List(items) => write(items.iter_at(from).map(|item| [Some(item), None]), bytes_max, out),
+            Self::SortedSet(scored) => {
+                let mut elements = scored.iter_at(from);
+                let next = || elements.next().map(|member| [Some(member), elements.next()]);
+                write(core::iter::from_fn(next), bytes_max, out)
             }
         }
     }
@@ -117,6 +139,8 @@ impl Body {
         match self {
             Self::Set(members) => members.check_invariants(),
             Self::Hash(fields) => fields.check_invariants(),
+            Self::List(items) => items.check_invariants(),
+            Self::SortedSet(scored) => scored.check_invariants(),
         }
     }
 
@@ -124,6 +148,8 @@ impl Body {
         match self {
             Self::Set(_) => LOGICAL_MEMBER_BYTES,
             Self::Hash(_) => LOGICAL_FIELD_BYTES,
+            Self::List(_) => LOGICAL_ITEM_BYTES,
+            Self::SortedSet(_) => LOGICAL_SCORED_BYTES,
         }
     }
 }
@@ -180,6 +206,8 @@ impl fmt::Debug for Digest {
 pub(crate) struct Leftovers {
     sets: Remains<ByHash<()>>,
     hashes: Remains<ByHash<Text>>,
+    lists: Remains<ByPlace>,
+    sorted_sets: Remains<ByScore>,
     is_empty: bool,
 }
 
@@ -195,12 +223,19 @@ impl Leftovers {
         match body {
             Body::Set(members) => self.sets.push(members),
             Body::Hash(fields) => self.hashes.push(fields),
+            Body::List(items) => self.lists.push(items),
+            Body::SortedSet(scored) => {
+                let (order, scores) = scored.into_trees();
+                self.sorted_sets.push(order);
+                self.hashes.push(scores);
+            }
         }
     }
 
     /// Frees a leaf; returns whether any are left.
     pub(crate) fn step(&mut self) -> bool {
-        self.is_empty = !self.sets.step() && !self.hashes.step();
+        self.is_empty =
+            !self.sets.step() && !self.hashes.step() && !self.lists.step() && !self.sorted_sets.step();
         !self.is_empty
     }
 }

@@ -9,7 +9,8 @@
 //! - [`Store::evict`], [`Store::victims`]: removal of keys to make room, proposed by the leader.
 //! - [`Store::snapshot_begin`], [`Restorer`]: the state as bytes, slot by slot, while writes go on.
 //!
-//! What is deliberately absent: databases other than 0 (`SELECT`), types other than strings, hashes and sets.
+//! What is deliberately absent: databases other than 0 (`SELECT`), types other than strings, hashes, sets, lists
+//! and sorted sets.
 
 mod apply;
 mod arena;
@@ -33,6 +34,8 @@ mod packed;
 mod reclaim;
 mod record;
 mod restore;
+mod score;
+mod scored;
 mod slots;
 mod snapshot;
 mod tree;

@@ -128,14 +128,16 @@ impl MemoryLimit {
 
     /// Its encoding, little endian: quota (8), policy (1), samples (4), LFU log factor (4), LFU decay time (4); then, unless they
     /// are the defaults, as below [`level::COLLECTIONS`](ringfort_resp::level::COLLECTIONS) they always are, the thresholds
-    /// (4 each).
+    /// (4 each); those of sorted sets, which are the last two, only when they are others than the defaults.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = self.quota_bytes.to_le_bytes().to_vec();
         bytes.push(self.policy as u8);
         let words = [self.samples, self.lfu_log_factor, self.lfu_decay_min];
-        let is_default = self.thresholds == Thresholds::default();
-        let thresholds = if is_default { None } else { Some(self.thresholds.to_words()) };
-        let words = words.into_iter().chain(thresholds.into_iter().flatten());
+        let (first, last) = self.thresholds.to_words();
+        let (default_first, default_last) = Thresholds::default().to_words();
+        let last = if last == default_last { &[][..] } else { &last };
+        let first = if first == default_first && last.is_empty() { &[][..] } else { &first };
+        let words = words.iter().chain(first).chain(last).copied();
         bytes.extend(words.flat_map(u32::to_le_bytes));
         bytes
     }
@@ -155,7 +157,12 @@ impl MemoryLimit {
             lfu_decay_min,
             thresholds: match thresholds {
                 [] => Thresholds::default(),
-                words => Thresholds::from_words(words.try_into().ok()?),
+                words => {
+                    let (first, last) = words.split_first_chunk()?;
+                    let defaults = Thresholds::default().to_words().1;
+                    let last = if last.is_empty() { defaults } else { last.try_into().ok()? };
+                    Thresholds::from_words(*first, last)
+                }
             },
         })
     }
@@ -290,10 +297,15 @@ mod tests {
                 thresholds: Thresholds { hash_entries: 1, set_value_bytes: 2, ..Default::default() },
                 ..limit
             };
-            assert_eq!(MemoryLimit::decode(&limit.encode()), Some(limit));
+            assert_eq!((MemoryLimit::decode(&limit.encode()), limit.encode().len()), (Some(limit), 41));
+            let limit = MemoryLimit {
+                thresholds: Thresholds { sorted_set_entries: 3, ..Default::default() },
+                ..limit
+            };
+            assert_eq!((MemoryLimit::decode(&limit.encode()), limit.encode().len()), (Some(limit), 49));
         }
         assert_eq!(Policy::parse("allkeys"), None);
-        for len in (0..50).filter(|len| ![21, 41].contains(len)) {
+        for len in (0..60).filter(|len| ![21, 41, 49].contains(len)) {
             assert_eq!(MemoryLimit::decode(&vec![0; len]), None, "{len} bytes");
         }
         assert_eq!(MemoryLimit::decode(&[9; 21]), None);

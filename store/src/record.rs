@@ -11,7 +11,7 @@ use crate::{
     element::Malformed,
     large::{Body, Large, Larges},
     packed::{Packed, SHARED_BYTES_MIN},
-    types::{Hash, Set, integer},
+    types::{Hash, List, Set, SortedSet, integer},
 };
 
 /// Seed of the key hash: fixed, because digests and snapshots order by it on every replica.
@@ -64,13 +64,14 @@ pub struct Name<'a> {
     pub database: u8,
 }
 
-/// What a record holds. The numbers are part of the formats of records and snapshots; 1, 3 and 5 are kept for lists, sorted sets
-/// and streams.
+/// What a record holds. The numbers are part of the formats of records and snapshots; 5 is kept for streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
     String = 0,
+    List = 1,
     Set = 2,
+    SortedSet = 3,
     Hash = 4,
     /// A set whose members are integers, in ascending order.
     Integers = 6,
@@ -79,7 +80,9 @@ pub(crate) enum Kind {
 impl Kind {
     /// The kind of a number.
     pub(crate) fn from_bits(bits: u8) -> Option<Self> {
-        [Self::String, Self::Set, Self::Hash, Self::Integers].into_iter().find(|kind| *kind as u8 == bits)
+        [Self::String, Self::List, Self::Set, Self::SortedSet, Self::Hash, Self::Integers]
+            .into_iter()
+            .find(|kind| *kind as u8 == bits)
     }
 
     /// Checks the value of a record that somebody else wrote, and that is not large.
@@ -89,8 +92,9 @@ impl Kind {
     pub(crate) fn check(self, value: &[u8]) -> Result<(), Malformed> {
         match self {
             Self::String => Ok(()),
-            Self::Set => Run::check(value, 1).map(drop),
+            Self::List | Self::Set => Run::check(value, 1).map(drop),
             Self::Hash => Run::check(value, 2).map(drop),
+            Self::SortedSet => SortedSet::check(value),
             Self::Integers => {
                 let numbers: Option<Vec<i64>> = Run::check(value, 1)?.elements().map(integer).collect();
                 let is_in_order = numbers.is_some_and(|numbers| numbers.is_sorted_by(|a, b| a < b));
@@ -103,8 +107,10 @@ impl Kind {
     pub(crate) fn type_name(self) -> &'static str {
         match self {
             Self::String => "string",
+            Self::List => "list",
             Self::Set | Self::Integers => "set",
             Self::Hash => "hash",
+            Self::SortedSet => "zset",
         }
     }
 }
@@ -419,6 +425,30 @@ impl<'a> Record<'a> {
         match (self.kind(), self.large().map(|large| &large.body)) {
             (Kind::Set | Kind::Integers, None) => Ok(Set::compact(Run::new(self.stored()))),
             (_, Some(Body::Set(members))) => Ok(Set::large(members)),
+            _ => Err(WrongType),
+        }
+    }
+
+    /// A list.
+    ///
+    /// # Errors
+    /// It is none.
+    pub(crate) fn list(self) -> Result<List<'a>, WrongType> {
+        match (self.kind(), self.large().map(|large| &large.body)) {
+            (Kind::List, None) => Ok(List::compact(Run::new(self.stored()))),
+            (_, Some(Body::List(items))) => Ok(List::large(items)),
+            _ => Err(WrongType),
+        }
+    }
+
+    /// A sorted set.
+    ///
+    /// # Errors
+    /// It is none.
+    pub(crate) fn sorted_set(self) -> Result<SortedSet<'a>, WrongType> {
+        match (self.kind(), self.large().map(|large| &large.body)) {
+            (Kind::SortedSet, None) => Ok(SortedSet::compact(Run::new(self.stored()))),
+            (_, Some(Body::SortedSet(scored))) => Ok(SortedSet::large(scored)),
             _ => Err(WrongType),
         }
     }

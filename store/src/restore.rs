@@ -301,7 +301,10 @@ mod tests {
         Thresholds,
         commands::testing::Session,
         element::Element,
-        types::{HashMut, SetMut},
+        large::{Body, Large},
+        score,
+        tree::Appender,
+        types::{HashMut, ListMut, SetMut, SortedSetMut},
     };
 
     const LAST: u16 = 16383;
@@ -317,6 +320,7 @@ mod tests {
                 add(&mut session.store, name, first..first + n);
             }
         }
+        add_lists(&mut session.store, [&b"l"[..], b"{t}l"], &[b"first", b"10", b"first"]);
         let mut bytes = Vec::new();
         session.store.snapshot_begin(3);
         assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
@@ -330,6 +334,8 @@ mod tests {
         set_integers: 0,
         set_entries: 0,
         set_value_bytes: 0,
+        sorted_set_entries: 0,
+        sorted_set_value_bytes: 0,
     };
 
     /// Makes a set of integers and a hash with each of them.
@@ -343,6 +349,30 @@ mod tests {
         let place = store.locate(Name { key: &key, ..name }).unwrap();
         let fill = |hash: &mut HashMut| Ok(elements().filter(|field| hash.insert(*field, *field)).count());
         store.edit(place, &key, fill).unwrap();
+        let key = [name.key, b"z"].concat();
+        let place = store.locate(Name { key: &key, ..name }).unwrap();
+        let score = |member: Element<'_>| Some(-score::of(member) / 8.0);
+        let fill = |set: &mut SortedSetMut| {
+            elements().for_each(|member| set.update(member, |_| score(member)));
+            Ok(())
+        };
+        store.edit(place, &key, fill).unwrap();
+    }
+
+    /// Makes a compact list and a large one.
+    fn add_lists(store: &mut Store, [compact, large]: [&[u8]; 2], texts: &[&[u8]]) {
+        let place = store.locate(Name::of_first(compact)).unwrap();
+        let mut items = Appender::default();
+        let fill = |list: &mut ListMut| {
+            for (n, text) in texts.iter().enumerate() {
+                list.insert(n, Element::new(text));
+                items.push(Element::new(text));
+            }
+            Ok(())
+        };
+        store.edit(place, compact, fill).unwrap();
+        let place = store.locate(Name::of_first(large)).unwrap();
+        store.put_large(place, None, large, Large { stamp: 7, body: Body::List(items.finish()) }, Some(9));
     }
 
     fn restore(bytes: &[u8]) -> Result<Store, RestoreError> {
@@ -424,6 +454,16 @@ mod tests {
         // Hashes: a field without a value, and one with it.
         assert!(!with(4, 4, &[1, 0, 1, b'x']));
         assert!(with(4, 6, &[1, 0, 1, b'x', 1, b'y']));
+        // Lists: no element, and the same one twice.
+        assert!(!with(1, 2, &[0, 0]));
+        assert!(with(1, 6, &[2, 0, 1, b'x', 1, b'x']));
+        // Sorted sets: no score, one that is none, one; members in order, out of it, and twice.
+        assert!(!with(3, 4, &[1, 0, 1, b'x']));
+        assert!(!with(3, 6, &[1, 0, 1, b'x', 1, 0x40]) && !with(3, 7, &[1, 0, 1, b'x', 2, 0x7f, 0xf8]));
+        assert!(with(3, 6, &[1, 0, 1, b'x', 1, b'1']));
+        assert!(with(3, 10, &[2, 0, 1, b'x', 1, b'1', 1, b'y', 1, b'1']));
+        assert!(!with(3, 10, &[2, 0, 1, b'y', 1, b'1', 1, b'x', 1, b'1']));
+        assert!(!with(3, 10, &[2, 0, 1, b'x', 1, b'1', 1, b'x', 1, b'2']));
         // Large ones: no entry, one, the same twice, a part that is too long; strings and integers are none.
         let stamp = [7; 8];
         let parts = |kind, parts: &[u8]| with(IN_PARTS | kind, 0, &[&stamp, parts].concat());
@@ -432,6 +472,10 @@ mod tests {
         assert!(!parts(2, &[4, 0, 0, 0, 1, b'x', 1, b'x']));
         assert!(!parts(4, &[2, 0, 0, 0, 1, b'x']));
         assert!(!parts(4, &[0xff, 0xff, 0xff, 0xff]));
+        assert!(!parts(1, &[0, 0, 0, 0]));
+        assert!(parts(1, &[4, 0, 0, 0, 1, b'x', 1, b'x', 0, 0, 0, 0]));
+        assert!(parts(3, &[4, 0, 0, 0, 1, b'x', 1, b'1', 0, 0, 0, 0]));
+        assert!(!parts(3, &[8, 0, 0, 0, 1, b'x', 1, b'1', 1, b'x', 1, b'2', 0, 0, 0, 0]));
         assert!(!parts(0, &[]) && !parts(6, &[]));
     }
 

@@ -5,11 +5,12 @@
 //!          /   |   \
 //!      inner inner inner
 //!      / | \  ...
-//!  leaf leaf leaf             a run of bytes of up to 2 KiB, or a single entry
+//!  leaf leaf leaf             a run of bytes of up to 2 or 4 KiB, or a single entry
 //! ```
 //!
 //! - [`Tree::share`] takes the whole content in no time; afterwards a change copies the nodes on its way, and no others.
-//! - What an entry is and where it stands is up to an [`Order`]. There is one so far: [`ByHash`], for sets and hashes.
+//! - What an entry is and where it stands is up to an [`Order`]. There are three: [`ByHash`], for sets and hashes,
+//!   [`ByPlace`], for lists, and [`ByScore`], for sorted sets.
 //! - Number and bytes of the entries are kept in the inner nodes, so the n-th entry is found as fast as any.
 //! - Nothing that can be observed depends on where leaves begin, hence not on the history either.
 //! - A tree that is no longer needed is taken apart by [`Remains`], a leaf at a time. Dropped in place, a large one would
@@ -17,20 +18,26 @@
 
 mod build;
 mod by_hash;
+mod by_place;
+mod by_score;
 mod free;
 mod leaf;
 mod node;
+mod row;
 #[cfg(test)]
 mod tests;
 mod walk;
 
 use core::fmt;
 
-pub(crate) use by_hash::{Builder, ByHash, Iter, Text, Value};
+pub(crate) use by_hash::{Builder, ByHash, Iter, OutOfOrder, Text, Value};
+pub(crate) use by_place::ByPlace;
+pub(crate) use by_score::{ByScore, Cut, place_of};
 pub(crate) use free::Remains;
 pub(crate) use leaf::Leaf;
 pub(crate) use node::Sum;
 use node::{Child, Inner, Node, Path, Siblings};
+pub(crate) use row::{Appender, Forward, InRow, Reversed};
 
 /// An order of entries, and their form within a leaf.
 ///
@@ -137,6 +144,24 @@ impl<O: Order> Tree<O> {
             self.root = Child::above(all).1;
         }
         self.lower_root();
+    }
+
+    /// Has `cut` take an entry of so many bytes out of the leaf at the end of a path.
+    fn remove_entry(&mut self, path: &Path, bytes: usize, cut: impl FnOnce(&mut Leaf)) {
+        let old = Sum { len: 1, bytes: bytes as u64 };
+        let left = self.leaf(path).content().len() - bytes;
+        if O::JOINED_BYTES_MAX < left as u64 {
+            return cut(self.leaf_mut(path, Sum::default(), old));
+        }
+        self.edit(path, |leaf, sum| {
+            *sum -= old;
+            if sum.len == 0 {
+                *leaf = Leaf::default();
+            } else {
+                cut(leaf);
+            }
+            Vec::new()
+        });
     }
 
     /// Does without a root of one child or none.

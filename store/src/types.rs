@@ -1,5 +1,5 @@
-//! The types of collections. Each has a side that reads ([`Set`], [`Hash`]) and one that writes ([`SetMut`], [`HashMut`]), over
-//! both forms: *compact* as long as Redis would say `listpack` or `intset`, *large* beyond.
+//! The types of collections. Each has a side that reads ([`Set`], [`Hash`], [`List`], [`SortedSet`]) and one that writes
+//! ([`SetMut`], [`HashMut`], [`ListMut`], [`SortedSetMut`]), over both forms: *compact* as long as Redis would say `listpack` or `intset`, *large* beyond.
 //!
 //! ```text
 //! let hash = reader.get(key)?.map(Record::hash).transpose()?;             // or store.touch(place, key, now_ms)
@@ -9,7 +9,9 @@
 //! ```
 
 mod hash;
+mod list;
 mod set;
+mod sorted_set;
 
 use crate::{
     compact::{ENTRIES_MAX, Run, RunBuf},
@@ -20,8 +22,10 @@ use crate::{
     tree::{Builder, ByHash, Tree, Value},
 };
 
-pub(crate) use hash::{Hash, HashMut};
+pub(crate) use hash::{Hash, HashIter, HashMut};
+pub(crate) use list::{List, ListMut};
 pub(crate) use set::{Set, SetMut, integer};
+pub(crate) use sorted_set::{SortedSet, SortedSetMut};
 
 /// Longest compact collection, bytes, whatever the thresholds say: each change copies it.
 pub(crate) const COMPACT_BYTES_MAX: usize = 1 << 20;
@@ -43,6 +47,10 @@ pub struct Thresholds {
     pub set_entries: u32,
     /// `set-max-listpack-value`: longest member, bytes.
     pub set_value_bytes: u32,
+    /// `zset-max-listpack-entries`: most members of a sorted set.
+    pub sorted_set_entries: u32,
+    /// `zset-max-listpack-value`: longest member, bytes.
+    pub sorted_set_value_bytes: u32,
 }
 
 impl Default for Thresholds {
@@ -53,21 +61,33 @@ impl Default for Thresholds {
             set_integers: 512,
             set_entries: 128,
             set_value_bytes: 64,
+            sorted_set_entries: 128,
+            sorted_set_value_bytes: 64,
         }
     }
 }
 
 impl Thresholds {
-    /// Its numbers in the order of the fields.
-    pub(crate) fn to_words(self) -> [u32; 5] {
-        let Self { hash_entries, hash_value_bytes, set_integers, set_entries, set_value_bytes } = self;
-        [hash_entries, hash_value_bytes, set_integers, set_entries, set_value_bytes]
+    /// Its numbers: those of hashes and sets, then those of sorted sets.
+    pub(crate) fn to_words(self) -> ([u32; 5], [u32; 2]) {
+        let Self { hash_entries, hash_value_bytes, set_integers, set_entries, set_value_bytes, .. } = self;
+        let words = [hash_entries, hash_value_bytes, set_integers, set_entries, set_value_bytes];
+        (words, [self.sorted_set_entries, self.sorted_set_value_bytes])
     }
 
     /// The thresholds of these numbers.
-    pub(crate) fn from_words(words: [u32; 5]) -> Self {
+    pub(crate) fn from_words(words: [u32; 5], sorted_sets: [u32; 2]) -> Self {
         let [hash_entries, hash_value_bytes, set_integers, set_entries, set_value_bytes] = words;
-        Self { hash_entries, hash_value_bytes, set_integers, set_entries, set_value_bytes }
+        let [sorted_set_entries, sorted_set_value_bytes] = sorted_sets;
+        Self {
+            hash_entries,
+            hash_value_bytes,
+            set_integers,
+            set_entries,
+            set_value_bytes,
+            sorted_set_entries,
+            sorted_set_value_bytes,
+        }
     }
 
     /// Whether a compact collection of so many entries may become large by these elements.
@@ -77,7 +97,8 @@ impl Thresholds {
             Kind::Integers if elements.iter().all(|text| parse_i64(text).is_some()) => {
                 (self.set_integers, elements.len(), u32::MAX)
             }
-            Kind::Set | Kind::Integers | Kind::String => {
+            Kind::SortedSet => (self.sorted_set_entries, elements.len() / 2, self.sorted_set_value_bytes),
+            Kind::Set | Kind::Integers | Kind::String | Kind::List => {
                 (self.set_entries, elements.len(), self.set_value_bytes)
             }
         };

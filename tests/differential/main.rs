@@ -56,6 +56,7 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("memory usage", "another size: compared by whether there is one"),
     ("object encoding, refcount", "Redis remembers how a value came about: compared right after a SET"),
     ("object freq, idletime, help", "depend on time, policy and version. Not sent"),
+    ("lrem and lpos with -2^63", "7.2 refuses it, 7.0.15 does not. Not sent"),
     (
         "dbsize, cluster countkeysinslot",
         "Redis counts expired keys until it meets them: every key is read before",

@@ -29,6 +29,10 @@ pub const SET_MAX_INTSET_ENTRIES: &str = "set-max-intset-entries";
 pub const SET_MAX_LISTPACK_ENTRIES: &str = "set-max-listpack-entries";
 /// Longest member of a compact set, bytes.
 pub const SET_MAX_LISTPACK_VALUE: &str = "set-max-listpack-value";
+/// Most members of a compact sorted set.
+pub const ZSET_MAX_LISTPACK_ENTRIES: &str = "zset-max-listpack-entries";
+/// Longest member of a compact sorted set, bytes.
+pub const ZSET_MAX_LISTPACK_VALUE: &str = "zset-max-listpack-value";
 /// Age up to which a follower answers reads of READONLY clients at once, ms; 0: each asks the leader.
 pub const REPLICA_MAX_STALENESS_MS: &str = "replica-max-staleness-ms";
 /// Password of the user `default`; empty = none.

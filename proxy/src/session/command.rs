@@ -79,12 +79,12 @@ fn keys(args: Args<'_>, with_flags: bool, out: &mut ReplyWriter<'_>) -> Outcome 
     if !spec.is_arity_ok(argc) {
         return Err("ERR Invalid number of arguments specified for command".to_owned());
     }
-    let keys = spec.keys(argc, |i| args.get(2 + i));
-    if keys.len() == 0 {
+    let keys: Vec<_> = spec.keys(argc, |i| args.get(2 + i)).collect();
+    if keys.is_empty() {
         return Err("ERR Invalid arguments specified for command".to_owned());
     }
     out.array(keys.len());
-    for (nth, i) in keys.enumerate() {
+    for (nth, i) in keys.into_iter().enumerate() {
         if with_flags {
             out.array(2);
         }

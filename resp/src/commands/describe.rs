@@ -19,6 +19,10 @@ pub fn write_command_info(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
     out.set(spec.key_flags.len());
     match spec.key_flags {
         [only] => write_key_spec(spec, only, spec.keys, out),
+        [target, counted] if spec.keys.count != 0 => {
+            write_key_spec(spec, target, Keys { count: 0, ..spec.keys }, out);
+            write_key_spec(spec, counted, Keys { count: spec.keys.count, ..Keys::NONE }, out);
+        }
         several => {
             for (nth, (flags, first)) in several.iter().zip(spec.keys.first..).enumerate() {
                 let last = if nth + 1 < several.len() { first.cast_signed() } else { spec.keys.last };

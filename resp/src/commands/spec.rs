@@ -1,6 +1,6 @@
 //! One row of the table, and the builder that writes rows.
 
-use core::iter::StepBy;
+use core::iter::{Chain, StepBy};
 use core::ops::Range;
 
 use super::Command;
@@ -31,10 +31,13 @@ pub struct Keys {
     pub last: i16,
     /// Distance from one key to the next.
     pub step: u16,
-    /// The argument that says how many keys stand behind it; 0: the others say where the keys are, and else they are 0, as
-    /// in Redis.
+    /// The argument that says how many keys stand behind it; 0: the others say where the keys are. Else those are 0, as in
+    /// Redis, or tell of the one key that stands before it.
     pub count: u16,
 }
+
+/// Indexes of keys, ascending: a key by itself, and those that stand at equal distances.
+pub type KeyIndexes = Chain<core::option::IntoIter<usize>, StepBy<Range<usize>>>;
 
 impl Keys {
     /// A command without keys.
@@ -42,7 +45,7 @@ impl Keys {
 
     /// Indexes of the keys among `argc` arguments (the name included), ascending; none is `argc` or above. `arg`: the
     /// argument of an index. A number of keys that is none, or more than there are, leaves none.
-    fn indexes<'a>(self, argc: usize, arg: impl FnOnce(usize) -> &'a [u8]) -> StepBy<Range<usize>> {
+    fn indexes<'a>(self, argc: usize, arg: impl FnOnce(usize) -> &'a [u8]) -> KeyIndexes {
         let range = if self.count != 0 {
             let first = usize::from(self.count) + 1;
             let count = if first <= argc { parse_i64(arg(first - 1)) } else { None };
@@ -55,7 +58,9 @@ impl Keys {
         } else {
             0..0
         };
-        range.step_by(usize::from(self.step.max(1)))
+        let target = usize::from(self.first);
+        let target = (self.count != 0 && (1..argc).contains(&target)).then_some(target);
+        target.into_iter().chain(range.step_by(usize::from(self.step.max(1))))
     }
 }
 
@@ -185,6 +190,16 @@ impl CommandSpec {
         self
     }
 
+    /// Its first key is the first argument; the next one says how many others stand behind it.
+    pub(super) const fn target_and_counted_keys(
+        mut self,
+        flags: &'static [&'static [&'static str]; 2],
+    ) -> Self {
+        self.keys = Keys { first: 1, last: 1, step: 1, count: 2 };
+        self.key_flags = flags;
+        self
+    }
+
     /// Came with this feature level.
     pub(super) const fn level(mut self, level: u16) -> Self {
         self.feature_level = level;
@@ -258,7 +273,7 @@ impl CommandSpec {
 
     /// Indexes of its keys among `argc` arguments (the name included), ascending; none is `argc` or above. `arg`: the
     /// argument of an index, for commands that say how many keys they have.
-    pub fn keys<'a>(&self, argc: usize, arg: impl FnOnce(usize) -> &'a [u8]) -> StepBy<Range<usize>> {
+    pub fn keys<'a>(&self, argc: usize, arg: impl FnOnce(usize) -> &'a [u8]) -> KeyIndexes {
         self.keys.indexes(argc, arg)
     }
 

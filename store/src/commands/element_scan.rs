@@ -1,10 +1,10 @@
-//! HSCAN and SSCAN.
+//! HSCAN, SSCAN and ZSCAN.
 //!
 //! The cursor of a large collection is one more than the position of the last element, its position being the first 53 bits of
 //! its hash: as many as JavaScript's numbers hold exactly. It depends on the element alone, so it stays good whatever happens
 //! to others, to the leader, or to the process. A compact collection comes at once, as in Redis.
 
-use ringfort_resp::{Command, Glob, ReplyWriter, ScanArgs, ScanError};
+use ringfort_resp::{Command, DoubleText, Glob, ReplyWriter, ScanArgs, ScanError};
 
 use super::{
     Done,
@@ -15,15 +15,27 @@ use crate::{
     element::{Digits, Element},
     error::CommandError,
     keyspace::Reader,
+    score,
 };
 
 /// Bits of a hash that are no part of a position.
 const POSITION_SHIFT: u32 = u64::BITS - 53;
 
-/// An element, and the value behind it if it is a field.
-type Entry<'a> = (Element<'a>, Option<Element<'a>>);
+/// An element, and what stands behind it.
+type Entry<'a> = (Element<'a>, Behind<'a>);
 
-/// `HSCAN key cursor [MATCH pattern] [COUNT count]`, `SSCAN` with the same arguments: the next cursor, and some elements.
+/// What stands behind an element.
+#[derive(Debug, Clone, Copy)]
+enum Behind<'a> {
+    /// Nothing: it is a member of a set.
+    Nothing,
+    /// The value of a field.
+    Value(Element<'a>),
+    /// The score of a member, which is a string here.
+    Score(f64),
+}
+
+/// `HSCAN key cursor [MATCH pattern] [COUNT count]`, `SSCAN` and `ZSCAN` with the same arguments: the next cursor, and some elements.
 pub(super) fn scan(
     reader: &mut Reader<'_>,
     command: Command,
@@ -43,12 +55,17 @@ pub(super) fn scan(
     if command == Command::HScan {
         let hash = record.hash()?;
         let args = args?;
-        let entries = hash.iter_from(start(&args)).map(|(field, value)| (field, Some(value)));
+        let entries = hash.iter_from(start(&args)).map(|(field, value)| (field, Behind::Value(value)));
         write_batch(&args, hash.is_large(), entries, reply)
+    } else if command == Command::ZScan {
+        let set = record.sorted_set()?;
+        let args = args?;
+        let entries = set.iter_from(start(&args)).map(|(member, score)| (member, Behind::Score(score)));
+        write_batch(&args, set.is_large(), entries, reply)
     } else {
         let set = record.set()?;
         let args = args?;
-        let entries = set.iter_from(start(&args)).map(|member| (member, None));
+        let entries = set.iter_from(start(&args)).map(|member| (member, Behind::Nothing));
         write_batch(&args, set.is_large(), entries, reply)
     }
 }
@@ -74,7 +91,12 @@ fn write_batch<'a>(
     let (mut found, mut bytes, mut next) = (Vec::new(), 0, 0);
     for (element, value) in entries {
         let behind = (element.hash() >> POSITION_SHIFT) + 1;
-        let entry_bytes = element.encoded_len() + value.map_or(0, |value| value.encoded_len());
+        let value_bytes = match value {
+            Behind::Nothing => 0,
+            Behind::Value(value) => value.encoded_len(),
+            Behind::Score(_) => score::ENCODED_BYTES_MAX,
+        };
+        let entry_bytes = element.encoded_len() + value_bytes;
         let is_full = !found.is_empty() && SCAN_BYTES_MAX < bytes + entry_bytes;
         if is_large && next != behind && (left == 0 || is_full) {
             return write(next, &found, reply);
@@ -90,14 +112,20 @@ fn write_batch<'a>(
 }
 
 fn write(next: u64, found: &[Entry<'_>], reply: &mut ReplyWriter<'_>) -> Done {
-    let elements = found.iter().flat_map(|(element, value)| [Some(*element), *value]).flatten();
-    let len = elements.clone().count();
+    let is_alone = found.iter().all(|(_, behind)| matches!(behind, Behind::Nothing));
     let head = |reply: &mut ReplyWriter<'_>| {
         reply.array(2);
         reply.bulk(next.to_string().as_bytes());
-        reply.array(len);
+        reply.array(if is_alone { found.len() } else { 2 * found.len() });
     };
-    write_all(reply, head, elements, write_element)
+    write_all(reply, head, found.iter(), |(element, behind), reply| {
+        write_element(*element, reply);
+        match behind {
+            Behind::Nothing => {}
+            Behind::Value(value) => write_element(*value, reply),
+            Behind::Score(score) => reply.bulk(DoubleText::new(*score).as_bytes()),
+        }
+    })
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! What the commands of all collections share: elements in a reply, and random ones.
 
-use ringfort_resp::ReplyWriter;
+use ringfort_resp::{Protocol, ReplyWriter};
 
-use super::Done;
+use super::{Done, is_option};
 use crate::{
     REPLY_BYTES_MAX,
     element::{Digits, Element},
@@ -122,6 +122,139 @@ impl Wanted {
         let is_too_much = REPLY_BYTES_MAX / REPLY_ELEMENT_BYTES_MIN < count || max < count;
         if is_too_much { Err(CommandError::ElementsTooLong) } else { Ok(count) }
     }
+}
+
+/// What HRANDFIELD and ZRANDMEMBER are asked for behind the key.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RandomPairs {
+    /// `None`: one element, by itself.
+    wanted: Option<Wanted>,
+    /// Whether what stands behind an element comes with it.
+    has_values: bool,
+}
+
+impl RandomPairs {
+    /// Reads `[count [OPTION]]`.
+    ///
+    /// # Errors
+    /// It is anything else, or more than any reply could hold.
+    pub(super) fn parse(options: &[&[u8]], name: &str) -> Result<Self, CommandError> {
+        let wanted = options.first().map(|count| Wanted::parse(count)).transpose()?;
+        let has_values = match options {
+            [] | [_] => false,
+            [_, option] if is_option(option, name) => true,
+            _ => return Err(CommandError::Syntax),
+        };
+        if let Some(Wanted::Distinct(count) | Wanted::Repeated(count)) = wanted
+            && has_values
+            && ((i64::MAX / 2) as usize) < count
+        {
+            return Err(CommandError::OutOfRange);
+        }
+        Ok(Self { wanted, has_values })
+    }
+
+    /// Draws from a collection and writes the reply. For the arguments see [`entries_at`].
+    pub(super) fn write<'a, V: Copy>(
+        self,
+        mut random: u64,
+        len: usize,
+        nth: impl Fn(usize) -> Option<(Element<'a>, V)>,
+        all: impl Iterator<Item = (Element<'a>, V)>,
+        write_value: impl Fn(V, &mut ReplyWriter<'_>),
+        reply: &mut ReplyWriter<'_>,
+    ) -> Done {
+        let Some(wanted) = self.wanted else {
+            let entry = nth(random_below(&mut random, len));
+            write_optional(entry.map(|(element, _)| element), reply);
+            return Ok(());
+        };
+        let count = wanted.count(len)?;
+        let shape = Shape::new(self.has_values, reply);
+        let head = |reply: &mut ReplyWriter<'_>| shape.write_head(count, reply);
+        let write = |entry, reply: &mut ReplyWriter<'_>| shape.write(entry, &write_value, reply);
+        match wanted {
+            Wanted::Distinct(_) => {
+                let numbers = distinct(&mut random, len, count);
+                write_all(reply, head, entries_at(numbers, len, nth, all), write)
+            }
+            Wanted::Repeated(_) => {
+                let entries = repeated(&mut random, len, count, nth, all);
+                write_all(reply, head, entries.into_iter(), write)
+            }
+        }
+    }
+}
+
+/// How elements are written that have something behind them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shape {
+    /// Without it.
+    Alone,
+    /// Element, value, element, value, ...
+    Flat,
+    /// Each with its value in an array of its own.
+    Paired,
+}
+
+impl Shape {
+    /// What a client gets that asked for values, or did not.
+    pub(super) fn new(has_values: bool, reply: &ReplyWriter<'_>) -> Self {
+        match (has_values, reply.protocol()) {
+            (false, _) => Self::Alone,
+            (true, Protocol::Resp2) => Self::Flat,
+            (true, Protocol::Resp3) => Self::Paired,
+        }
+    }
+
+    /// Writes what stands before so many entries.
+    pub(super) fn write_head(self, count: usize, reply: &mut ReplyWriter<'_>) {
+        reply.array(if self == Self::Flat { 2 * count } else { count });
+    }
+
+    /// Writes an entry.
+    pub(super) fn write<V>(
+        self,
+        (element, value): (Element<'_>, V),
+        write_value: impl Fn(V, &mut ReplyWriter<'_>),
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        if self == Self::Paired {
+            reply.array(2);
+        }
+        write_element(element, reply);
+        if self != Self::Alone {
+            write_value(value, reply);
+        }
+    }
+}
+
+/// Reads what LMPOP and ZMPOP are asked for: `numkeys key [key ...] END [COUNT count]`. Returns the keys, the end and the count.
+///
+/// # Errors
+/// It is anything else.
+pub(super) fn parse_several<'a, 'b, E>(
+    args: &'a [&'b [u8]],
+    name: &'static str,
+    parse_end: impl FnOnce(&[u8]) -> Result<E, CommandError>,
+) -> Result<(&'a [&'b [u8]], E, usize), CommandError> {
+    let positive = |number, error| {
+        parse_i64(number).and_then(|n| usize::try_from(n).ok()).filter(|n| *n != 0).ok_or(error)
+    };
+    let [keys_len, rest @ ..] = args else { return Err(CommandError::Arity(name)) };
+    let keys_len = positive(keys_len, CommandError::NoKeys)?;
+    let (keys, options) = rest.split_at_checked(keys_len).ok_or(CommandError::Syntax)?;
+    let [end, options @ ..] = options else { return Err(CommandError::Syntax) };
+    let end = parse_end(end)?;
+    let count = match options {
+        [] => 1,
+        [name, count, rest @ ..] if is_option(name, "count") => {
+            let count = positive(count, CommandError::CountZero)?;
+            if rest.is_empty() { count } else { return Err(CommandError::Syntax) }
+        }
+        _ => return Err(CommandError::Syntax),
+    };
+    Ok((keys, end, count))
 }
 
 /// One of the numbers below `len`, each as likely as any other.

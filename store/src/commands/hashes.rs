@@ -1,15 +1,11 @@
 //! Hashes: HSET, HGET and their kin. HSCAN has a file of its own.
 
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
     Done,
-    elements::{
-        Wanted, check_reply_len, distinct, entries_at, random_below, repeated, write_all, write_element,
-        write_optional,
-    },
+    elements::{RandomPairs, check_reply_len, write_all, write_element, write_optional},
     float::add,
-    is_option,
 };
 use crate::{
     Store,
@@ -69,52 +65,12 @@ pub(super) fn read(
 /// `HRANDFIELD key [count [WITHVALUES]]`.
 pub(super) fn hrandfield(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, options @ ..] = args else { return Err(CommandError::Arity("hrandfield")) };
-    let wanted = options.first().map(|count| Wanted::parse(count)).transpose()?;
-    let has_values = match options {
-        [] | [_] => false,
-        [_, option] if is_option(option, "withvalues") => true,
-        _ => return Err(CommandError::Syntax),
-    };
-    if let Some(Wanted::Distinct(count) | Wanted::Repeated(count)) = wanted
-        && has_values
-        && ((i64::MAX / 2) as usize) < count
-    {
-        return Err(CommandError::OutOfRange);
-    }
+    let random = RandomPairs::parse(options, "withvalues")?;
     let hash = find(reader, key)?;
     if !reader.expired.is_empty() {
         return Ok(());
     }
-    let (mut random, len) = (reader.random(), hash.len());
-    let nth = |n| hash.nth(n);
-    let Some(wanted) = wanted else {
-        let entry = nth(random_below(&mut random, len));
-        write_optional(entry.map(|(field, _)| field), reply);
-        return Ok(());
-    };
-    let count = wanted.count(len)?;
-    let is_paired = has_values && reply.protocol() == Protocol::Resp3;
-    let head =
-        |reply: &mut ReplyWriter<'_>| reply.array(if has_values && !is_paired { 2 * count } else { count });
-    let write = |(field, value): (Element<'_>, Element<'_>), reply: &mut ReplyWriter<'_>| {
-        if is_paired {
-            reply.array(2);
-        }
-        write_element(field, reply);
-        if has_values {
-            write_element(value, reply);
-        }
-    };
-    match wanted {
-        Wanted::Distinct(_) => {
-            let numbers = distinct(&mut random, len, count);
-            write_all(reply, head, entries_at(numbers, len, nth, hash.iter()), write)
-        }
-        Wanted::Repeated(_) => {
-            let entries = repeated(&mut random, len, count, nth, hash.iter());
-            write_all(reply, head, entries.into_iter(), write)
-        }
-    }
+    random.write(reader.random(), hash.len(), |n| hash.nth(n), hash.iter(), write_element, reply)
 }
 
 /// `HSET key field value [field value ...]`: how many of the fields are new. `HMSET` with the same arguments: OK.

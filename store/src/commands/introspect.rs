@@ -67,7 +67,9 @@ fn encoding(record: Record<'_>) -> &'static str {
         (Kind::String, value) if value.len() <= EMBSTR_BYTES_MAX => "embstr",
         (Kind::String, _) => "raw",
         (Kind::Set | Kind::Hash, _) if record.is_large() => "hashtable",
-        (Kind::Set | Kind::Hash, _) => "listpack",
+        (Kind::List, _) if record.is_large() => "quicklist",
+        (Kind::SortedSet, _) if record.is_large() => "skiplist",
+        (Kind::Set | Kind::Hash | Kind::List | Kind::SortedSet, _) => "listpack",
         (Kind::Integers, _) => "intset",
     }
 }

@@ -9,15 +9,23 @@ mod hashes;
 mod introspect;
 mod keys;
 mod lcs;
+mod list_moves;
+mod list_search;
+mod lists;
 mod ranges;
 mod scan;
 mod server;
 mod set;
 mod set_algebra;
 mod sets;
+mod sorted_algebra;
+mod sorted_ranges;
+mod sorted_sets;
 mod strings;
 
 use ringfort_resp::{Command, ReplyWriter};
+
+pub(crate) use sorted_ranges::Query as RangeQuery;
 
 use crate::{ApplyContext, Store, error::CommandError, keyspace::Reader};
 
@@ -92,6 +100,27 @@ pub(crate) fn write(
         Command::SInterStore | Command::SUnionStore | Command::SDiffStore => {
             set_algebra::write(store, now_ms, command, args, reply)
         }
+        Command::LPush | Command::RPush | Command::LPushX | Command::RPushX => {
+            lists::push(store, command, args, reply)
+        }
+        Command::LPop | Command::RPop => lists::pop(store, command, args, reply),
+        Command::LSet => lists::lset(store, args, reply),
+        Command::LTrim => lists::ltrim(store, args, reply),
+        Command::LInsert => list_search::linsert(store, args, reply),
+        Command::LRem => list_search::lrem(store, args, reply),
+        Command::LMove | Command::RPopLPush => list_moves::lmove(store, now_ms, args, reply),
+        Command::LMPop => list_moves::lmpop(store, now_ms, args, reply),
+        Command::ZAdd | Command::ZIncrBy => sorted_sets::zadd(store, command, args, reply),
+        Command::ZRem => sorted_sets::zrem(store, args, reply),
+        Command::ZPopMin | Command::ZPopMax => sorted_sets::pop(store, command, args, reply),
+        Command::ZMPop => sorted_sets::zmpop(store, now_ms, args, reply),
+        Command::ZRangeStore => sorted_ranges::zrangestore(store, now_ms, args, reply),
+        Command::ZRemRangeByRank | Command::ZRemRangeByScore | Command::ZRemRangeByLex => {
+            sorted_ranges::zremrange(store, command, args, reply)
+        }
+        Command::ZUnionStore | Command::ZInterStore | Command::ZDiffStore => {
+            sorted_algebra::write(store, now_ms, command, args, reply)
+        }
         _ => Err(CommandError::NotServed),
     }
 }
@@ -138,7 +167,23 @@ pub(crate) fn read(
         Command::SRandMember => sets::srandmember(reader, args, reply),
         Command::SInter | Command::SUnion | Command::SDiff => set_algebra::read(reader, command, args, reply),
         Command::SInterCard => set_algebra::sintercard(reader, args, reply),
-        Command::HScan | Command::SScan => element_scan::scan(reader, command, args, reply),
+        Command::LLen | Command::LIndex | Command::LRange => lists::read(reader, command, args, reply),
+        Command::LPos => list_search::lpos(reader, args, reply),
+        Command::ZCard | Command::ZScore | Command::ZMScore | Command::ZRank | Command::ZRevRank => {
+            sorted_sets::read(reader, command, args, reply)
+        }
+        Command::ZRandMember => sorted_sets::zrandmember(reader, args, reply),
+        Command::ZRange
+        | Command::ZRevRange
+        | Command::ZRangeByScore
+        | Command::ZRevRangeByScore
+        | Command::ZRangeByLex
+        | Command::ZRevRangeByLex => sorted_ranges::zrange(reader, command, args, reply),
+        Command::ZCount | Command::ZLexCount => sorted_ranges::zcount(reader, command, args, reply),
+        Command::ZUnion | Command::ZInter | Command::ZDiff | Command::ZInterCard => {
+            sorted_algebra::read(reader, command, args, reply)
+        }
+        Command::HScan | Command::SScan | Command::ZScan => element_scan::scan(reader, command, args, reply),
         _ => Err(CommandError::NotServed),
     }
 }
@@ -167,7 +212,7 @@ pub(super) mod testing {
 
     /// What every test passes but for the time.
     pub(crate) const CONTEXT: ApplyContext =
-        ApplyContext { log_time_ms: START_MS, seed: 0, level: 3, database: 0 };
+        ApplyContext { log_time_ms: START_MS, seed: 0, level: 4, database: 0 };
 
     /// Applies a command without the checks of [`Session::run`], which would take long with many keys or elements.
     pub(crate) fn apply(store: &mut Store, command: Command, args: &[&[u8]]) {

@@ -11,7 +11,8 @@ use crate::{
     element::{Digits, Element},
     error::CommandError,
     record::Record,
-    types::{HashMut, SetMut},
+    tree::Cut,
+    types::{HashMut, ListMut, SetMut},
 };
 
 fn text(element: Element<'_>) -> String {
@@ -119,6 +120,19 @@ enum Op {
         first: usize,
         n: usize,
     },
+    InsertItems {
+        key: usize,
+        at: usize,
+        first: usize,
+        n: usize,
+    },
+    /// Removes so many elements of a list, or all others.
+    RemoveItems {
+        key: usize,
+        at: usize,
+        n: usize,
+        is_kept: bool,
+    },
     /// A command of the table.
     Line(String),
     Pass {
@@ -144,13 +158,18 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
             .prop_map(|(key, first, n, value)| Op::SetFields { key, first, n, value }),
         5 => (key.clone(), word.clone(), n()).prop_map(|(key, first, n)| Op::RemoveFields { key, first, n }),
         8 => (key.clone(), word.clone(), n()).prop_map(|(key, first, n)| Op::AddMembers { key, first, n }),
-        5 => (key.clone(), word, n()).prop_map(|(key, first, n)| Op::RemoveMembers { key, first, n }),
+        5 => (key.clone(), word.clone(), n()).prop_map(|(key, first, n)| Op::RemoveMembers { key, first, n }),
+        8 => (key.clone(), any::<usize>(), word, n())
+            .prop_map(|(key, at, first, n)| Op::InsertItems { key, at, first, n }),
+        5 => (key.clone(), any::<usize>(), n(), any::<bool>())
+            .prop_map(|(key, at, n, is_kept)| Op::RemoveItems { key, at, n, is_kept }),
         3 => (key.clone(), key.clone()).prop_map(|(a, b)| Op::Line(format!("COPY {a} {b} REPLACE", a = KEYS[a], b = KEYS[b]))),
         2 => (key.clone(), key.clone()).prop_map(|(a, b)| Op::Line(format!("RENAME {a} {b}", a = KEYS[a], b = KEYS[b]))),
         2 => key.clone().prop_map(|key| Op::Line(format!("DEL {key}", key = KEYS[key]))),
         2 => key.clone().prop_map(|key| Op::Line(format!("SET {key} string", key = KEYS[key]))),
         2 => (key.clone(), 1..60).prop_map(|(key, ms)| Op::Line(format!("PEXPIRE {} {ms}", KEYS[key]))),
-        12 => lines(),
+        16 => lines(),
+        14 => sorted_lines(),
         1 => Just(Op::Line("FLUSHALL".into())),
         2 => (1_u64..20).prop_map(|ms| Op::Pass { ms }),
         1 => Just(Op::ExpireDue),
@@ -165,6 +184,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 fn lines() -> impl Strategy<Value = Op> {
     let keys = || prop::array::uniform3((0..KEYS_LEN).prop_map(|key| KEYS[key].as_str()));
     let n = || prop_oneof![4 => 1_usize..4, 1 => 1_usize..2 * WORDS_LEN];
+    let ends = || prop::sample::select(vec!["LEFT LEFT", "LEFT RIGHT", "RIGHT LEFT", "RIGHT RIGHT"]);
     let small = || (1..6_usize).prop_map(|n| n * n * 7);
     prop_oneof![
         3 => (keys(), n()).prop_map(|([key, ..], n)| format!("SPOP {key} {n}")),
@@ -179,10 +199,59 @@ fn lines() -> impl Strategy<Value = Op> {
         2 => (keys(), small(), n()).prop_map(|([key, ..], field, by)| format!("HINCRBYFLOAT {key} {field} {by}.1")),
         1 => keys().prop_map(|[key, ..]| format!("HINCRBYFLOAT {key} exponent 1e40")),
         1 => (keys(), n()).prop_map(|([key, ..], n)| format!("SSCAN {key} 0 COUNT {n}")),
+        2 => (keys(), n()).prop_map(|([key, ..], n)| format!("LPOP {key} {n}")),
+        1 => keys().prop_map(|[key, ..]| format!("RPOP {key}")),
+        2 => (keys(), ends()).prop_map(|([from, to, _], ends)| format!("LMOVE {from} {to} {ends}")),
+        1 => keys().prop_map(|[from, to, _]| format!("RPOPLPUSH {from} {to}")),
+        1 => (keys(), n()).prop_map(|([a, b, c], n)| format!("LMPOP 3 {a} {b} {c} LEFT COUNT {n}")),
+        2 => (keys(), -3..4, small()).prop_map(|([key, ..], n, item)| format!("LREM {key} {n} {item}")),
+        1 => (keys(), small()).prop_map(|([key, ..], pivot)| format!("LINSERT {key} BEFORE {pivot} {pivot}")),
+        1 => (keys(), small()).prop_map(|([key, ..], item)| format!("LPOS {key} {item} RANK -1 COUNT 0")),
+        2 => (keys(), -9..9, 0..9000_usize)
+            .prop_map(|([key, ..], n, len)| format!("LSET {key} {n} {}", "x".repeat(len))),
+        1 => (keys(), n(), n()).prop_map(|([key, ..], start, stop)| format!("LTRIM {key} {start} -{stop}")),
+        2 => (keys(), 1..900_usize).prop_map(|([key, ..], n)| format!("RPUSH {key}{}", " item-of-20-bytes-xx".repeat(n))),
+        1 => (keys(), n()).prop_map(|([key, ..], n)| format!("LPUSHX {key} {n}")),
         2 => (keys(), small(), n()).prop_map(|([key, ..], first, n)| {
             let members = (first..first + n).fold(String::new(), |members, member| format!("{members} {member}"));
             format!("SADD {key}{members}")
         }),
+    ]
+    .prop_map(Op::Line)
+}
+
+/// Commands of sorted sets.
+fn sorted_lines() -> impl Strategy<Value = Op> {
+    let keys = || prop::array::uniform3((0..KEYS_LEN).prop_map(|key| KEYS[key].as_str()));
+    let n = || prop_oneof![4 => 1_usize..4, 1 => 1_usize..2 * WORDS_LEN];
+    let score = || prop::sample::select(vec!["0", "1", "-1", "0.1", "inf", "-inf", "1e20", "12345"]);
+    let scored = |first: usize, n: usize, step: usize| {
+        let entry = |n: usize| format!(" {}.{} member-{n}", n * step % 10, n % 3);
+        (first..first + n).map(entry).collect::<String>()
+    };
+    let options = || prop::sample::select(vec!["", "", "", " NX", " XX", " GT CH", " LT"]);
+    prop_oneof![
+        9 => (keys(), options(), (0..90_usize), n(), (0..4_usize))
+            .prop_map(move |([key, ..], options, first, n, step)| format!("ZADD {key}{options}{}", scored(first, n, step))),
+        2 => (keys(), score(), 0..400_usize)
+            .prop_map(|([key, ..], score, len)| format!("ZADD {key} {score} {}", "x".repeat(len))),
+        3 => (keys(), score(), 0..90_usize)
+            .prop_map(|([key, ..], score, member)| format!("ZINCRBY {key} {score} member-{member}")),
+        2 => (keys(), 0..90_usize).prop_map(|([key, ..], n)| format!("ZREM {key} member-{n} member-{}", n + 1)),
+        2 => (keys(), n()).prop_map(|([key, ..], n)| format!("ZPOPMIN {key} {n}")),
+        1 => (keys(), n()).prop_map(|([a, b, c], n)| format!("ZMPOP 3 {a} {b} {c} MAX COUNT {n}")),
+        1 => (keys(), 0..9_usize, n()).prop_map(|([key, ..], start, n)| format!("ZREMRANGEBYRANK {key} {start} {}", start + n)),
+        1 => (keys(), 0..9_usize).prop_map(|([key, ..], min)| format!("ZREMRANGEBYSCORE {key} ({min} {}", min + 1)),
+        // Scores differ: the answer must be the same on every replica even so.
+        2 => (keys(), 0..90_usize).prop_map(|([key, ..], n)| format!("ZREMRANGEBYLEX {key} [member-{n} [member-{}", n + 9)),
+        1 => (keys(), 0..90_usize).prop_map(|([key, ..], n)| format!("ZRANGE {key} [member-{n} + BYLEX")),
+        2 => (keys(), score()).prop_map(|([to, a, b], weight)| format!("ZUNIONSTORE {to} 2 {a} {b} WEIGHTS 1 {weight}")),
+        2 => keys().prop_map(|[to, a, b]| format!("ZUNIONSTORE {to} 3 {a} {b} {a} AGGREGATE MAX")),
+        1 => keys().prop_map(|[to, a, b]| format!("ZINTERSTORE {to} 2 {a} {b}")),
+        1 => keys().prop_map(|[to, a, b]| format!("ZDIFFSTORE {to} 2 {a} {b}")),
+        2 => (keys(), n()).prop_map(|([to, from, _], n)| format!("ZRANGESTORE {to} {from} 1 {n}")),
+        1 => (keys(), n()).prop_map(|([key, ..], n)| format!("ZRANDMEMBER {key} {n} WITHSCORES")),
+        1 => (keys(), n()).prop_map(|([key, ..], n)| format!("ZSCAN {key} 0 COUNT {n}")),
     ]
     .prop_map(Op::Line)
 }
@@ -202,6 +271,7 @@ impl Replica {
             hash_entries: 9,
             set_integers: 12,
             set_entries: 6,
+            sorted_set_entries: 7,
             ..Default::default()
         });
         Self { name, store, snapshot: None }
@@ -248,6 +318,34 @@ impl Replica {
                 let reply = store.place(&key).and_then(|place| store.edit(place, &key, remove));
                 (key, reply)
             }
+            Op::InsertItems { key, at, first, n } => {
+                let key = KEYS[*key].clone().into_bytes();
+                let insert = |list: &mut ListMut| {
+                    let at = at % (list.as_list().len() + 1);
+                    list.expect(words(*first, *n).map(|item| item.len()).sum());
+                    words(*first, *n).for_each(|item| list.insert(at, Element::new(&item)));
+                    list.replace(at, Element::new(&word(*first + 1)));
+                    Ok(list.as_list().len())
+                };
+                let reply = store.place(&key).and_then(|place| store.edit(place, &key, insert));
+                (key, reply)
+            }
+            Op::RemoveItems { key, at, n, is_kept } => {
+                let key = KEYS[*key].clone().into_bytes();
+                let mut rest = Vec::new();
+                let remove = |list: &mut ListMut| {
+                    let len = list.as_list().len();
+                    let numbers = at % (len + 1)..len.min(at % (len + 1) + n);
+                    match is_kept {
+                        true => rest = list.keep(numbers),
+                        false => list.remove(&numbers.collect::<Vec<_>>()),
+                    }
+                    Ok(list.as_list().len())
+                };
+                let reply = store.place(&key).and_then(|place| store.edit(place, &key, remove));
+                rest.into_iter().for_each(|part| store.garbage.push_large(part));
+                (key, reply)
+            }
             Op::Line(line) => {
                 let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
                 let command = ringfort_resp::commands::lookup(words[0]).unwrap().command;
@@ -256,7 +354,9 @@ impl Replica {
                 store.apply(ctx, command, &words[1..], &mut ReplyWriter::new(&mut out, Protocol::Resp2));
                 let grown = store.logical_bytes().saturating_sub(before);
                 assert!(grown <= growth, "{line}: grown by {grown}, {growth} at most");
-                return String::from_utf8(out).unwrap();
+                let key = words.iter().find(|word| KEYS.iter().any(|key| key.as_bytes() == **word));
+                let content = key.map_or(String::new(), |key| self.content(key));
+                return String::from_utf8(out).unwrap() + &content;
             }
             Op::Pass { .. } | Op::ExpireDue | Op::Evict { .. } | Op::Snapshot { .. } | Op::Reclaim { .. } => {
                 return String::new();
@@ -281,6 +381,24 @@ impl Replica {
             assert_eq!(set.len(), members.len());
             assert!(members.iter().enumerate().all(|(n, m)| set.contains(*m) && set.nth(n) == Some(*m)));
             return format!("{members:?}");
+        }
+        if let Some(Ok(list)) = record.map(Record::list) {
+            let items: Vec<_> = list.iter_at(0).collect();
+            assert_eq!(list.len(), items.len());
+            assert!(items.iter().enumerate().all(|(n, item)| list.nth(n) == Some(*item)));
+            assert!(list.iter_back().eq(items.iter().rev().copied()));
+            return format!("{items:?}, large: {}", list.is_large());
+        }
+        if let Some(Ok(set)) = record.map(Record::sorted_set) {
+            let entries: Vec<_> = set.iter().collect();
+            assert_eq!(set.len(), entries.len());
+            assert!(set.range(0..set.len(), true).eq(entries.iter().rev().copied()));
+            for (n, (member, score)) in entries.iter().enumerate() {
+                assert_eq!((set.get(*member), set.nth(n)), (Some(*score), Some((*member, *score))));
+                let member = text(*member).into_bytes();
+                assert_eq!(set.rank(Cut::of_member(*score, &member, false)), n);
+            }
+            return format!("{entries:?}, large: {}", set.is_large());
         }
         format!("{:?}", record.map(Record::string))
     }

@@ -3,7 +3,7 @@
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 4 | length p, little endian; 0 ends the collection |
-//! | 4 | p | whole entries in canonical order: an [`Element`] each, of a hash two |
+//! | 4 | p | whole entries in canonical order (lists, sorted sets: their own): an [`Element`] each, or two (hashes, sorted sets) |
 //!
 //! A part has at most [`PART_BYTES_MAX`], unless it is one entry. Where parts end follows from the entries alone.
 
@@ -14,7 +14,8 @@ use crate::{
     element::{Element, Malformed, check},
     large::{Body, Digest, Large},
     record::{Kind, Name, Record, digest_seed},
-    tree::{Builder, Text},
+    scored::ScoredBuilder,
+    tree::{Appender, Builder, Text},
 };
 
 /// Most bytes of a part with more than one entry.
@@ -76,6 +77,8 @@ pub(crate) struct PartsReader {
 enum Entries {
     Set(Builder<()>),
     Hash(Builder<Text>),
+    List(Appender),
+    SortedSet(ScoredBuilder),
 }
 
 impl fmt::Debug for Entries {
@@ -104,6 +107,8 @@ impl PartsReader {
         let entries = match kind {
             Kind::Set => Entries::Set(Builder::default()),
             Kind::Hash => Entries::Hash(Builder::default()),
+            Kind::List => Entries::List(Appender::default()),
+            Kind::SortedSet => Entries::SortedSet(ScoredBuilder::default()),
             Kind::String | Kind::Integers => return Err(Malformed),
         };
         let digest = Digest::new(digest_seed(name, kind, expires_at_ms), stamp);
@@ -130,6 +135,14 @@ impl PartsReader {
             let is_in_order = match &mut self.entries {
                 Entries::Set(members) => members.push(take_element(&mut rest)?, ()),
                 Entries::Hash(fields) => fields.push(take_element(&mut rest)?, take_element(&mut rest)?),
+                Entries::List(items) => {
+                    items.push(take_element(&mut rest)?);
+                    Ok(())
+                }
+                Entries::SortedSet(entries) => {
+                    entries.push_checked(take_element(&mut rest)?, take_element(&mut rest)?)?;
+                    Ok(())
+                }
             };
             is_in_order.map_err(|_| Malformed)?;
             entries += 1;
@@ -159,6 +172,8 @@ impl PartsReader {
         let body = match self.entries {
             Entries::Set(members) => Body::Set(members.finish()),
             Entries::Hash(fields) => Body::Hash(fields.finish()),
+            Entries::List(items) => Body::List(items.finish()),
+            Entries::SortedSet(entries) => Body::SortedSet(entries.finish()),
         };
         if body.sum().len == 0 {
             return Err(Malformed);

@@ -11,9 +11,7 @@ mod pack;
 
 use core::{cmp::Ordering, marker::PhantomData, ops::Range};
 
-pub(crate) use build::Builder;
-#[cfg(test)]
-pub(super) use build::OutOfOrder;
+pub(crate) use build::{Builder, OutOfOrder};
 pub(crate) use iter::Iter;
 
 use super::{Child, Inner, Leaf, Node, Order, Path, Sum, Tree};
@@ -198,6 +196,13 @@ impl<V: Value> Tree<ByHash<V>> {
 }
 
 impl<'e, V: Value> Entry<'_, 'e, V> {
+    /// The value that is there.
+    pub(crate) fn value(&self) -> Option<V::Of<'_>> {
+        let place = self.found.as_ref()?;
+        let content = self.tree.leaf(&self.path).content();
+        Some(V::read(&content[place.start + self.element.encoded_len()..]))
+    }
+
     /// Puts a value there, in place of the old one if there is one.
     pub(crate) fn set(self, value: V::Of<'e>) {
         let Self { tree, element, hash, path, found } = self;
@@ -229,24 +234,9 @@ impl<'e, V: Value> Entry<'_, 'e, V> {
     pub(crate) fn remove(self) -> bool {
         let Self { tree, hash, path, found, .. } = self;
         let Some(place) = found else { return false };
-        let old = Sum { len: 1, bytes: place.len() as u64 };
-        let cut = |leaf: &mut Leaf| {
+        tree.remove_entry(&path, place.len(), |leaf| {
             let len = place.len() as u16;
             groups::grow(leaf.splice(place.clone(), 0), hash, len.wrapping_neg());
-        };
-        let left = tree.leaf(&path).content().len() - place.len();
-        if ByHash::<V>::JOINED_BYTES_MAX < left as u64 {
-            cut(tree.leaf_mut(&path, Sum::default(), old));
-            return true;
-        }
-        tree.edit(&path, |leaf, sum| {
-            *sum -= old;
-            if sum.len == 0 {
-                *leaf = Leaf::default()
-            } else {
-                cut(leaf)
-            }
-            Vec::new()
         });
         true
     }

@@ -236,11 +236,13 @@ impl<O: Order> Inner<O> {
         self.children
     }
 
-    fn take(&mut self) -> Siblings<O> {
+    /// Takes its children, to put others in their place with [`Inner::fill`].
+    pub(super) fn take(&mut self) -> Siblings<O> {
         self.bounds.iter_mut().map(core::mem::take).zip(self.children.drain(..)).collect()
     }
 
-    fn fill(&mut self, all: Siblings<O>) {
+    /// Gives it children when it has none.
+    pub(super) fn fill(&mut self, all: Siblings<O>) {
         for (at, (bound, child)) in all.into_iter().enumerate() {
             self.bounds[at] = bound;
             self.children.push(child);

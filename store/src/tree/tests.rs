@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::{
-    by_hash::{Item, OutOfOrder},
-    *,
-};
+use super::{by_hash::Item, *};
 use crate::element::{Digits, Element, TEXT_SEED};
 
 /// A text in canonical order.

@@ -2,11 +2,19 @@
 
 use super::{Inner, Leaf, Node, Order, Tree};
 
-/// The leaves from one on, in order.
+/// The leaves from one on, in order or against it.
 pub(super) struct Leaves<'a, O: Order> {
-    /// The inner nodes above the next leaf, and the child of each that comes next.
+    /// The inner nodes above the last leaf, and the child of each that led there.
     above: Vec<(&'a Inner<O>, usize)>,
     first: Option<&'a Leaf>,
+    is_reversed: bool,
+}
+
+impl<O: Order> Default for Leaves<'_, O> {
+    /// None.
+    fn default() -> Self {
+        Self { above: Vec::new(), first: None, is_reversed: false }
+    }
 }
 
 impl<O: Order> Tree<O> {
@@ -15,10 +23,10 @@ impl<O: Order> Tree<O> {
         let mut above = Vec::new();
         let (_, leaf) = self.seek(|inner| {
             let at = choose(inner);
-            above.push((inner, at + 1));
+            above.push((inner, at));
             at
         });
-        Leaves { above, first: Some(leaf) }
+        Leaves { above, first: Some(leaf), is_reversed: false }
     }
 }
 
@@ -37,6 +45,13 @@ impl<O: Order> Inner<O> {
     }
 }
 
+impl<O: Order> Leaves<'_, O> {
+    /// The same first one, and those before it, the last one of them first.
+    pub(super) fn reversed(self) -> Self {
+        Self { is_reversed: true, ..self }
+    }
+}
+
 impl<'a, O: Order> Iterator for Leaves<'a, O> {
     type Item = &'a Leaf;
 
@@ -45,9 +60,9 @@ impl<'a, O: Order> Iterator for Leaves<'a, O> {
             return Some(first);
         }
         let mut node = loop {
-            let (inner, next) = self.above.last_mut()?;
-            if let Some(child) = inner.children().get(*next) {
-                *next += 1;
+            let (inner, at) = self.above.last_mut()?;
+            *at = if self.is_reversed { at.wrapping_sub(1) } else { *at + 1 };
+            if let Some(child) = inner.children().get(*at) {
                 break &child.node;
             }
             self.above.pop();
@@ -56,8 +71,9 @@ impl<'a, O: Order> Iterator for Leaves<'a, O> {
             match node {
                 Node::Leaf(leaf) => return Some(leaf),
                 Node::Inner(inner) => {
-                    self.above.push((inner, 1));
-                    node = &inner.children()[0].node;
+                    let at = if self.is_reversed { inner.children().len() - 1 } else { 0 };
+                    self.above.push((inner, at));
+                    node = &inner.children()[at].node;
                 }
             }
         }

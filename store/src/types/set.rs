@@ -204,7 +204,7 @@ impl SetMut {
             };
             if fits {
                 self.kind = if is_of_integers { Kind::Integers } else { Kind::Set };
-                return run.insert(at, member);
+                return run.insert(at, &[member]);
             }
         }
         self.make_large().insert(member, ());
@@ -249,7 +249,7 @@ impl Collection for SetMut {
     fn open(kind: Kind, form: Form, thresholds: Thresholds) -> Self {
         let form = form.map(|body| match body {
             Body::Set(members) => members,
-            Body::Hash(_) => unreachable!("the kind was checked"),
+            Body::Hash(_) | Body::List(_) | Body::SortedSet(_) => unreachable!("the kind was checked"),
         });
         Self { kind, form, thresholds, is_changed: false }
     }

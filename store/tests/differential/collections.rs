@@ -2,7 +2,7 @@
 
 use super::{Generator, Words};
 
-/// Hashes of each tag, and as many sets.
+/// Hashes of each tag, and as many sets and lists.
 pub(super) const COLLECTIONS_LEN: u64 = 6;
 /// Fields and members that most commands name.
 const FEW: u64 = 30;
@@ -14,11 +14,11 @@ const SHORT_MAX: usize = 64;
 const SCAN_COUNT: &str = "100000";
 
 impl Generator {
-    /// The name of a hash or a set, now and then of something else.
-    fn collection(&mut self, kind: &str) -> Vec<u8> {
+    /// The name of a hash, a set or a list, now and then of something else.
+    pub(super) fn collection(&mut self, kind: &str) -> Vec<u8> {
         let kind = match self.random(60) {
             0 => return self.key(),
-            1 => self.one_of(&["hash", "set"]),
+            1 => self.one_of(&["hash", "set", "list"]),
             _ => kind,
         };
         let n = self.random(COLLECTIONS_LEN);
@@ -26,7 +26,7 @@ impl Generator {
     }
 
     /// A field or a member: most of some that are met again and again, some at the edges of what is compact.
-    fn element(&mut self, below: u64) -> Vec<u8> {
+    pub(super) fn element(&mut self, below: u64) -> Vec<u8> {
         match self.random(60) {
             0 => self.number(),
             1 => self.value(),
@@ -40,7 +40,7 @@ impl Generator {
     ///
     /// Redis 7.2 goes by the number of arguments when it chooses an encoding, 7.0 by that of the elements: so none is there
     /// twice where they are many.
-    fn elements(&mut self, many: &[u64]) -> Words {
+    pub(super) fn elements(&mut self, many: &[u64]) -> Words {
         let (len, below) = match self.random(20) {
             0 => (self.one_of(many), MANY),
             1 => (self.random(140), MANY),
@@ -69,7 +69,7 @@ impl Generator {
     }
 
     /// How many random elements are asked for. A large negative number would have Redis reply for ever.
-    fn count(&mut self) -> Vec<u8> {
+    pub(super) fn count(&mut self) -> Vec<u8> {
         match self.random(12) {
             0 => self.one_of(&["x", "", "1.5", "-9223372036854775808", "9223372036854775808"]).into(),
             1 => self.one_of(&["9223372036854775807", "4611686018427387904", "100000"]).into(),
@@ -79,7 +79,7 @@ impl Generator {
         }
     }
 
-    fn element_scan_options(&mut self, words: &mut Words) {
+    pub(super) fn element_scan_options(&mut self, words: &mut Words) {
         let count = if self.random(20) == 0 { self.number() } else { SCAN_COUNT.into() };
         words.extend([self.cased("COUNT"), count]);
         if self.random(3) == 0 {
@@ -94,6 +94,9 @@ impl Generator {
 
     /// The next command of a hash or a set, between those that make its reply comparable.
     pub(super) fn collection_step(&mut self) -> Vec<Words> {
+        if self.random(3) == 0 {
+            return between_questions(self.sorted_set_command());
+        }
         let name = self.one_of(&[
             "HSET",
             "HSET",
@@ -201,18 +204,7 @@ impl Generator {
                 }
                 self.spoil(&mut words);
             }
-            "OBJECT" => words.extend([self.cased("ENCODING"), key]),
-            "MEMORY" => words.extend([self.cased("USAGE"), key]),
-            "EXPIRE" => {
-                words.extend([key, self.relative(1)]);
-                self.expire_options(&mut words);
-            }
-            "COPY" => {
-                words.extend([key, self.collection(kind)]);
-                self.copy_options(&mut words);
-            }
-            "RENAME" => words.extend([key, self.collection(kind)]),
-            _ => words.push(key),
+            _ => self.common_arguments(name, kind, key, &mut words),
         }
         // A number that was meant as a value could ask for more random elements than there is time for.
         if words.len() != 2 || !matches!(name, "HRANDFIELD" | "SRANDMEMBER") {
@@ -220,18 +212,41 @@ impl Generator {
         }
         between_questions(words)
     }
+
+    /// The arguments of a command that is for keys of any type.
+    pub(super) fn common_arguments(&mut self, name: &str, kind: &str, key: Vec<u8>, words: &mut Words) {
+        match name {
+            "OBJECT" => words.extend([self.cased("ENCODING"), key]),
+            "MEMORY" => words.extend([self.cased("USAGE"), key]),
+            "EXPIRE" => {
+                words.extend([key, self.relative(1)]);
+                self.expire_options(words);
+            }
+            "COPY" => {
+                words.extend([key, self.collection(kind)]);
+                self.copy_options(words);
+            }
+            "RENAME" => words.extend([key, self.collection(kind)]),
+            _ => words.push(key),
+        }
+    }
 }
 
 /// A command, and around it the questions whose answers [`Comparison`](super::Comparison) needs.
-fn between_questions(words: Words) -> Vec<Words> {
+pub(super) fn between_questions(words: Words) -> Vec<Words> {
     let ask = |question: &str, key: &[u8]| {
-        question.split(' ').map(|word| word.as_bytes().to_vec()).chain([key.to_vec()]).collect::<Words>()
+        let at_end = if question.contains("KEY") { None } else { Some("KEY") };
+        let word = |word: &str| if word == "KEY" { key.to_vec() } else { word.as_bytes().to_vec() };
+        question.split(' ').chain(at_end).map(word).collect::<Words>()
     };
     let name = words[0].to_ascii_lowercase();
     let before: &[&str] = match name.as_slice() {
         b"object" => &["TYPE"],
-        b"hgetall" | b"hkeys" | b"hvals" | b"smembers" | b"hscan" | b"sscan" => &["TYPE", "OBJECT ENCODING"],
+        b"hgetall" | b"hkeys" | b"hvals" | b"smembers" | b"hscan" | b"sscan" | b"zscan" => {
+            &["TYPE", "OBJECT ENCODING"]
+        }
         b"hrandfield" => &["TYPE", "OBJECT ENCODING", "HGETALL"],
+        b"zrandmember" => &["TYPE", "OBJECT ENCODING", "ZRANGE KEY 0 -1 WITHSCORES"],
         b"srandmember" | b"spop" => &["TYPE", "OBJECT ENCODING", "SMEMBERS"],
         _ => &[],
     };

@@ -27,6 +27,8 @@ fn is_explained(words: &Words, before: &[u8], ours: &[u8], theirs: &[u8], slack_
         b"object" => match before {
             // Redis has `listpack` for sets since 7.2.
             b"+set\r\n" => (ours, theirs) == (b"$8\r\nlistpack\r\n", b"$9\r\nhashtable\r\n"),
+            // It has `listpack` for lists since 7.2, and goes back to it when one node is left.
+            b"+list\r\n" => (ours, theirs) == (b"$8\r\nlistpack\r\n", b"$9\r\nquicklist\r\n"),
             // It remembers how a string came about.
             b"+string\r\n" => ours[0] == b'$' && theirs[0] == b'$',
             _ => false,
@@ -37,14 +39,47 @@ fn is_explained(words: &Words, before: &[u8], ours: &[u8], theirs: &[u8], slack_
             before == b"$9\r\nhashtable\r\n" && sorted(ours, width) == sorted(theirs, width)
         }
         b"sinter" | b"sunion" | b"sdiff" => ours[0] == theirs[0] && sorted(ours, 1) == sorted(theirs, 1),
+        b"zscan" => {
+            before == b"$8\r\nskiplist\r\n" && is_same_scan(words, ours, theirs)
+                || are_equal_numbers(ours, theirs)
+        }
         b"hscan" | b"sscan" => before == b"$9\r\nhashtable\r\n" && is_same_scan(words, ours, theirs),
-        b"hrandfield" | b"srandmember" | b"spop" => {
+        b"hrandfield" | b"srandmember" | b"spop" | b"zrandmember" => {
             let content = texts(before);
             let is_of_it = |reply: &[u8]| texts(reply).iter().all(|text| content.contains(text));
             shape(ours) == shape(theirs) && is_of_it(ours) && is_of_it(theirs)
         }
+        // WITHSCORE came with 7.2.
+        b"zrank" | b"zrevrank" if words.len() == 4 => true,
+        [b'z', ..] => are_equal_numbers(ours, theirs),
         _ => false,
     }
+}
+
+/// Redis 7.0 writes scores with more digits than it takes to read them back, 7.2 does not.
+fn are_equal_numbers(ours: &[u8], theirs: &[u8]) -> bool {
+    fn is_equal(a: &Value, b: &Value) -> bool {
+        match (a, b) {
+            (Value::Array(a), Value::Array(b)) => {
+                a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_equal(a, b))
+            }
+            (Value::Double(a), Value::Double(b)) => a == b,
+            (Value::Bulk(a), Value::Bulk(b)) => number(a) == number(b),
+            _ => a == b,
+        }
+    }
+    match (parsed(ours), parsed(theirs)) {
+        (Some(ours), Some(theirs)) => is_equal(&ours, &theirs),
+        _ => false,
+    }
+}
+
+/// A text that says a number with a point or an exponent, in its shortest form; others as they are.
+fn number(text: &[u8]) -> Vec<u8> {
+    let is_float = text.iter().any(|byte| matches!(byte, b'.' | b'e')) || text == b"-0" || 16 < text.len();
+    let number =
+        std::str::from_utf8(text).ok().filter(|_| is_float).and_then(|text| text.parse::<f64>().ok());
+    number.map_or_else(|| text.to_vec(), |number| (number + 0.0).to_string().into_bytes())
 }
 
 fn are_numbers_near(words: &Words, ours: &[u8], theirs: &[u8], slack_s: i64) -> bool {
@@ -88,8 +123,12 @@ fn is_same_scan(words: &Words, ours: &[u8], theirs: &[u8]) -> bool {
     };
     let is_whole = [&ours, &theirs].iter().all(|reply| reply[0].as_bytes() == Some(b"0"));
     let all = |reply: &[Value]| {
-        let mut all: Vec<_> =
-            reply[1].elements().unwrap_or_default().iter().map(|v| format!("{v:?}")).collect();
+        let mut all: Vec<_> = reply[1]
+            .elements()
+            .unwrap_or_default()
+            .iter()
+            .map(|v| number(v.as_bytes().unwrap_or_default()))
+            .collect();
         all.sort();
         all
     };
@@ -103,7 +142,7 @@ fn texts(reply: &[u8]) -> Vec<Vec<u8>> {
             Value::Map(pairs) => pairs.iter().flat_map(|(a, b)| [a, b]).for_each(|v| collect(v, texts)),
             value => match value.elements() {
                 Some(values) => values.iter().for_each(|v| collect(v, texts)),
-                None => texts.extend(value.as_bytes().map(<[u8]>::to_vec)),
+                None => texts.extend(value.as_bytes().map(number)),
             },
         }
     }

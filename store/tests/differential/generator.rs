@@ -10,6 +10,10 @@
 mod collections;
 #[path = "comparison.rs"]
 mod comparison;
+#[path = "lists.rs"]
+mod lists;
+#[path = "sorted_sets.rs"]
+mod sorted_sets;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -78,6 +82,8 @@ impl Generator {
         let kind = match self.random(200) {
             0 => "hash-",
             1 => "set-",
+            2 => "list-",
+            3 => "zset-",
             _ => "",
         };
         let n = self.random(if kind.is_empty() { KEYS_LEN } else { COLLECTIONS_LEN });
@@ -378,8 +384,10 @@ impl Generator {
     /// The next command, behind those that make its reply comparable.
     pub(crate) fn step(&mut self) -> Vec<Words> {
         self.tag = self.random(self.tags.len() as u64) as usize;
-        if self.random(2) == 0 {
-            return self.collection_step();
+        match self.random(6) {
+            0 | 1 => return self.collection_step(),
+            2 => return self.list_step(),
+            _ => {}
         }
         let words = self.command();
         let before = match words[0].to_ascii_lowercase().as_slice() {
@@ -400,9 +408,10 @@ impl Generator {
 
     /// Meets every key of a tag.
     pub(crate) fn touch(&self, tag: &str) -> Words {
-        let kinds = [("", KEYS_LEN), ("hash-", COLLECTIONS_LEN), ("set-", COLLECTIONS_LEN)];
+        let collections = ["hash-", "set-", "list-", "zset-", "lex-"].map(|kind| (kind, COLLECTIONS_LEN));
+        let kinds = [("", KEYS_LEN)].into_iter().chain(collections);
         let of_kind = |(kind, len)| (0..len).map(move |n| format!("{tag}{kind}key:{n}").into_bytes());
-        std::iter::once(b"EXISTS".to_vec()).chain(kinds.into_iter().flat_map(of_kind)).collect()
+        std::iter::once(b"EXISTS".to_vec()).chain(kinds.flat_map(of_kind)).collect()
     }
 
     /// Keys for a command that a proxy splits.

@@ -9,8 +9,9 @@
 //! Differences on purpose: OBJECT ENCODING and REFCOUNT are compared right after a SET, because Redis also remembers how
 //! a value came about; MEMORY USAGE has another size; EXPIRETIME of the last half second that a 64-bit integer can
 //! express overflows in Redis. OBJECT FREQ, IDLETIME and HELP, and what 7.0.15 lacks (IFEQ, DELIFEQ), are not sent.
-//! Of collections: 7.0.15 has no `listpack` for sets, which are `hashtable` there; a `hashtable` has no order that could be
+//! Of collections: 7.0.15 has no `listpack` for sets and lists, which are `hashtable` and `quicklist` there; a `hashtable` has no order that could be
 //! compared, nor has what SINTER, SUNION and SDIFF reply; random elements are compared by number, and by being elements.
+//! Scores have the digits of 7.2, and are compared as numbers.
 
 #[expect(dead_code, reason = "the comparison of whole clusters uses the rest")]
 mod generator;
@@ -122,7 +123,7 @@ impl Ours {
             reply.error(&error);
         } else if spec.is_write || is_applied {
             self.applied += 1;
-            let ctx = ApplyContext { log_time_ms: self.now_ms, seed: self.applied, level: 3, database: 0 };
+            let ctx = ApplyContext { log_time_ms: self.now_ms, seed: self.applied, level: 4, database: 0 };
             self.store.apply(&ctx, spec.command, &args, &mut reply);
             let mut other = Vec::new();
             let mut reply = ReplyWriter::new(&mut other, self.protocol);

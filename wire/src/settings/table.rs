@@ -40,6 +40,11 @@ const fn older(name: &'static str, kept_as: &'static str, kind: Kind, default: &
     Setting { kept_as, ..compact(name, kind, default, "older name of the setting with 'listpack'") }
 }
 
+/// The same for what came with lists.
+const fn later(setting: Setting) -> Setting {
+    Setting { level: level::LISTS, ..setting }
+}
+
 const fn fixed(name: &'static str, default: &'static str, why: &'static str) -> Setting {
     Setting { fixed: Some(why), ..own(name, Kind::Text, default, "") }
 }
@@ -181,8 +186,18 @@ pub static ALL: &[Setting] = &[
     fixed("tls-port", "0", FILE),
     fixed("tracking-table-max-keys", "0", "Ringfort does not track keys for clients yet"),
     fixed("unixsocket", "", FILE),
-    fixed("zset-max-listpack-entries", "128", TYPES),
-    fixed("zset-max-listpack-value", "64", TYPES),
-    fixed("zset-max-ziplist-entries", "128", TYPES),
-    fixed("zset-max-ziplist-value", "64", TYPES),
+    later(compact(
+        "zset-max-listpack-entries",
+        ENTRIES,
+        "128",
+        "most members of a sorted set that takes little room",
+    )),
+    later(compact(
+        "zset-max-listpack-value",
+        Kind::Memory,
+        "64",
+        "longest member of a sorted set that takes little room, bytes",
+    )),
+    later(older("zset-max-ziplist-entries", "zset-max-listpack-entries", ENTRIES, "128")),
+    later(older("zset-max-ziplist-value", "zset-max-listpack-value", Kind::Memory, "64")),
 ];

@@ -8,15 +8,26 @@ mod cluster;
 mod connection;
 mod generic;
 mod hash;
+mod list;
 mod server;
 mod set;
+mod sorted_set;
 mod string;
 
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
 
-const GROUPS: [&[CommandSpec]; 7] =
-    [cluster::ROWS, connection::ROWS, generic::ROWS, hash::ROWS, server::ROWS, set::ROWS, string::ROWS];
+const GROUPS: [&[CommandSpec]; 9] = [
+    cluster::ROWS,
+    connection::ROWS,
+    generic::ROWS,
+    hash::ROWS,
+    list::ROWS,
+    server::ROWS,
+    set::ROWS,
+    sorted_set::ROWS,
+    string::ROWS,
+];
 
 pub(super) use cluster::INTERNAL;
 

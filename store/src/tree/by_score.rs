@@ -1,0 +1,228 @@
+//! The order of sorted sets: by (score, text of the member). A leaf is its entries one behind the other, as in a compact sorted
+//! set: each a member and its [score].
+//!
+//! Most bounds are a score alone; where neighbouring leaves share one, the members decide, and a bound has as much of a text
+//! as tells them apart.
+
+use core::cmp::Ordering;
+use std::sync::Arc;
+
+use super::{
+    Appender, InRow, Leaf, Order, OutOfOrder, Path, Sum, Tree,
+    row::{self, entry_len, joined_bytes_max},
+};
+use crate::{
+    element::{self, Digits, Element},
+    score,
+};
+
+/// Most bytes of a leaf's content, if it has more than one entry: with the counts in front of it, 2 KiB.
+const LEAF_BYTES_MAX: usize = 2048 - 18;
+
+/// By (score, text of the member).
+pub(crate) enum ByScore {}
+
+/// What stands between two neighbours: all entries behind it have this score and at least this text, or a greater score.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Bound {
+    score: f64,
+    /// `None`: any text.
+    member: Option<Arc<[u8]>>,
+}
+
+/// A place between entries, whether they are there or not.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cut<'a> {
+    score: f64,
+    /// `None`: before or behind all members of the score.
+    member: Option<&'a [u8]>,
+    is_behind: bool,
+}
+
+impl<'a> Cut<'a> {
+    /// Before all members of a score, or behind them.
+    pub(crate) fn of_score(score: f64, is_behind: bool) -> Self {
+        Self { score, member: None, is_behind }
+    }
+
+    /// Before a member, or behind it.
+    pub(crate) fn of_member(score: f64, member: &'a [u8], is_behind: bool) -> Self {
+        Self { score, member: Some(member), is_behind }
+    }
+
+    /// Whether an entry stands before it.
+    #[inline]
+    pub(crate) fn is_behind(&self, member: Element<'_>, score: f64) -> bool {
+        match (score::compare(score, self.score), self.member) {
+            (Ordering::Less, _) => true,
+            (Ordering::Greater, _) => false,
+            (Ordering::Equal, None) => self.is_behind,
+            (Ordering::Equal, Some(text)) => match member.text(&mut Digits::default()).cmp(text) {
+                Ordering::Less => true,
+                Ordering::Equal => self.is_behind,
+                Ordering::Greater => false,
+            },
+        }
+    }
+
+    /// Whether all entries stand before it that stand before a bound.
+    #[inline]
+    fn is_behind_bound(&self, bound: &Bound) -> bool {
+        match (score::compare(bound.score, self.score), &bound.member, self.member) {
+            (Ordering::Less, ..) | (Ordering::Equal, None, _) => true,
+            (Ordering::Greater, ..) => false,
+            (Ordering::Equal, Some(_), None) => self.is_behind,
+            (Ordering::Equal, Some(least), Some(text)) => **least <= *text,
+        }
+    }
+}
+
+impl Order for ByScore {
+    type Bound = Bound;
+
+    const JOINED_BYTES_MAX: u64 = joined_bytes_max::<Self>();
+
+    fn join(left: &Leaf, right: &Leaf) -> Leaf {
+        row::join(left, right)
+    }
+
+    fn check(leaf: &Leaf, from: Option<&Bound>, to: Option<&Bound>) -> Sum {
+        let mut rest = leaf.content();
+        let mut last: Option<(Element<'_>, f64)> = None;
+        while !rest.is_empty() {
+            let (member, score) = read(rest);
+            let mut digits = Digits::default();
+            let here = Cut::of_member(score, member.text(&mut digits), false);
+            assert!(last.is_none_or(|(member, score)| here.is_behind(member, score)), "entries are in order");
+            assert!(
+                from.is_none_or(|from| here.is_behind_bound(from)),
+                "an entry stands below its leaf's bound"
+            );
+            assert!(to.is_none_or(|to| !here.is_behind_bound(to)), "an entry stands above its leaf's bound");
+            last = Some((member, score));
+            rest = &rest[entry_len::<Self>(rest)..];
+        }
+        row::check::<Self>(leaf)
+    }
+}
+
+impl InRow for ByScore {
+    const WIDTH: usize = 2;
+    const LEAF_BYTES_MAX: usize = LEAF_BYTES_MAX;
+
+    fn bound(left: &[u8], right: &[u8]) -> Bound {
+        let mut last = left;
+        while let rest = &last[entry_len_or_0(last)..]
+            && !rest.is_empty()
+        {
+            last = rest;
+        }
+        let (member, score) = read(right);
+        if last.is_empty() || read(last).1 < score {
+            return Bound { score, member: None };
+        }
+        let mut digits = [Digits::default(); 2];
+        let [before, text] = {
+            let [a, b] = &mut digits;
+            [read(last).0.text(a), member.text(b)]
+        };
+        let common = before.iter().zip(text).take_while(|(a, b)| a == b).count();
+        Bound { score, member: Some(text[..text.len().min(common + 1)].into()) }
+    }
+}
+
+fn entry_len_or_0(bytes: &[u8]) -> usize {
+    if bytes.is_empty() { 0 } else { entry_len::<ByScore>(bytes) }
+}
+
+/// The entry that begins here.
+#[inline]
+fn read(bytes: &[u8]) -> (Element<'_>, f64) {
+    let (member, at) = Element::read(bytes);
+    (member, score::of(Element::read(&bytes[at..]).0))
+}
+
+impl Tree<ByScore> {
+    /// How many entries stand before a cut.
+    pub(crate) fn rank(&self, cut: Cut<'_>) -> u64 {
+        let mut before = 0;
+        let (_, leaf) = self.seek(|inner| {
+            let at = inner.bounds().partition_point(|bound| cut.is_behind_bound(bound));
+            before += inner.children()[..at].iter().map(|child| child.sum.len).sum::<u64>();
+            at
+        });
+        before + place_of(leaf.content(), cut).1
+    }
+
+    /// Adds an entry that is not there.
+    pub(crate) fn insert(&mut self, member: Element<'_>, score: f64) {
+        let (mut digits, mut room) = (Digits::default(), score::Room::default());
+        let cut = Cut::of_member(score, member.text(&mut digits), false);
+        let (path, at, is_edge) = self.find_cut(cut);
+        self.put(&path, at..at, &[member, score::element(score, &mut room)], is_edge);
+    }
+
+    /// Removes an entry, which is there.
+    pub(crate) fn remove_member(&mut self, member: Element<'_>, score: f64) {
+        let mut digits = Digits::default();
+        let (path, at, _) = self.find_cut(Cut::of_member(score, member.text(&mut digits), false));
+        let len = entry_len::<ByScore>(&self.leaf(&path).content()[at..]);
+        self.remove_at(&path, at..at + len);
+    }
+
+    /// The leaf and the place in it where a cut is, and whether that is an end of the tree.
+    fn find_cut(&self, cut: Cut<'_>) -> (Path, usize, bool) {
+        let (mut is_first, mut is_last) = (true, true);
+        let (path, leaf) = self.seek(|inner| {
+            let at = inner.bounds().partition_point(|bound| cut.is_behind_bound(bound));
+            is_first &= at == 0;
+            is_last &= at + 1 == inner.children().len();
+            at
+        });
+        let at = place_of(leaf.content(), cut).0;
+        (path, at, (is_first && at == 0) || (is_last && at == leaf.content().len()))
+    }
+}
+
+/// Where a cut is among these entries, and how many stand before it.
+#[inline]
+pub(crate) fn place_of(entries: &[u8], cut: Cut<'_>) -> (usize, u64) {
+    let (mut at, mut len) = (0, 0);
+    while at < entries.len() {
+        let score_at = at + element::skip(&entries[at..]);
+        let (score, score_len) = Element::read(&entries[score_at..]);
+        let score = score::of(score);
+        // A member is looked at only where scores are equal.
+        let is_before = match score::compare(score, cut.score) {
+            Ordering::Less => true,
+            Ordering::Equal => cut.is_behind(Element::read(&entries[at..]).0, score),
+            Ordering::Greater => false,
+        };
+        if !is_before {
+            break;
+        }
+        at = score_at + score_len;
+        len += 1;
+    }
+    (at, len)
+}
+
+impl Appender<ByScore> {
+    /// Appends an entry.
+    ///
+    /// # Errors
+    /// When it does not belong behind the last one; nothing has happened then.
+    pub(crate) fn push_scored(&mut self, member: Element<'_>, score: f64) -> Result<(), OutOfOrder> {
+        let mut digits = Digits::default();
+        let cut = Cut::of_member(score, member.text(&mut digits), false);
+        let last = self.last();
+        if !last.is_empty() {
+            let (last_member, last_score) = read(last);
+            if !cut.is_behind(last_member, last_score) {
+                return Err(OutOfOrder);
+            }
+        }
+        self.push_entry(&[member, score::element(score, &mut score::Room::default())]);
+        Ok(())
+    }
+}

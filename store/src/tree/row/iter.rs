@@ -1,0 +1,84 @@
+//! Walking through a list or a sorted set, in both directions.
+
+use super::{InRow, behind, entry_len};
+use crate::{
+    compact::Elements,
+    element::Element,
+    tree::{ByPlace, Leaf, Tree, walk::Leaves},
+};
+
+/// The elements of the entries from some place on.
+pub(crate) struct Forward<'a, O: InRow = ByPlace> {
+    here: Elements<'a>,
+    leaves: Leaves<'a, O>,
+}
+
+/// The elements of the entries from some place back to the first one, each entry backwards as well.
+pub(crate) struct Reversed<'a, O: InRow = ByPlace> {
+    /// Those of the last leaf that are still to come, the next one last.
+    ready: Vec<Element<'a>>,
+    leaves: Leaves<'a, O>,
+}
+
+impl<O: InRow> Tree<O> {
+    /// The entries from the n-th on, counted from 0.
+    pub(crate) fn iter_at(&self, mut n: u64) -> Forward<'_, O> {
+        if self.sum().len <= n {
+            return Elements::new(&[]).into();
+        }
+        let mut leaves = self.leaves(|inner| inner.child_of_nth(&mut n));
+        let content = leaves.next().map_or(&[][..], Leaf::content);
+        Forward { here: Elements::new(&content[behind::<O>(content, n)..]), leaves }
+    }
+
+    /// The first n entries, the last one of them first.
+    pub(crate) fn iter_back(&self, n: u64) -> Reversed<'_, O> {
+        let Some(mut last) = n.min(self.sum().len).checked_sub(1) else { return Elements::new(&[]).into() };
+        let mut leaves = self.leaves(|inner| inner.child_of_nth(&mut last)).reversed();
+        let content = leaves.next().map_or(&[][..], Leaf::content);
+        let start = behind::<O>(content, last);
+        let end = start + entry_len::<O>(&content[start..]);
+        Reversed { leaves, ..Elements::new(&content[..end]).into() }
+    }
+}
+
+/// The elements of a compact collection.
+impl<'a, O: InRow> From<Elements<'a>> for Forward<'a, O> {
+    fn from(here: Elements<'a>) -> Self {
+        Self { here, leaves: Leaves::default() }
+    }
+}
+
+/// The elements of a compact collection.
+impl<'a, O: InRow> From<Elements<'a>> for Reversed<'a, O> {
+    fn from(elements: Elements<'a>) -> Self {
+        Self { ready: elements.collect(), leaves: Leaves::default() }
+    }
+}
+
+impl<'a, O: InRow> Iterator for Forward<'a, O> {
+    type Item = Element<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Element<'a>> {
+        loop {
+            if let Some(element) = self.here.next() {
+                return Some(element);
+            }
+            self.here = Elements::new(self.leaves.next()?.content());
+        }
+    }
+}
+
+impl<'a, O: InRow> Iterator for Reversed<'a, O> {
+    type Item = Element<'a>;
+
+    fn next(&mut self) -> Option<Element<'a>> {
+        loop {
+            if let Some(element) = self.ready.pop() {
+                return Some(element);
+            }
+            self.ready.extend(Elements::new(self.leaves.next()?.content()));
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! Sorted sets: members and their scores.
+
+use core::ops::Range;
+
+use super::{Collection, Form, HashIter, Thresholds, has_bytes, has_room, is_longer};
+use crate::{
+    compact::{Run, RunBuf},
+    element::{Element, Malformed},
+    large::Body,
+    record::{Kind, WrongType},
+    score,
+    scored::{Scored, ScoredBuilder},
+    tree::{ByScore, Cut, Forward, Reversed, place_of},
+};
+
+/// Elements of an entry: member and score.
+const WIDTH: usize = 2;
+
+/// A sorted set that is read. In both forms its entries stand in their order: by score, those of one score by the text of the
+/// member.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SortedSet<'a>(View<'a>);
+
+#[derive(Debug, Clone, Copy)]
+enum View<'a> {
+    Compact(Run<'a>),
+    Large(&'a Scored),
+}
+
+/// A member and its score.
+pub(crate) type Ranked<'a> = (Element<'a>, f64);
+
+/// Entries of a sorted set, in their order or against it.
+pub(crate) enum RankedIter<'a> {
+    Up(Forward<'a, ByScore>),
+    Down(Reversed<'a, ByScore>),
+}
+
+/// A sorted set that is changed.
+#[derive(Debug)]
+pub(crate) struct SortedSetMut {
+    form: Form<Scored>,
+    thresholds: Thresholds,
+    is_changed: bool,
+}
+
+impl Default for SortedSet<'_> {
+    /// An empty one: what is not there.
+    fn default() -> Self {
+        Self::compact(Run::EMPTY)
+    }
+}
+
+impl<'a> SortedSet<'a> {
+    /// The one in a compact record.
+    pub(crate) fn compact(run: Run<'a>) -> Self {
+        Self(View::Compact(run))
+    }
+
+    /// A large one.
+    pub(crate) fn large(scored: &'a Scored) -> Self {
+        Self(View::Large(scored))
+    }
+
+    /// Checks the value of a compact record that somebody else wrote.
+    ///
+    /// # Errors
+    /// It is malformed, has a member twice, or is out of order.
+    pub(crate) fn check(value: &[u8]) -> Result<(), Malformed> {
+        let mut elements = Run::check(value, WIDTH)?.elements();
+        let mut builder = ScoredBuilder::default();
+        while let (Some(member), Some(score)) = (elements.next(), elements.next()) {
+            builder.push_checked(member, score)?;
+        }
+        Ok(())
+    }
+
+    /// Number of its members.
+    pub(crate) fn len(self) -> usize {
+        match self.0 {
+            View::Compact(run) => run.len(),
+            View::Large(scored) => scored.sum().len as usize,
+        }
+    }
+
+    /// Number of bytes of its members and scores, as they are encoded.
+    pub(crate) fn bytes_len(self) -> usize {
+        match self.0 {
+            View::Compact(run) => run.bytes_len() - run.start(),
+            View::Large(scored) => scored.sum().bytes as usize,
+        }
+    }
+
+    /// The score of a member.
+    pub(crate) fn get(self, member: Element<'_>) -> Option<f64> {
+        match self.0 {
+            View::Compact(run) => run.find(member, WIDTH).map(|at| score::of(run.element(run.behind(at, 1)))),
+            View::Large(scored) => scored.get(member),
+        }
+    }
+
+    /// How many entries stand before a cut.
+    pub(crate) fn rank(self, cut: Cut<'_>) -> usize {
+        match self.0 {
+            View::Compact(run) => place_of(run.entries(), cut).1 as usize,
+            View::Large(scored) => scored.rank(cut) as usize,
+        }
+    }
+
+    /// Entry `n`, from 0; `None`: there are fewer.
+    pub(crate) fn nth(self, n: usize) -> Option<Ranked<'a>> {
+        self.range(n..self.len(), false).next()
+    }
+
+    /// All entries in their order.
+    pub(crate) fn iter(self) -> RankedIter<'a> {
+        self.range(0..self.len(), false)
+    }
+
+    /// The entries from the first of these numbers on, or from the last one back to the very first. The caller stops.
+    pub(crate) fn range(self, numbers: Range<usize>, is_reversed: bool) -> RankedIter<'a> {
+        match (self.0, is_reversed) {
+            (View::Compact(run), false) => RankedIter::Up(
+                run.elements_at(run.behind(run.start(), WIDTH * numbers.start.min(run.len()))).into(),
+            ),
+            (View::Compact(run), true) => {
+                let end = run.behind(run.start(), WIDTH * numbers.end.min(run.len()));
+                RankedIter::Down(run.elements_before(end).into())
+            }
+            (View::Large(scored), false) => RankedIter::Up(scored.iter_at(numbers.start as u64)),
+            (View::Large(scored), true) => RankedIter::Down(scored.iter_back(numbers.end as u64)),
+        }
+    }
+
+    /// The entries from a hash on (see [`Element::hash`]), for a cursor; all if it is compact.
+    pub(crate) fn iter_from(self, hash: u64) -> impl Iterator<Item = Ranked<'a>> {
+        let entries = match self.0 {
+            View::Compact(run) => HashIter::Compact(run.elements()),
+            View::Large(scored) => HashIter::Large(scored.by_hash().iter_from(hash)),
+        };
+        entries.map(|(member, score)| (member, score::of(score)))
+    }
+
+    /// The same once more, to be changed, if that costs nothing.
+    pub(crate) fn share(self, thresholds: Thresholds) -> Option<SortedSetMut> {
+        let View::Large(scored) = self.0 else { return None };
+        Some(SortedSetMut { form: Form::Large(scored.share()), thresholds, is_changed: true })
+    }
+
+    /// Whether it is large.
+    pub(crate) fn is_large(self) -> bool {
+        matches!(self.0, View::Large(_))
+    }
+}
+
+impl<'a> Iterator for RankedIter<'a> {
+    type Item = Ranked<'a>;
+
+    fn next(&mut self) -> Option<Ranked<'a>> {
+        match self {
+            Self::Up(elements) => Some((elements.next()?, score::of(elements.next()?))),
+            Self::Down(elements) => {
+                let score = score::of(elements.next()?);
+                Some((elements.next()?, score))
+            }
+        }
+    }
+}
+
+impl SortedSetMut {
+    /// To be read.
+    pub(crate) fn as_sorted_set(&self) -> SortedSet<'_> {
+        match &self.form {
+            Form::Compact(run) => SortedSet::compact(run.as_run()),
+            Form::Large(scored) => SortedSet::large(scored),
+        }
+    }
+
+    /// So many members are to be added now: as in Redis, it becomes large at once when they alone would make it so.
+    pub(crate) fn expect(&mut self, members: usize) {
+        if (self.thresholds.sorted_set_entries as usize) < members {
+            self.make_large();
+        }
+    }
+
+    /// Has `decide` choose the score of a member, given that which it has; `None`: nothing happens.
+    pub(crate) fn update(&mut self, member: Element<'_>, decide: impl FnOnce(Option<f64>) -> Option<f64>) {
+        let Form::Compact(run) = &mut self.form else {
+            self.is_changed |= self.make_large().update(member, decide);
+            return;
+        };
+        let view = run.as_run();
+        let at = view.find(member, WIDTH);
+        let old = at.map(|at| score::of(view.element(view.behind(at, 1))));
+        let Some(new) = decide(old).filter(|new| old != Some(*new)) else { return };
+        self.is_changed = true;
+        // As in Redis, a compact one has no negative zero.
+        let new = new + 0.0;
+        let mut room = score::Room::default();
+        let entry = [member, score::element(new, &mut room)];
+        let Thresholds { sorted_set_entries, sorted_set_value_bytes, .. } = self.thresholds;
+        let fits = match at {
+            Some(_) => has_bytes(view, &entry),
+            None => has_room(view, &entry, sorted_set_entries) && !is_longer(member, sorted_set_value_bytes),
+        };
+        if !fits {
+            self.make_large().update(member, |_| Some(new));
+            return;
+        }
+        at.into_iter().for_each(|at| run.remove(at, WIDTH));
+        let mut digits = Default::default();
+        let cut = Cut::of_member(new, member.text(&mut digits), false);
+        let at = run.as_run().start() + place_of(run.as_run().entries(), cut).0;
+        run.insert(at, &entry);
+    }
+
+    /// Removes a member; returns whether it was there.
+    pub(crate) fn remove(&mut self, member: Element<'_>) -> bool {
+        let is_removed = match &mut self.form {
+            Form::Compact(run) => {
+                let at = run.as_run().find(member, WIDTH);
+                at.map(|at| run.remove(at, WIDTH)).is_some()
+            }
+            Form::Large(scored) => scored.remove(member),
+        };
+        self.is_changed |= is_removed;
+        is_removed
+    }
+
+    /// Removes the entries of these numbers, which are there. Returns what is to be freed little by little.
+    pub(crate) fn remove_range(&mut self, numbers: Range<usize>) -> Option<Body> {
+        self.is_changed |= !numbers.is_empty();
+        let is_all = numbers.len() == self.as_sorted_set().len();
+        match &mut self.form {
+            Form::Compact(run) => run.cut(numbers, WIDTH),
+            Form::Large(scored) if is_all => return Some(Body::SortedSet(core::mem::take(scored))),
+            Form::Large(scored) => {
+                let first = numbers.start as u64;
+                numbers.for_each(|_| scored.remove_nth(first));
+            }
+        }
+        None
+    }
+
+    /// Its trees; it is large from now on.
+    fn make_large(&mut self) -> &mut Scored {
+        if let Form::Compact(run) = &self.form {
+            let mut builder = ScoredBuilder::default();
+            for (member, score) in SortedSet::compact(run.as_run()).iter() {
+                builder.push(member, score).expect("the entries of a sorted set are in order");
+            }
+            self.form = Form::Large(builder.finish());
+            self.is_changed = true;
+        }
+        match &mut self.form {
+            Form::Large(scored) => scored,
+            Form::Compact(_) => unreachable!("it was made large"),
+        }
+    }
+}
+
+impl Collection for SortedSetMut {
+    fn new(thresholds: Thresholds, memory: Vec<u8>) -> Self {
+        Self { form: Form::Compact(RunBuf::new(memory)), thresholds, is_changed: false }
+    }
+
+    fn check(kind: Kind) -> Result<(), WrongType> {
+        if kind == Kind::SortedSet { Ok(()) } else { Err(WrongType) }
+    }
+
+    fn open(_: Kind, form: Form, thresholds: Thresholds) -> Self {
+        let form = form.map(|body| match body {
+            Body::SortedSet(scored) => scored,
+            Body::Set(_) | Body::Hash(_) | Body::List(_) => unreachable!("the kind was checked"),
+        });
+        Self { form, thresholds, is_changed: false }
+    }
+
+    fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    fn is_empty(&self) -> bool {
+        self.as_sorted_set().len() == 0
+    }
+
+    fn close(self) -> (Kind, Form) {
+        (Kind::SortedSet, self.form.map(Body::SortedSet))
+    }
+}
