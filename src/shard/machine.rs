@@ -44,6 +44,29 @@ pub struct PartitionMachine {
     evicted_keys: u64,
     /// The buffer of replies; empty between two entries.
     reply: Vec<u8>,
+    /// Where the entry goes on that is not whole yet.
+    stopped: Option<Stopped>,
+}
+
+/// An operation that needs more turns.
+#[derive(Debug)]
+struct Stopped {
+    /// Its place in the entry.
+    position: usize,
+    /// What the random numbers of the operations from it on come from.
+    seed: u64,
+    /// What of its reply is written.
+    reply: Vec<u8>,
+}
+
+/// What became of an operation of a session.
+enum Outcome {
+    /// The reply was appended.
+    Replied,
+    /// It is refused.
+    Refused(Status<'static>),
+    /// It needs more turns.
+    Pending,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -93,6 +116,15 @@ pub fn spot_of(store: &Store, command: &[u8]) -> Option<Spot> {
     store.spot(Name::of_first(CommandBody::decode(command).ok()?.first_arg()?))
 }
 
+impl From<Progress> for Outcome {
+    fn from(progress: Progress) -> Self {
+        match progress {
+            Progress::Done => Self::Replied,
+            Progress::Pending => Self::Pending,
+        }
+    }
+}
+
 impl PartitionMachine {
     /// Creates the empty state of the slots `first..=last`.
     pub fn new(first: u16, last: u16) -> Self {
@@ -106,6 +138,7 @@ impl PartitionMachine {
             snapshot_head: None,
             evicted_keys: 0,
             reply: Vec::new(),
+            stopped: None,
         }
     }
 
@@ -155,23 +188,28 @@ impl PartitionMachine {
         entry: &[u8],
         answer: impl FnMut(usize, Status<'_>),
     ) -> Result<(), WireError> {
-        self.apply_fetched(index, entry, false, answer)
+        let progress = self.apply_for(usize::MAX, index, entry, false, answer)?;
+        debug_assert_eq!(progress, Progress::Done, "no command looks at more elements");
+        Ok(())
     }
 
-    /// As [`PartitionMachine::apply`]. `is_fetched`: the entry has been through [`PartitionMachine::spots_ahead`], and the
-    /// processor has fetched what they lead to.
+    /// As [`PartitionMachine::apply`], but an operation that looks at more than about `steps` elements needs more turns: until
+    /// the entry is [done](Progress::Done), it is to be given again, and nothing else is to be asked of the state but the next
+    /// bytes of a snapshot. `is_fetched`: it has been through [`PartitionMachine::spots_ahead`], and the processor has fetched
+    /// what they lead to.
     ///
     /// # Errors
     /// As there.
-    pub fn apply_fetched(
+    pub fn apply_for(
         &mut self,
+        steps: usize,
         index: u64,
         entry: &[u8],
         is_fetched: bool,
         mut answer: impl FnMut(usize, Status<'_>),
-    ) -> Result<(), WireError> {
+    ) -> Result<Progress, WireError> {
         if entry.is_empty() {
-            return Ok(()); // a new leader's first entry
+            return Ok(Progress::Done); // a new leader's first entry
         }
         let entry = Entry::decode(entry)?;
         let mut ops = 0;
@@ -182,12 +220,13 @@ impl PartitionMachine {
                 return Err(WireError::Malformed("memory limit"));
             }
         }
-        self.follow(&entry);
-        let mut reply = std::mem::take(&mut self.reply);
-        let mut seed = entry.seed;
-        let mut ahead = entry.ops();
-        for (position, op) in entry.ops().enumerate() {
-            if position % PREFETCH_OPS == 0 {
+        let Stopped { position: first, mut seed, mut reply } = self.stopped.take().unwrap_or_else(|| {
+            self.follow(&entry);
+            Stopped { position: 0, seed: entry.seed, reply: std::mem::take(&mut self.reply) }
+        });
+        let mut ahead = entry.ops().skip(first);
+        for (position, op) in entry.ops().enumerate().skip(first) {
+            if (position - first) % PREFETCH_OPS == 0 {
                 let window = ahead.by_ref().take(PREFETCH_OPS);
                 let is_window_fetched = is_fetched && position == 0;
                 // One that is alone would only wait for itself.
@@ -197,8 +236,8 @@ impl PartitionMachine {
                 }
             }
             let op = op?;
-            reply.clear();
             // Each operation draws from its own seed, derived from the entry's.
+            let before = seed;
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             match op.kind {
                 OpKind::OpenSession => {
@@ -223,21 +262,27 @@ impl PartitionMachine {
                         self.evicted_keys += u64::from(is_evicted);
                     }
                 }
-                OpKind::Command | OpKind::Skip if op.session == 0 => {
-                    self.execute(&op, seed, &mut reply);
-                    answer(position, Status::Done(&reply));
-                }
                 OpKind::Command | OpKind::Skip => {
-                    let status = self.apply_in_session(&op, seed, &mut reply);
-                    answer(position, status.unwrap_or(Status::Done(&reply)));
+                    let outcome = match op.session {
+                        0 => self.execute(&op, seed, steps, &mut reply),
+                        _ => self.apply_in_session(&op, seed, steps, &mut reply),
+                    };
+                    match outcome {
+                        Outcome::Replied => answer(position, Status::Done(&reply)),
+                        Outcome::Refused(status) => answer(position, status),
+                        Outcome::Pending => {
+                            self.stopped = Some(Stopped { position, seed: before, reply });
+                            return Ok(Progress::Pending);
+                        }
+                    }
+                    reply.clear();
                 }
             }
         }
-        reply.clear();
         reply.shrink_to(REPLY_KEPT_BYTES);
         self.reply = reply;
         self.forget_idle_session();
-        Ok(())
+        Ok(Progress::Done)
     }
 
     /// Tells where the first operations of an entry (at most 16) have their keys, and has the processor fetch the first thing on
@@ -268,10 +313,12 @@ impl PartitionMachine {
         }
     }
 
-    /// Executes the operation if its seq is the session's next; `None`: the reply is in `reply`.
-    fn apply_in_session(&mut self, op: &Op<'_>, seed: u64, reply: &mut Vec<u8>) -> Option<Status<'static>> {
+    /// Executes the operation if its seq is the session's next.
+    fn apply_in_session(&mut self, op: &Op<'_>, seed: u64, steps: usize, reply: &mut Vec<u8>) -> Outcome {
         let now = self.quiet_ms();
-        let Some(session) = self.sessions.get_mut(&op.session) else { return Some(Status::NoSession) };
+        let Some(session) = self.sessions.get_mut(&op.session) else {
+            return Outcome::Refused(Status::NoSession);
+        };
         session.used_ms = now;
         // The replies kept are those of (last - len, last]; drop what the proxy has seen, and what passes the window.
         let keep = session.last.saturating_sub(op.acked).min(SESSION_WINDOW) as usize;
@@ -282,41 +329,39 @@ impl PartitionMachine {
         // them: they are lost, the proxy will not send them again, and no late copy of them may be executed.
         session.last = session.last.max(op.acked.min(op.seq.saturating_sub(1)));
         if op.seq > session.last.saturating_add(1) {
-            return Some(Status::Gap(session.last));
+            return Outcome::Refused(Status::Gap(session.last));
         }
         if op.seq <= session.last {
             let back = (session.last - op.seq) as usize;
             let stored = session.replies.len().checked_sub(back + 1).and_then(|i| session.replies.get(i));
-            return match stored {
-                Some(StoredReply::Ok) => {
-                    reply.extend_from_slice(OK);
-                    None
-                }
-                Some(StoredReply::Bytes(bytes)) => {
-                    reply.extend_from_slice(bytes);
-                    None
-                }
+            match stored {
+                Some(StoredReply::Ok) => reply.extend_from_slice(OK),
+                Some(StoredReply::Bytes(bytes)) => reply.extend_from_slice(bytes),
                 // Given up, or acknowledged already: nobody waits for this answer any more.
                 Some(StoredReply::Skipped) | None => {
                     ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
-                    None
                 }
-            };
+            }
+            return Outcome::Replied;
         }
         let stored = if op.kind == OpKind::Skip {
             ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
             StoredReply::Skipped
         } else {
-            self.execute(op, seed, reply);
+            if let Outcome::Pending = self.execute(op, seed, steps, reply) {
+                return Outcome::Pending;
+            }
             if reply == OK { StoredReply::Ok } else { StoredReply::Bytes(reply.as_slice().into()) }
         };
-        let session = self.sessions.get_mut(&op.session)?;
-        session.last = op.seq;
-        session.replies.push_back(stored);
-        None
+        if let Some(session) = self.sessions.get_mut(&op.session) {
+            session.last = op.seq;
+            session.replies.push_back(stored);
+        }
+        Outcome::Replied
     }
 
-    fn execute(&mut self, op: &Op<'_>, seed: u64, reply: &mut Vec<u8>) {
+    /// Executes a command, or goes on with it.
+    fn execute(&mut self, op: &Op<'_>, seed: u64, steps: usize, reply: &mut Vec<u8>) -> Outcome {
         let context =
             ApplyContext { log_time_ms: self.log_time_ms, seed, level: self.level, database: op.database };
         let parsed = CommandBody::decode(op.body).and_then(|body| {
@@ -326,12 +371,17 @@ impl PartitionMachine {
         match parsed {
             Ok((body, args)) => {
                 let mut writer = ReplyWriter::new(reply, body.protocol);
+                if self.store.is_busy() {
+                    return self.store.go_on(steps, &mut writer).into();
+                }
                 let known = Command::from_u16(body.command);
                 match known.filter(|command| command.spec().feature_level <= self.level) {
                     Some(command) if self.is_out_of_memory(command) => {
                         writer.error(OUT_OF_MEMORY);
                     }
-                    Some(command) => self.store.apply(&context, command, &args, &mut writer),
+                    Some(command) => {
+                        return self.store.apply_begin(&context, command, &args, steps, &mut writer).into();
+                    }
                     None => {
                         writer.error("ERR this command is not supported by the feature level of the cluster")
                     }
@@ -339,6 +389,7 @@ impl PartitionMachine {
             }
             Err(_) => ReplyWriter::new(reply, Protocol::Resp2).error("ERR malformed command"),
         }
+        Outcome::Replied
     }
 
     /// Whether a command is refused since it may need memory.

@@ -267,6 +267,8 @@ pub struct Group {
     lease: Lease,
     unpersisted: VecDeque<Unpersisted>,
     taken: Taken,
+    /// What an operation that needs more turns holds up.
+    held: Option<writes::Held>,
     /// A snapshot that is being installed: number of its work, its index.
     installing: Option<(u64, u64)>,
     /// Expired keys are proposed again only when this batch is applied.
@@ -328,6 +330,7 @@ impl Group {
             lease: Lease::default(),
             unpersisted: VecDeque::new(),
             taken: Taken::default(),
+            held: None,
             installing: None,
             expire_after_batch: 0,
             memory: Memory::new(seed),
@@ -708,6 +711,7 @@ impl Group {
             && self.inflight.is_empty()
             && !self.reads.is_waiting()
             && self.installing.is_none()
+            && !self.is_busy()
             && self.snapshot.is_none()
             && self.raft.is_calm()
     }
@@ -716,7 +720,7 @@ impl Group {
     /// when nothing was applied since the last one, and that one is good.
     pub fn snapshot_begin(&mut self) -> Option<(u64, u64)> {
         let index = self.raft.applied_index();
-        if self.snapshot.is_some() || !self.needs_snapshot(index) {
+        if self.snapshot.is_some() || self.is_busy() || !self.needs_snapshot(index) {
             return None;
         }
         let term = self.raft.term_at(index)?;
@@ -776,7 +780,7 @@ impl Group {
 
     /// Replaces the state by that of an installed snapshot, and returns the former one.
     pub fn install(&mut self, machine: Machine) -> Machine {
-        self.snapshot = None;
+        (self.snapshot, self.held) = (None, None);
         std::mem::replace(&mut self.machine, machine)
     }
 

@@ -432,7 +432,7 @@ impl Group {
         ports: &mut impl Ports,
         executed: &mut ExecutedReads,
     ) -> Attempt {
-        if !self.is_batch_done(read.after_batch) {
+        if self.is_busy() || !self.is_batch_done(read.after_batch) {
             return Attempt::After(read.after_batch);
         }
         let Machine::Partition(machine) = &self.machine else { return Attempt::After(u64::MAX) };

@@ -5,6 +5,7 @@
 use super::{EXPIRE_KEYS_MAX, Group, Machine, Origin, Ports, Submission, memory, raft};
 use crate::clock::Now;
 use crate::log::LogEntry;
+use ringfort_store::Progress;
 use ringfort_wire::entry::{ENTRY_HEADER_BYTES, Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::level;
 use ringfort_wire::request::Status;
@@ -36,6 +37,15 @@ pub(super) struct Inflight {
     pub(super) proposed_us: u64,
     pub(super) origins: Vec<Origin>,
     pub(super) change: memory::Change,
+}
+
+/// An entry that is applied in part, and what comes behind it.
+#[derive(Debug)]
+pub(super) struct Held {
+    entry: LogEntry,
+    /// What its leader remembers of it.
+    own: Option<Inflight>,
+    behind: Vec<LogEntry>,
 }
 
 impl Group {
@@ -177,43 +187,89 @@ impl Group {
         fetched: usize,
         ports: &mut impl Ports,
     ) -> Result<(), String> {
-        let Some(last) = entries.last().map(|e| e.index) else { return Ok(()) };
-        for (i, entry) in entries.into_iter().enumerate() {
-            let own = self.take_inflight(&entry, ports);
-            let origins = own.as_ref().map_or(&[][..], |own| &own.origins);
-            if entry.kind != raft::ENTRY_NORMAL {
-                self.apply_change(&entry)?;
-                continue;
-            }
-            let mut answer = |position: usize, status: Status<'_>| {
-                if let Some(&origin) = origins.get(position) {
-                    ports.reply(origin, status);
-                }
-            };
-            let (id, known) = (self.id, self.limits.feature_level);
-            let cannot = |e: &dyn core::fmt::Display| {
-                format!("group {id}: entry {} cannot be applied: {e}", entry.index)
-            };
-            let judge = |level: u16| match level <= known {
-                true => Ok(()),
-                false => Err(cannot(&level::too_old("this process", known, level))),
-            };
-            judge(Entry::level_of(&entry.data))?;
-            let evicted_before = self.machine.evicted_keys();
-            match &mut self.machine {
-                Machine::Partition(m) => m.apply_fetched(entry.index, &entry.data, i < fetched, &mut answer),
-                Machine::Meta(m) => m.apply(&entry.data, &mut answer),
-            }
-            .map_err(|e| cannot(&e))?;
-            // That of the meta group rises by an operation.
-            judge(self.machine.level())?;
-            if let Some(own) = own {
-                self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
-                self.memory.forget(&own.change);
-            }
+        if let Some(held) = &mut self.held {
+            held.behind.extend(entries);
+            return Ok(());
         }
-        self.raft.applied(last);
+        let mut applied = None;
+        let mut entries = entries.into_iter();
+        let mut number = 0;
+        while let Some(entry) = entries.next() {
+            let own = self.take_inflight(&entry, ports);
+            if self.apply_entry(&entry, own.as_ref(), number < fetched, ports)? == Progress::Pending {
+                self.held = Some(Held { entry, own, behind: entries.collect() });
+                break;
+            }
+            applied = Some(entry.index);
+            self.forget(own);
+            number += 1;
+        }
+        applied.into_iter().for_each(|index| self.raft.applied(index));
         Ok(())
+    }
+
+    /// Whether an operation needs more turns. Until it is done, the state is nobody's to see.
+    pub fn is_busy(&self) -> bool {
+        self.held.is_some()
+    }
+
+    /// Goes on with an operation that needs more turns, and with what is behind it when it is done.
+    ///
+    /// # Errors
+    /// As of [`Group::apply_taken`].
+    pub fn go_on(&mut self, ports: &mut impl Ports) -> Result<(), String> {
+        let Some(held) = self.held.take() else { return Ok(()) };
+        if self.apply_entry(&held.entry, held.own.as_ref(), false, ports)? == Progress::Pending {
+            self.held = Some(held);
+            return Ok(());
+        }
+        self.raft.applied(held.entry.index);
+        self.forget(held.own);
+        self.apply(held.behind, 0, ports)
+    }
+
+    fn apply_entry(
+        &mut self,
+        entry: &LogEntry,
+        own: Option<&Inflight>,
+        is_fetched: bool,
+        ports: &mut impl Ports,
+    ) -> Result<Progress, String> {
+        if entry.kind != raft::ENTRY_NORMAL {
+            self.apply_change(entry)?;
+            return Ok(Progress::Done);
+        }
+        let origins = own.map_or(&[][..], |own| &own.origins);
+        let mut answer = |position: usize, status: Status<'_>| {
+            if let Some(&origin) = origins.get(position) {
+                ports.reply(origin, status);
+            }
+        };
+        let (id, known, steps) = (self.id, self.limits.feature_level, self.limits.turn_elements);
+        let cannot =
+            |e: &dyn core::fmt::Display| format!("group {id}: entry {} cannot be applied: {e}", entry.index);
+        let judge = |level: u16| match level <= known {
+            true => Ok(()),
+            false => Err(cannot(&level::too_old("this process", known, level))),
+        };
+        judge(Entry::level_of(&entry.data))?;
+        let evicted_before = self.machine.evicted_keys();
+        let progress = match &mut self.machine {
+            Machine::Partition(m) => m.apply_for(steps, entry.index, &entry.data, is_fetched, &mut answer),
+            Machine::Meta(m) => m.apply(&entry.data, &mut answer).map(|()| Progress::Done),
+        }
+        .map_err(|e| cannot(&e))?;
+        // That of the meta group rises by an operation.
+        judge(self.machine.level())?;
+        if own.is_some() {
+            self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
+        }
+        Ok(progress)
+    }
+
+    /// An own entry is applied.
+    fn forget(&mut self, own: Option<Inflight>) {
+        own.into_iter().for_each(|own| self.memory.forget(&own.change));
     }
 
     /// What this replica remembers of `entry`, if it proposed it; what was proposed at its index in another term is lost.

@@ -162,6 +162,8 @@ pub struct WorkerCore<D: Disk> {
     is_dirty: Vec<bool>,
     /// The groups of a turn; empty between two.
     touched: Vec<u16>,
+    /// Groups with an operation that needs more turns.
+    busy: VecDeque<u16>,
     /// Of those that took work in a round, its number, and whether it is nothing for the log; empty between two.
     taken: Vec<(u16, u64, bool)>,
     pending: VecDeque<Pending>,
@@ -340,6 +342,7 @@ impl<D: Disk> WorkerCore<D> {
         self.clients.set_now(now.boot_us);
         self.attend_clients(now);
         self.execute_reads(now);
+        self.go_on()?;
         let mut touched = std::mem::take(&mut self.touched);
         for _ in 0..ROUNDS_MAX {
             if self.dirty.is_empty() {
@@ -441,6 +444,24 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
+    /// Goes on with one of the operations that need more turns: they take them in turns.
+    fn go_on(&mut self) -> anyhow::Result<()> {
+        let Some(id) = self.busy.pop_front() else { return Ok(()) };
+        let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
+        group.go_on(&mut self.ports).map_err(anyhow::Error::msg)?;
+        self.note_busy(id);
+        self.stir();
+        self.touch(id);
+        Ok(())
+    }
+
+    /// Notes that an operation of a group needs more turns, if one does.
+    fn note_busy(&mut self, id: u16) {
+        if self.groups.get(id).is_some_and(Group::is_busy) && !self.busy.contains(&id) {
+            self.busy.push_back(id);
+        }
+    }
+
     /// Applies what a group has taken as the work `number`, which is nothing for the log if `is_nothing`.
     fn apply(&mut self, id: u16, number: u64, is_nothing: bool) -> anyhow::Result<()> {
         if !is_nothing {
@@ -448,6 +469,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
         group.apply_taken(&mut self.ports).map_err(anyhow::Error::msg)?;
+        let is_busy = group.is_busy();
         // An empty piece of work waits only for what is ahead of it: there may be no further write for long.
         let write = match is_nothing {
             true => self.pending.iter().rfind(|p| p.group == id).map(|p| p.write),
@@ -457,8 +479,11 @@ impl<D: Disk> WorkerCore<D> {
             Some(write) => self.pending.push_back(Pending { group: id, number, write }),
             None => group.persisted(number, &mut self.ports),
         }
-        if group.has_work() {
+        if group.has_work() || is_busy {
             self.touch(id);
+        }
+        if is_busy {
+            self.note_busy(id);
         }
         if id == GroupId::META.0 {
             self.follow_meta();
@@ -801,8 +826,12 @@ impl<D: Disk> WorkerCore<D> {
         let round = self.shared.digests_asked.load(Ordering::Relaxed);
         if round != self.digests_round {
             self.digests_round = round;
-            let digests =
-                self.groups.iter().map(|g| (g.id(), g.raft().applied_index(), g.digest())).collect();
+            let digests = self
+                .groups
+                .iter()
+                .filter(|g| !g.is_busy())
+                .map(|g| (g.id(), g.raft().applied_index(), g.digest()))
+                .collect();
             self.shared.publish_digests(self.options.worker, digests);
         }
     }

@@ -3,7 +3,7 @@
 use ringfort_resp::{Command, ReplyWriter};
 
 use crate::{
-    LargeValue, Name, REPLY_BYTES_MAX, Store,
+    LargeValue, Name, Progress, REPLY_BYTES_MAX, Store,
     changes::Cause,
     commands,
     keyspace::Reader,
@@ -66,6 +66,22 @@ impl Store {
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) {
+        let done = self.apply_begin(ctx, command, args, usize::MAX, reply);
+        debug_assert_eq!(done, Progress::Done, "nothing takes more than that");
+    }
+
+    /// As [`Store::apply`], but a command that looks at more than about `steps` elements is [pending](Progress::Pending) then,
+    /// and [`Store::go_on`] does the rest.
+    pub fn apply_begin(
+        &mut self,
+        ctx: &ApplyContext,
+        command: Command,
+        args: &[&[u8]],
+        steps: usize,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Progress {
+        debug_assert!(!self.is_busy(), "the last command is done");
+        self.steps = steps;
         self.usage.log_time_ms = ctx.log_time_ms;
         (self.database, self.stamp) = (ctx.database, ctx.seed);
         self.changes.cause = Cause::Command(command);
@@ -81,6 +97,7 @@ impl Store {
         if let Err(error) = done {
             error.write(reply);
         }
+        if self.is_busy() { Progress::Pending } else { Progress::Done }
     }
 
     /// Executes a read; never changes anything but the marks of use, which belong to this replica alone.

@@ -10,6 +10,7 @@ use crate::{
     error::CommandError,
     evict::Newcomers,
     large::{Body, Large},
+    long::Task,
     memory::{Usage, next_random},
     reclaim::Reclaim,
     record::{Content, DATABASES, EXPIRY_MS_MAX, Name, Record, hash_key, overwrite, set_expiry},
@@ -43,6 +44,10 @@ pub struct Store {
     pub(crate) changes: Changes,
     /// Where compact collections are changed.
     pub(crate) memory: Vec<u8>,
+    /// Most elements that a command looks at before it leaves the rest to later turns.
+    pub(crate) steps: usize,
+    /// What is left of the last command.
+    pub(crate) task: Option<Task>,
 }
 
 /// Sums over all records.
@@ -110,6 +115,8 @@ impl Store {
             garbage: Reclaim::default(),
             changes: Changes::default(),
             memory: Vec::new(),
+            steps: usize::MAX,
+            task: None,
         }
     }
 

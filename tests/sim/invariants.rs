@@ -189,6 +189,9 @@ impl Invariants {
 
     /// Equal state at equal index; replies that do not change.
     fn check_state(node: usize, group: &Group, known: &mut Known, seen: &mut Seen) -> Result<(), String> {
+        if group.is_busy() {
+            return Ok(());
+        }
         let applied = group.raft().applied_index();
         let digest = group.digest();
         let theirs = *known.digests.entry(applied).or_insert(digest);

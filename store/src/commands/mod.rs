@@ -29,6 +29,9 @@ pub(crate) use sorted_ranges::Query as RangeQuery;
 
 use crate::{ApplyContext, Store, error::CommandError, keyspace::Reader};
 
+pub(crate) use set_algebra::Join;
+pub(crate) use sets::Pop;
+
 type Done = Result<(), CommandError>;
 
 /// Whether the command is served by [`read`].

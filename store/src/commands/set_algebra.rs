@@ -2,8 +2,8 @@
 //!
 //! Large sets have one order, so they are walked side by side where that is less work than to search in them.
 //!
-//! A command runs in one piece, about 0.1 s for each million members that it walks over and 1 s for each million that it
-//! stores: to be done in several turns once an operation can stop.
+//! What is stored may take long (about 1 s for each million members), and is done in several turns then: a [`Join`]. A reply is
+//! made in one piece, about 0.1 s for each million members that are walked over.
 
 use core::{cmp::Reverse, iter::Peekable};
 use std::collections::{BTreeSet, BinaryHeap};
@@ -20,6 +20,8 @@ use crate::{
     element::Element,
     error::CommandError,
     keyspace::{Place, Reader},
+    large::{Body, Members},
+    long::Task,
     number::parse_i64,
     record::Record,
     types::{Collection as _, Set, SetMut},
@@ -46,6 +48,17 @@ impl Operation {
             Command::SDiff | Command::SDiffStore => Self::Difference,
             _ => Self::Intersection,
         }
+    }
+
+    /// Whether more members are to be looked at than `steps`, in an order in which one can stop and go on: that of large sets.
+    fn is_long(self, sets: &[Set<'_>], steps: usize) -> bool {
+        let mut lens = sets.iter().map(|set| set.len());
+        let (looked_at, are_in_order) = match self {
+            Self::Union => (lens.sum(), sets.iter().any(|set| set.is_large())),
+            Self::Difference => (lens.next().unwrap_or(0), sets.first().is_some_and(|set| set.is_large())),
+            Self::Intersection => (lens.min().unwrap_or(0), sets.iter().all(|set| set.is_large())),
+        };
+        steps < looked_at && are_in_order
     }
 }
 
@@ -125,16 +138,85 @@ pub(super) fn write(
         set.map(Option::unwrap_or_default)
     };
     let sets = places.iter().zip(&keys).map(find).collect::<Result<Vec<_>, _>>()?;
-    with_members(operation, *store.thresholds(), sets, |members| {
+    let thresholds = *store.thresholds();
+    if operation.is_long(&sets, store.steps) {
+        let mut large: Vec<Members> = sets.iter().filter_map(|set| set.share()).collect();
+        if operation == Operation::Intersection {
+            large.sort_by_key(|members| members.sum().len);
+        }
+        let compact = join_compact(&sets, thresholds);
+        let join = Join { operation, large, compact, to, target: target.to_vec(), behind: None, result };
+        store.task = Some(Task::Join(Box::new(join)));
+        return Ok(());
+    }
+    with_members(operation, thresholds, sets, |members| {
         members.for_each(|member| {
             result.insert(member);
         });
     });
-    reply.integer(result.as_set().len() as i64);
     // What the target held before may have as many leaves as this has members: nobody can build them faster than they go.
     store.garbage.step(result.as_set().len());
-    store.put_collection(to, target, result);
+    put(store, to, target, result, reply);
     Ok(())
+}
+
+/// Stores a result, and replies how many members it has.
+fn put(store: &mut Store, to: Place, target: &[u8], result: SetMut, reply: &mut ReplyWriter<'_>) {
+    reply.integer(result.as_set().len() as i64);
+    store.put_collection(to, target, result);
+}
+
+/// What is left of a command that stores members of large sets.
+#[derive(Debug)]
+pub(crate) struct Join {
+    operation: Operation,
+    /// The large sets as they were, the first one at the front if it matters.
+    large: Vec<Members>,
+    /// The members of all others.
+    compact: SetMut,
+    to: Place,
+    target: Vec<u8>,
+    /// The last member that was looked at: its hash and bytes.
+    behind: Option<(u64, Vec<u8>)>,
+    result: SetMut,
+}
+
+impl Join {
+    /// Looks at so many more members; `None`: these were the last ones, and the result is stored.
+    pub(crate) fn go_on(
+        mut self: Box<Self>,
+        store: &mut Store,
+        steps: usize,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Option<Box<Self>> {
+        let compact = (self.operation != Operation::Intersection).then(|| self.compact.as_set());
+        let sets: Vec<Set<'_>> = self.large.iter().map(Set::large).chain(compact).collect();
+        let behind = self.behind.as_ref().map(|(hash, member)| (*hash, Element::read(member).0));
+        let result = &mut self.result;
+        let behind = with_candidates(self.operation, *store.thresholds(), &sets, behind, |members| {
+            let (mut looked_at, mut last) = (0, None);
+            for (member, belongs) in members.take(steps) {
+                if belongs {
+                    result.insert(member);
+                }
+                (looked_at, last) = (looked_at + 1, Some(member));
+            }
+            last.filter(|_| looked_at == steps).map(|last| {
+                let mut bytes = Vec::new();
+                last.push(&mut bytes);
+                (last.hash(), bytes)
+            })
+        });
+        self.behind = behind;
+        if self.behind.is_some() {
+            return Some(self);
+        }
+        let Self { large, compact, to, target, result, .. } = *self;
+        put(store, to, &target, result, reply);
+        let compact = compact.as_set().share();
+        large.into_iter().chain(compact).for_each(|members| store.garbage.push_large(Body::Set(members)));
+        None
+    }
 }
 
 /// The keys, each once: a set that is named a thousand times is looked at once. The first one of a difference stands for
@@ -157,28 +239,52 @@ fn with_members<R>(
     if operation == Operation::Intersection {
         sets.sort_by_key(|set| set.len());
     }
-    let [first, others @ ..] = &sets[..] else { return take(&mut core::iter::empty()) };
+    with_candidates(operation, thresholds, &sets, None, |members| {
+        take(&mut members.filter(|(_, belongs)| *belongs).map(|(member, _)| member))
+    })
+}
+
+/// Has `take` take the members that may be in the result, and whether they are. `behind`: large sets are walked over from there
+/// on.
+fn with_candidates<'a, R>(
+    operation: Operation,
+    thresholds: Thresholds,
+    sets: &[Set<'a>],
+    behind: Behind<'a>,
+    take: impl FnOnce(&mut dyn Iterator<Item = (Element<'_>, bool)>) -> R,
+) -> R {
+    let [first, others @ ..] = sets else { return take(&mut core::iter::empty()) };
     match operation {
         Operation::Intersection => {
-            let mut others: Vec<_> = others.iter().map(|set| Other::new(*set, *first)).collect();
-            let is_in_all = |member: &Element<'_>| others.iter_mut().all(|other| other.contains(*member));
-            take(&mut first.iter().filter(is_in_all))
+            let mut others: Vec<_> = others.iter().map(|set| Other::new(*set, *first, behind)).collect();
+            let mut is_in_all = |member: Element<'_>| others.iter_mut().all(|other| other.contains(member));
+            take(&mut first_members(*first, behind).map(|member| (member, is_in_all(member))))
         }
         Operation::Difference => {
             let joined = join_compact(others, thresholds);
             let others = others.iter().filter(|set| set.is_large()).copied().chain([joined.as_set()]);
-            let mut others: Vec<_> = others.map(|set| Other::new(set, *first)).collect();
-            let is_in_none = |member: &Element<'_>| !others.iter_mut().any(|other| other.contains(*member));
-            take(&mut first.iter().filter(is_in_none))
+            let mut others: Vec<_> = others.map(|set| Other::new(set, *first, behind)).collect();
+            let mut is_in_none = |member: Element<'_>| !others.iter_mut().any(|other| other.contains(member));
+            take(&mut first_members(*first, behind).map(|member| (member, is_in_none(member))))
         }
         Operation::Union => {
-            let joined = join_compact(&sets, thresholds);
+            let joined = join_compact(sets, thresholds);
             let large = sets.iter().filter(|set| set.is_large()).copied();
             match large.clone().next() {
-                None => take(&mut joined.as_set().iter()),
-                Some(_) => take(&mut merged(large.chain([joined.as_set()]))),
+                None => take(&mut joined.as_set().iter().map(|member| (member, true))),
+                Some(_) => {
+                    take(&mut merged(large.chain([joined.as_set()]), behind).map(|member| (member, true)))
+                }
             }
         }
+    }
+}
+
+/// The members of a set that is walked over, in its own order.
+fn first_members<'a>(set: Set<'a>, behind: Behind<'a>) -> Box<dyn Iterator<Item = Element<'a>> + 'a> {
+    match behind {
+        Some(_) => Box::new(in_order(set, behind).map(|(_, member)| member)),
+        None => Box::new(set.iter()),
     }
 }
 
@@ -192,8 +298,8 @@ fn join_compact(sets: &[Set<'_>], thresholds: Thresholds) -> SetMut {
 }
 
 /// The members of all sets, each once, in canonical order.
-fn merged<'a>(sets: impl Iterator<Item = Set<'a>>) -> impl Iterator<Item = Element<'a>> {
-    let mut rest: Vec<_> = sets.map(in_order).collect();
+fn merged<'a>(sets: impl Iterator<Item = Set<'a>>, behind: Behind<'a>) -> impl Iterator<Item = Element<'a>> {
+    let mut rest: Vec<_> = sets.map(|set| in_order(set, behind)).collect();
     let heads = rest.iter_mut().enumerate().filter_map(|(n, members)| Some(Reverse((members.next()?, n))));
     let mut heads: BinaryHeap<_> = heads.collect();
     let mut last = None;
@@ -210,13 +316,17 @@ fn merged<'a>(sets: impl Iterator<Item = Set<'a>>) -> impl Iterator<Item = Eleme
 
 /// Members with their hashes, in canonical order.
 type InOrder<'a> = Box<dyn Iterator<Item = (u64, Element<'a>)> + 'a>;
+/// The last member that was looked at, and its hash, where a walk goes on.
+type Behind<'a> = Option<(u64, Element<'a>)>;
 
-fn in_order(set: Set<'_>) -> InOrder<'_> {
-    let members = set.iter().map(|member| (member.hash(), member));
+/// The members behind one.
+fn in_order<'a>(set: Set<'a>, behind: Behind<'a>) -> InOrder<'a> {
+    let members = set.iter_from(behind.map_or(0, |(hash, _)| hash)).map(|member| (member.hash(), member));
+    let is_passed = move |member: &(u64, Element<'a>)| behind.is_some_and(|behind| *member <= behind);
     if set.is_large() {
-        return Box::new(members);
+        return Box::new(members.skip_while(is_passed));
     }
-    let mut members: Vec<_> = members.collect();
+    let mut members: Vec<_> = members.filter(|member| !is_passed(member)).collect();
     members.sort_unstable();
     Box::new(members.into_iter())
 }
@@ -230,9 +340,9 @@ enum Other<'a> {
 }
 
 impl<'a> Other<'a> {
-    fn new(set: Set<'a>, first: Set<'_>) -> Self {
+    fn new(set: Set<'a>, first: Set<'_>, behind: Behind<'a>) -> Self {
         let is_walk = first.is_large() && (!set.is_large() || set.len() / WALKED_PER_SEARCH < first.len());
-        if is_walk { Self::Walked(in_order(set).peekable()) } else { Self::Searched(set) }
+        if is_walk { Self::Walked(in_order(set, behind).peekable()) } else { Self::Searched(set) }
     }
 
     fn contains(&mut self, member: Element<'_>) -> bool {

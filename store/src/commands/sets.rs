@@ -15,7 +15,8 @@ use crate::{
     compact::Elements,
     element::Element,
     error::CommandError,
-    keyspace::Reader,
+    keyspace::{Place, Reader},
+    long::Task,
     number::parse_i64,
     record::Record,
     types::{Set, SetMut},
@@ -132,8 +133,6 @@ pub(super) fn smove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
 }
 
 /// `SPOP key [count]`: random members, which are removed; the same ones on every replica, by the seed of the operation.
-///
-/// They are removed one by one, a million in about a second: to be done in several turns once an operation can stop.
 pub(super) fn spop(store: &mut Store, seed: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let (key, count) = match args {
         [key] => (key, None),
@@ -144,24 +143,55 @@ pub(super) fn spop(store: &mut Store, seed: u64, args: &[&[u8]], reply: &mut Rep
         _ => return Err(CommandError::Syntax),
     };
     let place = store.place(key)?;
-    let mut random = seed;
-    let is_all = store.edit(place, key, |set: &mut SetMut| {
+    let (mut random, steps) = (seed, store.steps);
+    let (is_all, left) = store.edit(place, key, |set: &mut SetMut| {
         let len = set.as_set().len();
         let numbers = distinct(&mut random, len, Wanted::Distinct(count.unwrap_or(1)).count(len)?);
-        let is_all = len != 0 && numbers.len() == len;
+        let (is_all, is_long) = (len != 0 && numbers.len() == len, steps < numbers.len());
         let popped = write_popped(set.as_set(), numbers, count.is_some(), reply)?;
-        if !is_all {
-            for member in Elements::new(&popped) {
-                set.remove(member);
-            }
+        if is_all || is_long {
+            return Ok((is_all, popped));
         }
-        Ok(is_all)
+        for member in Elements::new(&popped) {
+            set.remove(member);
+        }
+        Ok((false, Vec::new()))
     })?;
     if is_all {
         store.changes.push_written(place.name(key));
         store.remove(place, key);
+    } else if !left.is_empty() {
+        store.task = Some(Task::Pop(Pop { place, key: key.to_vec(), popped: left, at: 0 }));
     }
     Ok(())
+}
+
+/// An SPOP of many members, whose reply is written.
+#[derive(Debug)]
+pub(crate) struct Pop {
+    place: Place,
+    key: Vec<u8>,
+    /// All of them, one behind the other.
+    popped: Vec<u8>,
+    /// Where those begin that are still in the set.
+    at: usize,
+}
+
+impl Pop {
+    /// Removes so many more; `None`: these were the last ones.
+    pub(crate) fn go_on(mut self, store: &mut Store, steps: usize) -> Option<Self> {
+        let (popped, mut at) = (&self.popped, self.at);
+        let removed = store.edit(self.place, &self.key, |set: &mut SetMut| {
+            for member in Elements::new(&popped[at..]).take(steps) {
+                set.remove(member);
+                at += member.encoded_len();
+            }
+            Ok(())
+        });
+        debug_assert_eq!(removed, Ok(()), "nothing else has changed the key");
+        self.at = at;
+        (at < self.popped.len()).then_some(self)
+    }
 }
 
 /// Writes the members of these numbers, or the first one, and returns the bytes of all that were written.

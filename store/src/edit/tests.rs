@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use ringfort_resp::{Protocol, ReplyWriter};
 
 use crate::{
-    ApplyContext, Name, Store, Thresholds,
+    ApplyContext, Name, Progress, Store, Thresholds,
     commands::testing::{CONTEXT, Session},
     element::{Digits, Element},
     error::CommandError,
@@ -262,6 +262,10 @@ struct Replica {
     store: Store,
     /// The snapshot that is being written, and what must come out.
     snapshot: Option<(Vec<u8>, u64)>,
+    /// Whether all of it was taken while a command took its turns.
+    is_written: bool,
+    /// Elements of a turn.
+    steps: usize,
 }
 
 impl Replica {
@@ -274,7 +278,7 @@ impl Replica {
             sorted_set_entries: 7,
             ..Default::default()
         });
-        Self { name, store, snapshot: None }
+        Self { name, store, snapshot: None, is_written: false, steps: usize::MAX }
     }
 
     /// Executes an operation of the log; its reply.
@@ -351,7 +355,17 @@ impl Replica {
                 let command = ringfort_resp::commands::lookup(words[0]).unwrap().command;
                 let mut out = Vec::new();
                 let (before, growth) = (store.logical_bytes(), store.growth_max(command, &words[1..]));
-                store.apply(ctx, command, &words[1..], &mut ReplyWriter::new(&mut out, Protocol::Resp2));
+                let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
+                let mut progress = store.apply_begin(ctx, command, &words[1..], self.steps, reply);
+                while progress == Progress::Pending {
+                    // Snapshots go on between the turns.
+                    if let Some((written, _)) = &mut self.snapshot
+                        && !self.is_written
+                    {
+                        self.is_written = store.snapshot_next(100, written);
+                    }
+                    progress = store.go_on(self.steps, &mut ReplyWriter::new(&mut out, Protocol::Resp2));
+                }
                 let grown = store.logical_bytes().saturating_sub(before);
                 assert!(grown <= growth, "{line}: grown by {grown}, {growth} at most");
                 let key = words.iter().find(|word| KEYS.iter().any(|key| key.as_bytes() == **word));
@@ -419,7 +433,7 @@ impl Replica {
             self.store.snapshot_begin(3);
         }
         let (written, _) = self.snapshot.as_mut().unwrap();
-        if !self.store.snapshot_next(bytes, written) {
+        if !core::mem::take(&mut self.is_written) && !self.store.snapshot_next(bytes, written) {
             return None;
         }
         let (written, digest) = self.snapshot.take().unwrap();
@@ -436,11 +450,12 @@ impl Replica {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
-    /// One log on three replicas: one that takes no snapshots, one that writes them while the log goes on, and one that is
-    /// restored from its own again and again.
+    /// One log on three replicas: one that takes no snapshots and a turn for each command, one that writes them while the log
+    /// goes on and long commands take their turns, and one that is restored from its own again and again.
     #[test]
     fn replicas_are_equal_whatever_snapshots_they_took_or_came_from(ops in ops()) {
         let mut replicas = [Replica::new("plain"), Replica::new("writing"), Replica::new("restored")];
+        (replicas[1].steps, replicas[2].steps) = (3, 40);
         let mut ctx = CONTEXT;
         for op in &ops {
             ctx.seed += 1;

@@ -111,6 +111,14 @@ impl<'a> Set<'a> {
         }
     }
 
+    /// The members of a large one once more, at no cost.
+    pub(crate) fn share(self) -> Option<Members> {
+        match self.0 {
+            View::Compact(_) => None,
+            View::Large(members) => Some(members.share()),
+        }
+    }
+
     /// Whether it is large.
     pub(crate) fn is_large(self) -> bool {
         matches!(self.0, View::Large(_))
