@@ -7,7 +7,9 @@
 
 use core::ops::Range;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ApplyContext, ExpiredKey, LargeValue, MemoryLimit, Name, Reach, Restorer, Spot, Store};
+use ringfort_store::{
+    ApplyContext, ExpiredKey, LargeValue, MemoryLimit, Name, Progress, Reach, Restorer, Spot, Store,
+};
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::level;
