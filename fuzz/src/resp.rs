@@ -67,7 +67,7 @@ fn describe(command: &[Vec<u8>]) {
         return;
     };
     if let Ok(row) = spec.judge(command[1..].iter().map(Vec::as_slice)) {
-        let mut keys = row.keys(command.len(), |at| &command[at]);
+        let mut keys = row.keys_among(command.len(), |at| &command[at]);
         assert!(keys.all(|at| at < command.len()), "a key is an argument");
     }
 }

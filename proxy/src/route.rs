@@ -35,7 +35,7 @@ pub(crate) fn route(ask: &Ask<'_>, partitions: PartitionCount) -> Route {
         Slots::None => Route::One(PartitionId(0)),
         Slots::Many => {
             let mut parts: BTreeMap<PartitionId, Vec<usize>> = BTreeMap::new();
-            for key in ask.spec.keys(ask.args.len(), |i| ask.args.get(i)) {
+            for key in ask.spec.keys_among(ask.args.len(), |i| ask.args.get(i)) {
                 parts.entry(partitions.of(slot_of(ask.args.get(key)))).or_default().push(key);
             }
             match parts.first_key_value() {

@@ -737,6 +737,12 @@ fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, host: &dyn Hos
         };
     };
     let spec = match spec.judge(args.rest()) {
+        // Without a destination it is a read, which one replica executes and no log keeps.
+        Ok(spec)
+            if spec.command == Command::Sort && spec.keys_among(args.len(), |i| args.get(i)).count() == 1 =>
+        {
+            Command::SortRo.spec()
+        }
         Ok(spec) => spec,
         Err(error) => return Verdict::Error(Some(spec), error),
     };
@@ -815,7 +821,7 @@ fn judge_slot_question(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Ho
 }
 
 fn slots_of(spec: &CommandSpec, args: Args<'_>) -> Slots {
-    let mut keys = spec.keys(args.len(), |i| args.get(i)).map(|i| slot_of(args.get(i)));
+    let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| slot_of(args.get(i)));
     let Some(first) = keys.next() else { return Slots::None };
     if keys.all(|slot| slot == first) { Slots::One(first) } else { Slots::Many }
 }

@@ -9,29 +9,46 @@ use crate::{
     packed::{read_intset, read_listpack, read_ziplist, read_zipmap},
 };
 
+/// Reads so many entries of a collection, or nodes of a list.
+pub(crate) type ReadCounted = fn(&mut Input<'_>, u64) -> Result<Value, ReadError>;
+
+/// How a type is read that is a number and so many entries: the forms of large collections.
+pub(crate) fn counted(code: u8) -> Option<ReadCounted> {
+    use collections::{hash, list, quicklist, set, sorted_set, text_score};
+    Some(match code {
+        1 => |input, len| list(input, len).map(Value::List),
+        2 => |input, len| set(input, len).map(Value::Set),
+        3 => |input, len| sorted_set(input, len, text_score).map(Value::SortedSet),
+        4 => |input, len| hash(input, len).map(Value::Hash),
+        5 => {
+            |input, len| sorted_set(input, len, |input| input.u64().map(f64::from_bits)).map(Value::SortedSet)
+        }
+        14 => |input, len| quicklist(input, len, read_ziplist, false).map(Value::List),
+        18 => |input, len| quicklist(input, len, read_listpack, true).map(Value::List),
+        _ => return None,
+    })
+}
+
 /// Reads the value of a type as servers number them.
 pub(crate) fn read_value(code: u8, dialect: Dialect, input: &mut Input<'_>) -> Result<Value, ReadError> {
     use collections::{
-        expiring_hash, expiring_listpack, hash, list, packed_hash, packed_list, packed_set,
-        packed_sorted_set, quicklist, set, sorted_set, valkey_hash,
+        expiring_hash, expiring_listpack, packed_hash, packed_list, packed_set, packed_sorted_set,
+        valkey_hash,
     };
+    if let Some(read) = counted(code) {
+        let len = input.collection_len()?;
+        return read(input, len);
+    }
     Ok(match (code, dialect) {
         (0, _) => Value::String(input.text()?.into_vec()),
-        (1, _) => Value::List(list(input)?),
-        (2, _) => Value::Set(set(input)?),
-        (3, _) => Value::SortedSet(sorted_set(input, collections::text_score)?),
-        (4, _) => Value::Hash(hash(input)?),
-        (5, _) => Value::SortedSet(sorted_set(input, |input| input.u64().map(f64::from_bits))?),
         (9, _) => Value::Hash(packed_hash(input, read_zipmap)?),
         (10, _) => Value::List(packed_list(input, read_ziplist)?),
         (11, _) => Value::Set(packed_set(input, read_intset)?),
         (12, _) => Value::SortedSet(packed_sorted_set(input, read_ziplist)?),
         (13, _) => Value::Hash(packed_hash(input, read_ziplist)?),
-        (14, _) => Value::List(quicklist(input, read_ziplist, false)?),
         (15, _) => Value::Stream(stream::read(input, 1)?),
         (16, _) => Value::Hash(packed_hash(input, read_listpack)?),
         (17, _) => Value::SortedSet(packed_sorted_set(input, read_listpack)?),
-        (18, _) => Value::List(quicklist(input, read_listpack, true)?),
         (19, _) => Value::Stream(stream::read(input, 2)?),
         (20, _) => Value::Set(packed_set(input, read_listpack)?),
         (21, _) => Value::Stream(stream::read(input, 3)?),

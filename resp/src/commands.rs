@@ -152,6 +152,10 @@ pub enum Command {
     ZInterCard = 130,
     ZRandMember = 131,
     ZScan = 132,
+    Sort = 133,
+    SortRo = 134,
+    Dump = 135,
+    Restore = 136,
     // From here on: answered by the session that holds the connection; never in a log.
     Ping = 1000,
     Echo = 1001,
@@ -366,7 +370,7 @@ mod tests {
 
     #[test]
     fn keys_stay_among_the_arguments() {
-        let keys = |command: Command, argc| command.spec().keys(argc, |_| b"").collect::<Vec<_>>();
+        let keys = |command: Command, argc| command.spec().keys_among(argc, |_| b"").collect::<Vec<_>>();
         assert_eq!(keys(Command::Get, 2), [1]);
         assert_eq!(keys(Command::Set, 5), [1]);
         assert_eq!(keys(Command::MGet, 4), [1, 2, 3]);
@@ -375,17 +379,21 @@ mod tests {
         assert_eq!(keys(Command::Ping, 2), []);
         for spec in all() {
             for argc in 0..4 {
-                assert!(spec.keys(argc, |_| b"2").all(|i| 0 < i && i < argc), "{} with {argc}", spec.name);
+                assert!(
+                    spec.keys_among(argc, |_| b"2").all(|i| 0 < i && i < argc),
+                    "{} with {argc}",
+                    spec.name
+                );
             }
         }
         let counted = |line: &str| {
             let words: Vec<_> = line.split(' ').collect();
-            Command::SInterCard.spec().keys(words.len(), |i| words[i].as_bytes()).collect::<Vec<_>>()
+            Command::SInterCard.spec().keys_among(words.len(), |i| words[i].as_bytes()).collect::<Vec<_>>()
         };
         assert_eq!(counted("SINTERCARD 2 a b LIMIT 1"), [2, 3]);
         let stored = |line: &str| {
             let words: Vec<_> = line.split(' ').collect();
-            Command::ZUnionStore.spec().keys(words.len(), |i| words[i].as_bytes()).collect::<Vec<_>>()
+            Command::ZUnionStore.spec().keys_among(words.len(), |i| words[i].as_bytes()).collect::<Vec<_>>()
         };
         assert_eq!(stored("ZUNIONSTORE to 2 a b WEIGHTS 1 2"), [1, 3, 4]);
         assert_eq!(stored("ZUNIONSTORE to 2 a"), [1]);

@@ -30,6 +30,12 @@ impl<'a> ReplyWriter<'a> {
         Self { out, protocol }
     }
 
+    /// A writer to the same buffer, for one who wants to own it for a while.
+    #[inline]
+    pub fn reborrow(&mut self) -> ReplyWriter<'_> {
+        ReplyWriter { out: self.out, protocol: self.protocol }
+    }
+
     /// The protocol version that is written.
     pub fn protocol(&self) -> Protocol {
         self.protocol

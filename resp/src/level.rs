@@ -14,7 +14,7 @@
 //! | 1 | 0.1.0 | everything that commit `34473f5` has |
 //! | 2 | 0.2.0 | a clock that leaps ahead ends no session ([`QUIET_LEAPS`]); 0.1.0 cannot open the map any more |
 //! | 3 | 0.2.0 | hashes and sets; snapshots that hold them, and databases other than 0 ([`COLLECTIONS`]) |
-//! | 4 | 0.2.0 | lists and sorted sets ([`LISTS`]) |
+//! | 4 | 0.2.0 | lists and sorted sets, SORT, DUMP and RESTORE ([`LISTS`]) |
 //!
 //! Who changes what is replicated adds a row, a constant, and raises [`NEWEST`]; the change itself asks the level that it is
 //! given.

@@ -38,6 +38,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("copy", "keys of one slot; DB 0 only"),
     ("dbsize", "the sum over the partitions, asked at about the same time"),
     ("del", "over several partitions not one step"),
+    ("dump", "not compressed, up to 48 MiB; Redis since 5.0 and Valkey restore it"),
     ("flushall", "partition by partition, not one step"),
     ("flushdb", "as FLUSHALL"),
     ("hrandfield", "a negative count down to -1048576"),
@@ -76,6 +77,10 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     ("rename", "keys of one slot"),
     ("renamenx", "keys of one slot"),
+    (
+        "restore",
+        "payloads of up to 32 MiB, of Redis up to 8 and Valkey up to 9; no streams, no fields that expire",
+    ),
     ("role", "always a master without replicas: roles belong to partitions, see `ringfort status`"),
     ("rpoplpush", "keys of one slot"),
     ("scan", "through a proxy over the whole cluster; on a node over the partitions that it leads"),
@@ -90,6 +95,8 @@ const PARTLY: &[(&str, &str)] = &[
         "of the process that is asked; times from decoding to answer, at most 100 entries a second and worker",
     ),
     ("smove", "keys of one slot"),
+    ("sort", "as SORT_RO, and counted as that without STORE; keys of one slot"),
+    ("sort_ro", "patterns of BY and GET need the hash tag of the key before their `*`; ALPHA compares bytes"),
     ("srandmember", "a negative count down to -1048576"),
     ("sunion", "keys of one slot"),
     ("sunionstore", "keys of one slot"),
@@ -114,13 +121,9 @@ const PARTLY: &[(&str, &str)] = &[
 /// Why commands are not there yet, as long as they are not; the others have the reason of their group.
 const NOT_YET: &[(&str, &str)] = &[
     ("acl", "there is one user, `default`"),
-    ("dump", "to come, to move keys between clusters"),
     ("pfdebug", "internal to Redis"),
     ("pfselftest", "internal to Redis"),
-    ("restore", "to come, to move keys between clusters"),
     ("restore-asking", "internal to Redis"),
-    ("sort", "to come"),
-    ("sort_ro", "to come"),
 ];
 
 const GROUPS: &[(&str, &str, &str)] = &[

@@ -13,6 +13,7 @@
 //! | [`legal_change`] | Ongaro's thesis, 4.1 and 4.3; our own rule of epochs ([`super::membership`]) |
 //! | [`exclusive_lease`] | Ongaro's thesis, 6.4.1; [`super::lease`] |
 //! | [`growing_log_time`] | our own: expiry never runs backwards |
+//! | [`whole_entries`] | our own: [`super::long`] |
 //! | [`known_level`] | our own: [`ringfort_wire::level`] |
 //! | [`stable_reply`], [`growing_session`] | RIFL (Lee et al. 2015), §3: a completion record is found again for every retry |
 //! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
@@ -65,6 +66,10 @@ pub struct View {
     pub log_time_ms: u64,
     /// Feature level of the state, and the newest that the process knows.
     pub levels: (u16, u16),
+    /// Whether the entry behind `applied` is applied in part.
+    pub is_busy: bool,
+    /// Index of the snapshot that is being written.
+    pub snapshot: Option<u64>,
 }
 
 impl View {
@@ -86,6 +91,8 @@ impl View {
                 Machine::Meta(_) => 0,
             },
             levels: (group.machine().level(), group.known_level()),
+            is_busy: group.is_busy(),
+            snapshot: group.snapshot.map(|(index, _)| index),
         }
     }
 }
@@ -142,6 +149,17 @@ pub fn known_level(before: &View, now: &View) -> Verdict {
         before.levels.0 <= level && level <= known,
         || format!("{before:?} -> {now:?}"),
     )
+}
+
+/// An entry that takes several turns is committed, counts as applied only when it is whole, and no snapshot begins in its middle.
+///
+/// # Errors
+/// A part of an entry was taken for a state.
+pub fn whole_entries(before: &View, now: &View) -> Verdict {
+    let is_same_entry = before.is_busy && before.applied == now.applied;
+    let has_begun = now.snapshot.is_some() && now.snapshot != before.snapshot;
+    let holds = !now.is_busy || (now.applied < now.commit && !(is_same_entry && has_begun));
+    judge("a state is that of whole entries", holds, || format!("{before:?} -> {now:?}"))
 }
 
 /// At most one replica leads a group in each term; `first` is the one that was seen first to lead in `v`'s term.
@@ -404,6 +422,8 @@ mod tests {
         last: 22,
         log_time_ms: 1000,
         levels: (2, 3),
+        is_busy: false,
+        snapshot: None,
     };
 
     /// Each law: it holds for what is right, and its name is told for what is not.
@@ -418,6 +438,14 @@ mod tests {
     fn ordered_indices_refuses_what_is_out_of_order() {
         let wrong = [View { applied: 21, ..SEEN }, View { commit: 23, ..SEEN }];
         refuses(ordered_indices(&SEEN), &wrong.map(|v| ordered_indices(&v)));
+    }
+
+    #[test]
+    fn whole_entries_refuses_a_part_of_one() {
+        let busy = View { is_busy: true, ..SEEN };
+        let wrong = [View { applied: 20, ..busy }, View { snapshot: Some(18), ..busy }];
+        let next = View { applied: 19, snapshot: Some(19), ..busy };
+        refuses(whole_entries(&busy, &next), &wrong.map(|v| whole_entries(&busy, &v)));
     }
 
     #[test]

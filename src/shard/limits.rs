@@ -26,8 +26,8 @@ pub struct Limits {
     pub message_bytes: u64,
     /// Most bytes of committed entries that one round applies.
     pub committed_bytes: u64,
-    /// Most elements of collections that a command looks at in one turn; it goes on in the next one.
-    pub turn_elements: usize,
+    /// One slice of a long command: as much work as to walk over so many elements.
+    pub turn_steps: usize,
     /// Bytes of recent entries that are kept in memory.
     pub cache_bytes: usize,
     /// Bytes of a log up to which a replica that has nothing is fed from it; from a larger one it gets a snapshot.
@@ -57,7 +57,7 @@ impl Limits {
         inflight_messages: raft::INFLIGHT_MESSAGES_MAX,
         message_bytes: raft::MESSAGE_BYTES_MAX,
         committed_bytes: raft::COMMITTED_BYTES_MAX,
-        turn_elements: 1024,
+        turn_steps: 2048,
         cache_bytes: raft::CACHE_BYTES_MAX,
         seed_log_bytes: raft::SEED_LOG_BYTES_MAX,
         snapshot_step_bytes: 64 << 10,

@@ -8,7 +8,7 @@
 use core::ops::Range;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{
-    ApplyContext, ExpiredKey, LargeValue, MemoryLimit, Name, Progress, Reach, Restorer, Spot, Store,
+    ApplyContext, ExpiredKey, LargeValue, MemoryLimit, Name, Reach, ReadContext, Restorer, Spot, Store, Task,
 };
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
@@ -30,6 +30,9 @@ const PREFETCH_OPS: usize = 16;
 /// Capacity of the buffer of replies that is kept from entry to entry.
 const REPLY_KEPT_BYTES: usize = 1 << 10;
 
+/// Commands that are not long may take as much together as so many slices of one that is; the rest of their entry waits then.
+const SLICES_PER_TURN: usize = 64;
+
 /// The state machine of a shard group.
 #[derive(Debug)]
 pub struct PartitionMachine {
@@ -46,19 +49,44 @@ pub struct PartitionMachine {
     evicted_keys: u64,
     /// The buffer of replies; empty between two entries.
     reply: Vec<u8>,
-    /// Where the entry goes on that is not whole yet.
+}
+
+/// How entries are applied in turns. It is no part of the state.
+#[derive(Debug)]
+pub struct Turns {
+    /// Of a slice.
+    steps: usize,
+    /// Steps of this turn so far.
+    spent: usize,
     stopped: Option<Stopped>,
 }
 
-/// An operation that needs more turns.
+/// Where an entry goes on that is not whole yet.
 #[derive(Debug)]
 struct Stopped {
-    /// Its place in the entry.
+    /// The first operation that is not begun.
     position: usize,
-    /// What the random numbers of the operations from it on come from.
+    /// What its random number comes from.
     seed: u64,
-    /// What of its reply is written.
-    reply: Vec<u8>,
+    /// The one before it, if that is not done: its task, session and seq.
+    running: Option<(Task, u64, u64)>,
+}
+
+impl Turns {
+    /// For slices of so many steps ([`Store::apply_begin`]).
+    pub fn new(steps: usize) -> Self {
+        Self { steps, spent: 0, stopped: None }
+    }
+
+    /// Another turn begins.
+    pub fn begin(&mut self) {
+        self.spent = 0;
+    }
+
+    /// Whether an entry is applied in part.
+    pub fn is_stopped(&self) -> bool {
+        self.stopped.is_some()
+    }
 }
 
 /// What became of an operation of a session.
@@ -68,7 +96,7 @@ enum Outcome {
     /// It is refused.
     Refused(Status<'static>),
     /// It needs more turns.
-    Pending,
+    Pending(Task),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -98,6 +126,20 @@ const REPLY_GONE: &str = "ERR outcome unknown: the reply of this write is no lon
 /// The answer to a command that may need memory when there is none left; the text is Redis's.
 const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
+/// Commands whose arguments do not tell how much they store ([`Store::is_overfull`]).
+const STORING_ANEW: [Command; 10] = [
+    Command::Copy,
+    Command::SUnionStore,
+    Command::SInterStore,
+    Command::SDiffStore,
+    Command::ZUnionStore,
+    Command::ZInterStore,
+    Command::ZDiffStore,
+    Command::ZRangeStore,
+    Command::Sort,
+    Command::Restore,
+];
+
 /// What became of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ReadOutcome {
@@ -118,15 +160,6 @@ pub fn spot_of(store: &Store, command: &[u8]) -> Option<Spot> {
     store.spot(Name::of_first(CommandBody::decode(command).ok()?.first_arg()?))
 }
 
-impl From<Progress> for Outcome {
-    fn from(progress: Progress) -> Self {
-        match progress {
-            Progress::Done => Self::Replied,
-            Progress::Pending => Self::Pending,
-        }
-    }
-}
-
 impl PartitionMachine {
     /// Creates the empty state of the slots `first..=last`.
     pub fn new(first: u16, last: u16) -> Self {
@@ -140,7 +173,6 @@ impl PartitionMachine {
             snapshot_head: None,
             evicted_keys: 0,
             reply: Vec::new(),
-            stopped: None,
         }
     }
 
@@ -190,28 +222,48 @@ impl PartitionMachine {
         entry: &[u8],
         answer: impl FnMut(usize, Status<'_>),
     ) -> Result<(), WireError> {
-        let progress = self.apply_for(usize::MAX, index, entry, false, answer)?;
-        debug_assert_eq!(progress, Progress::Done, "no command looks at more elements");
-        Ok(())
+        self.apply_fetched(index, entry, false, answer)
     }
 
-    /// As [`PartitionMachine::apply`], but an operation that looks at more than about `steps` elements needs more turns: until
-    /// the entry is [done](Progress::Done), it is to be given again, and nothing else is to be asked of the state but the next
-    /// bytes of a snapshot. `is_fetched`: it has been through [`PartitionMachine::spots_ahead`], and the processor has fetched
-    /// what they lead to.
+    /// The same; `is_fetched`: it has been through [`PartitionMachine::spots_ahead`], and the processor has fetched what they
+    /// lead to.
     ///
     /// # Errors
     /// As there.
-    pub fn apply_for(
+    pub fn apply_fetched(
         &mut self,
-        steps: usize,
+        index: u64,
+        entry: &[u8],
+        is_fetched: bool,
+        answer: impl FnMut(usize, Status<'_>),
+    ) -> Result<(), WireError> {
+        self.apply_in_turns(&mut Turns::new(usize::MAX), index, entry, is_fetched, answer)
+    }
+
+    /// The same, but it stops when the work of a turn is done. As long as `turns` [is stopped](Turns::is_stopped) the same entry
+    /// is to be given again, and the state is neither to be read nor to begin a snapshot.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn apply_in_turns(
+        &mut self,
+        turns: &mut Turns,
         index: u64,
         entry: &[u8],
         is_fetched: bool,
         mut answer: impl FnMut(usize, Status<'_>),
-    ) -> Result<Progress, WireError> {
+    ) -> Result<(), WireError> {
         if entry.is_empty() {
-            return Ok(Progress::Done); // a new leader's first entry
+            return Ok(()); // a new leader's first entry
+        }
+        if let Some(Stopped { position, running: Some((task, session, seq)), .. }) = &mut turns.stopped {
+            let Some(reply) = self.go_on(task) else { return Ok(()) };
+            answer(*position - 1, Status::Done(&reply));
+            self.remember(
+                *session,
+                *seq,
+                if reply == OK { StoredReply::Ok } else { StoredReply::Bytes(reply.into()) },
+            );
         }
         let entry = Entry::decode(entry)?;
         let mut ops = 0;
@@ -222,12 +274,17 @@ impl PartitionMachine {
                 return Err(WireError::Malformed("memory limit"));
             }
         }
-        let Stopped { position: first, mut seed, mut reply } = self.stopped.take().unwrap_or_else(|| {
+        let Stopped { position: first, mut seed, .. } = turns.stopped.take().unwrap_or_else(|| {
             self.follow(&entry);
-            Stopped { position: 0, seed: entry.seed, reply: std::mem::take(&mut self.reply) }
+            Stopped { position: 0, seed: entry.seed, running: None }
         });
+        let (steps, mut reply) = (turns.steps, std::mem::take(&mut self.reply));
         let mut ahead = entry.ops().skip(first);
         for (position, op) in entry.ops().enumerate().skip(first) {
+            if steps < turns.spent / SLICES_PER_TURN {
+                turns.stopped = Some(Stopped { position, seed, running: None });
+                return Ok(());
+            }
             if (position - first) % PREFETCH_OPS == 0 {
                 let window = ahead.by_ref().take(PREFETCH_OPS);
                 let is_window_fetched = is_fetched && position == 0;
@@ -239,7 +296,6 @@ impl PartitionMachine {
             }
             let op = op?;
             // Each operation draws from its own seed, derived from the entry's.
-            let before = seed;
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             match op.kind {
                 OpKind::OpenSession => {
@@ -272,11 +328,13 @@ impl PartitionMachine {
                     match outcome {
                         Outcome::Replied => answer(position, Status::Done(&reply)),
                         Outcome::Refused(status) => answer(position, status),
-                        Outcome::Pending => {
-                            self.stopped = Some(Stopped { position, seed: before, reply });
-                            return Ok(Progress::Pending);
+                        Outcome::Pending(task) => {
+                            let running = Some((task, op.session, op.seq));
+                            turns.stopped = Some(Stopped { position: position + 1, seed, running });
+                            return Ok(());
                         }
                     }
+                    turns.spent += self.store.take_spent();
                     reply.clear();
                 }
             }
@@ -284,7 +342,14 @@ impl PartitionMachine {
         reply.shrink_to(REPLY_KEPT_BYTES);
         self.reply = reply;
         self.forget_idle_session();
-        Ok(Progress::Done)
+        Ok(())
+    }
+
+    /// Does a slice of a task that this state has begun; its reply, when that was the last one.
+    pub fn go_on(&mut self, task: &mut Task) -> Option<Vec<u8>> {
+        let reply = task.go_on(&mut self.store);
+        self.store.take_spent();
+        reply
     }
 
     /// Tells where the first operations of an entry (at most 16) have their keys, and has the processor fetch the first thing on
@@ -350,19 +415,25 @@ impl PartitionMachine {
             ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
             StoredReply::Skipped
         } else {
-            if let Outcome::Pending = self.execute(op, seed, steps, reply) {
-                return Outcome::Pending;
+            if let pending @ Outcome::Pending(_) = self.execute(op, seed, steps, reply) {
+                return pending;
             }
             if reply == OK { StoredReply::Ok } else { StoredReply::Bytes(reply.as_slice().into()) }
         };
-        if let Some(session) = self.sessions.get_mut(&op.session) {
-            session.last = op.seq;
-            session.replies.push_back(stored);
-        }
+        self.remember(op.session, op.seq, stored);
         Outcome::Replied
     }
 
-    /// Executes a command, or goes on with it.
+    /// The next write of a session, if that is one, is executed.
+    #[inline]
+    fn remember(&mut self, session: u64, seq: u64, reply: StoredReply) {
+        if let Some(session) = self.sessions.get_mut(&session) {
+            session.last = seq;
+            session.replies.push_back(reply);
+        }
+    }
+
+    /// Executes a command, or begins to.
     fn execute(&mut self, op: &Op<'_>, seed: u64, steps: usize, reply: &mut Vec<u8>) -> Outcome {
         let context =
             ApplyContext { log_time_ms: self.log_time_ms, seed, level: self.level, database: op.database };
@@ -373,16 +444,20 @@ impl PartitionMachine {
         match parsed {
             Ok((body, args)) => {
                 let mut writer = ReplyWriter::new(reply, body.protocol);
-                if self.store.is_busy() {
-                    return self.store.go_on(steps, &mut writer).into();
-                }
                 let known = Command::from_u16(body.command);
                 match known.filter(|command| command.spec().feature_level <= self.level) {
                     Some(command) if self.is_out_of_memory(command) => {
                         writer.error(OUT_OF_MEMORY);
                     }
                     Some(command) => {
-                        return self.store.apply_begin(&context, command, &args, steps, &mut writer).into();
+                        let Some(mut task) =
+                            self.store.apply_begin(&context, command, &args, steps, &mut writer)
+                        else {
+                            return Outcome::Replied;
+                        };
+                        // What might take long often does not: LREM finds its element near the end of a long list.
+                        let Some(whole) = task.go_on(&mut self.store) else { return Outcome::Pending(task) };
+                        writer.raw(&whole);
                     }
                     None => {
                         writer.error("ERR this command is not supported by the feature level of the cluster")
@@ -396,10 +471,7 @@ impl PartitionMachine {
 
     /// Whether a command is refused since it may need memory.
     fn is_out_of_memory(&self, command: Command) -> bool {
-        let stores_anew = || {
-            let commands = [Command::Copy, Command::SUnionStore, Command::SInterStore, Command::SDiffStore];
-            level::COLLECTIONS <= self.level && commands.contains(&command)
-        };
+        let stores_anew = || level::COLLECTIONS <= self.level && STORING_ANEW.contains(&command);
         self.store.is_full() && command.spec().may_need_memory() || self.store.is_overfull() && stores_anew()
     }
 
@@ -459,40 +531,46 @@ impl PartitionMachine {
         if !self.is_applied(session, seq) {
             return ReadOutcome::AwaitsWrite;
         }
-        self.execute_read(now_ms, false, command, out)
+        self.read_begin(now_ms, false, usize::MAX, command, out).0
     }
 
     /// Executes a read of a follower at `now_ms`; `out` receives the reply. It deletes nothing, so keys past their expiry are
     /// absent.
     pub fn read_as_replica(&self, now_ms: u64, command: &[u8], out: &mut Vec<u8>) -> ReadOutcome {
-        self.execute_read(now_ms, true, command, out)
+        self.read_begin(now_ms, true, usize::MAX, command, out).0
     }
 
-    fn execute_read(&self, now_ms: u64, is_replica: bool, command: &[u8], out: &mut Vec<u8>) -> ReadOutcome {
+    /// Executes a read that waits for no write. One that takes long appends nothing, and returns a task with slices of so many
+    /// steps.
+    pub fn read_begin(
+        &self,
+        now_ms: u64,
+        is_replica: bool,
+        steps: usize,
+        command: &[u8],
+        out: &mut Vec<u8>,
+    ) -> (ReadOutcome, Option<Task>) {
         let Ok(body) = CommandBody::decode(command) else {
             ReplyWriter::new(out, Protocol::Resp2).error("ERR malformed command");
-            return ReadOutcome::Refused;
+            return (ReadOutcome::Refused, None);
         };
         let known = Command::from_u16(body.command).filter(|c| !c.spec().is_write);
         let (Some(command), Ok(args)) = (known, body.args()) else {
             ReplyWriter::new(out, body.protocol)
                 .error("ERR this read is not supported by the version of this node");
-            return ReadOutcome::Refused;
+            return (ReadOutcome::Refused, None);
         };
         let mut expired = Vec::new();
         let now_ms = now_ms.max(self.log_time_ms);
         let reply = &mut ReplyWriter::new(out, body.protocol);
-        let is_use = !body.is_no_touch;
-        let large = if is_replica {
-            self.store.read_as_replica(is_use, now_ms, command, &args, reply)
-        } else {
-            self.store.read_large(is_use, now_ms, command, &args, reply, &mut expired)
-        };
-        match large {
+        let context = ReadContext { now_ms, is_use: !body.is_no_touch, is_replica, steps };
+        let (large, task) = self.store.read_begin(&context, command, &args, reply, &mut expired);
+        let outcome = match large {
             _ if !expired.is_empty() => ReadOutcome::Expired(expired),
             Some(value) => ReadOutcome::Large(value),
             None => ReadOutcome::Done,
-        }
+        };
+        (outcome, task)
     }
 
     /// Bytes of the values that a read returns; 0 for commands that return none as they are.
@@ -668,286 +746,4 @@ fn split_head(bytes: &[u8]) -> Option<(u16, Range<usize>)> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use ringfort_store::Policy;
-    use ringfort_wire::entry::EntryBuilder;
-
-    fn incr(session: u64, seq: u64, acked: u64) -> Vec<u8> {
-        entry(level::FIRST, (Command::Incr, &[b"k"]), session, seq, acked)
-    }
-
-    fn entry(level: u16, command: (Command, &[&[u8]]), session: u64, seq: u64, acked: u64) -> Vec<u8> {
-        let (command, args) = command;
-        let mut body = Vec::new();
-        CommandBody::encode(&mut body, command as u16, Protocol::Resp2, args.iter());
-        let mut builder = EntryBuilder::default();
-        builder.push(&Op { kind: OpKind::Command, database: 0, session, seq, acked, body: &body });
-        builder.finish(level, 1000, 7)
-    }
-
-    fn apply(machine: &mut PartitionMachine, index: u64, entry: &[u8]) -> String {
-        let mut out = String::new();
-        machine.apply(index, entry, |_, status| out = format!("{status:?}")).unwrap();
-        out
-    }
-
-    fn with_session() -> PartitionMachine {
-        let mut machine = PartitionMachine::new(0, 16383);
-        let mut builder = EntryBuilder::default();
-        builder.push(&Op { kind: OpKind::OpenSession, database: 0, session: 0, seq: 0, acked: 0, body: b"" });
-        assert_eq!(apply(&mut machine, 1, &builder.finish(1, 1, 0)), "Opened(65536)");
-        machine
-    }
-
-    #[test]
-    fn a_write_sent_again_is_answered_not_repeated() {
-        let mut machine = with_session();
-        let first = apply(&mut machine, 2, &incr(65536, 1, 0));
-        assert_eq!(apply(&mut machine, 3, &incr(65536, 1, 0)), first);
-        assert_ne!(apply(&mut machine, 4, &incr(65536, 2, 1)), first);
-    }
-
-    #[test]
-    fn a_command_waits_for_its_level() {
-        let mut machine = with_session();
-        let sadd: (_, &[&[u8]]) = (Command::SAdd, &[b"s", b"member"]);
-        let early = apply(&mut machine, 2, &entry(level::COLLECTIONS - 1, sadd, 65536, 1, 0));
-        assert_eq!(machine.store.len(), 0, "a replica of the version before has no sets");
-        let sent_again = apply(&mut machine, 3, &entry(level::COLLECTIONS, sadd, 65536, 1, 0));
-        assert_eq!(sent_again, early);
-        apply(&mut machine, 4, &entry(level::COLLECTIONS, sadd, 65536, 2, 0));
-        assert_eq!(machine.store.len(), 1);
-    }
-
-    #[test]
-    fn a_gap_executes_nothing() {
-        let mut machine = with_session();
-        let before = machine.store.digest();
-        assert_eq!(apply(&mut machine, 2, &incr(65536, 2, 0)), "Gap(0)");
-        assert_eq!(machine.store.digest(), before);
-    }
-
-    #[test]
-    fn a_session_goes_on_behind_acknowledged_writes_that_are_lost() {
-        let mut machine = with_session();
-        apply(&mut machine, 2, &incr(65536, 1, 0));
-        // 2 to 7 were acknowledged by a history that is lost.
-        let next = apply(&mut machine, 3, &incr(65536, 8, 7));
-        assert!(next.starts_with("Done"), "{next}");
-        assert_eq!(apply(&mut machine, 4, &incr(65536, 8, 7)), next, "answered, not repeated");
-        let before = machine.store.digest();
-        for seq in 1..=7 {
-            apply(&mut machine, 5, &incr(65536, seq, seq - 1));
-            assert_eq!(machine.store.digest(), before, "a late copy of {seq} executes nothing");
-        }
-        assert_eq!(
-            apply(&mut machine, 6, &incr(65536, 10, u64::MAX)),
-            apply(&mut machine, 7, &incr(65536, 10, 9))
-        );
-    }
-
-    #[test]
-    fn an_unknown_session_executes_nothing() {
-        let mut machine = with_session();
-        assert_eq!(apply(&mut machine, 2, &incr(9, 1, 0)), "NoSession");
-        assert_eq!(machine.store.len(), 0);
-    }
-
-    #[test]
-    fn a_skipped_seq_is_never_executed() {
-        let mut machine = with_session();
-        let mut builder = EntryBuilder::default();
-        builder.push(&Op { kind: OpKind::Skip, database: 0, session: 65536, seq: 1, acked: 0, body: b"" });
-        apply(&mut machine, 2, &builder.finish(1, 1, 0));
-        assert!(apply(&mut machine, 3, &incr(65536, 1, 0)).starts_with("Done"));
-        assert_eq!(machine.store.len(), 0);
-    }
-
-    #[test]
-    fn snapshot_carries_sessions() {
-        let mut machine = with_session();
-        let first = apply(&mut machine, 2, &incr(65536, 1, 0));
-        let mut restored = restored(&mut machine);
-        assert_eq!(restored.digest(), machine.digest());
-        assert_eq!(apply(&mut restored, 3, &incr(65536, 1, 0)), first);
-    }
-
-    /// Opens a session at `level` and has a clock leap ahead by an hour; whether the session is there after it.
-    fn survives_a_leap(level: u16, is_restored: bool) -> bool {
-        const HOUR_MS: u64 = 3_600_000;
-        let open = Op { kind: OpKind::OpenSession, database: 0, session: 0, seq: 0, acked: 0, body: b"" };
-        let skip = Op { kind: OpKind::Skip, database: 0, session: 9, seq: 1, acked: 0, body: b"" };
-        let mut machine = PartitionMachine::new(0, 16383);
-        for (index, op, time_ms) in
-            [(1, &open, 1_000), (2, &skip, 1_000 + HOUR_MS), (3, &skip, 1_001 + HOUR_MS)]
-        {
-            let mut builder = EntryBuilder::default();
-            builder.push(op);
-            apply(&mut machine, index, &builder.finish(level, time_ms, 0));
-            if is_restored {
-                let before = machine.digest();
-                machine = restored(&mut machine);
-                assert_eq!((machine.digest(), machine.level()), (before, level));
-            }
-        }
-        machine.sessions.contains_key(&65536)
-    }
-
-    fn restored(machine: &mut PartitionMachine) -> PartitionMachine {
-        let mut bytes = Vec::new();
-        machine.snapshot_begin();
-        while !machine.snapshot_next(1, &mut bytes) {}
-        let mut restorer = machine.restorer();
-        bytes.chunks(5).try_for_each(|piece| restorer.push(piece)).unwrap();
-        restorer.finish().unwrap()
-    }
-
-    #[test]
-    fn a_clock_that_leaps_ahead_ends_no_session_from_level_2_on() {
-        for is_restored in [false, true] {
-            assert!(!survives_a_leap(level::FIRST, is_restored), "as the first version executes it");
-            assert!(survives_a_leap(level::QUIET_LEAPS, is_restored));
-        }
-    }
-
-    #[test]
-    fn a_session_that_is_silent_for_long_is_forgotten_at_each_level() {
-        for level in level::FIRST..=level::NEWEST {
-            let mut machine = with_session();
-            for minute in 1..=12 {
-                apply(
-                    &mut machine,
-                    1 + minute,
-                    &EntryBuilder::default().finish(level, 1 + minute * 60_000, 0),
-                );
-                assert_eq!(machine.sessions.is_empty(), 10 < minute, "level {level}, minute {minute}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_level_never_falls_and_a_later_one_is_not_read() {
-        let mut machine = with_session();
-        for level in [2, 1] {
-            apply(&mut machine, 2, &EntryBuilder::default().finish(level, 5, 0));
-            assert_eq!(machine.level(), 2);
-        }
-        machine.level = level::NEWEST + 1;
-        let mut bytes = Vec::new();
-        machine.snapshot_begin();
-        while !machine.snapshot_next(1, &mut bytes) {}
-        let refused = machine.restorer().push(&bytes).unwrap_err();
-        assert!(refused.contains("install the version of Ringfort that the other nodes have"), "{refused}");
-    }
-
-    fn entry_of(ops: &[(OpKind, &[u8])]) -> Vec<u8> {
-        let mut builder = EntryBuilder::default();
-        for (kind, body) in ops {
-            builder.push(&Op { kind: *kind, database: 0, session: 0, seq: 0, acked: 0, body });
-        }
-        builder.finish(1, 1000, 7)
-    }
-
-    fn command(line: &str) -> Vec<u8> {
-        let words: Vec<&str> = line.split(' ').collect();
-        let spec = ringfort_resp::commands::lookup(words[0].as_bytes()).unwrap();
-        let mut body = Vec::new();
-        CommandBody::encode(&mut body, spec.command as u16, Protocol::Resp2, words[1..].iter());
-        body
-    }
-
-    #[test]
-    fn a_full_partition_refuses_what_may_need_memory() {
-        let mut machine = PartitionMachine::new(0, 16383);
-        let limit = MemoryLimit { quota_bytes: 40, ..MemoryLimit::default() };
-        apply(&mut machine, 1, &entry_of(&[(OpKind::Limit, &limit.encode())]));
-        let mut index = 1;
-        let mut run = |machine: &mut PartitionMachine, line: &str| {
-            index += 1;
-            apply(machine, index, &entry_of(&[(OpKind::Command, &command(line))]))
-        };
-        let oom = format!("{:?}", Status::Done(format!("-{OUT_OF_MEMORY}\r\n").as_bytes()));
-        let ok = format!("{:?}", Status::Done(OK));
-        assert_eq!(run(&mut machine, "SET a 12345"), ok, "38 bytes");
-        assert_eq!(run(&mut machine, "SET b 12345"), ok, "the limit was not passed before it");
-        for line in ["SET a 1", "APPEND a 1", "INCR n", "MSET x 1", "COPY a c"] {
-            assert_eq!(run(&mut machine, line), oom, "{line}");
-        }
-        for line in ["GET a", "EXPIRE a 10", "PERSIST a", "DEL a"] {
-            assert_ne!(run(&mut machine, line), oom, "{line}");
-        }
-        assert_eq!(run(&mut machine, "SET a 1"), ok, "there is room again");
-    }
-
-    #[test]
-    fn nothing_is_stored_anew_far_beyond_the_limit() {
-        let mut machine = PartitionMachine::new(0, 16383);
-        let limit = MemoryLimit { quota_bytes: 40, policy: Policy::AllKeysLru, ..MemoryLimit::default() };
-        apply(&mut machine, 1, &entry_of(&[(OpKind::Limit, &limit.encode())]));
-        let run =
-            |machine: &mut _, line: &str| apply(machine, 2, &entry_of(&[(OpKind::Command, &command(line))]));
-        let ok = format!("{:?}", Status::Done(OK));
-        for line in ["SET a 12345", "SET b 12345", "SET c 12345"] {
-            assert_eq!(run(&mut machine, line), ok);
-        }
-        let copied = run(&mut machine, "COPY a d");
-        apply(&mut machine, 3, &EntryBuilder::default().finish(level::COLLECTIONS, 1000, 7));
-        assert_ne!(run(&mut machine, "COPY a e"), copied, "the first level has no such rule");
-        assert_eq!(machine.store.len(), 4);
-        assert_eq!(run(&mut machine, "SET e 12345"), ok, "room is made for what is new");
-    }
-
-    #[test]
-    fn a_read_without_touch_is_no_use() {
-        let mut machine = PartitionMachine::new(0, 16383);
-        let limit = MemoryLimit { policy: Policy::AllKeysLfu, ..MemoryLimit::default() };
-        let set = command("SET a 1");
-        apply(&mut machine, 1, &entry_of(&[(OpKind::Limit, &limit.encode()), (OpKind::Command, &set)]));
-        let read = |body: &[u8]| {
-            let mut reply = Vec::new();
-            assert_eq!(machine.read(1000, 0, 0, body, &mut reply), ReadOutcome::Done);
-            String::from_utf8(reply).unwrap()
-        };
-        let mut get = command("GET a");
-        CommandBody::mark_no_touch(&mut get);
-        assert_eq!(read(&get), "$1\r\n1\r\n");
-        assert_eq!(read(&command("OBJECT FREQ a")), ":5\r\n");
-        assert_eq!(read(&command("GET a")), "$1\r\n1\r\n");
-        assert_eq!(read(&command("OBJECT FREQ a")), ":6\r\n", "the first use always counts");
-    }
-
-    #[test]
-    fn snapshot_carries_the_memory_limit() {
-        let mut machine = with_session();
-        let before = machine.digest();
-        let limit = MemoryLimit { quota_bytes: 9, ..MemoryLimit::default() };
-        apply(&mut machine, 2, &entry_of(&[(OpKind::Limit, &limit.encode())]));
-        assert_ne!(machine.digest(), before, "replicas with other limits are not equal");
-        machine.snapshot_begin();
-        let mut bytes = Vec::new();
-        while !machine.snapshot_next(1, &mut bytes) {}
-        let mut restorer = machine.restorer();
-        restorer.push(&bytes).unwrap();
-        let restored = restorer.finish().unwrap();
-        assert_eq!((restored.store().limit(), restored.digest()), (&limit, machine.digest()));
-    }
-
-    #[test]
-    fn an_unreadable_memory_limit_executes_nothing() {
-        let mut machine = PartitionMachine::new(0, 16383);
-        let entry = entry_of(&[(OpKind::Command, &command("SET a 1")), (OpKind::Limit, &[9; 21])]);
-        assert!(machine.apply(1, &entry, |_, _| ()).is_err());
-        assert_eq!(machine.store().len(), 0);
-    }
-
-    #[test]
-    fn log_time_never_goes_back() {
-        let mut machine = with_session();
-        apply(&mut machine, 2, &incr(65536, 1, 0));
-        let mut builder = EntryBuilder::default();
-        builder.push(&Op { kind: OpKind::OpenSession, database: 0, session: 0, seq: 0, acked: 0, body: b"" });
-        apply(&mut machine, 3, &builder.finish(1, 5, 0));
-        assert_eq!(machine.log_time_ms(), 1000);
-    }
-}
+mod tests;

@@ -61,6 +61,10 @@ pub(super) struct Change {
 pub fn share(map: &ClusterMap) -> MemoryLimit {
     let number = |name: &str| map.setting_integer(name).cast_unsigned();
     let word = |name: &str| number(name).min(u32::MAX.into()) as u32;
+    // A replica of an earlier level cannot read a limit that has other thresholds than the usual ones.
+    let since =
+        |level: u16, name: &str, usual: u32| if map.feature_level < level { usual } else { word(name) };
+    let usual = Thresholds::default();
     MemoryLimit {
         quota_bytes: number(MAXMEMORY).div_ceil(map.partitions.get().into()),
         policy: Policy::parse(map.setting(MAXMEMORY_POLICY)).unwrap_or_default(),
@@ -68,7 +72,7 @@ pub fn share(map: &ClusterMap) -> MemoryLimit {
         lfu_log_factor: word(LFU_LOG_FACTOR),
         lfu_decay_min: word(LFU_DECAY_TIME),
         thresholds: if map.feature_level < level::COLLECTIONS {
-            Thresholds::default()
+            usual
         } else {
             Thresholds {
                 hash_entries: word(HASH_MAX_LISTPACK_ENTRIES),
@@ -76,8 +80,12 @@ pub fn share(map: &ClusterMap) -> MemoryLimit {
                 set_integers: word(SET_MAX_INTSET_ENTRIES),
                 set_entries: word(SET_MAX_LISTPACK_ENTRIES),
                 set_value_bytes: word(SET_MAX_LISTPACK_VALUE),
-                sorted_set_entries: word(ZSET_MAX_LISTPACK_ENTRIES),
-                sorted_set_value_bytes: word(ZSET_MAX_LISTPACK_VALUE),
+                sorted_set_entries: since(level::LISTS, ZSET_MAX_LISTPACK_ENTRIES, usual.sorted_set_entries),
+                sorted_set_value_bytes: since(
+                    level::LISTS,
+                    ZSET_MAX_LISTPACK_VALUE,
+                    usual.sorted_set_value_bytes,
+                ),
             }
         },
     }

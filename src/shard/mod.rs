@@ -10,6 +10,8 @@
 //! 4. [`Group::persisted`] lets votes and acknowledgements go once the log is as durable as the mode asks;
 //! 5. [`Group::finish_read`] checks the lease once more **after** a read was executed, and only then answers it.
 //!
+//! [`Group::go_on`] does a slice of what takes [`long`].
+//!
 //! # Invariants
 //! - `applied <= committed <= last`; log time never goes back.
 //! - A reply is given at most once for each [`Origin`], and for a write only after its entry is applied.
@@ -19,6 +21,7 @@ mod handover;
 pub mod invariants;
 pub mod lease;
 pub mod limits;
+pub mod long;
 pub mod machine;
 pub mod membership;
 pub mod memory;
@@ -121,6 +124,10 @@ pub trait Ports {
     fn reply(&mut self, origin: Origin, status: Status<'_>);
     /// Answers a read with `head`, `value` and a line end.
     fn reply_large(&mut self, origin: Origin, head: &[u8], value: LargeValue);
+    /// Answers a read with a reply that need not be copied.
+    fn reply_owned(&mut self, origin: Origin, reply: Vec<u8>) {
+        self.reply(origin, Status::Done(&reply));
+    }
     /// The largest reply to a read of `origin` for which there is room now; for a larger one the read is parked.
     fn room(&self, origin: Origin) -> usize;
     /// Keeps room for the reply to a read that was executed in this turn.
@@ -267,8 +274,7 @@ pub struct Group {
     lease: Lease,
     unpersisted: VecDeque<Unpersisted>,
     taken: Taken,
-    /// What an operation that needs more turns holds up.
-    held: Option<writes::Held>,
+    long: long::Long,
     /// A snapshot that is being installed: number of its work, its index.
     installing: Option<(u64, u64)>,
     /// Expired keys are proposed again only when this batch is applied.
@@ -330,7 +336,7 @@ impl Group {
             lease: Lease::default(),
             unpersisted: VecDeque::new(),
             taken: Taken::default(),
-            held: None,
+            long: long::Long::new(limits.turn_steps),
             installing: None,
             expire_after_batch: 0,
             memory: Memory::new(seed),
@@ -538,7 +544,7 @@ impl Group {
             if !self.raft.is_leader() {
                 self.reads.confirm(round, index);
             }
-        } else {
+        } else if !(self.is_backlog_full() && message.is_append()) {
             self.raft.step(message);
             self.send_heartbeats(ports);
         }
@@ -581,6 +587,7 @@ impl Group {
         self.taken = Taken { committed: ready.committed, reads: ready.reads, fetched: Cell::new(0) };
         if let Some((index, _)) = ready.snapshot {
             self.installing = Some((ready.number, index));
+            self.give_up_long_work(ports);
         }
         let has_hard_state = ready.hard_state.is_some();
         let waits_for_disk = self.unpersisted.iter().any(|u| u.has_hard_state) || has_hard_state;
@@ -677,7 +684,9 @@ impl Group {
             self.led_term = led_term;
             self.expire_after_batch = 0;
             self.reads.forget_rounds();
-            let lost = std::mem::take(&mut self.inflight);
+            // What is committed, and only waits for its turn, is answered whoever leads.
+            let held = self.inflight.partition_point(|inflight| inflight.index <= self.long.last_held());
+            let lost = self.inflight.split_off(held);
             for origin in lost.iter().flat_map(|inflight| &inflight.origins) {
                 ports.reply(*origin, Status::Retry);
             }
@@ -711,7 +720,7 @@ impl Group {
             && self.inflight.is_empty()
             && !self.reads.is_waiting()
             && self.installing.is_none()
-            && !self.is_busy()
+            && !self.has_long_work()
             && self.snapshot.is_none()
             && self.raft.is_calm()
     }
@@ -780,7 +789,7 @@ impl Group {
 
     /// Replaces the state by that of an installed snapshot, and returns the former one.
     pub fn install(&mut self, machine: Machine) -> Machine {
-        (self.snapshot, self.held) = (None, None);
+        self.snapshot = None;
         std::mem::replace(&mut self.machine, machine)
     }
 

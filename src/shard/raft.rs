@@ -746,6 +746,11 @@ impl Raft {
         !(self.is_stuck() && self.is_waiting) && self.raw.has_ready()
     }
 
+    /// Whether a snapshot was accepted that [`Raft::take_ready`] has not handed out yet.
+    pub fn has_accepted_snapshot(&self) -> bool {
+        self.raw.snap().is_some()
+    }
+
     /// Takes what is to be done, if anything. Its entries are readable from then on; see [`Raft::persisted`].
     pub fn take_ready(&mut self) -> Option<Ready> {
         if !self.has_ready() {

@@ -9,13 +9,14 @@
 //! while its last round was issued, by its own clock, less than [`Group::set_read_age_max`] ago; else a read waits for a
 //! round that is issued after it came.
 
+use super::long::{LONG_READS_MAX, LongRead};
 use super::{Group, Machine, Origin, Ports, Submission, machine::ReadOutcome};
 use crate::clock::Now;
 use ringfort_store::LargeValue;
 use ringfort_wire::GroupId;
-use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::Status;
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 /// Most reads that wait for a lease, a round or a write; beyond, a read is answered `Busy`.
 pub const READS_MAX: usize = 16384;
@@ -23,6 +24,8 @@ pub const READS_MAX: usize = 16384;
 pub const READS_BYTES_MAX: usize = 16 << 20;
 /// Bytes of executed reads at which further reads wait for the next turn.
 const EXECUTED_BYTES_MAX: usize = 16 << 20;
+/// The same in steps of work on collections: some ten milliseconds.
+const EXECUTED_STEPS_MAX: usize = 1 << 19;
 /// Capacity for the bytes of executed reads that is kept from turn to turn.
 const EXECUTED_KEPT_BYTES: usize = 1 << 20;
 /// Executed reads for which memory is kept from turn to turn.
@@ -98,6 +101,8 @@ struct WaitingRead {
     round: u64,
     /// Bytes of its reply, for which there was no room; 0 = not known.
     reply_bytes: usize,
+    /// Whether it has turned out to be long, and found no place.
+    is_long: bool,
 }
 
 /// The reads of one turn, of all groups of a worker, that are executed and not answered yet.
@@ -106,6 +111,9 @@ pub struct ExecutedReads {
     reads: Vec<ExecutedRead>,
     /// Their replies and commands.
     bytes: Vec<u8>,
+    steps: usize,
+    /// Counts the long reads, which go on in later turns.
+    long_places: Rc<()>,
 }
 
 impl ExecutedReads {
@@ -125,13 +133,19 @@ impl ExecutedReads {
             finish(read.group, read, &self.bytes);
         }
         self.reads.shrink_to(EXECUTED_KEPT);
+        self.steps = 0;
         self.bytes.clear();
         self.bytes.shrink_to(EXECUTED_KEPT_BYTES);
     }
 
     /// Whether another read may be executed before these are answered.
     pub fn has_room(&self) -> bool {
-        self.bytes.len() < EXECUTED_BYTES_MAX
+        self.bytes.len() < EXECUTED_BYTES_MAX && self.steps < EXECUTED_STEPS_MAX
+    }
+
+    /// Whether another long read may begin.
+    pub fn has_long_place(&self) -> bool {
+        Rc::strong_count(&self.long_places) <= LONG_READS_MAX
     }
 }
 
@@ -148,6 +162,8 @@ pub struct ExecutedRead {
     /// Whether a follower may answer it, and one executed it.
     may_follow: bool,
     is_followers: bool,
+    /// Whether it has only begun, as the group's [`LongRead`].
+    is_long: bool,
     command: (usize, usize),
     reply: (usize, usize),
     /// What follows the reply, with a line end.
@@ -169,6 +185,8 @@ enum Attempt {
     After(u64),
     /// Not before there is room for its reply of so many bytes.
     NoRoom(usize),
+    /// Not before another long read is done.
+    NoPlace,
 }
 
 impl Reads {
@@ -292,6 +310,7 @@ impl Reads {
             may_follow: read.may_follow,
             round: 0,
             reply_bytes: 0,
+            is_long: false,
         });
     }
 }
@@ -371,7 +390,7 @@ impl Group {
             match self.execute_read(read, false, now, ports, executed) {
                 Attempt::Done => return,
                 Attempt::After(batch) => read.after_batch = batch,
-                Attempt::NoRoom(_) => {}
+                Attempt::NoRoom(_) | Attempt::NoPlace => {}
             }
         }
         if self.reads.has_room(s.body.len()) {
@@ -447,38 +466,40 @@ impl Group {
         let is_followers = !self.raft.is_leader();
         let scratch = &mut executed.bytes;
         let start = scratch.len();
-        let outcome = match read.origin {
+        let (outcome, task) = match read.origin {
             Origin::Follower { replica, .. } => {
                 self.raft.tell_commit(replica);
                 scratch.extend_from_slice(&self.raft.applied_index().to_le_bytes());
-                ReadOutcome::Done
+                (ReadOutcome::Done, None)
             }
-            _ if is_followers => machine.read_as_replica(now.wall_ms, read.body, scratch),
-            _ => machine.read(now.wall_ms, read.session, read.seq, read.body, scratch),
+            _ if !is_followers && !machine.is_applied(read.session, read.seq) => {
+                (ReadOutcome::AwaitsWrite, None)
+            }
+            _ => machine.read_begin(now.wall_ms, is_followers, self.limits.turn_steps, read.body, scratch),
         };
+        executed.steps += machine.store().take_spent();
         let value = match outcome {
             ReadOutcome::AwaitsWrite => return Attempt::After(read.after_batch),
             ReadOutcome::Expired(keys) => {
-                let mut body = Vec::new();
-                for key in keys {
-                    body.clear();
-                    body.extend_from_slice(&key.expires_at_ms.to_le_bytes());
-                    body.extend_from_slice(&key.key);
-                    let op = Op {
-                        kind: OpKind::Expire,
-                        database: key.database,
-                        session: 0,
-                        seq: 0,
-                        acked: 0,
-                        body: &body,
-                    };
-                    self.push(Origin::None, &op);
-                }
+                self.queue_deletions(keys);
                 return Attempt::After(self.last_batch);
             }
             ReadOutcome::Done | ReadOutcome::Refused => None,
             ReadOutcome::Large(value) => Some(value),
         };
+        let is_long = task.is_some();
+        if let Some(task) = task {
+            if !self.has_long_place(executed) {
+                return Attempt::NoPlace;
+            }
+            // How long its reply is will be known too late.
+            if room < usize::MAX {
+                return park(self.id, read, usize::MAX, ports);
+            }
+            let _place = Rc::clone(&executed.long_places);
+            self.long.read = Some(LongRead { origin: read.origin, task, is_allowed: false, _place });
+        }
+        let scratch = &mut executed.bytes;
         let reply = (start, scratch.len());
         let value_bytes = value.as_ref().map_or(0, |value| value.as_ref().len() + b"\r\n".len());
         let reply_bytes = reply.1 - reply.0 + value_bytes;
@@ -498,11 +519,21 @@ impl Group {
             is_confirmed,
             may_follow: read.may_follow,
             is_followers,
+            is_long,
             command,
             reply,
             value,
         });
         Attempt::Done
+    }
+
+    fn has_long_place(&self, executed: &ExecutedReads) -> bool {
+        self.long.read.is_none() && executed.has_long_place()
+    }
+
+    /// Since when a long read waits for a place, µs, if one does.
+    pub fn long_read_waits_since(&self) -> Option<u64> {
+        self.reads.waiting.iter().find(|read| read.is_long).map(|read| read.since_us)
     }
 
     /// Executes the reads that may be executed now, and issues a round on behalf of those that may not.
@@ -570,11 +601,13 @@ impl Group {
             let is_confirmed = read.round != 0 && read.round <= confirmed;
             let mut is_over = false;
             let mut has_room = read.reply_bytes == 0 || read.reply_bytes <= ports.room(read.origin);
+            has_room &= !read.is_long || self.has_long_place(executed);
             if has_room && (is_covered || is_confirmed) && executed.has_room() {
                 match self.execute_read(read.command(), is_confirmed, now, ports, executed) {
                     Attempt::Done => is_over = true,
                     Attempt::After(batch) => read.after_batch = batch,
                     Attempt::NoRoom(bytes) => (has_room, read.reply_bytes) = (false, bytes),
+                    Attempt::NoPlace => (has_room, read.is_long) = (false, true),
                 }
             }
             let waited_us = now.boot_us.saturating_sub(read.since_us);
@@ -610,7 +643,9 @@ impl Group {
             true => self.reads.is_younger(self.reads.age_max_us, now.boot_us),
             false => is_leader && self.lease.covers(self.raft.term(), now.boot_us),
         };
-        if !is_covered && !read.is_confirmed {
+        // It goes on only if it passes here, and has not been given up since.
+        let long = self.long.read.take_if(|long| read.is_long && long.origin == read.origin);
+        if !is_covered && !read.is_confirmed || read.is_long && long.is_none() {
             if is_leader || read.may_follow {
                 self.reads.keep(ReadCommand {
                     origin: read.origin,
@@ -642,9 +677,10 @@ impl Group {
             *by += 1;
         }
         let reply = &bytes[read.reply.0..read.reply.1];
-        match read.value {
-            Some(value) => ports.reply_large(read.origin, reply, value),
-            None => self.answer_read(read.origin, Status::Done(reply), ports),
+        match (long, read.value) {
+            (Some(long), _) => self.long.read = Some(LongRead { is_allowed: true, ..long }),
+            (None, Some(value)) => ports.reply_large(read.origin, reply, value),
+            (None, None) => self.answer_read(read.origin, Status::Done(reply), ports),
         }
         age_us
     }

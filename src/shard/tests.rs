@@ -1,6 +1,8 @@
 //! Three replicas of one group, and more that come later, joined by a perfect network and an instant disk; time stands still
 //! unless a test moves it.
 
+mod long;
+
 use super::machine::PartitionMachine;
 use super::membership::Change;
 use super::raft::tests::{NoDisk, start};

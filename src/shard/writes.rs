@@ -5,7 +5,7 @@
 use super::{EXPIRE_KEYS_MAX, Group, Machine, Origin, Ports, Submission, memory, raft};
 use crate::clock::Now;
 use crate::log::LogEntry;
-use ringfort_store::Progress;
+use ringfort_store::ExpiredKey;
 use ringfort_wire::entry::{ENTRY_HEADER_BYTES, Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::level;
 use ringfort_wire::request::Status;
@@ -37,15 +37,6 @@ pub(super) struct Inflight {
     pub(super) proposed_us: u64,
     pub(super) origins: Vec<Origin>,
     pub(super) change: memory::Change,
-}
-
-/// An entry that is applied in part, and what comes behind it.
-#[derive(Debug)]
-pub(super) struct Held {
-    entry: LogEntry,
-    /// What its leader remembers of it.
-    own: Option<Inflight>,
-    behind: Vec<LogEntry>,
 }
 
 impl Group {
@@ -103,6 +94,12 @@ impl Group {
         if due.is_empty() {
             return;
         }
+        self.queue_deletions(due);
+        self.expire_after_batch = self.last_batch;
+    }
+
+    /// Queues the conditional deletion of keys whose time has come.
+    pub(super) fn queue_deletions(&mut self, due: Vec<ExpiredKey>) {
         let mut body = Vec::new();
         for key in due {
             body.clear();
@@ -120,7 +117,6 @@ impl Group {
                 },
             );
         }
-        self.expire_after_batch = self.last_batch;
     }
 
     /// Whether queued writes could be proposed now.
@@ -187,65 +183,43 @@ impl Group {
         fetched: usize,
         ports: &mut impl Ports,
     ) -> Result<(), String> {
-        if let Some(held) = &mut self.held {
-            held.behind.extend(entries);
-            return Ok(());
-        }
         let mut applied = None;
-        let mut entries = entries.into_iter();
-        let mut number = 0;
-        while let Some(entry) = entries.next() {
-            let own = self.take_inflight(&entry, ports);
-            if self.apply_entry(&entry, own.as_ref(), number < fetched, ports)? == Progress::Pending {
-                self.held = Some(Held { entry, own, behind: entries.collect() });
-                break;
+        self.long.turns.begin();
+        for (number, entry) in entries.into_iter().enumerate() {
+            match !self.long.holds_entries() && self.apply_entry(&entry, number < fetched, ports)? {
+                true => applied = Some(entry.index),
+                false => self.long.hold(entry),
             }
-            applied = Some(entry.index);
-            self.forget(own);
-            number += 1;
         }
         applied.into_iter().for_each(|index| self.raft.applied(index));
         Ok(())
     }
 
-    /// Whether an operation needs more turns. Until it is done, the state is nobody's to see.
-    pub fn is_busy(&self) -> bool {
-        self.held.is_some()
-    }
-
-    /// Goes on with an operation that needs more turns, and with what is behind it when it is done.
-    ///
-    /// # Errors
-    /// As of [`Group::apply_taken`].
-    pub fn go_on(&mut self, ports: &mut impl Ports) -> Result<(), String> {
-        let Some(held) = self.held.take() else { return Ok(()) };
-        if self.apply_entry(&held.entry, held.own.as_ref(), false, ports)? == Progress::Pending {
-            self.held = Some(held);
-            return Ok(());
-        }
-        self.raft.applied(held.entry.index);
-        self.forget(held.own);
-        self.apply(held.behind, 0, ports)
-    }
-
-    fn apply_entry(
+    /// Applies an entry, or goes on with it; returns whether it is whole. Until then it counts as under way.
+    pub(super) fn apply_entry(
         &mut self,
         entry: &LogEntry,
-        own: Option<&Inflight>,
         is_fetched: bool,
         ports: &mut impl Ports,
-    ) -> Result<Progress, String> {
-        if entry.kind != raft::ENTRY_NORMAL {
-            self.apply_change(entry)?;
-            return Ok(Progress::Done);
+    ) -> Result<bool, String> {
+        // What was proposed at its index in another term is lost.
+        self.lose_inflight(entry.index, ports);
+        let is_own =
+            self.inflight.front().is_some_and(|own| (own.index, own.term) == (entry.index, entry.term));
+        if !is_own {
+            self.lose_inflight(entry.index + 1, ports);
         }
-        let origins = own.map_or(&[][..], |own| &own.origins);
+        if entry.kind != raft::ENTRY_NORMAL {
+            return self.apply_change(entry).map(|()| true);
+        }
+        let origins =
+            self.inflight.front_mut().filter(|_| is_own).map_or(&mut [][..], |own| &mut own.origins);
         let mut answer = |position: usize, status: Status<'_>| {
-            if let Some(&origin) = origins.get(position) {
-                ports.reply(origin, status);
+            if let Some(origin) = origins.get_mut(position) {
+                ports.reply(std::mem::replace(origin, Origin::None), status);
             }
         };
-        let (id, known, steps) = (self.id, self.limits.feature_level, self.limits.turn_elements);
+        let (id, known) = (self.id, self.limits.feature_level);
         let cannot =
             |e: &dyn core::fmt::Display| format!("group {id}: entry {} cannot be applied: {e}", entry.index);
         let judge = |level: u16| match level <= known {
@@ -254,41 +228,41 @@ impl Group {
         };
         judge(Entry::level_of(&entry.data))?;
         let evicted_before = self.machine.evicted_keys();
-        let progress = match &mut self.machine {
-            Machine::Partition(m) => m.apply_for(steps, entry.index, &entry.data, is_fetched, &mut answer),
-            Machine::Meta(m) => m.apply(&entry.data, &mut answer).map(|()| Progress::Done),
+        match &mut self.machine {
+            Machine::Partition(m) => {
+                m.apply_in_turns(&mut self.long.turns, entry.index, &entry.data, is_fetched, &mut answer)
+            }
+            Machine::Meta(m) => m.apply(&entry.data, &mut answer),
         }
         .map_err(|e| cannot(&e))?;
         // That of the meta group rises by an operation.
         judge(self.machine.level())?;
-        if own.is_some() {
+        if is_own {
             self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
         }
-        Ok(progress)
+        if is_own
+            && !self.is_busy()
+            && let Some(own) = self.inflight.pop_front()
+        {
+            if own.term == self.led_term {
+                self.lease.confirm(own.term, own.proposed_us);
+            }
+            self.applied_proposals.push(own.proposed_us);
+            self.memory.forget(&own.change);
+        }
+        Ok(!self.is_busy())
     }
 
-    /// An own entry is applied.
-    fn forget(&mut self, own: Option<Inflight>) {
-        own.into_iter().for_each(|own| self.memory.forget(&own.change));
-    }
-
-    /// What this replica remembers of `entry`, if it proposed it; what was proposed at its index in another term is lost.
-    fn take_inflight(&mut self, entry: &LogEntry, ports: &mut impl Ports) -> Option<Inflight> {
-        while let Some(front) = self.inflight.front() {
-            if front.index > entry.index {
-                break;
-            }
-            let front = self.inflight.pop_front().expect("the loop saw one");
-            if front.index == entry.index && front.term == entry.term {
-                self.lease.confirm(front.term, front.proposed_us);
-                self.applied_proposals.push(front.proposed_us);
-                return Some(front);
-            }
-            self.memory.forget(&front.change);
-            for origin in front.origins {
+    /// What was proposed before the index `end` will not be answered here.
+    #[inline]
+    pub(super) fn lose_inflight(&mut self, end: u64, ports: &mut impl Ports) {
+        while self.inflight.front().is_some_and(|front| front.index < end)
+            && let Some(lost) = self.inflight.pop_front()
+        {
+            self.memory.forget(&lost.change);
+            for origin in lost.origins {
                 ports.reply(origin, Status::Retry);
             }
         }
-        None
     }
 }

@@ -12,7 +12,8 @@
 //!    meta group always);
 //! 5. executes the reads that waited for that, looks at the clock **again**, and answers those that the lease still covers.
 //!
-//! Reads that wait for nothing are executed together at the turn's start, before anything of it is applied.
+//! Reads that wait for nothing are executed together at the turn's start, before anything of it is applied. Then long
+//! commands get their slices.
 //!
 //! The shell then sends one buffer to each peer, link and client. The cost of I/O does not depend on the number of
 //! partitions.
@@ -23,6 +24,7 @@ mod disk_watch;
 mod groups;
 mod jobs;
 mod links;
+mod long;
 mod members;
 mod meta;
 mod reads;
@@ -162,8 +164,7 @@ pub struct WorkerCore<D: Disk> {
     is_dirty: Vec<bool>,
     /// The groups of a turn; empty between two.
     touched: Vec<u16>,
-    /// Groups with an operation that needs more turns.
-    busy: VecDeque<u16>,
+    long: long::LongWork,
     /// Of those that took work in a round, its number, and whether it is nothing for the log; empty between two.
     taken: Vec<(u16, u64, bool)>,
     pending: VecDeque<Pending>,
@@ -321,6 +322,7 @@ impl<D: Disk> WorkerCore<D> {
             || !self.batch.is_empty()
             || !self.executed.is_empty()
             || !self.ports.workers.is_empty()
+            || self.has_long_work()
             || self.has_background_work()
     }
 
@@ -342,7 +344,9 @@ impl<D: Disk> WorkerCore<D> {
         self.clients.set_now(now.boot_us);
         self.attend_clients(now);
         self.execute_reads(now);
-        self.go_on()?;
+        if self.has_long_work() {
+            self.go_on(clock, now)?;
+        }
         let mut touched = std::mem::take(&mut self.touched);
         for _ in 0..ROUNDS_MAX {
             if self.dirty.is_empty() {
@@ -444,24 +448,6 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Goes on with one of the operations that need more turns: they take them in turns.
-    fn go_on(&mut self) -> anyhow::Result<()> {
-        let Some(id) = self.busy.pop_front() else { return Ok(()) };
-        let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
-        group.go_on(&mut self.ports).map_err(anyhow::Error::msg)?;
-        self.note_busy(id);
-        self.stir();
-        self.touch(id);
-        Ok(())
-    }
-
-    /// Notes that an operation of a group needs more turns, if one does.
-    fn note_busy(&mut self, id: u16) {
-        if self.groups.get(id).is_some_and(Group::is_busy) && !self.busy.contains(&id) {
-            self.busy.push_back(id);
-        }
-    }
-
     /// Applies what a group has taken as the work `number`, which is nothing for the log if `is_nothing`.
     fn apply(&mut self, id: u16, number: u64, is_nothing: bool) -> anyhow::Result<()> {
         if !is_nothing {
@@ -469,7 +455,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
         group.apply_taken(&mut self.ports).map_err(anyhow::Error::msg)?;
-        let is_busy = group.is_busy();
+        self.long.note(group);
         // An empty piece of work waits only for what is ahead of it: there may be no further write for long.
         let write = match is_nothing {
             true => self.pending.iter().rfind(|p| p.group == id).map(|p| p.write),
@@ -479,11 +465,8 @@ impl<D: Disk> WorkerCore<D> {
             Some(write) => self.pending.push_back(Pending { group: id, number, write }),
             None => group.persisted(number, &mut self.ports),
         }
-        if group.has_work() || is_busy {
+        if group.has_work() {
             self.touch(id);
-        }
-        if is_busy {
-            self.note_busy(id);
         }
         if id == GroupId::META.0 {
             self.follow_meta();

@@ -15,7 +15,7 @@ use ringfort_store::REPLY_BYTES_MAX;
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::request::{Reply, Status};
 use ringfort_wire::{ClusterMap, GroupId, MetaAnswer};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// Answers to a client when its command was not, or not surely, executed.
@@ -102,7 +102,7 @@ pub(super) struct Client {
     /// Its writes that are not answered; while there are any, its reads wait for them.
     pub(super) writes: usize,
     /// Tickets of those writes, oldest first.
-    pub(super) write_tickets: std::collections::VecDeque<Ticket>,
+    pub(super) write_tickets: VecDeque<Ticket>,
     /// Its reads that are not answered; a write on their slots waits for them.
     pub(super) reads: PendingReads,
     /// Whether its next command is such a write.
@@ -300,7 +300,18 @@ impl PortTable {
         }
     }
 
-    fn link_reply_large(&mut self, link: u64, id: u64, pieces: [Bytes; 3]) {
+    /// Takes a large reply, without a copy where it stays on this worker.
+    fn reply_pieces(&mut self, origin: Origin, pieces: Vec<Bytes>) {
+        match origin {
+            Origin::Link { link, id } => self.link_reply_large(link, id, pieces),
+            Origin::Client { worker, client, ticket, .. } if worker == self.worker => {
+                self.client_answer(client, ticket, Answer::Shared(pieces));
+            }
+            _ => self.reply_bytes(origin, &pieces.concat()),
+        }
+    }
+
+    fn link_reply_large(&mut self, link: u64, id: u64, pieces: impl Into<VecDeque<Bytes>>) {
         let Some(state) = self.links.get_mut(link) else { return };
         if state.replies.is_flushed() {
             self.touched_links.push(link);
@@ -443,13 +454,18 @@ impl Ports for PortTable {
     }
 
     fn reply_large(&mut self, origin: Origin, head: &[u8], value: LargeValue) {
-        let pieces = [Bytes::copy_from_slice(head), Bytes::from_owner(value), Bytes::from_static(b"\r\n")];
+        let pieces =
+            vec![Bytes::copy_from_slice(head), Bytes::from_owner(value), Bytes::from_static(b"\r\n")];
+        self.reply_pieces(origin, pieces);
+    }
+
+    fn reply_owned(&mut self, origin: Origin, reply: Vec<u8>) {
+        let is_large = self.limits.large_reply_bytes < reply.len() && reply.len() <= REPLY_BYTES_MAX;
         match origin {
-            Origin::Link { link, id } => self.link_reply_large(link, id, pieces),
-            Origin::Client { worker, client, ticket, .. } if worker == self.worker => {
-                self.client_answer(client, ticket, Answer::Shared(pieces.into()));
+            Origin::Link { .. } | Origin::Client { .. } if is_large => {
+                self.reply_pieces(origin, vec![reply.into()])
             }
-            _ => self.reply_bytes(origin, &pieces.concat()),
+            _ => self.reply_bytes(origin, &reply),
         }
     }
 

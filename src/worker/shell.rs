@@ -298,6 +298,10 @@ impl Shell {
             }
             self.core.borrow_mut().turn(&self.clock)?;
             self.flush();
+            if self.core.borrow().has_long_work() {
+                // This thread will not sleep for a while: whoever it has just woken on its processor goes first.
+                std::thread::yield_now();
+            }
         }
     }
 

@@ -3,10 +3,11 @@
 use ringfort_resp::{Command, ReplyWriter};
 
 use crate::{
-    LargeValue, Name, Progress, REPLY_BYTES_MAX, Store,
+    LargeValue, Name, REPLY_BYTES_MAX, Store, Task,
     changes::Cause,
     commands,
     keyspace::Reader,
+    long::Begun,
     record::Record,
     types::{Hash, Set},
 };
@@ -29,6 +30,19 @@ pub struct ApplyContext {
     pub level: u16,
     /// The database that the client has selected, below [`DATABASES`](crate::DATABASES).
     pub database: u8,
+}
+
+/// How a read is executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReadContext {
+    /// Milliseconds since 1970.
+    pub now_ms: u64,
+    /// Whether its keys count as used; see [`Store::peek`].
+    pub is_use: bool,
+    /// Whether keys past their expiry are just absent; see [`Store::read_as_replica`].
+    pub is_replica: bool,
+    /// Work of one turn of a long read, in elements that are walked over.
+    pub steps: usize,
 }
 
 /// A key whose time has come.
@@ -66,12 +80,13 @@ impl Store {
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) {
-        let done = self.apply_begin(ctx, command, args, usize::MAX, reply);
-        debug_assert_eq!(done, Progress::Done, "nothing takes more than that");
+        let task = self.apply_begin(ctx, command, args, usize::MAX, reply);
+        debug_assert!(task.is_none(), "nothing takes more than that");
     }
 
-    /// As [`Store::apply`], but a command that looks at more than about `steps` elements is [pending](Progress::Pending) then,
-    /// and [`Store::go_on`] does the rest.
+    /// As [`Store::apply`], but a command that takes long writes nothing and returns a task, each turn of which is about as much
+    /// work as to walk over `steps` elements. Nothing else may be applied until that is done.
+    #[must_use]
     pub fn apply_begin(
         &mut self,
         ctx: &ApplyContext,
@@ -79,8 +94,7 @@ impl Store {
         args: &[&[u8]],
         steps: usize,
         reply: &mut ReplyWriter<'_>,
-    ) -> Progress {
-        debug_assert!(!self.is_busy(), "the last command is done");
+    ) -> Option<Task> {
         self.steps = steps;
         self.usage.log_time_ms = ctx.log_time_ms;
         (self.database, self.stamp) = (ctx.database, ctx.seed);
@@ -89,15 +103,15 @@ impl Store {
             let bytes: usize = args.iter().map(|arg| arg.len()).sum();
             self.garbage.step((1 + args.len()) * RECLAIM_PER_ARG + bytes / RECLAIM_BYTES);
         }
-        let done = if commands::is_read(command) {
+        let begun = if commands::is_read(command) {
             self.apply_read(ctx, command, args, reply)
         } else {
             commands::write(self, ctx, command, args, reply)
         };
-        if let Err(error) = done {
+        begun.unwrap_or_else(|error| {
             error.write(reply);
-        }
-        if self.is_busy() { Progress::Pending } else { Progress::Done }
+            None
+        })
     }
 
     /// Executes a read; never changes anything but the marks of use, which belong to this replica alone.
@@ -114,7 +128,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
         expired: &mut Vec<ExpiredKey>,
     ) {
-        let reader = Reader::new(self, 0, now_ms, Self::is_use(true, command));
+        let reader = &mut Reader::new(self, 0, now_ms, Self::is_use(true, command));
         Self::finish(reader, command, args, reply, expired);
     }
 
@@ -127,7 +141,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
         expired: &mut Vec<ExpiredKey>,
     ) {
-        let reader = Reader::new(self, 0, now_ms, Self::is_use(false, command));
+        let reader = &mut Reader::new(self, 0, now_ms, Self::is_use(false, command));
         Self::finish(reader, command, args, reply, expired);
     }
 
@@ -142,8 +156,8 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
         expired: &mut Vec<ExpiredKey>,
     ) -> Option<LargeValue> {
-        let reader = Reader::new(self, 0, now_ms, Self::is_use(is_use, command)).taking_large();
-        Self::finish(reader, command, args, reply, expired)
+        let ctx = ReadContext { now_ms, is_use, is_replica: false, steps: usize::MAX };
+        self.read_begin(&ctx, command, args, reply, expired).0
     }
 
     /// As [`Store::read_large`], for a replica that may not delete: keys past their expiry are absent. One reply is written.
@@ -155,9 +169,26 @@ impl Store {
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> Option<LargeValue> {
-        let reader =
-            Reader::new(self, 0, now_ms, Self::is_use(is_use, command)).taking_large().hiding_expired();
-        Self::finish(reader, command, args, reply, &mut Vec::new())
+        let ctx = ReadContext { now_ms, is_use, is_replica: true, steps: usize::MAX };
+        self.read_begin(&ctx, command, args, reply, &mut Vec::new()).0
+    }
+
+    /// As [`Store::read_large`] or [`Store::read_as_replica`], but a read that takes long writes nothing and returns a task.
+    #[inline]
+    pub fn read_begin(
+        &self,
+        ctx: &ReadContext,
+        command: Command,
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        expired: &mut Vec<ExpiredKey>,
+    ) -> (Option<LargeValue>, Option<Task>) {
+        let reader = Reader::new(self, 0, ctx.now_ms, Self::is_use(ctx.is_use, command))
+            .taking_large()
+            .in_turns(ctx.steps);
+        let mut reader = if ctx.is_replica { reader.hiding_expired() } else { reader };
+        Self::finish(&mut reader, command, args, reply, expired);
+        (reader.large, reader.task)
     }
 
     fn is_use(is_use: bool, command: Command) -> bool {
@@ -183,17 +214,16 @@ impl Store {
     }
 
     fn finish(
-        mut reader: Reader<'_>,
+        reader: &mut Reader<'_>,
         command: Command,
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
         expired: &mut Vec<ExpiredKey>,
-    ) -> Option<LargeValue> {
-        match commands::read(&mut reader, command, args, reply) {
+    ) {
+        match commands::read(reader, command, args, reply) {
             Ok(()) => expired.append(&mut reader.expired),
             Err(error) => error.write(reply),
         }
-        reader.large
     }
 
     fn apply_read(
@@ -202,21 +232,20 @@ impl Store {
         command: Command,
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
-    ) -> Result<(), crate::error::CommandError> {
-        let (database, now_ms) = (ctx.database, ctx.log_time_ms);
-        let mut reader = Reader::new(self, database, now_ms, commands::is_use(command)).with_seed(ctx.seed);
-        commands::read(&mut reader, command, args, reply)?;
-        if reader.expired.is_empty() {
-            return Ok(());
+    ) -> Begun {
+        let mut is_use = commands::is_use(command);
+        loop {
+            let mut reader = Reader::new(self, ctx.database, ctx.log_time_ms, is_use)
+                .with_seed(ctx.seed)
+                .in_turns(self.steps);
+            commands::read(&mut reader, command, args, reply)?;
+            if reader.expired.is_empty() {
+                return Ok(reader.task);
+            }
+            for gone in core::mem::take(&mut reader.expired) {
+                self.expire(gone.name(), gone.expires_at_ms);
+            }
+            is_use = false;
         }
-        for gone in core::mem::take(&mut reader.expired) {
-            self.expire(gone.name(), gone.expires_at_ms);
-        }
-        commands::read(
-            &mut Reader::new(self, database, now_ms, false).with_seed(ctx.seed),
-            command,
-            args,
-            reply,
-        )
     }
 }

@@ -90,6 +90,10 @@ pub enum Event {
     ZInterStore,
     /// A difference of sorted sets was stored.
     ZDiffStore,
+    /// What SORT made was stored.
+    SortStore,
+    /// The key was made of a payload.
+    Restore,
     /// The key was deleted.
     Del,
     /// The key was renamed; this is its old name.
@@ -134,7 +138,7 @@ pub enum EventClass {
 
 impl Event {
     /// Every event with its name and class in Redis.
-    const ALL: [(Self, &'static str, EventClass); 44] = [
+    const ALL: [(Self, &'static str, EventClass); 46] = [
         (Self::Set, "set", EventClass::String),
         (Self::Append, "append", EventClass::String),
         (Self::SetRange, "setrange", EventClass::String),
@@ -170,6 +174,8 @@ impl Event {
         (Self::ZUnionStore, "zunionstore", EventClass::SortedSet),
         (Self::ZInterStore, "zinterstore", EventClass::SortedSet),
         (Self::ZDiffStore, "zdiffstore", EventClass::SortedSet),
+        (Self::SortStore, "sortstore", EventClass::List),
+        (Self::Restore, "restore", EventClass::Generic),
         (Self::Del, "del", EventClass::Generic),
         (Self::RenameFrom, "rename_from", EventClass::Generic),
         (Self::RenameTo, "rename_to", EventClass::Generic),
@@ -230,6 +236,8 @@ impl Event {
             Command::ZUnionStore => Self::ZUnionStore,
             Command::ZInterStore => Self::ZInterStore,
             Command::ZDiffStore => Self::ZDiffStore,
+            Command::Sort => Self::SortStore,
+            Command::Restore => Self::Restore,
             _ => Self::Set,
         }
     }

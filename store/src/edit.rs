@@ -100,12 +100,8 @@ impl Store {
         self.put_form(place, self.find_at(place, key), key, collection.close(), None);
     }
 
-    /// An empty collection, for [`Store::put_collection`].
-    pub(crate) fn new_collection<C: Collection>(&mut self) -> C {
-        C::new(*self.thresholds(), core::mem::take(&mut self.memory))
-    }
-
-    fn put_form(
+    /// The same with an expiry, where the record of the key was just found, or none.
+    pub(crate) fn put_form(
         &mut self,
         place: Place,
         at: Option<At>,

@@ -9,7 +9,7 @@
 //! Each element has exactly one form: the shortest, and of two forms of one length the text. So equal elements have equal
 //! bytes, and [`check`] refuses any other form.
 
-use core::fmt;
+use core::{cmp::Ordering, fmt};
 
 use thiserror::Error;
 use twox_hash::XxHash3_64;
@@ -111,6 +111,11 @@ impl<'a> Element<'a> {
             Self::Text(text) => text,
             Self::Integer(integer) => digits.write(*integer),
         }
+    }
+
+    /// The order of the texts.
+    pub(crate) fn cmp_text(self, other: Element<'_>) -> Ordering {
+        self.text(&mut Digits::default()).cmp(other.text(&mut Digits::default()))
     }
 
     /// Number of its bytes when it is encoded.

@@ -1,5 +1,6 @@
 //! Why a command was refused, in Redis's own words.
 
+use ringfort_rdb::PayloadError;
 use ringfort_resp::{ReplyWriter, ScanError};
 
 use crate::record::WrongType;
@@ -160,6 +161,41 @@ pub(crate) enum CommandError {
     /// A weight that is no number.
     #[error("ERR weight value is not a float")]
     Weight,
+    /// SORT by something that is no number.
+    #[error("ERR One or more scores can't be converted into double")]
+    SortScore,
+    /// A pattern of SORT without the hash tag of the key.
+    #[error(
+        "ERR {0} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
+    )]
+    PatternSlot(&'static str),
+    /// The patterns of SORT find too much; not in Redis.
+    #[error("ERR the patterns of SORT find more than {} MiB; sort fewer elements at once", crate::MADE_BYTES_MAX >> 20)]
+    SortTooLarge,
+    /// As [`Self::ReplyTooLong`], of DUMP.
+    #[error("ERR the reply is too large; copy the value in parts, with LRANGE, HSCAN, SSCAN or ZSCAN")]
+    DumpTooLong,
+    /// RESTORE of a key that exists.
+    #[error("BUSYKEY Target key name already exists.")]
+    BusyKey,
+    /// RESTORE with a negative time to live.
+    #[error("ERR Invalid TTL value, must be >= 0")]
+    NegativeTtl,
+    /// RESTORE with a negative IDLETIME.
+    #[error("ERR Invalid IDLETIME value, must be >= 0")]
+    IdleTime,
+    /// RESTORE with a FREQ that is no byte.
+    #[error("ERR Invalid FREQ value, must be >= 0 and <= 255")]
+    Frequency,
+    /// RESTORE of what is no payload.
+    #[error("ERR {0}")]
+    Payload(#[from] PayloadError),
+    /// RESTORE of a value that the store cannot hold.
+    #[error("ERR Bad data format: Ringfort has no {0} yet")]
+    NotRestored(&'static str),
+    /// RESTORE of a payload that expands too far; not in Redis.
+    #[error("ERR the payload holds more than {} MiB; copy the value in parts", crate::MADE_BYTES_MAX >> 20)]
+    RestoreTooLarge,
     /// The arguments of SCAN, or a pattern.
     #[error(transparent)]
     Scan(#[from] ScanError),

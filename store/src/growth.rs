@@ -1,10 +1,11 @@
 //! How much a command may make the keyspace grow: what a leader makes room for before it proposes one.
 
+use ringfort_rdb::{Value, payload::Parts};
 use ringfort_resp::Command;
 
 use crate::{
-    Name, Store, VALUE_BYTES_MAX,
-    commands::RangeQuery,
+    MADE_BYTES_MAX, Name, Store, VALUE_BYTES_MAX,
+    commands::{PART_BYTES_MAX, RangeQuery, SortQuery},
     element::{Digits, Element},
     number::parse_i64,
     record::{Kind, LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES, Record},
@@ -20,15 +21,20 @@ const FLOAT_BYTES_MAX: usize = 5000;
 const FRACTION_BYTES_MAX: usize = 20;
 /// Most that an element costs beside its text, compact or large.
 const ELEMENT_BYTES_MAX: u64 = 16;
+/// The same of an element of a list, beside its bytes as they are encoded.
+const ITEM_BYTES_MAX: u64 = 2;
 /// The same of a score or a member, beside its text twice.
 const SCORED_BYTES_MAX: u64 = 24;
 /// Entries of a range that are walked over to tell its size.
 const WALKED_MAX: usize = 1000;
+/// Bytes of the entries of a payload that are read to tell its size.
+const SAMPLE_BYTES: u64 = 128 << 10;
 /// Most that a collection costs beside its record and elements.
 const COLLECTION_BYTES_MAX: u64 = 128;
 
 impl Store {
     /// Most logical bytes by which a command makes the keyspace grow, as far as its arguments and the present keys tell.
+    /// Only an estimate for a RESTORE of many entries, and for what SORT finds by GET.
     pub fn growth_max(&self, command: Command, args: &[&[u8]]) -> u64 {
         let pair = |key: &[u8], value_len: &dyn Fn(u64) -> u64| {
             let old = self.record_of(key);
@@ -89,7 +95,7 @@ impl Store {
             ) => {
                 let count = parse_i64(count).and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
                 let sources = keys[..count.min(keys.len())].iter().map(|key| self.scored_bytes_max(key));
-                self.scored_growth_max(
+                self.replacing_growth_max(
                     target,
                     match command {
                         Command::ZUnionStore => sources.sum(),
@@ -108,7 +114,22 @@ impl Store {
                 } else {
                     self.scored_bytes_max(source)
                 };
-                self.scored_growth_max(target, bytes)
+                self.replacing_growth_max(target, bytes)
+            }
+            (Command::Sort, _) => {
+                let Ok(query @ SortQuery { target: Some(target), .. }) = SortQuery::parse(command, args)
+                else {
+                    return 0;
+                };
+                let (len, bytes) = self.record_of(query.key).map(Record::value).unwrap_or_default().size();
+                let each = bytes as u64 + query.numbers(len).len() as u64 * ITEM_BYTES_MAX;
+                self.replacing_growth_max(
+                    target,
+                    each.saturating_mul(query.gets.len() as u64).min(each.max(MADE_BYTES_MAX as u64)),
+                )
+            }
+            (Command::Restore, [key, _, payload, ..]) => {
+                self.replacing_growth_max(key, restored_bytes(payload))
             }
             (Command::LMove | Command::RPopLPush, [source, target, ..]) => {
                 let list = self.record_of(source).and_then(|record| record.list().ok()).unwrap_or_default();
@@ -169,8 +190,8 @@ impl Store {
         scored_entry_bytes(len, bytes)
     }
 
-    /// The same where `target` comes to hold a sorted set whose entries have at most so many bytes.
-    fn scored_growth_max(&self, target: &[u8], bytes: u64) -> u64 {
+    /// The same where `target` comes to hold a collection whose entries have at most so many bytes.
+    fn replacing_growth_max(&self, target: &[u8], bytes: u64) -> u64 {
         if bytes == 0 {
             return 0;
         }
@@ -219,6 +240,32 @@ impl Store {
 /// of them twice.
 fn scored_entry_bytes(len: usize, bytes: usize) -> u64 {
     2 * (bytes + len * ENCODED_BYTES_MAX) as u64 + len as u64 * ELEMENT_BYTES_MAX
+}
+
+/// Most bytes of the entries of a payload, and of an expiry. Of a long one the first entries stand for the rest.
+fn restored_bytes(payload: &[u8]) -> u64 {
+    let Ok(mut parts) = Parts::new(payload, PART_BYTES_MAX) else { return 0 };
+    let cost = |text: &[u8]| Element::new(text).encoded_len();
+    let mut bytes = 0;
+    while bytes < SAMPLE_BYTES
+        && let Some(part) = parts.next()
+    {
+        bytes += match part {
+            Ok(Value::String(text)) => text.len() as u64,
+            Ok(Value::List(items)) => items.iter().map(|item| cost(item) as u64 + ITEM_BYTES_MAX).sum(),
+            Ok(Value::Set(set)) => set.iter().map(|member| cost(member) as u64 + ELEMENT_BYTES_MAX).sum(),
+            Ok(Value::Hash(hash)) => hash
+                .iter()
+                .map(|(field, value, _)| (cost(field) + cost(value)) as u64 + ELEMENT_BYTES_MAX)
+                .sum(),
+            Ok(Value::SortedSet(set)) => {
+                set.iter().map(|(member, _)| scored_entry_bytes(1, cost(member))).sum()
+            }
+            Ok(Value::Stream(_)) | Err(_) => return 0, // it will be refused
+        };
+    }
+    let read = (payload.len() - parts.bytes_left()) as u64;
+    LOGICAL_EXPIRY_BYTES + (bytes * payload.len() as u64 / read).min(MADE_BYTES_MAX as u64)
 }
 
 /// Most bytes of the text of a sum of two numbers. One with an exponent may have any number of digits.

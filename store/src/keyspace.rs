@@ -1,5 +1,7 @@
 //! The keyspace: the slots' tables and the counters over them.
 
+use core::cell::Cell;
+
 use ringfort_ring::{SLOTS, slot_of};
 
 use crate::{
@@ -44,10 +46,10 @@ pub struct Store {
     pub(crate) changes: Changes,
     /// Where compact collections are changed.
     pub(crate) memory: Vec<u8>,
-    /// Most elements that a command looks at before it leaves the rest to later turns.
+    /// Steps of a turn of the command that is being applied.
     pub(crate) steps: usize,
-    /// What is left of the last command.
-    pub(crate) task: Option<Task>,
+    /// See [`Store::take_spent`].
+    pub(crate) spent: Cell<usize>,
 }
 
 /// Sums over all records.
@@ -116,7 +118,7 @@ impl Store {
             changes: Changes::default(),
             memory: Vec::new(),
             steps: usize::MAX,
-            task: None,
+            spent: Cell::new(0),
         }
     }
 
@@ -630,7 +632,7 @@ impl Place {
 /// One read's view of the store at a time.
 pub(crate) struct Reader<'a> {
     store: &'a Store,
-    database: u8,
+    pub(crate) database: u8,
     now_ms: u64,
     /// Whether finding a key is a use of it.
     is_use: bool,
@@ -644,6 +646,10 @@ pub(crate) struct Reader<'a> {
     takes_large: bool,
     /// The value that is to be sent behind the reply, with a line end.
     pub(crate) large: Option<LargeValue>,
+    /// Steps of a turn.
+    pub(crate) steps: usize,
+    /// What makes the reply, if that takes long.
+    pub(crate) task: Option<Task>,
 }
 
 impl<'a> Reader<'a> {
@@ -659,7 +665,14 @@ impl<'a> Reader<'a> {
             expired: Vec::new(),
             takes_large: false,
             large: None,
+            steps: usize::MAX,
+            task: None,
         }
+    }
+
+    /// Has a long read leave a task, whose turns have so many steps.
+    pub(crate) fn in_turns(self, steps: usize) -> Self {
+        Self { steps, ..self }
     }
 
     /// Has random elements follow from a seed: for a read that every replica executes.

@@ -5,6 +5,7 @@
 //!
 //! - [`Store::apply`]: the one door through which commands change the keyspace; called for each committed log entry.
 //! - [`Store::read`]: commands that change nothing.
+//! - [`Store::apply_begin`], [`Store::read_begin`], [`Task`]: the same in several turns, where they take long.
 //! - [`Store::expire`], [`Store::due`]: removal of keys whose time has come, proposed by the leader.
 //! - [`Store::evict`], [`Store::victims`]: removal of keys to make room, proposed by the leader.
 //! - [`Store::snapshot_begin`], [`Restorer`]: the state as bytes, slot by slot, while writes go on.
@@ -41,12 +42,13 @@ mod slots;
 mod snapshot;
 mod tree;
 mod types;
+mod value;
 
-pub use apply::{ApplyContext, ExpiredKey};
+pub use apply::{ApplyContext, ExpiredKey, ReadContext};
 pub use changes::{Change, Event, EventClass};
 pub use evict::{Evictor, Victim};
 pub use keyspace::{Reach, Spot, Store};
-pub use long::Progress;
+pub use long::Task;
 pub use memory::{MemoryLimit, Policy};
 pub use record::{DATABASES, LargeValue, Name};
 pub use restore::{RestoreError, Restorer};
@@ -62,3 +64,6 @@ pub const REPLY_BYTES_MAX: usize = 48 << 20;
 
 /// Longest value, bytes; the same as the largest bulk string that a client may send.
 pub const VALUE_BYTES_MAX: usize = 32 << 20;
+
+/// Most bytes that one command makes out of little: RESTORE of a compressed payload, SORT of what its patterns find.
+const MADE_BYTES_MAX: usize = 512 << 20;

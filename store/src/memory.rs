@@ -211,6 +211,18 @@ impl Usage {
         (old & NEW) | uses | self.used_time(old, now_ms)
     }
 
+    /// The mark `old` of a record that was restored with an idle time or a count of uses. The policy heeds one of them.
+    pub(crate) fn restored_mark(&self, old: u32, idle_s: Option<u64>, count: Option<u8>) -> u32 {
+        let time = match self.limit.policy.is_lfu() {
+            true => lfu(self.log_time_ms, count.map_or(LFU_NEW, u32::from)),
+            false => {
+                used_at(self.log_time_ms).wrapping_sub(idle_s.unwrap_or(0).min((TIME / 2).into()) as u32)
+                    & TIME
+            }
+        };
+        (old & !TIME) | time
+    }
+
     fn used_time(&self, old: u32, now_ms: u64) -> u32 {
         if !self.limit.policy.is_lfu() {
             return used_at(now_ms);

@@ -9,9 +9,10 @@ use crate::{
     KEY_BYTES_MAX, VALUE_BYTES_MAX,
     compact::Run,
     element::Malformed,
-    large::{Body, Large, Larges},
+    large::{Large, Larges},
     packed::{Packed, SHARED_BYTES_MIN},
     types::{Hash, List, Set, SortedSet, integer},
+    value::Value,
 };
 
 /// Seed of the key hash: fixed, because digests and snapshots order by it on every replica.
@@ -405,16 +406,21 @@ impl<'a> Record<'a> {
         if self.body[0] & KIND_BITS == 0 { Ok(self.stored()) } else { Err(WrongType) }
     }
 
+    /// Its value, of any type.
+    #[inline]
+    pub(crate) fn value(self) -> Value<'a> {
+        match self.large() {
+            Some(large) => Value::Large(&large.body),
+            None => Value::Stored(self.kind(), self.stored()),
+        }
+    }
+
     /// A hash.
     ///
     /// # Errors
     /// It is none.
     pub(crate) fn hash(self) -> Result<Hash<'a>, WrongType> {
-        match (self.kind(), self.large().map(|large| &large.body)) {
-            (Kind::Hash, None) => Ok(Hash::compact(Run::new(self.stored()))),
-            (_, Some(Body::Hash(fields))) => Ok(Hash::large(fields)),
-            _ => Err(WrongType),
-        }
+        self.value().hash()
     }
 
     /// A set.
@@ -422,11 +428,7 @@ impl<'a> Record<'a> {
     /// # Errors
     /// It is none.
     pub(crate) fn set(self) -> Result<Set<'a>, WrongType> {
-        match (self.kind(), self.large().map(|large| &large.body)) {
-            (Kind::Set | Kind::Integers, None) => Ok(Set::compact(Run::new(self.stored()))),
-            (_, Some(Body::Set(members))) => Ok(Set::large(members)),
-            _ => Err(WrongType),
-        }
+        self.value().set()
     }
 
     /// A list.
@@ -434,11 +436,7 @@ impl<'a> Record<'a> {
     /// # Errors
     /// It is none.
     pub(crate) fn list(self) -> Result<List<'a>, WrongType> {
-        match (self.kind(), self.large().map(|large| &large.body)) {
-            (Kind::List, None) => Ok(List::compact(Run::new(self.stored()))),
-            (_, Some(Body::List(items))) => Ok(List::large(items)),
-            _ => Err(WrongType),
-        }
+        self.value().list()
     }
 
     /// A sorted set.
@@ -446,11 +444,7 @@ impl<'a> Record<'a> {
     /// # Errors
     /// It is none.
     pub(crate) fn sorted_set(self) -> Result<SortedSet<'a>, WrongType> {
-        match (self.kind(), self.large().map(|large| &large.body)) {
-            (Kind::SortedSet, None) => Ok(SortedSet::compact(Run::new(self.stored()))),
-            (_, Some(Body::SortedSet(scored))) => Ok(SortedSet::large(scored)),
-            _ => Err(WrongType),
-        }
+        self.value().sorted_set()
     }
 
     /// What stands behind the key, whatever it is.

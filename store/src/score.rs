@@ -45,14 +45,25 @@ pub(crate) fn parse(text: &[u8]) -> Option<f64> {
 /// Reads a bound of scores. Redis takes it from a C string: blanks before it, nothing at all, and what is out of range are
 /// allowed, and a zero byte ends it.
 pub(crate) fn parse_bound(text: &[u8]) -> Option<f64> {
+    let (Read::Number(number) | Read::OutOfRange(number)) = read_c_str(text)?;
+    Some(number)
+}
+
+/// Reads what SORT compares: as a bound, but nothing out of range, where C counts what has lost precision near 0.
+pub(crate) fn parse_weight(text: &[u8]) -> Option<f64> {
+    match read_c_str(text)? {
+        Read::Number(number) if !number.is_subnormal() => Some(number),
+        Read::Number(_) | Read::OutOfRange(_) => None,
+    }
+}
+
+fn read_c_str(text: &[u8]) -> Option<Read> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     if text.is_empty() {
-        return Some(0.0);
+        return Some(Read::Number(0.0));
     }
     let blanks = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
-    match read(&text[blanks..])? {
-        Read::Number(number) | Read::OutOfRange(number) => Some(number),
-    }
+    read(&text[blanks..])
 }
 
 fn read(text: &[u8]) -> Option<Read> {

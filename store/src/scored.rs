@@ -90,6 +90,11 @@ impl Scored {
         });
     }
 
+    /// The one of two trees that have the same entries.
+    pub(crate) fn from_trees(order: Tree<ByScore>, scores: Fields) -> Self {
+        Self { order, scores }
+    }
+
     /// Its trees, to be freed.
     pub(crate) fn into_trees(self) -> (Tree<ByScore>, Fields) {
         (self.order, self.scores)

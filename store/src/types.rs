@@ -25,7 +25,7 @@ use crate::{
 pub(crate) use hash::{Hash, HashIter, HashMut};
 pub(crate) use list::{List, ListMut};
 pub(crate) use set::{Set, SetMut, integer};
-pub(crate) use sorted_set::{SortedSet, SortedSetMut};
+pub(crate) use sorted_set::{Entry, SortedSet, SortedSetMut};
 
 /// Longest compact collection, bytes, whatever the thresholds say: each change copies it.
 pub(crate) const COMPACT_BYTES_MAX: usize = 1 << 20;
@@ -129,6 +129,11 @@ pub(crate) trait Collection: Sized {
 
     /// What goes into the record.
     fn close(self) -> (Kind, Form);
+
+    /// What of it is to be freed little by little.
+    fn into_large(self) -> Option<Body> {
+        self.close().1.into_large()
+    }
 }
 
 /// Where the elements are.
@@ -141,6 +146,11 @@ pub(crate) enum Form<T = Body> {
 }
 
 impl Form {
+    /// Its trees, if it has any.
+    pub(crate) fn into_large(self) -> Option<Body> {
+        if let Self::Large(body) = self { Some(body) } else { None }
+    }
+
     /// Whether there is no element.
     pub(crate) fn is_empty(&self) -> bool {
         match self {

@@ -214,7 +214,7 @@ impl Ours {
 fn slots(words: &Words) -> Option<(&'static CommandSpec, impl Iterator<Item = u16>)> {
     let spec = commands::lookup(&words[0])?;
     let spec = spec.judge(words[1..].iter().map(|word| &word[..])).ok()?;
-    Some((spec, spec.keys(words.len(), |i| &words[i]).map(|key| slot_of(&words[key]).0)))
+    Some((spec, spec.keys_among(words.len(), |i| &words[i]).map(|key| slot_of(&words[key]).0)))
 }
 
 /// The slot of a command's first key.

@@ -100,6 +100,9 @@ pub(crate) struct Workload {
 
 /// Sets of [`Key::Churn`].
 const CHURNS: u64 = 3;
+/// Behind them, a sorted set and a list that are made of them.
+const BOARD: Key = Key::Churn(CHURNS);
+const QUEUE: Key = Key::Churn(CHURNS + 1);
 /// Members that may be in them, and in small ones.
 const MEMBERS: u64 = 60;
 const SMALL_MEMBERS: u64 = 10;
@@ -131,7 +134,8 @@ impl Workload {
             Word::Text(format!("{n}{}", "m".repeat(padding)))
         };
         let members = |rng: &mut Rng, most: u64| (0..rng.range(1, most)).map(|_| member(rng)).collect();
-        match rng.below(100) {
+        let text = |text: &str| Word::Text(text.to_owned());
+        match rng.below(if is_small { 100 } else { 125 }) {
             0..25 => Ask::Get(Key::Field(rng.below(FIELDS))),
             25..45 => Ask::Set(Key::Field(rng.below(FIELDS)), self.value()),
             45..55 => Ask::Incr(Key::Tally(rng.below(TALLIES))),
@@ -144,7 +148,17 @@ impl Workload {
             94..96 => Ask::Churn("SMOVE", key, vec![Word::Key(churn(rng)), member(rng)]),
             96..98 => Ask::Churn("EXPIRE", key, vec![Word::Text(rng.range(1, 3).to_string())]),
             98 => Ask::Churn("SRANDMEMBER", key, vec![Word::Text("-3".to_owned())]),
-            _ => Ask::Churn("DEL", key, Vec::new()),
+            99 => Ask::Churn("DEL", key, Vec::new()),
+            100..104 => Ask::Churn("ZUNIONSTORE", BOARD, vec![text("2"), Word::Key(BOARD), Word::Key(key)]),
+            104..107 => Ask::Churn("ZPOPMAX", BOARD, vec![text("9")]),
+            107..111 => Ask::Churn("SORT", BOARD, vec![text("ALPHA"), text("STORE"), Word::Key(QUEUE)]),
+            111..114 => Ask::Churn("LPUSH", QUEUE, members(rng, 12)),
+            114..117 => Ask::Churn("LREM", QUEUE, vec![text("0"), member(rng)]),
+            117..121 => {
+                Ask::Churn("SORT_RO", QUEUE, vec![text("ALPHA"), text("LIMIT"), text("0"), text("3")])
+            }
+            // The keys of this pattern are not there; it has writes wait while it looks for them.
+            _ => Ask::Churn("SORT_RO", key, vec![text("BY"), Word::Pattern(key)]),
         }
     }
 

@@ -32,7 +32,7 @@ pub(crate) enum Key {
     Field(u64),
     /// A counter that is a field of a hash.
     Tally(u64),
-    /// A set whose members come and go by chance. What is in it is for the replicas to agree on.
+    /// A collection whose members come and go by chance. What is in it is for the replicas to agree on.
     Churn(u64),
     /// Only written, to see whether a partition serves.
     Probe(u64),
@@ -79,7 +79,7 @@ pub(crate) enum Ask {
     MSet(Vec<(Key, u64)>),
     /// Any command on a mixed key.
     Mixed(Key, Op),
-    /// Any command on sets, the first of which is this one: its name and what follows the key.
+    /// Any command on collections, the first of which is this one: its name and what follows the key.
     Churn(&'static str, Key, Vec<Word>),
 }
 
@@ -87,6 +87,8 @@ pub(crate) enum Ask {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Word {
     Key(Key),
+    /// For the keys whose names begin with this one's.
+    Pattern(Key),
     Text(String),
 }
 
@@ -135,6 +137,7 @@ impl Ask {
             Self::Churn(command, key, words) => {
                 args.extend([(*command).to_owned(), key.name(is_hot)]);
                 args.extend(words.iter().map(|word| match word {
+                    Word::Pattern(key) => format!("{}:*", key.name(is_hot)),
                     Word::Key(key) => key.name(is_hot),
                     Word::Text(text) => text.clone(),
                 }));

@@ -85,6 +85,8 @@ pub(crate) struct Invariants {
     pub(crate) elections: u64,
     /// Changes of memberships seen committed.
     pub(crate) member_steps: u64,
+    /// Times that a replica's term or role changed in the middle of an entry.
+    pub(crate) busy_changes: u64,
     /// Exchanges of replicas seen turned round.
     pub(crate) turned: u64,
     /// Nodes seen judged down.
@@ -119,6 +121,9 @@ impl Invariants {
             told(laws::one_vote(before, &now))?;
             told(laws::growing_log_time(before, &now))?;
             told(laws::known_level(before, &now))?;
+            told(laws::whole_entries(before, &now))?;
+            self.busy_changes +=
+                u64::from(before.is_busy && (before.term, before.is_leader) != (now.term, now.is_leader));
             if before.is_leader && now.is_leader {
                 let there = raft.term_at(before.last).filter(|_| raft.mark_index() < before.last);
                 told(laws::leader_append_only(before, *last_term, &now, there))?;

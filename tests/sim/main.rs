@@ -152,6 +152,9 @@ fn seeds() {
     if seeds.iter().filter(|seed| Options::of(**seed).lulls_us.is_some()).count() > 3 {
         assert!(report.rests > 0, "no worker came to rest");
     }
+    if seeds.len() >= SEEDS as usize {
+        assert!(report.busy_changes > 0, "no leader changed in the middle of a long command");
+    }
 }
 
 /// Only these seeds lose data folders: see [`Options::of`].

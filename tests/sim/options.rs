@@ -370,7 +370,7 @@ impl Options {
             parts_ahead: usual.parts_ahead + 512 / large_reply_bytes,
             seed_log_bytes: usual.seed_log_bytes,
             // Without a draw, which would change what older seeds do.
-            turn_elements: if large_reply_bytes.is_multiple_of(2) { 3 } else { 20 },
+            turn_steps: if large_reply_bytes.is_multiple_of(2) { 1 } else { 8 },
             restores_at_once: if large_reply_bytes.is_multiple_of(3) { 0 } else { usual.restores_at_once },
         }
     }

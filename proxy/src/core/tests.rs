@@ -420,7 +420,7 @@ impl Sim {
         let args = body.args().unwrap();
         let partitions = self.proxy.map().unwrap().partitions;
         let command = Command::from_u16(body.command).unwrap();
-        for key in command.spec().keys(args.len() + 1, |i| args[i - 1]) {
+        for key in command.spec().keys_among(args.len() + 1, |i| args[i - 1]) {
             assert_eq!(
                 partitions.of(slot_of(args[key - 1])),
                 PartitionId(p as u16),

@@ -79,7 +79,7 @@ fn keys(args: Args<'_>, with_flags: bool, out: &mut ReplyWriter<'_>) -> Outcome 
     if !spec.is_arity_ok(argc) {
         return Err("ERR Invalid number of arguments specified for command".to_owned());
     }
-    let keys: Vec<_> = spec.keys(argc, |i| args.get(2 + i)).collect();
+    let keys: Vec<_> = spec.keys_among(argc, |i| args.get(2 + i)).collect();
     if keys.is_empty() {
         return Err("ERR Invalid arguments specified for command".to_owned());
     }

@@ -54,7 +54,7 @@ fn each_slot(ask: &Ask<'_>, mut visit: impl FnMut(u16)) {
         Slots::One(_) if ask.spec.scope == Scope::Cursor => visit(ALL_SLOTS),
         Slots::One(slot) => visit(slot.0),
         Slots::Many => {
-            let keys = ask.spec.keys(ask.args.len(), |i| ask.args.get(i));
+            let keys = ask.spec.keys_among(ask.args.len(), |i| ask.args.get(i));
             keys.for_each(|key| visit(slot_of(ask.args.get(key)).0));
         }
     }

@@ -15,11 +15,11 @@ use crate::{
 const SCORE: ReadError = ReadError::Damaged("a score");
 const EXPIRY: ReadError = ReadError::Damaged("the expiry of a field");
 
-/// As many texts as stand in front of them, times `each`.
-fn texts(input: &mut Input<'_>, each: u64) -> Result<Texts, ReadError> {
+/// So many texts.
+fn texts(input: &mut Input<'_>, len: u64) -> Result<Texts, ReadError> {
     let mut texts = Texts::default();
     // Every text takes a byte at least, so the bytes bound this, whatever the length says.
-    for _ in 0..input.collection_len()?.saturating_mul(each) {
+    for _ in 0..len {
         texts.push_text(&input.text()?);
     }
     Ok(texts)
@@ -34,6 +34,9 @@ fn unpacked(input: &mut Input<'_>, unpack: Unpack) -> Result<Texts, ReadError> {
 
 /// Refuses elements that are there twice.
 pub(super) fn check_distinct<'a>(elements: impl Iterator<Item = &'a [u8]> + Clone) -> Result<(), ReadError> {
+    if elements.clone().nth(1).is_none() {
+        return Ok(());
+    }
     // Sorted hashes take 8 bytes an element, a third of what a table takes. Only when two are equal it is built as well.
     let random = RandomState::new();
     let mut hashes: Vec<u64> = elements.clone().map(|element| random.hash_one(element)).collect();
@@ -45,8 +48,8 @@ pub(super) fn check_distinct<'a>(elements: impl Iterator<Item = &'a [u8]> + Clon
     if elements.into_iter().all(|element| seen.insert(element)) { Ok(()) } else { Err(ReadError::Duplicate) }
 }
 
-pub(super) fn list(input: &mut Input<'_>) -> Result<Texts, ReadError> {
-    texts(input, 1)
+pub(super) fn list(input: &mut Input<'_>, len: u64) -> Result<Texts, ReadError> {
+    texts(input, len)
 }
 
 pub(super) fn packed_list(input: &mut Input<'_>, unpack: Unpack) -> Result<Texts, ReadError> {
@@ -54,11 +57,16 @@ pub(super) fn packed_list(input: &mut Input<'_>, unpack: Unpack) -> Result<Texts
 }
 
 /// Several packed forms; where nodes have a kind, an element that is large stands there as it is.
-pub(super) fn quicklist(input: &mut Input<'_>, unpack: Unpack, has_kinds: bool) -> Result<Texts, ReadError> {
+pub(super) fn quicklist(
+    input: &mut Input<'_>,
+    len: u64,
+    unpack: Unpack,
+    has_kinds: bool,
+) -> Result<Texts, ReadError> {
     const PLAIN: u64 = 1;
     const PACKED: u64 = 2;
     let mut list = Texts::default();
-    for _ in 0..input.collection_len()? {
+    for _ in 0..len {
         let kind = if has_kinds { input.len()? } else { PACKED };
         let node = input.text()?;
         match kind {
@@ -70,8 +78,8 @@ pub(super) fn quicklist(input: &mut Input<'_>, unpack: Unpack, has_kinds: bool) 
     if list.is_empty() { Err(ReadError::Empty) } else { Ok(list) }
 }
 
-pub(super) fn set(input: &mut Input<'_>) -> Result<Texts, ReadError> {
-    let members = texts(input, 1)?;
+pub(super) fn set(input: &mut Input<'_>, len: u64) -> Result<Texts, ReadError> {
+    let members = texts(input, len)?;
     check_distinct(members.iter())?;
     Ok(members)
 }
@@ -87,8 +95,8 @@ fn checked_hash(hash: Hash) -> Result<Hash, ReadError> {
     Ok(hash)
 }
 
-pub(super) fn hash(input: &mut Input<'_>) -> Result<Hash, ReadError> {
-    checked_hash(Hash::from_pairs(texts(input, 2)?))
+pub(super) fn hash(input: &mut Input<'_>, len: u64) -> Result<Hash, ReadError> {
+    checked_hash(Hash::from_pairs(texts(input, len.saturating_mul(2))?))
 }
 
 pub(super) fn packed_hash(input: &mut Input<'_>, unpack: Unpack) -> Result<Hash, ReadError> {
@@ -150,13 +158,14 @@ fn checked_sorted_set(set: SortedSet) -> Result<SortedSet, ReadError> {
     Ok(set)
 }
 
-/// A member and its score, as many times as the length says.
+/// A member and its score, so many times.
 pub(super) fn sorted_set(
     input: &mut Input<'_>,
+    len: u64,
     mut score: impl FnMut(&mut Input<'_>) -> Result<f64, ReadError>,
 ) -> Result<SortedSet, ReadError> {
     let mut set = SortedSet::default();
-    for _ in 0..input.collection_len()? {
+    for _ in 0..len {
         let (member, score) = (input.text()?, score(input)?);
         if score.is_nan() {
             return Err(SCORE);

@@ -1,6 +1,6 @@
 //! What COMMAND and HELP tell of the rows of the table, in Redis's forms.
 
-use super::{CommandSpec, Keys, arguments};
+use super::{CommandSpec, Keys, arguments, spec::HiddenKeys};
 use crate::ReplyWriter;
 
 /// Writes the element of `COMMAND` and `COMMAND INFO` for one command: Redis 7's ten fields.
@@ -16,7 +16,7 @@ pub fn write_command_info(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
     spec.categories().for_each(|category| out.simple(&format!("@{category}")));
     out.set(spec.tips.len());
     spec.tips.iter().for_each(|tip| out.bulk(tip.as_bytes()));
-    out.set(spec.key_flags.len());
+    out.set(spec.key_flags.len() + spec.hidden_keys.len());
     match spec.key_flags {
         [only] => write_key_spec(spec, only, spec.keys, out),
         [target, counted] if spec.keys.count != 0 => {
@@ -30,6 +30,7 @@ pub fn write_command_info(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
             }
         }
     }
+    spec.hidden_keys.iter().for_each(|keys| write_hidden_keys(keys, out));
     out.set(spec.subcommands.len());
     spec.subcommands.iter().for_each(|sub| write_command_info(sub, out));
 }
@@ -81,7 +82,13 @@ pub fn write_command_docs(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
 
 /// Writes the set of flags of a command's key that is its `nth`, from 0, as `COMMAND GETKEYSANDFLAGS` shows them.
 pub fn write_key_flags(spec: &CommandSpec, nth: usize, out: &mut ReplyWriter<'_>) {
-    let flags = spec.key_flags.get(nth).or_else(|| spec.key_flags.last()).copied().unwrap_or_default();
+    let flags = spec
+        .key_flags
+        .get(nth)
+        .or_else(|| spec.hidden_keys.last().map(|keys| &keys.flags))
+        .or_else(|| spec.key_flags.last())
+        .copied()
+        .unwrap_or_default();
     write_simple_set(flags, out);
 }
 
@@ -154,5 +161,19 @@ fn write_key_spec(spec: &CommandSpec, flags: &[&str], keys: Keys, out: &mut Repl
     for (name, value) in find {
         out.bulk(name.as_bytes());
         out.integer(value);
+    }
+}
+
+fn write_hidden_keys(keys: &HiddenKeys, out: &mut ReplyWriter<'_>) {
+    out.map(4);
+    write_texts(&[("notes", keys.notes)], out);
+    out.bulk(b"flags");
+    write_simple_set(keys.flags, out);
+    for name in ["begin_search", "find_keys"] {
+        out.bulk(name.as_bytes());
+        out.map(2);
+        write_texts(&[("type", "unknown")], out);
+        out.bulk(b"spec");
+        out.map(0);
     }
 }

@@ -36,32 +36,44 @@ pub struct Keys {
     pub count: u16,
 }
 
-/// Indexes of keys, ascending: a key by itself, and those that stand at equal distances.
-pub type KeyIndexes = Chain<core::option::IntoIter<usize>, StepBy<Range<usize>>>;
+/// Indexes of keys, ascending: those at fixed positions, then those that other arguments tell of.
+pub type KeyIndexes = Chain<StepBy<Range<usize>>, Range<usize>>;
 
 impl Keys {
     /// A command without keys.
     pub const NONE: Self = Self { first: 0, last: 0, step: 0, count: 0 };
 
-    /// Indexes of the keys among `argc` arguments (the name included), ascending; none is `argc` or above. `arg`: the
-    /// argument of an index. A number of keys that is none, or more than there are, leaves none.
-    fn indexes<'a>(self, argc: usize, arg: impl FnOnce(usize) -> &'a [u8]) -> KeyIndexes {
-        let range = if self.count != 0 {
-            let first = usize::from(self.count) + 1;
-            let count = if first <= argc { parse_i64(arg(first - 1)) } else { None };
-            let end = count.and_then(|count| first.checked_add(usize::try_from(count).ok()?));
-            first..end.filter(|end| *end <= argc).unwrap_or(first)
-        } else if self.first != 0 {
-            let from_end = if self.last < 0 { argc } else { 0 };
-            let end = from_end.saturating_add_signed(self.last.into()) + 1;
-            usize::from(self.first)..argc.min(end)
-        } else {
-            0..0
-        };
-        let target = usize::from(self.first);
-        let target = (self.count != 0 && (1..argc).contains(&target)).then_some(target);
-        target.into_iter().chain(range.step_by(usize::from(self.step.max(1))))
+    /// Indexes of the keys that stand at fixed positions among `argc` arguments (the name included), ascending; none is `argc`
+    /// or above.
+    #[inline]
+    pub fn indexes(self, argc: usize) -> StepBy<Range<usize>> {
+        let from_end = if self.last < 0 { argc } else { 0 };
+        let end = if self.first == 0 { 0 } else { from_end.saturating_add_signed(self.last.into()) + 1 };
+        (usize::from(self.first)..argc.min(end)).step_by(usize::from(self.step.max(1)))
     }
+
+    /// Those of the keys that an argument counts. A number that is none, or more than there are, leaves none.
+    fn counted<'a>(self, argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> Range<usize> {
+        let first = usize::from(self.count) + 1;
+        let count = if first <= argc { parse_i64(arg(first - 1)) } else { None };
+        let end = count.and_then(|count| first.checked_add(usize::try_from(count).ok()?));
+        first..end.filter(|end| *end <= argc).unwrap_or(first)
+    }
+}
+
+/// The index of the destination of SORT, if it has one: what stands behind the last STORE.
+fn sort_target<'a>(argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> Range<usize> {
+    let (mut at, mut target) = (2, 0..0);
+    while at + 1 < argc {
+        // As in Redis, a zero byte ends an option.
+        let option = arg(at).split(|byte| *byte == 0).next().unwrap_or_default();
+        let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
+        if is("store") {
+            target = at + 1..at + 2;
+        }
+        at += 1 + usize::from(is("store") || is("by") || is("get")) + 2 * usize::from(is("limit"));
+    }
+    target
 }
 
 /// What is known of one command, or of one subcommand of a container (CLIENT, CONFIG, OBJECT, ...).
@@ -94,7 +106,16 @@ pub struct CommandSpec {
     pub(super) key_flags: &'static [&'static [&'static str]],
     /// Redis's remark on the key specification.
     pub(super) key_notes: Option<&'static str>,
+    /// Key specifications behind those of `key_flags`.
+    pub(super) hidden_keys: &'static [HiddenKeys],
     pub(super) docs: Docs,
+}
+
+/// Keys whose positions no specification can tell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct HiddenKeys {
+    pub(super) notes: &'static str,
+    pub(super) flags: &'static [&'static str],
 }
 
 /// What COMMAND DOCS tells, in Redis's words.
@@ -129,6 +150,7 @@ pub(super) const fn row(command: Command, name: &'static str, arity: i16, scope:
         tips: &[],
         key_flags: &[],
         key_notes: None,
+        hidden_keys: &[],
         docs: Docs {
             summary: "",
             since: "",
@@ -197,6 +219,11 @@ impl CommandSpec {
     ) -> Self {
         self.keys = Keys { first: 1, last: 1, step: 1, count: 2 };
         self.key_flags = flags;
+        self
+    }
+
+    pub(super) const fn hidden_keys(mut self, keys: &'static [HiddenKeys]) -> Self {
+        self.hidden_keys = keys;
         self
     }
 
@@ -271,10 +298,20 @@ impl CommandSpec {
         usize::from(super::FIRST_ROWS[container]) + place
     }
 
-    /// Indexes of its keys among `argc` arguments (the name included), ascending; none is `argc` or above. `arg`: the
-    /// argument of an index, for commands that say how many keys they have.
-    pub fn keys<'a>(&self, argc: usize, arg: impl FnOnce(usize) -> &'a [u8]) -> KeyIndexes {
-        self.keys.indexes(argc, arg)
+    /// Indexes of those of its keys that stand at fixed positions; see [`Keys::indexes`].
+    pub fn keys(&self, argc: usize) -> StepBy<Range<usize>> {
+        self.keys.indexes(argc)
+    }
+
+    /// Indexes of all its keys among `argc` arguments (the name included), ascending; none is `argc` or above. `arg`: the
+    /// argument of an index.
+    #[inline]
+    pub fn keys_among<'a>(&self, argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> KeyIndexes {
+        self.keys(argc).chain(match self.command {
+            Command::Sort => sort_target(argc, arg),
+            _ if self.keys.count != 0 => self.keys.counted(argc, arg),
+            _ => 0..0,
+        })
     }
 
     /// The subcommand of a container, by its short name in any case.

@@ -56,7 +56,8 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Ends a replica; its log stays.
     pub(super) fn forget_group(&mut self, id: u16) -> Option<Group> {
-        let group = self.groups.remove(id)?;
+        let mut group = self.groups.remove(id)?;
+        group.give_up_long_work(&mut self.ports);
         self.pending.retain(|p| p.group != id);
         self.snapshots_wanted.retain(|&wanted| wanted != id);
         // One that the disk still makes durable is judged when that is done.

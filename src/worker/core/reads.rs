@@ -116,6 +116,7 @@ impl<D: Disk> WorkerCore<D> {
         executed.drain(|id, read, bytes| match self.groups.get_mut(id.0) {
             Some(group) => {
                 let age_us = group.finish_read(read, bytes, after, &mut self.ports);
+                self.long.note(group);
                 if let Some(age_us) = age_us {
                     self.status.follower_reads.record(age_us);
                 }

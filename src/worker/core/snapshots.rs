@@ -244,6 +244,9 @@ impl<D: Disk> WorkerCore<D> {
     fn begin_snapshot(&mut self) -> Result<bool, LogError> {
         let Some(id) = self.snapshots_wanted.pop_front() else { return Ok(false) };
         let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
+        if group.is_busy() {
+            self.snapshots_wanted.push_back(id);
+        }
         let incarnation = group.incarnation();
         let Some((index, term)) = group.snapshot_begin() else { return Ok(false) };
         let conf = group.raft().membership().encode().into();

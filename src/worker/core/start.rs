@@ -53,7 +53,7 @@ impl<D: Disk> WorkerCore<D> {
             ports,
             dirty: Vec::new(),
             touched: Vec::new(),
-            busy: VecDeque::new(),
+            long: Default::default(),
             taken: Vec::new(),
             is_dirty: vec![false; usize::from(map.partitions.get()) + 1],
             pending: VecDeque::new(),

@@ -4,8 +4,9 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
     Done,
-    elements::{RandomPairs, check_reply_len, write_all, write_element, write_optional},
+    elements::{check_reply_len, remove_each, write_all, write_element, write_optional},
     float::add,
+    random::Draw,
 };
 use crate::{
     Store,
@@ -13,13 +14,14 @@ use crate::{
     error::CommandError,
     extended::Number,
     keyspace::Reader,
+    long::{Begun, CHANGE},
     number::parse_i64,
     record::Record,
     types::{Hash, HashMut, integer},
 };
 
-/// `HGET key field`, `HMGET key field [field ...]`, `HEXISTS key field`, `HSTRLEN key field`, `HLEN key`, `HGETALL key`,
-/// `HKEYS key`, `HVALS key`. A hash that is not there has no fields.
+/// `HGET key field`, `HMGET key field [field ...]`, `HEXISTS key field`, `HSTRLEN key field`, `HLEN key`. A hash that is
+/// not there has no fields.
 pub(super) fn read(
     reader: &mut Reader<'_>,
     command: Command,
@@ -45,51 +47,67 @@ pub(super) fn read(
             let values = fields.iter().map(|field| get(field));
             write_all(reply, |reply| reply.array(fields.len()), values, write_optional)?;
         }
-        (Command::HKeys, []) => {
-            let fields = hash.iter().map(|(field, _)| field);
-            write_all(reply, |reply| reply.array(hash.len()), fields, write_element)?;
-        }
-        (Command::HVals, []) => {
-            let values = hash.iter().map(|(_, value)| value);
-            write_all(reply, |reply| reply.array(hash.len()), values, write_element)?;
-        }
-        (Command::HGetAll, []) => {
-            check_reply_len(hash.bytes_len())?;
-            write_all(reply, |reply| reply.map(hash.len()), hash.iter(), write_pair)?;
-        }
         _ => return Err(arity),
     }
     Ok(())
 }
 
+/// `HGETALL key`, `HKEYS key`, `HVALS key`.
+pub(super) fn read_all(
+    reader: &mut Reader<'_>,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Done {
+    let [key] = args else { return Err(CommandError::Arity(command.spec().name)) };
+    reader.walk(&[key], &[], reply, async move |inputs, call| {
+        let hash = inputs.first().hash()?;
+        if command == Command::HGetAll {
+            check_reply_len(hash.bytes_len())?;
+            call.reply.map(hash.len());
+            return call.write_all(hash.len(), hash.iter(), write_pair).await;
+        }
+        let elements =
+            hash.iter().map(|(field, value)| if command == Command::HKeys { field } else { value });
+        call.reply.array(hash.len());
+        call.write_all(hash.len(), elements, write_element).await
+    })
+}
+
 /// `HRANDFIELD key [count [WITHVALUES]]`.
 pub(super) fn hrandfield(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, options @ ..] = args else { return Err(CommandError::Arity("hrandfield")) };
-    let random = RandomPairs::parse(options, "withvalues")?;
-    let hash = find(reader, key)?;
-    if !reader.expired.is_empty() {
-        return Ok(());
-    }
-    random.write(reader.random(), hash.len(), |n| hash.nth(n), hash.iter(), write_element, reply)
+    let (draw, random) = (Draw::parse(options, "withvalues")?, reader.random());
+    reader.walk(&[key], &[], reply, async move |inputs, call| {
+        let hash = inputs.first().hash()?;
+        draw.write(random, hash.len(), |n| hash.nth(n), hash.iter(), write_element, call).await
+    })
 }
 
 /// `HSET key field value [field value ...]`: how many of the fields are new. `HMSET` with the same arguments: OK.
-pub(super) fn hset(store: &mut Store, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+pub(super) fn hset(
+    store: &mut Store,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Begun {
     let arity = CommandError::Arity(command.spec().name);
     let [key, pairs @ ..] = args else { return Err(arity) };
     let (pairs @ [_, ..], []) = pairs.as_chunks::<2>() else { return Err(arity) };
-    let place = store.place_for_write(key)?;
-    let added = store.edit(place, key, |hash: &mut HashMut| {
+    let (place, cost) = (store.place_for_write(key)?, |_: &HashMut| pairs.len() * CHANGE);
+    store.edit_in_turns((place, key), pairs.as_flattened(), reply, cost, async move |hash, call| {
+        let (pairs, mut added) = (call.args.as_chunks::<2>().0, 0);
         hash.expect(pairs.len());
-        let set = |[field, value]: &&[&[u8]; 2]| hash.insert(Element::new(field), Element::new(value));
-        Ok(pairs.iter().filter(set).count())
-    })?;
-    if command == Command::HMSet {
-        reply.ok();
-    } else {
-        reply.integer(added as i64);
-    }
-    Ok(())
+        for [field, value] in pairs {
+            added += i64::from(hash.insert(Element::new(field), Element::new(value)));
+            call.pace.spend(CHANGE).await;
+        }
+        match command {
+            Command::HMSet => call.reply.ok(),
+            _ => call.reply.integer(added),
+        }
+        Ok(())
+    })
 }
 
 /// `HSETNX key field value`: whether the field is new; else it keeps its value.
@@ -105,14 +123,8 @@ pub(super) fn hsetnx(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
 }
 
 /// `HDEL key field [field ...]`: how many were there.
-pub(super) fn hdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let [key, fields @ ..] = args else { return Err(CommandError::Arity("hdel")) };
-    let place = store.place(key)?;
-    let removed = store.edit(place, key, |hash: &mut HashMut| {
-        Ok(fields.iter().filter(|field| hash.remove(Element::new(field))).count())
-    })?;
-    reply.integer(removed as i64);
-    Ok(())
+pub(super) fn hdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    remove_each(store, "hdel", args, reply, CHANGE, HashMut::remove)
 }
 
 /// `HINCRBY key field increment`: the sum.

@@ -5,12 +5,13 @@ use ringfort_resp::ReplyWriter;
 use super::{
     Done,
     elements::parse_several,
-    lists::{End, copy, edit},
+    lists::{End, copy},
 };
 use crate::{
     Store,
     changes::{Cause, Event},
     error::CommandError,
+    long::Begun,
     record::Record,
     types::ListMut,
 };
@@ -45,13 +46,13 @@ pub(super) fn lmove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
     if source == target {
         store.edit(source_place, source, |list: &mut ListMut| {
             from.pop(list, |_| {});
-            to.push(list, &[&text]);
+            to.push(list, &text);
             Ok(())
         })?;
         store.changes.push(from.popped(), source_place.name(source));
     } else {
         store.edit(target_place, target, |list: &mut ListMut| {
-            to.push(list, &[&text]);
+            to.push(list, &text);
             Ok(())
         })?;
         store.changes.cause = Cause::Event(from.popped());
@@ -65,7 +66,7 @@ pub(super) fn lmove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
 }
 
 /// `LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count]`: the first key that is there, and its elements; nil if none is.
-pub(super) fn lmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+pub(super) fn lmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
     let (keys, end, count) = parse_several(args, "lmpop", End::parse)?;
     for key in keys {
         let place = store.place(key)?;
@@ -73,14 +74,15 @@ pub(super) fn lmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
             continue;
         }
         store.changes.cause = Cause::Event(end.popped());
-        let start = reply.len();
-        reply.array(2);
-        reply.bulk(key);
-        return edit(store, place, key, |list| end.take(list, count, reply))
-            .inspect_err(|_| reply.truncate(start));
+        let cost = |list: &ListMut| count.min(list.as_list().len());
+        return store.edit_in_turns((place, key), &[key], reply, cost, async move |list, call| {
+            call.reply.array(2);
+            call.args.iter().for_each(|key| call.reply.bulk(key));
+            end.take(list, count, call).await
+        });
     }
     reply.null_array();
-    Ok(())
+    Ok(None)
 }
 
 #[cfg(test)]

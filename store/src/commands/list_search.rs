@@ -2,32 +2,48 @@
 
 use ringfort_resp::ReplyWriter;
 
-use super::{Done, elements::write_counted, is_option, lists::End};
+use super::{Done, is_option, lists::End};
 use crate::{
     Store,
     element::Element,
     error::CommandError,
     keyspace::Reader,
+    long::{BYTES_PER_STEP, Begun, CHANGE, Pace},
     number::parse_i64,
-    record::Record,
     types::{List, ListMut},
 };
 
-/// The numbers of the elements that are equal to this one, from an end on, among the first `most` there.
-fn matches<'a>(
-    list: List<'a>,
-    wanted: Element<'a>,
-    from: End,
-    most: usize,
-) -> impl Iterator<Item = usize> + 'a {
-    let len = list.len();
+/// Elements of a large list that are removed between two looks at the pace.
+const REMOVED_AT_ONCE: usize = 16;
+
+/// The elements with their numbers, from an end on.
+fn numbered(list: List<'_>, from: End) -> impl Iterator<Item = (usize, Element<'_>)> {
     let (forward, back) = match from {
-        End::Left => (Some(list.iter_at(0)), None),
-        End::Right => (None, Some(list.iter_back())),
+        End::Left => (Some((0..).zip(list.iter_at(0))), None),
+        End::Right => (None, Some((0..list.len()).rev().zip(list.iter_back()))),
     };
-    let elements = forward.into_iter().flatten().chain(back.into_iter().flatten());
-    let equal = elements.take(most).enumerate().filter(move |(_, element)| *element == wanted);
-    equal.map(move |(n, _)| if from == End::Left { n } else { len - 1 - n })
+    forward.into_iter().flatten().chain(back.into_iter().flatten())
+}
+
+/// The number of the next element that has this text.
+async fn find<'a>(
+    elements: impl Iterator<Item = (usize, Element<'a>)>,
+    text: &[u8],
+    pace: &mut Pace,
+) -> Option<usize> {
+    let wanted = Element::new(text);
+    for (n, element) in elements {
+        pace.spend_on(1, element).await;
+        if element == wanted {
+            return Some(n);
+        }
+    }
+    None
+}
+
+/// The steps to look at all elements.
+fn search_cost(list: &ListMut) -> usize {
+    list.as_list().len() + list.as_list().bytes_len() / BYTES_PER_STEP
 }
 
 /// The options of LPOS.
@@ -72,26 +88,29 @@ impl Search {
 pub(super) fn lpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, wanted, options @ ..] = args else { return Err(CommandError::Arity("lpos")) };
     let Search { from, passed, count, most } = Search::parse(options)?;
-    let list = reader.get(key)?.map(Record::list).transpose()?.unwrap_or_default();
-    if !reader.expired.is_empty() {
-        return Ok(());
-    }
-    let mut found = matches(list, Element::new(wanted), from, most).skip(passed);
-    match count {
-        Some(count) => {
-            let head = |reply: &mut ReplyWriter<'_>, len| reply.array(len);
-            write_counted(reply, head, found.take(count), |n, reply| reply.integer(n as i64))?;
+    reader.walk(&[key], &[wanted], reply, async move |inputs, call| {
+        let mut elements = numbered(inputs.first().list()?, from).take(most);
+        let (mut seen, mut told) = (0, 0);
+        while told < count.unwrap_or(1)
+            && let Some(n) = find(&mut elements, call.args[0], &mut call.pace).await
+        {
+            seen += 1;
+            if passed < seen {
+                call.write(|reply| reply.integer(n as i64))?.await;
+                told += 1;
+            }
         }
-        None => match found.next() {
-            Some(n) => reply.integer(n as i64),
-            None => reply.null(),
-        },
-    }
-    Ok(())
+        match count {
+            Some(_) => call.write_head(|reply| reply.array(told)),
+            None if told == 0 => call.reply.null(),
+            None => {}
+        }
+        Ok(())
+    })
 }
 
 /// `LINSERT key BEFORE|AFTER pivot element`: the length; -1 without the pivot, 0 without the list.
-pub(super) fn linsert(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+pub(super) fn linsert(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
     let [key, side, pivot, text] = args else { return Err(CommandError::Arity("linsert")) };
     let is_behind = match side {
         side if is_option(side, "after") => true,
@@ -99,37 +118,46 @@ pub(super) fn linsert(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter
         _ => return Err(CommandError::Syntax),
     };
     let place = store.place(key)?;
-    let len = store.edit(place, key, |list: &mut ListMut| {
-        let pivot = matches(list.as_list(), Element::new(pivot), End::Left, usize::MAX).next();
+    store.edit_in_turns((place, key), &[pivot, text], reply, search_cost, async move |list, call| {
+        let (pivot, text) = (call.args[0], call.args[1]);
+        let pivot = find(numbered(list.as_list(), End::Left), pivot, &mut call.pace).await;
         if let Some(n) = pivot {
             list.expect(text.len());
             list.insert(n + usize::from(is_behind), Element::new(text));
         }
         let len = list.as_list().len();
-        Ok(if pivot.is_none() && len != 0 { -1 } else { len as i64 })
-    })?;
-    reply.integer(len);
-    Ok(())
+        call.reply.integer(if pivot.is_none() && len != 0 { -1 } else { len as i64 });
+        Ok(())
+    })
 }
 
 /// `LREM key count element`: how many were removed, from the end on when `count` is negative; 0: all.
-pub(super) fn lrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+pub(super) fn lrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
     let [key, count, wanted] = args else { return Err(CommandError::Arity("lrem")) };
     let count = parse_long(count)?;
     let from = if count < 0 { End::Right } else { End::Left };
     let most = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
     let place = store.place(key)?;
-    let removed = store.edit(place, key, |list: &mut ListMut| {
-        let found = matches(list.as_list(), Element::new(wanted), from, usize::MAX);
-        let mut numbers: Vec<usize> = found.take(most).collect();
+    let cost = |list: &ListMut| search_cost(list) + most.min(list.as_list().len()) * CHANGE;
+    store.edit_in_turns((place, key), &[wanted], reply, cost, async move |list, call| {
+        let (mut elements, mut numbers) = (numbered(list.as_list(), from), Vec::new());
+        while numbers.len() < most
+            && let Some(n) = find(&mut elements, call.args[0], &mut call.pace).await
+        {
+            numbers.push(n);
+        }
+        drop(elements);
         if from == End::Right {
             numbers.reverse();
         }
-        list.remove(&numbers);
-        Ok(numbers.len())
-    })?;
-    reply.integer(removed as i64);
-    Ok(())
+        // A compact list is written anew each time.
+        for last in numbers.rchunks(if list.as_list().is_large() { REMOVED_AT_ONCE } else { usize::MAX }) {
+            list.remove(last);
+            call.pace.spend(last.len() * CHANGE).await;
+        }
+        call.reply.integer(numbers.len() as i64);
+        Ok(())
+    })
 }
 
 /// An integer whose negation is one too.

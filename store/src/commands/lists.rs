@@ -6,15 +6,15 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
     Done,
-    elements::{write_all, write_element, write_optional},
+    elements::{parse_count, write_element, write_optional},
     is_option,
 };
 use crate::{
     Store,
     element::{Digits, Element},
     error::CommandError,
-    keyspace::{Place, Reader},
-    large::Body,
+    keyspace::Reader,
+    long::{Begun, CHANGE, Call},
     number::parse_i64,
     record::Record,
     types::{List, ListMut},
@@ -48,13 +48,15 @@ impl End {
         }
     }
 
-    /// Puts elements at this end of a list, one after the other.
-    pub(super) fn push(self, list: &mut ListMut, texts: &[&[u8]]) {
-        list.expect(texts.iter().map(|text| text.len()).sum());
-        for text in texts {
-            let at = if self == Self::Left { 0 } else { list.as_list().len() };
-            list.insert(at, Element::new(text));
-        }
+    /// Puts one element at this end of a list.
+    pub(super) fn push(self, list: &mut ListMut, text: &[u8]) {
+        list.expect(text.len());
+        self.push_expected(list, text);
+    }
+
+    fn push_expected(self, list: &mut ListMut, text: &[u8]) {
+        let at = if self == Self::Left { 0 } else { list.as_list().len() };
+        list.insert(at, Element::new(text));
     }
 
     /// The element at this end.
@@ -69,29 +71,24 @@ impl End {
         last.map(|last| list.pop(if self == Self::Left { 0 } else { last }, see)).is_some()
     }
 
-    /// Removes so many elements at this end, or all, and writes them as an array, the outermost one first. Returns what is to be
-    /// freed.
+    /// Removes so many elements at this end, or all, and writes them as an array, the outermost one first.
     ///
     /// # Errors
     /// They do not fit a reply; nothing has happened then.
-    pub(super) fn take(
-        self,
-        list: &mut ListMut,
-        count: usize,
-        reply: &mut ReplyWriter<'_>,
-    ) -> Result<Vec<Body>, CommandError> {
+    pub(super) async fn take(self, list: &mut ListMut, count: usize, call: &mut Call<'_>) -> Done {
         let view = list.as_list();
         let (len, count) = (view.len(), count.min(view.len()));
         match self {
-            Self::Left => write_items(view.iter_at(0), count, reply)?,
-            Self::Right => write_items(view.iter_back(), count, reply)?,
+            Self::Left => write_items(view.iter_at(0), count, call).await?,
+            Self::Right => write_items(view.iter_back(), count, call).await?,
         }
         let taken = self.numbers(len, count);
-        Ok(list.keep(if self == Self::Left { taken.end..len } else { 0..taken.start }))
+        call.garbage.extend(list.keep(if self == Self::Left { taken.end..len } else { 0..taken.start }));
+        Ok(())
     }
 }
 
-/// `LLEN key`, `LINDEX key index`, `LRANGE key start stop`. A list that is not there is empty.
+/// `LLEN key`, `LINDEX key index`. A list that is not there is empty.
 pub(super) fn read(
     reader: &mut Reader<'_>,
     command: Command,
@@ -101,66 +98,81 @@ pub(super) fn read(
     let arity = CommandError::Arity(command.spec().name);
     let [key, numbers @ ..] = args else { return Err(arity) };
     // Redis looks at the key before it looks at an index.
-    let range = if let [start, stop] = numbers { Some((parse(start)?, parse(stop)?)) } else { None };
     let found = reader.get(key)?.map(Record::list).transpose()?;
     if !reader.expired.is_empty() {
         return Ok(());
     }
     let list = found.unwrap_or_default();
-    match (command, numbers, range) {
-        (Command::LLen, [], _) => reply.integer(list.len() as i64),
-        (Command::LIndex, [_], _) if found.is_none() => reply.null(),
-        (Command::LIndex, [index], _) => {
+    match (command, numbers) {
+        (Command::LLen, []) => reply.integer(list.len() as i64),
+        (Command::LIndex, [_]) if found.is_none() => reply.null(),
+        (Command::LIndex, [index]) => {
             write_optional(place_of(parse(index)?, list.len()).and_then(|n| list.nth(n)), reply);
-        }
-        (Command::LRange, _, Some(range)) => {
-            let numbers = numbers_of(range, list.len());
-            write_items(list.iter_at(numbers.start), numbers.len(), reply)?;
         }
         _ => return Err(arity),
     }
     Ok(())
 }
 
+/// `LRANGE key start stop`.
+pub(super) fn lrange(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key, start, stop] = args else { return Err(CommandError::Arity("lrange")) };
+    let range = (parse(start)?, parse(stop)?);
+    reader.walk(&[key], &[], reply, async move |inputs, call| {
+        let list = inputs.first().list()?;
+        let numbers = numbers_of(range, list.len());
+        write_items(list.iter_at(numbers.start), numbers.len(), call).await
+    })
+}
+
 /// `LPUSH key element [element ...]`, `RPUSH`, and `LPUSHX`, `RPUSHX`, which make no list: its length.
-pub(super) fn push(store: &mut Store, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+pub(super) fn push(
+    store: &mut Store,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Begun {
     let [key, texts @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let end = if matches!(command, Command::LPush | Command::LPushX) { End::Left } else { End::Right };
     let makes_list = matches!(command, Command::LPush | Command::RPush);
     let place = if makes_list { store.place_for_write(key)? } else { store.place(key)? };
-    let len = store.edit(place, key, |list: &mut ListMut| {
+    let cost = |_: &ListMut| texts.len() * CHANGE / 2;
+    store.edit_in_turns((place, key), texts, reply, cost, async move |list, call| {
         if makes_list || list.as_list().len() != 0 {
-            end.push(list, texts);
+            list.expect(call.args.iter().map(|text| text.len()).sum());
+            for text in call.args {
+                end.push_expected(list, text);
+                call.pace.spend(CHANGE / 2).await;
+            }
         }
-        Ok(list.as_list().len())
-    })?;
-    reply.integer(len as i64);
-    Ok(())
+        call.reply.integer(list.as_list().len() as i64);
+        Ok(())
+    })
 }
 
 /// `LPOP key [count]`, `RPOP key [count]`.
-pub(super) fn pop(store: &mut Store, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+pub(super) fn pop(store: &mut Store, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
     let end = if command == Command::LPop { End::Left } else { End::Right };
     let (key, count) = match args {
         [key] => (key, None),
-        [key, count] => {
-            let count = parse_i64(count).and_then(|count| usize::try_from(count).ok());
-            (key, Some(count.ok_or(CommandError::NotPositive)?))
-        }
+        [key, count] => (key, Some(parse_count(count)?)),
         _ => return Err(CommandError::Arity(command.spec().name)),
     };
     let place = store.place(key)?;
-    edit(store, place, key, |list| {
-        match count {
-            None => {
-                if !end.pop(list, |element| write_element(element, reply)) {
-                    reply.null();
-                }
-            }
-            Some(_) if list.as_list().len() == 0 => reply.null_array(),
-            Some(count) => return end.take(list, count, reply),
+    let Some(count) = count else {
+        let pop = |list: &mut ListMut| Ok(end.pop(list, |element| write_element(element, reply)));
+        if !store.edit(place, key, pop)? {
+            reply.null();
         }
-        Ok(Vec::new())
+        return Ok(None);
+    };
+    let cost = |list: &ListMut| count.min(list.as_list().len());
+    store.edit_in_turns((place, key), &[], reply, cost, async move |list, call| {
+        if list.as_list().len() == 0 {
+            call.reply.null_array();
+            return Ok(());
+        }
+        end.take(list, count, call).await
     })
 }
 
@@ -188,12 +200,13 @@ pub(super) fn ltrim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
     let range = (parse(start)?, parse(stop)?);
     let place = store.place(key)?;
     let mut is_same = false;
-    edit(store, place, key, |list| {
+    let rest = store.edit(place, key, |list: &mut ListMut| {
         let len = list.as_list().len();
         let numbers = numbers_of(range, len);
         is_same = len != 0 && numbers.len() == len;
         Ok(list.keep(numbers))
     })?;
+    rest.into_iter().for_each(|part| store.garbage.push_large(part));
     if is_same {
         // Redis tells of it all the same.
         store.changes.push_written(place.name(key));
@@ -202,29 +215,17 @@ pub(super) fn ltrim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
     Ok(())
 }
 
-/// Has `change` change a list, and what it returns be freed little by little.
-pub(super) fn edit(
-    store: &mut Store,
-    place: Place,
-    key: &[u8],
-    change: impl FnOnce(&mut ListMut) -> Result<Vec<Body>, CommandError>,
-) -> Done {
-    let rest = store.edit(place, key, change)?;
-    rest.into_iter().for_each(|part| store.garbage.push_large(part));
-    Ok(())
-}
-
 /// Writes the first `count` of these elements, which there are, as an array.
 ///
 /// # Errors
-/// They do not fit a reply; nothing is written then.
-fn write_items<'a>(
+/// They do not fit a reply.
+async fn write_items<'a>(
     items: impl Iterator<Item = Element<'a>>,
     count: usize,
-    reply: &mut ReplyWriter<'_>,
+    call: &mut Call<'_>,
 ) -> Done {
-    let written = write_all(reply, |reply| reply.array(count), items.take(count), write_element);
-    written.map_err(|_| CommandError::ItemsTooLong)
+    call.reply.array(count);
+    call.write_all(count, items.take(count), write_element).await.map_err(|_| CommandError::ItemsTooLong)
 }
 
 /// The text of an element, for one who changes the list that has it.

@@ -1,6 +1,7 @@
 //! Command execution: one file per family. Each function checks its arguments, acts and writes one reply; one that
 //! returns an error has written nothing and changed nothing but for removing expired keys that it touched.
 
+mod dump;
 mod element_scan;
 mod elements;
 mod expire;
@@ -12,12 +13,14 @@ mod lcs;
 mod list_moves;
 mod list_search;
 mod lists;
+mod random;
 mod ranges;
 mod scan;
 mod server;
 mod set;
 mod set_algebra;
 mod sets;
+mod sort;
 mod sorted_algebra;
 mod sorted_ranges;
 mod sorted_sets;
@@ -25,12 +28,11 @@ mod strings;
 
 use ringfort_resp::{Command, ReplyWriter};
 
+pub(crate) use dump::PART_BYTES_MAX;
+pub(crate) use sort::Query as SortQuery;
 pub(crate) use sorted_ranges::Query as RangeQuery;
 
-use crate::{ApplyContext, Store, error::CommandError, keyspace::Reader};
-
-pub(crate) use set_algebra::Join;
-pub(crate) use sets::Pop;
+use crate::{ApplyContext, Store, error::CommandError, keyspace::Reader, long::Begun};
 
 type Done = Result<(), CommandError>;
 
@@ -61,9 +63,9 @@ pub(crate) fn write(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Done {
+) -> Begun {
     let now_ms = ctx.log_time_ms;
-    match command {
+    let done = match command {
         Command::Set => set::set(store, now_ms, args, reply),
         Command::SetNx => set::setnx(store, now_ms, args, reply),
         Command::SetEx => set::setex(store, now_ms, args, reply),
@@ -91,39 +93,57 @@ pub(crate) fn write(
         Command::PExpireAt => expire::pexpireat(store, now_ms, args, reply),
         Command::Persist => expire::persist(store, now_ms, args, reply),
         Command::FlushAll | Command::FlushDb => server::flushall(store, args, reply),
-        Command::HSet | Command::HMSet => hashes::hset(store, command, args, reply),
         Command::HSetNx => hashes::hsetnx(store, args, reply),
-        Command::HDel => hashes::hdel(store, args, reply),
         Command::HIncrBy => hashes::hincrby(store, args, reply),
         Command::HIncrByFloat => hashes::hincrbyfloat(store, args, reply),
+        Command::SMove => sets::smove(store, now_ms, args, reply),
+        Command::LSet => lists::lset(store, args, reply),
+        Command::LTrim => lists::ltrim(store, args, reply),
+        Command::LMove | Command::RPopLPush => list_moves::lmove(store, now_ms, args, reply),
+        _ => return begin(store, ctx, command, args, reply),
+    };
+    done.map(|()| None)
+}
+
+/// The same for those that may take long.
+#[inline(never)]
+fn begin(
+    store: &mut Store,
+    ctx: &ApplyContext,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Begun {
+    let now_ms = ctx.log_time_ms;
+    match command {
+        Command::HSet | Command::HMSet => hashes::hset(store, command, args, reply),
+        Command::HDel => hashes::hdel(store, args, reply),
         Command::SAdd => sets::sadd(store, args, reply),
         Command::SRem => sets::srem(store, args, reply),
-        Command::SMove => sets::smove(store, now_ms, args, reply),
         Command::SPop => sets::spop(store, ctx.seed, args, reply),
         Command::SInterStore | Command::SUnionStore | Command::SDiffStore => {
-            set_algebra::write(store, now_ms, command, args, reply)
+            set_algebra::write(store, command, args, reply)
         }
         Command::LPush | Command::RPush | Command::LPushX | Command::RPushX => {
             lists::push(store, command, args, reply)
         }
         Command::LPop | Command::RPop => lists::pop(store, command, args, reply),
-        Command::LSet => lists::lset(store, args, reply),
-        Command::LTrim => lists::ltrim(store, args, reply),
         Command::LInsert => list_search::linsert(store, args, reply),
         Command::LRem => list_search::lrem(store, args, reply),
-        Command::LMove | Command::RPopLPush => list_moves::lmove(store, now_ms, args, reply),
         Command::LMPop => list_moves::lmpop(store, now_ms, args, reply),
         Command::ZAdd | Command::ZIncrBy => sorted_sets::zadd(store, command, args, reply),
         Command::ZRem => sorted_sets::zrem(store, args, reply),
         Command::ZPopMin | Command::ZPopMax => sorted_sets::pop(store, command, args, reply),
         Command::ZMPop => sorted_sets::zmpop(store, now_ms, args, reply),
-        Command::ZRangeStore => sorted_ranges::zrangestore(store, now_ms, args, reply),
+        Command::ZRangeStore => sorted_ranges::zrangestore(store, args, reply),
         Command::ZRemRangeByRank | Command::ZRemRangeByScore | Command::ZRemRangeByLex => {
-            sorted_ranges::zremrange(store, command, args, reply)
+            sorted_ranges::zremrange(store, now_ms, command, args, reply)
         }
         Command::ZUnionStore | Command::ZInterStore | Command::ZDiffStore => {
-            sorted_algebra::write(store, now_ms, command, args, reply)
+            sorted_algebra::write(store, command, args, reply)
         }
+        Command::Sort => sort::sort(store, args, reply),
+        Command::Restore => dump::restore(store, now_ms, args, reply),
         _ => Err(CommandError::NotServed),
     }
 }
@@ -155,22 +175,18 @@ pub(crate) fn read(
         Command::RandomKey => scan::random_key(reader, args, reply),
         Command::SlotCount => scan::slot_count(reader, args, reply),
         Command::SlotKeys => scan::slot_keys(reader, args, reply),
-        Command::HGet
-        | Command::HMGet
-        | Command::HGetAll
-        | Command::HKeys
-        | Command::HVals
-        | Command::HLen
-        | Command::HStrLen
-        | Command::HExists => hashes::read(reader, command, args, reply),
-        Command::HRandField => hashes::hrandfield(reader, args, reply),
-        Command::SIsMember | Command::SMIsMember | Command::SCard | Command::SMembers => {
-            sets::read(reader, command, args, reply)
+        Command::HGet | Command::HMGet | Command::HLen | Command::HStrLen | Command::HExists => {
+            hashes::read(reader, command, args, reply)
         }
+        Command::HGetAll | Command::HKeys | Command::HVals => hashes::read_all(reader, command, args, reply),
+        Command::HRandField => hashes::hrandfield(reader, args, reply),
+        Command::SIsMember | Command::SMIsMember | Command::SCard => sets::read(reader, command, args, reply),
+        Command::SMembers => sets::smembers(reader, args, reply),
         Command::SRandMember => sets::srandmember(reader, args, reply),
         Command::SInter | Command::SUnion | Command::SDiff => set_algebra::read(reader, command, args, reply),
         Command::SInterCard => set_algebra::sintercard(reader, args, reply),
-        Command::LLen | Command::LIndex | Command::LRange => lists::read(reader, command, args, reply),
+        Command::LLen | Command::LIndex => lists::read(reader, command, args, reply),
+        Command::LRange => lists::lrange(reader, args, reply),
         Command::LPos => list_search::lpos(reader, args, reply),
         Command::ZCard | Command::ZScore | Command::ZMScore | Command::ZRank | Command::ZRevRank => {
             sorted_sets::read(reader, command, args, reply)
@@ -186,6 +202,8 @@ pub(crate) fn read(
         Command::ZUnion | Command::ZInter | Command::ZDiff | Command::ZInterCard => {
             sorted_algebra::read(reader, command, args, reply)
         }
+        Command::SortRo => sort::sort_ro(reader, args, reply),
+        Command::Dump => dump::dump(reader, args, reply),
         Command::HScan | Command::SScan | Command::ZScan => element_scan::scan(reader, command, args, reply),
         _ => Err(CommandError::NotServed),
     }

@@ -21,6 +21,10 @@ const SLOT_CALLS_MAX: usize = 256;
 /// Bytes of keys at which a reply of SCAN ends; keys of one position stay together.
 pub(super) const SCAN_BYTES_MAX: usize = 1 << 20;
 
+/// Keys that KEYS looks at between two looks at its pace, and the steps of each.
+const KEYS_AT_ONCE: usize = 128;
+const KEY_STEPS: usize = 4;
+
 /// How often RANDOMKEY draws when it meets keys past their expiry.
 const RANDOM_TRIES: usize = 100;
 
@@ -110,24 +114,37 @@ fn position(record: Record<'_>) -> u64 {
     Cursor::position_of(record.name().hash())
 }
 
-/// `KEYS pattern`: the keys of this partition that match. O(keys of the partition), in one piece.
+/// `KEYS pattern`: the keys of this partition that match. O(keys of the partition): a scan from end to end.
 pub(super) fn keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [pattern] = args else { return Err(CommandError::Arity("keys")) };
-    let filter = Filter::new(parse_pattern(pattern)?, None);
-    let (store, now_ms) = (reader.store(), reader.now_ms());
-    let (mut keys, mut bytes) = (Vec::new(), 0);
-    for slot in store.first_slot()..=store.last_slot() {
-        let start = keys.len();
-        for record in store.records_of_slot(slot).filter(|record| filter.takes(*record, now_ms)) {
-            bytes += record.key().len() + REPLY_KEY_BYTES;
-            if REPLY_BYTES_MAX < bytes {
-                return Err(CommandError::KeysTooLong);
+    let store = reader.store();
+    let (slots, steps) = (store.first_slot()..=store.last_slot(), store.len() * KEY_STEPS);
+    reader.walk(&[], &[pattern], reply, async move |inputs, call| {
+        let (filter, mut count) = (Filter::new(parse_pattern(call.args[0])?, None), 0);
+        call.pace.expect(steps).await;
+        for slot in slots.clone() {
+            let mut next = Some(0);
+            while let Some(start) = next {
+                let steps = inputs.look(|reader| {
+                    let found = first_of_slot(reader.store(), slot, start, KEYS_AT_ONCE);
+                    let behind = found.get(KEYS_AT_ONCE - 1).map(|(last, _)| Cursor::new(slot, last + 1));
+                    next = behind.filter(|cursor| cursor.slot() == slot).map(Cursor::position);
+                    for (_, record) in
+                        found.iter().filter(|(_, record)| filter.takes(*record, reader.now_ms()))
+                    {
+                        call.reply.bulk(record.key());
+                        count += 1;
+                    }
+                    found.len() * KEY_STEPS
+                });
+                call.check_reply_len().map_err(|_| CommandError::KeysTooLong)?;
+                call.pace.spend(steps).await;
             }
-            keys.push(record.key());
         }
-        keys[start..].sort_unstable();
-    }
-    write_keys(&keys, reply);
+        call.write_head(|reply| reply.array(count));
+        Ok(())
+    })?;
+    reader.needs_keyspace();
     Ok(())
 }
 

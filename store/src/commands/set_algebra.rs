@@ -1,34 +1,28 @@
 //! What joins several sets: SINTER, SUNION, SDIFF, the same to be stored, and SINTERCARD.
 //!
 //! Large sets have one order, so they are walked side by side where that is less work than to search in them.
-//!
-//! What is stored may take long (about 1 s for each million members), and is done in several turns then: a [`Join`]. A reply is
-//! made in one piece, about 0.1 s for each million members that are walked over.
 
 use core::{cmp::Reverse, iter::Peekable};
 use std::collections::{BTreeSet, BinaryHeap};
 
 use ringfort_resp::{Command, ReplyWriter};
 
-use super::{
-    Done,
-    elements::{write_counted, write_element},
-    is_option, sets,
-};
+use super::{Done, elements::write_element, is_option};
 use crate::{
-    Store, Thresholds,
+    Store,
     element::Element,
     error::CommandError,
-    keyspace::{Place, Reader},
-    large::{Body, Members},
-    long::Task,
+    keyspace::Reader,
+    long::{Begun, CHANGE, Inputs, Pace, SEARCH},
     number::parse_i64,
-    record::Record,
     types::{Collection as _, Set, SetMut},
 };
 
 /// To search for a member takes as long as to walk over so many.
 const WALKED_PER_SEARCH: usize = 16;
+
+/// A candidate counts as looked for in at most so many sets: few are in more, and a turn must get something done.
+const SETS_COUNTED_MAX: usize = 16;
 
 /// What is done with several sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,17 +43,6 @@ impl Operation {
             _ => Self::Intersection,
         }
     }
-
-    /// Whether more members are to be looked at than `steps`, in an order in which one can stop and go on: that of large sets.
-    fn is_long(self, sets: &[Set<'_>], steps: usize) -> bool {
-        let mut lens = sets.iter().map(|set| set.len());
-        let (looked_at, are_in_order) = match self {
-            Self::Union => (lens.sum(), sets.iter().any(|set| set.is_large())),
-            Self::Difference => (lens.next().unwrap_or(0), sets.first().is_some_and(|set| set.is_large())),
-            Self::Intersection => (lens.min().unwrap_or(0), sets.iter().all(|set| set.is_large())),
-        };
-        steps < looked_at && are_in_order
-    }
 }
 
 /// `SINTER key [key ...]`, `SUNION key [key ...]`, `SDIFF key [key ...]`.
@@ -73,13 +56,15 @@ pub(super) fn read(
         return Err(CommandError::Arity(command.spec().name));
     }
     let operation = Operation::of(command);
-    let keys = without_repetition(operation, args);
-    let sets = keys.iter().map(|key| sets::find(reader, key)).collect::<Result<Vec<_>, _>>()?;
-    if !reader.expired.is_empty() {
-        return Ok(());
-    }
-    with_members(operation, *reader.store().thresholds(), sets, |members| {
-        write_counted(reply, |reply, count| reply.set(count), members, write_element)
+    reader.walk(&without_repetition(operation, args), &[], reply, async move |inputs, call| {
+        let join = Join::new(operation, inputs, &mut call.pace).await?;
+        let (mut members, mut count) = (join.members(), 0);
+        while let Some(member) = members.next(&mut call.pace).await {
+            call.write(|reply| write_element(member, reply))?.await;
+            count += 1;
+        }
+        call.write_head(|reply| reply.set(count));
+        Ok(())
     })
 }
 
@@ -98,125 +83,46 @@ pub(super) fn sintercard(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
         let value = parse_i64(value).and_then(|limit| usize::try_from(limit).ok());
         limit = value.ok_or(CommandError::NegativeLimit)?;
     }
-    let keys = without_repetition(Operation::Intersection, keys);
-    let sets = keys.iter().map(|key| sets::find(reader, key)).collect::<Result<Vec<_>, _>>()?;
-    if reader.expired.is_empty() {
-        let limit = if limit == 0 { usize::MAX } else { limit };
-        let thresholds = *reader.store().thresholds();
-        let count =
-            with_members(Operation::Intersection, thresholds, sets, |members| members.take(limit).count());
-        reply.integer(count as i64);
-    }
-    Ok(())
+    reader.walk(&without_repetition(Operation::Intersection, keys), &[], reply, async move |inputs, call| {
+        let join = Join::new(Operation::Intersection, inputs, &mut call.pace).await?;
+        let (mut members, mut count) = (join.members(), 0);
+        while (limit == 0 || count < limit) && members.next(&mut call.pace).await.is_some() {
+            count += 1;
+        }
+        call.reply.integer(count as i64);
+        Ok(())
+    })
 }
 
 /// `SINTERSTORE destination key [key ...]`, `SUNIONSTORE` and `SDIFFSTORE` with the same arguments: how many members the
 /// destination has now. It holds nothing else then, and does not expire.
 pub(super) fn write(
     store: &mut Store,
-    now_ms: u64,
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Done {
+) -> Begun {
     let [target, sources @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     if sources.is_empty() {
         return Err(CommandError::Arity(command.spec().name));
     }
     let operation = Operation::of(command);
-    let to = store.place_for_write(target)?;
-    let keys = without_repetition(operation, sources);
-    let places = keys.iter().map(|key| store.place(key)).collect::<Result<Vec<Place>, _>>()?;
-    for (place, key) in places.iter().zip(&keys) {
-        let at = store.touch_at(*place, key, now_ms);
-        at.into_iter().for_each(|at| store.count_use(at));
-    }
-    store.touch(to, target, now_ms);
-    let mut result: SetMut = store.new_collection();
-    let find = |(place, key): (&Place, &&[u8])| {
-        let set = store.find(*place, key).map(Record::set).transpose();
-        set.map(Option::unwrap_or_default)
-    };
-    let sets = places.iter().zip(&keys).map(find).collect::<Result<Vec<_>, _>>()?;
-    let thresholds = *store.thresholds();
-    if operation.is_long(&sets, store.steps) {
-        let mut large: Vec<Members> = sets.iter().filter_map(|set| set.share()).collect();
-        if operation == Operation::Intersection {
-            large.sort_by_key(|members| members.sum().len);
-        }
-        let compact = join_compact(&sets, thresholds);
-        let join = Join { operation, large, compact, to, target: target.to_vec(), behind: None, result };
-        store.task = Some(Task::Join(Box::new(join)));
-        return Ok(());
-    }
-    with_members(operation, thresholds, sets, |members| {
-        members.for_each(|member| {
-            result.insert(member);
-        });
-    });
-    // What the target held before may have as many leaves as this has members: nobody can build them faster than they go.
-    store.garbage.step(result.as_set().len());
-    put(store, to, target, result, reply);
-    Ok(())
-}
-
-/// Stores a result, and replies how many members it has.
-fn put(store: &mut Store, to: Place, target: &[u8], result: SetMut, reply: &mut ReplyWriter<'_>) {
-    reply.integer(result.as_set().len() as i64);
-    store.put_collection(to, target, result);
-}
-
-/// What is left of a command that stores members of large sets.
-#[derive(Debug)]
-pub(crate) struct Join {
-    operation: Operation,
-    /// The large sets as they were, the first one at the front if it matters.
-    large: Vec<Members>,
-    /// The members of all others.
-    compact: SetMut,
-    to: Place,
-    target: Vec<u8>,
-    /// The last member that was looked at: its hash and bytes.
-    behind: Option<(u64, Vec<u8>)>,
-    result: SetMut,
-}
-
-impl Join {
-    /// Looks at so many more members; `None`: these were the last ones, and the result is stored.
-    pub(crate) fn go_on(
-        mut self: Box<Self>,
-        store: &mut Store,
-        steps: usize,
-        reply: &mut ReplyWriter<'_>,
-    ) -> Option<Box<Self>> {
-        let compact = (self.operation != Operation::Intersection).then(|| self.compact.as_set());
-        let sets: Vec<Set<'_>> = self.large.iter().map(Set::large).chain(compact).collect();
-        let behind = self.behind.as_ref().map(|(hash, member)| (*hash, Element::read(member).0));
-        let result = &mut self.result;
-        let behind = with_candidates(self.operation, *store.thresholds(), &sets, behind, |members| {
-            let (mut looked_at, mut last) = (0, None);
-            for (member, belongs) in members.take(steps) {
-                if belongs {
-                    result.insert(member);
-                }
-                (looked_at, last) = (looked_at + 1, Some(member));
+    store.compute_into(
+        target,
+        &without_repetition(operation, sources),
+        &[],
+        reply,
+        async move |inputs, call| {
+            let join = Join::new(operation, inputs, &mut call.pace).await?;
+            let (mut members, mut result) = (join.members(), SetMut::new(inputs.thresholds(), Vec::new()));
+            while let Some(member) = members.next(&mut call.pace).await {
+                result.insert(member);
+                call.pace.spend_on(CHANGE / 2, member).await;
             }
-            last.filter(|_| looked_at == steps).map(|last| {
-                let mut bytes = Vec::new();
-                last.push(&mut bytes);
-                (last.hash(), bytes)
-            })
-        });
-        self.behind = behind;
-        if self.behind.is_some() {
-            return Some(self);
-        }
-        let Self { large, compact, to, target, result, .. } = *self;
-        put(store, to, &target, result, reply);
-        let compact = compact.as_set().share();
-        large.into_iter().chain(compact).for_each(|members| store.garbage.push_large(Body::Set(members)));
-        None
-    }
+            call.reply.integer(result.as_set().len() as i64);
+            Ok(result)
+        },
+    )
 }
 
 /// The keys, each once: a set that is named a thousand times is looked at once. The first one of a difference stands for
@@ -228,78 +134,87 @@ fn without_repetition<'a>(operation: Operation, keys: &[&'a [u8]]) -> Vec<&'a [u
     keys.iter().enumerate().filter(is_new).map(|(_, key)| *key).collect()
 }
 
-/// Has `take` take the members of the result, each once, in an order that is the same on every replica: that of the set from
-/// which they come, or the canonical one.
-fn with_members<R>(
+/// Sets that are to be joined.
+struct Join<'a> {
     operation: Operation,
-    thresholds: Thresholds,
-    mut sets: Vec<Set<'_>>,
-    take: impl FnOnce(&mut dyn Iterator<Item = Element<'_>>) -> R,
-) -> R {
-    if operation == Operation::Intersection {
-        sets.sort_by_key(|set| set.len());
-    }
-    with_candidates(operation, thresholds, &sets, None, |members| {
-        take(&mut members.filter(|(_, belongs)| *belongs).map(|(member, _)| member))
-    })
+    /// That whose members are looked for in the others comes first.
+    sets: Vec<Set<'a>>,
+    /// The members of the compact sets that are united, or taken away. As one set, so that no more than the result is held,
+    /// however many there are.
+    compact: SetMut,
 }
 
-/// Has `take` take the members that may be in the result, and whether they are. `behind`: large sets are walked over from there
-/// on.
-fn with_candidates<'a, R>(
-    operation: Operation,
-    thresholds: Thresholds,
-    sets: &[Set<'a>],
-    behind: Behind<'a>,
-    take: impl FnOnce(&mut dyn Iterator<Item = (Element<'_>, bool)>) -> R,
-) -> R {
-    let [first, others @ ..] = sets else { return take(&mut core::iter::empty()) };
-    match operation {
-        Operation::Intersection => {
-            let mut others: Vec<_> = others.iter().map(|set| Other::new(*set, *first, behind)).collect();
-            let mut is_in_all = |member: Element<'_>| others.iter_mut().all(|other| other.contains(member));
-            take(&mut first_members(*first, behind).map(|member| (member, is_in_all(member))))
+impl<'a> Join<'a> {
+    async fn new(operation: Operation, inputs: Inputs<'a>, pace: &mut Pace) -> Result<Self, CommandError> {
+        let mut join =
+            Self { operation, sets: Vec::new(), compact: SetMut::new(inputs.thresholds(), Vec::new()) };
+        for (n, value) in inputs.values.iter().enumerate() {
+            let set = value.set()?;
+            if set.is_large()
+                || operation == Operation::Intersection
+                || (operation, n) == (Operation::Difference, 0)
+            {
+                join.sets.push(set);
+                continue;
+            }
+            for member in set.iter() {
+                join.compact.insert(member);
+                pace.spend(CHANGE).await;
+            }
         }
-        Operation::Difference => {
-            let joined = join_compact(others, thresholds);
-            let others = others.iter().filter(|set| set.is_large()).copied().chain([joined.as_set()]);
-            let mut others: Vec<_> = others.map(|set| Other::new(set, *first, behind)).collect();
-            let mut is_in_none = |member: Element<'_>| !others.iter_mut().any(|other| other.contains(member));
-            take(&mut first_members(*first, behind).map(|member| (member, is_in_none(member))))
+        if operation == Operation::Intersection {
+            join.sets.sort_by_key(|set| set.len());
         }
-        Operation::Union => {
-            let joined = join_compact(sets, thresholds);
-            let large = sets.iter().filter(|set| set.is_large()).copied();
-            match large.clone().next() {
-                None => take(&mut joined.as_set().iter().map(|member| (member, true))),
-                Some(_) => {
-                    take(&mut merged(large.chain([joined.as_set()]), behind).map(|member| (member, true)))
-                }
+        Ok(join)
+    }
+
+    /// The members of the result, each once, in an order that is the same on every replica: that of the set from which they
+    /// come, or the canonical one.
+    fn members(&self) -> Members<'_> {
+        let (compact, is_in_others) = (self.compact.as_set(), self.operation == Operation::Intersection);
+        let (candidates, others): (Box<dyn Iterator<Item = _>>, _) = match &self.sets[..] {
+            [] => (Box::new(compact.iter()), Vec::new()),
+            sets if self.operation == Operation::Union => {
+                (Box::new(merged(sets.iter().copied().chain([compact]))), Vec::new())
+            }
+            [first, others @ ..] => {
+                let others = others.iter().copied().chain((!is_in_others).then_some(compact));
+                (Box::new(first.iter()), others.map(|set| Other::new(set, *first)).collect())
+            }
+        };
+        Members {
+            candidates,
+            others,
+            is_in_others,
+            steps: SEARCH / 2 * self.sets.len().clamp(1, SETS_COUNTED_MAX),
+        }
+    }
+}
+
+/// Those candidates that are in all other sets, or in none.
+struct Members<'a> {
+    candidates: Box<dyn Iterator<Item = Element<'a>> + 'a>,
+    others: Vec<Other<'a>>,
+    is_in_others: bool,
+    /// Of each candidate.
+    steps: usize,
+}
+
+impl<'a> Members<'a> {
+    async fn next(&mut self, pace: &mut Pace) -> Option<Element<'a>> {
+        loop {
+            let member = self.candidates.next()?;
+            pace.spend_on(self.steps, member).await;
+            if self.others.iter_mut().all(|other| other.contains(member) == self.is_in_others) {
+                return Some(member);
             }
         }
     }
 }
 
-/// The members of a set that is walked over, in its own order.
-fn first_members<'a>(set: Set<'a>, behind: Behind<'a>) -> Box<dyn Iterator<Item = Element<'a>> + 'a> {
-    match behind {
-        Some(_) => Box::new(in_order(set, behind).map(|(_, member)| member)),
-        None => Box::new(set.iter()),
-    }
-}
-
-/// The members of all compact sets. As one set, so that no more than the result is held, however many there are.
-fn join_compact(sets: &[Set<'_>], thresholds: Thresholds) -> SetMut {
-    let mut joined = SetMut::new(thresholds, Vec::new());
-    for member in sets.iter().filter(|set| !set.is_large()).flat_map(|set| set.iter()) {
-        joined.insert(member);
-    }
-    joined
-}
-
 /// The members of all sets, each once, in canonical order.
-fn merged<'a>(sets: impl Iterator<Item = Set<'a>>, behind: Behind<'a>) -> impl Iterator<Item = Element<'a>> {
-    let mut rest: Vec<_> = sets.map(|set| in_order(set, behind)).collect();
+fn merged<'a>(sets: impl Iterator<Item = Set<'a>>) -> impl Iterator<Item = Element<'a>> {
+    let mut rest: Vec<_> = sets.map(in_order).collect();
     let heads = rest.iter_mut().enumerate().filter_map(|(n, members)| Some(Reverse((members.next()?, n))));
     let mut heads: BinaryHeap<_> = heads.collect();
     let mut last = None;
@@ -316,17 +231,13 @@ fn merged<'a>(sets: impl Iterator<Item = Set<'a>>, behind: Behind<'a>) -> impl I
 
 /// Members with their hashes, in canonical order.
 type InOrder<'a> = Box<dyn Iterator<Item = (u64, Element<'a>)> + 'a>;
-/// The last member that was looked at, and its hash, where a walk goes on.
-type Behind<'a> = Option<(u64, Element<'a>)>;
 
-/// The members behind one.
-fn in_order<'a>(set: Set<'a>, behind: Behind<'a>) -> InOrder<'a> {
-    let members = set.iter_from(behind.map_or(0, |(hash, _)| hash)).map(|member| (member.hash(), member));
-    let is_passed = move |member: &(u64, Element<'a>)| behind.is_some_and(|behind| *member <= behind);
+fn in_order(set: Set<'_>) -> InOrder<'_> {
+    let members = set.iter().map(|member| (member.hash(), member));
     if set.is_large() {
-        return Box::new(members.skip_while(is_passed));
+        return Box::new(members);
     }
-    let mut members: Vec<_> = members.filter(|member| !is_passed(member)).collect();
+    let mut members: Vec<_> = members.collect();
     members.sort_unstable();
     Box::new(members.into_iter())
 }
@@ -340,9 +251,9 @@ enum Other<'a> {
 }
 
 impl<'a> Other<'a> {
-    fn new(set: Set<'a>, first: Set<'_>, behind: Behind<'a>) -> Self {
+    fn new(set: Set<'a>, first: Set<'_>) -> Self {
         let is_walk = first.is_large() && (!set.is_large() || set.len() / WALKED_PER_SEARCH < first.len());
-        if is_walk { Self::Walked(in_order(set, behind).peekable()) } else { Self::Searched(set) }
+        if is_walk { Self::Walked(in_order(set).peekable()) } else { Self::Searched(set) }
     }
 
     fn contains(&mut self, member: Element<'_>) -> bool {

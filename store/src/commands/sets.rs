@@ -4,10 +4,8 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
     Done,
-    elements::{
-        Wanted, check_reply_len, distinct, entries_at, random_below, repeated, write_all, write_element,
-        write_optional,
-    },
+    elements::{check_reply_len, parse_count, remove_each, write_element},
+    random::{Draw, Wanted, distinct, entries_at},
 };
 use crate::{
     Store,
@@ -15,15 +13,13 @@ use crate::{
     compact::Elements,
     element::Element,
     error::CommandError,
-    keyspace::{Place, Reader},
-    long::Task,
-    number::parse_i64,
+    keyspace::Reader,
+    long::{Begun, CHANGE},
     record::Record,
     types::{Set, SetMut},
 };
 
-/// `SISMEMBER key member`, `SMISMEMBER key member [member ...]`, `SCARD key`, `SMEMBERS key`. A set that is not there is
-/// empty.
+/// `SISMEMBER key member`, `SMISMEMBER key member [member ...]`, `SCARD key`. A set that is not there is empty.
 pub(super) fn read(
     reader: &mut Reader<'_>,
     command: Command,
@@ -44,68 +40,53 @@ pub(super) fn read(
             members.iter().for_each(|member| reply.integer(contains(member)));
         }
         (Command::SCard, []) => reply.integer(set.len() as i64),
-        (Command::SMembers, []) => {
-            check_reply_len(set.bytes_len())?;
-            write_all(reply, |reply| reply.set(set.len()), set.iter(), write_element)?;
-        }
         _ => return Err(arity),
     }
     Ok(())
 }
 
+/// `SMEMBERS key`.
+pub(super) fn smembers(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key] = args else { return Err(CommandError::Arity("smembers")) };
+    reader.walk(&[key], &[], reply, async |inputs, call| {
+        let set = inputs.first().set()?;
+        check_reply_len(set.bytes_len())?;
+        call.reply.set(set.len());
+        call.write_all(set.len(), set.iter(), write_element).await
+    })
+}
+
 /// `SRANDMEMBER key [count]`.
 pub(super) fn srandmember(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let (key, wanted) = match args {
-        [key] => (key, None),
-        [key, count] => (key, Some(Wanted::parse(count)?)),
-        _ => return Err(CommandError::Syntax),
-    };
-    let set = find(reader, key)?;
-    if !reader.expired.is_empty() {
-        return Ok(());
-    }
-    let (mut random, len) = (reader.random(), set.len());
-    let nth = |n| set.nth(n);
-    let Some(wanted) = wanted else {
-        write_optional(nth(random_below(&mut random, len)), reply);
-        return Ok(());
-    };
-    let count = wanted.count(len)?;
-    let head = |reply: &mut ReplyWriter<'_>| reply.array(count);
-    match wanted {
-        Wanted::Distinct(_) => {
-            let numbers = distinct(&mut random, len, count);
-            write_all(reply, head, entries_at(numbers, len, nth, set.iter()), write_element)
-        }
-        Wanted::Repeated(_) => {
-            let members = repeated(&mut random, len, count, nth, set.iter());
-            write_all(reply, head, members.into_iter(), write_element)
-        }
-    }
+    let ([key] | [key, _]) = args else { return Err(CommandError::Syntax) };
+    let (draw, random) = (Draw::parse(&args[1..], "")?, reader.random());
+    reader.walk(&[key], &[], reply, async move |inputs, call| {
+        let (set, alone) = (inputs.first().set()?, |member| (member, ()));
+        draw.write(random, set.len(), |n| set.nth(n).map(alone), set.iter().map(alone), |(), _| {}, call)
+            .await
+    })
 }
 
 /// `SADD key member [member ...]`: how many are new.
-pub(super) fn sadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+pub(super) fn sadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
     let [key, members @ ..] = args else { return Err(CommandError::Arity("sadd")) };
-    let [first, ..] = members else { return Err(CommandError::Arity("sadd")) };
-    let place = store.place_for_write(key)?;
-    let added = store.edit(place, key, |set: &mut SetMut| {
-        set.expect(Element::new(first), members.len());
-        Ok(members.iter().filter(|member| set.insert(Element::new(member))).count())
-    })?;
-    reply.integer(added as i64);
-    Ok(())
+    let (place, cost) = (store.place_for_write(key)?, |_: &SetMut| members.len() * CHANGE);
+    store.edit_in_turns((place, key), members, reply, cost, async |set, call| {
+        let [first, ..] = call.args else { return Err(CommandError::Arity("sadd")) };
+        set.expect(Element::new(first), call.args.len());
+        let mut added = 0;
+        for member in call.args {
+            added += i64::from(set.insert(Element::new(member)));
+            call.pace.spend(CHANGE).await;
+        }
+        call.reply.integer(added);
+        Ok(())
+    })
 }
 
 /// `SREM key member [member ...]`: how many were there.
-pub(super) fn srem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let [key, members @ ..] = args else { return Err(CommandError::Arity("srem")) };
-    let place = store.place(key)?;
-    let removed = store.edit(place, key, |set: &mut SetMut| {
-        Ok(members.iter().filter(|member| set.remove(Element::new(member))).count())
-    })?;
-    reply.integer(removed as i64);
-    Ok(())
+pub(super) fn srem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    remove_each(store, "srem", args, reply, CHANGE, SetMut::remove)
 }
 
 /// `SMOVE source destination member`: whether the source had it.
@@ -133,88 +114,44 @@ pub(super) fn smove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
 }
 
 /// `SPOP key [count]`: random members, which are removed; the same ones on every replica, by the seed of the operation.
-pub(super) fn spop(store: &mut Store, seed: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+pub(super) fn spop(store: &mut Store, seed: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
     let (key, count) = match args {
         [key] => (key, None),
-        [key, count] => {
-            let count = parse_i64(count).and_then(|count| usize::try_from(count).ok());
-            (key, Some(count.ok_or(CommandError::NotPositive)?))
-        }
+        [key, count] => (key, Some(parse_count(count)?)),
         _ => return Err(CommandError::Syntax),
     };
-    let place = store.place(key)?;
-    let (mut random, steps) = (seed, store.steps);
-    let (is_all, left) = store.edit(place, key, |set: &mut SetMut| {
-        let len = set.as_set().len();
-        let numbers = distinct(&mut random, len, Wanted::Distinct(count.unwrap_or(1)).count(len)?);
-        let (is_all, is_long) = (len != 0 && numbers.len() == len, steps < numbers.len());
-        let popped = write_popped(set.as_set(), numbers, count.is_some(), reply)?;
-        if is_all || is_long {
-            return Ok((is_all, popped));
+    let cost = |set: &SetMut| count.unwrap_or(1).min(set.as_set().len()) * 2 * CHANGE;
+    store.edit_in_turns((store.place(key)?, key), &[], reply, cost, async move |set, call| {
+        let (view, mut random) = (set.as_set(), seed);
+        let (len, popped_len) = (view.len(), Wanted::Distinct(count.unwrap_or(1)).count(view.len())?);
+        let numbers = distinct(&mut random, len, popped_len, &mut call.pace).await;
+        let members = entries_at(numbers, len, |n| view.nth(n), view.iter(), &mut call.pace).await;
+        match count {
+            Some(_) => call.reply.set(popped_len),
+            None if len == 0 => call.reply.null(),
+            None => {}
+        }
+        let mut popped = Vec::new();
+        call.write_all(
+            popped_len,
+            members.into_iter().inspect(|member| member.push(&mut popped)),
+            write_element,
+        )
+        .await?;
+        if len != 0 && popped_len == len {
+            call.garbage.extend(set.clear());
+            return Ok(());
         }
         for member in Elements::new(&popped) {
             set.remove(member);
+            call.pace.spend_on(CHANGE, member).await;
         }
-        Ok((false, Vec::new()))
-    })?;
-    if is_all {
-        store.changes.push_written(place.name(key));
-        store.remove(place, key);
-    } else if !left.is_empty() {
-        store.task = Some(Task::Pop(Pop { place, key: key.to_vec(), popped: left, at: 0 }));
-    }
-    Ok(())
-}
-
-/// An SPOP of many members, whose reply is written.
-#[derive(Debug)]
-pub(crate) struct Pop {
-    place: Place,
-    key: Vec<u8>,
-    /// All of them, one behind the other.
-    popped: Vec<u8>,
-    /// Where those begin that are still in the set.
-    at: usize,
-}
-
-impl Pop {
-    /// Removes so many more; `None`: these were the last ones.
-    pub(crate) fn go_on(mut self, store: &mut Store, steps: usize) -> Option<Self> {
-        let (popped, mut at) = (&self.popped, self.at);
-        let removed = store.edit(self.place, &self.key, |set: &mut SetMut| {
-            for member in Elements::new(&popped[at..]).take(steps) {
-                set.remove(member);
-                at += member.encoded_len();
-            }
-            Ok(())
-        });
-        debug_assert_eq!(removed, Ok(()), "nothing else has changed the key");
-        self.at = at;
-        (at < self.popped.len()).then_some(self)
-    }
-}
-
-/// Writes the members of these numbers, or the first one, and returns the bytes of all that were written.
-fn write_popped(
-    set: Set<'_>,
-    numbers: Vec<usize>,
-    is_many: bool,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<Vec<u8>, CommandError> {
-    let (mut popped, popped_len) = (Vec::new(), numbers.len());
-    let members = entries_at(numbers, set.len(), |n| set.nth(n), set.iter());
-    let mut members = members.inspect(|member| member.push(&mut popped));
-    if is_many {
-        write_all(reply, |reply| reply.set(popped_len), members, write_element)?;
-    } else {
-        write_optional(members.next(), reply);
-        drop(members);
-    }
-    Ok(popped)
+        Ok(())
+    })
 }
 
 /// The set of a key; an empty one if there is none.
-pub(super) fn find<'a>(reader: &mut Reader<'a>, key: &[u8]) -> Result<Set<'a>, CommandError> {
+fn find<'a>(reader: &mut Reader<'a>, key: &[u8]) -> Result<Set<'a>, CommandError> {
     Ok(reader.get(key)?.map(Record::set).transpose()?.unwrap_or_default())
 }
 

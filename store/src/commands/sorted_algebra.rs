@@ -1,30 +1,28 @@
 //! What joins several sorted sets, and sets, whose members count as having score 1: ZUNION, ZINTER, ZDIFF, the same to be
 //! stored, and ZINTERCARD.
 //!
-//! A command runs in one piece, some microseconds for each member of the result: to be done in several turns once an
-//! operation can stop.
+//! Members are gathered in the order of their hashes, which large collections of both types have, and then sorted by score.
 
 use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
     Done,
-    elements::{Shape, check_reply_len, write_all},
+    elements::{REPLY_ELEMENT_BYTES_MIN, Shape, check_reply_len},
     is_option,
     sorted_sets::write_ranked,
 };
 use crate::{
-    Store, Thresholds,
+    Store,
     element::Element,
     error::CommandError,
-    keyspace::{Place, Reader},
+    keyspace::Reader,
+    long::{Begun, Inputs, Pace, SEARCH},
     number::parse_i64,
-    record::{Record, WrongType},
+    record::WrongType,
     score,
-    types::{Collection as _, Set, SortedSet, SortedSetMut},
+    types::{Entry, Set, SortedSet, SortedSetMut},
+    value::Value,
 };
-
-/// Fewest bytes of a member in a reply.
-const REPLY_MEMBER_BYTES_MIN: usize = "$0\r\n\r\n".len();
 
 /// What is done with several sorted sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,20 +48,9 @@ impl Aggregate {
     fn of(self, a: f64, b: f64) -> f64 {
         match self {
             Self::Sum => number_or_0(a + b),
-            Self::Min => {
-                if b < a {
-                    b
-                } else {
-                    a
-                }
-            }
-            Self::Max => {
-                if a < b {
-                    b
-                } else {
-                    a
-                }
-            }
+            Self::Min if b < a => b,
+            Self::Max if a < b => b,
+            Self::Min | Self::Max => a,
         }
     }
 }
@@ -80,10 +67,8 @@ enum Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// What a key holds; nothing if it is not there.
-    fn of(record: Option<Record<'a>>) -> Result<Self, WrongType> {
-        let Some(record) = record else { return Ok(Self::Scored(SortedSet::default())) };
-        record.sorted_set().map(Self::Scored).or_else(|_| record.set().map(Self::Plain))
+    fn of(value: Value<'a>) -> Result<Self, WrongType> {
+        value.sorted_set().map(Self::Scored).or_else(|_| value.set().map(Self::Plain))
     }
 
     fn len(self) -> usize {
@@ -102,7 +87,7 @@ impl<'a> Source<'a> {
 
     fn iter(self) -> impl Iterator<Item = (Element<'a>, f64)> {
         let (scored, plain) = match self {
-            Self::Scored(set) => (Some(set.iter()), None),
+            Self::Scored(set) => (Some(set.iter_from(0)), None),
             Self::Plain(set) => (None, Some(set.iter().map(|member| (member, 1.0)))),
         };
         scored.into_iter().flatten().chain(plain.into_iter().flatten())
@@ -181,78 +166,105 @@ impl Options {
         }
         Ok(options)
     }
+}
 
-    /// Joins sorted sets into an empty one. `check` may stop it as it grows.
-    fn join(
-        &self,
-        sources: Vec<Source<'_>>,
-        thresholds: Thresholds,
-        result: &mut SortedSetMut,
-        check: impl Fn(usize) -> Done,
-    ) -> Done {
-        let mut sources: Vec<_> = sources.into_iter().zip(self.weights.iter().copied()).collect();
-        if self.operation == Operation::Union {
-            return self.unite(sources, thresholds, result, check);
-        }
-        self.each_common(&mut sources, |member, score| {
-            result.update(member, |_| Some(score));
-            check(result.as_sorted_set().len())
-        })
-    }
+/// Sorted sets that are to be joined.
+struct Join<'a> {
+    options: Options,
+    /// With their weights.
+    sources: Vec<(Source<'a>, f64)>,
+    /// Bytes of an entry, on average.
+    entry_bytes: usize,
+}
 
-    /// Adds the members of all sorted sets to the result. A large one is taken as it is, and only the others are walked over.
-    fn unite(
-        &self,
-        mut sources: Vec<(Source<'_>, f64)>,
-        thresholds: Thresholds,
-        result: &mut SortedSetMut,
-        check: impl Fn(usize) -> Done,
-    ) -> Done {
-        // The smallest first, as in Redis: the order in which several scores are added up shows in the last digits.
-        sources.sort_by_key(|(source, _)| source.len());
-        if sources.len() <= 2
-            && let Some((Source::Scored(largest), weight)) = sources.last()
-            && *weight == 1.0
-            && (thresholds.sorted_set_entries as usize) < largest.len()
-            && let Some(shared) = largest.share(thresholds)
-        {
-            check(largest.len())?;
-            *result = shared;
-            sources.pop();
-        }
-        for (source, weight) in sources {
-            for (member, score) in source.iter() {
-                let score = number_or_0(weight * score);
-                result.update(member, |old| Some(old.map_or(score, |old| self.aggregate.of(old, score))));
-                check(result.as_sorted_set().len())?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Has `take` take the members of an intersection or a difference, each once, until it returns an error.
-    fn each_common(
-        &self,
-        sources: &mut [(Source<'_>, f64)],
-        mut take: impl FnMut(Element<'_>, f64) -> Done,
-    ) -> Done {
-        if self.operation == Operation::Intersection {
+impl<'a> Join<'a> {
+    /// As Redis, it looks at the keys before it looks at the options.
+    fn new(command: Command, inputs: Inputs<'a>, options: &[&[u8]]) -> Result<Self, CommandError> {
+        let sources = inputs.values.iter().map(|value| Source::of(*value)).collect::<Result<Vec<_>, _>>()?;
+        let options = Options::parse(command, sources.len(), options)?;
+        let mut sources: Vec<_> = sources.into_iter().zip(options.weights.iter().copied()).collect();
+        if options.operation != Operation::Difference {
+            // The smallest first, as in Redis: the order in which several scores are added up shows in the last digits.
             sources.sort_by_key(|(source, _)| source.len());
         }
-        let [(first, weight), others @ ..] = sources else { return Ok(()) };
-        for (member, score) in first.iter() {
-            let mut found = others.iter().map(|(source, weight)| Some(source.get(member)? * weight));
-            if self.operation == Operation::Difference {
-                if found.all(|score| score.is_none()) {
-                    take(member, score)?;
-                }
-            } else if let Some(score) = found
-                .try_fold(number_or_0(score * *weight), |sum, score| Some(self.aggregate.of(sum, score?)))
-            {
-                take(member, score)?;
+        let (len, bytes) =
+            inputs.values.iter().map(|value| value.size()).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
+        Ok(Self { options, sources, entry_bytes: bytes / len.max(1) })
+    }
+
+    /// The entries of the result in any order, and about how many bytes they have.
+    async fn entries(&self, pace: &mut Pace) -> (Vec<Entry<'a>>, usize) {
+        let mut entries = Vec::new();
+        if self.options.operation == Operation::Union {
+            entries = self.unite(pace).await;
+        } else {
+            entries.reserve(self.sources.first().map_or(0, |(first, _)| first.len()));
+            self.each_common(pace, |member, score| entries.push(Entry::new(member, score))).await;
+        }
+        let bytes = entries.len() * self.entry_bytes;
+        (entries, bytes)
+    }
+
+    /// The entries of a union. Equal members are folded whenever the entries have doubled, so that memory follows the result, not
+    /// the sum of the sources.
+    async fn unite(&self, pace: &mut Pace) -> Vec<Entry<'a>> {
+        let expected = self.sources.iter().rev().take(3).map(|(source, _)| source.len()).sum();
+        pace.expect(expected).await;
+        let (mut entries, mut folded_len) = (Vec::with_capacity(expected), 0);
+        for (n, (source, weight)) in self.sources.iter().enumerate() {
+            for (member, score) in source.iter() {
+                entries.push(Entry::new(member, number_or_0(weight * score)));
+                pace.spend_on(2, member).await;
+            }
+            if n + 1 == self.sources.len() || (n != 0 && 2 * folded_len < entries.len()) {
+                self.fold(&mut entries, pace).await;
+                folded_len = entries.len();
             }
         }
-        Ok(())
+        entries
+    }
+
+    /// Makes one entry of those of each member, in the order in which they came.
+    async fn fold(&self, entries: &mut Vec<Entry<'a>>, pace: &mut Pace) {
+        let bytes = entries.len() * self.entry_bytes;
+        pace.sort(entries, bytes, Entry::by_hash).await;
+        let mut last = 0;
+        for n in 1..entries.len() {
+            let entry = entries[n];
+            if entries[last].by_hash(&entry).is_eq() {
+                entries[last].score = self.options.aggregate.of(entries[last].score, entry.score);
+            } else {
+                last += 1;
+                entries[last] = entry;
+            }
+            pace.spend_on(1, entry.member).await;
+        }
+        entries.truncate(last + 1);
+    }
+
+    /// Has `take` take the members of an intersection or a difference, up to the limit. Returns how many they are.
+    async fn each_common(&self, pace: &mut Pace, mut take: impl FnMut(Element<'a>, f64)) -> usize {
+        let [(first, weight), others @ ..] = &self.sources[..] else { return 0 };
+        let Options { operation, aggregate, limit, .. } = self.options;
+        let mut count = 0;
+        'members: for (member, score) in first.iter() {
+            let mut score = number_or_0(score * weight);
+            pace.spend_on(2, member).await;
+            for (other, weight) in others {
+                pace.spend_on(SEARCH, member).await;
+                match (operation, other.get(member)) {
+                    (Operation::Intersection, Some(found)) => score = aggregate.of(score, found * weight),
+                    (Operation::Difference, None) => {}
+                    _ => continue 'members,
+                }
+            }
+            take(member, score);
+            count += 1;
+            if count == limit {
+                break;
+            }
+        }
+        count
     }
 }
 
@@ -265,31 +277,20 @@ pub(super) fn read(
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
     let (keys, options) = split(command, args)?;
-    let mut sources = Vec::with_capacity(keys.len());
-    for key in keys {
-        sources.push(Source::of(reader.get(key)?)?);
-    }
-    let options = Options::parse(command, keys.len(), options)?;
-    if !reader.expired.is_empty() {
-        return Ok(());
-    }
-    if command == Command::ZInterCard {
-        let (mut sources, mut count) =
-            (sources.into_iter().map(|source| (source, 1.0)).collect::<Vec<_>>(), 0);
-        // It ends where enough were found.
-        let _ = options.each_common(&mut sources, |_, _| {
-            count += 1;
-            if count < options.limit { Ok(()) } else { Err(CommandError::Syntax) }
-        });
-        reply.integer(count as i64);
-        return Ok(());
-    }
-    let thresholds = *reader.store().thresholds();
-    let mut result = SortedSetMut::new(thresholds, Vec::new());
-    options.join(sources, thresholds, &mut result, |len| check_reply_len(len * REPLY_MEMBER_BYTES_MIN))?;
-    let (set, shape) = (result.as_sorted_set(), Shape::new(options.has_scores, reply));
-    let head = |reply: &mut ReplyWriter<'_>| shape.write_head(set.len(), reply);
-    write_all(reply, head, set.iter(), |entry, reply| write_ranked(shape, entry, reply))
+    reader.walk(keys, options, reply, async move |inputs, call| {
+        let join = Join::new(command, inputs, call.args)?;
+        if command == Command::ZInterCard {
+            call.reply.integer(join.each_common(&mut call.pace, |_, _| {}).await as i64);
+            return Ok(());
+        }
+        let (mut entries, bytes) = join.entries(&mut call.pace).await;
+        check_reply_len(entries.len() * REPLY_ELEMENT_BYTES_MIN)?;
+        call.pace.sort(&mut entries, bytes, Entry::by_score).await;
+        let shape = Shape::new(join.options.has_scores, &call.reply);
+        shape.write_head(entries.len(), &mut call.reply);
+        let ranked = entries.iter().map(|entry| (entry.member, entry.score));
+        call.write_all(entries.len(), ranked, |entry, reply| write_ranked(shape, entry, reply)).await
+    })
 }
 
 /// `ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS ...] [AGGREGATE ...]`, `ZINTERSTORE` with the same arguments,
@@ -297,42 +298,17 @@ pub(super) fn read(
 /// not expire.
 pub(super) fn write(
     store: &mut Store,
-    now_ms: u64,
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Done {
+) -> Begun {
     let [target, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let (keys, options) = split(command, args)?;
-    let to = store.place_for_write(target)?;
-    let places = keys.iter().map(|key| store.place(key)).collect::<Result<Vec<Place>, _>>()?;
-    for (place, key) in places.iter().zip(keys) {
-        let at = store.touch_at(*place, key, now_ms);
-        at.into_iter().for_each(|at| store.count_use(at));
-    }
-    store.touch(to, target, now_ms);
-    let mut result: SortedSetMut = store.new_collection();
-    let find = |(place, key): (&Place, &&[u8])| Source::of(store.find(*place, key));
-    let sources = places.iter().zip(keys).map(find).collect::<Result<Vec<_>, _>>()?;
-    let options = Options::parse(command, keys.len(), options)?;
-    options.join(sources, *store.thresholds(), &mut result, |_| Ok(()))?;
-    put(store, to, target, result, reply);
-    Ok(())
-}
-
-/// Has a key hold this result and nothing else, and replies how many members it has.
-pub(super) fn put(
-    store: &mut Store,
-    to: Place,
-    target: &[u8],
-    result: SortedSetMut,
-    reply: &mut ReplyWriter<'_>,
-) {
-    let len = result.as_sorted_set().len();
-    reply.integer(len as i64);
-    // What the target held before may have as many leaves as this has members: nobody can build them faster than they go.
-    store.garbage.step(len);
-    store.put_collection(to, target, result);
+    store.compute_into(target, keys, options, reply, async move |inputs, call| {
+        let (entries, bytes) = Join::new(command, inputs, call.args)?.entries(&mut call.pace).await;
+        call.reply.integer(entries.len() as i64);
+        Ok(SortedSetMut::of(entries, bytes, inputs.thresholds(), &mut call.pace).await)
+    })
 }
 
 #[cfg(test)]
@@ -370,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_one_is_taken_as_it_is() {
+    fn a_large_source_stays_as_it_is() {
         let mut session = Session::new();
         let members: String = (0..300).map(|n| format!(" {n} m{n}")).collect();
         session.run(&format!("ZADD large{members}"));

@@ -9,21 +9,21 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
     Done, c_str,
-    elements::{Shape, write_all},
+    elements::Shape,
     is_option,
     lists::{numbers_of, parse},
-    sorted_algebra::put,
-    sorted_sets::{edit, find, write_ranked},
+    sorted_sets::{find, write_ranked},
 };
 use crate::{
     Store,
     element::Digits,
     error::CommandError,
     keyspace::Reader,
+    long::{Begun, CHANGE},
     record::Record,
     score,
     tree::Cut,
-    types::{SortedSet, SortedSetMut},
+    types::{Entry, SortedSet, SortedSetMut},
 };
 
 /// By what a range is given.
@@ -208,41 +208,34 @@ pub(super) fn zrange(
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
-    let query = Query::parse(command, args)?;
-    let set = find(reader, key)?;
-    if !reader.expired.is_empty() {
-        return Ok(());
-    }
-    let numbers = query.numbers(set);
-    let (len, shape) = (numbers.len(), Shape::new(query.has_scores, reply));
-    let entries = set.range(numbers, query.is_reversed).take(len);
-    let head = |reply: &mut ReplyWriter<'_>| shape.write_head(len, reply);
-    write_all(reply, head, entries, |entry, reply| write_ranked(shape, entry, reply))
+    reader.walk(&[key], args, reply, async move |inputs, call| {
+        let (query, set) = (Query::parse(command, call.args)?, inputs.first().sorted_set()?);
+        let numbers = query.numbers(set);
+        let (len, shape) = (numbers.len(), Shape::new(query.has_scores, &call.reply));
+        let entries = set.range(numbers, query.is_reversed).take(len);
+        shape.write_head(len, &mut call.reply);
+        call.write_all(len, entries, |entry, reply| write_ranked(shape, entry, reply)).await
+    })
 }
 
 /// `ZRANGESTORE destination source min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]`: how many members the destination has
 /// now. It holds nothing else then, and does not expire.
-pub(super) fn zrangestore(
-    store: &mut Store,
-    now_ms: u64,
-    args: &[&[u8]],
-    reply: &mut ReplyWriter<'_>,
-) -> Done {
+pub(super) fn zrangestore(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
     let [target, source, args @ ..] = args else { return Err(CommandError::Arity("zrangestore")) };
-    let query = Query::parse(Command::ZRangeStore, args)?;
-    let (to, from) = (store.place_for_write(target)?, store.place(source)?);
-    let at = store.touch_at(from, source, now_ms);
-    at.into_iter().for_each(|at| store.count_use(at));
-    store.touch(to, target, now_ms);
-    let mut result: SortedSetMut = store.new_collection();
-    let set = store.find(from, source).map(Record::sorted_set).transpose()?.unwrap_or_default();
-    let numbers = query.numbers(set);
-    let len = numbers.len();
-    for (member, score) in set.range(numbers, false).take(len) {
-        result.update(member, |_| Some(score));
-    }
-    put(store, to, target, result, reply);
-    Ok(())
+    store.compute_into(target, &[source], args, reply, async |inputs, call| {
+        let (query, set) = (Query::parse(Command::ZRangeStore, call.args)?, inputs.first().sorted_set()?);
+        let numbers = query.numbers(set);
+        let (len, mut bytes) = (numbers.len(), 0);
+        call.pace.expect(len).await;
+        let mut entries = Vec::with_capacity(len);
+        for (member, score) in set.range(numbers, false).take(len) {
+            entries.push(Entry::new(member, score));
+            bytes += member.encoded_len();
+            call.pace.spend_on(1, member).await;
+        }
+        call.reply.integer(len as i64);
+        Ok(SortedSetMut::of(entries, bytes, inputs.thresholds(), &mut call.pace).await)
+    })
 }
 
 /// `ZCOUNT key min max`, `ZLEXCOUNT key min max`.
@@ -265,10 +258,11 @@ pub(super) fn zcount(
 /// `ZREMRANGEBYRANK key start stop`, `ZREMRANGEBYSCORE key min max`, `ZREMRANGEBYLEX key min max`: how many were there.
 pub(super) fn zremrange(
     store: &mut Store,
+    now_ms: u64,
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Done {
+) -> Begun {
     let [key, min, max] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let by = match command {
         Command::ZRemRangeByRank => By::Number,
@@ -277,11 +271,20 @@ pub(super) fn zremrange(
     };
     let span = Span::parse(by, min, max)?;
     let place = store.place(key)?;
-    edit(store, place, key, |set| {
-        let numbers = span.numbers(set.as_sorted_set(), false);
-        reply.integer(numbers.len() as i64);
-        Ok(set.remove_range(numbers))
-    })
+    let set = store.touch(place, key, now_ms).map(Record::sorted_set).transpose()?.unwrap_or_default();
+    let numbers = span.numbers(set, false);
+    let steps = numbers.len() * 2 * CHANGE;
+    store.edit_in_turns(
+        (place, key),
+        &[],
+        reply,
+        |_| steps,
+        async move |set: &mut SortedSetMut, call| {
+            call.reply.integer(numbers.len() as i64);
+            call.garbage.extend(set.remove_range(numbers, &mut call.pace).await);
+            Ok(())
+        },
+    )
 }
 
 #[cfg(test)]

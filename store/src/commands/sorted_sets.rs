@@ -4,17 +4,17 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
     Done,
-    elements::{RandomPairs, Shape, parse_several, write_all},
+    elements::{Shape, parse_count, parse_several, remove_each, write_all},
     is_option,
+    random::Draw,
 };
 use crate::{
     Store,
     changes::{Cause, Event},
     element::Element,
     error::CommandError,
-    keyspace::{Place, Reader},
-    large::Body,
-    number::parse_i64,
+    keyspace::Reader,
+    long::{Begun, CHANGE, Call},
     record::Record,
     score,
     tree::Cut,
@@ -71,13 +71,12 @@ pub(super) fn read(
 /// `ZRANDMEMBER key [count [WITHSCORES]]`.
 pub(super) fn zrandmember(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, options @ ..] = args else { return Err(CommandError::Arity("zrandmember")) };
-    let random = RandomPairs::parse(options, "withscores")?;
-    let set = find(reader, key)?;
-    if !reader.expired.is_empty() {
-        return Ok(());
-    }
-    let write = |score, reply: &mut ReplyWriter<'_>| reply.double(score);
-    random.write(reader.random(), set.len(), |n| set.nth(n), set.iter(), write, reply)
+    let (draw, random) = (Draw::parse(options, "withscores")?, reader.random());
+    reader.walk(&[key], &[], reply, async move |inputs, call| {
+        let set = inputs.first().sorted_set()?;
+        draw.write(random, set.len(), |n| set.nth(n), set.iter(), |score, reply| reply.double(score), call)
+            .await
+    })
 }
 
 /// The options of ZADD.
@@ -136,7 +135,12 @@ impl Adding {
 
 /// `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]`: how many members are new, with CH also how many
 /// have another score; with INCR the score, or nil if it stays as it is. `ZINCRBY key increment member`: the score.
-pub(super) fn zadd(store: &mut Store, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+pub(super) fn zadd(
+    store: &mut Store,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Begun {
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let mut adding = Adding { is_incr: command == Command::ZIncrBy, ..Adding::default() };
     let (pairs @ [_, ..], []) = adding.take(args).as_chunks::<2>() else { return Err(CommandError::Syntax) };
@@ -155,8 +159,9 @@ pub(super) fn zadd(store: &mut Store, command: Command, args: &[&[u8]], reply: &
     if adding.is_incr {
         store.changes.cause = Cause::Event(Event::ZIncr);
     }
-    let (mut added, mut changed, mut last) = (0, 0, None);
-    store.edit(place, key, |set: &mut SortedSetMut| {
+    let cost = |_: &SortedSetMut| pairs.len() * 2 * CHANGE;
+    store.edit_in_turns((place, key), pairs.as_flattened(), reply, cost, async move |set, call| {
+        let (pairs, mut added, mut changed, mut last) = (call.args.as_chunks::<2>().0, 0, 0, None);
         let adds_none = adding.is_xx && set.as_sorted_set().len() == 0;
         if !adding.is_incr && !adds_none {
             set.expect(pairs.len());
@@ -171,26 +176,20 @@ pub(super) fn zadd(store: &mut Store, command: Command, args: &[&[u8]], reply: &
                 new
             });
             last = result?;
+            call.pace.spend(2 * CHANGE).await;
+        }
+        match () {
+            () if adding.is_incr => write_score(last, &mut call.reply),
+            () if adding.is_ch => call.reply.integer(added + changed),
+            () => call.reply.integer(added),
         }
         Ok(())
-    })?;
-    match () {
-        () if adding.is_incr => write_score(last, reply),
-        () if adding.is_ch => reply.integer(added + changed),
-        () => reply.integer(added),
-    }
-    Ok(())
+    })
 }
 
 /// `ZREM key member [member ...]`: how many were there.
-pub(super) fn zrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let [key, members @ ..] = args else { return Err(CommandError::Arity("zrem")) };
-    let place = store.place(key)?;
-    let removed = store.edit(place, key, |set: &mut SortedSetMut| {
-        Ok(members.iter().filter(|member| set.remove(Element::new(member))).count())
-    })?;
-    reply.integer(removed as i64);
-    Ok(())
+pub(super) fn zrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    remove_each(store, "zrem", args, reply, 2 * CHANGE, SortedSetMut::remove)
 }
 
 /// An end of a sorted set.
@@ -209,46 +208,40 @@ impl End {
         }
     }
 
-    /// Removes so many entries at this end, or all, and writes them, the outermost one first. Returns what is to be freed.
+    /// Removes so many entries at this end, or all, and writes them, the outermost one first.
     ///
     /// # Errors
     /// They do not fit a reply; nothing has happened then.
-    fn take(
-        self,
-        set: &mut SortedSetMut,
-        count: usize,
-        shape: Shape,
-        reply: &mut ReplyWriter<'_>,
-    ) -> Result<Option<Body>, CommandError> {
+    async fn take(self, set: &mut SortedSetMut, count: usize, shape: Shape, call: &mut Call<'_>) -> Done {
         let view = set.as_sorted_set();
         let (len, count) = (view.len(), count.min(view.len()));
         let numbers = if self == Self::Min { 0..count } else { len - count..len };
         let taken = view.range(numbers.clone(), self == Self::Max).take(count);
-        let head = |reply: &mut ReplyWriter<'_>| shape.write_head(count, reply);
-        write_all(reply, head, taken, |entry, reply| write_ranked(shape, entry, reply))?;
-        Ok(set.remove_range(numbers))
+        shape.write_head(count, &mut call.reply);
+        call.write_all(count, taken, |entry, reply| write_ranked(shape, entry, reply)).await?;
+        call.garbage.extend(set.remove_range(numbers, &mut call.pace).await);
+        Ok(())
     }
 }
 
 /// `ZPOPMIN key [count]`, `ZPOPMAX key [count]`.
-pub(super) fn pop(store: &mut Store, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+pub(super) fn pop(store: &mut Store, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
     let end = if command == Command::ZPopMin { End::Min } else { End::Max };
     let (key, count) = match args {
         [key] => (key, None),
-        [key, count] => {
-            let count = parse_i64(count).and_then(|count| usize::try_from(count).ok());
-            (key, Some(count.ok_or(CommandError::NotPositive)?))
-        }
+        [key, count] => (key, Some(parse_count(count)?)),
         _ => return Err(CommandError::Syntax),
     };
     // A single member stands by itself in RESP3 too.
     let shape = if count.is_some() { Shape::new(true, reply) } else { Shape::Flat };
-    let place = store.place(key)?;
-    edit(store, place, key, |set| end.take(set, count.unwrap_or(1), shape, reply))
+    let (place, count) = (store.place(key)?, count.unwrap_or(1));
+    store.edit_in_turns((place, key), &[], reply, pop_cost(count), async move |set, call| {
+        end.take(set, count, shape, call).await
+    })
 }
 
 /// `ZMPOP numkeys key [key ...] MIN|MAX [COUNT count]`: the first key that is there, and its members; nil if none is.
-pub(super) fn zmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+pub(super) fn zmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
     let (keys, end, count) = parse_several(args, "zmpop", End::parse)?;
     for key in keys {
         let place = store.place(key)?;
@@ -257,26 +250,19 @@ pub(super) fn zmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
         }
         let event = if end == End::Min { Event::ZPopMin } else { Event::ZPopMax };
         store.changes.cause = Cause::Event(event);
-        let start = reply.len();
-        reply.array(2);
-        reply.bulk(key);
-        return edit(store, place, key, |set| end.take(set, count, Shape::Paired, reply))
-            .inspect_err(|_| reply.truncate(start));
+        return store.edit_in_turns((place, key), &[key], reply, pop_cost(count), async move |set, call| {
+            call.reply.array(2);
+            call.args.iter().for_each(|key| call.reply.bulk(key));
+            end.take(set, count, Shape::Paired, call).await
+        });
     }
     reply.null_array();
-    Ok(())
+    Ok(None)
 }
 
-/// Has `change` change a sorted set, and what it returns be freed little by little.
-pub(super) fn edit(
-    store: &mut Store,
-    place: Place,
-    key: &[u8],
-    change: impl FnOnce(&mut SortedSetMut) -> Result<Option<Body>, CommandError>,
-) -> Done {
-    let rest = store.edit(place, key, change)?;
-    rest.into_iter().for_each(|part| store.garbage.push_large(part));
-    Ok(())
+/// The steps to pop so many members.
+fn pop_cost(count: usize) -> impl FnOnce(&SortedSetMut) -> usize {
+    move |set| count.min(set.as_sorted_set().len()) * 2 * CHANGE
 }
 
 /// The sorted set of a key; an empty one if there is none.

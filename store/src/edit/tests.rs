@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use ringfort_resp::{Protocol, ReplyWriter};
 
 use crate::{
-    ApplyContext, Name, Progress, Store, Thresholds,
+    ApplyContext, Name, Store, Thresholds,
     commands::testing::{CONTEXT, Session},
     element::{Digits, Element},
     error::CommandError,
@@ -211,6 +211,9 @@ fn lines() -> impl Strategy<Value = Op> {
             .prop_map(|([key, ..], n, len)| format!("LSET {key} {n} {}", "x".repeat(len))),
         1 => (keys(), n(), n()).prop_map(|([key, ..], start, stop)| format!("LTRIM {key} {start} -{stop}")),
         2 => (keys(), 1..900_usize).prop_map(|([key, ..], n)| format!("RPUSH {key}{}", " item-of-20-bytes-xx".repeat(n))),
+        2 => (keys(), n()).prop_map(|([from, to, _], n)| format!("SORT {from} ALPHA LIMIT 1 {n} STORE {to}")),
+        1 => keys().prop_map(|[from, to, _]| format!("SORT {from} BY nosort DESC GET # GET none STORE {to}")),
+        1 => keys().prop_map(|[key, ..]| format!("DUMP {key}")),
         1 => (keys(), n()).prop_map(|([key, ..], n)| format!("LPUSHX {key} {n}")),
         2 => (keys(), small(), n()).prop_map(|([key, ..], first, n)| {
             let members = (first..first + n).fold(String::new(), |members, member| format!("{members} {member}"));
@@ -356,15 +359,17 @@ impl Replica {
                 let mut out = Vec::new();
                 let (before, growth) = (store.logical_bytes(), store.growth_max(command, &words[1..]));
                 let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
-                let mut progress = store.apply_begin(ctx, command, &words[1..], self.steps, reply);
-                while progress == Progress::Pending {
+                let mut task = store.apply_begin(ctx, command, &words[1..], self.steps, reply);
+                while let Some(rest) = &mut task {
                     // Snapshots go on between the turns.
                     if let Some((written, _)) = &mut self.snapshot
                         && !self.is_written
                     {
                         self.is_written = store.snapshot_next(100, written);
                     }
-                    progress = store.go_on(self.steps, &mut ReplyWriter::new(&mut out, Protocol::Resp2));
+                    if let Some(reply) = rest.go_on(store) {
+                        (out, task) = (reply, None);
+                    }
                 }
                 let grown = store.logical_bytes().saturating_sub(before);
                 assert!(grown <= growth, "{line}: grown by {grown}, {growth} at most");
@@ -455,7 +460,7 @@ proptest! {
     #[test]
     fn replicas_are_equal_whatever_snapshots_they_took_or_came_from(ops in ops()) {
         let mut replicas = [Replica::new("plain"), Replica::new("writing"), Replica::new("restored")];
-        (replicas[1].steps, replicas[2].steps) = (3, 40);
+        (replicas[1].steps, replicas[2].steps) = (1, 40);
         let mut ctx = CONTEXT;
         for op in &ops {
             ctx.seed += 1;

@@ -92,9 +92,15 @@ impl<'a> List<'a> {
 
     /// All elements, the last one first.
     pub(crate) fn iter_back(self) -> Reversed<'a> {
+        self.iter_before(self.len())
+    }
+
+    /// The first `n` elements, which there are, the last one first.
+    pub(crate) fn iter_before(self, n: usize) -> Reversed<'a> {
         match self.0 {
-            View::Compact(run) => run.elements().into(),
-            View::Large(items) => items.iter_back(u64::MAX),
+            View::Compact(run) if n == run.len() => run.elements().into(),
+            View::Compact(run) => run.elements_before(run.behind(run.start(), n)).into(),
+            View::Large(items) => items.iter_back(n as u64),
         }
     }
 

@@ -111,11 +111,11 @@ impl<'a> Set<'a> {
         }
     }
 
-    /// The members of a large one once more, at no cost.
-    pub(crate) fn share(self) -> Option<Members> {
+    /// The members but for the first `n`, which there are.
+    pub(crate) fn iter_at(self, n: usize) -> SetIter<'a> {
         match self.0 {
-            View::Compact(_) => None,
-            View::Large(members) => Some(members.share()),
+            View::Compact(run) => SetIter::Compact(run.elements_at(run.behind(run.start(), n))),
+            View::Large(members) => SetIter::Large(members.iter_at(n as u64)),
         }
     }
 
@@ -194,9 +194,17 @@ impl SetMut {
         self.is_changed |= is_removed;
         is_removed
     }
-}
 
-impl SetMut {
+    /// Removes all members, of which there are some. Returns what is to be freed little by little.
+    pub(crate) fn clear(&mut self) -> Option<Body> {
+        self.is_changed = true;
+        match &mut self.form {
+            Form::Compact(run) => run.keep(0..0),
+            Form::Large(members) => return Some(Body::Set(core::mem::take(members))),
+        }
+        None
+    }
+
     /// Adds a new member to a compact set, which may be one too many; `is_of_integers`: it still has nothing else.
     fn insert_at(&mut self, at: usize, member: Element<'_>, is_of_integers: bool) {
         let Thresholds { set_integers, set_entries, set_value_bytes, .. } = self.thresholds;

@@ -1,16 +1,17 @@
 //! Sorted sets: members and their scores.
 
-use core::ops::Range;
+use core::{cmp::Ordering, ops::Range};
 
 use super::{Collection, Form, HashIter, Thresholds, has_bytes, has_room, is_longer};
 use crate::{
     compact::{Run, RunBuf},
     element::{Element, Malformed},
     large::Body,
+    long::{CHANGE, Pace},
     record::{Kind, WrongType},
     score,
     scored::{Scored, ScoredBuilder},
-    tree::{ByScore, Cut, Forward, Reversed, place_of},
+    tree::{Appender, Builder, ByScore, Cut, Forward, Reversed, place_of},
 };
 
 /// Elements of an entry: member and score.
@@ -34,6 +35,30 @@ pub(crate) type Ranked<'a> = (Element<'a>, f64);
 pub(crate) enum RankedIter<'a> {
     Up(Forward<'a, ByScore>),
     Down(Reversed<'a, ByScore>),
+}
+
+/// An entry of a sorted set that is being built.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Entry<'a> {
+    hash: u64,
+    pub(crate) member: Element<'a>,
+    pub(crate) score: f64,
+}
+
+impl<'a> Entry<'a> {
+    pub(crate) fn new(member: Element<'a>, score: f64) -> Self {
+        Self { hash: member.hash(), member, score }
+    }
+
+    /// The canonical order of members.
+    pub(crate) fn by_hash(&self, other: &Self) -> Ordering {
+        (self.hash, self.member).cmp(&(other.hash, other.member))
+    }
+
+    /// The order of a sorted set.
+    pub(crate) fn by_score(&self, other: &Self) -> Ordering {
+        score::compare(self.score, other.score).then_with(|| self.member.cmp_text(other.member))
+    }
 }
 
 /// A sorted set that is changed.
@@ -141,12 +166,6 @@ impl<'a> SortedSet<'a> {
         entries.map(|(member, score)| (member, score::of(score)))
     }
 
-    /// The same once more, to be changed, if that costs nothing.
-    pub(crate) fn share(self, thresholds: Thresholds) -> Option<SortedSetMut> {
-        let View::Large(scored) = self.0 else { return None };
-        Some(SortedSetMut { form: Form::Large(scored.share()), thresholds, is_changed: true })
-    }
-
     /// Whether it is large.
     pub(crate) fn is_large(self) -> bool {
         matches!(self.0, View::Large(_))
@@ -168,6 +187,40 @@ impl<'a> Iterator for RankedIter<'a> {
 }
 
 impl SortedSetMut {
+    /// The sorted set of entries of about so many bytes, in any order, no member twice. Both trees of a large one are built from
+    /// left to right, several times as fast as by insertions.
+    pub(crate) async fn of(
+        mut entries: Vec<Entry<'_>>,
+        bytes: usize,
+        thresholds: Thresholds,
+        pace: &mut Pace,
+    ) -> Self {
+        /// Steps to append an entry to a tree.
+        const APPEND: usize = 3;
+        let mut set = Self::new(thresholds, Vec::new());
+        if entries.len() <= thresholds.sorted_set_entries as usize {
+            for entry in entries {
+                set.update(entry.member, |_| Some(entry.score));
+                pace.spend_on(2 * CHANGE, entry.member).await;
+            }
+            return set;
+        }
+        let (mut scores, mut order) = (Builder::default(), Appender::default());
+        pace.sort(&mut entries, bytes, Entry::by_hash).await;
+        for entry in &entries {
+            scores
+                .push(entry.member, score::element(entry.score, &mut score::Room::default()))
+                .expect("they are sorted, and differ");
+            pace.spend_on(APPEND, entry.member).await;
+        }
+        pace.sort(&mut entries, bytes, Entry::by_score).await;
+        for entry in &entries {
+            order.push_scored(entry.member, entry.score).expect("they are sorted, and differ");
+            pace.spend_on(APPEND, entry.member).await;
+        }
+        Self { form: Form::Large(Scored::from_trees(order.finish(), scores.finish())), ..set }
+    }
+
     /// To be read.
     pub(crate) fn as_sorted_set(&self) -> SortedSet<'_> {
         match &self.form {
@@ -228,7 +281,7 @@ impl SortedSetMut {
     }
 
     /// Removes the entries of these numbers, which are there. Returns what is to be freed little by little.
-    pub(crate) fn remove_range(&mut self, numbers: Range<usize>) -> Option<Body> {
+    pub(crate) async fn remove_range(&mut self, numbers: Range<usize>, pace: &mut Pace) -> Option<Body> {
         self.is_changed |= !numbers.is_empty();
         let is_all = numbers.len() == self.as_sorted_set().len();
         match &mut self.form {
@@ -236,7 +289,10 @@ impl SortedSetMut {
             Form::Large(scored) if is_all => return Some(Body::SortedSet(core::mem::take(scored))),
             Form::Large(scored) => {
                 let first = numbers.start as u64;
-                numbers.for_each(|_| scored.remove_nth(first));
+                for _ in numbers {
+                    scored.remove_nth(first);
+                    pace.spend(2 * CHANGE).await;
+                }
             }
         }
         None

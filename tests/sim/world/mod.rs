@@ -34,6 +34,7 @@ use ringfort::meta::form::first_map;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{
     HASH_MAX_LISTPACK_ENTRIES, REPLICA_MAX_STALENESS_MS, SET_MAX_INTSET_ENTRIES, SET_MAX_LISTPACK_ENTRIES,
+    ZSET_MAX_LISTPACK_ENTRIES,
 };
 use snapshots::Transfer;
 use std::cmp::Reverse;
@@ -96,7 +97,12 @@ impl World {
         }
         if has_collections(options.seed) {
             // Compact ones become large soon.
-            let small = [HASH_MAX_LISTPACK_ENTRIES, SET_MAX_LISTPACK_ENTRIES, SET_MAX_INTSET_ENTRIES];
+            let small = [
+                HASH_MAX_LISTPACK_ENTRIES,
+                SET_MAX_LISTPACK_ENTRIES,
+                SET_MAX_INTSET_ENTRIES,
+                ZSET_MAX_LISTPACK_ENTRIES,
+            ];
             map.settings.extend(small.map(|name| (name.to_owned(), "6".to_owned())));
         }
         let nodes: Vec<Node> = (0..options.nodes)
@@ -248,6 +254,7 @@ impl World {
         self.report.failed = self.history.failed;
         self.report.unknown = self.history.unknown;
         self.report.elections = self.invariants.elections;
+        self.report.busy_changes = self.invariants.busy_changes;
         self.report.member_steps = self.invariants.member_steps;
         self.report.turned = self.invariants.turned;
         self.report.downs = self.invariants.downs;

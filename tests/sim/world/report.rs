@@ -37,6 +37,8 @@ pub(crate) struct Report {
     pub(crate) changes: u64,
     /// Changes of memberships that groups committed: every single step of a replica's coming and going.
     pub(crate) member_steps: u64,
+    /// Times that a replica's term or role changed in the middle of an entry.
+    pub(crate) busy_changes: u64,
     /// Exchanges of replicas that were turned round.
     pub(crate) turned: u64,
     /// Nodes that were judged down.
@@ -86,6 +88,7 @@ impl Report {
             ("folders_damaged", self.damages),
             ("member_changes", self.changes),
             ("member_steps", self.member_steps),
+            ("busy_changes", self.busy_changes),
             ("moves_turned", self.turned),
             ("nodes_down", self.downs),
             ("nodes_vanished", self.vanished),
@@ -122,6 +125,7 @@ impl Report {
         self.restarts += other.restarts;
         self.wipes += other.wipes;
         self.changes += other.changes;
+        self.busy_changes += other.busy_changes;
         self.member_steps += other.member_steps;
         self.turned += other.turned;
         self.downs += other.downs;

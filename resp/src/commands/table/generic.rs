@@ -1,6 +1,18 @@
 //! Keys of any type.
 
 use super::{Command, CommandSpec, Scope, row};
+use crate::{commands::spec::HiddenKeys, level::LISTS};
+
+const SORT_PATTERNS: HiddenKeys = HiddenKeys {
+    notes: "For the optional BY/GET keyword. It is marked 'unknown' because the key names derive from the \
+            content of the key we sort",
+    flags: &["RO", "access"],
+};
+const SORT_TARGET: HiddenKeys = HiddenKeys {
+    notes: "For the optional STORE keyword. It is marked 'unknown' because the keyword can appear anywhere in \
+            the argument array",
+    flags: &["OW", "update"],
+};
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Copy, "copy", -3, Scope::Slot)
@@ -27,6 +39,20 @@ pub(super) const ROWS: &[CommandSpec] = &[
              O(1).",
         )
         .arguments("key#0*"),
+    row(Command::Dump, "dump", 2, Scope::Slot)
+        .flags(&["readonly"])
+        .acl(&["keyspace"])
+        .tips(&["nondeterministic_output"])
+        .key(&[&["RO", "access"]])
+        .level(LISTS)
+        .about("generic", "2.6.0", "Return a serialized version of the value stored at the specified key.")
+        .complexity(
+            "O(1) to access the key and additional O(N*M) to serialize it, where N is \
+             the number of Redis objects composing the value and M their average size. \
+             For small string values the time complexity is thus O(1)+O(1*M) where M is \
+             small, so simply O(1).",
+        )
+        .arguments("key#0"),
     row(Command::Exists, "exists", -2, Scope::Split)
         .flags(&["readonly", "fast"])
         .acl(&["keyspace"])
@@ -186,6 +212,35 @@ pub(super) const ROWS: &[CommandSpec] = &[
              are the same.",
         )])
         .arguments("key#0 newkey#1"),
+    row(Command::Restore, "restore", -4, Scope::Slot)
+        .flags(&["write", "denyoom"])
+        .acl(&["keyspace", "dangerous"])
+        .key(&[&["OW", "update"]])
+        .level(LISTS)
+        .about(
+            "generic",
+            "2.6.0",
+            "Create a key using the provided serialized value, previously obtained \
+             using DUMP.",
+        )
+        .complexity(
+            "O(1) to create the new key and additional O(N*M) to reconstruct the \
+             serialized value, where N is the number of Redis objects composing the \
+             value and M their average size. For small string values the time \
+             complexity is thus O(1)+O(1*M) where M is small, so simply O(1). However \
+             for sorted set values the complexity is O(N*M*log(N)) because inserting \
+             values into sorted sets is O(log(N)).",
+        )
+        .history(&[
+            ("3.0.0", "Added the `REPLACE` modifier."),
+            ("5.0.0", "Added the `ABSTTL` modifier."),
+            ("5.0.0", "Added the `IDLETIME` and `FREQ` options."),
+        ])
+        .arguments(
+            "key#0 ttl:integer serialized-value:string replace=REPLACE@3.0.0? \
+             absttl=ABSTTL@5.0.0? seconds:integer=IDLETIME@5.0.0? \
+             frequency:integer=FREQ@5.0.0?",
+        ),
     row(Command::Scan, "scan", -2, Scope::Cursor)
         .flags(&["readonly"])
         .acl(&["keyspace"])
@@ -200,6 +255,44 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .arguments(
             "cursor:integer pattern:pattern=MATCH? count:integer=COUNT? \
              type:string=TYPE@6.0.0?",
+        ),
+    row(Command::Sort, "sort", -2, Scope::Slot)
+        .flags(&["write", "denyoom", "movablekeys"])
+        .acl(&["set", "sortedset", "list", "dangerous"])
+        .key(&[&["RO", "access"]])
+        .hidden_keys(&[SORT_PATTERNS, SORT_TARGET])
+        .level(LISTS)
+        .about("generic", "1.0.0", "Sort the elements in a list, set or sorted set")
+        .complexity(
+            "O(N+M*log(M)) where N is the number of elements in the list or set to \
+             sort, and M the number of returned elements. When the elements are not \
+             sorted, complexity is O(N).",
+        )
+        .arguments(
+            "key#0 pattern:pattern=BY? offset_count:block=LIMIT?(offset:integer \
+             count:integer) pattern:pattern=GET?*+ order:oneof?(asc=ASC desc=DESC) \
+             sorting=ALPHA? destination#2=STORE?",
+        ),
+    row(Command::SortRo, "sort_ro", -2, Scope::Slot)
+        .flags(&["readonly", "movablekeys"])
+        .acl(&["set", "sortedset", "list", "dangerous"])
+        .key(&[&["RO", "access"]])
+        .hidden_keys(&[SORT_PATTERNS])
+        .level(LISTS)
+        .about(
+            "generic",
+            "7.0.0",
+            "Sort the elements in a list, set or sorted set. Read-only variant of SORT.",
+        )
+        .complexity(
+            "O(N+M*log(M)) where N is the number of elements in the list or set to \
+             sort, and M the number of returned elements. When the elements are not \
+             sorted, complexity is O(N).",
+        )
+        .arguments(
+            "key#0 pattern:pattern=BY? offset_count:block=LIMIT?(offset:integer \
+             count:integer) pattern:pattern=GET?*+ order:oneof?(asc=ASC desc=DESC) \
+             sorting=ALPHA?",
         ),
     row(Command::Touch, "touch", -2, Scope::Split)
         .flags(&["readonly", "fast"])

@@ -1,0 +1,72 @@
+//! The share of a worker's time that long commands get ([`crate::shard::long`]).
+
+use super::WorkerCore;
+use crate::clock::{Clock, Now};
+use crate::log::Disk;
+use crate::shard::Group;
+use std::collections::VecDeque;
+
+/// Most slices of one turn.
+const SLICES_MAX: usize = 16;
+
+/// The groups that have long work; they take turns.
+#[derive(Debug, Default)]
+pub(super) struct LongWork {
+    groups: VecDeque<u16>,
+    /// When the last slice ended, µs; `None`: no work was left then.
+    paused_us: Option<u64>,
+}
+
+impl LongWork {
+    /// Notes that a group has long work, if it has.
+    pub(super) fn note(&mut self, group: &Group) {
+        if group.has_long_work() && !self.groups.contains(&group.id().0) {
+            self.groups.push_back(group.id().0);
+        }
+    }
+}
+
+impl<D: Disk> WorkerCore<D> {
+    /// Whether a long command is under way.
+    pub fn has_long_work(&self) -> bool {
+        !self.long.groups.is_empty()
+    }
+
+    /// Does a slice of long work; under load more of them, for half as long as everything else has taken since the last one.
+    pub(super) fn go_on(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
+        let share_us = self.long.paused_us.take().map_or(0, |us| now.boot_us.saturating_sub(us) / 2);
+        for _ in 0..SLICES_MAX {
+            let Some(id) = self.long.groups.pop_front() else { break };
+            let Some(group) = self.groups.get_mut(id) else { continue };
+            let has_finished = group.go_on(&mut self.ports).map_err(anyhow::Error::msg)?;
+            self.long.note(group);
+            self.stir();
+            let after = clock.now();
+            self.long.paused_us = self.has_long_work().then_some(after.boot_us);
+            if has_finished {
+                self.touch(id);
+                self.begin_long_reads(after);
+            }
+            if has_finished || after.boot_us == now.boot_us || now.boot_us + share_us <= after.boot_us {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the free places to the long reads that have waited longest.
+    fn begin_long_reads(&mut self, now: Now) {
+        let waiting =
+            self.groups.iter().filter_map(|group| Some((group.long_read_waits_since()?, group.id().0)));
+        let mut waiting: Vec<_> = waiting.collect();
+        waiting.sort_unstable();
+        for (_, id) in waiting {
+            if self.executed.has_long_place()
+                && let Some(group) = self.groups.get_mut(id)
+            {
+                group.serve_reads(now, &mut self.ports, &mut self.executed);
+                self.touch(id);
+            }
+        }
+    }
+}
