@@ -4,9 +4,11 @@
 //! - What was read takes no more than a small multiple of its bytes and of what compressed texts may take.
 //! - A value that was read is written, and read again as the same.
 //! - What a file holds does not depend on how its bytes are cut.
-//! - A value in a file is the same as in a payload.
+//! - A value in a file is the same as in a payload, and its parts have all its texts.
 
-use ringfort_rdb::{Dialect, FileError, FileLimits, FileReader, Record, Value, dump, restore, write};
+use ringfort_rdb::{
+    Dialect, FileError, FileLimits, FileReader, Record, Value, dump, payload::Parts, restore, write,
+};
 
 use super::input::{Input, pieces};
 
@@ -38,7 +40,10 @@ pub fn run(data: &[u8]) {
 fn payload(body: &[u8], version: u16, dialect: Dialect, header: &[u8]) {
     let mut payload = body.to_vec();
     write::seal(version, &mut payload);
+    let in_parts = Parts::new(&payload, EXPANDED_BYTES_MAX)
+        .and_then(|parts| parts.map(|part| Ok(text_bytes(&part?))).sum());
     if let Ok(value) = restore(&payload, EXPANDED_BYTES_MAX) {
+        assert_eq!(in_parts, Ok(text_bytes(&value)), "read in parts");
         // The digits of an integer take up to five times its bytes.
         assert!(text_bytes(&value) <= 5 * (body.len() + EXPANDED_BYTES_MAX), "{} bytes", text_bytes(&value));
         again(&value, dialect);

@@ -301,6 +301,17 @@ impl Proxy {
         self.upstream.link_heard(link);
     }
 
+    /// A frame [`Working`](ringfort_wire::Kind::Working) came on a link.
+    ///
+    /// # Errors
+    /// It is malformed: drop the link.
+    pub fn link_working(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
+        let partition = body.try_into().map_err(|_| WireError::Malformed("partition that is at work"))?;
+        self.set_now(now_us);
+        self.upstream.working(link, u16::from_le_bytes(partition));
+        Ok(())
+    }
+
     /// A part of a large reply came on a link. Returns the pieces of the reply when it is whole; where nobody waits for it
     /// any more, the node is told to send no more of it.
     ///

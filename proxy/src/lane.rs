@@ -413,6 +413,11 @@ impl<O> Lane<O> {
         is_current
     }
 
+    /// Notes that the node which was asked will answer.
+    pub(crate) fn wait_on(&mut self, now_us: u64) {
+        self.heard_us = now_us;
+    }
+
     /// Notes that a request of the current round was answered well.
     pub(crate) fn succeeded(&mut self) {
         self.failures = 0;

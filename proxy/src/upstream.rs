@@ -349,6 +349,14 @@ impl Upstream {
         }
     }
 
+    /// A node is at a long command of a partition: if that is whom its lane asks, the lane waits on.
+    pub(crate) fn working(&mut self, id: LinkId, p: u16) {
+        if let Some(place) = self.places.get_mut(usize::from(p)).filter(|place| place.leader == Some(id.node))
+        {
+            place.lane.wait_on(self.now_us);
+        }
+    }
+
     /// A link is lost: what was sent on it and has no reply is sent again elsewhere.
     pub(crate) fn link_down(&mut self, id: LinkId) {
         let Some(link) = self.link_mut(id) else { return };

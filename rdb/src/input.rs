@@ -16,6 +16,8 @@ pub(crate) struct Input<'a> {
     rest: &'a [u8],
     /// What compressed texts, and texts that stand for several, may still take. All others are bounded by the bytes.
     expanded_bytes_left: usize,
+    /// Longest packed form of a collection.
+    pub(crate) packed_bytes_max: usize,
 }
 
 enum Len {
@@ -25,7 +27,7 @@ enum Len {
 
 impl<'a> Input<'a> {
     pub(crate) fn new(bytes: &'a [u8], expanded_bytes_max: usize) -> Self {
-        Self { rest: bytes, expanded_bytes_left: expanded_bytes_max }
+        Self { rest: bytes, expanded_bytes_left: expanded_bytes_max, packed_bytes_max: usize::MAX }
     }
 
     /// How many bytes are left.

@@ -15,6 +15,9 @@ use crate::{
     write,
 };
 
+/// Longest collection in a packed form that [`Parts`] reads; with their usual settings servers write 70 KiB at most.
+pub const PACKED_BYTES_MAX: usize = 2 << 20;
+
 /// The payload of a value. An empty collection has none that a server would take.
 ///
 /// `dialect` says who is to read it; that matters only for a hash whose fields expire.
@@ -110,6 +113,15 @@ impl<'a> Parts<'a> {
         if checksum == self.checksum { Ok(()) } else { Err(PayloadError::VersionOrChecksum) }
     }
 
+    /// What it holds, if that is one part however large it is.
+    pub fn indivisible(&self) -> Option<&'static str> {
+        match self.summed.first()? {
+            15 | 19 | 21 | 26 | 27 => Some("streams"),
+            22 | 24 => Some("fields that expire"),
+            _ => None,
+        }
+    }
+
     /// How many bytes of the value are not read yet.
     pub fn bytes_left(&self) -> usize {
         self.rest.len()
@@ -147,6 +159,7 @@ impl Iterator for Parts<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let mut input = Input::new(self.rest, self.expanded_bytes_max);
+        input.packed_bytes_max = PACKED_BYTES_MAX;
         let part = self.read(&mut input);
         self.rest = &self.rest[self.rest.len() - input.left()..];
         part.map_err(PayloadError::Value).transpose()

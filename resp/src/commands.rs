@@ -349,7 +349,12 @@ mod tests {
                 if spec.subcommands.is_empty() { core::slice::from_ref(spec) } else { spec.subcommands };
             for row in rows {
                 let has_keys = row.keys != Keys::NONE;
-                assert_eq!(row.keys.count != 0, row.flags.contains(&"movablekeys"), "{}", row.name);
+                assert_eq!(
+                    row.keys.count != 0 || !row.hidden_keys.is_empty(),
+                    row.flags.contains(&"movablekeys"),
+                    "{}",
+                    row.name
+                );
                 assert_eq!(has_keys, matches!(row.scope, Scope::Slot | Scope::Split), "{}", row.name);
                 assert_eq!(has_keys, !row.key_flags.is_empty(), "{}", row.name);
                 assert_eq!(row.is_write, row.flags.contains(&"write"), "{}", row.name);

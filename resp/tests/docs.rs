@@ -79,7 +79,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("renamenx", "keys of one slot"),
     (
         "restore",
-        "payloads of up to 32 MiB, of Redis up to 8 and Valkey up to 9; no streams, no fields that expire",
+        "payloads of up to 32 MiB (listpacks 2 MiB), of Redis up to 8 and Valkey up to 9; no streams, no fields that expire",
     ),
     ("role", "always a master without replicas: roles belong to partitions, see `ringfort status`"),
     ("rpoplpush", "keys of one slot"),

@@ -25,8 +25,13 @@ impl Group {
         self.transfer_now(|_| true)
     }
 
+    /// The same to one that is known to be better off. A leader that lags has applied nothing of its term, and will not soon.
+    pub(super) fn transfer_to_fit(&mut self) -> bool {
+        (self.is_lagging() || !self.raft.is_changing()) && self.transfer_now(|heir| heir.is_fit)
+    }
+
     /// The same to one of those that a function names, unless the members change.
-    pub(super) fn transfer_to(&mut self, is_heir: impl Fn(&Follower) -> bool) -> bool {
+    fn transfer_to(&mut self, is_heir: impl Fn(&Follower) -> bool) -> bool {
         !self.raft.is_changing() && self.transfer_now(is_heir)
     }
 

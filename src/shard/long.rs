@@ -7,7 +7,7 @@
 //!
 //! Entries that are committed meanwhile wait in the *backlog*.
 
-use super::{Group, Machine, Origin, Ports, machine::Turns};
+use super::{Group, Machine, Origin, Ports, machine::Turns, raft::TICK_MS};
 use crate::log::LogEntry;
 use ringfort_store::Task;
 use ringfort_wire::request::Status;
@@ -17,6 +17,14 @@ use std::rc::Rc;
 /// Most long reads that the groups of one worker have under way: each may make a reply of 48 MiB.
 pub const LONG_READS_MAX: usize = 4;
 
+/// Ticks after which a long read is given up, so that others get its place.
+const READ_TICKS_MAX: u64 = 60_000 / TICK_MS;
+const READ_TOO_LONG: &[u8] =
+    b"-ERR the read took more than a minute; ask for fewer keys or elements at once\r\n";
+
+/// Steps of long work that weigh as much as a byte of the log does towards the next snapshot: 64 MiB are some ten seconds.
+const STEPS_PER_LOG_BYTE: u64 = 4;
+
 /// What a group has under way.
 #[derive(Debug)]
 pub(super) struct Long {
@@ -24,6 +32,8 @@ pub(super) struct Long {
     /// Committed entries; the first may be applied in part.
     backlog: VecDeque<LogEntry>,
     backlog_bytes: usize,
+    /// Steps of the slices since a snapshot began: a start would do them again.
+    pub(super) logged_steps: u64,
     pub(super) read: Option<LongRead>,
 }
 
@@ -34,13 +44,21 @@ pub(super) struct LongRead {
     pub(super) task: Task,
     /// Whether [`Group::finish_read`] has found that the state which it sees may be shown.
     pub(super) is_allowed: bool,
+    /// Since it began.
+    pub(super) ticks: u64,
     /// Counts it among those of its worker.
     pub(super) _place: Rc<()>,
 }
 
 impl Long {
     pub(super) fn new(steps: usize) -> Self {
-        Self { turns: Turns::new(steps), backlog: VecDeque::new(), backlog_bytes: 0, read: None }
+        Self {
+            turns: Turns::new(steps),
+            backlog: VecDeque::new(),
+            backlog_bytes: 0,
+            logged_steps: 0,
+            read: None,
+        }
     }
 
     /// Whether an entry that is committed now must wait.
@@ -55,6 +73,11 @@ impl Long {
     pub(super) fn hold(&mut self, entry: LogEntry) {
         self.backlog_bytes += entry.data.len();
         self.backlog.push_back(entry);
+    }
+
+    /// What the long work in the log weighs, bytes.
+    pub(super) fn log_weight(&self) -> u64 {
+        self.logged_steps / STEPS_PER_LOG_BYTE
     }
 
     /// The last entry that waits; 0: none does.
@@ -72,6 +95,23 @@ impl Group {
     /// Whether [`Group::go_on`] has something to do.
     pub fn has_long_work(&self) -> bool {
         !self.long.backlog.is_empty() || self.long.read.is_some()
+    }
+
+    /// Whether it could not serve as a leader now, though its log is whole: it is at work that others may have behind them.
+    pub(super) fn is_lagging(&self) -> bool {
+        let is_serving = || self.raft.is_leader() && self.raft.is_own_term_applied();
+        !self.long.backlog.is_empty() && !is_serving()
+    }
+
+    /// Time passes for the long read.
+    pub(super) fn age_long_read(&mut self, ticks: u64, ports: &mut impl Ports) {
+        let is_late = |read: &mut LongRead| {
+            read.ticks += ticks;
+            read.is_allowed && READ_TICKS_MAX < read.ticks
+        };
+        if let Some(read) = self.long.read.take_if(is_late) {
+            ports.reply(read.origin, Status::Refused(READ_TOO_LONG));
+        }
     }
 
     /// Whether so much waits to be applied that no more is to be appended. Raft sends it again.
@@ -114,6 +154,7 @@ impl Group {
             && let Some(entry) = self.long.backlog.pop_front()
         {
             if !self.apply_entry(&entry, false, ports)? {
+                self.long.logged_steps += self.limits.turn_steps as u64;
                 self.long.backlog.push_front(entry);
                 break;
             }

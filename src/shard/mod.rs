@@ -502,10 +502,11 @@ impl Group {
     /// Advances the clock by `ticks`; a leader sends its heartbeats if `is_beat`. Returns whether the group has something to do.
     pub fn tick(&mut self, ticks: u64, is_beat: bool, ports: &mut impl Ports) -> bool {
         self.raft.tick(ticks, is_beat);
+        self.age_long_read(ticks, ports);
         self.send_heartbeats(ports);
         self.led_ticks = if self.raft.is_leader() { self.led_ticks + ticks } else { 0 };
         self.retry_ticks = self.retry_ticks.saturating_sub(ticks);
-        if self.raft.is_hampered() && self.retry_ticks == 0 && self.transfer_to(|heir| heir.is_fit) {
+        if self.raft.is_hampered() && self.retry_ticks == 0 && self.transfer_to_fit() {
             self.retry_ticks = self.limits.return_ticks;
         }
         if !self.raft.is_leader() {
@@ -529,9 +530,9 @@ impl Group {
     }
 
     /// Says whether this node's disk lacks room, or is slow. A leader where that is so hands over to a follower that is known to
-    /// be better off, and no leader elsewhere gives leadership to this replica.
+    /// be better off, and no leader elsewhere gives leadership to this replica. The same holds while it lags in long commands.
     pub fn set_hampered(&mut self, is_hampered: bool) {
-        self.raft.set_hampered(is_hampered);
+        self.raft.set_hampered(is_hampered || self.is_lagging());
     }
 
     /// Takes a message of a peer. Returns whether the group has something to do.
@@ -544,7 +545,7 @@ impl Group {
             if !self.raft.is_leader() {
                 self.reads.confirm(round, index);
             }
-        } else if !(self.is_backlog_full() && message.is_append()) {
+        } else if !(self.is_backlog_full() && message.is_append() && message.snapshot_index().is_none()) {
             self.raft.step(message);
             self.send_heartbeats(ports);
         }
@@ -737,6 +738,7 @@ impl Group {
             Machine::Partition(m) => m.snapshot_begin(),
             Machine::Meta(m) => m.snapshot_begin(),
         }
+        self.long.logged_steps = 0;
         self.snapshot = Some((index, term));
         self.snapshot
     }
@@ -798,12 +800,12 @@ impl Group {
         (self.machine, self.raft.take_entries())
     }
 
-    /// Whether the log needs compaction: it is larger than `bytes_min` and than the data.
+    /// Whether the log needs compaction: it is larger than `bytes_min` and than the data, or takes as long to apply.
     pub fn is_compaction_due(&self, log_bytes: u64, bytes_min: u64) -> bool {
         let data = match &self.machine {
             Machine::Partition(m) => m.store().logical_bytes(),
             Machine::Meta(_) => 0,
         };
-        self.snapshot.is_none() && log_bytes > bytes_min.max(data)
+        self.snapshot.is_none() && log_bytes + self.long.log_weight() > bytes_min.max(data)
     }
 }

@@ -32,6 +32,8 @@ const EXECUTED_KEPT_BYTES: usize = 1 << 20;
 const EXECUTED_KEPT: usize = 1024;
 /// Time after which a waiting read is answered `Busy`: nothing that it waits for takes so long in a healthy group.
 const READ_WAIT_US: u64 = 10_000_000;
+/// The same of a long read that finds no place. A proxy asks again if its client still waits; else the work is saved.
+const LONG_WAIT_US: u64 = 3_000_000;
 /// Time after which a read that waits on a follower is sent to the leader: no round came, or its index is far.
 const FOLLOWER_WAIT_US: u64 = 1_000_000;
 /// Most questions of followers that a leader keeps from one turn to the next; one that is lost is asked again.
@@ -113,7 +115,7 @@ pub struct ExecutedReads {
     bytes: Vec<u8>,
     steps: usize,
     /// Counts the long reads, which go on in later turns.
-    long_places: Rc<()>,
+    long_places: Option<Rc<()>>,
 }
 
 impl ExecutedReads {
@@ -145,7 +147,7 @@ impl ExecutedReads {
 
     /// Whether another long read may begin.
     pub fn has_long_place(&self) -> bool {
-        Rc::strong_count(&self.long_places) <= LONG_READS_MAX
+        self.long_places.as_ref().map_or(0, Rc::strong_count) <= LONG_READS_MAX
     }
 }
 
@@ -298,7 +300,7 @@ impl Reads {
         self.waiting.len() < READS_MAX && self.waiting_bytes + bytes <= READS_BYTES_MAX
     }
 
-    fn keep(&mut self, read: ReadCommand<'_>) {
+    fn keep(&mut self, read: ReadCommand<'_>, is_long: bool) {
         self.waiting_bytes += read.body.len();
         self.waiting.push_back(WaitingRead {
             origin: read.origin,
@@ -310,7 +312,7 @@ impl Reads {
             may_follow: read.may_follow,
             round: 0,
             reply_bytes: 0,
-            is_long: false,
+            is_long,
         });
     }
 }
@@ -386,15 +388,17 @@ impl Group {
             after_batch: if s.is_after_queued { self.last_batch } else { 0 },
             may_follow,
         };
+        let mut is_long = false;
         if is_covered && executed.has_room() {
             match self.execute_read(read, false, now, ports, executed) {
                 Attempt::Done => return,
                 Attempt::After(batch) => read.after_batch = batch,
-                Attempt::NoRoom(_) | Attempt::NoPlace => {}
+                Attempt::NoRoom(_) => {}
+                Attempt::NoPlace => is_long = true,
             }
         }
         if self.reads.has_room(s.body.len()) {
-            self.reads.keep(read);
+            self.reads.keep(read, is_long);
         } else {
             self.answer_read(s.origin, Status::Busy, ports);
         }
@@ -489,15 +493,12 @@ impl Group {
         };
         let is_long = task.is_some();
         if let Some(task) = task {
-            if !self.has_long_place(executed) {
+            if !self.has_long_place(read.origin, ports, executed) {
                 return Attempt::NoPlace;
             }
-            // How long its reply is will be known too late.
-            if room < usize::MAX {
-                return park(self.id, read, usize::MAX, ports);
-            }
-            let _place = Rc::clone(&executed.long_places);
-            self.long.read = Some(LongRead { origin: read.origin, task, is_allowed: false, _place });
+            let _place = Rc::clone(executed.long_places.get_or_insert_default());
+            self.long.read =
+                Some(LongRead { origin: read.origin, task, is_allowed: false, ticks: 0, _place });
         }
         let scratch = &mut executed.bytes;
         let reply = (start, scratch.len());
@@ -527,8 +528,9 @@ impl Group {
         Attempt::Done
     }
 
-    fn has_long_place(&self, executed: &ExecutedReads) -> bool {
-        self.long.read.is_none() && executed.has_long_place()
+    /// There must be room for a reply of any length: that is known too late.
+    fn has_long_place(&self, origin: Origin, ports: &impl Ports, executed: &ExecutedReads) -> bool {
+        self.long.read.is_none() && executed.has_long_place() && ports.room(origin) == usize::MAX
     }
 
     /// Since when a long read waits for a place, µs, if one does.
@@ -601,7 +603,7 @@ impl Group {
             let is_confirmed = read.round != 0 && read.round <= confirmed;
             let mut is_over = false;
             let mut has_room = read.reply_bytes == 0 || read.reply_bytes <= ports.room(read.origin);
-            has_room &= !read.is_long || self.has_long_place(executed);
+            has_room &= !read.is_long || self.has_long_place(read.origin, ports, executed);
             if has_room && (is_covered || is_confirmed) && executed.has_room() {
                 match self.execute_read(read.command(), is_confirmed, now, ports, executed) {
                     Attempt::Done => is_over = true,
@@ -616,7 +618,7 @@ impl Group {
                 self.answer_not_leader(read.origin, ports);
                 is_over = true;
             }
-            if !is_over && waited_us > READ_WAIT_US {
+            if !is_over && waited_us > if read.is_long { LONG_WAIT_US } else { READ_WAIT_US } {
                 self.answer_read(read.origin, Status::Busy, ports);
                 is_over = true;
             }
@@ -647,7 +649,7 @@ impl Group {
         let long = self.long.read.take_if(|long| read.is_long && long.origin == read.origin);
         if !is_covered && !read.is_confirmed || read.is_long && long.is_none() {
             if is_leader || read.may_follow {
-                self.reads.keep(ReadCommand {
+                let again = ReadCommand {
                     origin: read.origin,
                     session: read.session,
                     seq: read.seq,
@@ -655,7 +657,8 @@ impl Group {
                     since_us: read.since_us,
                     after_batch: 0,
                     may_follow: read.may_follow,
-                });
+                };
+                self.reads.keep(again, read.is_long);
             } else {
                 self.answer_not_leader(read.origin, ports);
             }

@@ -696,6 +696,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         if self.ticks.is_multiple_of(PUBLISH_TICKS) {
             self.attend_asides()?;
+            self.tell_working();
             self.publish_digests();
         }
         if publishes {

@@ -9,12 +9,12 @@ use ringfort_proxy::gather::Gather;
 use ringfort_proxy::session::{Answer, PendingReads, Session, Ticket};
 use ringfort_proxy::slab::Slab;
 use ringfort_resp::{Command, Cursor, Protocol, ReplyWriter};
-use ringfort_ring::{NodeId, Slot};
+use ringfort_ring::{NodeId, PartitionId, Slot};
 use ringfort_store::LargeValue;
 use ringfort_store::REPLY_BYTES_MAX;
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::request::{Reply, Status};
-use ringfort_wire::{ClusterMap, GroupId, MetaAnswer};
+use ringfort_wire::{ClusterMap, GroupId, MetaAnswer, level};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -334,6 +334,20 @@ impl PortTable {
             _ => state.replies.put(reply, &self.limits),
         }
         state.unanswered = state.unanswered.saturating_sub(1);
+    }
+
+    /// Tells the proxies that wait for something, and read what they are sent, that a partition is at a long command.
+    pub(super) fn tell_working(&mut self, partition: PartitionId) {
+        for link in self.links.keys() {
+            if let Some(state) = self.links.get_mut(link)
+                && state.unanswered != 0
+                && level::LISTS <= state.level
+                && state.replies.room(&self.limits) != 0
+            {
+                state.replies.put_working(partition.0);
+                self.touched_links.push(link);
+            }
+        }
     }
 
     /// The proxy has taken a part of a large reply: the next may follow.

@@ -12,14 +12,15 @@
 //! A large reply of many parts is a bulk reply: each of its parts leaves when the caller lets it (`let_bulk`).
 //!
 //! # Invariants
-//! - Replies to reads have at most `reply_room_bytes` and one small reply more, and one large reply.
+//! - Replies to reads have at most `reply_room_bytes` and one small reply more, and one large reply; beside them those of the
+//!   worker's few [long reads](crate::shard::long), which begin only when there is room.
 //! - What is parked is within the link's credit. Replies to writes find room always: they cannot be had again later.
 
 use crate::shard::limits::Limits;
 use bytes::Bytes;
 use ringfort_proxy::pace::BULK_BYTES;
-use ringfort_wire::GroupId;
 use ringfort_wire::request::{Reply, ReplyPart, Status};
+use ringfort_wire::{GroupId, frame};
 use std::collections::VecDeque;
 
 /// Most reads with large replies that wait on one link, an eighth of its credit: who asks for values of megabytes leaves
@@ -97,7 +98,7 @@ pub(super) struct LinkReplies {
     is_current_large: bool,
     /// Frames of small replies.
     small: Vec<u8>,
-    /// Large ones: of reads one at most.
+    /// Large ones.
     large: VecDeque<LargeReply>,
     /// Parts of them that were sent, and that the proxy has not said to have taken.
     parts_ahead: usize,
@@ -145,6 +146,13 @@ impl LinkReplies {
             }
             _ => reply.encode(&mut self.small),
         }
+    }
+
+    /// Takes the word that a partition is at a long command.
+    pub(super) fn put_working(&mut self, partition: u16) {
+        frame::put(&mut self.small, frame::Kind::Working, |out| {
+            out.extend_from_slice(&partition.to_le_bytes())
+        });
     }
 
     /// Takes a large reply.
@@ -260,7 +268,6 @@ impl LinkReplies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_wire::frame;
 
     const LIMITS: Limits = Limits { reply_room_bytes: 100, large_reply_bytes: 10, ..Limits::USUAL };
 

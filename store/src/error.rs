@@ -1,6 +1,6 @@
 //! Why a command was refused, in Redis's own words.
 
-use ringfort_rdb::PayloadError;
+use ringfort_rdb::{PayloadError, ReadError};
 use ringfort_resp::{ReplyWriter, ScanError};
 
 use crate::record::WrongType;
@@ -189,12 +189,12 @@ pub(crate) enum CommandError {
     Frequency,
     /// RESTORE of what is no payload.
     #[error("ERR {0}")]
-    Payload(#[from] PayloadError),
+    Payload(PayloadError),
     /// RESTORE of a value that the store cannot hold.
     #[error("ERR Bad data format: Ringfort has no {0} yet")]
     NotRestored(&'static str),
     /// RESTORE of a payload that expands too far; not in Redis.
-    #[error("ERR the payload holds more than {} MiB; copy the value in parts", crate::MADE_BYTES_MAX >> 20)]
+    #[error("ERR the payload, or a listpack in it, is too large; copy the value in parts")]
     RestoreTooLarge,
     /// The arguments of SCAN, or a pattern.
     #[error(transparent)]
@@ -228,6 +228,15 @@ pub(crate) enum CommandError {
 impl From<WrongType> for CommandError {
     fn from(_: WrongType) -> Self {
         Self::WrongType
+    }
+}
+
+impl From<PayloadError> for CommandError {
+    fn from(error: PayloadError) -> Self {
+        match error {
+            PayloadError::Value(ReadError::TooLarge) => Self::RestoreTooLarge,
+            other => Self::Payload(other),
+        }
     }
 }
 

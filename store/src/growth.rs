@@ -1,11 +1,11 @@
 //! How much a command may make the keyspace grow: what a leader makes room for before it proposes one.
 
-use ringfort_rdb::{Value, payload::Parts};
+use ringfort_rdb::Value;
 use ringfort_resp::Command;
 
 use crate::{
     MADE_BYTES_MAX, Name, Store, VALUE_BYTES_MAX,
-    commands::{PART_BYTES_MAX, RangeQuery, SortQuery},
+    commands::{RangeQuery, SortQuery, open_payload},
     element::{Digits, Element},
     number::parse_i64,
     record::{Kind, LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES, Record},
@@ -34,7 +34,7 @@ const COLLECTION_BYTES_MAX: u64 = 128;
 
 impl Store {
     /// Most logical bytes by which a command makes the keyspace grow, as far as its arguments and the present keys tell.
-    /// Only an estimate for a RESTORE of many entries, and for what SORT finds by GET.
+    /// Only an estimate for a RESTORE of many entries, a part of a large collection, and what SORT finds by GET.
     pub fn growth_max(&self, command: Command, args: &[&[u8]]) -> u64 {
         let pair = |key: &[u8], value_len: &dyn Fn(u64) -> u64| {
             let old = self.record_of(key);
@@ -112,7 +112,7 @@ impl Store {
                     let entries = set.range(numbers.clone(), false).take(numbers.len());
                     entries.map(|(member, _)| scored_entry_bytes(1, member.encoded_len())).sum()
                 } else {
-                    self.scored_bytes_max(source)
+                    share(self.scored_bytes_max(source), numbers.len(), set.len())
                 };
                 self.replacing_growth_max(target, bytes)
             }
@@ -122,11 +122,18 @@ impl Store {
                     return 0;
                 };
                 let (len, bytes) = self.record_of(query.key).map(Record::value).unwrap_or_default().size();
-                let each = bytes as u64 + query.numbers(len).len() as u64 * ITEM_BYTES_MAX;
+                let count = query.numbers(len).len();
+                let each = share(bytes as u64, count, len) + count as u64 * ITEM_BYTES_MAX;
                 self.replacing_growth_max(
                     target,
                     each.saturating_mul(query.gets.len() as u64).min(each.max(MADE_BYTES_MAX as u64)),
                 )
+            }
+            // It will be refused.
+            (Command::Restore, [key, _, _])
+                if self.record_of(key).is_some_and(|old| old.expires_at_ms().is_none()) =>
+            {
+                0
             }
             (Command::Restore, [key, _, payload, ..]) => {
                 self.replacing_growth_max(key, restored_bytes(payload))
@@ -242,9 +249,14 @@ fn scored_entry_bytes(len: usize, bytes: usize) -> u64 {
     2 * (bytes + len * ENCODED_BYTES_MAX) as u64 + len as u64 * ELEMENT_BYTES_MAX
 }
 
+/// What `count` of `len` entries have of their bytes, generously: they may be the longer ones.
+fn share(bytes: u64, count: usize, len: usize) -> u64 {
+    bytes.min(SAMPLE_BYTES + 2 * bytes.div_ceil(len.max(1) as u64) * count as u64)
+}
+
 /// Most bytes of the entries of a payload, and of an expiry. Of a long one the first entries stand for the rest.
 fn restored_bytes(payload: &[u8]) -> u64 {
-    let Ok(mut parts) = Parts::new(payload, PART_BYTES_MAX) else { return 0 };
+    let Ok(mut parts) = open_payload(payload) else { return 0 };
     let cost = |text: &[u8]| Element::new(text).encoded_len();
     let mut bytes = 0;
     while bytes < SAMPLE_BYTES

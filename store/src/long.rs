@@ -180,8 +180,8 @@ impl Store {
             true => Ok(Some(change)),
             false => at_once(change(collection, &mut call)).map(|()| None),
         });
-        let long = long.inspect_err(|_| call.reply.truncate(call.start))?;
         self.count_spent(call.pace.spent());
+        let long = long.inspect_err(|_| call.reply.truncate(call.start))?;
         call.garbage.into_iter().for_each(|part| self.garbage.push_large(part));
         Ok(long.map(|change| self.edit_later((place, key), args, reply.protocol(), change)))
     }

@@ -189,6 +189,14 @@ fn a_decayed_snapshot_is_not_sent_but_made_anew() {
     let options = check::Options { clients: 6, ..cluster.check_options(Duration::from_secs(3)) };
     assert_clean(&check::run(&options).expect("the check can run"));
     (0..2).for_each(|n| wait_for_snapshots(&cluster, n));
+    // With the usual limits no compaction is due, which would put a sound snapshot in the place of a decayed one unnoticed.
+    for n in 0..2 {
+        cluster.stop_node(n);
+        fs::write(cluster.control_path(n), "").expect("the file is written");
+        cluster.start_node(n);
+    }
+    // Each partition needs both for that, so both have read their snapshots.
+    cluster.wait_until_serving();
     for path in (0..2).flat_map(|n| snapshots(&cluster, n)) {
         flip_a_byte_in_the_middle(&path);
     }

@@ -21,6 +21,7 @@ mod failpoints;
 mod faults;
 mod follow;
 mod limits;
+mod long;
 mod memory;
 mod metrics;
 mod move_faults;

@@ -35,6 +35,9 @@ pub enum Kind {
     /// Nobody waits for the rest of the large reply to this request (id, 8 bytes), some parts of which have come: its client
     /// is gone, or it was given up. The request is answered for both sides; parts on their way are taken as any others.
     RestUnwanted = 14,
+    /// The leader of this partition (2 bytes) is at a long command: that it answers nothing is no reason to ask another
+    /// replica. Only to proxies that know [`crate::level::LISTS`].
+    Working = 15,
     /// Asks for the cluster map if its epoch is above the one in the body (8 bytes); the answer may wait for such a map
     /// for so many milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]).
     MapGet = 20,
@@ -75,6 +78,7 @@ impl Kind {
             12 => Self::ReplyPart,
             13 => Self::PartTaken,
             14 => Self::RestUnwanted,
+            15 => Self::Working,
             20 => Self::MapGet,
             21 => Self::Map,
             22 => Self::MetaWrite,

@@ -983,20 +983,34 @@ fn who_waits_for_credit_of_a_node_that_answers_nothing_asks_another_one() {
 
 #[test]
 fn reads_behind_a_large_reply_wait_for_it_and_are_not_asked_again() {
+    // Pieces of somebody's reply come all the while.
+    is_asked_once_while_signs_come("GET k1\r\n", |sim, link| sim.proxy.link_heard(link, sim.now_us));
+}
+
+#[test]
+fn a_leader_that_is_at_a_long_command_is_not_asked_again() {
+    for command in ["GET k1\r\n", "APPEND k1 <b>\r\n"] {
+        is_asked_once_while_signs_come(command, |sim, link| {
+            let partition = sim.proxy.map().unwrap().partitions.of(slot_of(KEY.as_bytes()));
+            sim.proxy.link_working(link, &partition.0.to_le_bytes(), sim.now_us).unwrap();
+        });
+    }
+}
+
+fn is_asked_once_while_signs_come(command: &str, sign: impl Fn(&mut Sim, LinkId)) {
     let mut quiet = Quiet::new(1);
     quiet.say(0, "APPEND k1 <a>\r\n");
     assert_eq!(quiet.replies(0, 100_000).len(), 1);
     quiet.group().is_stuck = true;
     let leader = quiet.group().leader.unwrap();
-    quiet.say(0, "GET k1\r\n");
+    quiet.say(0, command);
     assert_eq!(quiet.replies(0, 1_000), [""; 0]);
     let links: Vec<_> = quiet.0.links.keys().copied().filter(|link| link.node == leader).collect();
     let sent = |quiet: &Quiet| links.iter().map(|link| quiet.0.links[link].unanswered).sum::<usize>();
     assert_eq!(sent(&quiet), 1);
-    // Pieces of somebody's reply come all the while.
     for _ in 0..30 {
         for &link in &links {
-            quiet.0.proxy.link_heard(link, quiet.0.now_us);
+            sign(&mut quiet.0, link);
         }
         quiet.0.run_until(quiet.0.now_us + 100_000);
         assert_eq!(sent(&quiet), 1);

@@ -28,7 +28,10 @@ fn texts(input: &mut Input<'_>, len: u64) -> Result<Texts, ReadError> {
 /// What is in a text of a packed form.
 fn unpacked(input: &mut Input<'_>, unpack: Unpack) -> Result<Texts, ReadError> {
     let mut texts = Texts::default();
-    input.text()?.with(|bytes| unpack(bytes, &mut texts))?;
+    let bytes_max = input.packed_bytes_max;
+    input.text()?.with(|bytes| {
+        if bytes.len() <= bytes_max { unpack(bytes, &mut texts) } else { Err(ReadError::TooLarge) }
+    })?;
     if texts.is_empty() { Err(ReadError::Empty) } else { Ok(texts) }
 }
 
@@ -68,10 +71,10 @@ pub(super) fn quicklist(
     let mut list = Texts::default();
     for _ in 0..len {
         let kind = if has_kinds { input.len()? } else { PACKED };
-        let node = input.text()?;
         match kind {
-            PLAIN => list.push_text(&node),
-            PACKED => node.with(|bytes| unpack(bytes, &mut list))?,
+            PLAIN => list.push_text(&input.text()?),
+            // Of any length: before Redis 7.2 a large element stands in a packed node, and nothing of a list is hashed.
+            PACKED => input.text()?.with(|bytes| unpack(bytes, &mut list))?,
             _ => return Err(ReadError::Damaged("a node of a list")),
         }
     }

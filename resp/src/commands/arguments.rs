@@ -4,7 +4,7 @@
 //! key#0 value:string condition:oneof@2.6.12?(nx=NX xx=XX) expiration:oneof?(seconds:integer=EX keepttl=KEEPTTL)
 //! ```
 //!
-//! An argument is `name`, then what applies of: `#0` (a key, of the key specification 0) or `:type` (without either it is
+//! An argument is `name`, then what applies of: `#0` (a key, of the key specification 0), `:type` (without either it is
 //! a pure token), `=TOKEN`, `@since`, `?` (optional), `*` (multiple), `+` (its token is repeated too), `(its arguments)`.
 
 use crate::ReplyWriter;
@@ -61,7 +61,8 @@ fn argument<'a>(rest: &mut &'a str) -> Argument<'a> {
         *rest = after;
         argument.kind = "key";
         argument.key_spec = take_word(rest, 0).parse().ok();
-    } else if let Some(after) = rest.strip_prefix(':') {
+    }
+    if let Some(after) = rest.strip_prefix(':') {
         *rest = after;
         argument.kind = take_word(rest, 0);
     }

@@ -127,3 +127,37 @@ fn a_long_read_that_began_as_the_lease_ended_is_not_answered() {
     trio.work_off();
     assert!(trio.answers(1).is_empty());
 }
+
+#[test]
+fn a_long_read_ends_after_a_minute() {
+    let mut trio = Trio::with_a_large_set();
+    trio.ask(1, Command::SMembers, &[b"s"]);
+    trio.tick(61_000 / TICK_MS as usize);
+    assert!(matches!(trio.answers(1)[..], [answer] if answer.starts_with("Refused")));
+    assert!(!trio.groups[0].has_long_work());
+}
+
+#[test]
+fn a_new_leader_that_lags_hands_over_to_one_that_does_not() {
+    let mut trio = Trio::with_a_large_set();
+    trio.begin_long_entry();
+    assert!(trio.groups[0].transfer(Some(2)));
+    trio.settle();
+    while trio.groups[2].has_long_work() {
+        trio.groups[2].go_on(&mut trio.ports[2]).unwrap();
+    }
+    trio.groups[0].set_hampered(false);
+    trio.tick(2 * HEARTBEAT_TICKS);
+    trio.groups[1].set_hampered(false);
+    trio.tick(2 * HEARTBEAT_TICKS);
+    assert!(trio.groups[2].raft().is_leader());
+}
+
+#[test]
+fn a_short_log_of_long_commands_is_compacted() {
+    let mut trio = Trio::with_a_large_set();
+    assert!(!trio.groups[0].is_compaction_due(0, 0));
+    (1..10).for_each(|id| trio.write(1, id, &[b"s", b"s"], Command::SUnionStore));
+    trio.work_off();
+    assert!(trio.groups[0].is_compaction_due(0, 0));
+}

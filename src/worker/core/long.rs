@@ -54,6 +54,19 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
+    /// Proxies take a leader that answers nothing for one that is gone, unless they are told.
+    pub(super) fn tell_working(&mut self) {
+        if !self.has_long_work() {
+            return;
+        }
+        let is_working = |group: &&Group| {
+            group.raft().is_leader() && (group.has_long_work() || group.long_read_waits_since().is_some())
+        };
+        for partition in self.groups.iter().filter(is_working).filter_map(|group| group.id().partition()) {
+            self.ports.tell_working(partition);
+        }
+    }
+
     /// Gives the free places to the long reads that have waited longest.
     fn begin_long_reads(&mut self, now: Now) {
         let waiting =

@@ -27,7 +27,7 @@ use crate::{
 const CHUNK_BYTES: usize = 16 << 10;
 
 /// Most bytes of one part of a payload when it is no longer compressed: a field and its value.
-pub(crate) const PART_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+const PART_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 const DUPLICATE: CommandError = CommandError::Payload(PayloadError::Value(ReadError::Duplicate));
 
@@ -153,7 +153,8 @@ pub(super) fn restore(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mu
         return Err(CommandError::BusyKey);
     }
     let ttl_ms = u64::try_from(parse(ttl)?).map_err(|_| CommandError::NegativeTtl)?;
-    let expires_at_ms = (ttl_ms != 0).then_some(if options.is_absolute { ttl_ms } else { now_ms + ttl_ms });
+    let expires_at_ms =
+        (ttl_ms != 0).then_some(if options.is_absolute { ttl_ms } else { now_ms.saturating_add(ttl_ms) });
     if Some(EXPIRY_MS_MAX) < expires_at_ms {
         return Err(CommandError::ExpireTime("restore"));
     }
@@ -170,11 +171,17 @@ pub(super) fn restore(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mu
     })
 }
 
+/// Begins to read a payload, unless it could only be refused after a long time.
+pub(crate) fn open_payload(payload: &[u8]) -> Result<Parts<'_>, CommandError> {
+    let parts = Parts::new(payload, PART_BYTES_MAX)?;
+    parts.indivisible().map_or(Ok(parts), |what| Err(CommandError::NotRestored(what)))
+}
+
 /// The value of the payload that is the only argument.
 async fn deserialize(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored, CommandError> {
     let payload = call.args.first().copied().unwrap_or_default();
     call.pace.expect(payload.len() / BYTES_PER_STEP).await;
-    let mut parts = Parts::new(payload, PART_BYTES_MAX)?;
+    let mut parts = open_payload(payload)?;
     parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
     let first = parts.next().unwrap_or_else(|| Err(ReadError::Empty.into()))?;
     let (mut value, mut bytes) = (Restored::new(&first, inputs.thresholds())?, 0);
@@ -286,7 +293,7 @@ impl Restored {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_rdb::{Dialect, Hash, Value, dump};
+    use ringfort_rdb::{Dialect, Hash, Value, dump, write};
     use ringfort_resp::Command;
 
     use super::super::testing::{START_MS, Session};
@@ -323,12 +330,21 @@ mod tests {
         ] {
             let mut payload = dump(&value, Dialect::Redis);
             assert_eq!(restore(&mut session, "0", &payload, "REPLACE"), error);
-            payload[1] ^= 1;
+            let version_at = payload.len() - 10;
+            payload[version_at] = 77;
             assert_eq!(
                 restore(&mut session, "0", &payload, "REPLACE"),
                 "-ERR DUMP payload version or checksum are wrong"
             );
         }
+        let mut damaged = dump(&Value::String(b"v".into()), Dialect::Redis);
+        damaged[2] ^= 1;
+        assert!(restore(&mut session, "0", &damaged, "REPLACE").ends_with("checksum are wrong"));
+        // A set as a listpack of 3 MiB.
+        let mut packed = vec![20];
+        write::text(&vec![1; 3 << 20], &mut packed);
+        write::seal(11, &mut packed);
+        assert!(restore(&mut session, "0", &packed, "REPLACE").contains("copy the value in parts"));
         session.script("GET k -> $3|old");
     }
 }

@@ -28,7 +28,7 @@ mod strings;
 
 use ringfort_resp::{Command, ReplyWriter};
 
-pub(crate) use dump::PART_BYTES_MAX;
+pub(crate) use dump::open_payload;
 pub(crate) use sort::Query as SortQuery;
 pub(crate) use sorted_ranges::Query as RangeQuery;
 

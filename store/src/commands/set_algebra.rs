@@ -21,9 +21,6 @@ use crate::{
 /// To search for a member takes as long as to walk over so many.
 const WALKED_PER_SEARCH: usize = 16;
 
-/// A candidate counts as looked for in at most so many sets: few are in more, and a turn must get something done.
-const SETS_COUNTED_MAX: usize = 16;
-
 /// What is done with several sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Operation {
@@ -182,12 +179,7 @@ impl<'a> Join<'a> {
                 (Box::new(first.iter()), others.map(|set| Other::new(set, *first)).collect())
             }
         };
-        Members {
-            candidates,
-            others,
-            is_in_others,
-            steps: SEARCH / 2 * self.sets.len().clamp(1, SETS_COUNTED_MAX),
-        }
+        Members { candidates, others, is_in_others }
     }
 }
 
@@ -196,16 +188,15 @@ struct Members<'a> {
     candidates: Box<dyn Iterator<Item = Element<'a>> + 'a>,
     others: Vec<Other<'a>>,
     is_in_others: bool,
-    /// Of each candidate.
-    steps: usize,
 }
 
 impl<'a> Members<'a> {
     async fn next(&mut self, pace: &mut Pace) -> Option<Element<'a>> {
         loop {
             let member = self.candidates.next()?;
-            pace.spend_on(self.steps, member).await;
-            if self.others.iter_mut().all(|other| other.contains(member) == self.is_in_others) {
+            let failed = self.others.iter_mut().position(|other| other.contains(member) != self.is_in_others);
+            pace.spend_on(SEARCH / 2 * (1 + failed.map_or(self.others.len(), |n| n + 1)), member).await;
+            if failed.is_none() {
                 return Some(member);
             }
         }

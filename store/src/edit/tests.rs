@@ -375,7 +375,7 @@ impl Replica {
                 assert!(grown <= growth, "{line}: grown by {grown}, {growth} at most");
                 let key = words.iter().find(|word| KEYS.iter().any(|key| key.as_bytes() == **word));
                 let content = key.map_or(String::new(), |key| self.content(key));
-                return String::from_utf8(out).unwrap() + &content;
+                return out.escape_ascii().to_string() + &content;
             }
             Op::Pass { .. } | Op::ExpireDue | Op::Evict { .. } | Op::Snapshot { .. } | Op::Reclaim { .. } => {
                 return String::new();

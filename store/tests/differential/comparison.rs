@@ -1,5 +1,7 @@
 //! When two replies count as equal.
 
+use std::collections::BTreeSet;
+
 use ringfort_resp::{Value, reply};
 
 use super::Words;
@@ -48,6 +50,10 @@ fn is_explained(words: &Words, before: &[u8], ours: &[u8], theirs: &[u8], slack_
             let content = texts(before);
             let is_of_it = |reply: &[u8]| texts(reply).iter().all(|text| content.contains(text));
             shape(ours) == shape(theirs) && is_of_it(ours) && is_of_it(theirs)
+        }
+        b"dump" => {
+            let [ours, theirs] = [ours, theirs].map(|reply| parsed(reply)?.as_bytes().map(content));
+            ours.is_some() && ours == theirs
         }
         // WITHSCORE came with 7.2.
         b"zrank" | b"zrevrank" if words.len() == 4 => true,
@@ -156,4 +162,17 @@ fn texts(reply: &[u8]) -> Vec<Vec<u8>> {
 /// What a reply is, and how many elements it has.
 fn shape(reply: &[u8]) -> (u8, usize) {
     (reply[0], texts(reply).len())
+}
+
+/// What a payload holds, in an order that does not depend on who wrote it.
+fn content(payload: &[u8]) -> BTreeSet<String> {
+    use ringfort_rdb::Value;
+    match ringfort_rdb::restore(payload, usize::MAX).expect("a payload") {
+        Value::Set(set) => set.iter().map(|member| format!("{member:?}")).collect(),
+        Value::Hash(hash) => hash.iter().map(|entry| format!("{entry:?}")).collect(),
+        Value::SortedSet(set) => {
+            set.iter().map(|(member, score)| format!("{member:?} {}", score + 0.0)).collect()
+        }
+        ordered => [format!("{ordered:?}")].into(),
+    }
 }

@@ -12,6 +12,8 @@ mod collections;
 mod comparison;
 #[path = "lists.rs"]
 mod lists;
+#[path = "sort.rs"]
+mod sort;
 #[path = "sorted_sets.rs"]
 mod sorted_sets;
 
@@ -386,6 +388,8 @@ impl Generator {
         self.tag = self.random(self.tags.len() as u64) as usize;
         match self.random(6) {
             0 | 1 => return self.collection_step(),
+            2 if self.random(8) == 0 => return self.sort_step(),
+            2 if self.random(20) == 0 => return self.dump_step(),
             2 => return self.list_step(),
             _ => {}
         }

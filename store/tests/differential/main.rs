@@ -25,7 +25,7 @@ use std::{
 
 use generator::{Comparison, Generator, Words, shown, wall_clock_ms};
 use redis::Redis;
-use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_resp::{Protocol, ReplyWriter, Value, reply};
 use ringfort_ring::SLOTS;
 use ringfort_store::{ApplyContext, Store};
 
@@ -98,7 +98,7 @@ impl Reference {
 /// The store behind the checks that a session makes: known name, arity.
 struct Ours {
     store: Store,
-    /// Applies the same log, to be equal at any time.
+    /// Applies the same log in the shortest turns, to be equal at any time.
     replica: Store,
     now_ms: u64,
     protocol: Protocol,
@@ -127,7 +127,11 @@ impl Ours {
             self.store.apply(&ctx, spec.command, &args, &mut reply);
             let mut other = Vec::new();
             let mut reply = ReplyWriter::new(&mut other, self.protocol);
-            self.replica.apply(&ctx, spec.command, &args, &mut reply);
+            if let Some(mut task) = self.replica.apply_begin(&ctx, spec.command, &args, 1, &mut reply) {
+                other = core::iter::repeat_with(|| task.go_on(&mut self.replica))
+                    .find_map(|reply| reply)
+                    .unwrap_or_default();
+            }
             assert_eq!(out, other, "a replica replies the same to {}", shown(words));
         } else {
             let mut expired = Vec::new();
@@ -146,6 +150,60 @@ fn random_commands_are_answered_as_redis_answers_them() {
 #[test]
 fn so_they_are_under_resp3() {
     compare(Protocol::Resp3);
+}
+
+/// Each side restores what the other one dumps of a key, and dumps the same of that copy as of its own key.
+fn exchange(ours: &mut Ours, redis: &mut Reference, keys: &[Vec<u8>], round: usize) {
+    const OPTIONS: [&str; 13] = [
+        "0",
+        "9000000 REPLACE",
+        "0 IDLETIME 5",
+        "0 freq 255 replace",
+        "4000000000000 ABSTTL",
+        "5 ABSTTL",
+        "-1",
+        "x",
+        "0 FREQ 256",
+        "0 IDLETIME -1",
+        "0 IDLETIME 1 FREQ 1",
+        "0 FREQ",
+        "0 FREQ x",
+    ];
+    let mut both = |line: &str, payloads: [&[u8]; 2]| {
+        let [a, b] = payloads.map(|it| {
+            line.split(' ').map(|word| if word == "?" { it.to_vec() } else { word.into() }).collect()
+        });
+        redis.send(&[b]);
+        [ours.run(&a, false), redis.reply()]
+            .map(|reply| reply::parse(&reply).ok().flatten().expect("a whole reply").0)
+    };
+    let key = &keys[round % keys.len()][..];
+    let dumped = both("DUMP ?", [key; 2]);
+    let [Some(of_ours), Some(of_redis)] = dumped.each_ref().map(Value::as_bytes) else {
+        return assert_eq!(dumped[0], dumped[1]);
+    };
+    let options = OPTIONS[round % OPTIONS.len()];
+    let (ttl, options) = options.split_at(options.find(' ').unwrap_or(options.len()));
+    for line in [
+        &format!("RESTORE copy {ttl} ?{options}"),
+        "RESTORE copy 0 ?",
+        "PERSIST copy",
+        "RESTORE copy 0 x REPLACE",
+    ] {
+        let [a, b] = both(line, [of_redis, of_ours]);
+        assert_eq!(a, b, "{line} of {}", key.escape_ascii());
+    }
+    let bytes = |value: &Value| {
+        let mut out = Vec::new();
+        value.write(&mut ReplyWriter::new(&mut out, Protocol::Resp2));
+        out
+    };
+    for copy in both("DUMP copy", [b""; 2]) {
+        let is_equal =
+            Comparison::default().is_equal(&vec![b"DUMP".into()], &bytes(&copy), &bytes(&dumped[1]), 0);
+        assert!(is_equal, "the copy of {}", key.escape_ascii());
+    }
+    both("DEL copy", [b""; 2]);
 }
 
 /// The last commands with a key or another word of the very last one.
@@ -196,6 +254,7 @@ fn compare(protocol: Protocol) {
             );
             errors += usize::from(b[0] == b'-');
         }
+        exchange(&mut ours, &mut redis, &generator.touch("")[1..], batch);
         ours.store.check_invariants();
         assert_eq!(ours.store.digest(), ours.replica.digest(), "replicas are equal");
     }

@@ -38,6 +38,8 @@ impl Redis {
             .args(["--proto-max-bulk-len", "32mb", "--databases", "1", "--daemonize", "no", "--logfile", ""])
             .args(["--cluster-port", &bus.port().to_string()])
             .args(more)
+            // SORT ALPHA follows the locale.
+            .env("LC_ALL", "C")
             .current_dir(&dir)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

@@ -152,6 +152,12 @@ impl World {
                         self.invariants.check_reply(conn, self.conns[conn].life, &reply)?;
                         self.proxies[proxy].core.link_reply(link, &reply, self.now);
                     }
+                    if f.kind == Kind::Working {
+                        self.proxies[proxy]
+                            .core
+                            .link_working(link, f.body, self.now)
+                            .map_err(|e| e.to_string())?;
+                    }
                     if f.kind == Kind::ReplyPart {
                         let bad = |e| format!("a node sent a bad part of a reply: {e}");
                         let part = ReplyPart::decode(f.body).map_err(bad)?;

@@ -269,8 +269,8 @@ pub(super) const ROWS: &[CommandSpec] = &[
              sorted, complexity is O(N).",
         )
         .arguments(
-            "key#0 pattern:pattern=BY? offset_count:block=LIMIT?(offset:integer \
-             count:integer) pattern:pattern=GET?*+ order:oneof?(asc=ASC desc=DESC) \
+            "key#0 pattern#1:pattern=BY? offset_count:block=LIMIT?(offset:integer \
+             count:integer) pattern#1:pattern=GET?*+ order:oneof?(asc=ASC desc=DESC) \
              sorting=ALPHA? destination#2=STORE?",
         ),
     row(Command::SortRo, "sort_ro", -2, Scope::Slot)
@@ -290,8 +290,8 @@ pub(super) const ROWS: &[CommandSpec] = &[
              sorted, complexity is O(N).",
         )
         .arguments(
-            "key#0 pattern:pattern=BY? offset_count:block=LIMIT?(offset:integer \
-             count:integer) pattern:pattern=GET?*+ order:oneof?(asc=ASC desc=DESC) \
+            "key#0 pattern#1:pattern=BY? offset_count:block=LIMIT?(offset:integer \
+             count:integer) pattern#1:pattern=GET?*+ order:oneof?(asc=ASC desc=DESC) \
              sorting=ALPHA?",
         ),
     row(Command::Touch, "touch", -2, Scope::Split)

@@ -1,0 +1,75 @@
+//! Random commands that take values of several types: SORT, DUMP, RESTORE.
+
+use ringfort_rdb::{Dialect, Value, dump};
+
+use super::{Generator, Words};
+
+impl Generator {
+    /// A SORT, behind the commands that fill a key for it. No other command meets that key: Redis changes the encoding of a
+    /// sorted set that it sorts.
+    pub(super) fn sort_step(&mut self) -> Vec<Words> {
+        let key = format!("{}sorted-key:0", self.tags[self.tag]);
+        let line = |line: String| line.split(' ').map(Vec::from).collect::<Words>();
+        let add = self.one_of(&["RPUSH", "RPUSH", "SADD", "ZADD", "SET"]);
+        let mut fill = line(format!("{add} {key}"));
+        let most = self.one_of(&[2, 12, 12, 700]);
+        for _ in 0..self.random(most) {
+            if add == "ZADD" {
+                fill.push(self.random(5).to_string().into());
+            }
+            fill.push(self.weight(most));
+        }
+        let mut commands = vec![line(format!("DEL {key}")), fill];
+        let (name, target) = (self.one_of(&["SORT", "SORT", "SORT_RO"]), self.collection("list"));
+        let mut words = vec![self.cased(name), key.clone().into()];
+        let pattern =
+            |of: &mut Self| format!("{{{key}}}{}", of.one_of(&["s*", "s*", "h*->f", "h*->", "h*", "s*->f"]));
+        let is_alpha = self.random(3) == 0;
+        for _ in 0..self.random(4) {
+            words.extend(match self.random(8) {
+                0 => vec![self.cased("DESC")],
+                1 => vec![self.cased("ASC")],
+                2 => line(format!("LIMIT {} {}", self.random(9) as i64 - 2, self.random(9) as i64 - 2)),
+                3 => vec![self.cased("STORE"), target.clone()],
+                4 if add != "SADD" => line("BY nosort".into()),
+                // A cluster of Redis 7.0 takes no pattern. Elements whose texts are equal have no order.
+                5 if self.is_alone && !is_alpha => line(format!("BY {}", pattern(self))),
+                6 if self.is_alone => line(format!("GET {}", pattern(self))),
+                7 if self.is_alone => line(format!("GET {}", self.one_of(&["#", "constant"]))),
+                _ => Vec::new(),
+            });
+        }
+        words.extend(is_alpha.then(|| self.cased("ALPHA")));
+        self.spoil(&mut words);
+        if self.is_alone {
+            let n = self.random(12);
+            for set in [format!("SET {{{key}}}s{n}"), format!("HSET {{{key}}}h{n} f")] {
+                commands.push([line(set), vec![self.weight(12)]].concat());
+            }
+        }
+        let stored = vec![b"LRANGE".into(), target, b"0".into(), b"-1".into()];
+        commands.extend([words, stored, line(format!("DEL {key}"))]);
+        commands
+    }
+
+    /// A RESTORE of a list, and a DUMP of any key.
+    pub(super) fn dump_step(&mut self) -> Vec<Words> {
+        let list = Value::List((0..self.random(9)).map(|_| self.element(9)).collect());
+        let mut restore =
+            vec![self.cased("RESTORE"), self.collection("list"), b"0".into(), dump(&list, Dialect::Redis)];
+        restore.extend((self.random(2) == 0).then(|| self.cased("REPLACE")));
+        let kind = self.one_of(&["hash", "set", "list", "zset"]);
+        vec![restore, vec![self.cased("DUMP"), self.collection(kind)]]
+    }
+
+    /// Mostly one of so many integers.
+    fn weight(&mut self, below: u64) -> Vec<u8> {
+        match self.random(2 * below) {
+            0 => self
+                .one_of(&["", " 1", "1 ", "1.0", "-0", "inf", "nan", "1e400", "1e-320", "0x10", "x"])
+                .into(),
+            1..4 => format!("-{}.5", self.random(below)).into(),
+            _ => self.random(below).to_string().into(),
+        }
+    }
+}
