@@ -171,7 +171,7 @@ fn entry(bytes: &[u8]) {
                 command(op.body);
             }
         }
-        let again = builder.finish(entry.feature_level, entry.log_time_ms, entry.seed);
+        let again = builder.finish_at(entry.feature_level, entry.log_time_ms, entry.seed);
         assert!(bytes.starts_with(&again), "the same");
     }
 }
@@ -248,7 +248,7 @@ pub fn first_map_entry() -> &'static [u8] {
 fn meta_entry(body: &[u8]) -> Vec<u8> {
     let mut builder = EntryBuilder::default();
     builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
-    builder.finish(1, 1, 2)
+    builder.finish_at(1, 1, 2)
 }
 
 /// A change, applied twice by two replicas: they agree, and the map stays one that everybody can read.

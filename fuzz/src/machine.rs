@@ -185,7 +185,7 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
     }
     // The cluster's level rises now and then.
     let level = if passed == PASSES_MS[7] { FEATURE_LEVEL } else { machine.level() };
-    builder.finish(level, time, input.number())
+    builder.finish_at(level, time, input.number())
 }
 
 /// A command of the log: no OBJECT, which tells of the replica and not of the state.

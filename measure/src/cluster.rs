@@ -119,7 +119,7 @@ fn start(map: &ClusterMap, id: &NodeId, store_id: u128) -> WorkerCore<MemDisk> {
     map.nodes
         .iter()
         .filter(|node| node.id != *id)
-        .for_each(|node| core.peer_up(node.id.clone(), 1, FEATURE_LEVEL));
+        .for_each(|node| core.peer_up_at(node.id.clone(), 1, FEATURE_LEVEL));
     core
 }
 
@@ -174,7 +174,7 @@ impl Proxied {
         assert!(proxy.update_map(cluster.map.clone()), "the proxy had no map");
         let link = proxy.wanted_links()[0].link;
         assert!(proxy.link_up(link, 1, NOW.boot_us), "the proxy wanted the link");
-        let node_link = cluster.nodes[0].link_open(FEATURE_LEVEL);
+        let node_link = cluster.nodes[0].link_open_at(FEATURE_LEVEL);
         let place = clients.accept(10).expect("there is room for a client");
         let client = proxy.client_open(place, &Address::default());
         Self { cluster, node_link, proxy, link, client, to_node: Vec::new(), to_proxy: Vec::new() }

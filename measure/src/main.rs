@@ -4,7 +4,7 @@
 
 use ringfort_measure::requests::{KEYS, PIPELINE, Pipelines, Spread, VALUE, key};
 use ringfort_measure::{Direct, Proxied};
-use ringfort_resp::{Command, CommandDecoder, Limits, Protocol, ReplyWriter, Status, commands, level};
+use ringfort_resp::{Command, CommandDecoder, Limits, Protocol, ReplyWriter, Status, commands};
 use ringfort_ring::{PartitionCount, slot_of};
 use ringfort_store::{ApplyContext, Store};
 use std::hint::black_box;
@@ -13,7 +13,7 @@ use std::hint::black_box;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0, level: 1, database: 0 };
+const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0 };
 
 fn main() {
     resp();
@@ -117,11 +117,10 @@ fn store() {
 fn collections() {
     let keys = keys();
     let mut store = Store::new(0, 16_383);
-    let context = ApplyContext { level: level::NEWEST, ..CONTEXT };
     let mut reply = Vec::new();
     let mut apply = |command, args: &[&[u8]]| {
         reply.clear();
-        store.apply(&context, command, black_box(args), &mut ReplyWriter::new(&mut reply, Protocol::Resp2));
+        store.apply(&CONTEXT, command, black_box(args), &mut ReplyWriter::new(&mut reply, Protocol::Resp2));
     };
     for key in &keys {
         for element in 0..10 {

@@ -435,8 +435,8 @@ impl PartitionMachine {
 
     /// Executes a command, or begins to.
     fn execute(&mut self, op: &Op<'_>, seed: u64, steps: usize, reply: &mut Vec<u8>) -> Outcome {
-        let context =
-            ApplyContext { log_time_ms: self.log_time_ms, seed, level: self.level, database: op.database };
+        let context = ApplyContext { log_time_ms: self.log_time_ms, seed };
+        self.store.select(op.database);
         let parsed = CommandBody::decode(op.body).and_then(|body| {
             let args = body.args()?;
             Ok((body, args))
@@ -607,7 +607,7 @@ impl PartitionMachine {
         }
         put_bytes(&mut framed, &head);
         self.snapshot_head = Some(framed);
-        self.store.snapshot_begin(self.level);
+        self.store.snapshot_begin_at(self.level);
     }
 
     /// Appends about `bytes` more bytes of the snapshot; true at its end.
@@ -715,7 +715,7 @@ impl MachineRestorer {
         }
         let mut machine = PartitionMachine { level, ..PartitionMachine::new(self.slots.0, self.slots.1) };
         machine.decode_head(&self.head[head.clone()]).map_err(|e| e.to_string())?;
-        let mut store = Store::restorer(self.slots.0, self.slots.1, level);
+        let mut store = Store::restorer_at(self.slots.0, self.slots.1, level);
         store.set_limit(*machine.store.limit(), machine.log_time_ms);
         store.push(&self.head[head.end..]).map_err(|e| e.to_string())?;
         self.body = Some((machine, store));

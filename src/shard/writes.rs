@@ -150,7 +150,7 @@ impl Group {
             };
             self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(now.wall_ms | 1);
             let level = self.seats.level.max(self.machine.level());
-            let data = batch.builder.finish(level, log_time, self.seed);
+            let data = batch.builder.finish_at(level, log_time, self.seed);
             match self.raft.propose(data) {
                 Ok(index) => self.inflight.push_back(Inflight {
                     batch: batch.number,

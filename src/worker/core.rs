@@ -262,14 +262,24 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.peer_workers(node).max(1)
     }
 
+    /// A node of this version is reachable, and has so many workers.
+    pub fn peer_up(&mut self, node: NodeId, workers: u16) {
+        self.peer_up_at(node, workers, ringfort_wire::FEATURE_LEVEL);
+    }
+
     /// A node is reachable, has so many workers, and knows feature levels up to `level`.
-    pub fn peer_up(&mut self, node: NodeId, workers: u16, level: u16) {
+    pub fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16) {
         self.stir();
         self.ports.peer_up(node, workers, level);
     }
 
+    /// A node is not reachable any more.
+    pub fn peer_down(&mut self, node: &NodeId) {
+        self.peer_worker_down(node, 0);
+    }
+
     /// The link to a worker of a node broke: what was on its way may be lost.
-    pub fn peer_down(&mut self, node: &NodeId, worker: u16) {
+    pub fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
         self.stir();
         self.ports.forget_peer(node, worker);
         for group in self.groups.iter_mut() {
@@ -552,8 +562,13 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// What makes the log durable at a planned end.
-    pub fn take_last_sync(&mut self) -> SyncJob<D> {
+    pub fn last_sync(&mut self) -> SyncJob<D> {
         self.log.borrow_mut().last_sync_job()
+    }
+
+    /// [`WorkerCore::last_sync`] as version 0.1 offers it.
+    pub fn take_last_sync(&mut self) -> Option<SyncJob<D>> {
+        Some(self.last_sync())
     }
 
     /// The log thread is done with a job.

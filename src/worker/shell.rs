@@ -163,7 +163,7 @@ pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
     });
     ready();
     let result = tokio::task::LocalSet::new().block_on(&runtime, Rc::clone(&shell).main());
-    let last_sync = shell.core.borrow_mut().take_last_sync();
+    let last_sync = shell.core.borrow_mut().last_sync();
     let inbox = Arc::clone(&shell.inbox);
     drop(shell);
     drop(runtime);
@@ -438,7 +438,7 @@ impl Shell {
             if let Ok((stream, ack)) = connected {
                 failpoint::pass(Point::PeerConnected);
                 wait = RECONNECT.0;
-                self.core.borrow_mut().peer_up(key.0.clone(), ack.workers, ack.feature_level);
+                self.core.borrow_mut().peer_up_at(key.0.clone(), ack.workers, ack.feature_level);
                 self.inbox.wake.notify_one();
                 for worker in 1..ack.workers {
                     if !self.peers.borrow().contains_key(&(key.0.clone(), worker)) {
@@ -457,7 +457,7 @@ impl Shell {
                 *link.stream.borrow_mut() = None;
                 link.unsent.borrow_mut().clear();
                 tracing::debug!(peer = %key.0, worker = key.1, "link to peer is lost");
-                self.core.borrow_mut().peer_down(&key.0, key.1);
+                self.core.borrow_mut().peer_worker_down(&key.0, key.1);
                 self.inbox.wake.notify_one();
             }
             tokio::time::sleep(wait).await;
@@ -613,7 +613,7 @@ impl Shell {
             tracing::warn!(%error, "a proxy's link is dropped");
             return;
         }
-        let id = self.core.borrow_mut().link_open(level);
+        let id = self.core.borrow_mut().link_open_at(level);
         let connection = Rc::new(Connection { stream, is_broken: Cell::new(false), wake: Notify::new() });
         self.links.borrow_mut().insert(id, Rc::clone(&connection));
         let mut buffer = vec![0; READ_BYTES];

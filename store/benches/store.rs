@@ -174,7 +174,7 @@ fn rest(c: &mut Criterion) {
     let parts = snapshot(&mut node);
     group.bench_function("restore", |b| {
         b.iter(|| {
-            let mut restorer = Store::restorer(0, SLOTS - 1, 1);
+            let mut restorer = Store::restorer_at(0, SLOTS - 1, 1);
             parts.iter().for_each(|part| restorer.push(part).expect("it is a snapshot"));
             restorer.finish().expect("it is a whole snapshot")
         });
@@ -184,7 +184,7 @@ fn rest(c: &mut Criterion) {
 
 fn snapshot(node: &mut Node) -> Vec<Vec<u8>> {
     let store = &mut node.stores[0];
-    store.snapshot_begin(1);
+    store.snapshot_begin_at(1);
     let mut parts = Vec::new();
     loop {
         let mut part = Vec::new();

@@ -16,8 +16,7 @@ use ringfort_resp::{Command, Protocol, ReplyWriter, level};
 use ringfort_store::{ApplyContext, Store};
 use rustix::time::{ClockId, clock_gettime};
 
-const CONTEXT: ApplyContext =
-    ApplyContext { log_time_ms: 1_700_000_000_000, seed: 1, level: level::NEWEST, database: 0 };
+const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 1 };
 /// Bytes of a snapshot, and steps of freeing, that a worker takes in one go.
 const SLICE: (usize, usize) = (64 << 10, 8);
 /// Members that one command adds when the set is filled.
@@ -88,7 +87,7 @@ fn set(count: usize) {
     println!("a set of {count}: {:.1} bytes a member", (rss() - empty) as f64 / count as f64);
     let snapshot = |store: &mut Store| {
         let mut bytes = Vec::with_capacity(2 * SLICE.0);
-        store.snapshot_begin(level::NEWEST);
+        store.snapshot_begin_at(level::NEWEST);
         slices(store, "snapshot", |store| {
             bytes.clear();
             store.snapshot_next(SLICE.0, &mut bytes)

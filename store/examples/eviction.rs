@@ -333,7 +333,7 @@ impl Cache for Stored {
             self.store.evict(victim.name(), victim.version);
             self.evictor.forget(victim.hash);
         }
-        let context = ApplyContext { log_time_ms: now_ms, seed: 0, level: 1, database: 0 };
+        let context = ApplyContext { log_time_ms: now_ms, seed: 0 };
         let reply = &mut ReplyWriter::new(&mut self.reply, Protocol::Resp2);
         self.store.apply(&context, Command::Set, &[key, &VALUE], reply);
         false

@@ -26,10 +26,6 @@ pub struct ApplyContext {
     /// The operation's random number, which no other one has: for commands whose result is random, and the version of what it
     /// changes.
     pub seed: u64,
-    /// Its [feature level](ringfort_resp::level): what was answered at a level is answered at it for ever.
-    pub level: u16,
-    /// The database that the client has selected, below [`DATABASES`](crate::DATABASES).
-    pub database: u8,
 }
 
 /// How a read is executed.
@@ -68,6 +64,12 @@ impl ExpiredKey {
 }
 
 impl Store {
+    /// Chooses the database of the commands that are applied from now on, below [`DATABASES`](crate::DATABASES); at first it is 0.
+    #[inline]
+    pub fn select(&mut self, database: u8) {
+        self.database = database;
+    }
+
     /// Executes a committed command: the one deterministic way to change the keyspace.
     ///
     /// `args` exclude the command's name. Exactly one reply is written; a command that is refused changes nothing. A
@@ -97,7 +99,7 @@ impl Store {
     ) -> Option<Task> {
         self.steps = steps;
         self.usage.log_time_ms = ctx.log_time_ms;
-        (self.database, self.stamp) = (ctx.database, ctx.seed);
+        self.stamp = ctx.seed;
         self.changes.cause = Cause::Command(command);
         if !self.garbage.is_empty() {
             let bytes: usize = args.iter().map(|arg| arg.len()).sum();
@@ -235,7 +237,7 @@ impl Store {
     ) -> Begun {
         let mut is_use = commands::is_use(command);
         loop {
-            let mut reader = Reader::new(self, ctx.database, ctx.log_time_ms, is_use)
+            let mut reader = Reader::new(self, self.database, ctx.log_time_ms, is_use)
                 .with_seed(ctx.seed)
                 .in_turns(self.steps);
             commands::read(&mut reader, command, args, reply)?;

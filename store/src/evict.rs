@@ -98,7 +98,8 @@ impl Store {
     /// Removes a key when its record has this version; returns whether it did.
     ///
     /// The condition lets a write that was committed in between win.
-    pub fn evict(&mut self, name: Name<'_>, version: u64) -> bool {
+    pub fn evict<'a>(&mut self, name: impl Into<Name<'a>>, version: u64) -> bool {
+        let name = name.into();
         let Ok(place) = self.locate(name) else { return false };
         self.find(place, name.key).is_some_and(|record| record.version() == version)
             && self.remove_as(Event::Evicted, place, name.key)

@@ -214,7 +214,8 @@ impl Store {
     /// Removes a key when its expiry is exactly `expires_at_ms`; returns whether it did.
     ///
     /// The condition lets a SET, EXPIRE or PERSIST that was committed in between win.
-    pub fn expire(&mut self, name: Name<'_>, expires_at_ms: u64) -> bool {
+    pub fn expire<'a>(&mut self, name: impl Into<Name<'a>>, expires_at_ms: u64) -> bool {
+        let name = name.into();
         let Ok(place) = self.locate(name) else { return false };
         let is_same = self.find(place, name.key).is_some_and(|r| r.expires_at_ms() == Some(expires_at_ms));
         is_same && self.remove_as(Event::Expired, place, name.key)
@@ -235,8 +236,8 @@ impl Store {
     }
 
     /// Where a key's record would stand; `None` when its slot is of another partition.
-    pub fn spot(&self, name: Name<'_>) -> Option<Spot> {
-        self.locate(name).ok().map(Spot)
+    pub fn spot<'a>(&self, name: impl Into<Name<'a>>) -> Option<Spot> {
+        self.locate(name.into()).ok().map(Spot)
     }
 
     /// Has the processor fetch one thing on the way to a key's record. Changes nothing.

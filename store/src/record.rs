@@ -190,6 +190,12 @@ struct Header {
     value_start: usize,
 }
 
+impl<'a, K: AsRef<[u8]> + ?Sized> From<&'a K> for Name<'a> {
+    fn from(key: &'a K) -> Self {
+        Self::of_first(key.as_ref())
+    }
+}
+
 impl<'a> Name<'a> {
     /// A key of database 0.
     pub fn of_first(key: &'a [u8]) -> Self {

@@ -1,5 +1,7 @@
 //! Snapshot bytes -> store. The format is described in `snapshot.rs`.
 
+use ringfort_resp::level;
+
 use crate::{
     DATABASES, KEY_BYTES_MAX, MemoryLimit, Name, Store, VALUE_BYTES_MAX,
     keyspace::Place,
@@ -67,6 +69,8 @@ pub enum RestoreError {
 pub struct Restorer {
     store: Store,
     version: u8,
+    /// The oldest one that the head may state in its place.
+    version_min: u8,
     state: State,
     /// A large collection that is being built, and its slot.
     parts: Option<(u16, Box<PartsReader>)>,
@@ -85,14 +89,23 @@ enum State {
 }
 
 impl Store {
-    /// Makes a restorer of a snapshot of the slots `first..=last`, which has the form of a feature level.
+    /// Makes a restorer of a snapshot of the slots `first..=last`, of any version.
     ///
     /// # Panics
     /// When `first..=last` is no range of slots.
-    pub fn restorer(first: u16, last: u16, level: u16) -> Restorer {
+    pub fn restorer(first: u16, last: u16) -> Restorer {
+        Restorer { version_min: version(level::FIRST), ..Self::restorer_at(first, last, level::NEWEST) }
+    }
+
+    /// The same of one that has the form of a feature level.
+    ///
+    /// # Panics
+    /// When `first..=last` is no range of slots.
+    pub fn restorer_at(first: u16, last: u16, level: u16) -> Restorer {
         Restorer {
             store: Self::new(first, last),
             version: version(level),
+            version_min: version(level),
             state: State::Head,
             parts: None,
             rest: Vec::new(),
@@ -170,8 +183,9 @@ impl Restorer {
 
     fn head(&mut self, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
         match bytes.first() {
-            Some(&version) if version != self.version => return Err(RestoreError::Version(version)),
-            _ => {}
+            Some(&version) if (self.version_min..=self.version).contains(&version) => self.version = version,
+            Some(&version) => return Err(RestoreError::Version(version)),
+            None => {}
         }
         let Some(head) = bytes.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
         let first = u16::from_le_bytes([head[1], head[2]]);
@@ -322,7 +336,7 @@ mod tests {
         }
         add_lists(&mut session.store, [&b"l"[..], b"{t}l"], &[b"first", b"10", b"first"]);
         let mut bytes = Vec::new();
-        session.store.snapshot_begin(3);
+        session.store.snapshot_begin_at(3);
         assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
         (bytes, session.store.digest())
     }
@@ -376,7 +390,7 @@ mod tests {
     }
 
     fn restore(bytes: &[u8]) -> Result<Store, RestoreError> {
-        let mut restorer = Store::restorer(0, LAST, 3);
+        let mut restorer = Store::restorer_at(0, LAST, 3);
         restorer.push(bytes)?;
         restorer.finish()
     }
@@ -385,7 +399,7 @@ mod tests {
     fn restores_from_pieces_of_any_size() {
         let (bytes, digest) = sample();
         for size in 1..=bytes.len() {
-            let mut restorer = Store::restorer(0, LAST, 3);
+            let mut restorer = Store::restorer_at(0, LAST, 3);
             for piece in bytes.chunks(size) {
                 restorer.push(piece).unwrap();
             }
@@ -485,23 +499,23 @@ mod tests {
         session.script("SET a 1 -> +OK");
         let [old, new] = [2, 3].map(|level| {
             let mut bytes = Vec::new();
-            session.store.snapshot_begin(level);
+            session.store.snapshot_begin_at(level);
             assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
             bytes
         });
         assert_eq!((old[0], new[0], &old[1..]), (1, 2, &new[1..]));
         for (bytes, level, version) in [(&old, 3, 1), (&new, 2, 2)] {
-            let mut restorer = Store::restorer(0, LAST, level);
+            let mut restorer = Store::restorer_at(0, LAST, level);
             assert_eq!(restorer.push(bytes), Err(RestoreError::Version(version)));
         }
-        let mut restorer = Store::restorer(0, LAST, 1);
+        let mut restorer = Store::restorer_at(0, LAST, 1);
         restorer.push(&old).unwrap();
         assert_eq!(restorer.finish().unwrap().digest(), session.store.digest());
     }
 
     #[test]
     fn a_failed_restorer_stays_failed() {
-        let mut restorer = Store::restorer(0, LAST, 3);
+        let mut restorer = Store::restorer_at(0, LAST, 3);
         assert_eq!(restorer.push(&[9]), Err(RestoreError::Version(9)));
         assert_eq!(restorer.push(&sample().0), Err(RestoreError::Failed));
         assert_eq!(restorer.finish().err(), Some(RestoreError::Failed));
@@ -509,7 +523,7 @@ mod tests {
 
     #[test]
     fn claimed_lengths_allocate_almost_nothing() {
-        let mut restorer = Store::restorer(0, LAST, 3);
+        let mut restorer = Store::restorer_at(0, LAST, 3);
         let claims = [2, 0, 0, 0xff, 0x3f, 7, 0, 0xff, 0xff, 0xff, 0xff, 0, 0xff, 0xff, 0, 0, 0, 2];
         restorer.push(&claims).unwrap();
         for _ in 0..100 {

@@ -94,10 +94,15 @@ enum Part {
 }
 
 impl Store {
-    /// Begins a snapshot of the current state, in the form of a feature level; one that is running is aborted.
+    /// Begins a snapshot of the current state; one that is running is aborted.
+    pub fn snapshot_begin(&mut self) {
+        self.snapshot_begin_at(level::NEWEST);
+    }
+
+    /// The same in the form of a feature level.
     ///
     /// Below [`level::COLLECTIONS`] there are no collections and no databases but 0: no entry of such a level makes any.
-    pub fn snapshot_begin(&mut self, level: u16) {
+    pub fn snapshot_begin_at(&mut self, level: u16) {
         self.snapshot_abort();
         self.snapshot = Some(Snapshot::new(self.first_slot(), self.last_slot(), level));
     }
@@ -309,7 +314,7 @@ mod tests {
     use crate::{Store, commands::testing::Session};
 
     fn restore(bytes: &[u8]) -> Store {
-        let mut restorer = Store::restorer(0, 16383, 3);
+        let mut restorer = Store::restorer_at(0, 16383, 3);
         restorer.push(bytes).unwrap();
         let store = restorer.finish().unwrap();
         store.check_invariants();
@@ -323,7 +328,7 @@ mod tests {
             session.run(&format!("SET {i} v"));
         }
         let digest = session.store.digest();
-        session.store.snapshot_begin(3);
+        session.store.snapshot_begin_at(3);
         session.run("SET 1 w");
         session.run("FLUSHALL");
         let snapshot = session.store.snapshot.as_ref().unwrap();
@@ -347,7 +352,7 @@ mod tests {
         for i in 0..500 {
             session.run(&format!("SET {i} 0123456789"));
         }
-        session.store.snapshot_begin(3);
+        session.store.snapshot_begin_at(3);
         let mut bytes = vec![];
         let mut parts = 0;
         loop {
@@ -375,7 +380,7 @@ mod tests {
         }
         let bytes = [&mut one, &mut two].map(|session| {
             let mut bytes = Vec::new();
-            session.store.snapshot_begin(3);
+            session.store.snapshot_begin_at(3);
             assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
             bytes
         });
@@ -391,7 +396,7 @@ mod tests {
             session.run(&format!("SET {{t}}long{i} v"));
         }
         let mut bytes = Vec::new();
-        session.store.snapshot_begin(3);
+        session.store.snapshot_begin_at(3);
         assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
         let (keys, logical_bytes) = (session.store.len() as u64, session.store.logical_bytes());
         assert_eq!(bytes.len() as u64, 5 + 6 + crate::snapshot_bytes(keys, logical_bytes) + 18);
@@ -401,15 +406,15 @@ mod tests {
     fn abort_and_begin_again() {
         let mut session = Session::new();
         session.script("MSET a 1 b 2 -> +OK");
-        session.store.snapshot_begin(3);
+        session.store.snapshot_begin_at(3);
         let mut bytes = Vec::new();
         assert!(!session.store.snapshot_next(1, &mut bytes));
         session.run("FLUSHALL");
         session.store.snapshot_abort();
         assert!(!session.store.is_snapshot_running());
         session.script("SET c 3 -> +OK");
-        session.store.snapshot_begin(3);
-        session.store.snapshot_begin(3);
+        session.store.snapshot_begin_at(3);
+        session.store.snapshot_begin_at(3);
         bytes.clear();
         assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
         assert_eq!(restore(&bytes).keys_in_slot(7365, 9), [b"c"]);

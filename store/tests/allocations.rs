@@ -4,7 +4,7 @@ use allocation_counter::measure;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ApplyContext, MemoryLimit, Policy, Store};
 
-const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0, level: 1, database: 0 };
+const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0 };
 const KEYS: usize = 20_000;
 
 struct Client {

@@ -106,7 +106,7 @@ impl World {
     }
 
     fn apply(&mut self, command: Command, args: &[&[u8]]) -> Vec<u8> {
-        let ctx = ApplyContext { log_time_ms: self.now_ms, seed: 7, level: LEVEL, database: 0 };
+        let ctx = ApplyContext { log_time_ms: self.now_ms, seed: 7 };
         let [reply, twin] = [&mut self.store, &mut self.twin].map(|store| {
             let mut out = Vec::new();
             store.apply(&ctx, command, args, &mut ReplyWriter::new(&mut out, Protocol::Resp3));
@@ -256,7 +256,7 @@ impl World {
     }
 
     fn snapshot_begin(&mut self) {
-        self.store.snapshot_begin(LEVEL);
+        self.store.snapshot_begin_at(LEVEL);
         self.running = Some(Running {
             model: self.model.clone(),
             now_ms: self.now_ms,
@@ -277,7 +277,7 @@ impl World {
             return;
         }
         let running = self.running.take().expect("a snapshot was running");
-        let mut restorer = Store::restorer(FIRST, LAST, LEVEL);
+        let mut restorer = Store::restorer_at(FIRST, LAST, LEVEL);
         for piece in running.bytes.chunks(bytes.max(1)) {
             restorer.push(piece).expect("what was written can be read");
         }
@@ -370,7 +370,7 @@ proptest! {
         if head {
             bytes.splice(0..0, [1, 0x00, 0x10, 0x3f, 0x10]);
         }
-        let mut restorer = Store::restorer(FIRST, LAST, LEVEL);
+        let mut restorer = Store::restorer_at(FIRST, LAST, LEVEL);
         for piece in bytes.chunks(7) {
             let _ = restorer.push(piece);
         }

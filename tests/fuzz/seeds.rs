@@ -162,7 +162,7 @@ fn entry() -> Vec<u8> {
     push(OpKind::Expire, 0, 0, b"12345678{24}1");
     push(OpKind::Evict, 0, 0, b"12345678{24}1");
     push(OpKind::Limit, 0, 0, &ringfort_store::MemoryLimit::default().encode());
-    builder.finish(1, 1_700_000_000_000, 7)
+    builder.finish_at(1, 1_700_000_000_000, 7)
 }
 
 /// Entries as the target `machine` reads them: time, one operation, its kind, the command and its arguments.
@@ -191,7 +191,7 @@ fn machine() -> Vec<(&'static str, Vec<u8>)> {
     meta.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &write });
     vec![
         ("entry", with(&[0xff], &entry())),
-        ("meta", with(&[0xff], &meta.finish(1, 1, 2))),
+        ("meta", with(&[0xff], &meta.finish_at(1, 1, 2))),
         ("script", with(&[0], &script())),
     ]
 }

@@ -22,8 +22,13 @@ pub(super) const LEVEL_TOO_LOW: &[u8] =
     b"-ERR this command is not supported by the feature level of the cluster\r\n";
 
 impl<D: Disk> WorkerCore<D> {
+    /// The link of a proxy of this version opened.
+    pub fn link_open(&mut self) -> u64 {
+        self.link_open_at(ringfort_wire::FEATURE_LEVEL)
+    }
+
     /// The link of a proxy opened that knows feature levels up to `level`.
-    pub fn link_open(&mut self, level: u16) -> u64 {
+    pub fn link_open_at(&mut self, level: u16) -> u64 {
         self.ports.links.insert(Link { level, ..Link::default() })
     }
 

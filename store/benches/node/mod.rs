@@ -7,8 +7,7 @@ use ringfort_ring::{SLOTS, slot_of};
 use ringfort_store::{ApplyContext, Name, Reach, Store};
 
 pub(crate) const VALUE: [u8; 32] = [b'v'; 32];
-pub(crate) const CONTEXT: ApplyContext =
-    ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0, level: 1, database: 0 };
+pub(crate) const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0 };
 
 /// Stores that divide all slots evenly.
 pub(crate) struct Node {

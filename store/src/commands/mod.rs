@@ -232,8 +232,7 @@ pub(super) mod testing {
     pub(crate) const START_MS: u64 = 1_700_000_000_000;
 
     /// What every test passes but for the time.
-    pub(crate) const CONTEXT: ApplyContext =
-        ApplyContext { log_time_ms: START_MS, seed: 0, level: 4, database: 0 };
+    pub(crate) const CONTEXT: ApplyContext = ApplyContext { log_time_ms: START_MS, seed: 0 };
 
     /// Applies a command without the checks of [`Session::run`], which would take long with many keys or elements.
     pub(crate) fn apply(store: &mut Store, command: Command, args: &[&[u8]]) {
@@ -264,7 +263,7 @@ pub(super) mod testing {
         pub(crate) fn run_args(&mut self, command: Command, args: &[&[u8]]) -> Vec<u8> {
             let mut out = Vec::new();
             self.seed += 1;
-            let ctx = ApplyContext { log_time_ms: self.now_ms, seed: self.seed, ..CONTEXT };
+            let ctx = ApplyContext { log_time_ms: self.now_ms, seed: self.seed };
             self.store.apply(&ctx, command, args, &mut ReplyWriter::new(&mut out, self.protocol));
             self.store.check_invariants();
             out

@@ -123,7 +123,7 @@ impl Ours {
             reply.error(&error);
         } else if spec.is_write || is_applied {
             self.applied += 1;
-            let ctx = ApplyContext { log_time_ms: self.now_ms, seed: self.applied, level: 4, database: 0 };
+            let ctx = ApplyContext { log_time_ms: self.now_ms, seed: self.applied };
             self.store.apply(&ctx, spec.command, &args, &mut reply);
             let mut other = Vec::new();
             let mut reply = ReplyWriter::new(&mut other, self.protocol);

@@ -295,7 +295,7 @@ impl World {
                 let id = self.nodes[other].id.clone();
                 for worker in 0..self.nodes[to].workers.len() {
                     if let Some(core) = &mut self.nodes[to].workers[worker].core {
-                        core.peer_down(&id, 0);
+                        core.peer_worker_down(&id, 0);
                         self.want_turn(to, worker);
                     }
                 }
@@ -367,7 +367,7 @@ impl World {
                     let (id, level) = (self.nodes[there].id.clone(), self.nodes[there].level);
                     for w in &mut self.nodes[here].workers {
                         if let Some(core) = &mut w.core {
-                            core.peer_up(id.clone(), workers, level);
+                            core.peer_up_at(id.clone(), workers, level);
                         }
                     }
                 }
@@ -376,7 +376,7 @@ impl World {
                 let (proxy, now) = (a - self.nodes.len(), self.now);
                 let level = self.proxies[proxy].level;
                 let core = self.nodes[b].workers[usize::from(worker)].core.as_mut();
-                self.conns[conn].number = core.map_or(0, |core| core.link_open(level));
+                self.conns[conn].number = core.map_or(0, |core| core.link_open_at(level));
                 if let Some(link) = self.link_of(proxy, b, worker) {
                     self.proxies[proxy].core.link_up(link, workers, now);
                 }
