@@ -22,7 +22,9 @@ fn check_while(
         _ => Ok(()),
     });
     disturb(cluster);
-    checking.join().expect("the check ends").expect("the check can run")
+    let report = checking.join().expect("the check ends").expect("the check can run");
+    assert!(report.left_out.is_empty(), "not checked: {:?}", report.left_out);
+    report
 }
 
 /// Entries applied on the first node: grows with the load.

@@ -320,6 +320,8 @@ fn judge_reply<'a>(shared: &mut Shared, operation: &Operation, reply: Option<Rep
         (false, _) => true,
         (true, Kind::Register) => reply == Reply::Simple(b"OK"),
         (true, Kind::Counter | Kind::List | Kind::Set | Kind::Hash) => matches!(reply, Reply::Integer(_)),
+        (true, Kind::Queue) => matches!(reply, Reply::Integer(_) | Reply::Bulk(_) | Reply::Null),
+        (true, Kind::Leaderboard) => matches!(reply, Reply::Integer(_) | Reply::Bulk(_)),
         (true, Kind::Mixed) => !matches!(reply, Reply::Array(_) | Reply::Other),
     };
     if is_expected {

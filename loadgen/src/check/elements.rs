@@ -1,4 +1,5 @@
-//! A set or a hash, element by element: SADD, SREM and SMEMBERS; HSET, HDEL, HINCRBY and HGETALL.
+//! A set, hash or leaderboard, element by element: SADD, SREM and SMEMBERS; HSET, HDEL, HINCRBY and HGETALL; ZADD, ZREM,
+//! ZINCRBY and ZRANGE.
 
 use ringfort_resp::reply::array_elements;
 
@@ -12,10 +13,14 @@ const WRITES_MAX: u64 = 1024;
 const OWN_ELEMENTS: usize = 4;
 /// Values of HSET are so far apart that increments of one never give another.
 const STEP: u64 = 1_000_000;
+/// What follows the members' names in a large leaderboard: too much for a sorted set's compact form.
+const PADDING_BYTES: usize = 64;
+/// One leaderboard of so many is large.
+const LARGE_ONE_OF: u32 = 3;
 /// Not known to be done yet.
 const NEVER: Time = Time::MAX;
 
-/// The history of one set or hash.
+/// The history of one set, hash or leaderboard.
 ///
 /// Each element is written by one client alone, one write after the other; when nobody knows what became of one, it was
 /// the element's last. So what an element holds is known exactly, but for its last write, and:
@@ -34,10 +39,14 @@ const NEVER: Time = Time::MAX;
 ///   invoked, and now. Otherwise the read is **stale** if it ever was so (at the last read: the write is **lost**), and if it
 ///   never was, a write took effect twice or although it was refused (**duplicated**).
 /// - An element shown more than once in a reply is **duplicated**; one that nobody sent means that what was there is **lost**.
+///
+/// A leaderboard is judged as a hash whose values are the scores. A read that does not have its members in the order of their
+/// scores, then names, is **stale**.
 #[derive(Debug)]
 pub(super) struct Elements {
     object: u32,
     kind: Kind,
+    padding: String,
     elements: Vec<Element>,
     writes: u64,
     rng: Rng,
@@ -45,7 +54,7 @@ pub(super) struct Elements {
     tally: Tally,
 }
 
-/// What an element holds: the number of a hash's field, 0 for a member of a set; `None`: it is not there.
+/// What an element holds: the number of a hash's field, a score, 0 for a member of a set; `None`: it is not there.
 type State = Option<u64>;
 
 #[derive(Debug)]
@@ -78,11 +87,11 @@ struct Step {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Change {
-    /// SADD, or HSET of a value.
+    /// SADD, HSET of a value, or ZADD of a score.
     Put(u64),
-    /// SREM, or HDEL.
+    /// SREM, HDEL or ZREM.
     Remove,
-    /// HINCRBY by 1.
+    /// HINCRBY or ZINCRBY by 1.
     Increment,
 }
 
@@ -91,6 +100,9 @@ impl Change {
         match (self, kind) {
             (Self::Put(_), Kind::Set) => "SADD",
             (Self::Remove, Kind::Set) => "SREM",
+            (Self::Put(_), Kind::Leaderboard) => "ZADD",
+            (Self::Remove, Kind::Leaderboard) => "ZREM",
+            (Self::Increment, Kind::Leaderboard) => "ZINCRBY",
             (Self::Put(_), _) => "HSET",
             (Self::Remove, _) => "HDEL",
             (Self::Increment, _) => "HINCRBY",
@@ -126,9 +138,11 @@ impl Element {
 
 impl Elements {
     pub(super) fn new(object: u32, kind: Kind) -> Self {
+        let is_large = kind == Kind::Leaderboard && object.is_multiple_of(LARGE_ONE_OF);
         Self {
             object,
             kind,
+            padding: ".".repeat(if is_large { PADDING_BYTES } else { 0 }),
             elements: Vec::new(),
             writes: 0,
             rng: Rng::new(u64::from(object), 3),
@@ -151,23 +165,24 @@ impl Elements {
         let number = self.choose(client);
         let element = &self.elements[number];
         // Only a new field counts from 0: one that did so again would hold what it held before.
-        let may_count = self.kind == Kind::Hash && (element.state().is_some() || element.steps.len() == 1);
+        let may_count = self.kind != Kind::Set && (element.state().is_some() || element.steps.len() == 1);
         let change = match self.rng.below(8) {
             0..3 => Change::Remove,
             3..6 if may_count => Change::Increment,
-            _ if self.kind == Kind::Hash => Change::Put(self.writes * STEP),
+            _ if self.kind != Kind::Set => Change::Put(self.writes * STEP),
             _ => Change::Put(0),
         };
         self.begin(number, change);
-        let name = encode_name(self.object, number);
+        let name = encode_name(self.object, number) + &self.padding;
         let mut words = vec![change.name(self.kind).as_bytes(), key.as_bytes(), name.as_bytes()];
         let value = match change {
-            Change::Put(value) if self.kind == Kind::Hash => value.to_string(),
+            Change::Put(value) if self.kind != Kind::Set => value.to_string(),
             Change::Increment => "1".to_owned(),
             Change::Put(_) | Change::Remove => String::new(),
         };
         if !value.is_empty() {
-            words.push(value.as_bytes());
+            // A score stands before its member.
+            words.insert(if self.kind == Kind::Leaderboard { 2 } else { 3 }, value.as_bytes());
         }
         crate::encode::command(out, &words);
         number as u32
@@ -210,6 +225,7 @@ impl Elements {
                 element.steps.pop();
                 return None;
             }
+            Outcome::Done(Reply::Bulk(score)) => std::str::from_utf8(score).ok().and_then(decode_number),
             Outcome::Done(reply) => reply.integer(),
         };
         let step = element.steps.last_mut()?;
@@ -231,7 +247,7 @@ impl Elements {
 
     /// Whether a read shows that something acknowledged is gone.
     pub(super) fn lacks_something(&self, reply: Reply<'_>, batch: u64, invoked: Time) -> bool {
-        let Ok(states) = self.decode(reply) else { return true };
+        let Ok(View { states, .. }) = self.decode(reply) else { return true };
         let mut pairs = self.elements.iter().zip(states);
         pairs.any(|(element, seen)| {
             element.life != Life::Spoilt && element.explain(seen, batch, invoked) == Err(true)
@@ -244,8 +260,8 @@ impl Elements {
         (batch, invoked, now): (u64, Time, Time),
         phase: Phase,
     ) -> Option<String> {
-        let states = match self.decode(reply) {
-            Ok(states) => states,
+        let View { states, misplaced } = match self.decode(reply) {
+            Ok(view) => view,
             Err(Garbled::Repeated(text)) => {
                 self.tally.duplicated += 1;
                 return Some(format!("{text} is there more than once"));
@@ -255,7 +271,10 @@ impl Elements {
                 return Some(format!("holds {text:?}, which nobody sent"));
             }
         };
-        let mut complaint = None;
+        self.tally.stale += u64::from(misplaced.is_some());
+        let mut complaint = misplaced.map(|number| {
+            format!("{} is ranked behind a member that it should precede", encode_name(self.object, number))
+        });
         let mut outdated = 0;
         for (number, seen) in states.into_iter().enumerate() {
             let element = &mut self.elements[number];
@@ -299,32 +318,53 @@ impl Elements {
         Tally { lost: self.tally.lost + self.missing_at_end, ..self.tally }
     }
 
-    /// What the reply to SMEMBERS or HGETALL says of each element.
-    fn decode(&self, reply: Reply<'_>) -> Result<Vec<State>, Garbled> {
+    /// What the reply to SMEMBERS, HGETALL or ZRANGE says.
+    fn decode(&self, reply: Reply<'_>) -> Result<View, Garbled> {
         let Reply::Array(frame) = reply else { return Err(Garbled::Foreign(format!("{reply:?}"))) };
         let mut states = vec![None; self.elements.len()];
         let words = array_elements(frame).unwrap_or_default();
-        let width = if self.kind == Kind::Hash { 2 } else { 1 };
+        let width = if self.kind == Kind::Set { 1 } else { 2 };
+        let (mut ahead, mut misplaced) = ((None, ""), None);
         for words in words.chunks(width) {
             let name = text(words[0]).unwrap_or("what is no text");
             let value = match words {
-                [_, value] => text(value).and_then(|value| value.parse().ok()),
+                [_, value] => text(value).and_then(decode_number),
                 _ => (self.kind == Kind::Set).then_some(0),
             };
-            let state = decode_name(name).filter(|&(object, _)| object == self.object);
-            let state = state.and_then(|(_, number)| states.get_mut(number));
+            let own = name.strip_suffix(&self.padding).and_then(decode_name);
+            let number = own.filter(|&(object, _)| object == self.object).map(|(_, number)| number);
+            if self.kind == Kind::Leaderboard && (value, name) < ahead {
+                misplaced = number;
+            }
+            ahead = (value, name);
+            let state = number.and_then(|number| states.get_mut(number));
             match (state, value) {
                 (Some(Some(_)), _) => return Err(Garbled::Repeated(name.to_owned())),
                 (Some(state), Some(_)) => *state = value,
                 _ => return Err(Garbled::Foreign(name.to_owned())),
             }
         }
-        Ok(states)
+        Ok(View { states, misplaced })
     }
 }
 
+/// What a read shows.
+#[derive(Debug)]
+struct View {
+    /// By element.
+    states: Vec<State>,
+    /// A member of a leaderboard that is not at the rank of its score.
+    misplaced: Option<usize>,
+}
+
+/// A whole number; a server may write a score with an exponent.
+fn decode_number(text: &str) -> Option<u64> {
+    let number: f64 = text.parse().ok()?;
+    (number >= 0.0 && number.fract() == 0.0).then_some(number as u64)
+}
+
 /// The text of a bulk string.
-fn text(frame: &[u8]) -> Option<&str> {
+pub(super) fn text(frame: &[u8]) -> Option<&str> {
     match reply::parse(frame) {
         Ok(Some((Reply::Bulk(text), _))) => std::str::from_utf8(text).ok(),
         _ => None,
@@ -346,12 +386,12 @@ fn describe(kind: Kind, state: State) -> String {
     }
 }
 
-/// Members and fields bear the number of their key, so that no other key's are taken for them.
-fn encode_name(object: u32, number: usize) -> String {
+/// Members, fields and jobs bear the number of their key, so that no other key's are taken for them.
+pub(super) fn encode_name(object: u32, number: usize) -> String {
     format!("{object:05x}:{number}")
 }
 
-fn decode_name(name: &str) -> Option<(u32, usize)> {
+pub(super) fn decode_name(name: &str) -> Option<(u32, usize)> {
     let (object, number) = name.split_once(':')?;
     Some((u32::from_str_radix(object, 16).ok()?, number.parse().ok()?))
 }
@@ -503,6 +543,28 @@ mod tests {
         for (batch, stale) in [(4, 0), (5, 1)] {
             elements.end_read(Reply::Array(b"*0\r\n"), (batch, 50, 101), Phase::Run);
             assert_eq!(elements.tally().stale, stale);
+        }
+    }
+
+    #[test]
+    fn a_leaderboard_must_be_in_the_order_of_scores_then_names() {
+        for (reply, tally) in [
+            ("00001:1 9 00001:2 9 00001:0 10", CLEAN),
+            ("00001:1 9 00001:2 9 00001:0 1e+1", CLEAN),
+            ("00001:0 10 00001:1 9 00001:2 9", STALE),
+            ("00001:2 9 00001:1 9 00001:0 10", STALE),
+            ("00001:1 9 00001:2 9 00001:0 10.5", LOST),
+        ] {
+            let mut elements = Elements::new(1, Kind::Leaderboard);
+            for score in [10, 9, 9] {
+                let number = elements.choose(0);
+                elements.begin(number, Change::Put(score));
+                elements.end_write(number as u32, 1, &Outcome::Done(Reply::Integer(1)), 1);
+            }
+            let mut frame = Vec::new();
+            crate::encode::command(&mut frame, &reply.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            let complaint = elements.end_read(Reply::Array(&frame), (2, 2, 2), Phase::Final);
+            assert_eq!((elements.tally(), complaint.is_none()), (tally, tally == CLEAN), "{reply}");
         }
     }
 

@@ -6,6 +6,7 @@ use super::counter::Counter;
 use super::elements::Elements;
 use super::list::{self, List};
 use super::mixed::Mixed;
+use super::queue::{Call, Queue};
 use super::register::Register;
 use crate::reply::Reply;
 
@@ -32,16 +33,23 @@ pub enum Kind {
     Set,
     /// HSET, HDEL and HINCRBY of fields that one client each writes.
     Hash,
+    /// RPUSH of jobs that are each sent once, and LPOP.
+    Queue,
+    /// ZADD, ZREM and ZINCRBY of members that one client each writes.
+    Leaderboard,
 }
 
 impl Kind {
-    /// The command that reads all of such a key.
-    pub(super) fn read_command(self) -> &'static [u8] {
-        match self {
-            Self::Register | Self::Counter | Self::List | Self::Mixed => b"GET",
-            Self::Set => b"SMEMBERS",
-            Self::Hash => b"HGETALL",
-        }
+    /// Appends the command that reads all of such a key.
+    fn encode_read(self, key: &[u8], out: &mut Vec<u8>) {
+        let words: &[&[u8]] = match self {
+            Self::Register | Self::Counter | Self::List | Self::Mixed => &[b"GET", key],
+            Self::Set => &[b"SMEMBERS", key],
+            Self::Hash => &[b"HGETALL", key],
+            Self::Queue => &[b"LRANGE", key, b"0", b"-1"],
+            Self::Leaderboard => &[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"],
+        };
+        crate::encode::command(out, words);
     }
 }
 
@@ -142,6 +150,7 @@ enum Judge {
     List(List),
     Mixed(Mixed),
     Elements(Elements),
+    Queue(Queue),
 }
 
 /// The histories of all keys of a run.
@@ -165,7 +174,8 @@ impl History {
             Kind::Counter => Judge::Counter(Counter::default()),
             Kind::List => Judge::List(List::new(id)),
             Kind::Mixed => Judge::Mixed(Mixed::new(id)),
-            Kind::Set | Kind::Hash => Judge::Elements(Elements::new(id, kind)),
+            Kind::Queue => Judge::Queue(Queue::new(id)),
+            Kind::Set | Kind::Hash | Kind::Leaderboard => Judge::Elements(Elements::new(id, kind)),
         };
         self.objects.push(Object { key, judge, is_unread: false });
         ObjectId(id)
@@ -184,6 +194,7 @@ impl History {
             Judge::List(_) => Kind::List,
             Judge::Mixed(_) => Kind::Mixed,
             Judge::Elements(elements) => elements.kind(),
+            Judge::Queue(_) => Kind::Queue,
         }
     }
 
@@ -198,6 +209,7 @@ impl History {
             Judge::List(list) => list.is_full(),
             Judge::Mixed(mixed) => mixed.is_full(),
             Judge::Elements(elements) => elements.is_full(),
+            Judge::Queue(queue) => queue.is_full(),
             Judge::Register(_) | Judge::Counter(_) => false,
         }
     }
@@ -249,18 +261,19 @@ impl History {
                 (number, 0)
             }
             Judge::Elements(elements) => (elements.begin_write(key, by.client, out), 0),
+            Judge::Queue(queue) => (queue.begin_write(key, by.batch, out), 0),
         };
         Operation { object, is_write: true, batch: by.batch, number, floor, invoked: now }
     }
 
-    /// Begins a read of all of `object` (GET, SMEMBERS or HGETALL): appends the command to `out`.
+    /// Begins a read of all of `object` (GET, SMEMBERS, HGETALL, LRANGE or ZRANGE): appends the command to `out`.
     pub fn begin_read(&mut self, object: ObjectId, by: Sender, now: Time, out: &mut Vec<u8>) -> Operation {
-        let Object { key, judge, .. } = &self.objects[object.0 as usize];
-        crate::encode::command(out, &[self.kind(object).read_command(), key.as_bytes()]);
-        let floor = match judge {
+        self.kind(object).encode_read(self.key(object).as_bytes(), out);
+        let floor = match &mut self.objects[object.0 as usize].judge {
             Judge::Register(register) => register.floor(),
             Judge::Counter(counter) => counter.floor(),
             Judge::List(list) => list.read_floor(),
+            Judge::Queue(queue) => queue.tick(),
             Judge::Mixed(_) | Judge::Elements(_) => 0,
         };
         Operation { object, is_write: false, batch: by.batch, number: 0, floor, invoked: now }
@@ -288,6 +301,7 @@ impl History {
                         None
                     }
                     Judge::Elements(elements) => elements.end_write(number, batch, outcome, now),
+                    Judge::Queue(queue) => queue.end_write(number, outcome),
                 }
             }
             (false, Outcome::Done(reply)) => match judge {
@@ -302,6 +316,7 @@ impl History {
                     None
                 }
                 Judge::Elements(elements) => elements.end_read(*reply, (batch, invoked, now), phase),
+                Judge::Queue(queue) => queue.end_read(*reply, Call { invoked: floor, batch }, phase),
             },
             (false, Outcome::Failed | Outcome::Unknown) => None,
         };
@@ -322,6 +337,7 @@ impl History {
             // Its whole history is judged at once.
             Judge::Mixed(_) => false,
             Judge::Elements(elements) => elements.lacks_something(reply, batch, invoked),
+            Judge::Queue(queue) => queue.lacks_something(reply, Call { invoked: floor, batch }),
         }
     }
 
@@ -349,7 +365,7 @@ impl History {
             let complaint = match judge {
                 Judge::Register(register) => register.finish(),
                 Judge::Counter(counter) => counter.finish(),
-                Judge::List(_) | Judge::Elements(_) => None,
+                Judge::List(_) | Judge::Elements(_) | Judge::Queue(_) => None,
                 Judge::Mixed(mixed) => mixed.finish().unwrap_or_else(|undecided| {
                     *is_unread = true;
                     Some(undecided)
@@ -372,6 +388,7 @@ impl History {
                 Judge::List(list) => list.tally(),
                 Judge::Mixed(mixed) => mixed.tally(),
                 Judge::Elements(elements) => elements.tally(),
+                Judge::Queue(queue) => queue.tally(),
             });
         }
         sum

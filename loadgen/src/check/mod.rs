@@ -1,7 +1,7 @@
 //! The checker of acknowledged writes.
 //!
 //! Clients write and read for a while; then everything is read once more. What they did and saw is judged by
-//! [`history::History`]. Six kinds of keys, spread evenly over the slots:
+//! [`history::History`]. Eight kinds of keys, spread evenly over the slots:
 //!
 //! | kind | write | what its history shows |
 //! | --- | --- | --- |
@@ -11,12 +11,14 @@
 //! | mixed | SET, SETNX, SET IFEQ, GETSET, GETDEL, DEL, DELIFEQ, INCR | the whole history is linearizable (exact) |
 //! | set | SADD, SREM of members that one client each writes | lost and stale members, writes done twice, one by one |
 //! | hash | HSET, HDEL, HINCRBY of fields that one client each writes | the same of fields and their values |
+//! | queue | RPUSH of a job sent once, LPOP | lost, duplicated and reordered jobs, one by one |
+//! | leaderboard | ZADD, ZREM, ZINCRBY of members that one client each writes | as of a hash; ranks that scores exclude |
 //!
-//! A server that does not know sets or hashes is checked without them.
+//! A server that does not know sets, hashes, lists or sorted sets is checked without them.
 //!
 //! Three quarters of the keys are written by one client alone, the others by all; every client reads every key, half of
 //! the time one that was written a moment ago. Each client has one batch of up to `pipeline` commands on the way. A list,
-//! mixed key, set or hash that has taken its share of writes is replaced by a fresh key, and read again at the end like all others.
+//! mixed key or collection that has taken its share of writes is replaced by a fresh key, and read again at the end like all others.
 //!
 //! # Outcomes
 //! An operation is *acknowledged* (answered), *failed* (an error that says it was not done, see [`classify`]) or
@@ -44,6 +46,8 @@ mod elements;
 mod list;
 mod mixed;
 mod plan;
+mod probe;
+mod queue;
 mod register;
 mod verify;
 
@@ -64,7 +68,6 @@ use tokio::task::LocalSet;
 
 use crate::conn::Conn;
 use crate::nemesis::{self, Nemesis};
-use crate::reply::Reply;
 use crate::routes::Routes;
 use history::{History, Kind, ObjectId, Tally};
 use outage::{BUCKETS, Outages};
@@ -82,8 +85,6 @@ const RECORDED_MAX: u64 = 50_000_000;
 const ROUTES_AGE_MIN: Duration = Duration::from_millis(50);
 /// What every server knows.
 const KINDS: [Kind; 4] = [Kind::Register, Kind::Counter, Kind::List, Kind::Mixed];
-/// What a server is asked for first, by a write that changes nothing.
-const NEWER_KINDS: [(Kind, &str, &[u8]); 2] = [(Kind::Set, "sets", b"SREM"), (Kind::Hash, "hashes", b"HDEL")];
 /// Different error texts that are counted apart.
 const ERROR_TEXTS_MAX: usize = 32;
 
@@ -165,7 +166,7 @@ pub enum CheckError {
     /// The options contradict each other.
     #[error("{0}")]
     Usage(String),
-    /// No connection came about.
+    /// No connection came about, or the server wants a password.
     #[error("cannot connect to {target}: {source}")]
     Connect {
         /// The last address tried.
@@ -228,7 +229,8 @@ pub struct Report {
     pub errors: BTreeMap<String, u64>,
     /// The first violations, in words.
     pub violations: Vec<String>,
-    /// What was not checked, because the server does not know its commands (or did not say so in time): `sets`, `hashes`.
+    /// What was not checked, because the server does not know its commands (or did not say so in time): `sets`, `hashes`,
+    /// `lists`, `sorted sets`.
     pub left_out: Vec<String>,
     /// What was broken meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -268,7 +270,7 @@ impl fmt::Display for Report {
 /// the last time-out, and up to 30 s of last reads.
 ///
 /// # Errors
-/// The options are wrong, or no connection came about within 5 s.
+/// The options are wrong, no connection came about within 5 s, or a target wants a password and there is none.
 pub fn run(options: &Options) -> Result<Report, CheckError> {
     run_until(options, core::future::pending())
 }
@@ -343,10 +345,13 @@ impl Shared {
 }
 
 async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Report, CheckError> {
-    let routes = connect_once(options).await?;
+    let connected = connect_once(options).await;
+    // First, for a node that wants a password gives no map either.
+    probe::admission(&options.targets).await?;
+    let routes = connected?;
     let run = format!("{:016x}", run_id(options.seed));
-    let newer = known_kinds(options, &run).await;
-    let left_out = NEWER_KINDS.iter().filter(|(kind, ..)| !newer.contains(kind));
+    let newer = probe::known_kinds(options, &run).await;
+    let left_out = probe::NEWER_KINDS.iter().filter(|(kind, ..)| !newer.contains(kind));
     let left_out = left_out.map(|&(_, name, _)| name.to_owned()).collect();
     let mut history = History::default();
     let plan = Plan::new(&run, options, &[&KINDS, newer.as_slice()].concat(), &mut history);
@@ -449,35 +454,6 @@ async fn connect_once(options: &Options) -> Result<Option<Routes>, CheckError> {
         }
     }
     Ok(None)
-}
-
-/// The newer kinds of keys whose commands the server knows; none if it does not answer in time.
-async fn known_kinds(options: &Options, run: &str) -> Vec<Kind> {
-    let deadline = Instant::now() + FIRST_CONNECT_MAX;
-    for target in options.targets.iter().cycle() {
-        match ask_for_kinds(target, run, deadline).await {
-            Ok(kinds) => return kinds,
-            Err(_) if Instant::now() >= deadline => break,
-            Err(_) => tokio::time::sleep(client::BACK_OFF).await,
-        }
-    }
-    Vec::new()
-}
-
-async fn ask_for_kinds(target: &str, run: &str, deadline: Instant) -> std::io::Result<Vec<Kind>> {
-    let mut conn = Conn::connect(target, Duration::from_secs(1)).await?;
-    let mut kinds = Vec::new();
-    for (kind, _, command) in NEWER_KINDS {
-        let mut out = Vec::new();
-        crate::encode::command(&mut out, &[command, format!("rfcheck:{run}").as_bytes(), b"none"]);
-        conn.send(&out, deadline.into()).await?;
-        let reply = conn.reply(deadline.into()).await?;
-        // Unknown, or not yet to be used while a cluster is upgraded. Whoever says MOVED knows the command.
-        if !matches!(reply, Reply::Error(text) if text.starts_with(b"ERR ")) {
-            kinds.push(kind);
-        }
-    }
-    Ok(kinds)
 }
 
 /// Asks for the map of a cluster again, unless somebody did a moment ago.

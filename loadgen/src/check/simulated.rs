@@ -14,7 +14,7 @@ const SEEDS: u64 = 1_000;
 
 /// What the server holds; like Redis, a string.
 type Value = Option<String>;
-/// Or a hash; a set has empty values.
+/// Or a hash or leaderboard; a set has empty values.
 type Elements = BTreeMap<String, String>;
 
 #[derive(Debug)]
@@ -42,6 +42,7 @@ struct Simulation {
     object: ObjectId,
     value: Value,
     elements: Elements,
+    jobs: VecDeque<String>,
     /// By client: the batch on its way.
     sent: Vec<VecDeque<Sent>>,
     /// Commands whose connection is gone; each may still be done, once, in any order.
@@ -53,6 +54,12 @@ struct Simulation {
 impl Simulation {
     fn new(kind: Kind, seed: u64) -> Self {
         let mut history = History::default();
+        // The shape of a queue or leaderboard follows from its key's number.
+        if matches!(kind, Kind::Queue | Kind::Leaderboard) {
+            for n in 0..seed % 16 {
+                history.add(format!("unused{n}"), kind);
+            }
+        }
         let object = history.add("k".to_owned(), kind);
         Self {
             rng: Rng::new(seed, kind as u64),
@@ -62,6 +69,7 @@ impl Simulation {
             object,
             value: None,
             elements: Elements::new(),
+            jobs: VecDeque::new(),
             sent: (0..CLIENTS).map(|_| VecDeque::new()).collect(),
             adrift: Vec::new(),
             acknowledged: 0,
@@ -158,6 +166,8 @@ impl Simulation {
     fn apply(&mut self, command: &[String]) -> Answer {
         match self.history.kind(self.object) {
             Kind::Set | Kind::Hash => apply_to_elements(&mut self.elements, command),
+            Kind::Leaderboard => apply_to_leaderboard(&mut self.elements, command),
+            Kind::Queue => apply_to_queue(&mut self.jobs, command),
             _ => apply(&mut self.value, command),
         }
     }
@@ -250,17 +260,57 @@ fn apply_to_elements(elements: &mut Elements, command: &[String]) -> Answer {
         name => {
             let has_values = name == "HGETALL";
             let words = |(name, value)| [Some(name), has_values.then_some(value)].into_iter().flatten();
-            let words: Vec<&[u8]> = elements.iter().flat_map(words).map(String::as_bytes).collect();
-            let mut frame = Vec::new();
-            crate::encode::command(&mut frame, &words);
-            Answer::Elements(frame)
+            array(elements.iter().flat_map(words))
         }
     }
 }
 
+fn apply_to_leaderboard(scores: &mut Elements, command: &[String]) -> Answer {
+    let on_hash = |name: &str| [name, &command[1], &command[3], &command[2]].map(str::to_owned);
+    match command[0].as_str() {
+        "ZADD" => apply_to_elements(scores, &on_hash("HSET")),
+        "ZREM" => Answer::Integer(i64::from(scores.remove(&command[2]).is_some())),
+        "ZINCRBY" => {
+            apply_to_elements(scores, &on_hash("HINCRBY"));
+            Answer::Value(scores.get(&command[3]).cloned())
+        }
+        _ => {
+            let mut ranks: Vec<_> = scores.iter().collect();
+            ranks.sort_by_key(|&(_, score)| (score.len(), score));
+            array(ranks.into_iter().flat_map(<[_; 2]>::from))
+        }
+    }
+}
+
+fn apply_to_queue(jobs: &mut VecDeque<String>, command: &[String]) -> Answer {
+    match command[0].as_str() {
+        "RPUSH" => {
+            jobs.push_back(command[2].clone());
+            Answer::Integer(jobs.len() as i64)
+        }
+        "LPOP" => Answer::Value(jobs.pop_front()),
+        _ => array(jobs.iter()),
+    }
+}
+
+fn array<'a>(words: impl Iterator<Item = &'a String>) -> Answer {
+    let mut frame = Vec::new();
+    crate::encode::command(&mut frame, &words.map(String::as_bytes).collect::<Vec<_>>());
+    Answer::Elements(frame)
+}
+
 #[test]
 fn correct_histories_are_clean() {
-    for kind in [Kind::Register, Kind::Counter, Kind::List, Kind::Mixed, Kind::Set, Kind::Hash] {
+    for kind in [
+        Kind::Register,
+        Kind::Counter,
+        Kind::List,
+        Kind::Mixed,
+        Kind::Set,
+        Kind::Hash,
+        Kind::Queue,
+        Kind::Leaderboard,
+    ] {
         for seed in 0..SEEDS {
             let mut simulation = Simulation::new(kind, seed);
             simulation.run();
@@ -368,7 +418,7 @@ fn a_write_done_twice_is_duplicated() {
     }
 }
 
-/// Runs a simulation of a set or hash until nothing is under way; all that was sent has been done, and was read once.
+/// Runs a simulation of a collection until nothing is under way; all that was sent has been done, and was read once.
 fn quiet(kind: Kind, seed: u64) -> Simulation {
     let mut simulation = Simulation::new(kind, seed);
     simulation.refuses = false;
@@ -394,15 +444,20 @@ fn write(simulation: &mut Simulation, name: &str, times: usize) -> Elements {
         let command = words(&out);
         let before = simulation.elements.clone();
         let mut answer = simulation.apply(&command);
-        let is_hit = command[0] == name && (name == "HINCRBY" || simulation.elements.len() != before.len());
+        let is_hit =
+            command[0] == name && (name.ends_with("INCRBY") || simulation.elements.len() != before.len());
         if is_hit {
             match times {
                 0 => simulation.elements.clone_from(&before),
                 _ => (1..times).for_each(|_| answer = simulation.apply(&command)),
             }
         }
-        let Answer::Integer(n) = answer else { panic!("{command:?}") };
-        simulation.history.end(&operation, &Outcome::Done(Reply::Integer(n)), simulation.now, Phase::Run);
+        let reply = match &answer {
+            Answer::Integer(n) => Reply::Integer(*n),
+            Answer::Value(score) => view(score),
+            _ => panic!("{command:?}"),
+        };
+        simulation.history.end(&operation, &Outcome::Done(reply), simulation.now, Phase::Run);
         simulation.now += 2;
         if is_hit {
             return before;
@@ -410,12 +465,15 @@ fn write(simulation: &mut Simulation, name: &str, times: usize) -> Elements {
     }
 }
 
-const WRITES: [(Kind, &str); 5] = [
+const WRITES: [(Kind, &str); 8] = [
     (Kind::Set, "SADD"),
     (Kind::Set, "SREM"),
     (Kind::Hash, "HSET"),
     (Kind::Hash, "HDEL"),
     (Kind::Hash, "HINCRBY"),
+    (Kind::Leaderboard, "ZADD"),
+    (Kind::Leaderboard, "ZREM"),
+    (Kind::Leaderboard, "ZINCRBY"),
 ];
 
 #[test]
@@ -438,7 +496,7 @@ fn a_write_of_an_element_done_twice_is_seen() {
             write(&mut simulation, name, 2);
             let (tally, complaints) = simulation.judge();
             // A removal that finds nothing may as well mean that what was to be removed is lost.
-            let is_removal = ["SREM", "HDEL"].contains(&name);
+            let is_removal = ["SREM", "HDEL", "ZREM"].contains(&name);
             let due = Tally { lost: u64::from(is_removal), stale: 0, duplicated: u64::from(!is_removal) };
             assert_eq!(tally, due, "{name} seed {seed}: {complaints:?}");
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringfort_loadgen::check::{self, CheckError, Options, Report};
 
-use crate::server::{Data, Fault, serve, serve_data};
+use crate::server::{Data, Fault, serve, serve_data, serve_follower};
 
 fn options(target: String) -> Options {
     Options {
@@ -107,10 +107,79 @@ fn increments_of_fields_done_twice_are_flagged() {
 }
 
 #[test]
-fn a_server_without_sets_and_hashes_is_checked_without_them() {
+fn lost_jobs_are_flagged() {
+    let report = check(Fault::LosesPush);
+    assert!(report.lost > 0, "{report:?}");
+    assert_eq!(report.duplicated, 0, "{report:?}");
+}
+
+#[test]
+fn jobs_pushed_twice_are_flagged() {
+    let report = check(Fault::PushesTwice);
+    assert!(report.duplicated > 0, "{report:?}");
+}
+
+#[test]
+fn jobs_that_overtake_others_are_flagged() {
+    let report = check(Fault::PushesAhead);
+    assert!(report.stale > 0, "{report:?}");
+    assert_eq!(report.lost + report.duplicated, 0, "{report:?}");
+}
+
+#[test]
+fn pops_done_twice_are_flagged() {
+    let report = check(Fault::PopsTwice);
+    assert!(report.lost > 0, "{report:?}");
+    assert_eq!(report.duplicated, 0, "{report:?}");
+}
+
+#[test]
+fn lost_scores_are_flagged() {
+    let report = check(Fault::LosesZadd);
+    assert!(report.lost > 0, "{report:?}");
+}
+
+#[test]
+fn increments_of_scores_done_twice_are_flagged() {
+    let report = check(Fault::IncrementsScoreTwice);
+    assert!(report.duplicated > 0, "{report:?}");
+    assert_eq!(report.lost, 0, "{report:?}");
+}
+
+#[test]
+fn wrong_ranks_are_flagged() {
+    let report = check(Fault::RanksByName);
+    assert!(report.stale > 0, "{report:?}");
+    assert_eq!(report.lost + report.duplicated, 0, "{report:?}");
+}
+
+#[test]
+fn a_cluster_at_an_older_level_is_checked_without_lists_and_sorted_sets() {
+    let follower = serve_follower(&serve(Fault::LacksOrdered));
+    let report = check::run(&Options { is_cluster: true, ..options(follower) }).expect("the nodes run");
+    assert!(report.is_clean() && report.errors.is_empty(), "{report:?}");
+    assert_eq!(report.left_out, ["lists", "sorted sets"]);
+}
+
+#[test]
+fn a_missing_password_ends_the_check_with_one_error() {
+    let (locked, open) = (serve(Fault::WantsPassword), serve(Fault::None));
+    for options in [
+        Options { is_cluster: true, ..options(locked.clone()) },
+        options(locked.clone()),
+        Options { targets: vec![open.clone(), locked.clone()], ..options(open) },
+    ] {
+        let error = check::run(&options).expect_err("nothing can be checked").to_string();
+        let why = "NOAUTH Authentication required: set RINGFORT_PASSWORD";
+        assert_eq!(error, format!("cannot connect to {locked}: {why}"));
+    }
+}
+
+#[test]
+fn a_server_without_collections_is_checked_without_them() {
     let report = check(Fault::LacksElements);
     assert!(report.is_clean(), "{report:?}");
-    assert_eq!(report.left_out, ["sets", "hashes"]);
+    assert_eq!(report.left_out, ["sets", "hashes", "lists", "sorted sets"]);
     assert_eq!((report.failed, report.unknown, report.reads_failed), (0, 0, 0), "{report:?}");
     assert!(report.errors.is_empty(), "{report:?}");
     assert!(check(Fault::None).left_out.is_empty());

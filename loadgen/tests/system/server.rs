@@ -2,7 +2,7 @@
 
 use ringfort_loadgen::linear::{self, Op};
 use ringfort_ring::slot::{SLOTS, slot_of};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
@@ -25,8 +25,26 @@ pub(crate) enum Fault {
     LosesSadd,
     /// Applies an HINCRBY twice.
     IncrementsFieldTwice,
-    /// Knows neither hashes nor sets: not wrong.
+    /// Acknowledges an RPUSH without doing it.
+    LosesPush,
+    /// Applies an RPUSH twice.
+    PushesTwice,
+    /// Puts the job of an RPUSH at the front.
+    PushesAhead,
+    /// Applies an LPOP twice.
+    PopsTwice,
+    /// Acknowledges a ZADD without doing it.
+    LosesZadd,
+    /// Applies a ZINCRBY twice.
+    IncrementsScoreTwice,
+    /// Ranks members by their names.
+    RanksByName,
+    /// Knows no collections: not wrong.
     LacksElements,
+    /// Is at a feature level without lists and sorted sets: not wrong.
+    LacksOrdered,
+    /// Answers everything with NOAUTH: not wrong.
+    WantsPassword,
     /// Does a compare-and-set whatever the key holds.
     ComparesNothing,
     /// Answers a read from before the key's last write.
@@ -41,12 +59,17 @@ pub(crate) enum Fault {
 
 /// Which write or read of a hundred is treated wrongly.
 const ONE_OF: u64 = 100;
+/// The same of lists and sorted sets, whose writes are a small part of all.
+const ORDERED_ONE_OF: u64 = 5;
 
 #[derive(Debug, Default)]
 pub(crate) struct Data {
     pub(crate) values: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Hashes, and sets, whose members have no value; of each hash `values` has a byte for each HSET.
     elements: BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>,
+    lists: BTreeMap<Vec<u8>, VecDeque<Vec<u8>>>,
+    /// Sorted sets.
+    scores: BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, u64>>,
     /// Each key's value before its last write.
     before: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// Writes; with [`Fault::StaleReads`], and reads.
@@ -95,6 +118,19 @@ pub(crate) fn serve_cluster(data: &Arc<Mutex<Data>>) -> [String; 2] {
         });
     }
     addresses
+}
+
+/// Starts a node of a cluster in which `leader` serves all slots.
+pub(crate) fn serve_follower(leader: &str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+    let leaders = [leader; 2].map(str::to_owned);
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            talk(stream, |args| route(args, leaders.len(), &leaders).expect("no slot is its own"));
+        }
+    });
+    address
 }
 
 /// What node `own` answers when it is asked for the map, or for a key of the other node.
@@ -147,6 +183,9 @@ fn read_number(reader: &mut impl std::io::BufRead) -> Option<usize> {
 
 impl Data {
     fn execute(&mut self, args: &[Vec<u8>], fault: Fault) -> Answer {
+        if fault == Fault::WantsPassword {
+            return Answer::Reply(b"-NOAUTH Authentication required.\r\n".to_vec());
+        }
         let key = &args[1];
         if args[0] == b"GET" {
             return Answer::Reply(self.get(key, fault));
@@ -154,7 +193,14 @@ impl Data {
         let is_on_elements = |name: &[u8]| {
             [&b"SADD"[..], b"SREM", b"SMEMBERS", b"HSET", b"HDEL", b"HINCRBY", b"HGETALL"].contains(&name)
         };
-        if fault == Fault::LacksElements && is_on_elements(&args[0]) {
+        let is_on_list = [&b"RPUSH"[..], b"LPOP", b"LRANGE"].contains(&args[0].as_slice());
+        let is_on_scores = [&b"ZADD"[..], b"ZREM", b"ZINCRBY", b"ZRANGE"].contains(&args[0].as_slice());
+        if fault == Fault::LacksOrdered && (is_on_list || is_on_scores) {
+            return Answer::Reply(
+                b"-ERR this command is not supported by the feature level of the cluster\r\n".to_vec(),
+            );
+        }
+        if fault == Fault::LacksElements && (is_on_elements(&args[0]) || is_on_list || is_on_scores) {
             let text =
                 format!("-ERR unknown command '{}', with args beginning with: \r\n", args[0].escape_ascii());
             return Answer::Reply(text.into_bytes());
@@ -171,6 +217,23 @@ impl Data {
         let is_hit = self.count.is_multiple_of(ONE_OF);
         if is_on_elements(&args[0]) {
             return self.write_elements(args, fault, is_hit);
+        }
+        if is_on_list || is_on_scores {
+            if is_hit && fault == Fault::Refuses {
+                return Answer::Reply(b"-TRYAGAIN later\r\n".to_vec());
+            }
+            let is_wrong = self.count.is_multiple_of(ORDERED_ONE_OF);
+            let now = if is_wrong { fault } else { Fault::None };
+            let reply = if is_on_list {
+                execute_on_list(self.lists.entry(key.clone()).or_default(), args, now)
+            } else {
+                execute_on_scores(self.scores.entry(key.clone()).or_default(), args, now)
+            };
+            return if is_hit && fault == Fault::CutsConnections {
+                Answer::Cut
+            } else {
+                Answer::Reply(reply)
+            };
         }
         let old = self.values.get(key).cloned();
         let arg = |i: usize| args[i].clone();
@@ -250,10 +313,6 @@ impl Data {
 
     /// What YCSB and reads of whole hashes and sets need beyond single strings.
     fn execute_on_records(&mut self, args: &[Vec<u8>]) -> Option<Vec<u8>> {
-        let array = |elements: Vec<Vec<u8>>| {
-            [format!("*{}\r\n", elements.len()).into_bytes(), elements.concat()].concat()
-        };
-        let bulk = |bytes: &[u8]| format!("${}\r\n{}\r\n", bytes.len(), bytes.escape_ascii()).into_bytes();
         let number = |arg: &[u8]| std::str::from_utf8(arg).ok()?.parse::<usize>().ok();
         Some(match args[0].as_slice() {
             b"MGET" => array(args[1..].iter().map(|key| self.get(key, Fault::None)).collect()),
@@ -278,7 +337,6 @@ impl Data {
                 let pairs = self.elements.get(&args[1]).into_iter().flatten();
                 array(pairs.flat_map(|(field, value)| [bulk(field), bulk(value)]).collect())
             }
-            b"ZADD" => b":1\r\n".to_vec(),
             b"ZRANGEBYSCORE" => {
                 let first = [b"user:", args[2].as_slice()].concat();
                 array(self.values.range(first..).take(number(&args[6])?).map(|(key, _)| bulk(key)).collect())
@@ -320,4 +378,62 @@ fn write(elements: &mut BTreeMap<Vec<u8>, Vec<u8>>, args: &[Vec<u8>]) -> i64 {
         }
         _ => i64::from(elements.remove(&args[2]).is_some()),
     }
+}
+
+fn execute_on_list(list: &mut VecDeque<Vec<u8>>, args: &[Vec<u8>], fault: Fault) -> Vec<u8> {
+    let longer = integer(list.len() + 1);
+    match (args[0].as_slice(), fault) {
+        (b"LRANGE", _) => return array(list.iter().map(|job| bulk(job)).collect()),
+        (b"LPOP", _) => {
+            if fault == Fault::PopsTwice {
+                list.pop_front();
+            }
+            return list.pop_front().map_or_else(|| b"$-1\r\n".to_vec(), |job| bulk(&job));
+        }
+        (_, Fault::LosesPush) => {}
+        (_, Fault::PushesTwice) => list.extend([args[2].clone(), args[2].clone()]),
+        (_, Fault::PushesAhead) => list.push_front(args[2].clone()),
+        _ => list.push_back(args[2].clone()),
+    }
+    longer
+}
+
+fn execute_on_scores(scores: &mut BTreeMap<Vec<u8>, u64>, args: &[Vec<u8>], fault: Fault) -> Vec<u8> {
+    match args[0].as_slice() {
+        b"ZADD" if fault == Fault::LosesZadd => integer(usize::from(!scores.contains_key(&args[3]))),
+        b"ZADD" => {
+            let score = std::str::from_utf8(&args[2]).expect("digits").parse().expect("a number");
+            integer(usize::from(scores.insert(args[3].clone(), score).is_none()))
+        }
+        b"ZREM" => integer(usize::from(scores.remove(&args[2]).is_some())),
+        b"ZINCRBY" => {
+            let score = scores.entry(args[3].clone()).or_default();
+            *score += if fault == Fault::IncrementsScoreTwice { 2 } else { 1 };
+            bulk(score.to_string().as_bytes())
+        }
+        _ => {
+            let mut ranks: Vec<_> = scores.iter().collect();
+            if fault != Fault::RanksByName {
+                ranks.sort_by_key(|&(_, score)| score);
+            }
+            array(
+                ranks
+                    .iter()
+                    .flat_map(|(member, score)| [bulk(member), bulk(score.to_string().as_bytes())])
+                    .collect(),
+            )
+        }
+    }
+}
+
+fn integer(n: usize) -> Vec<u8> {
+    format!(":{n}\r\n").into_bytes()
+}
+
+fn bulk(bytes: &[u8]) -> Vec<u8> {
+    [format!("${}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat()
+}
+
+fn array(elements: Vec<Vec<u8>>) -> Vec<u8> {
+    [format!("*{}\r\n", elements.len()).into_bytes(), elements.concat()].concat()
 }

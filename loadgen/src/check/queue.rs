@@ -1,0 +1,437 @@
+//! A queue in a list: RPUSH of jobs that are each sent once, LPOP, LRANGE.
+
+use ringfort_resp::reply::array_elements;
+
+use super::elements::{decode_name, encode_name, text};
+use super::history::{Outcome, Phase, Tally};
+use crate::reply::Reply;
+use crate::rng::Rng;
+
+/// Writes that a key takes before a fresh one replaces it: each reply is compared with all of its jobs.
+const WRITES_MAX: usize = 512;
+/// Jobs that wait in a short queue at most, half as many on average: it is often empty.
+const SHORT_LEN: u64 = 4;
+/// The same of a long one.
+const LONG_LEN: u64 = 24;
+/// What follows the name of a job in a long queue: eight of them are too much for a list's compact form.
+const PADDING_BYTES: usize = 1024;
+/// One queue of so many is long.
+const LONG_ONE_OF: u32 = 5;
+
+/// The history of one queue, which any client may push to and pop from.
+///
+/// Of each job it notes the first reply that proves it *pushed* (its acknowledgement, a read that shows it), and the first that
+/// proves it *gone* (a pop that returns it, a job pushed after it, or nothing; a read without it).
+///
+/// | seen | counted as |
+/// | --- | --- |
+/// | a job twice in a read, popped twice, or there although its push was refused | **duplicated** |
+/// | a job popped or read after it was gone: it was overtaken, or a view was old | **stale** |
+/// | jobs in another order than they were pushed in, or than an earlier read showed | **stale** |
+/// | at the last read: a job that is neither there nor popped; one that is both | **lost** |
+/// | something that nobody sent | **lost** |
+///
+/// Each pop with an unknown outcome excuses one missing job at the front.
+#[derive(Debug)]
+pub(super) struct Queue {
+    object: u32,
+    rng: Rng,
+    padding: String,
+    len_max: u64,
+    /// Its length if every write were done; only steers the choice between push and pop.
+    len: u64,
+    /// Counts begins and ends of operations: their order is all that matters, and no two are equal.
+    clock: u64,
+    writes: Vec<Write>,
+    jobs: Vec<Job>,
+    unknown_pops: u64,
+    tally: Tally,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Write {
+    Push { job: usize },
+    Pop(Call),
+}
+
+/// The begin of an operation.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Call {
+    /// By the queue's own clock.
+    pub(super) invoked: u64,
+    pub(super) batch: u64,
+}
+
+/// An operation that was answered, and when.
+#[derive(Debug, Clone, Copy)]
+struct Proof {
+    call: Call,
+    at: u64,
+}
+
+#[derive(Debug)]
+struct Job {
+    push: Call,
+    pushed: Option<Proof>,
+    gone: Option<Proof>,
+    /// The job that a read showed right behind it.
+    next: Option<usize>,
+    fate: Fate,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Open,
+    Refused,
+    Popped,
+    /// Counted as duplicated: judged no more.
+    Spoilt,
+}
+
+impl Proof {
+    /// Whether `later` must find what this proves: it began afterwards, or stands further back in the same batch.
+    fn precedes(self, later: Call) -> bool {
+        self.at < later.invoked || (self.call.batch == later.batch && self.call.invoked < later.invoked)
+    }
+}
+
+impl Job {
+    fn is_pushed_before(&self, call: Call) -> bool {
+        self.pushed.is_some_and(|proof| proof.precedes(call))
+    }
+
+    fn is_gone_before(&self, call: Call) -> bool {
+        self.fate != Fate::Spoilt && self.gone.is_some_and(|proof| proof.precedes(call))
+    }
+}
+
+impl Queue {
+    pub(super) fn new(object: u32) -> Self {
+        let (len_max, padding_bytes) =
+            if object.is_multiple_of(LONG_ONE_OF) { (LONG_LEN, PADDING_BYTES) } else { (SHORT_LEN, 0) };
+        Self {
+            object,
+            rng: Rng::new(u64::from(object), 4),
+            padding: ".".repeat(padding_bytes),
+            len_max,
+            len: 0,
+            clock: 0,
+            writes: Vec::new(),
+            jobs: Vec::new(),
+            unknown_pops: 0,
+            tally: Tally::default(),
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.writes.len() >= WRITES_MAX
+    }
+
+    pub(super) fn tally(&self) -> Tally {
+        self.tally
+    }
+
+    /// The time of an operation that begins or ends now.
+    pub(super) fn tick(&mut self) -> u64 {
+        self.clock += 1;
+        self.clock
+    }
+
+    /// Begins a push or a pop: returns the write's number, and appends the command to `out`.
+    pub(super) fn begin_write(&mut self, key: &str, batch: u64, out: &mut Vec<u8>) -> u32 {
+        if self.rng.below(self.len_max + 1) <= self.len {
+            crate::encode::command(out, &[b"LPOP", key.as_bytes()]);
+            return self.begin_pop(batch);
+        }
+        let job = encode_name(self.object, self.jobs.len()) + &self.padding;
+        crate::encode::command(out, &[b"RPUSH", key.as_bytes(), job.as_bytes()]);
+        self.begin_push(batch)
+    }
+
+    fn begin_push(&mut self, batch: u64) -> u32 {
+        let push = Call { invoked: self.tick(), batch };
+        self.len += 1;
+        self.writes.push(Write::Push { job: self.jobs.len() });
+        self.jobs.push(Job { push, pushed: None, gone: None, next: None, fate: Fate::Open });
+        self.writes.len() as u32 - 1
+    }
+
+    fn begin_pop(&mut self, batch: u64) -> u32 {
+        let pop = Call { invoked: self.tick(), batch };
+        self.len = self.len.saturating_sub(1);
+        self.writes.push(Write::Pop(pop));
+        self.writes.len() as u32 - 1
+    }
+
+    pub(super) fn end_write(&mut self, number: u32, outcome: &Outcome<'_>) -> Option<String> {
+        let at = self.tick();
+        match (self.writes[number as usize], outcome) {
+            (Write::Push { job }, Outcome::Done(_)) => {
+                let job = &mut self.jobs[job];
+                job.pushed = Some(Proof { call: job.push, at: job.pushed.map_or(at, |proof| proof.at) });
+            }
+            (Write::Push { job }, Outcome::Failed) if self.jobs[job].pushed.is_some() => {
+                return self.duplicated(job, "was there before its push was refused");
+            }
+            (Write::Push { job }, Outcome::Failed) => self.jobs[job].fate = Fate::Refused,
+            (Write::Pop(call), Outcome::Done(reply)) => return self.end_pop(*reply, Proof { call, at }),
+            (Write::Pop(_), Outcome::Unknown) => self.unknown_pops += 1,
+            (Write::Push { .. }, Outcome::Unknown) | (Write::Pop(_), Outcome::Failed) => {}
+        }
+        None
+    }
+
+    fn end_pop(&mut self, reply: Reply<'_>, pop: Proof) -> Option<String> {
+        let number = match reply {
+            Reply::Null => {
+                self.note_gone(pop.call, &[], pop);
+                return None;
+            }
+            Reply::Bulk(bytes) => std::str::from_utf8(bytes).ok().and_then(|text| self.decode_job(text)),
+            _ => None,
+        };
+        let Some(number) = number else {
+            self.tally.lost += 1;
+            return Some("LPOP returned what nobody pushed".to_owned());
+        };
+        let job = &mut self.jobs[number];
+        match job.fate {
+            Fate::Open => job.fate = Fate::Popped,
+            Fate::Refused => return self.duplicated(number, "was popped although its push was refused"),
+            Fate::Popped | Fate::Spoilt => return self.duplicated(number, "was popped twice"),
+        }
+        let (push, is_back) = (job.push, job.is_gone_before(pop.call));
+        job.pushed.get_or_insert(pop);
+        job.gone.get_or_insert(pop);
+        self.note_gone(push, &[], pop);
+        self.tally.stale += u64::from(is_back);
+        is_back.then(|| format!("job {number} was popped after a later one, or after a reply that lacked it"))
+    }
+
+    /// Whether a read, as the last one, shows that something acknowledged is gone.
+    pub(super) fn lacks_something(&self, reply: Reply<'_>, read: Call) -> bool {
+        self.decode(reply).is_none_or(|shown| self.lost(&shown, read) > 0)
+    }
+
+    pub(super) fn end_read(&mut self, reply: Reply<'_>, call: Call, phase: Phase) -> Option<String> {
+        let read = Proof { call, at: self.tick() };
+        let Some(shown) = self.decode(reply) else {
+            self.tally.lost += 1;
+            return Some("holds what nobody pushed".to_owned());
+        };
+        let surplus = self.judge_surplus(&shown, read);
+        let lost = if phase == Phase::Final { self.lost(&shown, call) } else { 0 };
+        if lost > 0 {
+            self.tally.lost += lost;
+            return Some(format!("{lost} jobs are neither there nor popped, or both: it holds {shown:?}"));
+        }
+        self.note_gone(call, &shown, read);
+        let disorder = self.judge_order(&shown, call);
+        self.tally.stale += u64::from(disorder.is_some());
+        surplus.or(disorder)
+    }
+
+    fn judge_surplus(&mut self, shown: &[usize], read: Proof) -> Option<String> {
+        let mut complaint = None;
+        for (place, &number) in shown.iter().enumerate() {
+            self.jobs[number].pushed.get_or_insert(read);
+            let what = if self.jobs[number].fate == Fate::Refused {
+                "is there although its push was refused"
+            } else if shown[..place].contains(&number) {
+                "is there more than once"
+            } else {
+                continue;
+            };
+            complaint = self.duplicated(number, what).or(complaint);
+        }
+        complaint
+    }
+
+    fn judge_order(&mut self, shown: &[usize], read: Call) -> Option<String> {
+        if let Some(number) = shown.iter().find(|&&number| self.jobs[number].is_gone_before(read)) {
+            return Some(format!(
+                "job {number} is there after it was popped, overtaken or missed by a reply"
+            ));
+        }
+        if shown.iter().any(|&number| self.jobs[number].fate == Fate::Spoilt) {
+            return None;
+        }
+        for (place, &number) in shown.iter().enumerate().skip(1) {
+            let is_later = |&&ahead: &&usize| self.jobs[number].is_pushed_before(self.jobs[ahead].push);
+            if let Some(ahead) = shown[..place].iter().find(is_later) {
+                return Some(format!("job {number} stands behind job {ahead}, which was pushed after it"));
+            }
+            let ahead = shown[place - 1];
+            let former = self.jobs[ahead].next.replace(number);
+            if former.is_some_and(|former| former != number) || self.jobs[number].next == Some(ahead) {
+                return Some(format!("job {number} stands behind job {ahead}, unlike in an earlier read"));
+            }
+        }
+        None
+    }
+
+    /// Acknowledged pushes and pops without an effect on `shown`, which was read while nothing was under way.
+    fn lost(&self, shown: &[usize], read: Call) -> u64 {
+        let front = shown.first().map(|&number| &self.jobs[number]);
+        let (mut certain, mut maybe_popped) = (0, 0_u64);
+        for (number, job) in self.jobs.iter().enumerate().filter(|(_, job)| job.is_pushed_before(read)) {
+            match (job.fate, shown.contains(&number)) {
+                (Fate::Popped, true) => certain += 1,
+                (Fate::Open, false) if front.is_some_and(|front| front.is_pushed_before(job.push)) => {
+                    certain += 1
+                }
+                (Fate::Open, false) => maybe_popped += 1,
+                _ => {}
+            }
+        }
+        certain + maybe_popped.saturating_sub(self.unknown_pops)
+    }
+
+    /// Notes that all jobs pushed before `call` are gone, but for those `shown`.
+    fn note_gone(&mut self, call: Call, shown: &[usize], proof: Proof) {
+        for (number, job) in self.jobs.iter_mut().enumerate() {
+            if job.gone.is_none() && job.is_pushed_before(call) && !shown.contains(&number) {
+                job.gone = Some(proof);
+            }
+        }
+    }
+
+    /// Counts a job as duplicated, once.
+    fn duplicated(&mut self, number: usize, what: &str) -> Option<String> {
+        let is_new = std::mem::replace(&mut self.jobs[number].fate, Fate::Spoilt) != Fate::Spoilt;
+        self.tally.duplicated += u64::from(is_new);
+        is_new.then(|| format!("job {number} {what}"))
+    }
+
+    /// The jobs in the reply to LRANGE; `None` if it holds anything else.
+    fn decode(&self, reply: Reply<'_>) -> Option<Vec<usize>> {
+        let Reply::Array(frame) = reply else { return None };
+        array_elements(frame)?.into_iter().map(|word| self.decode_job(text(word)?)).collect()
+    }
+
+    fn decode_job(&self, text: &str) -> Option<usize> {
+        let (object, number) = decode_name(text.strip_suffix(&self.padding)?)?;
+        (object == self.object && number < self.jobs.len()).then_some(number)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Judges a history, and returns what is lost, stale and duplicated.
+    ///
+    /// Batches follow each other with `;` between them. Operations with `,` between them are in one batch, with `|` in
+    /// batches that are under way together. Jobs are numbered as they are pushed; `pop`, `read` and `last` name those they
+    /// return. `?` is an unknown outcome, `!` a refusal.
+    fn judge(history: &str) -> [u64; 3] {
+        let (mut queue, mut batch, mut has_complained) = (Queue::new(1), 0, false);
+        for together in history.split(';') {
+            let mut begun = Vec::new();
+            for operations in together.split('|') {
+                batch += 1;
+                for operation in operations.split(',') {
+                    let words: Vec<&str> = operation.split_whitespace().collect();
+                    let number = match words[0] {
+                        "push" => queue.begin_push(batch),
+                        "pop" => queue.begin_pop(batch),
+                        _ => 0,
+                    };
+                    begun.push((words, number, Call { invoked: queue.tick(), batch }));
+                }
+            }
+            for (words, number, call) in begun {
+                has_complained |= end(&mut queue, &words, number, call).is_some();
+            }
+        }
+        assert_eq!(has_complained, queue.tally() != Tally::default(), "{history}");
+        let Tally { lost, stale, duplicated } = queue.tally();
+        [lost, stale, duplicated]
+    }
+
+    fn end(queue: &mut Queue, words: &[&str], number: u32, call: Call) -> Option<String> {
+        let jobs: Vec<String> = words[1..].iter().map(|job| format!("00001:{job}")).collect();
+        let mut frame = Vec::new();
+        crate::encode::command(&mut frame, &jobs.iter().map(String::as_bytes).collect::<Vec<_>>());
+        let outcome = match words {
+            [_, "?"] => Outcome::Unknown,
+            [_, "!"] => Outcome::Failed,
+            ["push"] => Outcome::Done(Reply::Integer(1)),
+            ["pop"] => Outcome::Done(Reply::Null),
+            ["pop", _] => Outcome::Done(Reply::Bulk(jobs[0].as_bytes())),
+            ["read", ..] => return queue.end_read(Reply::Array(&frame), call, Phase::Run),
+            _ => {
+                let is_loss = queue.lacks_something(Reply::Array(&frame), call);
+                let complaint = queue.end_read(Reply::Array(&frame), call, Phase::Final);
+                assert_eq!(is_loss, queue.tally().lost > 0);
+                return complaint;
+            }
+        };
+        queue.end_write(number, &outcome)
+    }
+
+    #[test]
+    fn what_some_order_explains_is_clean() {
+        for history in [
+            "pop; push; push; read 0 1; pop 0; last 1",
+            "push | push; read 1 0; pop 1; pop 0; last",
+            "push; push; pop 1 | pop 0; last",
+            "push; read | pop 0; last",
+            "push | pop; last 0",
+            "push ?; push; read 1; last 1 0",
+            "push ?; push !; last",
+            "push; push; pop ?; read 0 1; last 1",
+        ] {
+            assert_eq!(judge(history), [0, 0, 0], "{history}");
+        }
+    }
+
+    #[test]
+    fn a_push_or_pop_without_effect_is_lost() {
+        for history in [
+            "push; last",
+            "push; push; pop 1; last",
+            "push; pop 0; last 0",
+            "push; pop !; last",
+            "push ?; read 0; last",
+            "push; push; pop ?; last",
+            "push; push; pop ?; last 0",
+            "push; last 0 7",
+            "pop 0",
+        ] {
+            assert_eq!(judge(history), [1, 0, 0], "{history}");
+        }
+    }
+
+    #[test]
+    fn another_order_or_an_old_view_is_stale() {
+        for history in [
+            "push; push; last 1 0",
+            "push, push; last 1 0",
+            "push; push; pop 1; pop 0; last",
+            "push, push, pop 1, pop 0; last",
+            "push; push; pop 1; last 0",
+            "push | push; read 0 1; last 1 0",
+            "push | push | push; read 0 1 2; last 0 2 1",
+            "push; pop; pop 0; last",
+            "push, read; last 0",
+            "push; pop 0; read 0; last",
+        ] {
+            assert_eq!(judge(history), [0, 1, 0], "{history}");
+        }
+    }
+
+    #[test]
+    fn a_job_that_is_there_twice_or_though_refused_is_duplicated_once() {
+        for history in [
+            "push; push; read 0 1 0; pop 0; last 1 0",
+            "push; pop 0; pop 0; last",
+            "push ?; last 0 0",
+            "push !; read 0; last 0",
+            "push !; pop 0; last",
+            "pop 0 | push !; last",
+        ] {
+            assert_eq!(judge(history), [0, 0, 1], "{history}");
+        }
+    }
+}
