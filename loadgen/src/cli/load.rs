@@ -29,10 +29,10 @@ pub(super) struct Clients {
     /// Number of keys: key:000000000000 and on (YCSB: user:000000000000 and on)
     #[arg(long, value_name = "N", default_value_t = 1_000_000)]
     keys: u64,
-    /// Length of values, of those of a hash's fields, of a set's members (5 at least) and of each field of a record of YCSB
+    /// Length of values, of those of a hash's fields, of other elements (5 at least) and of each field of a record of YCSB
     #[arg(long, value_name = "B", default_value_t = 100)]
     value_bytes: usize,
-    /// Fields of a hash, members of a set, of a mix or of 'fill --type'; YCSB's records have ten
+    /// Elements of a hash, set, list or sorted set, of a mix or of 'fill --type'; YCSB's records have ten
     #[arg(long, value_name = "N", default_value_t = ELEMENTS, value_parser = clap::value_parser!(u32).range(1..=i64::from(ELEMENTS_MAX)))]
     elements: u32,
     /// Equal seeds give equal streams of commands
@@ -63,8 +63,9 @@ pub(super) struct Load {
     /// The target is a node of a cluster: each client talks straight to one of its nodes, about that node's keys
     #[arg(long)]
     cluster: bool,
-    /// Commands and weights, of get, set, incr, append, mget, mset, del, hset, hget, hgetall, sadd, srem, sismember, smembers;
-    /// incr uses keys counter:N, append append:N, those of hashes hash:N, those of sets set:N
+    /// Commands and weights, of get, set, incr, append, mget, mset, del, hset, hget, hgetall, sadd, srem, sismember, smembers,
+    /// lpush, lpop, lrange, zadd, zrange (ranges: the first 100); incr uses keys counter:N, append append:N, those of collections
+    /// hash:N, set:N, list:N and zset:N
     #[arg(long, default_value = "get=90,set=10")]
     mix: Mix,
     /// A core workload of YCSB instead, on records that 'fill' with the same flag wrote: ycsb-a (50 % read, 50 % update), ycsb-b
@@ -91,7 +92,7 @@ pub(super) struct Load {
     pub(super) html: Option<PathBuf>,
 }
 
-/// Write N keys, key:000000000000 and on (hashes: hash:, sets: set:), once each.
+/// Write N keys, key:000000000000 and on (other types: hash:, set:, list:, zset:), once each.
 ///
 /// A write that is refused or whose connection breaks is repeated; exit code 1 when nothing went on for 30 s.
 #[derive(Debug, clap::Args)]
@@ -109,7 +110,7 @@ pub(super) struct FillArgs {
     /// The target is a node of a cluster: write each key to its node
     #[arg(long)]
     cluster: bool,
-    /// What to write: string, hash or set, for the commands of 'run --mix'
+    /// What to write: string, hash, set, list or zset, for the commands of 'run --mix'
     #[arg(long = "type", value_name = "TYPE", default_value = "string", conflicts_with = "workload")]
     kind: Kind,
     /// Write the records of a workload of YCSB instead: ycsb-a to ycsb-f
@@ -126,6 +127,8 @@ enum Kind {
     String,
     Hash,
     Set,
+    List,
+    Zset,
 }
 
 /// Send a mix of commands and measure throughput and latency.
@@ -160,6 +163,8 @@ pub(super) fn fill(args: FillArgs) -> ExitCode {
         Kind::String => Verb::Set,
         Kind::Hash => Verb::Hset,
         Kind::Set => Verb::Sadd,
+        Kind::List => Verb::Lpush,
+        Kind::Zset => Verb::Zadd,
     };
     options.workload.commands = match args.workload {
         Some(letter) => Commands::Ycsb(Ycsb { letter, form }),

@@ -133,7 +133,7 @@ pub fn run(options: &Options) -> Result<Summary, LoadError> {
     drive(options, |part, open, start| Box::pin(part.run(open, start)))
 }
 
-/// Writes each key once: with the first command of the mix (a hash or set with all of its elements), or as an insert of YCSB.
+/// Writes each key once: with the first command of the mix (a collection with all of its elements), or as an insert of YCSB.
 /// Blocks.
 ///
 /// # Errors

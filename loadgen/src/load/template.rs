@@ -5,10 +5,12 @@ use crate::rng::Rng;
 
 /// Decimal digits of a key's number.
 const DIGITS: usize = 12;
-/// Decimal digits of the number of an element of a hash or set.
+/// Decimal digits of the number of an element of a collection.
 pub(super) const ELEMENT_DIGITS: usize = 5;
-/// Elements of one hash or set at most.
+/// Elements of one collection at most.
 pub const ELEMENTS_MAX: u32 = 100_000;
+/// The lowest score; its last [`ELEMENT_DIGITS`] digits are replaced.
+const SCORE: &[u8] = b"100000";
 
 /// The bytes of one command but for the digits of its keys.
 #[derive(Debug)]
@@ -22,11 +24,13 @@ pub(super) struct Template {
     element: Option<Element>,
 }
 
-/// What a command on one element of a hash or set says besides.
+/// What a command on one element of a collection says besides.
 #[derive(Debug)]
 struct Element {
     /// Where its digits stand in `after_digits`.
     at: usize,
+    /// Where those of its score do.
+    score_at: Option<usize>,
     /// Arguments for each.
     args: usize,
     /// How many a key has at most.
@@ -61,8 +65,19 @@ impl Template {
         let args: Vec<&[u8]> = [element.as_slice()].into_iter().chain(value).collect();
         let mut line = b"\r\n".to_vec();
         encode::header(&mut line, b'$', element.len());
-        let place = Element { at: line.len() + before.len(), args: args.len(), count };
+        let place = Element { at: line.len() + before.len(), score_at: None, args: args.len(), count };
         Self { element: Some(place), ..Self::new(name, prefix, 1, &args) }
+    }
+
+    /// The command `name` with a score and one of `count` members of a key: digits and `after` are its name.
+    pub(super) fn of_scored((name, prefix): (&'static str, &str), count: u32, after: &[u8]) -> Self {
+        let member = [&[b'0'; ELEMENT_DIGITS], after].concat();
+        let mut lines = b"\r\n".to_vec();
+        encode::bulk(&mut lines, SCORE);
+        let score_at = Some(lines.len() - 2 - ELEMENT_DIGITS);
+        encode::header(&mut lines, b'$', member.len());
+        let place = Element { at: lines.len(), score_at, args: 2, count };
+        Self { element: Some(place), ..Self::new(name, prefix, 1, &[SCORE, &member]) }
     }
 
     /// Appends the command; it is about the first element of its key until [`Self::choose_element`].
@@ -78,11 +93,14 @@ impl Template {
     /// Makes the command at the end of `out` one about any element of its key, if it is about one.
     pub(super) fn choose_element(&self, out: &mut [u8], rng: &mut Rng) {
         if let Some(element) = &self.element {
-            self.number(out, element, rng.below(u64::from(element.count)));
+            self.number(out, element.at, rng.below(u64::from(element.count)));
+            if let Some(at) = element.score_at {
+                self.number(out, at, rng.next_u64());
+            }
         }
     }
 
-    /// Appends the command for a key that is new; a hash or set gets all of its elements at once.
+    /// Appends the command for a key that is new; a collection gets all of its elements at once.
     pub(super) fn write_first(&self, out: &mut Vec<u8>, key: u64) {
         let Some(element) = &self.element else {
             return self.write(out, || key);
@@ -95,13 +113,16 @@ impl Template {
             // The line of the key has ended after its first element.
             let end = if number == 0 { 0 } else { 2 };
             out.extend_from_slice(&self.after_digits[end..]);
-            self.number(out, element, u64::from(number));
+            self.number(out, element.at, u64::from(number));
+            if let Some(at) = element.score_at {
+                self.number(out, at, crate::rng::mix(u64::from(number)));
+            }
         }
     }
 
-    /// Gives the element that was just written its number.
-    fn number(&self, out: &mut [u8], element: &Element, number: u64) {
-        let at = out.len() - self.after_digits.len() + element.at;
+    /// Puts the last digits of `number` into the element that was just written, at that place of `after_digits`.
+    fn number(&self, out: &mut [u8], at: usize, number: u64) {
+        let at = out.len() - self.after_digits.len() + at;
         out[at..at + ELEMENT_DIGITS].copy_from_slice(&digits(number)[DIGITS - ELEMENT_DIGITS..]);
     }
 }

@@ -21,7 +21,7 @@ pub const KEYS_MAX: u64 = 1_000_000_000_000;
 const DRAWS_MAX: u32 = 2_000;
 /// Sum of the weights of a mix at most.
 const WEIGHTS_MAX: u64 = 1_000_000;
-/// Elements of a hash or set, unless a mix says otherwise: as many as a record of YCSB has fields.
+/// Elements of a collection, unless a mix says otherwise: as many as a record of YCSB has fields.
 pub const ELEMENTS: u32 = 10;
 
 /// A command of a mix.
@@ -55,9 +55,19 @@ pub enum Verb {
     Sismember,
     /// `SMEMBERS set:N`
     Smembers,
+    /// `LPUSH list:N M`
+    Lpush,
+    /// `LPOP list:N` (finds what `fill` or LPUSH left there)
+    Lpop,
+    /// `LRANGE list:N 0 99`
+    Lrange,
+    /// `ZADD zset:N score M` (a random score each time)
+    Zadd,
+    /// `ZRANGE zset:N 0 99`
+    Zrange,
 }
 
-const VERBS: [(&str, Verb); 14] = [
+const VERBS: [(&str, Verb); 19] = [
     ("get", Verb::Get),
     ("set", Verb::Set),
     ("incr", Verb::Incr),
@@ -72,6 +82,11 @@ const VERBS: [(&str, Verb); 14] = [
     ("srem", Verb::Srem),
     ("sismember", Verb::Sismember),
     ("smembers", Verb::Smembers),
+    ("lpush", Verb::Lpush),
+    ("lpop", Verb::Lpop),
+    ("lrange", Verb::Lrange),
+    ("zadd", Verb::Zadd),
+    ("zrange", Verb::Zrange),
 ];
 
 /// Commands and their weights, such as `get=90,set=10`.
@@ -87,7 +102,7 @@ impl Mix {
         Self { weights: vec![(verb, 1)], elements: ELEMENTS }
     }
 
-    /// The same commands on hashes with at most so many fields, sets with so many members: `1..=ELEMENTS_MAX`.
+    /// The same commands on collections with so many different elements: `1..=ELEMENTS_MAX`.
     #[must_use]
     pub fn with_elements(self, elements: u32) -> Self {
         Self { elements: elements.clamp(1, ELEMENTS_MAX), ..self }
@@ -324,10 +339,8 @@ fn template(verb: Verb, workload: &Workload, elements: u32) -> Template {
     let value = value.as_slice();
     let many = workload.multi_keys;
     let on_field = |name, value| Template::of_element((name, "hash:"), elements, (b"field:", b""), value);
-    let on_member = |name| {
-        let rest = value.get(ELEMENT_DIGITS..).unwrap_or_default();
-        Template::of_element((name, "set:"), elements, (b"", rest), None)
-    };
+    let rest = value.get(ELEMENT_DIGITS..).unwrap_or_default();
+    let on_member = |name| Template::of_element((name, "set:"), elements, (b"", rest), None);
     match verb {
         Verb::Get => Template::new("GET", "key:", 1, &[]),
         Verb::Set => Template::new("SET", "key:", 1, &[value]),
@@ -343,6 +356,11 @@ fn template(verb: Verb, workload: &Workload, elements: u32) -> Template {
         Verb::Srem => on_member("SREM"),
         Verb::Sismember => on_member("SISMEMBER"),
         Verb::Smembers => Template::new("SMEMBERS", "set:", 1, &[]),
+        Verb::Lpush => Template::of_element(("LPUSH", "list:"), elements, (b"", rest), None),
+        Verb::Lpop => Template::new("LPOP", "list:", 1, &[]),
+        Verb::Lrange => Template::new("LRANGE", "list:", 1, &[b"0", b"99"]),
+        Verb::Zadd => Template::of_scored(("ZADD", "zset:"), elements, rest),
+        Verb::Zrange => Template::new("ZRANGE", "zset:", 1, &[b"0", b"99"]),
     }
 }
 
@@ -430,6 +448,40 @@ mod tests {
             first("sadd"),
             "*4\r\n$4\r\nSADD\r\n$16\r\nset:000000000007\r\n$5\r\n00000\r\n$5\r\n00001\r\n"
         );
+    }
+
+    /// The words of the one command in `out`.
+    fn words(out: &[u8]) -> Vec<&str> {
+        assert_eq!(ringfort_resp::reply::frame_len(out), Ok(Some(out.len())));
+        std::str::from_utf8(out).expect("ASCII").split("\r\n").skip(2).step_by(2).collect()
+    }
+
+    #[test]
+    fn lists_and_sorted_sets_have_their_commands() {
+        assert_eq!(words(text("lpush").as_bytes())[..2], ["LPUSH", "list:000000000000"]);
+        assert_eq!(words(text("lpop").as_bytes()), ["LPOP", "list:000000000000"]);
+        assert_eq!(words(text("lrange").as_bytes()), ["LRANGE", "list:000000000000", "0", "99"]);
+        assert_eq!(words(text("zrange").as_bytes()), ["ZRANGE", "zset:000000000000", "0", "99"]);
+    }
+
+    #[test]
+    fn zadd_gives_new_scores_to_the_members_that_fill_wrote() {
+        let mut generator = generator(&Workload { value_bytes: 12, ..workload("zadd", "sequential") });
+        let mut first = Vec::new();
+        generator.at(7, &mut first);
+        let filled: std::collections::BTreeMap<_, _> =
+            words(&first)[2..].chunks(2).map(|pair| (pair[1], pair[0])).collect();
+        assert_eq!(filled.len(), ELEMENTS as usize);
+        assert!(!filled.values().is_sorted(), "{filled:?}");
+        let mut scores = std::collections::BTreeSet::new();
+        for _ in 0..100 {
+            let mut out = Vec::new();
+            generator.next(&mut out);
+            let ["ZADD", _, score, member] = words(&out)[..] else { panic!("{out:?}") };
+            assert!(filled.contains_key(member), "{member}");
+            scores.insert(score.parse::<u32>().expect("a score"));
+        }
+        assert!(scores.len() > 90, "{scores:?}");
     }
 
     #[test]
