@@ -86,10 +86,14 @@ fn open(folder: &Path) {
     for n in 0..NEW_KEYS {
         assert_eq!(client.call(&format!("INCR new:{n}")), ":43\r\n");
     }
+    assert_eq!(client.call("RPUSH new:list a b"), ":2\r\n");
+    assert_eq!(client.call("ZADD new:zset 1.5 a"), ":1\r\n");
     cluster.stop_all();
     cluster.start_all();
     assert_contents(&mut cluster.client(), &contents);
     assert_new(&mut cluster.client(), "43");
+    assert_eq!(cluster.client().call("LINDEX new:list 1"), "$1\r\nb\r\n");
+    assert_eq!(cluster.client().call("ZSCORE new:zset a"), "$3\r\n1.5\r\n");
     cluster.wait_until_equal();
     cluster.stop_all();
 }
