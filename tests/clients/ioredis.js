@@ -135,6 +135,54 @@ const steps = {
     for await (const part of client.sscanStream(s, { count: 50 })) part.forEach((member) => found.add(member));
     assert.deepEqual(found, new Set(members));
   },
+  /** A worker moves each job to a list of its own, and removes it there when it is done. */
+  async queue() {
+    const [jobs, taken] = ["{js}jobs", "{js}taken"];
+    await client.del(jobs, taken);
+    assert.equal(await client.lpush(jobs, "a", "b", "c"), 3);
+    assert.deepEqual([await client.rpoplpush(jobs, taken), await client.lrem(taken, 1, "a"), await client.exists(taken)], ["a", 1, 0]);
+    assert.deepEqual([await client.rpop(jobs, 5), await client.rpop(jobs, 5)], [["b", "c"], null]);
+  },
+  async timeline() {
+    const [key, posts] = ["js:timeline", [...Array(1000).keys()].map((i) => `post number ${i}`)];
+    await client.del(key);
+    assert.deepEqual([await client.lpush(key, posts), await client.ltrim(key, 0, 99), await client.llen(key)], [1000, "OK", 100]);
+    assert.deepEqual(await client.lrange(key, 10, 19), posts.reverse().slice(10, 20));
+  },
+  async leaderboard() {
+    const key = "js:board";
+    await client.del(key);
+    assert.equal(await client.zadd(key, ...[...Array(300).keys()].flatMap((i) => [i, `p${i}`])), 300);
+    assert.equal(await client.zincrby(key, 500.5, "p0"), "500.5");
+    assert.deepEqual(await client.zrevrange(key, 0, 1, "WITHSCORES"), ["p0", "500.5", "p299", "299"]);
+    assert.deepEqual([await client.zrevrank(key, "p299"), await client.zrank(key, "none")], [1, null]);
+    assert.deepEqual(await client.zrangebyscore(key, "(10", "+inf", "LIMIT", 0, 2), ["p11", "p12"]);
+  },
+  /** Counts the requests of the last second, by their times in milliseconds. */
+  async rateLimit() {
+    const [key, counts] = ["js:window", []];
+    await client.del(key);
+    for (const now of [0, 400, 800, 1000, 1900].map((ms) => 1700000000000 + ms)) {
+      const pipe = client.pipeline().zremrangebyscore(key, "-inf", now - 1000);
+      counts.push((await pipe.zadd(key, now, now).expire(key, 600).zcard(key).exec())[3][1]);
+    }
+    assert.deepEqual(counts, [1, 2, 3, 3, 2]);
+    assert.equal(await client.zscore(key, "1700000001000"), "1700000001000");
+  },
+  async sort() {
+    const [ids, to] = ["{js}ids", "{js}sorted"];
+    await client.sadd(ids, 10, 9, 2);
+    assert.deepEqual(await client.sort(ids, "DESC", "LIMIT", 0, 2), ["10", "9"]);
+    assert.deepEqual([await client.sort(ids, "ALPHA", "STORE", to), await client.lrange(to, 0, -1)], [3, ["10", "2", "9"]]);
+  },
+  async dumpAndRestore() {
+    const [key, to] = ["js:dumped", "js:restored"];
+    await client.del(key);
+    await client.rpush(key, "a", 1, "");
+    const payload = await client.dumpBuffer(key);
+    assert.deepEqual([await client.restore(to, 0, payload, "REPLACE"), await client.lrange(to, 0, -1)], ["OK", ["a", "1", ""]]);
+    await assert.rejects(client.restore(to, 0, payload), /BUSYKEY/);
+  },
   /** What the commands of keys make of hashes and sets. */
   async keysOfTypes() {
     const [h, s, copy, to] = ["{js}kh", "{js}ks", "{js}kcopy", "{js}kto"];

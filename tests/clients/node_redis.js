@@ -1,7 +1,7 @@
 // node-redis (the package `redis`) against a proxy (`proxy`) or a node (`cluster`): MODE PORT PROTOCOL PID-TO-KILL.
 "use strict";
 const assert = require("node:assert");
-const { createClient, createCluster } = require("redis");
+const { createClient, createCluster, RESP_TYPES } = require("redis");
 const { run, writesWhileKilling } = require("./steps.js");
 
 const [mode, port, protocol, victim] = process.argv.slice(2);
@@ -77,6 +77,52 @@ const steps = {
     const members = [...Array(1000).keys()].map(String);
     assert.equal(await client.sAdd(s, members), 1000);
     assert.deepEqual(new Set(await all(client.sScanIterator(s, { COUNT: 50 }))), new Set(members));
+  },
+  /** A worker moves each job to a list of its own, and removes it there when it is done. */
+  async queue() {
+    const [jobs, taken] = ["{nr}jobs", "{nr}taken"];
+    await client.del([jobs, taken]);
+    assert.equal(await client.rPush(jobs, ["a", "b", "c"]), 3);
+    assert.deepEqual([await client.lMove(jobs, taken, "LEFT", "RIGHT"), await client.lRem(taken, 1, "a")], ["a", 1]);
+    assert.deepEqual([await client.lPopCount(jobs, 5), await client.lPop(jobs)], [["b", "c"], null]);
+  },
+  async timeline() {
+    const [key, posts] = ["nr:timeline", [...Array(1000).keys()].map((i) => `post number ${i}`)];
+    await client.del(key);
+    assert.deepEqual([await client.lPush(key, posts), await client.lTrim(key, 0, 99), await client.lLen(key)], [1000, "OK", 100]);
+    assert.deepEqual(await client.lRange(key, 10, 19), posts.reverse().slice(10, 20));
+  },
+  async leaderboard() {
+    const [key, players] = ["nr:board", [...Array(300).keys()].map((i) => ({ value: `p${i}`, score: i }))];
+    await client.del(key);
+    assert.deepEqual([await client.zAdd(key, players), await client.zIncrBy(key, 500.5, "p0")], [300, 500.5]);
+    assert.deepEqual(await client.zRangeWithScores(key, 0, 1, { REV: true }), [{ value: "p0", score: 500.5 }, players[299]]);
+    assert.deepEqual(await client.zRankWithScore(key, "p2"), { rank: 1, score: 2 });
+    assert.deepEqual([await client.zPopMin(key), await client.zPopMinCount(key, 2)], [players[1], players.slice(2, 4)]);
+  },
+  /** Counts the requests of the last second, by their times in milliseconds. */
+  async rateLimit() {
+    const [key, counts] = ["nr:window", []];
+    await client.del(key);
+    for (const now of [0, 400, 800, 1000, 1900].map((ms) => 1700000000000 + ms)) {
+      await client.zRemRangeByScore(key, -Infinity, now - 1000);
+      await client.zAdd(key, { value: String(now), score: now });
+      counts.push(await client.zCard(key));
+    }
+    assert.deepEqual(counts, [1, 2, 3, 3, 2]);
+  },
+  async sort() {
+    const [ids, to] = ["{nr}ids", "{nr}sorted"];
+    await client.sAdd(ids, ["10", "9", "2"]);
+    assert.deepEqual(await client.sortRo(ids, { DIRECTION: "DESC" }), ["10", "9", "2"]);
+    assert.deepEqual([await client.sortStore(ids, to, { ALPHA: true }), await client.lRange(to, 0, -1)], [3, ["10", "2", "9"]]);
+  },
+  async dumpAndRestore() {
+    const [key, to] = ["nr:dumped", "nr:restored"];
+    await client.hSet(key, { a: "1", b: "text" });
+    const payload = await client.withTypeMapping({ [RESP_TYPES.BLOB_STRING]: Buffer }).dump(key);
+    assert.equal(await client.restore(to, 0, payload, { REPLACE: true }), "OK");
+    assert.deepEqual({ ...(await client.hGetAll(to)) }, { a: "1", b: "text" });
   },
   /** What the commands of keys make of hashes and sets. */
   async keysOfTypes() {

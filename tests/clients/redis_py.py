@@ -109,6 +109,62 @@ def sets(r: Client) -> None:
     assert sorted(map(int, r.sscan_iter(s, count=50))) == list(range(1000))
 
 
+def queue(r: Client) -> None:
+    """A worker moves each job to a list of its own, and removes it there when it is done."""
+    jobs, taken = "{py}jobs", "{py}taken"
+    r.delete(jobs, taken)
+    assert r.rpush(jobs, "a", "b", "c", "d") == 4 and r.type(jobs) == "list" and r.lpos(jobs, "c") == 2
+    assert r.lmove(jobs, taken, "LEFT", "RIGHT") == "a" and r.lrem(taken, 1, "a") == 1 and r.exists(taken) == 0
+    assert r.lmpop(2, taken, jobs, direction="LEFT") == [jobs, ["b"]]
+    assert r.lpop(jobs, 5) == ["c", "d"] and r.lpop(jobs) is None and r.lpop(jobs, 5) is None
+
+
+def timeline(r: Client) -> None:
+    key, posts = "py:timeline", [f"post number {i}" for i in range(1000)]
+    r.delete(key)
+    assert r.lpushx(key, "none") == 0 and r.lpush(key, *posts) == 1000 and r.object("encoding", key) == "quicklist"
+    assert r.ltrim(key, 0, 99) and r.llen(key) == 100 and r.lrange(key, 10, 19) == posts[::-1][10:20]
+    assert r.lset(key, 0, "edited") and r.linsert(key, "BEFORE", "edited", "pinned") == 101 and r.lindex(key, 1) == "edited"
+
+
+def leaderboard(r: Client) -> None:
+    week, day, total = "{py}week", "{py}day", "{py}total"
+    r.delete(week, day, total)
+    scores = {f"p{i}": i for i in range(300)}
+    assert r.zadd(week, scores) == 300 and dict(r.zscan_iter(week, count=50)) == scores
+    assert r.zadd(week, {"p1": 0, "p2": 400}, gt=True, ch=True) == 1 and r.zincrby(week, 500.5, "p0") == 500.5
+    assert list(map(tuple, r.zrange(week, 0, 1, desc=True, withscores=True))) == [("p0", 500.5), ("p2", 400)]
+    assert r.zrevrank(week, "p2", withscore=True) == [1, 400] and r.zmscore(week, ["p1", "none"]) == [1, None]
+    assert r.zadd(day, {"p1": 300, "new": 1}) == 2 and r.zunionstore(total, {week: 1, day: 2}) == 301
+    assert list(map(tuple, r.zpopmax(total, 2))) == [("p1", 601), ("p0", 500.5)]
+
+
+def rate_limit(r: Client) -> None:
+    """Counts the requests of the last second, by their times in milliseconds."""
+    key, counts = "py:window", []
+    r.delete(key)
+    for now in (1_700_000_000_000 + ms for ms in (0, 400, 800, 1000, 1900)):
+        with r.pipeline(transaction=False) as pipe:
+            counts.append(pipe.zremrangebyscore(key, "-inf", now - 1000).zadd(key, {now: now}).expire(key, 600).zcard(key).execute()[-1])
+    assert counts == [1, 2, 3, 3, 2] and r.ttl(key) > 0
+
+
+def sort(r: Client) -> None:
+    ids, to = "{py}ids", "{py}sorted"
+    r.delete(ids, to)
+    assert r.rpush(ids, 10, 9, 2) == 3 and r.sort(ids) == ["2", "9", "10"]
+    assert r.sort_ro(ids, alpha=True, start=0, num=2) == ["10", "2"]
+    assert r.sort(ids, store=to) == 3 and r.lrange(to, 0, -1) == ["2", "9", "10"]
+
+
+def dump_and_restore(r: Client) -> None:
+    key, to = "py:dumped", "py:restored"
+    r.delete(key)
+    assert r.dump(key) is None and r.zadd(key, {"a": 1.5, "b": -2}) == 2
+    assert r.restore(to, 600_000, r.dump(key), replace=True) and r.ttl(to) > 0
+    assert dict(r.zrange(to, 0, -1, withscores=True)) == {"a": 1.5, "b": -2}
+
+
 def keys_of_types(r: Client) -> None:
     """What the commands of keys make of hashes and sets."""
     h, s, copy, to = "{py}kh", "{py}ks", "{py}kcopy", "{py}kto"
@@ -177,5 +233,8 @@ def failover(r: Client) -> None:
 
 
 r = connect()
-for check in (basics, handshake, pipelines, many, expiry, scan, hashes, sets, keys_of_types, errors, server, replicas, failover):
+for check in (
+    basics, handshake, pipelines, many, expiry, scan, hashes, sets, queue, timeline, leaderboard, rate_limit, sort, dump_and_restore,
+    keys_of_types, errors, server, replicas, failover,
+):
     step(check, r)
