@@ -25,8 +25,9 @@ use ringfort_store::Policy;
 use ringfort_wire::map::Moving;
 use twox_hash::XxHash3_64;
 
-/// `configs/local.toml`, built in for a binary that runs elsewhere.
-pub const LOCAL_TOML: &str = include_str!("../configs/local.toml");
+/// `configs/local.toml`, built in for a binary that runs elsewhere. It is a copy: people edit that file, and each edit
+/// would have the program compiled again.
+pub const LOCAL_TOML: &str = include_str!("config/built_in.toml");
 
 /// Largest config file that is read. A node takes some 200 bytes, so this is room for thousands.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;

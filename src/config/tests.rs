@@ -54,6 +54,13 @@ fn every_file_under_configs_loads() {
 }
 
 #[test]
+fn built_in_file_is_a_copy_of_the_local_one() {
+    let local = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/configs/local.toml")).unwrap();
+    // Who has followed the README has added a node at its end.
+    assert!(local.starts_with(LOCAL_TOML), "configs/local.toml and src/config/built_in.toml differ");
+}
+
+#[test]
 fn built_in_file_is_three_nodes_and_a_proxy() {
     let config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
     assert_eq!(config.cluster.name, "demo");

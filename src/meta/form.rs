@@ -177,7 +177,7 @@ pub(crate) mod tests {
     use super::*;
 
     fn config() -> Config {
-        Config::parse(include_str!("../../configs/local.toml"), "configs/local.toml").unwrap()
+        Config::parse(crate::config::LOCAL_TOML, "configs/local.toml").unwrap()
     }
 
     pub(crate) fn sample_map() -> ClusterMap {
