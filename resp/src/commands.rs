@@ -3,6 +3,7 @@
 mod arguments;
 mod describe;
 mod errors;
+mod missing;
 mod refused;
 mod spec;
 mod table;

@@ -1,6 +1,7 @@
 //! Redis 7's errors for commands that do not exist or are not complete.
 
 use super::CommandSpec;
+use super::missing::family;
 use super::refused::refused_error;
 
 /// How much of a name, and of all arguments together, an error repeats, bytes (Redis: `%.128s`).
@@ -8,7 +9,8 @@ const ERROR_QUOTE_BYTES_MAX: usize = 128;
 
 /// Redis 7's error for a name that is no command: ``ERR unknown command 'foo', with args beginning with: 'a' 'b' ``.
 ///
-/// What Ringfort refuses on purpose is answered with the reason instead ([`super::refusal`]).
+/// What Ringfort refuses on purpose is answered with the reason instead ([`super::refusal`]). What it does not have
+/// yet gets a hint behind Redis's words, which clients look for.
 ///
 /// `args` are the arguments after the name. Cut as Redis cuts: the name at 128 bytes, arguments until 128 bytes are
 /// quoted, each at its first NUL; CR and LF become spaces. Unlike in Redis, bytes that are not UTF-8 become U+FFFD.
@@ -26,8 +28,9 @@ pub fn unknown_command_error<'a>(name: &[u8], args: impl IntoIterator<Item = &'a
         quoted.extend_from_slice(cut(arg, room));
         quoted.extend_from_slice(b"' ");
     }
+    let hint = family(name).map(|family| format!("(Ringfort has no {family} yet)")).unwrap_or_default();
     format!(
-        "ERR unknown command '{}', with args beginning with: {}",
+        "ERR unknown command '{}', with args beginning with: {}{hint}",
         printable(cut(name, ERROR_QUOTE_BYTES_MAX)),
         printable(&quoted)
     )
