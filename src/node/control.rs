@@ -7,6 +7,7 @@ use crate::failpoint::{self, Point};
 use crate::meta::form::{self, Own, Step};
 use crate::worker::WorkerMessage;
 use crate::worker::shared::{LINKS_MAX, Links, Shared};
+use crate::worker::shell::refusals::STARTING;
 use crate::worker::shell::{Inbox, Input};
 use ringfort_proxy::server::peer::{self, read_frame};
 use ringfort_proxy::server::{faults, meta};
@@ -169,7 +170,7 @@ impl Control {
         if hello.channel == Channel::Control {
             return Ok(());
         }
-        let Some(map) = self.shared.map() else { return Err("the cluster has not formed yet".into()) };
+        let map = self.shared.map().filter(|_| !self.inboxes.borrow().is_empty()).ok_or(STARTING)?;
         if hello.cluster_id != map.cluster_id {
             return Err(format!("this is cluster '{}', not the one that the link is for", map.name));
         }

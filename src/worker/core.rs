@@ -750,7 +750,10 @@ impl<D: Disk> WorkerCore<D> {
         if is_low != self.is_disk_low {
             self.is_disk_low = is_low;
             if is_low {
-                tracing::error!("the disk is almost full: writes are refused until there is room");
+                tracing::error!(
+                    "the disk is almost full, under {} MiB are free: writes are refused until there is room",
+                    least >> 20
+                );
             } else {
                 tracing::info!("the disk has room again: writes are accepted");
             }

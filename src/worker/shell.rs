@@ -5,6 +5,7 @@
 //! sends it when the socket is writable.
 
 mod alarm;
+pub(crate) mod refusals;
 mod snapshots;
 mod threads;
 
@@ -16,6 +17,7 @@ use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError};
 use alarm::Alarm;
 use crossbeam::queue::SegQueue;
+use refusals::Refusals;
 use ringfort_proxy::clients::{Address, Place};
 use ringfort_proxy::errands::TOO_MANY;
 use ringfort_proxy::pace::{BulkPace, Pass};
@@ -420,20 +422,19 @@ impl Shell {
     /// Keeps a link to one worker of a peer, where the map has it, for as long as the peer is a member and this worker lives.
     async fn keep_peer(self: Rc<Self>, key: (NodeId, u16), link: Rc<PeerLink>) {
         let mut wait = RECONNECT.0;
-        // The same refusal is said once.
-        let mut said = String::new();
+        let mut refusals = Refusals::default();
         while let Some(address) = self.shared.map().and_then(|map| Some(map.node(&key.0)?.peer.clone())) {
             let connected = self.connect(&address, Channel::Raft, key.1).await;
             if let Err(error) = &connected
                 && peer::is_refusal(error)
-                && said != error.to_string()
+                && refusals.note(error.to_string(), SystemClock.now().boot_us)
             {
-                said = error.to_string();
                 tracing::warn!(peer = %key.0, %error, "a peer refuses the link");
             }
             if let Ok((stream, ack)) = connected {
                 failpoint::pass(Point::PeerConnected);
                 wait = RECONNECT.0;
+                refusals = Refusals::default();
                 self.core.borrow_mut().peer_up(key.0.clone(), ack.workers, ack.feature_level);
                 self.inbox.wake.notify_one();
                 for worker in 1..ack.workers {

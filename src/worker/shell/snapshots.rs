@@ -9,7 +9,7 @@ use super::threads::yield_to_turns;
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError, SnapshotReader};
-use ringfort_proxy::server::peer::read_frame;
+use ringfort_proxy::server::peer::{is_refusal, read_frame};
 use ringfort_wire::frame::{self, Kind, Reader, put_bytes};
 use ringfort_wire::hello::Channel;
 use std::io;
@@ -76,6 +76,10 @@ impl Shell {
         if let Err(error) = &outcome {
             match error.downcast_ref::<LogError>() {
                 Some(error) => self.core.borrow_mut().snapshot_unreadable(group, index, error),
+                // A new node is still starting. If it goes on refusing, its Raft link says so.
+                None if error.downcast_ref().is_some_and(is_refusal) => {
+                    tracing::debug!(%group, %to, %error, "a snapshot is not taken yet");
+                }
                 None => tracing::warn!(%group, %to, %error, "a snapshot could not be sent"),
             }
         }

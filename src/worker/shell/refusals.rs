@@ -1,0 +1,38 @@
+//! Which refusals of a link are worth a warning: pure.
+
+/// What a node answers a link while its workers do not run yet.
+pub(crate) const STARTING: &str = "this node is still starting";
+
+/// How long a peer may refuse before that is said: it may only lack the newest map.
+const PATIENCE_US: u64 = 5_000_000;
+
+/// The refusals that one link has met in a row.
+#[derive(Default)]
+pub(super) struct Refusals {
+    reason: String,
+    /// Since when that is the reason; `None` once it was said.
+    since_us: Option<u64>,
+}
+
+impl Refusals {
+    /// Notes a refusal. Returns whether to warn: once, when the same reason has lasted.
+    pub(super) fn note(&mut self, reason: String, now_us: u64) -> bool {
+        if reason != self.reason {
+            *self = Self { since_us: (!reason.contains(STARTING)).then_some(now_us), reason };
+        }
+        self.since_us.take_if(|since_us| *since_us + PATIENCE_US <= now_us).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_that_lasts_is_said_once_and_a_start_never() {
+        let mut refusals = Refusals::default();
+        let mut warns = |reason: &str| [0, 1, 2].map(|n| refusals.note(reason.to_owned(), n * PATIENCE_US));
+        assert_eq!(warns(STARTING), [false; 3]);
+        assert_eq!(warns("node n4 is not a member"), [false, true, false]);
+    }
+}
