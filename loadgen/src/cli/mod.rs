@@ -2,7 +2,11 @@
 
 mod check;
 mod compare;
+mod embedded;
 mod load;
+mod manual;
+
+pub use embedded::{Bench, Check};
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -32,15 +36,25 @@ enum Command {
     Run(load::RunArgs),
     Compare(compare::Args),
     Check(check::Args),
+    Completions(manual::CompletionsArgs),
+    Man(manual::ManArgs),
 }
 
 /// Runs the command line.
 pub fn main() -> ExitCode {
-    match Cli::parse().command {
-        Command::Fill(args) => load::fill(args),
-        Command::Run(args) => load::run(args),
-        Command::Compare(args) => compare::main(args),
-        Command::Check(args) => check::main(args),
+    Cli::parse().command.run()
+}
+
+impl Command {
+    fn run(self) -> ExitCode {
+        match self {
+            Self::Fill(args) => load::fill(args),
+            Self::Run(args) => load::run(args),
+            Self::Compare(args) => compare::main(args),
+            Self::Check(args) => check::main(args),
+            Self::Completions(args) => manual::completions(args),
+            Self::Man(args) => manual::man(args),
+        }
     }
 }
 

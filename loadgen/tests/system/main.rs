@@ -4,4 +4,5 @@ mod check;
 mod cli;
 mod compare;
 mod load;
+mod manual;
 mod server;
