@@ -152,6 +152,8 @@ fn help_shows_only_what_exists() {
         "node",
         "proxy",
         "status",
+        "check",
+        "bench",
         "plan",
         "apply",
         "abort",

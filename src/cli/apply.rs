@@ -8,7 +8,7 @@ use ringfort_wire::{ClusterMap, MetaWrite};
 use super::find::{Proposal, Target, ask_by, connect};
 use super::looks::Looks;
 use super::meta_group::MetaGroup;
-use super::output::{ColorChoice, Style, bar, bytes, out, out_in_place};
+use super::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
 use super::plan::{Made, ask};
 use super::status::Moves;
 use crate::clock::{Clock as _, SystemClock};
@@ -64,7 +64,7 @@ Examples:
   ringfort abort
   ringfort abort --config prod.toml --no-wait")]
 pub(super) struct AbortArgs {
-    /// The file that describes the cluster [default: configs/local.toml]
+    /// The file that describes the cluster [default: configs/local.toml, else data/demo/local.toml]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Return when the cluster has agreed, and do not wait for the moves
@@ -153,7 +153,8 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
         if !is_old {
             let moves = &status.moves;
             let first = *bytes_first.get_or_insert(moves.bytes_left);
-            let line = progress(moves, first.saturating_sub(moves.bytes_left), seconds, &waits(&map));
+            let line =
+                progress(moves, first.saturating_sub(moves.bytes_left), seconds, &waits(&map), width());
             if is_terminal {
                 out_in_place(&line);
             } else if line != last {
@@ -186,22 +187,26 @@ pub(super) fn waits(map: &ClusterMap) -> String {
     if absent.is_empty() { String::new() } else { format!("; waiting for {} to start", absent.join(", ")) }
 }
 
-/// `[=====>    ] 12 of 48 replicas, 2 under way, 1.2 MiB left, 3.1 MiB/s, 4 s left`.
-pub(super) fn progress(moves: &Moves, sent: u64, seconds: f64, waits: &str) -> String {
+/// `[=====>    ] 12 of 48 replicas, 2 under way, 1.2 MiB left, 3.1 MiB/s, 4 s left`; less of it where `width` has no room.
+pub(super) fn progress(moves: &Moves, sent: u64, seconds: f64, waits: &str, width: usize) -> String {
     let rate = if seconds > 0.0 { sent as f64 / seconds } else { 0.0 };
-    let left = if rate > 0.0 {
-        format!(", {}/s, {:.0} s left", bytes(rate as u64), moves.bytes_left as f64 / rate)
+    let (speed, time) = if rate > 0.0 {
+        (format!(", {}/s", bytes(rate as u64)), format!(", {:.0} s left", moves.bytes_left as f64 / rate))
     } else {
-        String::new()
+        Default::default()
     };
-    format!(
-        "{} {} of {} replicas, {} under way, {} left{left}{waits}",
-        bar(moves.done, moves.total),
-        moves.done,
-        moves.total,
-        moves.active,
-        bytes(moves.bytes_left)
-    )
+    let bar = bar(moves.done, moves.total);
+    let count = format!("{} of {} replicas", moves.done, moves.total);
+    let forms = [
+        format!(
+            "{bar} {count}, {} under way, {} left{speed}{time}{waits}",
+            moves.active,
+            bytes(moves.bytes_left)
+        ),
+        format!("{bar} {count}{time}{waits}"),
+    ];
+    let fitting = forms.into_iter().find(|line| line.len() < width);
+    fitting.unwrap_or_else(|| cut(&format!("{count}{waits}"), width.saturating_sub(1)))
 }
 
 #[cfg(test)]
@@ -212,12 +217,17 @@ mod tests {
     fn progress_says_what_is_left() {
         let moves = Moves { total: 48, done: 12, active: 2, bytes_left: 3 << 20, seconds_left: 1 };
         assert_eq!(
-            progress(&moves, 1 << 20, 2.0, "; waiting for n4 to start"),
+            progress(&moves, 1 << 20, 2.0, "; waiting for n4 to start", 200),
             "[=======>                      ] 12 of 48 replicas, 2 under way, 3.0 MiB left, 512.0 KiB/s, 6 s left; \
              waiting for n4 to start"
         );
+        assert_eq!(
+            progress(&moves, 1 << 20, 2.0, "", 80),
+            "[=======>                      ] 12 of 48 replicas, 6 s left"
+        );
+        assert_eq!(progress(&moves, 0, 2.0, "; waiting", 40), "12 of 48 replicas; waiting");
         let done = Moves { total: 0, done: 0, active: 0, bytes_left: 0, seconds_left: 0 };
-        let line = progress(&done, 0, 0.0, "");
+        let line = progress(&done, 0, 0.0, "", 200);
         assert_eq!(line, format!("[{}] 0 of 0 replicas, 0 under way, 0 B left", "=".repeat(30)));
     }
 }

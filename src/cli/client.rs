@@ -19,6 +19,15 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest reply that is read; the map of 256 nodes and 1024 partitions takes some 200 KB.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
+/// The other side runs, and does not let this program in.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+pub(super) enum Locked {
+    #[error("a password is asked for: set {PASSWORD}")]
+    NoPassword,
+    #[error("the password in {PASSWORD} is wrong")]
+    WrongPassword,
+}
+
 /// A connection to a node or proxy.
 pub(super) struct Client {
     stream: TcpStream,
@@ -49,6 +58,8 @@ impl Client {
     pub(super) fn call(&mut self, args: &[&str]) -> anyhow::Result<Value> {
         self.stream.write_all(&encode(args)).map_err(|error| anyhow::anyhow!(reason(&error)))?;
         match self.read_reply()? {
+            Value::Error(text) if text.starts_with("NOAUTH") => Err(Locked::NoPassword.into()),
+            Value::Error(text) if text.starts_with("WRONGPASS") => Err(Locked::WrongPassword.into()),
             Value::Error(text) => anyhow::bail!("it answers: {text}"),
             value => Ok(value),
         }

@@ -1,14 +1,16 @@
 //! Where a running cluster is asked: the processes of a config file, or one address. Used by `status` and its like.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::path::PathBuf;
+use std::num::NonZeroU16;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde::de::DeserializeOwned;
 
 use crate::config::{Config, LOCAL_TOML};
 
-use super::client::Client;
+use super::client::{Client, Locked};
+use super::shift::Shift;
 use super::{BUILT_IN_CONFIG, config_path};
 
 /// Ends every error of a cluster that does not answer.
@@ -17,7 +19,7 @@ pub(super) const IS_IT_RUNNING: &str = "is the cluster running? start it with `r
 /// Which cluster is asked.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Target {
-    /// The file that describes the cluster [default: configs/local.toml]
+    /// The file that describes the cluster [default: configs/local.toml, else data/demo/local.toml]
     #[arg(long, value_name = "FILE", conflicts_with = "at")]
     pub(super) config: Option<PathBuf>,
     /// Client address of any node, or of a proxy
@@ -34,9 +36,20 @@ pub(super) struct Proposal {
     /// Client address of any node, or of a proxy; without it all of the file are asked
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) at: Option<String>,
+    /// Move the ports of the file as `up --port N` does [default: as the `up` that runs this file in data/CLUSTER]
+    #[arg(long, value_name = "N")]
+    port: Option<NonZeroU16>,
 }
 
 impl Proposal {
+    /// What the file asks for.
+    ///
+    /// # Errors
+    /// It cannot be read or is wrong.
+    pub(super) fn config(&self) -> anyhow::Result<Config> {
+        load(&self.file, self.port)
+    }
+
     /// Where the cluster is found.
     pub(super) fn target(&self) -> Target {
         let config = self.at.is_none().then(|| self.file.clone());
@@ -50,8 +63,8 @@ impl Target {
     /// # Errors
     /// The file cannot be read or is wrong.
     pub(super) fn file(&self) -> anyhow::Result<(Config, String)> {
-        match config_path(self.config.clone()) {
-            Some(path) => Ok((Config::load(&path)?, path.display().to_string())),
+        match config_path(self.config.clone(), None) {
+            Some(path) => Ok((load(&path, None)?, path.display().to_string())),
             None => Ok((Config::parse(LOCAL_TOML, BUILT_IN_CONFIG)?, BUILT_IN_CONFIG.to_owned())),
         }
     }
@@ -72,6 +85,16 @@ impl Target {
     }
 }
 
+/// Reads a file, with its ports where `port`, or else the `up` that runs it, puts them.
+fn load(file: &Path, port: Option<NonZeroU16>) -> anyhow::Result<Config> {
+    let config = Config::load(file)?;
+    let shift = match port {
+        Some(port) => Shift::to(port, &config)?,
+        None => Shift::noted(file, &config),
+    };
+    shift.apply(config)
+}
+
 /// Asks `RINGFORT MAP` of all processes of a config, which is called `file` in messages, and returns the one that `order`
 /// puts last.
 ///
@@ -85,6 +108,12 @@ pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
     let mut addresses: Vec<SocketAddr> = config.nodes.iter().map(|node| node.client).collect();
     addresses.extend(config.proxy.as_ref().map(|proxy| proxy.listen));
     let answers: Vec<anyhow::Result<T>> = in_parallel(&addresses, |address| ask(*address, "MAP"));
+    let locked = answers.iter().find_map(|answer| answer.as_ref().err()?.downcast_ref::<Locked>());
+    if let Some(&locked) = locked
+        && answers.iter().all(Result::is_err)
+    {
+        return Err(locked.into());
+    }
     // Who listens but cannot answer has more to say than "connection refused".
     let refused = |error: &anyhow::Error| error.to_string() == "connection refused";
     let speaking = addresses.iter().zip(&answers).find_map(|(address, answer)| match answer {
@@ -102,6 +131,7 @@ fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
     for address in resolve(at)? {
         match ask(address, "MAP") {
             Ok(map) => return Ok(map),
+            Err(error) if error.is::<Locked>() => return Err(error),
             Err(error) => last = Some(error),
         }
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use anyhow::Context as _;
 use ringfort_proxy::logging::check_levels;
 
-use super::client::Client;
+use super::client::{Client, Locked};
 use super::find::{Target, in_parallel, resolve};
 use super::output::{Cell, ColorChoice, Style, out, table};
 
@@ -40,12 +40,14 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     for ((name, address), answer) in processes.iter().zip(answers) {
         match answer {
             Ok(levels) => rows.push(vec![Cell::plain(name), Cell::plain(address), Cell::plain(levels)]),
+            Err(error) if error.is::<Locked>() => failures.push(error.to_string()),
             Err(error) => failures.push(format!("{name} at {address} does not answer: {error:#}")),
         }
     }
     if !rows.is_empty() {
         out(&table(&rows, &[], Style::of_stdout(ColorChoice::Never)));
     }
+    failures.dedup();
     anyhow::ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }

@@ -16,8 +16,10 @@ mod node;
 mod output;
 mod plan;
 mod process;
+mod program;
 mod proxy;
 mod recover;
+mod shift;
 mod status;
 mod transfer;
 mod up;
@@ -35,6 +37,9 @@ const DEFAULT_CONFIG: &str = "configs/local.toml";
 
 /// Name of the built-in config in messages.
 const BUILT_IN_CONFIG: &str = "the built-in local.toml";
+
+/// Name of the cluster of the built-in config.
+const BUILT_IN_CLUSTER: &str = "demo";
 
 /// A sharded cache cluster for Redis clients, replicated by Raft: an acknowledged write is never lost.
 #[derive(Debug, Parser)]
@@ -59,9 +64,10 @@ First steps:
   ringfort status --watch                who leads what, again every second
 
 Environment:
-  RINGFORT_LOG   what logs show, unless --log-level says it: off, error, warn,
-                 info, debug, trace; or per module: info,ringfort::shard=debug
-  NO_COLOR       when set: no colours";
+  RINGFORT_PASSWORD  the cluster's password (requirepass), if it has one
+  RINGFORT_LOG       what logs show, unless --log-level says: off, error, warn,
+                     info, debug, trace; per module: info,ringfort::shard=debug
+  NO_COLOR           when set: no colours";
 
 #[derive(Debug, Subcommand)]
 enum Command {
@@ -69,6 +75,8 @@ enum Command {
     Node(node::Args),
     Proxy(proxy::Args),
     Status(status::Args),
+    Check(ringfort_loadgen::cli::Check),
+    Bench(ringfort_loadgen::cli::Bench),
     Plan(plan::Args),
     Apply(apply::Args),
     Abort(apply::AbortArgs),
@@ -91,6 +99,8 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Node(args) => done(node::run(args)),
         Command::Proxy(args) => done(proxy::run(args)),
         Command::Status(args) => done(status::run(args)),
+        Command::Check(check) => Ok(check.run()),
+        Command::Bench(bench) => Ok(bench.run()),
         Command::Plan(args) => plan::run(args),
         Command::Apply(args) => done(apply::run(args)),
         Command::Abort(args) => done(apply::abort(args)),
@@ -111,7 +121,7 @@ pub fn run(cli: Cli) -> ExitCode {
                 if logging::format() == Some(Format::Json) && tracing::enabled!(tracing::Level::ERROR) {
                     tracing::error!("{line}");
                 } else {
-                    output::err(&format!("error: {line}"));
+                    output::err(&output::labelled("error: ", line, std::io::stderr()));
                 }
             }
             ExitCode::FAILURE
@@ -119,9 +129,15 @@ pub fn run(cli: Cli) -> ExitCode {
     }
 }
 
-/// The config file to use: the one named, else [`DEFAULT_CONFIG`] when it is there, else `None` for the built-in text.
-fn config_path(named: Option<PathBuf>) -> Option<PathBuf> {
-    named.or_else(|| Some(PathBuf::from(DEFAULT_CONFIG)).filter(|path| path.exists()))
+/// The config file to use: the one named, else [`DEFAULT_CONFIG`], else the built-in text where `up` has put it; `None` when
+/// neither is there.
+fn config_path(named: Option<PathBuf>, data_dir: Option<&Path>) -> Option<PathBuf> {
+    named.or_else(|| [DEFAULT_CONFIG.into(), built_in_path(data_dir)].into_iter().find(|path| path.exists()))
+}
+
+/// Where `up` puts the built-in text, for the user to edit.
+fn built_in_path(data_dir: Option<&Path>) -> PathBuf {
+    data_dir.map_or_else(|| default_data_dir(BUILT_IN_CLUSTER), Path::to_path_buf).join("local.toml")
 }
 
 /// Where the data of a cluster lies when no folder is named; each node has a folder of its id in it.
@@ -168,6 +184,6 @@ mod tests {
 
     #[test]
     fn a_named_config_wins_over_the_default() {
-        assert_eq!(config_path(Some("x.toml".into())), Some(PathBuf::from("x.toml")));
+        assert_eq!(config_path(Some("x.toml".into()), None), Some(PathBuf::from("x.toml")));
     }
 }

@@ -62,6 +62,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         process::enable_faults(&config)?;
     }
     if args.parent_pipe {
+        process::take_name();
         process::stop_with_parent()?;
     }
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name).join(&id.0));

@@ -1,6 +1,9 @@
 //! Lines on stdout and stderr, tables, colours. A reader that has gone away (`ringfort status | head`) is no error.
 
 use std::io::IsTerminal as _;
+use std::os::fd::AsFd;
+
+use super::program;
 
 /// Writes `text` and a line end to stdout. Whether anybody still reads it.
 pub(super) fn out(text: &str) -> bool {
@@ -210,9 +213,47 @@ pub(super) fn cut(line: &str, width: usize) -> String {
     format!("{kept}...")
 }
 
+/// A sentence behind a label, as it is to be written to `to`: one line for programs; on a terminal wrapped, and with commands
+/// as they can be typed.
+pub(super) fn labelled(label: &str, text: &str, to: impl AsFd) -> String {
+    match size_of(to) {
+        Some((width, _)) => format!("{label}{}", wrap(&program::spelled_out(text), label.len(), width)),
+        None => format!("{label}{text}"),
+    }
+}
+
+/// Breaks a text that begins in column `indent` into lines of `width`, which go on in that column. Words, and commands
+/// between backticks, stay whole.
+pub(super) fn wrap(text: &str, indent: usize, width: usize) -> String {
+    let mut is_quoted = false;
+    let words = text.split(|c| {
+        is_quoted ^= c == '`';
+        c == ' ' && !is_quoted
+    });
+    let mut lines: Vec<String> = Vec::new();
+    for word in words {
+        match lines.last_mut() {
+            Some(line) if indent + line.chars().count() + word.chars().count() < width => {
+                line.extend([" ", word])
+            }
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines.join(&format!("\n{:indent$}", ""))
+}
+
+/// Columns of the terminal that stdout is, or [`WIDTH_UNLIMITED`].
+pub(super) fn width() -> usize {
+    terminal_size().map_or(WIDTH_UNLIMITED, |(width, _)| width)
+}
+
 /// Columns and rows of the terminal that stdout is; `None` when it is none.
 pub(super) fn terminal_size() -> Option<(usize, usize)> {
-    let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
+    size_of(std::io::stdout())
+}
+
+fn size_of(terminal: impl AsFd) -> Option<(usize, usize)> {
+    let size = rustix::termios::tcgetwinsize(terminal).ok()?;
     (size.ws_col != 0 && size.ws_row != 0).then(|| (size.ws_col.into(), size.ws_row.into()))
 }
 
@@ -267,5 +308,12 @@ mod tests {
             [bytes(0), bytes(1023), bytes(1024), bytes(3 << 29)],
             ["0 B", "1023 B", "1.0 KiB", "1.5 GiB"]
         );
+    }
+
+    #[test]
+    fn wrapping_keeps_words_and_commands_whole() {
+        assert_eq!(wrap("ab  cd ef", 2, 8), "ab  cd\n  ef");
+        assert_eq!(wrap("run `a b c` now", 0, 8), "run\n`a b c`\nnow");
+        assert_eq!(wrap("abcdef g", 1, 0), "abcdef\n g");
     }
 }

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use serde::Deserialize as _;
 
 use super::find::{IS_IT_RUNNING, Proposal, Target, map_of};
-use super::output::{ColorChoice, Style, WIDTH_UNLIMITED, out, terminal_size};
+use super::output::{ColorChoice, Style, out, width};
 use super::process::pause;
 use super::status::{self, NodeState, Status, look_at};
 use crate::config::{Config, ConfigError};
@@ -74,7 +74,7 @@ impl Made {
     /// The file is wrong, the cluster does not answer, or the change is refused.
     pub(super) fn of(proposal: &Proposal) -> anyhow::Result<Self> {
         let file = &proposal.file;
-        let config = Config::load(file)?;
+        let config = proposal.config()?;
         let mut attempt = 1;
         loop {
             let heard = ask(&config, &proposal.target())?;
@@ -109,16 +109,19 @@ impl Made {
         config: Config,
         wanted: Wanted,
         file: &str,
-        (map, status): (ClusterMap, Status),
+        (mut map, status): (ClusterMap, Status),
     ) -> Result<Self, Vec<Refusal>> {
+        // The map goes on counting a node that `up` has added again among those that left.
+        for member in &map.nodes {
+            map.former_nodes.remove(&member.id);
+        }
         let plan = plan(&map, &wanted, &facts(&status))?;
         Ok(Self { config, map, wanted, plan, file: file.to_owned() })
     }
 
     /// Prints it for people.
     pub(super) fn show(&self, style: Style) {
-        let (width, _) = terminal_size().unwrap_or((WIDTH_UNLIMITED, 0));
-        out(&self.text(style, width));
+        out(&self.text(style, width()));
     }
 
     /// The same as text.
@@ -139,7 +142,10 @@ impl Made {
 /// # Errors
 /// Nobody answers.
 pub(super) fn ask(config: &Config, target: &Target) -> anyhow::Result<(ClusterMap, Status)> {
-    heard(target.map(|map| newest_of(config, map))?)
+    match &target.config {
+        Some(file) => ask_all_of(config, &file.display().to_string()),
+        None => heard(target.map(|map| newest_of(config, map))?),
+    }
 }
 
 /// The same of the processes of `config`, which is called `file` in messages.

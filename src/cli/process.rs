@@ -100,6 +100,14 @@ pub(super) fn enable_faults(config: &Config) -> anyhow::Result<()> {
     faults::enable(nodes).context("cannot start a thread")
 }
 
+/// Gives this process the name by which `ps` and the load generator's nemesis know it. A child of `up` is started from
+/// `/proc/self/exe`, and would be called `exe`.
+pub(super) fn take_name() {
+    if let Err(error) = rustix::thread::set_name(c"ringfort") {
+        tracing::debug!(%error, "the process keeps its name");
+    }
+}
+
 /// Stops this process when its stdin ends, so that a child never outlives the `up` that holds the other end, not even
 /// after `kill -9`: first in order by SIGTERM, then, if that hangs, by SIGKILL.
 ///

@@ -53,6 +53,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         process::enable_faults(&config)?;
     }
     if args.parent_pipe {
+        process::take_name();
         process::stop_with_parent()?;
     }
     let workers = args.workers.map_or_else(process::default_workers, |workers| workers.get().into());

@@ -37,7 +37,7 @@ Examples:
   ringfort recover --config prod.toml --accept-loss
   ringfort recover --config prod.toml --partition 12 --accept-loss")]
 pub(super) struct Args {
-    /// The file that describes the cluster [default: configs/local.toml]
+    /// The file that describes the cluster [default: configs/local.toml, else data/demo/local.toml]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Only this partition

@@ -9,12 +9,16 @@
 mod child;
 mod decide;
 mod follow;
+mod logs;
 mod news;
+mod ports;
 mod prepare;
 mod ready;
+mod relay;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::num::NonZeroU16;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -25,11 +29,20 @@ use ringfort_proxy::logging::{self, Format};
 
 use crate::config::Config;
 
-use super::output::{ColorChoice, Style, out};
-use super::{default_data_dir, process};
+use super::find::Target;
+use super::output::{ColorChoice, Style, labelled, out};
+use super::shift::Shift;
+use super::{default_data_dir, process, program};
 use child::{Child, ChildSpec, Phase};
 use follow::Follower;
+use logs::LogTo;
 use ringfort_ring::NodeId;
+
+/// The running executable, whatever has become of its file: all children are of one version, also during a build.
+const OWN_EXECUTABLE: &str = "/proc/self/exe";
+
+/// What stands before the supervisor's own lines.
+const LABEL: &str = "[up] ";
 
 /// Run a whole cluster on this machine: every node of the file and a proxy, each a process of its own.
 ///
@@ -43,6 +56,7 @@ use ringfort_ring::NodeId;
 #[command(after_help = "\
 Examples:
   ringfort up                             everything from configs/local.toml
+  ringfort up --port 16379                the same on other ports
   ringfort up --config my.toml --data-dir /tmp/demo
   redis-cli -p 6379 set greeting hello    in another terminal")]
 pub(super) struct Args {
@@ -52,11 +66,18 @@ pub(super) struct Args {
     /// Folder of the data, made when missing; each node has a folder in it [default: data/CLUSTER]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Let `ringfort-loadgen check --nemesis` cut links and fill disks: for tests only
+    /// Port of the proxy; all other ports of the file move by the same distance
+    #[arg(long, value_name = "N")]
+    port: Option<NonZeroU16>,
+    /// Let `ringfort check --nemesis` cut links and fill disks: for tests only
     #[arg(long)]
     faults: bool,
     #[command(flatten)]
     log: process::LogArgs,
+    /// Where the processes log: files (NAME.log in the data folder; warnings and errors are shown too), stderr, or auto:
+    /// files on a terminal, unless the format is json
+    #[arg(long, value_enum, value_name = "WHERE", default_value = "auto", hide_possible_values = true)]
+    log_to: LogTo,
 }
 
 /// What is run: checked, and with the folder locked.
@@ -70,7 +91,11 @@ struct Plan {
     /// What the file was like when it was read.
     stamp: follow::Stamp,
     data_dir: PathBuf,
-    /// This program.
+    /// How the ports of the user's file are moved.
+    shift: Shift,
+    /// Whether the children log to files in the data folder.
+    has_log_files: bool,
+    /// The file of this program at its start.
     program: PathBuf,
     listen: std::net::SocketAddr,
     /// Whether the children take RINGFORT FAULT.
@@ -81,6 +106,8 @@ struct Plan {
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let (config, file, stamp) = prepare::config(args.config, args.data_dir.as_deref())?;
+    let shift = args.port.map_or(Ok(Shift::NONE), |port| Shift::to(port, &config))?;
+    let config = shift.apply(config)?;
     let listen = config.proxy.as_ref().map(|proxy| proxy.listen).with_context(|| {
         format!("{} has no [proxy] section: add it with listen = \"127.0.0.1:6379\"", file.display())
     })?;
@@ -88,37 +115,53 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     config.load_peer_secret()?;
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name));
     let _lock = prepare::lock(&data_dir)?;
-    let start = match prepare::newest_map(&data_dir) {
-        Some(map) => {
-            anyhow::ensure!(
-                map.name == config.cluster.name,
-                "the data folder {} is of cluster '{}', {} of cluster '{}'",
-                data_dir.display(),
-                map.name,
-                file.display(),
-                config.cluster.name
-            );
-            decide::start(config, &map, prepare::is_taken)
-        }
-        None => decide::Start { running: config.clone(), file: config, kept: Vec::new() },
-    };
-    let decide::Start { file: config, running, kept } = start;
-    prepare::check_ports(&running, &file)?;
-    prepare::write_own_file(&data_dir, &running)?;
+    let decide::Start { file: config, running, kept } = start(config, &file, &data_dir)?;
+    ports::check_ports(&running, &file)?;
     if args.log.format(&config.log) == Format::Json {
         // The supervisor's own lines are among the children's, so they must have the same form.
         args.log.start(&config.log)?;
     }
+    if let Some(problem) = prepare::lack_of_room(&data_dir) {
+        say(&format!("warning: {problem}"));
+    }
+    prepare::write_own_file(&data_dir, &running)?;
+    shift.note(&file, &data_dir)?;
     follow::say_kept(&file, kept);
     process::raise_open_files();
     let program = std::env::current_exe().context("cannot find this program's own file")?;
     let (faults, log) = (args.faults, args.log);
-    let plan = Plan { config, running, file, stamp, data_dir, program, listen, faults, log };
+    let has_log_files = args.log_to.is_files(log.format(&config.log));
+    let plan =
+        Plan { config, running, file, stamp, data_dir, shift, has_log_files, program, listen, faults, log };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(run_cluster(&plan));
     // A probe of the proxy may still wait for its time-out.
     runtime.shutdown_background();
     result
+}
+
+/// What to start, given the file and the cluster that the data folder holds.
+fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide::Start> {
+    let Some(map) = prepare::newest_map(data_dir) else {
+        return Ok(decide::Start { running: config.clone(), file: config, kept: Vec::new() });
+    };
+    let (file, data_dir) = (file.display(), data_dir.display());
+    anyhow::ensure!(
+        map.name == config.cluster.name,
+        "the data folder {data_dir} is of cluster '{}', {file} of cluster '{}'",
+        map.name,
+        config.cluster.name
+    );
+    let start = decide::start(config, &map, ports::is_taken);
+    if let Some(members) = decide::stranded(&start.running, &map) {
+        let old: Vec<&str> = members.iter().flat_map(|node| [node.client.as_str(), &node.peer]).collect();
+        anyhow::bail!(
+            "the cluster in {data_dir} needs its old ports to move to new ones: free {}, or start a new cluster with \
+             --data-dir",
+            old.join(", ")
+        );
+    }
+    Ok(start)
 }
 
 async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
@@ -155,14 +198,19 @@ async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
 
 /// Waits for the cluster to answer and shows how to use it.
 async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
+    let program = program::typed();
     ready::wait(plan.listen, |problem| say(&format!("still waiting for the cluster: {problem}"))).await;
     let pids: Vec<(String, Option<u32>)> = nodes.map(|node| (node.label().to_owned(), node.pid())).collect();
+    let default = Target { config: None, at: None }.file();
     let banner = ready::Banner {
         config: &plan.config,
         file: &plan.file,
         data_dir: &plan.data_dir,
         listen: plan.listen,
         pids: &pids,
+        program,
+        is_default: default.is_ok_and(|(config, _)| config == plan.config),
+        has_log_files: plan.has_log_files,
     };
     out(&banner.text(Style::of_stdout(ColorChoice::Auto)));
 }
@@ -192,13 +240,23 @@ fn node_spec(plan: &Plan, id: &NodeId) -> ChildSpec {
     args.extend(["--id".into(), (&id.0).into(), "--data-dir".into(), plan.data_dir.join(&id.0).into()]);
     // One worker each: the nodes share this machine's cores.
     args.extend(["--workers".into(), "1".into()]);
-    ChildSpec { label: id.0.clone(), program: plan.program.clone(), args }
+    spec(plan, &id.0, args)
 }
 
 fn proxy_spec(plan: &Plan) -> ChildSpec {
     let mut args = arguments("proxy", plan);
     args.extend(["--workers".into(), "1".into()]);
-    ChildSpec { label: "proxy".to_owned(), program: plan.program.clone(), args }
+    spec(plan, "proxy", args)
+}
+
+fn spec(plan: &Plan, label: &str, args: Vec<OsString>) -> ChildSpec {
+    ChildSpec {
+        label: label.to_owned(),
+        program: OWN_EXECUTABLE.into(),
+        arg0: plan.program.clone(),
+        args,
+        log_dir: plan.has_log_files.then(|| plan.data_dir.clone()),
+    }
 }
 
 fn arguments(subcommand: &str, plan: &Plan) -> Vec<OsString> {
@@ -216,7 +274,7 @@ fn say(text: &str) {
     if logging::format() == Some(Format::Json) {
         tracing::info!(process = "up", "{text}");
     } else {
-        out(&format!("[up] {text}"));
+        out(&labelled(LABEL, text, std::io::stdout()));
     }
 }
 
@@ -271,6 +329,8 @@ mod tests {
             config,
             file: "f.toml".into(),
             stamp: None,
+            shift: Shift::NONE,
+            has_log_files: false,
             data_dir: "d".into(),
             program: "/bin/ringfort".into(),
             listen: "127.0.0.1:6379".parse().unwrap(),

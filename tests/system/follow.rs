@@ -162,14 +162,24 @@ fn a_node_comes_and_goes_by_an_edit_under_load() {
     assert_clean(&checking.join().expect("the check ends").expect("the check can run"));
     assert!(up.cluster.folder.0.join("up/n4").is_dir());
 
-    // Its id is not used again.
+    // `apply` cannot know that its folder is gone; `up` sees to that.
+    let other = up.cluster.folder.0.join("four.toml");
+    fs::write(&other, &four).expect("the file is written");
+    let plan = || ringfort(&["plan", other.to_str().expect("a UTF-8 path")]);
+    assert!(String::from_utf8_lossy(&plan().stderr).contains("id 'n4' was that of a node that left"));
+    let options = up.cluster.check_options(Duration::from_secs(6));
+    let checking = std::thread::spawn(move || check::run(&options));
     up.save(&four);
-    up.says(": id 'n4' was that of a node that left: give the new one another id, ids are never reused");
-    up.says("the cluster is not as FILE says; it is tried again when the file is saved");
-    assert!(!up.listens(3));
-    up.save(&four.replace("\"n4\"", "\"n5\""));
+    up.says("n4 is deleted, it joins empty");
     up.says_times("[up] done in ", 3);
-    assert_eq!(up.members(), ["n1", "n2", "n3", "n5"]);
+    assert_eq!(up.members(), ["n1", "n2", "n3", "n4"]);
+    assert_clean(&checking.join().expect("the check ends").expect("the check can run"));
+    up.is_healthy();
+    assert_eq!(plan().status.code(), Some(0), "it is a member like the others");
+    up.process.stop();
+    up.start_again();
+    up.is_healthy();
+    assert!(!up.said().contains("is deleted"), "{}", up.said());
     up.process.stop();
 }
 
@@ -215,10 +225,7 @@ fn a_change_that_was_given_up_is_not_asked_for_again_by_itself() {
     );
     assert_eq!(up.members(), ["n1", "n2", "n3"]);
     up.save(&up.text());
-    up.says("n4 was in the cluster before, and cannot join it with the data that it had: delete ");
-    assert!(!up.listens(3));
-    fs::remove_dir_all(up.cluster.folder.0.join("up/n4")).expect("its folder is removed");
-    up.save(&up.text());
+    up.says("n4 is deleted, it joins empty");
     up.says("[up] done in ");
     assert_eq!(up.members(), ["n1", "n2", "n3", "n4"]);
     up.process.stop();
@@ -354,6 +361,19 @@ fn a_change_outlives_up_and_an_edit_while_it_is_down_is_found() {
     up.says("[up] n4 stopped");
     assert_eq!(up.members(), ["n1", "n2", "n3"]);
     assert_eq!(up.cluster.client().call("GET k"), "$1\r\nv\r\n");
+    up.process.stop();
+}
+
+#[test]
+fn the_folder_of_another_cluster_is_not_deleted() {
+    let mut other = Up::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    other.process.stop();
+    let mut up = Up::start(Options::default());
+    let folder = up.cluster.folder.0.join("up/n4");
+    fs::rename(other.cluster.folder.0.join("up/n1"), &folder).expect("the folder is moved");
+    up.cluster.add_node();
+    up.says("n4 holds data of another cluster: move it away");
+    assert!(folder.join("cluster.json").exists());
     up.process.stop();
 }
 

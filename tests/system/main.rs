@@ -19,6 +19,7 @@ mod failover;
 #[cfg(debug_assertions)]
 mod failpoints;
 mod faults;
+mod first_hour;
 mod follow;
 mod limits;
 mod memory;

@@ -30,7 +30,8 @@ impl Process {
         Self::spawn(command.args(args).env(ringfort::failpoint::CONTROL, control), log)
     }
 
-    fn spawn(command: &mut Command, log: &Path) -> Self {
+    /// Starts any command, appending its output to `log`.
+    pub(crate) fn spawn(command: &mut Command, log: &Path) -> Self {
         let open = || File::options().create(true).append(true).open(log).expect("a log file");
         let child =
             command.stdin(Stdio::piped()).stdout(open()).stderr(open()).spawn().expect("the binary runs");

@@ -1,6 +1,6 @@
 //! [`Plan`] -> what people read: pure.
 
-use crate::cli::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped};
+use crate::cli::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
 use crate::meta::plan::{Difference, MetaMove, NodeChange, NodePlan, Plan};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::Moving;
@@ -48,17 +48,14 @@ pub(super) fn for_people(
         lines.push(String::new());
         lines.push(fitted_table(&COLUMNS, &LEFT_OUT, &plan.nodes, style, width));
         lines.push(String::new());
-        lines.extend(
-            facts(plan, moving)
-                .into_iter()
-                .map(|(label, text)| format!("{}{text}", style.paint(Paint::Dim, &format!("{label:<9}")))),
-        );
+        lines.extend(facts(plan, moving).into_iter().map(|(label, text)| {
+            format!("{}{}", style.paint(Paint::Dim, &format!("{label:<9}")), wrap(&text, 9, width))
+        }));
     }
     if !plan.warnings.is_empty() {
         lines.push(String::new());
         lines.push(style.paint(Paint::Bold, "warnings"));
-        let line =
-            |text: &String| format!("  {}", style.paint(Paint::Yellow, &cut(text, width.saturating_sub(2))));
+        let line = |text: &String| format!("  {}", style.paint(Paint::Yellow, &wrap(text, 2, width)));
         lines.extend(plan.warnings.iter().map(line));
     }
     lines.join("\n")

@@ -3,7 +3,7 @@
 use super::health::Health;
 use super::merge::{NodeState, NodeStatus, Status};
 use super::recovery;
-use crate::cli::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped};
+use crate::cli::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
 use crate::cli::upgrade::Upgrade;
 use std::collections::BTreeSet;
 
@@ -44,20 +44,24 @@ pub(super) fn for_people(status: &Status, style: Style, width: usize) -> String 
             style.paint(Paint::Bold, &format!("cluster {}", status.name)),
             style.paint(Paint::Dim, &about)
         ),
-        style.paint(paint, &status.summary),
+        style.paint(paint, &wrap(&status.summary, 0, width)),
         String::new(),
         fitted_table(&COLUMNS, &LEFT_OUT, &status.nodes, style, width),
         String::new(),
-        format!(
-            "{} keys, {} (replicas counted once); {}{}",
-            grouped(status.keys),
-            bytes(status.bytes),
-            status.moves,
-            if status.learners == 0 {
-                String::new()
-            } else {
-                format!("; new replicas being seeded: {}", status.learners)
-            }
+        wrap(
+            &format!(
+                "{} keys, {} (replicas counted once); {}{}",
+                grouped(status.keys),
+                bytes(status.bytes),
+                status.moves,
+                if status.learners == 0 {
+                    String::new()
+                } else {
+                    format!("; new replicas being seeded: {}", status.learners)
+                }
+            ),
+            0,
+            width,
         ),
     ];
     if !status.recoveries.is_empty() {

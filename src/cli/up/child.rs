@@ -6,18 +6,16 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::cli::output::relay;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 
+use super::relay::Relay;
 use super::{readable, say};
-use ringfort_proxy::logging::{self, Format};
 
 /// First wait before a dead child is started again; it doubles with each early death.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
@@ -31,9 +29,6 @@ const WELL_AFTER: Duration = Duration::from_secs(10);
 /// How long a child may take to stop after SIGTERM before it is killed: twice what a node needs whose own proxy has clients that
 /// do not take their replies, and which finds nobody to lead in its place.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Longest line that is passed on in one piece; a longer one is cut into several.
-const LINE_BYTES_MAX: usize = 4096;
 
 /// How far the supervisor is, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +49,11 @@ pub(super) struct ChildSpec {
     /// Its name in messages and before each of its lines.
     pub(super) label: String,
     pub(super) program: PathBuf,
+    /// What the process list shows in place of `program`.
+    pub(super) arg0: PathBuf,
     pub(super) args: Vec<OsString>,
+    /// Folder of the file that takes its stderr; `None`: that is passed on.
+    pub(super) log_dir: Option<PathBuf>,
 }
 
 /// A child process, which a task watches over.
@@ -130,7 +129,7 @@ async fn supervise(spec: ChildSpec, mut end: End, pid: watch::Sender<Option<u32>
     let mut deaths: u64 = 0;
     while !end.has_come() {
         let started_us = SystemClock.now().boot_us;
-        let died = match Running::start(&spec) {
+        let died = match Running::start(&spec, &end.phase) {
             Ok(mut child) => {
                 pid.send_replace(child.process.id());
                 if let (Some(id), 1..) = (child.process.id(), deaths) {
@@ -182,8 +181,9 @@ struct Running {
 }
 
 impl Running {
-    fn start(spec: &ChildSpec) -> std::io::Result<Self> {
+    fn start(spec: &ChildSpec, phase: &watch::Receiver<Phase>) -> std::io::Result<Self> {
         let mut process = Command::new(&spec.program)
+            .arg0(&spec.arg0)
             .args(&spec.args)
             // A group of its own, so that Ctrl-C of the terminal reaches only the supervisor.
             .process_group(0)
@@ -192,9 +192,13 @@ impl Running {
             .stderr(Stdio::piped())
             .spawn()?;
         let _tie = process.stdin.take();
+        let stderr = spec
+            .log_dir
+            .as_ref()
+            .map_or(Relay::Stderr, |folder| Relay::to_file(folder, &spec.label, phase.clone()));
         let relays = [
-            tokio::spawn(pass_on(process.stdout.take(), spec.label.clone(), false)),
-            tokio::spawn(pass_on(process.stderr.take(), spec.label.clone(), true)),
+            tokio::spawn(Relay::Stdout.run(process.stdout.take(), spec.label.clone())),
+            tokio::spawn(stderr.run(process.stderr.take(), spec.label.clone())),
         ];
         Ok(Self { process, _tie, relays })
     }
@@ -231,81 +235,6 @@ impl Running {
     }
 }
 
-/// Passes lines on with the child's name in each.
-async fn pass_on(from: Option<impl AsyncRead + Unpin>, label: String, to_stderr: bool) {
-    let Some(from) = from else { return };
-    let mut lines = Lines::new(&label, logging::format() == Some(Format::Json) && to_stderr);
-    let mut from = BufReader::new(from);
-    while let Ok(bytes @ [_, ..]) = from.fill_buf().await {
-        let len = bytes.len();
-        lines.take(bytes, |line| relay(line, to_stderr));
-        from.consume(len);
-    }
-    lines.end(|line| relay(line, to_stderr));
-}
-
-/// Cuts bytes into lines of at most [`LINE_BYTES_MAX`] and puts a name into each: `[n1] ` before a line of text,
-/// `"process":"n1"` into a JSON object.
-struct Lines {
-    label: String,
-    is_json: bool,
-    /// What has come of the line.
-    line: Vec<u8>,
-    /// Whether the piece before was cut off at the longest line, so that this one goes on with its line.
-    is_cut: bool,
-}
-
-impl Lines {
-    fn new(label: &str, is_json: bool) -> Self {
-        Self { label: label.to_owned(), is_json, line: Vec::new(), is_cut: false }
-    }
-
-    fn take(&mut self, bytes: &[u8], mut emit: impl FnMut(&[u8])) {
-        for &byte in bytes {
-            if byte != b'\n' {
-                self.line.push(byte);
-            }
-            let is_full = LINE_BYTES_MAX <= self.line.len();
-            if byte == b'\n' || is_full {
-                self.emit(byte != b'\n', &mut emit);
-            }
-        }
-    }
-
-    fn end(&mut self, mut emit: impl FnMut(&[u8])) {
-        if !self.line.is_empty() {
-            self.emit(false, &mut emit);
-        }
-    }
-
-    fn emit(&mut self, is_cut: bool, emit: &mut impl FnMut(&[u8])) {
-        let is_piece = is_cut || self.is_cut;
-        emit(&if self.is_json { self.json(is_piece) } else { self.text() });
-        self.line.clear();
-        self.is_cut = is_cut;
-    }
-
-    fn text(&self) -> Vec<u8> {
-        let mut line = format!("[{}] ", self.label).into_bytes();
-        line.extend_from_slice(&self.line);
-        line
-    }
-
-    /// A line of the child's log with its name; anything else it says as the message of an object.
-    fn json(&self, is_piece: bool) -> Vec<u8> {
-        let whole = if is_piece { None } else { self.line.strip_prefix(b"{") };
-        if let Some(rest) = whole.filter(|rest| rest.len() > 1 && rest.ends_with(b"}")) {
-            let mut line = format!("{{\"process\":{},", serde_json::json!(self.label)).into_bytes();
-            line.extend_from_slice(rest);
-            return line;
-        }
-        let message = String::from_utf8_lossy(&self.line);
-        serde_json::json!({ "process": self.label, "level": "ERROR", "message": message })
-            .to_string()
-            .into_bytes()
-    }
-}
-
 fn how(status: ExitStatus) -> String {
     use std::os::unix::process::ExitStatusExt as _;
     match (status.code(), status.signal()) {
@@ -324,6 +253,8 @@ mod tests {
         ChildSpec {
             label: "test".to_owned(),
             program: "/bin/sh".into(),
+            arg0: "sh".into(),
+            log_dir: None,
             args: vec!["-c".into(), script.into()],
         }
     }
@@ -423,34 +354,5 @@ mod tests {
             phase.send_replace(Phase::StopNodes);
             child.ended().await;
         });
-    }
-
-    #[test]
-    fn lines_get_the_name_and_are_bounded() {
-        let mut lines = Lines::new("n1", false);
-        let mut all = Vec::new();
-        let mut emit = |line: &[u8]| all.push(String::from_utf8(line.to_vec()).unwrap());
-        lines.take(b"one\ntw", &mut emit);
-        lines.take(b"o\n\n", &mut emit);
-        lines.take(&[b'x'; LINE_BYTES_MAX + 1], &mut emit);
-        lines.end(&mut emit);
-        lines.end(&mut emit);
-        assert_eq!(all[..3], ["[n1] one", "[n1] two", "[n1] "]);
-        assert_eq!(all[3].len(), "[n1] ".len() + LINE_BYTES_MAX);
-        assert_eq!(all[4..], ["[n1] x"]);
-    }
-
-    #[test]
-    fn json_lines_stay_json() {
-        let mut lines = Lines::new("n1", true);
-        let mut all = Vec::new();
-        let mut emit = |line: &[u8]| all.push(serde_json::from_slice::<serde_json::Value>(line).unwrap());
-        lines.take(b"{\"level\":\"INFO\",\"message\":\"ready\"}\nerror: \"x\"\n\n", &mut emit);
-        lines.take(&[b"{\"message\":\"", &[b'x'; LINE_BYTES_MAX][..], b"\"}\n{}\n"].concat(), &mut emit);
-        let of = |level: &str, message: &str| serde_json::json!({"process": "n1", "level": level, "message": message});
-        assert_eq!(all[..3], [of("INFO", "ready"), of("ERROR", "error: \"x\""), of("ERROR", "")]);
-        // A line that had to be cut is told in pieces.
-        assert!(all[3]["message"].as_str().unwrap().starts_with("{\"message\":\"xxx"));
-        assert_eq!(all[4..], [of("ERROR", &format!("{}\"}}", "x".repeat(12))), of("ERROR", "{}")]);
     }
 }

@@ -113,6 +113,8 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
     };
     let kept = keep_identity(&now, &mut file.cluster);
     let mut running = file.clone();
+    // One that comes back is started when its old folder is out of the way.
+    running.nodes.retain(|node| map.node(&node.id).is_some() || !map.former_nodes.contains(&node.id));
     for node in &mut running.nodes {
         let Some((client, peer)) = map.node(&node.id).and_then(addresses) else { continue };
         if (client == node.client || !is_taken(client)) && (peer == node.peer || !is_taken(peer)) {
@@ -142,6 +144,15 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
     Start { running: if is_sound { running } else { file.clone() }, file, kept }
 }
 
+/// The members that cannot start where the map has them, if the others are too few to agree on their new addresses.
+pub(super) fn stranded<'a>(running: &Config, map: &'a ClusterMap) -> Option<Vec<&'a MapNode>> {
+    let is_elsewhere =
+        |member: &&MapNode| running.node(&member.id).is_some_and(|node| node.peer.to_string() != member.peer);
+    let elsewhere: Vec<&MapNode> = map.nodes.iter().filter(is_elsewhere).collect();
+    let votes = elsewhere.iter().filter(|member| map.meta.replica_on(&member.id).is_some()).count();
+    (map.meta.seats.len() <= 2 * votes).then_some(elsewhere)
+}
+
 fn addresses(member: &MapNode) -> Option<(SocketAddr, SocketAddr)> {
     Some((member.client.parse().ok()?, member.peer.parse().ok()?))
 }
@@ -161,13 +172,16 @@ pub(super) struct Todo {
 
 /// Compares the file, what runs, and the map.
 pub(super) fn todo(file: &Config, running: &Config, map: &ClusterMap) -> Todo {
-    let has_left = |id: &NodeId| map.former_nodes.contains(id);
-    let is_wanted = |id: &NodeId| file.node(id).is_some() && !has_left(id);
-    let start = file.nodes.iter().filter(|node| running.node(&node.id).is_none() && !has_left(&node.id));
+    let start = file.nodes.iter().filter(|node| running.node(&node.id).is_none());
     let stop = running.nodes.iter().map(|node| &node.id);
-    let stop = stop.filter(|id| map.node(id).is_none() && !is_wanted(id));
-    let readdress = file.nodes.iter().find(|node| {
+    let stop = stop.filter(|id| map.node(id).is_none() && file.node(id).is_none());
+    let moving = file.nodes.iter().filter(|node| {
         running.node(&node.id).is_some_and(|now| (now.client, now.peer) != (node.client, node.peer))
+    });
+    // Who is to take the place of another one goes after it.
+    let readdress = moving.min_by_key(|node| {
+        let others = running.nodes.iter().filter(|other| other.id != node.id);
+        others.flat_map(|other| [other.client, other.peer]).any(|at| at == node.client || at == node.peer)
     });
     let remove = map.nodes.iter().filter(|node| !node.is_leaving && file.node(&node.id).is_none());
     Todo {
@@ -237,11 +251,30 @@ mod tests {
     }
 
     #[test]
-    fn one_that_left_is_not_started_again() {
+    fn one_that_left_is_started_again_once_the_cluster_runs() {
         let mut map = map_of(1..=3);
         map.former_nodes.insert(id(4));
-        assert_eq!(todo(&with(1..=4), &with(1..=3), &map), Todo::default());
-        assert_eq!(todo(&with(1..=4), &with(1..=4), &map), Todo { stop: vec![id(4)], ..Todo::default() });
+        let running = start(with(1..=4), &map, |_| false).running;
+        assert_eq!(todo(&with(1..=4), &running, &map), Todo { start: vec![node(4)], ..Todo::default() });
+        assert_eq!(todo(&with(1..=4), &with(1..=4), &map), Todo::default());
+    }
+
+    fn one_port_further() -> Config {
+        Config { nodes: (1..=3).map(|n| NodeConfig { id: id(n), ..node(n + 1) }).collect(), ..local() }
+    }
+
+    #[test]
+    fn the_node_whose_new_place_is_free_moves_first() {
+        assert_eq!(todo(&one_port_further(), &with(1..=3), &map_of(1..=3)).readdress.unwrap().id, id(3));
+    }
+
+    #[test]
+    fn most_members_must_start_where_they_were() {
+        let (map, mut running) = (map_of(1..=3), with(1..=3));
+        running.nodes[0].peer.set_port(9101);
+        assert!(stranded(&running, &map).is_none());
+        running.nodes[1].peer.set_port(9102);
+        assert_eq!(stranded(&running, &map).unwrap().len(), 2);
     }
 
     #[test]

@@ -20,14 +20,16 @@ use tokio::time::sleep;
 use super::child::{Child, Phase};
 use super::decide::{self, Kept, Todo};
 use super::news::News;
-use super::{Plan, node_spec, prepare, say, show};
+use super::{LABEL, Plan, node_spec, ports, prepare, say, show};
 use crate::cli::apply::{self, PLAN_AGAIN};
-use crate::cli::output::{ColorChoice, Style, WIDTH_UNLIMITED, terminal_size};
+use crate::cli::client::Locked;
+use crate::cli::output::{ColorChoice, Style, width};
 use crate::cli::plan::{Made, ask_all_of};
+use crate::cli::shift::Shift;
 use crate::cli::status::{NodeState, Status};
 use crate::cli::upgrade::{self, Upgrade};
 use crate::clock::{Clock as _, SystemClock};
-use crate::config::{Config, ConfigError, NodeConfig, Place};
+use crate::config::{Config, ConfigError, NodeConfig, Place, reason};
 use crate::meta::plan::{Refusal, Wanted};
 use crate::node::kept_map;
 
@@ -169,7 +171,7 @@ impl<'a> Follower<'a> {
             let config = Config::load(path)?;
             config.load_tls(path)?;
             config.load_peer_secret()?;
-            Ok(config)
+            self.up.shift.apply(config)
         };
         let config = read();
         if self.watch.has_changed() {
@@ -231,6 +233,10 @@ impl<'a> Follower<'a> {
         let (map, status) = match self.hear().await {
             Ok(Some(heard)) => heard,
             Ok(None) => return,
+            Err(error) if error.is::<Locked>() => {
+                return self
+                    .hindered(&format!("{error}; start `up` again with it to have the file followed"));
+            }
             Err(error) => return self.hindered(&format!("{error:#}")),
         };
         let todo = decide::todo(&self.file, &self.running, &map);
@@ -261,16 +267,12 @@ impl<'a> Follower<'a> {
     }
 
     /// Has the cluster become what the file says: processes first, then addresses, then all else at once.
-    async fn propose(&mut self, todo: Todo, heard: Heard) {
-        if let Some(id) = self.left_over(&heard.0) {
-            let folder = self.up.data_dir.join(&id.0);
-            self.end(&id).await;
-            self.running.nodes.retain(|node| node.id != id);
-            return self.refused(&format!(
-                "{id} was in the cluster before, and cannot join it with the data that it had: delete {}",
-                folder.display()
-            ));
+    async fn propose(&mut self, todo: Todo, mut heard: Heard) {
+        if let Some((id, kept)) = self.left_over(&heard.0) {
+            return self.clear(&id, &kept, &heard.0).await;
         }
+        // Elsewhere the id of a node that left is refused, as its process or folder may be around. Here both are known to be gone.
+        heard.0.former_nodes.retain(|id| self.file.node(id).is_none());
         if let Err(error) = self.start(todo.start) {
             return self.refused(&format!("{error:#}"));
         }
@@ -306,15 +308,18 @@ impl<'a> Follower<'a> {
             return;
         }
         if !is_shown {
-            let (width, _) = terminal_size().unwrap_or((WIDTH_UNLIMITED, 0));
-            show(&made.text(Style::of_stdout(ColorChoice::Auto), width));
+            show(&made.text(Style::of_stdout(ColorChoice::Auto), width()));
             self.state = State::Due { attempts, is_shown: true, is_first };
         }
         let removed = made.removed();
         if removed.len() > 1 {
             let (file, ids) = (self.file_name(), removed.join(", "));
+            let port = match self.up.shift {
+                Shift::NONE => String::new(),
+                _ => format!(" --port {}", self.up.listen.port()),
+            };
             say(&format!(
-                "{file} lacks {} nodes of the cluster ({ids}): if all of them are to leave, run `ringfort apply {file} --yes`",
+                "{file} lacks {} nodes of the cluster ({ids}): if all of them are to leave, run `ringfort apply {file}{port} --yes`",
                 removed.len()
             ));
             self.state = State::REFUSED;
@@ -332,14 +337,33 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// A node that is to be added, and whose folder is of a change that was given up.
-    fn left_over(&self, map: &ClusterMap) -> Option<NodeId> {
-        let mut new = self.file.nodes.iter().map(|node| &node.id);
-        let is_left_over = |id: &&NodeId| {
-            let can_come = map.node(id).is_none() && !map.former_nodes.contains(*id);
-            can_come && kept_map(&self.up.data_dir.join(&id.0)).is_some()
-        };
-        new.find(is_left_over).cloned()
+    /// A node that is to be added and whose folder is a member's, with the map that it has kept.
+    fn left_over(&self, map: &ClusterMap) -> Option<(NodeId, ClusterMap)> {
+        let mut new = self.file.nodes.iter().map(|node| &node.id).filter(|id| map.node(id).is_none());
+        new.find_map(|id| Some((id.clone(), kept_map(&self.up.data_dir.join(&id.0))?)))
+    }
+
+    /// Deletes the folder of a node that has left, so that it can join as a new one. The others have all that it held.
+    async fn clear(&mut self, id: &NodeId, kept: &ClusterMap, map: &ClusterMap) {
+        let is_ours = kept.cluster_id == map.cluster_id;
+        if is_ours && map.epoch < kept.epoch {
+            // It may be a member, of which those who answered have not heard yet.
+            return self.hindered(&format!("{id} has a newer map than the nodes that answer"));
+        }
+        self.end(id).await;
+        self.running.nodes.retain(|node| node.id != *id);
+        let folder = self.up.data_dir.join(&id.0);
+        let shown = folder.display();
+        if !is_ours {
+            return self.refused(&format!("{shown} holds data of another cluster: move it away"));
+        }
+        // Renamed first, so that a crash leaves no half of a folder under the node's name. No id has a `~`.
+        let aside = self.up.data_dir.join(format!("{id}~"));
+        let _ = std::fs::remove_dir_all(&aside);
+        match std::fs::rename(&folder, &aside).and_then(|()| std::fs::remove_dir_all(&aside)) {
+            Ok(()) => say(&format!("{id} was in the cluster before: {shown} is deleted, it joins empty")),
+            Err(error) => self.refused(&format!("cannot delete {shown}: {}", reason(&error))),
+        }
     }
 
     /// Starts the processes of nodes that run from now on.
@@ -348,7 +372,7 @@ impl<'a> Follower<'a> {
             return Ok(());
         }
         for node in &nodes {
-            prepare::check_node_ports(node, None, &self.up.file)?;
+            ports::check_node_ports(node, None, &self.up.file)?;
         }
         let before = self.running.clone();
         self.running.nodes.extend(nodes.iter().cloned());
@@ -370,7 +394,7 @@ impl<'a> Follower<'a> {
         if let Some(lacking) = lacking(&heard.1, &id) {
             return self.hindered(&format!("{id} stays at its addresses for now: {lacking}"));
         }
-        if let Err(error) = prepare::check_node_ports(&node, Some(&old), &self.up.file) {
+        if let Err(error) = ports::check_node_ports(&node, Some(&old), &self.up.file) {
             return self.refused(&format!("{error:#}"));
         }
         let (map, _) = &heard;
@@ -447,7 +471,13 @@ impl<'a> Follower<'a> {
         }
         *bytes = (*bytes).max(status.moves.bytes_left);
         let sent = bytes.saturating_sub(status.moves.bytes_left);
-        let line = apply::progress(&status.moves, sent, seconds, &apply::waits(map));
+        let line = apply::progress(
+            &status.moves,
+            sent,
+            seconds,
+            &apply::waits(map),
+            width().saturating_sub(LABEL.len()),
+        );
         if line != *told && *told_us + PROGRESS_US <= now_us {
             say(&line);
             (*told, *told_us) = (line, now_us);

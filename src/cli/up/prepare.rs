@@ -1,17 +1,18 @@
-//! What is checked before anything is started: the file, the folder, the ports.
+//! What is checked before anything is started: the file, the folder, the room on its disk.
 
 use std::fs::{File, OpenOptions};
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener};
+use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use rustix::fs::{FlockOperation, flock};
 
 use super::follow::{Stamp, stamp};
-use crate::cli::{BUILT_IN_CONFIG, config_path, default_data_dir};
-use crate::config::{Config, LOCAL_TOML, NodeConfig, reason};
+use crate::cli::output::bytes;
+use crate::cli::{built_in_path, config_path};
+use crate::config::{Config, LOCAL_TOML, reason};
 use crate::node::kept_map;
+use crate::worker::core::DISK_FREE_MIN;
 use ringfort_wire::ClusterMap;
 
 /// The config that was named, else `configs/local.toml`, else the built-in text, which is written to the data folder for
@@ -25,20 +26,16 @@ pub(super) fn config(
         let stamp = stamp(&path);
         Ok((Config::load(&path)?, path, stamp))
     };
-    if let Some(path) = config_path(named) {
+    if let Some(path) = config_path(named, data_dir) {
         return load(path);
     }
-    let built_in = Config::parse(LOCAL_TOML, BUILT_IN_CONFIG)?;
-    let folder = data_dir.map_or_else(|| default_data_dir(&built_in.cluster.name), Path::to_path_buf);
-    make_folder(&folder)?;
-    let path = folder.join("local.toml");
-    if !path.exists() {
-        // Written aside and renamed, so that a crash leaves no half of it.
-        let aside = folder.join("local.toml.new");
-        std::fs::write(&aside, LOCAL_TOML)
-            .and_then(|()| std::fs::rename(&aside, &path))
-            .map_err(|error| anyhow::anyhow!("cannot write {}: {}", path.display(), reason(&error)))?;
-    }
+    let path = built_in_path(data_dir);
+    path.parent().map_or(Ok(()), make_folder)?;
+    // Written aside and renamed, so that a crash leaves no half of it.
+    let aside = path.with_extension("toml.new");
+    std::fs::write(&aside, LOCAL_TOML)
+        .and_then(|()| std::fs::rename(&aside, &path))
+        .map_err(|error| anyhow::anyhow!("cannot write {}: {}", path.display(), reason(&error)))?;
     load(path)
 }
 
@@ -80,11 +77,6 @@ pub(super) fn newest_map(data_dir: &Path) -> Option<ClusterMap> {
     folders.filter_map(|folder| kept_map(&folder.path())).max_by_key(|map| map.epoch)
 }
 
-/// Whether something else listens on an address now.
-pub(super) fn is_taken(address: SocketAddr) -> bool {
-    TcpListener::bind(address).is_err()
-}
-
 /// Writes what the processes are to be started with.
 ///
 /// # Errors
@@ -106,75 +98,16 @@ fn make_folder(folder: &Path) -> anyhow::Result<()> {
     })
 }
 
-/// Opens every port of the file for a moment, all at once.
-pub(super) fn check_ports(config: &Config, file: &Path) -> anyhow::Result<()> {
-    check(ports(config), file)
+/// Says so if the disk of the data folder has too little room for writes.
+pub(super) fn lack_of_room(data_dir: &Path) -> Option<String> {
+    let disk = rustix::fs::statvfs(data_dir).ok()?;
+    too_little(disk.f_bavail.saturating_mul(disk.f_frsize), data_dir)
 }
 
-/// The same with the ports of one node, but for those that it has already.
-pub(super) fn check_node_ports(
-    node: &NodeConfig,
-    old: Option<&NodeConfig>,
-    file: &Path,
-) -> anyhow::Result<()> {
-    let old: Vec<SocketAddr> = old.iter().flat_map(|old| node_ports(old)).map(|port| port.address).collect();
-    check(node_ports(node).filter(|port| !old.contains(&port.address)), file)
-}
-
-fn check(ports: impl IntoIterator<Item = Port>, file: &Path) -> anyhow::Result<()> {
-    let mut open = Vec::new();
-    for Port { address, key, of } in ports {
-        let listener = TcpListener::bind(address).map_err(|error| {
-            let file = file.display();
-            match error.kind() {
-                ErrorKind::AddrInUse => anyhow::anyhow!(
-                    "port {address} ({key} of {of}) is taken: stop what uses it or change '{key}' of {of} in {file}"
-                ),
-                ErrorKind::AddrNotAvailable => anyhow::anyhow!(
-                    "{address} ({key} of {of}) is no address of this machine, and `up` runs the whole cluster here: \
-                     change it in {file}, or run `ringfort node` on each machine"
-                ),
-                _ => anyhow::anyhow!("cannot listen on {address} ({key} of {of}): {}", reason(&error)),
-            }
-        })?;
-        open.push(listener);
-    }
-    Ok(())
-}
-
-struct Port {
-    address: SocketAddr,
-    /// The key of the file that names it.
-    key: &'static str,
-    /// Whose key it is.
-    of: String,
-}
-
-fn ports(config: &Config) -> Vec<Port> {
-    let mut ports = Vec::new();
-    if let Some(proxy) = &config.proxy {
-        let all =
-            [("listen", Some(proxy.listen)), ("tls_listen", proxy.tls_listen), ("metrics", proxy.metrics)];
-        let of = || "[proxy]".to_owned();
-        ports.extend(
-            all.into_iter().filter_map(|(key, address)| Some(Port { address: address?, key, of: of() })),
-        );
-    }
-    ports.extend(config.nodes.iter().flat_map(node_ports));
-    ports
-}
-
-fn node_ports(node: &NodeConfig) -> impl Iterator<Item = Port> {
-    let all = [
-        ("client", Some(node.client)),
-        ("tls_client", node.tls_client),
-        ("peer", Some(node.peer)),
-        ("proxy", node.proxy),
-        ("tls_proxy", node.tls_proxy),
-        ("metrics", node.metrics),
-    ];
-    let of = format!("node {}", node.id);
-    all.into_iter().filter_map(move |(key, address)| Some(Port { address: address?, key, of: of.clone() }))
+fn too_little(free_bytes: u64, data_dir: &Path) -> Option<String> {
+    (free_bytes < DISK_FREE_MIN).then(|| format!(
+            "the disk of {} has {} free, and under {} writes are refused: make room, or name another folder with --data-dir",
+    data_dir.display(), bytes(free_bytes), bytes(DISK_FREE_MIN)))
 }
 
 #[cfg(test)]
@@ -218,38 +151,10 @@ mod tests {
     }
 
     #[test]
-    fn a_taken_port_names_the_key_and_the_file() {
-        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = taken.local_addr().unwrap();
-        let mut config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
-        config.proxy = None;
-        config.nodes.truncate(1);
-        config.nodes[0].client = address;
-        let error = check_ports(&config, Path::new("x.toml")).unwrap_err().to_string();
-        let expected = format!(
-            "port {address} (client of node n1) is taken: stop what uses it or change 'client' of node n1 in x.toml"
-        );
-        assert_eq!(error, expected);
-    }
-
-    #[test]
-    fn an_address_of_another_machine_is_refused() {
-        let mut config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
-        // TEST-NET-1: no machine has it.
-        config.proxy.as_mut().unwrap().listen = "192.0.2.1:6379".parse().unwrap();
-        let error = check_ports(&config, Path::new("x.toml")).unwrap_err().to_string();
-        assert!(
-            error.starts_with("192.0.2.1:6379 (listen of [proxy]) is no address of this machine"),
-            "{error}"
-        );
-    }
-
-    #[test]
-    fn all_ports_of_the_file_are_checked() {
-        let mut config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
-        config.nodes[2].metrics = Some("127.0.0.1:7303".parse().unwrap());
-        let ports: Vec<u16> = ports(&config).iter().map(|port| port.address.port()).collect();
-        assert_eq!(ports, [6379, 7001, 7101, 7002, 7102, 7003, 7103, 7303]);
+    fn too_little_room_is_told_with_the_limit() {
+        assert_eq!(too_little(DISK_FREE_MIN, Path::new("d")), None);
+        let text = too_little(100 << 20, Path::new("d")).unwrap();
+        assert!(text.starts_with("the disk of d has 100.0 MiB free, and under 256.0 MiB writes"), "{text}");
     }
 
     #[test]

@@ -8,16 +8,21 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tokio::time::sleep;
 
-use crate::cli::client::Client;
-use crate::cli::output::{Paint, Style};
+use crate::cli::client::{Client, Locked};
+use crate::cli::output::{Paint, Style, wrap};
+use crate::cli::program::word;
 use crate::clock::{Clock as _, SystemClock};
-use crate::config::Config;
+use crate::config::{Config, Durability};
 
 /// Time between two questions.
 const POLL: Duration = Duration::from_millis(50);
 
 /// Time between two words about the wait.
 const PATIENCE_US: u64 = 5_000_000;
+
+/// Columns of the banner, and the one in which its commands begin.
+const WIDTH: usize = 80;
+const INDENT: usize = 20;
 
 /// Returns once every partition answers through the proxy at `listen`. Calls `grumble` with the problem now and then.
 pub(super) async fn wait(listen: SocketAddr, grumble: impl Fn(&str)) {
@@ -45,10 +50,9 @@ fn reached_at(listen: SocketAddr) -> SocketAddr {
 
 /// Asks the proxy for the number of keys, which every partition's leader has to answer.
 fn probe(listen: SocketAddr) -> anyhow::Result<()> {
-    let mut client = Client::connect(listen)?;
-    match client.call(&["DBSIZE"]) {
+    match Client::connect(listen).and_then(|mut client| client.call(&["DBSIZE"])) {
         // A cluster with a password (`requirepass`) says no more to a stranger, but who asks for it is ready.
-        Err(error) if error.to_string().contains("NOAUTH") => Ok(()),
+        Err(error) if error.is::<Locked>() => Ok(()),
         reply => reply?.as_integer().context("DBSIZE gave no number").map(drop),
     }
 }
@@ -62,18 +66,27 @@ pub(super) struct Banner<'a> {
     pub(super) listen: SocketAddr,
     /// Names and process ids of the nodes.
     pub(super) pids: &'a [(String, Option<u32>)],
+    /// This program as it can be typed.
+    pub(super) program: &'a str,
+    /// Whether `status` finds this cluster without an argument.
+    pub(super) is_default: bool,
+    /// Whether the processes log to files in the data folder.
+    pub(super) has_log_files: bool,
 }
 
 impl Banner<'_> {
     /// Where to connect and what to try.
     pub(super) fn text(&self, style: Style) -> String {
-        let Self { config, listen, pids, .. } = self;
+        let Self { config, listen, pids, program, .. } = self;
         let target = reached_at(*listen);
         let cluster = &config.cluster;
         let title = format!("cluster \"{}\" is ready on {target}", cluster.name);
         let mut text = format!("\n{}\n\n", style.paint(Paint::Green, &title));
         let mut line = |what: &str, command: String| {
-            let _ = writeln!(text, "  {}  {command}", style.paint(Paint::Dim, &format!("{what:<16}")));
+            // A command is to be copied: a long one gets a line of its own.
+            let fits = command.lines().all(|line| INDENT + line.trim_start().chars().count() <= WIDTH);
+            let gap = if fits { " ".repeat(INDENT - 2 - what.len()) } else { "\n    ".to_owned() };
+            let _ = writeln!(text, "  {}{gap}{command}", style.paint(Paint::Dim, what));
         };
         line("connect", format!("redis-cli {}", redis_address(target)));
         if let Some(tls) = config.proxy.as_ref().and_then(|proxy| proxy.tls_listen) {
@@ -85,30 +98,40 @@ impl Banner<'_> {
         if let Some(node) = config.nodes.first() {
             line("cluster client", format!("redis-cli -c {}", redis_address(node.client)));
         }
-        line("look inside", format!("ringfort status --watch --config {}", self.file.display()));
-        line(
-            "benchmark",
-            format!("redis-benchmark {} -t set,get -n 200000 -r 1000000 -P 16 -q", redis_address(target)),
-        );
-        line(
-            "check for losses",
-            format!("ringfort-loadgen check --target {target} --clients 16 --duration 30s"),
-        );
+        let at = if self.is_default { String::new() } else { format!(" --at {target}") };
+        line("look inside", format!("{program} status --watch{at}"));
+        line("benchmark", format!("{program} bench --target {target}"));
+        line("check for losses", format!("{program} check --target {target}"));
         if let Some((id, Some(pid))) = pids.get(1).or_else(|| pids.first()) {
             line("see a failover", format!("kill -9 {pid}    (node {id}; it comes back by itself)"));
         }
-        line("more nodes", format!("add a [[node]] block to {} and save it", self.file.display()));
-        line("stop", format!("Ctrl-C; the data stays in {}", self.data_dir.display()));
+        let (file, data_dir) = (self.file.display(), self.data_dir.display());
+        line("more nodes", wrap(&format!("add a [[node]] block to {file} and save it"), INDENT, WIDTH));
+        if self.has_log_files {
+            line("logs", format!("tail -f {}/*.log", word(self.data_dir)));
+        }
+        line("stop", wrap(&format!("Ctrl-C; the data stays in {data_dir}"), INDENT, WIDTH));
         let known = pids.iter().filter_map(|(id, pid)| Some(format!("{id} {}", (*pid)?)));
-        let _ = write!(
-            text,
-            "\n  {} partitions, {} replicas each, durability {}; node pids: {}\n",
-            cluster.partitions.get(),
-            cluster.replicas,
-            cluster.durability.as_str(),
-            known.collect::<Vec<_>>().join(", ")
-        );
-        text
+        let shape = format!("{} partitions, {} replicas each", cluster.partitions.get(), cluster.replicas);
+        let pids = format!("node pids: {}", known.collect::<Vec<_>>().join(", "));
+        // Scripts read the pids from one line.
+        let gap = if shape.len() + pids.len() + 4 <= WIDTH { "; " } else { "\n  " };
+        format!("{text}\n  {}\n\n  {shape}{gap}{pids}\n", wrap(&self.durability(), 2, WIDTH))
+    }
+
+    /// What an acknowledged write survives when all its replicas are on one machine.
+    fn durability(&self) -> String {
+        match self.config.cluster.durability {
+            Durability::Buffered => format!(
+                "Durability is \"buffered\": acknowledged writes survive crashes of processes, but a power cut of this \
+                 machine can lose the last second. To survive that too, set durability = \"fsync\" in {} and start with a \
+                 new data folder: it cannot be changed later.",
+                self.file.display()
+            ),
+            Durability::Fsync => {
+                "Durability is \"fsync\": acknowledged writes survive crashes and power cuts.".to_owned()
+            }
+        }
     }
 }
 
@@ -132,6 +155,9 @@ mod tests {
             data_dir: Path::new("data/demo"),
             listen: "0.0.0.0:6379".parse().unwrap(),
             pids: &pids,
+            program: "target/release/ringfort",
+            is_default: true,
+            has_log_files: true,
         };
         let text = banner.text(Style::PLAIN);
         let expected = r#"
@@ -139,15 +165,32 @@ cluster "demo" is ready on 127.0.0.1:6379
 
   connect           redis-cli -p 6379
   cluster client    redis-cli -c -p 7001
-  look inside       ringfort status --watch --config configs/local.toml
-  benchmark         redis-benchmark -p 6379 -t set,get -n 200000 -r 1000000 -P 16 -q
-  check for losses  ringfort-loadgen check --target 127.0.0.1:6379 --clients 16 --duration 30s
+  look inside       target/release/ringfort status --watch
+  benchmark         target/release/ringfort bench --target 127.0.0.1:6379
+  check for losses  target/release/ringfort check --target 127.0.0.1:6379
   see a failover    kill -9 12    (node n2; it comes back by itself)
   more nodes        add a [[node]] block to configs/local.toml and save it
+  logs              tail -f data/demo/*.log
   stop              Ctrl-C; the data stays in data/demo
 
-  64 partitions, 3 replicas each, durability buffered; node pids: n1 11, n2 12
+  Durability is "buffered": acknowledged writes survive crashes of processes,
+  but a power cut of this machine can lose the last second. To survive that too,
+  set durability = "fsync" in configs/local.toml and start with a new data
+  folder: it cannot be changed later.
+
+  64 partitions, 3 replicas each; node pids: n1 11, n2 12
 "#;
         assert_eq!(text, expected);
+
+        let mut config = config.clone();
+        config.cluster.durability = Durability::Fsync;
+        let program = "/opt/ringfort/current/bin/ringfort";
+        let text = Banner { config: &config, program, is_default: false, ..banner }.text(Style::PLAIN);
+        assert!(
+            text.contains(&format!("inside\n    {program} status --watch --at 127.0.0.1:6379\n")),
+            "{text}"
+        );
+        assert!(text.contains("survive crashes and power cuts"), "{text}");
+        assert!(text.lines().all(|line| line.len() <= WIDTH), "{text}");
     }
 }

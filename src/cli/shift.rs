@@ -1,0 +1,128 @@
+//! `--port N`: all ports of a file move by the same distance. A running `up` leaves a note of it for the other subcommands.
+
+use std::net::SocketAddr;
+use std::num::NonZeroU16;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+
+use super::default_data_dir;
+use crate::config::{Config, reason};
+
+/// Name of the note in the data folder.
+const NOTE: &str = "up.json";
+
+/// What is added to every port of a file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(super) struct Shift(i32);
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Note {
+    /// The `up` that wrote it: the note counts while that runs.
+    pid: u32,
+    /// The file that it follows, as a canonical path.
+    file: PathBuf,
+    shift: Shift,
+}
+
+impl Shift {
+    /// The ports stay.
+    pub(super) const NONE: Self = Self(0);
+
+    /// Returns the shift that puts the proxy of `config` on `port`.
+    ///
+    /// # Errors
+    /// It has no proxy.
+    pub(super) fn to(port: NonZeroU16, config: &Config) -> anyhow::Result<Self> {
+        let proxy =
+            config.proxy.as_ref().context("--port is the proxy's, and the file has no [proxy] section")?;
+        Ok(Self(i32::from(port.get()) - i32::from(proxy.listen.port())))
+    }
+
+    /// Returns the shift of the `up` that runs `file` in the default data folder, if one does.
+    pub(super) fn noted(file: &Path, config: &Config) -> Self {
+        let read = || {
+            let bytes = std::fs::read(default_data_dir(&config.cluster.name).join(NOTE)).ok()?;
+            let note: Note = serde_json::from_slice(&bytes).ok()?;
+            let is_running = Path::new("/proc").join(note.pid.to_string()).exists();
+            (is_running && note.file == file.canonicalize().ok()?).then_some(note.shift)
+        };
+        read().unwrap_or_default()
+    }
+
+    /// Notes that this process runs `file` with this shift.
+    ///
+    /// # Errors
+    /// The disk does not take it.
+    pub(super) fn note(self, file: &Path, data_dir: &Path) -> anyhow::Result<()> {
+        let path = data_dir.join(NOTE);
+        let write = || {
+            if self == Self::NONE {
+                return if path.exists() { std::fs::remove_file(&path) } else { Ok(()) };
+            }
+            let note = Note { pid: std::process::id(), file: file.canonicalize()?, shift: self };
+            std::fs::write(&path, serde_json::to_vec(&note)?)
+        };
+        write().map_err(|error| anyhow::anyhow!("cannot write {}: {}", path.display(), reason(&error)))
+    }
+
+    /// Returns `config` with its ports moved.
+    ///
+    /// # Errors
+    /// One would be no port any more.
+    pub(super) fn apply(self, mut config: Config) -> anyhow::Result<Config> {
+        for address in addresses(&mut config) {
+            let moved = self.0.saturating_add(address.port().into());
+            let port = u16::try_from(moved).ok().filter(|port| *port != 0).with_context(|| {
+                let other = if moved < 1 { "higher" } else { "lower" };
+                format!("--port would move port {} to {moved}: choose a {other} one", address.port())
+            })?;
+            address.set_port(port);
+        }
+        Ok(config)
+    }
+}
+
+fn addresses(config: &mut Config) -> Vec<&mut SocketAddr> {
+    let mut all = Vec::new();
+    if let Some(proxy) = &mut config.proxy {
+        all.push(&mut proxy.listen);
+        all.extend([&mut proxy.tls_listen, &mut proxy.metrics].into_iter().flatten());
+    }
+    for node in &mut config.nodes {
+        all.extend([&mut node.client, &mut node.peer]);
+        all.extend(
+            [&mut node.tls_client, &mut node.proxy, &mut node.tls_proxy, &mut node.metrics]
+                .into_iter()
+                .flatten(),
+        );
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::LOCAL_TOML;
+
+    fn moved(port: u16) -> anyhow::Result<Vec<u16>> {
+        let config =
+            Config::parse(&LOCAL_TOML.replacen("# metrics =", "metrics =", 1), "local.toml").unwrap();
+        let mut config = Shift::to(NonZeroU16::new(port).unwrap(), &config)?.apply(config)?;
+        Ok(addresses(&mut config).iter().map(|address| address.port()).collect())
+    }
+
+    #[test]
+    fn all_ports_keep_their_distance_to_the_proxy() {
+        assert_eq!(moved(16379).unwrap(), [16379, 17001, 17101, 17301, 17002, 17102, 17003, 17103]);
+        assert_eq!(moved(5379).unwrap()[..2], [5379, 6001]);
+    }
+
+    #[test]
+    fn no_port_leaves_the_range() {
+        assert_eq!(
+            moved(65000).unwrap_err().to_string(),
+            "--port would move port 7001 to 65622: choose a lower one"
+        );
+    }
+}

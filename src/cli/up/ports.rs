@@ -1,0 +1,162 @@
+//! Whether the ports of a file are free, and what to do when they are not.
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
+use std::num::NonZeroU16;
+use std::path::Path;
+
+use crate::cli::shift::Shift;
+use crate::config::{Config, NodeConfig, reason};
+
+/// Distances at which free ports are looked for: round ones, so that the ports of the file can still be recognised.
+const DISTANCES: [u16; 6] = [10_000, 20_000, 1_000, 2_000, 3_000, 4_000];
+
+/// Whether something else listens on an address now.
+pub(super) fn is_taken(address: SocketAddr) -> bool {
+    TcpListener::bind(address).is_err()
+}
+
+/// Opens every port of the file for a moment, all at once.
+pub(super) fn check_ports(config: &Config, file: &Path) -> anyhow::Result<()> {
+    let taken = taken(ports(config), file)?;
+    if taken.is_empty() {
+        return Ok(());
+    }
+    let port = free_port(config).map_or_else(|| "N".to_owned(), |port| port.to_string());
+    anyhow::bail!("{}\nor move all ports: `ringfort up --port {port}`", complaint(&taken, file))
+}
+
+/// A value for `--port` at which all ports are free now.
+fn free_port(config: &Config) -> Option<NonZeroU16> {
+    let now = NonZeroU16::new(config.proxy.as_ref()?.listen.port())?;
+    DISTANCES.into_iter().filter_map(|distance| now.checked_add(distance)).find(|port| {
+        let moved = Shift::to(*port, config).and_then(|shift| shift.apply(config.clone()));
+        moved.is_ok_and(|moved| !ports(&moved).iter().any(|port| is_taken(port.address)))
+    })
+}
+
+/// The same with the ports of one node, but for those that it has already.
+pub(super) fn check_node_ports(
+    node: &NodeConfig,
+    old: Option<&NodeConfig>,
+    file: &Path,
+) -> anyhow::Result<()> {
+    let old: Vec<SocketAddr> = old.iter().flat_map(|old| node_ports(old)).map(|port| port.address).collect();
+    let taken = taken(node_ports(node).filter(|port| !old.contains(&port.address)), file)?;
+    anyhow::ensure!(taken.is_empty(), complaint(&taken, file));
+    Ok(())
+}
+
+/// The ports on which something else listens.
+///
+/// # Errors
+/// One cannot be opened for another reason.
+fn taken(ports: impl IntoIterator<Item = Port>, file: &Path) -> anyhow::Result<Vec<Port>> {
+    let (mut open, mut taken) = (Vec::new(), Vec::new());
+    for port in ports {
+        let Port { address, key, of } = &port;
+        match TcpListener::bind(address) {
+            Ok(listener) => open.push(listener),
+            Err(error) if error.kind() == ErrorKind::AddrInUse => taken.push(port),
+            Err(error) if error.kind() == ErrorKind::AddrNotAvailable => anyhow::bail!(
+                "{address} ({key} of {of}) is no address of this machine, and `up` runs the whole cluster here: \
+                 change it in {}, or run `ringfort node` on each machine",
+                file.display()
+            ),
+            Err(error) => anyhow::bail!("cannot listen on {address} ({key} of {of}): {}", reason(&error)),
+        }
+    }
+    Ok(taken)
+}
+
+fn complaint(taken: &[Port], file: &Path) -> String {
+    let file = file.display();
+    let line = |Port { address, key, of }: &Port| format!("port {address} ({key} of {of}) is taken");
+    if let [port] = taken {
+        return format!(
+            "{}: stop what uses it or change '{}' of {} in {file}",
+            line(port),
+            port.key,
+            port.of
+        );
+    }
+    let lines: Vec<String> = taken.iter().map(line).collect();
+    format!("{}\nstop what uses them or change them in {file}", lines.join("\n"))
+}
+
+struct Port {
+    address: SocketAddr,
+    /// The key of the file that names it.
+    key: &'static str,
+    /// Whose key it is.
+    of: String,
+}
+
+fn ports(config: &Config) -> Vec<Port> {
+    let mut ports = Vec::new();
+    if let Some(proxy) = &config.proxy {
+        let all =
+            [("listen", Some(proxy.listen)), ("tls_listen", proxy.tls_listen), ("metrics", proxy.metrics)];
+        let of = || "[proxy]".to_owned();
+        ports.extend(
+            all.into_iter().filter_map(|(key, address)| Some(Port { address: address?, key, of: of() })),
+        );
+    }
+    ports.extend(config.nodes.iter().flat_map(node_ports));
+    ports
+}
+
+fn node_ports(node: &NodeConfig) -> impl Iterator<Item = Port> {
+    let all = [
+        ("client", Some(node.client)),
+        ("tls_client", node.tls_client),
+        ("peer", Some(node.peer)),
+        ("proxy", node.proxy),
+        ("tls_proxy", node.tls_proxy),
+        ("metrics", node.metrics),
+    ];
+    let of = format!("node {}", node.id);
+    all.into_iter().filter_map(move |(key, address)| Some(Port { address: address?, key, of: of.clone() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::LOCAL_TOML;
+
+    #[test]
+    fn a_taken_port_names_the_key_and_the_file() {
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = taken.local_addr().unwrap();
+        let mut config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
+        config.proxy = None;
+        config.nodes.truncate(1);
+        config.nodes[0].client = address;
+        config.nodes[0].peer.set_port(0);
+        let error = check_ports(&config, Path::new("x.toml")).unwrap_err().to_string();
+        let expected = format!(
+            "port {address} (client of node n1) is taken: stop what uses it or change 'client' of node n1 in x.toml"
+        );
+        assert_eq!(error.lines().next(), Some(expected.as_str()));
+    }
+
+    #[test]
+    fn an_address_of_another_machine_is_refused() {
+        let mut config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
+        // TEST-NET-1: no machine has it.
+        config.proxy.as_mut().unwrap().listen = "192.0.2.1:6379".parse().unwrap();
+        let error = check_ports(&config, Path::new("x.toml")).unwrap_err().to_string();
+        assert!(
+            error.starts_with("192.0.2.1:6379 (listen of [proxy]) is no address of this machine"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn all_ports_of_the_file_are_checked() {
+        let mut config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
+        config.nodes[2].metrics = Some("127.0.0.1:7303".parse().unwrap());
+        let ports: Vec<u16> = ports(&config).iter().map(|port| port.address.port()).collect();
+        assert_eq!(ports, [6379, 7001, 7101, 7002, 7102, 7003, 7103, 7303]);
+    }
+}
