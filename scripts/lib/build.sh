@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Sourced by scripts that compare versions: where the binaries of a version are.
 repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 revisions=${CARGO_TARGET_DIR:-$repository/target}/revisions

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Sourced by scripts that break clusters: a cluster of the built binaries on free ports, in a folder of its own.
 # RINGFORT_BIN names another folder of binaries (default target/release), PORT the first port.
 top=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -49,7 +50,7 @@ start_cluster() { # DIR
 
 # Stops it: INT in order, KILL all processes at once. A killed process is not gone at once, nor is its port free.
 stop_cluster() { # SIGNAL
-  local children= offset
+  local children='' offset
   [ -n "$up_pid" ] || return 0
   if [ "$1" = KILL ]; then children=$(ps --ppid "$up_pid" -o pid=); fi
   # shellcheck disable=SC2086 # several numbers
