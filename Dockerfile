@@ -1,0 +1,13 @@
+# The binaries of the tarball and the .deb, as an image:
+#   scripts/dist && docker build -t ringfort .
+ARG BASE=debian:13-slim
+FROM ${BASE}
+
+COPY target/dist/ringfort/bin/ /usr/local/bin/
+# If ringfort does not start here, the base has an older glibc than the binary needs: pass --build-arg BASE=IMAGE.
+RUN ringfort --version && install -d -o 10001 -g 10001 /var/lib/ringfort
+
+USER 10001:10001
+WORKDIR /var/lib/ringfort
+ENTRYPOINT ["ringfort"]
+CMD ["--help"]
