@@ -1,5 +1,5 @@
 //! Everything too much at once: crowds, deep pipelines, large values, slow readers, a stalled follower, strangers on the
-//! peer port. Nothing acknowledged is lost, and memory stays within what docs/configuration.md states.
+//! peer port. Nothing acknowledged is lost, and memory stays within what ARCHITECTURE.md states.
 //!
 //! `scripts/overload` runs the first test in its big form and shows its figures.
 
@@ -62,7 +62,7 @@ impl Size {
         }
     }
 
-    /// Most bytes that a process may hold beside what it has before: the sum of "Memory bound" in docs/configuration.md for
+    /// Most bytes that a process may hold beside what it has before: the sum of "Memory bound" in ARCHITECTURE.md for
     /// one worker, all of whose partitions may have a full queue.
     fn bound(&self, is_node: bool) -> usize {
         let partitions = usize::from(Options::default().partitions);

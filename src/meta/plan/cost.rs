@@ -1,4 +1,4 @@
-//! What a plan costs. The formulas stand in `docs/operations.md`, for who reads the figures; change both.
+//! What a plan costs. `docs/operations.md` explains the figures to operators; change both.
 
 use super::{Facts, GroupFacts, Wanted};
 use ringfort_ring::{Move, NodeId, PartitionId, Placement};
