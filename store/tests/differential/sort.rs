@@ -24,7 +24,8 @@ impl Generator {
         let mut words = vec![self.cased(name), key.clone().into()];
         let pattern =
             |of: &mut Self| format!("{{{key}}}{}", of.one_of(&["s*", "s*", "h*->f", "h*->", "h*", "s*->f"]));
-        let is_alpha = self.random(3) == 0;
+        // Redis 7.0 refuses to sort numbers while `errno` tells of an earlier one that was out of range, of any connection.
+        let is_alpha = !self.is_alone || self.random(3) == 0;
         for _ in 0..self.random(4) {
             words.extend(match self.random(8) {
                 0 => vec![self.cased("DESC")],
@@ -46,6 +47,8 @@ impl Generator {
             for set in [format!("SET {{{key}}}s{n}"), format!("HSET {{{key}}}h{n} f")] {
                 commands.push([line(set), vec![self.weight(12)]].concat());
             }
+            // Clears it.
+            commands.push(line("ZADD none XX 1.5 member".into()));
         }
         let stored = vec![b"LRANGE".into(), target, b"0".into(), b"-1".into()];
         commands.extend([words, stored, line(format!("DEL {key}"))]);
