@@ -165,7 +165,7 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
                 body = match victims.first() {
                     Some(victim) => {
                         evictor.forget(victim.hash);
-                        [&victim.version.to_le_bytes()[..], &victim.key].concat()
+                        [&victim.digest.to_le_bytes()[..], &victim.key].concat()
                     }
                     None => input.bytes().to_vec(),
                 };

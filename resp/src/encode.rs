@@ -51,6 +51,11 @@ impl<'a> ReplyWriter<'a> {
         self.out.is_empty()
     }
 
+    /// Makes room for so many more bytes.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.out.reserve(bytes);
+    }
+
     /// Takes back what was written since the buffer had so many bytes.
     pub fn truncate(&mut self, len: usize) {
         self.out.truncate(len);

@@ -184,7 +184,7 @@ impl Group {
                 break;
             }
             body.clear();
-            body.extend_from_slice(&victim.version.to_le_bytes());
+            body.extend_from_slice(&victim.digest.to_le_bytes());
             body.extend_from_slice(&victim.key);
             builder.push(&Op {
                 kind: OpKind::Evict,

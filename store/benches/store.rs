@@ -161,7 +161,7 @@ fn rest(c: &mut Criterion) {
                 next += 1;
                 let store = &mut node.stores[0];
                 for victim in store.victims(&mut evictor, 1, 1) {
-                    store.evict(victim.name(), victim.version);
+                    store.evict(victim.name(), victim.digest);
                     evictor.forget(victim.hash);
                 }
                 set(&mut node, &key(next));

@@ -330,7 +330,7 @@ impl Cache for Stored {
         let quota = self.store.limit().quota_bytes;
         let excess = (self.store.logical_bytes() + growth).saturating_sub(quota);
         for victim in self.store.victims(&mut self.evictor, excess, usize::MAX) {
-            self.store.evict(victim.name(), victim.version);
+            self.store.evict(victim.name(), victim.digest);
             self.evictor.forget(victim.hash);
         }
         let context = ApplyContext { log_time_ms: now_ms, seed: 0 };

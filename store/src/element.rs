@@ -98,7 +98,7 @@ impl<'a> Element<'a> {
         let (start, end) = extent(bytes);
         match first < INTEGER {
             true => (Self::Text(&bytes[start..end]), end),
-            false => (Self::Integer(read_integer(&bytes[1..end])), end),
+            false => (Self::Integer(read_integer(&bytes[1..], end - 1)), end),
         }
     }
 
@@ -169,7 +169,10 @@ impl<'a> Element<'a> {
     pub(crate) fn is_at(&self, bytes: &[u8]) -> bool {
         match self {
             Self::Text(text) if text.len() <= usize::from(SHORT_MAX) => {
-                usize::from(bytes[0]) == text.len() && bytes[1..=text.len()] == **text
+                // Texts of one collection tend to begin alike: the last byte spares most comparisons.
+                usize::from(bytes[0]) == text.len()
+                    && text.last().is_none_or(|last| *last == bytes[text.len()])
+                    && bytes[1..=text.len()] == **text
             }
             _ => Element::read(bytes).0 == *self,
         }
@@ -201,6 +204,7 @@ impl fmt::Debug for Element<'_> {
 pub(crate) fn skip(bytes: &[u8]) -> usize {
     match bytes[0] {
         short @ 0..=SHORT_MAX => 1 + usize::from(short),
+        first @ INTEGER..=LAST => 2 + usize::from(first - INTEGER),
         _ => extent(bytes).1,
     }
 }
@@ -230,6 +234,7 @@ pub(crate) fn check(bytes: &[u8]) -> Result<(Element<'_>, usize), Malformed> {
 }
 
 /// Where the content of an element begins that is no short text, and where it ends.
+#[inline]
 fn extent(bytes: &[u8]) -> (usize, usize) {
     let first = bytes[0];
     if INTEGER <= first {
@@ -253,11 +258,15 @@ fn integer_bytes(integer: i64) -> usize {
     (i64::BITS - magnitude.leading_zeros()) as usize / 8 + 1
 }
 
-fn read_integer(bytes: &[u8]) -> i64 {
-    let mut wide = [0; 8];
-    wide[8 - bytes.len()..].copy_from_slice(bytes);
+/// The integer in the first `len` of these bytes. Eight are taken where there are so many: a copy of any length is a call.
+#[inline]
+fn read_integer(bytes: &[u8], len: usize) -> i64 {
+    let wide = match bytes.first_chunk() {
+        Some(wide) => i64::from_le_bytes(*wide),
+        None => bytes[..len].iter().rev().fold(0, |wide, byte| wide << 8 | i64::from(*byte)),
+    };
     // The sign comes down from the highest bit.
-    i64::from_le_bytes(wide) >> (64 - 8 * bytes.len())
+    wide << (64 - 8 * len) >> (64 - 8 * len)
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ pub struct Victim {
     /// Its database.
     pub database: u8,
     /// The state of its record: the condition under which it may be deleted.
-    pub version: u64,
+    pub digest: u64,
     /// Logical bytes that it frees.
     pub bytes: u64,
     /// Names it until [`Evictor::forget`].
@@ -123,7 +123,7 @@ impl Store {
             let bytes = record.logical_bytes();
             freed += bytes;
             let Name { key, database } = record.name();
-            victims.push(Victim { key: key.to_vec(), database, version: record.version(), bytes, hash });
+            victims.push(Victim { key: key.to_vec(), database, digest: record.version(), bytes, hash });
         }
         victims
     }
@@ -314,7 +314,7 @@ mod tests {
         session.script("SET a v -> +OK\nSET b v -> +OK");
         let victim = session.store.victims(&mut evictor, 1, 1).remove(0);
         assert_eq!(names(std::slice::from_ref(&victim)), ["a"]);
-        assert!(session.store.evict(victim.name(), victim.version));
+        assert!(session.store.evict(victim.name(), victim.digest));
         evictor.forget(victim.hash);
         session.script("SET a v -> +OK\nSET c v -> +OK");
         assert_eq!(first(&session, &mut evictor).as_deref(), Some("b"));
@@ -333,7 +333,7 @@ mod tests {
                 session.run(&format!("SET {i} v"));
                 while 100 < session.store.len() {
                     let victim = session.store.victims(&mut evictor, 1, 1).remove(0);
-                    assert!(session.store.evict(victim.name(), victim.version));
+                    assert!(session.store.evict(victim.name(), victim.digest));
                     evictor.forget(victim.hash);
                 }
             }
@@ -424,12 +424,12 @@ mod tests {
         let victim = session.store.victims(&mut Evictor::new(1), 1, 1).remove(0);
         assert_eq!(victim.bytes, 34);
         session.script("SET k w -> +OK");
-        assert!(!session.store.evict(victim.name(), victim.version));
+        assert!(!session.store.evict(victim.name(), victim.digest));
         session.script("SET k v EX 10 -> +OK");
-        assert!(!session.store.evict(victim.name(), victim.version));
+        assert!(!session.store.evict(victim.name(), victim.digest));
         session.script("SET k v -> +OK");
-        assert!(session.store.evict(victim.name(), victim.version));
-        assert!(!session.store.evict(victim.name(), victim.version));
+        assert!(session.store.evict(victim.name(), victim.digest));
+        assert!(!session.store.evict(victim.name(), victim.digest));
         session.store.check_invariants();
     }
 
@@ -442,7 +442,7 @@ mod tests {
             session.run("EXPIRE k 100");
             let victim = session.store.victims(&mut Evictor::new(1), 1, 1).remove(0);
             assert_eq!(session.run(change), ":1", "{change}");
-            assert!(!session.store.evict(victim.name(), victim.version), "{change}");
+            assert!(!session.store.evict(victim.name(), victim.digest), "{change}");
         }
     }
 

@@ -210,7 +210,7 @@ impl Restored {
     fn new(part: &rdb::Value, thresholds: Thresholds) -> Result<Self, CommandError> {
         Ok(match part {
             rdb::Value::String(_) => Self::String(Vec::new()),
-            rdb::Value::List(_) => Self::List(Collection::new(thresholds, Vec::new())),
+            rdb::Value::List(_) => Self::List(ListMut::building()),
             rdb::Value::Set(_) => Self::Set(Collection::new(thresholds, Vec::new())),
             rdb::Value::Hash(hash) if hash.has_expiries() => {
                 return Err(CommandError::NotRestored("fields that expire"));
@@ -272,7 +272,7 @@ impl Restored {
     fn close(self) -> Result<(Kind, Form), Vec<u8>> {
         match self {
             Self::String(string) => Err(string),
-            Self::List(list) => Ok(list.close()),
+            Self::List(list) => Ok(list.built().close()),
             Self::Set(set) => Ok(set.close()),
             Self::Hash(hash) => Ok(hash.close()),
             Self::SortedSet(set) => Ok(set.close()),

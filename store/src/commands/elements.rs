@@ -15,6 +15,10 @@ use crate::{
 /// Fewest bytes of an element in a reply.
 pub(super) const REPLY_ELEMENT_BYTES_MIN: usize = "$0\r\n\r\n".len();
 
+/// From so many parts on a reply gets its room in advance, so much for each.
+const RESERVED_PARTS_MIN: usize = 1 << 15;
+const RESERVED_PART_BYTES: usize = 48;
+
 /// Writes an element.
 pub(super) fn write_element(element: Element<'_>, reply: &mut ReplyWriter<'_>) {
     reply.bulk(element.text(&mut Digits::default()));
@@ -55,6 +59,14 @@ impl Call<'_> {
         check_reply_len(self.reply.len() - self.start)
     }
 
+    /// Makes room for so many short parts: a reply of megabytes that must grow is copied in one piece.
+    #[inline]
+    pub(super) fn reserve(&mut self, len: usize) {
+        if RESERVED_PARTS_MIN <= len {
+            self.reply.reserve(len.saturating_mul(RESERVED_PART_BYTES).min(REPLY_BYTES_MAX));
+        }
+    }
+
     /// Has `write` write a part of the reply, and counts it.
     ///
     /// # Errors
@@ -75,6 +87,7 @@ impl Call<'_> {
         write: impl Fn(T, &mut ReplyWriter<'_>),
     ) -> Done {
         self.pace.expect(len).await;
+        self.reserve(len);
         for part in parts {
             self.write(|reply| write(part, reply))?.await;
         }

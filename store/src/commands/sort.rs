@@ -255,7 +255,10 @@ pub(super) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
 
 async fn write_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Done {
     let query = Query::parse(Command::Sort, call.args)?;
-    call.reply.array(query.numbers(inputs.first().size().0).len() * query.gets.len());
+    let len = query.numbers(inputs.first().size().0).len() * query.gets.len();
+    call.pace.expect(len).await;
+    call.reserve(len);
+    call.reply.array(len);
     for element in query.elements(inputs, &mut call.pace).await? {
         for get in &query.gets {
             let ((), steps) = get.follow(element, inputs, |found| write_optional(found, &mut call.reply));
@@ -268,7 +271,7 @@ async fn write_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Done {
 
 async fn list_of_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<ListMut, CommandError> {
     let query = Query::parse(Command::Sort, call.args)?;
-    let mut list = ListMut::new(inputs.thresholds(), Vec::new());
+    let mut list = ListMut::building();
     let bytes_max = MADE_BYTES_MAX.max(inputs.first().size().1);
     for element in query.elements(inputs, &mut call.pace).await? {
         for get in &query.gets {
@@ -283,7 +286,7 @@ async fn list_of_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<ListM
         }
     }
     call.reply.integer(list.as_list().len() as i64);
-    Ok(list)
+    Ok(list.built())
 }
 
 #[cfg(test)]

@@ -143,6 +143,28 @@ fn listpack_bytes(element: Element<'_>) -> usize {
 }
 
 impl ListMut {
+    /// An empty one to which many elements come, one by one. It is large until it is [built](ListMut::built): to judge a compact
+    /// one anew for each would take a walk over all.
+    pub(crate) fn building() -> Self {
+        Self { form: Form::Large(Items::default()), is_changed: true }
+    }
+
+    /// It has all its elements.
+    pub(crate) fn built(self) -> Self {
+        self.compact_within(LISTPACK_BYTES_MAX)
+    }
+
+    /// Compact, if it has changed and is no longer than that.
+    fn compact_within(self, bytes_max: usize) -> Self {
+        let list = self.as_list();
+        if !self.is_changed || !list.is_large() || list.len() == 0 || !list.is_listpack(0, bytes_max) {
+            return self;
+        }
+        let mut run = RunBuf::new(Vec::new());
+        list.iter_at(0).for_each(|element| run.push(&[element]));
+        Self { form: Form::Compact(run), ..self }
+    }
+
     /// To be read.
     pub(crate) fn as_list(&self) -> List<'_> {
         match &self.form {
@@ -266,14 +288,7 @@ impl Collection for ListMut {
 
     /// Compact again when it has become much smaller. (Redis also waits until one node of its list is left.)
     fn close(self) -> (Kind, Form) {
-        let list = self.as_list();
-        if self.is_changed && list.is_large() && list.len() != 0 && list.is_listpack(0, LISTPACK_BYTES_AGAIN)
-        {
-            let mut run = RunBuf::new(Vec::new());
-            list.iter_at(0).for_each(|element| run.push(&[element]));
-            return (Kind::List, Form::Compact(run));
-        }
-        (Kind::List, self.form.map(Body::List))
+        (Kind::List, self.compact_within(LISTPACK_BYTES_AGAIN).form.map(Body::List))
     }
 }
 
