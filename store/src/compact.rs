@@ -96,6 +96,7 @@ impl<'a> Run<'a> {
     }
 
     /// Where an entry begins whose first element is this one; `width`: elements of an entry.
+    #[inline]
     pub(crate) fn find(self, wanted: Element<'_>, width: usize) -> Option<usize> {
         let mut at = HEAD_BYTES;
         while at < self.0.len() {
@@ -113,6 +114,7 @@ impl<'a> Run<'a> {
     }
 
     /// The place behind so many elements from this one on.
+    #[inline(always)]
     pub(crate) fn behind(self, at: usize, elements: usize) -> usize {
         (0..elements).fold(at, |at, _| at + skip(&self.0[at..]))
     }

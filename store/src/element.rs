@@ -95,11 +95,12 @@ impl<'a> Element<'a> {
             let end = 1 + usize::from(first);
             return (Self::Text(&bytes[1..end]), end);
         }
-        let (start, end) = extent(bytes);
-        match first < INTEGER {
-            true => (Self::Text(&bytes[start..end]), end),
-            false => (Self::Integer(read_integer(&bytes[1..], end - 1)), end),
+        if (INTEGER..=LAST).contains(&first) {
+            let len = 1 + usize::from(first - INTEGER);
+            return (Self::Integer(read_integer(&bytes[1..], len)), 1 + len);
         }
+        let (start, end) = extent(bytes);
+        (Self::Text(&bytes[start..end]), end)
     }
 
     /// The text. An integer's is written to `digits`.
@@ -165,7 +166,7 @@ impl<'a> Element<'a> {
     }
 
     /// Whether its bytes stand at the beginning of these.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn is_at(&self, bytes: &[u8]) -> bool {
         match self {
             Self::Text(text) if text.len() <= usize::from(SHORT_MAX) => {
@@ -233,14 +234,11 @@ pub(crate) fn check(bytes: &[u8]) -> Result<(Element<'_>, usize), Malformed> {
     if is_canonical { Ok((element, len)) } else { Err(Malformed) }
 }
 
-/// Where the content of an element begins that is no short text, and where it ends.
-#[inline]
+/// Where the content of a long text begins, and where it ends.
+#[inline(never)]
 fn extent(bytes: &[u8]) -> (usize, usize) {
     let first = bytes[0];
-    if INTEGER <= first {
-        assert!(first <= LAST, "no element begins here");
-        return (1, 2 + usize::from(first - INTEGER));
-    }
+    assert!(first < INTEGER, "no element begins here");
     let start = 2 + usize::from(first - LONG);
     let mut len = [0; 4];
     len[..start - 1].copy_from_slice(&bytes[1..start]);

@@ -309,7 +309,7 @@ fn files_that_are_wrong_change_nothing() {
     up.save(&text.replace("replicas = 3", "replicas = 3\nmoves_at_once = 3"));
     up.says("FILE:2: name is 'other', the cluster's is 'test': it never changes");
     up.says("FILE:3: partitions is 32, the cluster has 16: the number never changes");
-    up.says("[proxy] counts when `ringfort up` starts again");
+    up.says("[proxy] takes effect when `ringfort up` starts again");
     up.says("~ cluster  moves_at_once 2 -> 3");
     up.says_times("[up] done in ", 2);
     up.process.stop();

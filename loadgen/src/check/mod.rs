@@ -492,11 +492,9 @@ async fn show_progress(shared: Rc<RefCell<Shared>>) {
         // A closed standard error is no reason to stop a check.
         let _ = writeln!(
             std::io::stderr(),
-            "{:4.0} s  {:8} op/s  acknowledged {}, lost {lost}, stale {stale}, duplicated {duplicated}, \
-             unknown {}, not done {}, longest outage {} ms",
+            "{:3.0} s {:6} op/s  lost {lost}, stale {stale}, twice {duplicated}, unknown {}, failed {}, gap {} ms",
             shared.start.elapsed().as_secs_f64(),
             operations - before,
-            report.acknowledged,
             report.unknown,
             report.failed,
             shared.outages.longest().length / 1_000_000,

@@ -14,12 +14,12 @@ const INTERRUPTED: i32 = 130;
 
 /// Check that no acknowledged write is lost, read stale or done twice, and time the longest outage.
 ///
-/// Clients write numbered values, increment counters, append tokens, push and pop jobs
-/// of queues, and change elements of sets, hashes and leaderboards, in keys of their own
-/// and in keys they share, and read them from everywhere; at the end everything is read
-/// once more and compared with what was acknowledged. Types that a server lacks are left out.
-/// Kill nodes meanwhile. Ctrl-C or SIGTERM ends it early, with its verdict. The last
-/// line is
+/// Clients write numbered values, increment counters, append tokens, push and pop
+/// jobs of queues, and change elements of sets, hashes and leaderboards, in keys
+/// of their own and in keys they share, and read them from everywhere; at the end
+/// everything is read once more and compared with what was acknowledged. Types
+/// that a server lacks are left out. Kill nodes meanwhile. Ctrl-C or SIGTERM ends
+/// it early, with its verdict. The last line is
 ///
 ///   acknowledged N, lost 0, stale 0, duplicated 0, unknown U, longest outage X ms
 ///

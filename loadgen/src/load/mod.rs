@@ -390,7 +390,7 @@ fn show(options: &Options, row: &Row, total: &Counts) {
     // A closed standard error is no reason to stop.
     let _ = writeln!(
         std::io::stderr(),
-        "{:5.1} s  {:9} op  p50 {:.3} ms  p99 {:.3} ms  max {:.3} ms  errors {}  {}",
+        "{:5.1} s {:7} op  p50 {:.2} p99 {:.2} max {:.1} ms  errors {}  {}",
         row.at_s,
         row.operations,
         row.p50_us / 1000.0,

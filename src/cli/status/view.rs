@@ -50,8 +50,9 @@ pub(super) fn for_people(status: &Status, style: Style, width: usize) -> String 
         String::new(),
         wrap(
             &format!(
-                "{} keys, {} (replicas counted once); {}{}",
+                "{} {}, {} (replicas counted once); {}{}",
                 grouped(status.keys),
+                if status.keys == 1 { "key" } else { "keys" },
                 bytes(status.bytes),
                 status.moves,
                 if status.learners == 0 {

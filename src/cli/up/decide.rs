@@ -22,21 +22,27 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Kept>) {
         let key = if now.maxmemory_bytes == new.maxmemory_bytes { "maxmemory_policy" } else { "maxmemory" };
         say(
             Place::Cluster(key),
-            "the file's maxmemory and maxmemory_policy count when a cluster forms; now change them with CONFIG SET",
+            "the file's maxmemory and maxmemory_policy apply only when a cluster forms; now change them with CONFIG SET",
         );
     }
     if now.peer_secret_file != new.peer_secret_file {
         new.peer_secret_file.clone_from(&now.peer_secret_file);
-        say(Place::Cluster("peer_secret_file"), "peer_secret_file counts when `ringfort up` starts again");
+        say(
+            Place::Cluster("peer_secret_file"),
+            "peer_secret_file takes effect when `ringfort up` starts again",
+        );
     }
     if paths(running.tls.as_ref()) != paths(file.tls.as_ref()) {
-        say(Place::File, "[tls] counts when `ringfort up` starts again");
+        say(Place::File, "[tls] takes effect when `ringfort up` starts again");
     }
     if running.proxy != file.proxy {
-        say(Place::File, "[proxy] counts when `ringfort up` starts again");
+        say(Place::File, "[proxy] takes effect when `ringfort up` starts again");
     }
     if running.log != file.log {
-        say(Place::File, "[log] counts when `ringfort up` starts again; `ringfort log-level` changes it now");
+        say(
+            Place::File,
+            "[log] takes effect when `ringfort up` starts again; `ringfort log-level` changes it now",
+        );
     }
     file.tls.clone_from(&running.tls);
     file.proxy.clone_from(&running.proxy);
@@ -51,7 +57,8 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Kept>) {
             ..now.clone()
         };
         if new != *node {
-            let text = "proxy, metrics and TLS addresses of a node count when `ringfort up` starts again";
+            let text =
+                "proxy, metrics and TLS addresses of a node take effect when `ringfort up` starts again";
             say(Place::Node(node.id.clone(), "id"), text);
             *node = new;
         }
