@@ -155,7 +155,7 @@ Where nothing else is said, a command behaves as in Redis, for values up to 32 M
 \"Partly\" says what differs, \"no\" what to do instead, \"not yet\" why.
 A node's port is Redis Cluster: a command whose keys lie in several slots answers CROSSSLOT, one for another node MOVED.
 A proxy takes DEL, EXISTS, MGET, MSET, TOUCH and UNLINK over any keys.
-One command that stores or takes out a million members (SUNIONSTORE, SPOP, LREM) takes about a second. The partitions of its worker answer nobody meanwhile, and others may come to lead them.
+One command that stores or takes out a million members (SUNIONSTORE, SPOP, LREM) takes about a second. Its own partition waits meanwhile; the others go on.
 
 ";
 
