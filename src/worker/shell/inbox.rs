@@ -1,0 +1,120 @@
+//! What passes between a worker's thread and the others.
+
+use super::super::core::JobDone;
+use super::super::ports::WorkerMessage;
+use super::super::shared::LinkPlace;
+use super::Shell;
+use crate::clock::Clock as _;
+use crate::log::FsDisk;
+use crossbeam::queue::SegQueue;
+use ringfort_proxy::clients::Place;
+use ringfort_proxy::errands::TOO_MANY;
+use ringfort_proxy::stream::ClientSocket;
+use ringfort_wire::MetaAnswer;
+use ringfort_wire::hello::Channel;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use tokio::sync::{Notify, oneshot};
+
+/// Most changes of the cluster map that wait for the meta group here; the next is refused.
+const META_WRITES_MAX: usize = 256;
+
+/// What reaches a worker from other threads.
+#[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "only the log thread's rare answers are large; they are moved once"
+)]
+pub enum Input {
+    /// A client of the node's own port.
+    Client(ClientSocket, Place),
+    /// A link that was greeted: its first bytes are read. With the newest feature level that its other side knows.
+    Link(std::net::TcpStream, Channel, u16, LinkPlace),
+    /// A message of another worker. A client has at most a bounded number of commands under way, so these are bounded.
+    Worker(WorkerMessage),
+    /// A change of the cluster map, and where its answer goes. It waits for the meta group, whose queue is bounded.
+    MetaWrite(Vec<u8>, oneshot::Sender<MetaAnswer>),
+    /// The log thread is done, and has taken so many µs.
+    Job(JobDone<FsDisk>, u64),
+    /// Hand every leadership over; the flag of [`Inbox`] tells when it is done.
+    Leave,
+    /// Make the log durable and end.
+    Stop,
+}
+
+/// A worker's queue of inputs.
+#[derive(Debug, Default)]
+pub struct Inbox {
+    pub(super) queue: SegQueue<Input>,
+    pub(super) wake: Notify,
+    pub(super) has_left: std::sync::atomic::AtomicBool,
+}
+
+impl Inbox {
+    /// Hands an input to the worker.
+    pub fn push(&self, input: Input) {
+        self.queue.push(input);
+        self.wake.notify_one();
+    }
+
+    /// Whether every leadership has been handed over since [`Input::Leave`].
+    pub fn has_left(&self) -> bool {
+        self.has_left.load(Ordering::Acquire)
+    }
+}
+
+impl Shell {
+    /// Takes what other threads have sent. Returns whether to stop.
+    pub(super) fn take_inputs(self: &Rc<Self>) -> anyhow::Result<bool> {
+        while let Some(input) = self.inbox.queue.pop() {
+            match input {
+                Input::Client(socket, place) => self.accept_client(socket, place),
+                Input::Link(stream, channel, level, place) => {
+                    self.accept_link(stream, channel, level, place);
+                }
+                Input::Worker(message) => self.core.borrow_mut().worker_message(message, self.clock.now()),
+                Input::MetaWrite(body, sender) => self.take_meta_write(&body, sender),
+                Input::Job(done, took_us) => {
+                    if let JobDone::Synced(_) = &done {
+                        self.core.borrow_mut().sync_took(took_us);
+                    }
+                    if let JobDone::Received(group, header, _, result) = &done
+                        && let Some(sender) = self.received.borrow_mut().remove(&(*group, header.index))
+                    {
+                        let _ = sender.send(result.is_ok());
+                    }
+                    self.core.borrow_mut().job_done(done)?;
+                }
+                Input::Leave => {
+                    self.is_leaving.set(true);
+                    self.core.borrow_mut().leave();
+                }
+                Input::Stop => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
+    fn take_meta_write(&self, body: &[u8], sender: oneshot::Sender<MetaAnswer>) {
+        let waiting = &mut *self.meta_writes.borrow_mut();
+        if waiting.len() >= META_WRITES_MAX {
+            // An error means that nobody waits any more.
+            let _ = sender.send(MetaAnswer::Refused(TOO_MANY.to_owned()));
+            return;
+        }
+        let number = self.meta_number.get() + 1;
+        self.meta_number.set(number);
+        waiting.insert(number, sender);
+        self.core.borrow_mut().meta_write(number, body);
+    }
+
+    /// Hands what the turn has for other workers to them.
+    pub(super) fn flush_workers(&self) {
+        let messages = self.core.borrow_mut().take_worker_output();
+        for (worker, message) in messages {
+            if let Some(inbox) = self.inboxes.get(usize::from(worker)) {
+                inbox.push(Input::Worker(message));
+            }
+        }
+    }
+}

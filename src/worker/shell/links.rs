@@ -1,0 +1,192 @@
+//! Links that others have opened, and among them those of proxies: requests in, replies out.
+
+use super::super::shared::LinkPlace;
+use super::{READ_BYTES, Shell, WRITE_BYTES, sent};
+use crate::clock::Clock as _;
+use crate::failpoint::{self, Point};
+use ringfort_proxy::pace::Pass;
+use ringfort_proxy::stream;
+use ringfort_wire::hello::Channel;
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::task::spawn_local;
+
+/// What the system keeps of replies that a proxy has not taken: what a small one finds before it.
+const REPLY_BUFFER_BYTES: usize = 256 << 10;
+
+/// A proxy's link, whose output the turn sends; what the socket does not take stays in the core.
+#[derive(Debug)]
+pub(super) struct Connection {
+    stream: TcpStream,
+    /// Whether the socket failed: its task ends.
+    is_broken: Cell<bool>,
+    wake: Notify,
+}
+
+impl Shell {
+    pub(super) fn accept_link(
+        self: &Rc<Self>,
+        stream: std::net::TcpStream,
+        channel: Channel,
+        level: u16,
+        place: LinkPlace,
+    ) {
+        let stream = match TcpStream::from_std(stream) {
+            Ok(stream) => stream,
+            // One socket that the system does not watch is no reason to stop serving the others.
+            Err(error) => return tracing::warn!(%error, "a link is dropped"),
+        };
+        let shell = Rc::clone(self);
+        spawn_local(async move {
+            match channel {
+                Channel::Raft => shell.serve_raft(stream, level).await,
+                Channel::Requests => shell.serve_link(stream, level).await,
+                Channel::Snapshot => shell.serve_snapshot(stream).await,
+                Channel::Control => {}
+            }
+            drop(place);
+        });
+    }
+
+    /// Serves the requests of a proxy that knows feature levels up to `level`.
+    async fn serve_link(self: Rc<Self>, stream: TcpStream, level: u16) {
+        if let Err(error) = socket2::SockRef::from(&stream).set_send_buffer_size(REPLY_BUFFER_BYTES) {
+            tracing::warn!(%error, "a proxy's link is dropped");
+            return;
+        }
+        let id = self.core.borrow_mut().link_open_at(level);
+        let connection = Rc::new(Connection { stream, is_broken: Cell::new(false), wake: Notify::new() });
+        self.links.borrow_mut().insert(id, Rc::clone(&connection));
+        let mut buffer = vec![0; READ_BYTES];
+        // While a bulk reply waits for its pass.
+        let mut next_pass = None;
+        while !connection.is_broken.get() {
+            let (wants_input, has_output, has_bulk) = {
+                let mut core = self.core.borrow_mut();
+                (core.link_wants_input(id), !core.link_output(id).0.is_empty(), core.link_has_bulk(id))
+            };
+            if has_bulk && next_pass.is_none() {
+                next_pass = Some(Box::pin(Rc::clone(&self.pace).pass()));
+            }
+            let ready = tokio::select! {
+                ready = ready(&connection, wants_input, has_output) => ready,
+                pass = poll_fn(|cx| poll_pass(&mut next_pass, cx)) => {
+                    self.flush_link(id, Some(&pass));
+                    drop(pass);
+                    tokio::task::yield_now().await;
+                    continue;
+                }
+            };
+            let Ok(ready) = ready else { break };
+            if ready.is_writable() {
+                self.flush_link(id, None);
+                tokio::task::yield_now().await;
+            }
+            if ready.is_readable() {
+                match stream::read_some(&connection.stream, &mut buffer) {
+                    Ok(0) => break,
+                    Ok(n) => {
+                        failpoint::pass(Point::LinkReceive);
+                        if let Err(error) = self.shared.admit("the proxy", level) {
+                            tracing::warn!(error, "a proxy's link is dropped");
+                            break;
+                        }
+                        let now = self.clock.now();
+                        if let Err(error) = self.core.borrow_mut().link_data(id, &buffer[..n], now) {
+                            tracing::warn!(%error, "a proxy's link is dropped");
+                            break;
+                        }
+                        self.inbox.wake.notify_one();
+                        if n == buffer.len() {
+                            tokio::task::yield_now().await;
+                        }
+                    }
+                    Err(e) if !stream::is_fatal(&e) => {}
+                    Err(_) => break,
+                }
+            }
+        }
+        self.links.borrow_mut().remove(&id);
+        self.core.borrow_mut().link_close(id);
+    }
+
+    /// Sends the next bytes of a link's output, those of bulk replies only with a pass; its task sends the rest.
+    pub(super) fn flush_link(&self, id: u64, pass: Option<&Pass>) {
+        let Some(connection) = self.links.borrow().get(&id).cloned() else { return };
+        let now = self.clock.now();
+        let mut core = self.core.borrow_mut();
+        if pass.is_some() {
+            core.link_let_bulk(id);
+        }
+        let mut budget = WRITE_BYTES;
+        while !connection.is_broken.get()
+            && let (output @ [_, ..], is_large) = core.link_output(id)
+        {
+            let output = &output[..output.len().min(budget)];
+            let send = |bytes: &[u8]| connection.stream.try_write(bytes);
+            let result = match output.is_empty() {
+                true => Ok(0),
+                false => sent(failpoint::torn(Point::LinkReplyTorn, output, send)),
+            };
+            match result {
+                Ok(0) => {
+                    connection.wake.notify_one();
+                    break;
+                }
+                Ok(count) => {
+                    budget -= count;
+                    core.link_sent(id, count, now);
+                    if !is_large {
+                        self.pace.serves_others();
+                    }
+                }
+                Err(_) => {
+                    connection.is_broken.set(true);
+                    connection.wake.notify_one();
+                }
+            }
+        }
+        if pass.is_none() && core.link_has_bulk(id) {
+            connection.wake.notify_one();
+        }
+        if core.wants_turn() {
+            self.inbox.wake.notify_one();
+        }
+    }
+}
+
+/// The pass that a task waits for, if it waits for one.
+fn poll_pass<F: Future<Output = Pass>>(
+    next_pass: &mut Option<Pin<Box<F>>>,
+    context: &mut Context<'_>,
+) -> Poll<Pass> {
+    let Some(waiting) = next_pass else { return Poll::Pending };
+    let pass = std::task::ready!(waiting.as_mut().poll(context));
+    *next_pass = None;
+    Poll::Ready(pass)
+}
+
+/// Waits until the connection can be read or written, as wanted, or until it is woken; then with nothing ready.
+async fn ready(connection: &Connection, read: bool, write: bool) -> io::Result<tokio::io::Ready> {
+    let interest = match (read, write) {
+        (true, true) => Some(Interest::READABLE | Interest::WRITABLE),
+        (true, false) => Some(Interest::READABLE),
+        (false, true) => Some(Interest::WRITABLE),
+        (false, false) => None,
+    };
+    let Some(interest) = interest else {
+        connection.wake.notified().await;
+        return Ok(tokio::io::Ready::EMPTY);
+    };
+    tokio::select! {
+        ready = connection.stream.ready(interest) => ready,
+        () = connection.wake.notified() => Ok(tokio::io::Ready::EMPTY),
+    }
+}

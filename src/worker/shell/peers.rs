@@ -1,0 +1,245 @@
+//! Links to and from other nodes: Raft's messages, and errands to the meta group.
+
+use super::super::ports::PEER_BYTES_MAX;
+use super::refusals::Refusals;
+use super::{READ_BYTES, Shell};
+use crate::clock::{Clock as _, SystemClock};
+use crate::failpoint::{self, Point};
+use ringfort_proxy::server::{meta, peer};
+use ringfort_proxy::stream;
+use ringfort_ring::NodeId;
+use ringfort_wire::hello::{Channel, Hello, HelloAck};
+use ringfort_wire::{FEATURE_LEVEL, MetaWrite, frame};
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::task::spawn_local;
+
+/// Time for a connection to be made and greeted.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time without an acknowledgement by the peer's TCP after which a link is given up.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for a change that a client asks of the meta group, as a proxy's for any command.
+const ERRAND_TIMEOUT: Duration = Duration::from_secs(5);
+/// Waits between two attempts to reach a peer.
+const RECONNECT: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+
+/// A raft link towards one worker of a peer.
+#[derive(Debug, Default)]
+pub(super) struct PeerLink {
+    stream: RefCell<Option<Rc<TcpStream>>>,
+    unsent: RefCell<Vec<u8>>,
+    wake: Notify,
+}
+
+impl Shell {
+    /// Opens a link to every worker of every other node that does not have one.
+    pub(super) fn follow_peers(self: &Rc<Self>) {
+        let Some(map) = self.shared.map() else { return };
+        for node in map.nodes.iter().filter(|n| n.id != self.node) {
+            let key = (node.id.clone(), 0);
+            if !self.peers.borrow().contains_key(&key) {
+                self.open_peer(key);
+            }
+        }
+    }
+
+    fn open_peer(self: &Rc<Self>, key: (NodeId, u16)) {
+        let link = Rc::new(PeerLink::default());
+        self.peers.borrow_mut().insert(key.clone(), Rc::clone(&link));
+        spawn_local(Rc::clone(self).keep_peer(key, link));
+    }
+
+    /// Keeps a link to one worker of a peer, where the map has it, for as long as the peer is a member and this worker lives.
+    async fn keep_peer(self: Rc<Self>, key: (NodeId, u16), link: Rc<PeerLink>) {
+        let mut wait = RECONNECT.0;
+        let mut refusals = Refusals::default();
+        while let Some(address) = self.shared.map().and_then(|map| Some(map.node(&key.0)?.peer.clone())) {
+            let connected = self.connect(&address, Channel::Raft, key.1).await;
+            if let Err(error) = &connected
+                && peer::is_refusal(error)
+                && refusals.note(error.to_string(), SystemClock.now().boot_us)
+            {
+                tracing::warn!(peer = %key.0, %error, "a peer refuses the link");
+            }
+            if let Ok((stream, ack)) = connected {
+                failpoint::pass(Point::PeerConnected);
+                wait = RECONNECT.0;
+                refusals = Refusals::default();
+                self.core.borrow_mut().peer_up_at(key.0.clone(), ack.workers, ack.feature_level);
+                self.inbox.wake.notify_one();
+                for worker in 1..ack.workers {
+                    if !self.peers.borrow().contains_key(&(key.0.clone(), worker)) {
+                        self.open_peer((key.0.clone(), worker));
+                    }
+                }
+                // A peer that is gone without a word is noticed when it acknowledges nothing for so long.
+                let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(PEER_TIMEOUT));
+                let stream = Rc::new(stream);
+                *link.stream.borrow_mut() = Some(Rc::clone(&stream));
+                tracing::debug!(peer = %key.0, worker = key.1, "linked to peer");
+                tokio::select! {
+                    _ = serve_peer(&stream, &link) => {}
+                    () = self.shared.outgrows(ack.feature_level) => {}
+                }
+                *link.stream.borrow_mut() = None;
+                link.unsent.borrow_mut().clear();
+                tracing::debug!(peer = %key.0, worker = key.1, "link to peer is lost");
+                self.core.borrow_mut().peer_worker_down(&key.0, key.1);
+                self.inbox.wake.notify_one();
+            }
+            tokio::time::sleep(wait).await;
+            wait = (wait * 2).min(RECONNECT.1);
+        }
+        self.peers.borrow_mut().remove(&key);
+    }
+
+    pub(super) fn send_to_peer(&self, node: &NodeId, worker: u16, bytes: &[u8]) {
+        let peers = self.peers.borrow();
+        let Some(link) = peers.get(&(node.clone(), worker)) else { return };
+        let stream = link.stream.borrow().clone();
+        let Some(stream) = stream else { return };
+        let mut unsent = link.unsent.borrow_mut();
+        let send = |bytes: &[u8]| stream.try_write(bytes);
+        // An error shows again to the link's own task, which ends the link.
+        let sent = match unsent.is_empty() {
+            true => failpoint::torn(Point::PeerSendTorn, bytes, send).unwrap_or(0),
+            false => 0,
+        };
+        if sent < bytes.len() {
+            if unsent.len() + bytes.len() > PEER_BYTES_MAX && sent == 0 {
+                return; // the peer does not read: Raft sends again
+            }
+            unsent.extend_from_slice(&bytes[sent..]);
+            link.wake.notify_one();
+        }
+    }
+
+    /// Connects to a worker of a node and greets it.
+    pub(super) async fn connect(
+        &self,
+        address: &str,
+        channel: Channel,
+        to_worker: u16,
+    ) -> io::Result<(TcpStream, HelloAck)> {
+        let connected = peer::connect(address, self.hello(channel, to_worker), self.secret.as_ref());
+        let (stream, ack) = tokio::time::timeout(CONNECT_TIMEOUT, connected).await??;
+        peer::expect_level(&ack, self.shared.level())?;
+        Ok((stream, ack))
+    }
+
+    fn hello(&self, channel: Channel, to_worker: u16) -> Hello {
+        Hello {
+            feature_level: FEATURE_LEVEL,
+            channel,
+            cluster_id: self.shared.map().map_or(0, |m| m.cluster_id),
+            node: self.node.0.clone(),
+            store_id: self.shared.store_id,
+            worker: self.worker,
+            to_worker,
+            nonce: None,
+        }
+    }
+
+    /// Has the meta group make a change that a client of this worker asks for, and answers the client.
+    pub(super) async fn run_errand(self: Rc<Self>, errand: u64, write: MetaWrite) {
+        let outcome = match self.shared.map() {
+            Some(map) => {
+                let hello = self.hello(Channel::Control, 0);
+                meta::write(&map, &hello, self.secret.as_ref(), &write, ERRAND_TIMEOUT).await
+            }
+            None => Err("LOADING the cluster has not formed yet".to_owned()),
+        };
+        // The map that shows the change comes before the answer.
+        let outcome = outcome.map(|map| {
+            self.shared.set_map(&map);
+        });
+        self.core.borrow_mut().errand_done(errand, &outcome);
+        self.inbox.wake.notify_one();
+    }
+
+    /// Reads the Raft messages of a peer that knows feature levels up to `level`.
+    pub(super) async fn serve_raft(self: Rc<Self>, stream: TcpStream, level: u16) {
+        let mut input: Vec<u8> = Vec::new();
+        let mut buffer = vec![0; READ_BYTES];
+        loop {
+            if stream.readable().await.is_err() {
+                return;
+            }
+            let is_full = match stream::read_some(&stream, &mut buffer) {
+                Ok(0) => return,
+                Ok(n) => {
+                    input.extend_from_slice(&buffer[..n]);
+                    n == buffer.len()
+                }
+                Err(e) if !stream::is_fatal(&e) => continue,
+                Err(_) => return,
+            };
+            failpoint::pass(Point::PeerReceive);
+            if let Err(error) = self.shared.admit("the peer", level) {
+                tracing::warn!(error, "a peer's link is dropped");
+                return;
+            }
+            let now = self.clock.now();
+            let mut start = 0;
+            loop {
+                match frame::next(&input[start..]) {
+                    Ok(Some(f)) => {
+                        let outcome = self.core.borrow_mut().peer_frame(f.kind, f.body, now);
+                        if let Err(error) = outcome {
+                            tracing::warn!(%error, "a peer's link is dropped");
+                            return;
+                        }
+                        start += f.consumed;
+                    }
+                    Ok(None) => break,
+                    Err(error) => {
+                        tracing::warn!(%error, "a peer's link is dropped");
+                        return;
+                    }
+                }
+            }
+            input.drain(..start);
+            failpoint::pass(Point::PeerReceived);
+            self.inbox.wake.notify_one();
+            if is_full {
+                // There is more, perhaps for long: others have their turn.
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+}
+
+/// Sends what the turn left, until the peer closes or the link fails.
+async fn serve_peer(stream: &TcpStream, link: &PeerLink) -> io::Result<()> {
+    let mut byte = [0; 64];
+    loop {
+        let has_unsent = !link.unsent.borrow().is_empty();
+        let interest = if has_unsent { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
+        let ready = tokio::select! {
+            ready = stream.ready(interest) => ready?,
+            () = link.wake.notified() => continue,
+        };
+        if ready.is_writable() && has_unsent {
+            let mut unsent = link.unsent.borrow_mut();
+            match stream.try_write(&unsent) {
+                Ok(n) => drop(unsent.drain(..n)),
+                Err(e) if !stream::is_fatal(&e) => {}
+                Err(e) => return Err(e),
+            }
+        }
+        if ready.is_readable() {
+            // The peer never answers on this link; the end of it is all that can be read.
+            match stream.try_read(&mut byte) {
+                Ok(0) => return Ok(()),
+                Ok(_) => {}
+                Err(e) if !stream::is_fatal(&e) => {}
+                Err(e) => return Err(e),
+            }
+        }
+    }
+}
