@@ -157,6 +157,12 @@ pub enum Command {
     SortRo = 134,
     Dump = 135,
     Restore = 136,
+    Move = 137,
+    SwapDb = 138,
+    Exec = 139,
+    Watch = 140,
+    // What INFO asks a partition: of each database its keys, and those with an expiry. No client can name it.
+    Keyspace = 141,
     // From here on: answered by the session that holds the connection; never in a log.
     Ping = 1000,
     Echo = 1001,
@@ -184,6 +190,9 @@ pub enum Command {
     Acl = 1025,
     LastSave = 1028,
     WaitAof = 1030,
+    Multi = 1031,
+    Discard = 1032,
+    Unwatch = 1033,
 }
 
 /// Finds a command by its name, in any case. Allocates nothing; five or so comparisons of integers.
@@ -318,7 +327,8 @@ mod tests {
         let known: Vec<u16> = (0..=u16::MAX).filter(|n| Command::from_u16(*n).is_some()).collect();
         assert_eq!(known.len(), all().len() + INTERNAL.len());
         for spec in &INTERNAL {
-            assert_eq!((spec.command.spec(), lookup(spec.name.as_bytes())), (spec, None));
+            assert_eq!(spec.command.spec(), spec);
+            assert_ne!(lookup(spec.name.as_bytes()), Some(spec));
             assert_eq!(rows().nth(spec.row()).map(|row| row.name), Some(spec.name));
         }
     }
@@ -356,7 +366,9 @@ mod tests {
                     "{}",
                     row.name
                 );
-                assert_eq!(has_keys, matches!(row.scope, Scope::Slot | Scope::Split), "{}", row.name);
+                // The keys of EXEC are those of its commands.
+                let has_slot = has_keys || row.command == Command::Exec;
+                assert_eq!(has_slot, matches!(row.scope, Scope::Slot | Scope::Split), "{}", row.name);
                 assert_eq!(has_keys, !row.key_flags.is_empty(), "{}", row.name);
                 assert_eq!(row.is_write, row.flags.contains(&"write"), "{}", row.name);
             }

@@ -15,6 +15,7 @@
 //! | 2 | 0.2.0 | a clock that leaps ahead ends no session ([`QUIET_LEAPS`]); 0.1.0 cannot open the map any more |
 //! | 3 | 0.2.0 | hashes and sets; snapshots that hold them, and databases other than 0 ([`COLLECTIONS`]) |
 //! | 4 | 0.2.0 | lists and sorted sets, SORT, DUMP and RESTORE ([`LISTS`]) |
+//! | 5 | 0.2.0 | MULTI, EXEC and WATCH; SELECT, MOVE, SWAPDB and COPY to another database ([`TRANSACTIONS`]) |
 //!
 //! Who changes what is replicated adds a row, a constant, and raises [`NEWEST`]; the change itself asks the level that it is
 //! given.
@@ -31,8 +32,11 @@ pub const COLLECTIONS: u16 = 3;
 /// From here on there are lists and sorted sets.
 pub const LISTS: u16 = 4;
 
+/// From here on there are transactions, and clients reach the databases other than 0.
+pub const TRANSACTIONS: u16 = 5;
+
 /// The newest level that this version knows.
-pub const NEWEST: u16 = LISTS;
+pub const NEWEST: u16 = TRANSACTIONS;
 
 /// What a process is told that does not know the level of its cluster. `who`: the process, as its reader knows it.
 pub fn too_old(who: &str, known: u16, needed: u16) -> String {

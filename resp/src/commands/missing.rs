@@ -24,7 +24,6 @@ const MISSING: &[(&str, &str)] = &[
         "streams",
         "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim",
     ),
-    ("transactions", "discard exec multi unwatch watch"),
 ];
 
 /// Returns the family of a command that is not there yet.

@@ -29,7 +29,6 @@ const REFUSED: &[(&str, &str)] = &[
     ("memory|stats", MEMORY),
     ("migrate", PLACEMENT),
     ("module", "there are no modules"),
-    ("move", ONE_DATABASE),
     ("psync", REPLICATION),
     ("replconf", REPLICATION),
     ("replicaof", "each partition has its own replicas, as many as `replicas` in the config file says"),
@@ -39,7 +38,6 @@ const REFUSED: &[(&str, &str)] = &[
         "end the process by SIGTERM, or `ringfort up` by Ctrl-C: it hands its leaderships over first",
     ),
     ("slaveof", "each partition has its own replicas, as many as `replicas` in the config file says"),
-    ("swapdb", ONE_DATABASE),
     ("sync", REPLICATION),
 ];
 
@@ -50,7 +48,6 @@ const MEMBERS: &str =
     "the nodes are those of the cluster's config file; `ringfort check-config` explains its mistakes";
 const TRANSFER: &str = "use `ringfort transfer` to hand leaderships over";
 const MEMORY: &str = "INFO memory and `ringfort status` tell what is known";
-const ONE_DATABASE: &str = "there is one database, 0";
 const REPLICATION: &str = "replicas follow by Raft, among Ringfort's own nodes";
 
 /// Why a command, or a subcommand under its full name (`cluster|meet`), is refused; `None` when nothing is said of it.

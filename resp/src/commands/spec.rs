@@ -290,6 +290,7 @@ impl CommandSpec {
     pub fn row(&self) -> usize {
         let listed = match self.command {
             Command::SlotCount | Command::SlotKeys => Command::Cluster,
+            Command::Keyspace => Command::Info,
             command => command,
         };
         let container = usize::from(super::ROWS[listed as usize]);

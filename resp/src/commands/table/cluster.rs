@@ -106,9 +106,3 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .about("cluster", "3.0.0", "Sent by cluster clients after an -ASK redirect")
         .complexity("O(1)"),
 ];
-
-/// What a partition executes for a subcommand; no name leads here.
-pub(crate) static INTERNAL: [CommandSpec; 2] = [
-    row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
-    row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
-];

@@ -1,7 +1,10 @@
 //! Keys of any type.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::{commands::spec::HiddenKeys, level::LISTS};
+use crate::{
+    commands::spec::HiddenKeys,
+    level::{LISTS, TRANSACTIONS},
+};
 
 const SORT_PATTERNS: HiddenKeys = HiddenKeys {
     notes: "For the optional BY/GET keyword. It is marked 'unknown' because the key names derive from the \
@@ -99,6 +102,14 @@ pub(super) const ROWS: &[CommandSpec] = &[
              length.",
         )
         .arguments("pattern:pattern"),
+    row(Command::Move, "move", 3, Scope::Slot)
+        .flags(&["write", "fast"])
+        .acl(&["keyspace"])
+        .key(&[&["RW", "access", "update"]])
+        .level(TRANSACTIONS)
+        .about("generic", "1.0.0", "Move a key to another database")
+        .complexity("O(1)")
+        .arguments("key#0 db:integer"),
     row(Command::Object, "object", -2, Scope::Slot)
         .about("generic", "2.2.3", "A container for object introspection commands")
         .complexity("Depends on subcommand.")

@@ -13,11 +13,13 @@ mod server;
 mod set;
 mod sorted_set;
 mod string;
+mod transactions;
 
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
+use crate::level::TRANSACTIONS;
 
-const GROUPS: [&[CommandSpec]; 9] = [
+const GROUPS: [&[CommandSpec]; 10] = [
     cluster::ROWS,
     connection::ROWS,
     generic::ROWS,
@@ -27,9 +29,15 @@ const GROUPS: [&[CommandSpec]; 9] = [
     set::ROWS,
     sorted_set::ROWS,
     string::ROWS,
+    transactions::ROWS,
 ];
 
-pub(super) use cluster::INTERNAL;
+/// What a partition executes for a command of the connection; no name leads here.
+pub(super) static INTERNAL: [CommandSpec; 3] = [
+    row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
+    row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
+    row(Command::Keyspace, "info", 1, Scope::AllPartitions).flags(&["stale"]).level(TRANSACTIONS),
+];
 
 const LEN: usize = {
     let mut len = 0;

@@ -1,6 +1,7 @@
 //! The server.
 
 use super::{Command, CommandSpec, Scope, row};
+use crate::level::TRANSACTIONS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Acl, "acl", -2, Scope::Connection)
@@ -314,6 +315,16 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .about("server", "2.2.12", "Clear all entries from the slow log")
                 .complexity("O(N) where N is the number of entries in the slowlog"),
         ]),
+    row(Command::SwapDb, "swapdb", 3, Scope::AllPartitions)
+        .flags(&["write", "fast"])
+        .acl(&["keyspace", "dangerous"])
+        .level(TRANSACTIONS)
+        .about("server", "4.0.0", "Swaps two Redis databases")
+        .complexity(
+            "O(N) where N is the count of clients watching or blocking on keys from \
+             both databases.",
+        )
+        .arguments("index1:integer index2:integer"),
     row(Command::Time, "time", 1, Scope::Connection)
         .flags(&["loading", "stale", "fast"])
         .tips(&["nondeterministic_output"])
