@@ -70,6 +70,12 @@ impl Store {
         self.database = database;
     }
 
+    /// Tells the feature level of the commands that are applied from now on; at first it is the newest.
+    #[inline]
+    pub fn set_level(&mut self, level: u16) {
+        self.level = level;
+    }
+
     /// Executes a committed command: the one deterministic way to change the keyspace.
     ///
     /// `args` exclude the command's name. Exactly one reply is written; a command that is refused changes nothing. A
@@ -185,7 +191,21 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
         expired: &mut Vec<ExpiredKey>,
     ) -> (Option<LargeValue>, Option<Task>) {
-        let reader = Reader::new(self, 0, ctx.now_ms, Self::is_use(ctx.is_use, command))
+        self.read_begin_in(0, ctx, command, args, reply, expired)
+    }
+
+    /// The same in any database.
+    #[inline]
+    pub fn read_begin_in(
+        &self,
+        database: u8,
+        ctx: &ReadContext,
+        command: Command,
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        expired: &mut Vec<ExpiredKey>,
+    ) -> (Option<LargeValue>, Option<Task>) {
+        let reader = Reader::new(self, database, ctx.now_ms, Self::is_use(ctx.is_use, command))
             .taking_large()
             .in_turns(ctx.steps);
         let mut reader = if ctx.is_replica { reader.hiding_expired() } else { reader };
@@ -200,7 +220,12 @@ impl Store {
     /// Bytes of what GET, MGET, HGETALL and SMEMBERS return, or nearly so; 0 for other commands, and where they are so many
     /// that the reply is an error. Nothing counts as used.
     pub fn value_bytes(&self, command: Command, args: &[&[u8]]) -> usize {
-        let find = |key: &&[u8]| self.find(self.locate(Name::of_first(key)).ok()?, key);
+        self.value_bytes_in(0, command, args)
+    }
+
+    /// The same in any database.
+    pub fn value_bytes_in(&self, database: u8, command: Command, args: &[&[u8]]) -> usize {
+        let find = |key: &&[u8]| self.record_of(Name { key, database });
         let bytes = |record: Record<'_>| match command {
             Command::Get | Command::MGet => record.string().ok().map(<[u8]>::len),
             Command::HGetAll => record.hash().ok().map(Hash::bytes_len),

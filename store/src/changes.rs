@@ -1,10 +1,11 @@
 //! What has changed, for whoever watches keys: keyspace events, clients' caches, clients that wait for elements.
 //!
-//! It is of this replica alone, and never reaches the state, a digest or a reply.
+//! The list is of this replica alone, and never reaches the state, a digest or a reply. The same events set the
+//! [marks](crate::marks) of WATCH, which do: to add or drop an event of a command takes a feature level.
 
 use ringfort_resp::Command;
 
-use crate::{Name, Store};
+use crate::{Name, Store, marks::Marks};
 
 /// One change of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -255,14 +256,26 @@ pub(crate) enum Cause {
 /// The changes since they were last taken.
 #[derive(Debug)]
 pub(crate) struct Changes {
+    /// Whether any class is wanted or there are marks: the one thing that a write asks.
+    is_observed: bool,
     wanted: u16,
+    marks: Option<Box<Marks>>,
+    /// Of the entry that is being applied.
+    pub(crate) index: u64,
     pub(crate) cause: Cause,
     list: Vec<Change>,
 }
 
 impl Default for Changes {
     fn default() -> Self {
-        Self { wanted: 0, cause: Cause::Event(Event::Set), list: Vec::new() }
+        Self {
+            is_observed: false,
+            wanted: 0,
+            marks: None,
+            index: 0,
+            cause: Cause::Event(Event::Set),
+            list: Vec::new(),
+        }
     }
 }
 
@@ -270,24 +283,54 @@ impl Changes {
     /// A value was written.
     #[inline]
     pub(crate) fn push_written(&mut self, name: Name<'_>) {
-        if self.wanted != 0 {
+        if self.is_observed {
             let event = match self.cause {
                 Cause::Command(command) => Event::of(command),
                 Cause::Event(event) => event,
             };
-            self.push_wanted(event, name);
+            self.observe(event, name);
         }
     }
 
     /// Something else happened.
     #[inline]
     pub(crate) fn push(&mut self, event: Event, name: Name<'_>) {
-        if self.wanted != 0 {
-            self.push_wanted(event, name);
+        if self.is_observed {
+            self.observe(event, name);
         }
     }
 
+    /// All keys of a database went; `has_keys`: others came in their place.
+    pub(crate) fn push_turnover(&mut self, database: u8, has_keys: bool) {
+        if let Some(marks) = &mut self.marks {
+            marks.turn_over(database, has_keys, self.index);
+        }
+        self.push_wanted(Event::Flush, Name { key: b"", database });
+    }
+
+    #[inline]
+    pub(crate) fn marks(&self) -> Option<&Marks> {
+        self.marks.as_deref()
+    }
+
+    pub(crate) fn set_marks(&mut self, marks: Option<Marks>) {
+        self.marks = marks.map(Box::new);
+        self.want(self.wanted);
+    }
+
+    fn want(&mut self, classes: u16) {
+        self.wanted = classes;
+        self.is_observed = classes != 0 || self.marks.is_some();
+    }
+
     #[cold]
+    fn observe(&mut self, event: Event, name: Name<'_>) {
+        if let Some(marks) = &mut self.marks {
+            marks.mark(name, self.index);
+        }
+        self.push_wanted(event, name);
+    }
+
     fn push_wanted(&mut self, event: Event, Name { key, database }: Name<'_>) {
         if self.wanted & event.class() as u16 != 0 {
             self.list.push(Change { event, key: key.to_vec(), database });
@@ -299,7 +342,7 @@ impl Store {
     /// Says which changes are wanted from now on: an [`EventClass`] a bit, 0 for none. Those are kept until they are taken, so
     /// whoever wants some takes them after each operation.
     pub fn watch(&mut self, classes: u16) {
-        self.changes.wanted = classes;
+        self.changes.want(classes);
     }
 
     /// The classes of changes that are wanted.

@@ -36,6 +36,23 @@ impl Store {
     /// Most logical bytes by which a command makes the keyspace grow, as far as its arguments and the present keys tell.
     /// Only an estimate for a RESTORE of many entries, a part of a large collection, and what SORT finds by GET.
     pub fn growth_max(&self, command: Command, args: &[&[u8]]) -> u64 {
+        self.growth_max_in(0, command, args)
+    }
+
+    /// The same in any database.
+    pub fn growth_max_in(&self, database: u8, command: Command, args: &[&[u8]]) -> u64 {
+        Estimator { store: self, database }.growth_max(command, args)
+    }
+}
+
+/// Tells growth by the keys of one database.
+struct Estimator<'a> {
+    store: &'a Store,
+    database: u8,
+}
+
+impl Estimator<'_> {
+    fn growth_max(&self, command: Command, args: &[&[u8]]) -> u64 {
         let pair = |key: &[u8], value_len: &dyn Fn(u64) -> u64| {
             let old = self.record_of(key);
             let (old_bytes, old_value_len) =
@@ -182,7 +199,7 @@ impl Store {
         let compact = |key: &&[u8]| self.record_of(key).filter(|record| !record.is_large())?.set().ok();
         let members: usize = sources.iter().filter_map(compact).map(Set::len).sum();
         let is_large = sources.iter().any(|key| self.record_of(key).is_some_and(Record::is_large));
-        if members <= self.thresholds().set_entries as usize && !is_large {
+        if members <= self.store.thresholds().set_entries as usize && !is_large {
             return 0;
         }
         COLLECTION_BYTES_MAX + members as u64 * ELEMENT_BYTES_MAX
@@ -228,7 +245,7 @@ impl Store {
         let is_long = COMPACT_BYTES_MAX < record.stored().len() + added as usize;
         let may_pass = match record.kind() {
             Kind::List => list.becomes_large(elements.iter().map(|text| text.len()).sum()),
-            kind => self.thresholds().may_pass(kind, entries, elements),
+            kind => self.store.thresholds().may_pass(kind, entries, elements),
         };
         // What it has costs more when it becomes large.
         let joins = entries != 0 && (is_long || may_pass);
@@ -239,7 +256,7 @@ impl Store {
     }
 
     fn record_of(&self, key: &[u8]) -> Option<Record<'_>> {
-        self.find(self.locate(Name::of_first(key)).ok()?, key)
+        self.store.record_of(Name { key, database: self.database })
     }
 }
 

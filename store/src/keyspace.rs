@@ -2,6 +2,7 @@
 
 use core::cell::Cell;
 
+use ringfort_resp::level;
 use ringfort_ring::{SLOTS, slot_of};
 
 use crate::{
@@ -34,6 +35,8 @@ pub struct Store {
     first: u16,
     /// That of the command which is being applied.
     pub(crate) database: u8,
+    /// The feature level of the entry that is being applied.
+    pub(crate) level: u16,
     /// The seed of the operation that is being applied: the version of the large collections that it changes.
     pub(crate) stamp: u64,
     tables: SlotTables,
@@ -107,6 +110,7 @@ impl Store {
         Self {
             first,
             database: 0,
+            level: level::NEWEST,
             stamp: 0,
             counts: KeyCounts::new(slots),
             tables: SlotTables::new(slots, hash_key),
@@ -323,6 +327,11 @@ impl Store {
         self.find_at(place, key).map(|at| self.tables.record(at))
     }
 
+    /// The same by its name; none is of another partition.
+    pub(crate) fn record_of(&self, name: Name<'_>) -> Option<Record<'_>> {
+        self.find(self.locate(name).ok()?, name.key)
+    }
+
     /// The record of a key that is about to be written; removes it when it is past its expiry.
     pub(crate) fn touch(&mut self, place: Place, key: &[u8], now_ms: u64) -> Option<Record<'_>> {
         self.touch_at(place, key, now_ms).map(|at| self.tables.record(at))
@@ -529,7 +538,7 @@ impl Store {
         self.totals = Totals::default();
         self.counts.clear();
         self.newcomers.clear();
-        self.changes.push(Event::Flush, Name { key: b"", database: self.database });
+        self.changes.push_turnover(self.database, false);
     }
 
     /// A random key, each as likely as any other. `None` without keys. O(log slots), and within the slot O(1) on average.

@@ -8,10 +8,10 @@
 //! - [`Store::apply_begin`], [`Store::read_begin`], [`Task`]: the same in several turns, where they take long.
 //! - [`Store::expire`], [`Store::due`]: removal of keys whose time has come, proposed by the leader.
 //! - [`Store::evict`], [`Store::victims`]: removal of keys to make room, proposed by the leader.
+//! - [`Store::track`], [`Store::has_changed`]: whether a key has changed since a log index, for WATCH.
 //! - [`Store::snapshot_begin`], [`Restorer`]: the state as bytes, slot by slot, while writes go on.
 //!
-//! What is deliberately absent: databases other than 0 (`SELECT`), types other than strings, hashes, sets, lists
-//! and sorted sets.
+//! What is deliberately absent: types other than strings, hashes, sets, lists and sorted sets.
 
 mod apply;
 mod arena;
@@ -30,6 +30,7 @@ mod growth;
 mod keyspace;
 mod large;
 mod long;
+mod marks;
 mod memory;
 mod number;
 mod packed;

@@ -1,0 +1,146 @@
+//! When keys last changed, for WATCH: a table of log indexes that knows no key and no watcher.
+//!
+//! A change writes the index of its entry at two places, which follow from the name's hash. The lower of a name's two marks is
+//! not before its last change: no change is missed, and one is told without need only when others have hit both places.
+//!
+//! The marks are replicated state, since EXEC depends on them. As bytes, all little endian:
+//!
+//! | offset | size | field |
+//! | --- | --- | --- |
+//! | 0 | 8 | index at which the table began |
+//! | 8 | 16 × 24 | of each database its [`Turnover`] |
+//! | 392 | n × 10 | place (2) and index (8) of each mark that was set, by place |
+
+use crate::{DATABASES, Name, Store};
+
+/// Marks of a partition. With 100 other keys changed between WATCH and EXEC, one EXEC in 400 fails without need.
+const MARKS_LEN: usize = 4096;
+
+/// The table.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Marks {
+    /// Changes up to this index are unknown.
+    began: u64,
+    turnovers: [Turnover; DATABASES as usize],
+    indexes: Vec<u64>,
+}
+
+/// When all keys of a database last changed at once, by a flush or a swap, which mark no single key.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Turnover {
+    /// Its keys went.
+    went: u64,
+    /// Keys of another database came.
+    came: u64,
+    /// Keys came that went by a later turnover: nobody can tell any more which they were.
+    came_and_went: u64,
+}
+
+impl Store {
+    /// Tells the log index of the entry that is applied from now on.
+    #[inline]
+    pub fn set_index(&mut self, index: u64) {
+        self.changes.index = index;
+    }
+
+    /// Has changes marked from the present index on, unless they are already.
+    pub fn track(&mut self) {
+        if !self.is_tracking() {
+            self.changes.set_marks(Some(Marks::new(self.changes.index)));
+        }
+    }
+
+    /// Forgets the marks, and sets no more.
+    pub fn untrack(&mut self) {
+        self.changes.set_marks(None);
+    }
+
+    /// Whether changes are marked.
+    #[inline]
+    pub fn is_tracking(&self) -> bool {
+        self.changes.marks().is_some()
+    }
+
+    /// Whether a key is there and not past its expiry. It does not count as used.
+    pub fn exists_at<'a>(&self, name: impl Into<Name<'a>>, now_ms: u64) -> bool {
+        self.record_of(name.into()).is_some_and(|record| !record.is_expired(now_ms))
+    }
+
+    /// Whether a key may have changed after the entry `index`, when it `existed` or not. Without marks from then on it may.
+    pub fn has_changed<'a>(&self, name: impl Into<Name<'a>>, index: u64, existed: bool, now_ms: u64) -> bool {
+        let name = name.into();
+        let Some(marks) = self.changes.marks() else { return true };
+        let Some(turnover) = marks.turnovers.get(usize::from(name.database)) else { return true };
+        let turned = match (existed, self.record_of(name)) {
+            (true, _) => turnover.went,
+            (false, Some(_)) => turnover.came,
+            (false, None) => turnover.came_and_went,
+        };
+        index < marks.last_change(name).max(turned) || existed != self.exists_at(name, now_ms)
+    }
+
+    /// Appends the marks, 41 KiB at most; nothing when there are none.
+    pub fn encode_marks(&self, out: &mut Vec<u8>) {
+        let Some(marks) = self.changes.marks() else { return };
+        out.extend_from_slice(&marks.began.to_le_bytes());
+        for Turnover { went, came, came_and_went } in marks.turnovers {
+            out.extend_from_slice([went, came, came_and_went].map(u64::to_le_bytes).as_flattened());
+        }
+        for (place, index) in (0_u16..).zip(&marks.indexes).filter(|(_, index)| **index != 0) {
+            out.extend_from_slice(&place.to_le_bytes());
+            out.extend_from_slice(&index.to_le_bytes());
+        }
+    }
+
+    /// Takes what [`Store::encode_marks`] wrote in place of its own marks; returns whether the bytes were that.
+    #[must_use]
+    pub fn decode_marks(&mut self, bytes: &[u8]) -> bool {
+        self.changes.set_marks(Marks::decode(bytes));
+        bytes.is_empty() || self.is_tracking()
+    }
+}
+
+impl Marks {
+    fn new(began: u64) -> Self {
+        Self { began, turnovers: Default::default(), indexes: vec![0; MARKS_LEN] }
+    }
+
+    fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let mut next = || Some(u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?));
+        let mut marks = Self::new(next()?);
+        for turnover in &mut marks.turnovers {
+            *turnover = Turnover { went: next()?, came: next()?, came_and_went: next()? };
+        }
+        let (set, rest) = bytes.as_chunks::<10>();
+        for &[low, high, ref index @ ..] in set {
+            *marks.indexes.get_mut(usize::from(u16::from_le_bytes([low, high])))? =
+                u64::from_le_bytes(*index);
+        }
+        rest.is_empty().then_some(marks)
+    }
+
+    /// A key has changed.
+    pub(crate) fn mark(&mut self, name: Name<'_>, index: u64) {
+        for place in places(name) {
+            self.indexes[place] = index;
+        }
+    }
+
+    /// All keys of a database went; `has_keys`: others came in their place.
+    pub(crate) fn turn_over(&mut self, database: u8, has_keys: bool, index: u64) {
+        let turnover = &mut self.turnovers[usize::from(database)];
+        let came = if has_keys { index } else { turnover.came };
+        *turnover = Turnover { went: index, came, came_and_went: turnover.came };
+    }
+
+    /// An index that is not before the last change of a key.
+    fn last_change(&self, name: Name<'_>) -> u64 {
+        let [one, other] = places(name).map(|place| self.indexes[place]);
+        one.min(other).max(self.began)
+    }
+}
+
+fn places(name: Name<'_>) -> [usize; 2] {
+    let hash = name.hash();
+    [hash, hash >> 32].map(|bits| (bits % MARKS_LEN as u64) as usize)
+}
