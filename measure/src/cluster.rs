@@ -123,36 +123,52 @@ fn start(map: &ClusterMap, id: &NodeId, store_id: u128) -> WorkerCore<MemDisk> {
     core
 }
 
-/// A client of a node's own port.
+/// Clients of a node's own port.
 #[derive(Debug)]
 pub struct Direct {
     cluster: Cluster,
-    client: u64,
+    clients: Vec<u64>,
 }
 
 impl Direct {
     /// A client of the node that leads all partitions.
     pub fn new(replicas: u16) -> Self {
+        Self::with_clients(replicas, 1)
+    }
+
+    /// So many of them.
+    pub fn with_clients(replicas: u16, count: usize) -> Self {
         let mut cluster = Cluster::new(replicas);
         let node = &mut cluster.nodes[0];
-        let place = node.shared().clients.accept(10).expect("there is room for a client");
-        let client = node.client_open(place, &Address::default());
-        Self { cluster, client }
+        let open = |_| {
+            let place = node.shared().clients.accept(100_000).expect("there is room for a client");
+            node.client_open(place, &Address::default())
+        };
+        let clients = (0..count).map(open).collect();
+        Self { cluster, clients }
     }
 
     /// Sends a pipeline and takes its replies, of so many bytes.
     pub fn ask(&mut self, pipeline: &[u8], reply_bytes: usize) {
-        self.cluster.nodes[0].client_data(self.client, pipeline, NOW);
+        self.ask_together(&[pipeline], reply_bytes);
+    }
+
+    /// The same for a pipeline of each of the first clients, in one turn.
+    pub fn ask_together(&mut self, pipelines: &[impl AsRef<[u8]>], reply_bytes: usize) {
+        for (&client, pipeline) in self.clients.iter().zip(pipelines) {
+            self.cluster.nodes[0].client_data(client, pipeline.as_ref(), NOW);
+        }
         self.cluster.run();
         let node = &mut self.cluster.nodes[0];
-        let touched = node.take_touched_clients(NOW);
-        let count = node.client_output(self.client).map_or(0, |(output, _)| output.len());
-        assert_eq!((touched.len(), count), (1, reply_bytes));
-        node.client_sent(self.client, count, NOW);
+        assert_eq!(node.take_touched_clients(NOW).len(), pipelines.len());
+        for &client in &self.clients[..pipelines.len()] {
+            assert_eq!(node.client_output(client).map_or(0, |(output, _)| output.len()), reply_bytes);
+            node.client_sent(client, reply_bytes, NOW);
+        }
     }
 }
 
-/// A client of a proxy in front of a node.
+/// Clients of a proxy in front of a node.
 #[derive(Debug)]
 pub struct Proxied {
     cluster: Cluster,
@@ -160,7 +176,7 @@ pub struct Proxied {
     node_link: u64,
     proxy: Proxy,
     link: LinkId,
-    client: ClientId,
+    clients: Vec<ClientId>,
     to_node: Vec<u8>,
     to_proxy: Vec<u8>,
 }
@@ -168,6 +184,11 @@ pub struct Proxied {
 impl Proxied {
     /// A client of a proxy in front of a cluster.
     pub fn new(replicas: u16) -> Self {
+        Self::with_clients(replicas, 1)
+    }
+
+    /// So many of them.
+    pub fn with_clients(replicas: u16, count: usize) -> Self {
         let mut cluster = Cluster::new(replicas);
         let clients = Clients::new(1);
         let mut proxy = Proxy::new(1, DEADLINE_US, clients.worker(0));
@@ -175,24 +196,40 @@ impl Proxied {
         let link = proxy.wanted_links()[0].link;
         assert!(proxy.link_up(link, 1, NOW.boot_us), "the proxy wanted the link");
         let node_link = cluster.nodes[0].link_open_at(FEATURE_LEVEL);
-        let place = clients.accept(10).expect("there is room for a client");
-        let client = proxy.client_open(place, &Address::default());
-        Self { cluster, node_link, proxy, link, client, to_node: Vec::new(), to_proxy: Vec::new() }
+        let open = |_| {
+            let place = clients.accept(100_000).expect("there is room for a client");
+            proxy.client_open(place, &Address::default())
+        };
+        let clients = (0..count).map(open).collect();
+        Self { cluster, node_link, proxy, link, clients, to_node: Vec::new(), to_proxy: Vec::new() }
     }
 
     /// Sends a pipeline and takes its replies, of so many bytes. `in_node` is given what the node does, to do it.
     pub fn ask(&mut self, pipeline: &[u8], reply_bytes: usize, in_node: impl Fn(&mut dyn FnMut())) {
-        self.proxy.client_data(self.client, pipeline);
+        self.ask_together(&[pipeline], reply_bytes, in_node);
+    }
+
+    /// The same for a pipeline of each of the first clients, in one turn.
+    pub fn ask_together(
+        &mut self,
+        pipelines: &[impl AsRef<[u8]>],
+        reply_bytes: usize,
+        in_node: impl Fn(&mut dyn FnMut()),
+    ) {
+        for (&client, pipeline) in self.clients.iter().zip(pipelines) {
+            self.proxy.client_data(client, pipeline.as_ref());
+        }
         self.proxy_turn();
         while !self.to_node.is_empty() {
             in_node(&mut || self.node_answers());
             self.proxy_hears();
             self.proxy_turn();
         }
-        let touched = self.proxy.take_touched();
-        let count = self.proxy.client_output(self.client).len();
-        assert_eq!((touched.len(), count), (1, reply_bytes));
-        self.proxy.client_sent(self.client, count);
+        assert_eq!(self.proxy.take_touched().len(), pipelines.len());
+        for &client in &self.clients[..pipelines.len()] {
+            assert_eq!(self.proxy.client_output(client).len(), reply_bytes);
+            self.proxy.client_sent(client, reply_bytes);
+        }
     }
 
     fn proxy_turn(&mut self) {

@@ -1,5 +1,8 @@
 //! Walks the hot paths one after the other, for `scripts/instructions` to count what a step of each costs. Prints the name of
-//! each path and its number of steps. With a name as its argument only paths are counted that contain it.
+//! each path and its number of steps.
+//!
+//! `ringfort-measure [WORD [--clients N] [--pipeline N]]`: only paths are counted that contain the word. The pipelines of so many
+//! clients (1) come in one turn, each of so many commands (16).
 #![expect(clippy::print_stdout, reason = "what is printed is read by the script")]
 
 use ringfort_measure::requests::{KEYS, PIPELINE, Pipelines, Spread, VALUE, key};
@@ -20,8 +23,16 @@ fn main() {
     look_up();
     store();
     collections();
-    node();
-    proxy();
+    let (clients, pipeline) = (flag("--clients", 1), flag("--pipeline", PIPELINE));
+    node(clients, pipeline);
+    proxy(clients, pipeline);
+}
+
+/// The number behind a flag.
+fn flag(name: &str, default: usize) -> usize {
+    let Some(value) = std::env::args().skip_while(|arg| arg != name).nth(1) else { return default };
+    let number = value.parse().ok().filter(|number| (1..=KEYS).contains(number));
+    number.unwrap_or_else(|| panic!("{name} takes a number from 1 to {KEYS}"))
 }
 
 /// Has `work` counted, which is `KEYS` steps. It runs once before, so that memory and tables are there.
@@ -147,32 +158,37 @@ fn collections() {
     }
 }
 
-fn node() {
+const SPREADS: [(Spread, &str); 2] = [(Spread::Many, "many partitions"), (Spread::One, "one partition")];
+
+fn node(clients: usize, len: usize) {
     for (nodes, replicas) in [("node", 1), ("three nodes", 3)] {
-        for (spread, keys) in
-            [(Spread::Many, "16 keys of many partitions"), (Spread::One, "16 keys of one partition")]
-        {
-            let mut client = Direct::new(replicas);
-            for (command, pipelines) in [("SET", Pipelines::set(spread)), ("GET", Pipelines::get(spread))] {
-                path(&format!("{nodes}, {command}, {keys}"), || {
-                    pipelines.requests.iter().for_each(|p| client.ask(p, pipelines.reply_bytes));
+        for (spread, partitions) in SPREADS {
+            let mut direct = Direct::with_clients(replicas, clients);
+            for (command, pipelines) in
+                [("SET", Pipelines::sets_of(spread, len)), ("GET", Pipelines::gets_of(spread, len))]
+            {
+                path(&format!("{nodes}, {command}, {len} keys of {partitions}"), || {
+                    for turn in pipelines.requests.chunks(clients) {
+                        direct.ask_together(turn, pipelines.reply_bytes);
+                    }
                 });
             }
         }
     }
 }
 
-fn proxy() {
-    for (spread, keys) in
-        [(Spread::Many, "16 keys of many partitions"), (Spread::One, "16 keys of one partition")]
-    {
-        let mut client = Proxied::new(1);
-        for (command, pipelines) in [("SET", Pipelines::set(spread)), ("GET", Pipelines::get(spread))] {
-            path(&format!("proxy, {command}, {keys}"), || {
-                pipelines
-                    .requests
-                    .iter()
-                    .for_each(|p| client.ask(p, pipelines.reply_bytes, |node| uncounted(node)));
+fn proxy(clients: usize, len: usize) {
+    for (spread, partitions) in SPREADS {
+        let mut proxied = Proxied::with_clients(1, clients);
+        for (command, pipelines) in [
+            ("SET", Pipelines::sets_of(spread, len)),
+            ("GET", Pipelines::gets_of(spread, len)),
+            ("a key of MGET", Pipelines::mgets_of(spread, len)),
+        ] {
+            path(&format!("proxy, {command}, {len} keys of {partitions}"), || {
+                for turn in pipelines.requests.chunks(clients) {
+                    proxied.ask_together(turn, pipelines.reply_bytes, |node| uncounted(node));
+                }
             });
         }
     }

@@ -1,6 +1,6 @@
 //! Commands of a pipeline, and what answers them.
 
-use ringfort_resp::write_command;
+use ringfort_resp::{Protocol, ReplyWriter, write_command};
 
 /// Commands that arrive together.
 pub const PIPELINE: usize = 16;
@@ -8,6 +8,7 @@ pub const PIPELINE: usize = 16;
 pub const KEYS: usize = 10_000;
 /// A value.
 pub const VALUE: [u8; 64] = [b'v'; 64];
+const VALUE_REPLY_BYTES: usize = b"$64\r\n".len() + VALUE.len() + 2;
 
 /// Which keys a pipeline asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,26 +31,44 @@ pub struct Pipelines {
 impl Pipelines {
     /// GETs of all keys.
     pub fn get(spread: Spread) -> Self {
-        let reply_bytes = PIPELINE * (b"$64\r\n".len() + VALUE.len() + 2);
-        Self { requests: pipelines(spread, |key, out| write_command(&[&b"GET"[..], key], out)), reply_bytes }
+        Self::gets_of(spread, PIPELINE)
     }
 
     /// SETs of all keys.
     pub fn set(spread: Spread) -> Self {
+        Self::sets_of(spread, PIPELINE)
+    }
+
+    /// GETs of all keys, `len` at a time.
+    pub fn gets_of(spread: Spread, len: usize) -> Self {
+        let write = |key: &[u8], out: &mut Vec<u8>| write_command(&[&b"GET"[..], key], out);
+        Self { requests: pipelines(spread, len, write), reply_bytes: len * VALUE_REPLY_BYTES }
+    }
+
+    /// SETs of all keys, `len` at a time.
+    pub fn sets_of(spread: Spread, len: usize) -> Self {
         let write = |key: &[u8], out: &mut Vec<u8>| write_command(&[&b"SET"[..], key, &VALUE], out);
-        Self { requests: pipelines(spread, write), reply_bytes: PIPELINE * b"+OK\r\n".len() }
+        Self { requests: pipelines(spread, len, write), reply_bytes: len * b"+OK\r\n".len() }
+    }
+
+    /// MGETs of all keys, one of `len` keys at a time.
+    pub fn mgets_of(spread: Spread, len: usize) -> Self {
+        let head = format!("*{}\r\n$4\r\nMGET\r\n", len + 1);
+        let keys = pipelines(spread, len, |key, out| ReplyWriter::new(out, Protocol::Resp2).bulk(key));
+        let requests = keys.iter().map(|keys| [head.as_bytes(), keys].concat()).collect();
+        Self { requests, reply_bytes: format!("*{len}\r\n").len() + len * VALUE_REPLY_BYTES }
     }
 }
 
-fn pipelines(spread: Spread, write: impl Fn(&[u8], &mut Vec<u8>)) -> Vec<Vec<u8>> {
+fn pipelines(spread: Spread, len: usize, write: impl Fn(&[u8], &mut Vec<u8>)) -> Vec<Vec<u8>> {
     let pipeline = |first: usize| {
         let mut out = Vec::new();
-        for number in first..first + PIPELINE {
+        for number in first..first + len {
             write(key(spread, number).as_bytes(), &mut out);
         }
         out
     };
-    (0..KEYS / PIPELINE).map(|i| pipeline(i * PIPELINE)).collect()
+    (0..KEYS / len).map(|i| pipeline(i * len)).collect()
 }
 
 /// A key of 16 bytes.
