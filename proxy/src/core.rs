@@ -31,7 +31,7 @@ const UNWANTED: &[u8] = b"-ERR the client is gone\r\n";
 
 /// A client connection of one [`Proxy`]; never used again for another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClientId(u64);
+pub struct ClientId(pub(crate) u64);
 
 #[derive(Debug)]
 struct Client {
