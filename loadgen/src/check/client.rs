@@ -8,8 +8,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Shared;
-use super::history::{Kind, ObjectId, Operation, Outcome, Phase, Sender};
+use super::history::{Kind, ObjectId, Operation, Outcome, Sender};
 use super::plan::Place;
+use super::teller::Teller;
 use crate::conn::Conn;
 use crate::reply::Reply;
 use crate::rng::Rng;
@@ -17,9 +18,11 @@ use crate::rng::Rng;
 /// Pause after anything but success. Short, for it limits how exactly an outage's end is seen.
 pub(super) const BACK_OFF: Duration = Duration::from_millis(5);
 /// Longest that one connection attempt may take.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+pub(super) const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// A client this far behind its rate lets the arrears go.
 const BEHIND_MAX: Duration = Duration::from_secs(1);
+/// With transactions, one takes the place of one batch in so many.
+const TRANSACTION_ONE_IN: u64 = 4;
 
 /// What an error reply says about a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,9 +37,10 @@ pub enum Failure {
 
 /// Classifies the text of an error reply (without its `-`).
 pub fn classify(text: &[u8]) -> Failure {
-    const NOT_DONE: [&[u8]; 9] = [
+    const NOT_DONE: [&[u8]; 10] = [
         b"CLUSTERDOWN",
         b"CROSSSLOT",
+        b"EXECABORT",
         b"MISCONF",
         b"TRYAGAIN",
         b"LOADING",
@@ -97,6 +101,12 @@ impl Client {
         if self.shared.borrow().is_over() {
             return false;
         }
+        let has_banks = !self.shared.borrow().banks.counters.is_empty();
+        // Who holds a place is timing an outage.
+        if has_banks && self.held.is_empty() && self.rng.below(TRANSACTION_ONE_IN) == 0 {
+            self.transact().await;
+            return true;
+        }
         let (address, wishes) = self.choose();
         self.pace(wishes.len()).await;
         let begun = self.want(&wishes);
@@ -120,6 +130,22 @@ impl Client {
             sleep(BACK_OFF).await;
         }
         true
+    }
+
+    async fn transact(&mut self) {
+        self.pace(1).await;
+        let bank = self.shared.borrow_mut().banks.pick(&mut self.rng);
+        let address = self.shared.borrow().address(bank, self.target);
+        if let Some(mut conn) = self.connected(&address).await {
+            let mut teller = Teller { shared: &self.shared, conn: &mut conn, client: self.id, bank };
+            if teller.transact(&mut self.rng).await {
+                self.conns.insert(address, conn);
+                return;
+            }
+            self.target += 1;
+        }
+        super::refresh_routes(&self.shared).await;
+        sleep(BACK_OFF).await;
     }
 
     /// The places held, filled up to a batch of random length; all for one address.
@@ -257,16 +283,8 @@ impl Client {
             let shared = &mut *self.shared.borrow_mut();
             let outcome = judge_reply(shared, operation, reply);
             let now = shared.now();
-            shared.history.end(operation, &outcome, now, Phase::Run);
+            shared.end(operation, &outcome, now);
             let is_done = matches!(outcome, Outcome::Done(_));
-            let report = &mut shared.report;
-            *match (operation.is_write(), &outcome) {
-                (true, Outcome::Done(_)) => &mut report.acknowledged,
-                (true, Outcome::Failed) => &mut report.failed,
-                (true, Outcome::Unknown) => &mut report.unknown,
-                (false, Outcome::Done(_)) => &mut report.reads,
-                (false, _) => &mut report.reads_failed,
-            } += 1;
             if let (true, Wish::Write(place)) = (is_done, wish) {
                 shared.outages.succeed(shared.plan.bucket(place), begun, now);
             }
@@ -302,9 +320,7 @@ impl Client {
 fn judge_reply<'a>(shared: &mut Shared, operation: &Operation, reply: Option<Reply<'a>>) -> Outcome<'a> {
     let Some(reply) = reply else { return Outcome::Unknown };
     if let Reply::Error(text) = reply {
-        let is_learned = shared.routes.as_mut().is_some_and(|routes| routes.learn(text));
-        // In a cluster each MOVED differs, and is its way to say where a slot is now.
-        shared.count_error(&if is_learned { "MOVED".into() } else { String::from_utf8_lossy(text) });
+        shared.take_error(text);
         let is_unknown_command =
             text.starts_with(b"ERR syntax error") || text.starts_with(b"ERR unknown command");
         if is_unknown_command && shared.history.kind(operation.object) == Kind::Mixed {

@@ -348,6 +348,12 @@ impl History {
         self.complain(text);
     }
 
+    /// Notes that a transaction beside this key saw what no order of whole transactions explains.
+    pub(super) fn add_stale(&mut self, object: ObjectId, now: Time, complaint: &str) {
+        self.extra.stale += 1;
+        self.complain(format!("{:.3} s: {}: {complaint}", now as f64 / 1e9, self.key(object)));
+    }
+
     /// Notes that the last read of a key could not be had.
     pub fn set_unread(&mut self, object: ObjectId) {
         self.objects[object.0 as usize].is_unread = true;

@@ -15,6 +15,7 @@
 //! | leaderboard | ZADD, ZREM, ZINCRBY of members that one client each writes | as of a hash; ranks that scores exclude |
 //!
 //! A server that does not know sets, hashes, lists or sorted sets is checked without them.
+//! [`run_with_transactions`] adds transfers between accounts; `bank.rs` says how they are judged.
 //!
 //! Three quarters of the keys are written by one client alone, the others by all; every client reads every key, half of
 //! the time one that was written a moment ago. Each client has one batch of up to `pipeline` commands on the way. A list,
@@ -34,12 +35,13 @@
 //!
 //! # Counting
 //! `lost` counts acknowledged writes that are gone; `stale` counts operations that saw an older state than one known to
-//! be complete before they began, and calls on mixed keys that no order explains; `duplicated` counts surplus effects, also those of operations answered as not done.
+//! be complete before they began, and transactions and calls on mixed keys that no order explains; `duplicated` counts surplus effects, also those of operations answered as not done.
 //! Each is a lower bound; 0 means that none was found.
 
 pub mod history;
 pub mod outage;
 
+mod bank;
 mod client;
 mod counter;
 mod elements;
@@ -49,6 +51,7 @@ mod plan;
 mod probe;
 mod queue;
 mod register;
+mod teller;
 mod verify;
 
 #[cfg(test)]
@@ -69,10 +72,12 @@ use tokio::task::LocalSet;
 use crate::conn::Conn;
 use crate::nemesis::{self, Nemesis};
 use crate::routes::Routes;
-use history::{History, Kind, ObjectId, Tally};
+use bank::Banks;
+use history::{History, Kind, ObjectId, Operation, Outcome, Phase, Tally};
 use outage::{BUCKETS, Outages};
 use plan::Plan;
 
+pub use bank::Transactions;
 pub use client::{Failure, classify};
 
 /// Longest that a first connection is tried for.
@@ -280,11 +285,38 @@ pub fn run(options: &Options) -> Result<Report, CheckError> {
 /// # Errors
 /// As of [`run`].
 pub fn run_until(options: &Options, end: impl Future<Output = ()> + Send) -> Result<Report, CheckError> {
+    run_on_thread(options, Scope::Commands, end).map(|(report, _)| report)
+}
+
+/// As [`run_until`], with a transaction in place of every fourth batch. A clean report says something about them only if
+/// [`Transactions::is_conclusive`].
+///
+/// # Errors
+/// As of [`run`].
+pub fn run_with_transactions(
+    options: &Options,
+    end: impl Future<Output = ()> + Send,
+) -> Result<(Report, Transactions), CheckError> {
+    run_on_thread(options, Scope::WithTransactions, end)
+}
+
+/// What the clients send.
+#[derive(Debug, Clone, Copy)]
+enum Scope {
+    Commands,
+    WithTransactions,
+}
+
+fn run_on_thread(
+    options: &Options,
+    what: Scope,
+    end: impl Future<Output = ()> + Send,
+) -> Result<(Report, Transactions), CheckError> {
     options.validate()?;
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("check".to_owned()).spawn_scoped(scope, move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            LocalSet::new().block_on(&runtime.map_err(CheckError::Start)?, drive(options, end))
+            LocalSet::new().block_on(&runtime.map_err(CheckError::Start)?, drive(options, what, end))
         });
         match thread.map_err(CheckError::Start)?.join() {
             Ok(result) => result,
@@ -301,6 +333,7 @@ struct Shared {
     history: History,
     outages: Outages,
     plan: Plan,
+    banks: Banks,
     /// With `is_cluster`.
     routes: Option<Routes>,
     routes_age: Instant,
@@ -334,6 +367,26 @@ impl Shared {
         node.unwrap_or(&targets[target % targets.len()]).to_owned()
     }
 
+    /// Records and counts how an operation of a client ended.
+    fn end(&mut self, operation: &Operation, outcome: &Outcome<'_>, now: u64) {
+        self.history.end(operation, outcome, now, Phase::Run);
+        let report = &mut self.report;
+        *match (operation.is_write(), outcome) {
+            (true, Outcome::Done(_)) => &mut report.acknowledged,
+            (true, Outcome::Failed) => &mut report.failed,
+            (true, Outcome::Unknown) => &mut report.unknown,
+            (false, Outcome::Done(_)) => &mut report.reads,
+            (false, _) => &mut report.reads_failed,
+        } += 1;
+    }
+
+    /// Counts an error reply, and learns from a redirection.
+    fn take_error(&mut self, text: &[u8]) {
+        let is_learned = self.routes.as_mut().is_some_and(|routes| routes.learn(text));
+        // In a cluster each MOVED differs, and is its way to say where a slot is now.
+        self.count_error(&if is_learned { "MOVED".into() } else { String::from_utf8_lossy(text) });
+    }
+
     fn count_error(&mut self, text: &str) {
         let errors = &mut self.report.errors;
         if let Some(n) = errors.get_mut(text) {
@@ -344,7 +397,11 @@ impl Shared {
     }
 }
 
-async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Report, CheckError> {
+async fn drive(
+    options: &Options,
+    scope: Scope,
+    end: impl Future<Output = ()>,
+) -> Result<(Report, Transactions), CheckError> {
     let connected = connect_once(options).await;
     // First, for a node that wants a password gives no map either.
     probe::admission(&options.targets).await?;
@@ -355,6 +412,10 @@ async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Repor
     let left_out = left_out.map(|&(_, name, _)| name.to_owned()).collect();
     let mut history = History::default();
     let plan = Plan::new(&run, options, &[&KINDS, newer.as_slice()].concat(), &mut history);
+    let banks = match scope {
+        Scope::Commands => Banks::default(),
+        Scope::WithTransactions => Banks::new(&run, &mut history),
+    };
     let report = Report { run, seed: options.seed, left_out, ..Report::default() };
     let shared = Rc::new(RefCell::new(Shared {
         options: options.clone(),
@@ -362,6 +423,7 @@ async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Repor
         history,
         outages: Outages::new(),
         plan,
+        banks,
         routes,
         routes_age: Instant::now(),
         batches: 0,
@@ -404,10 +466,11 @@ async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Repor
         let report = nemesis.stop().await;
         shared.borrow_mut().report.nemesis = Some(report);
     }
+    teller::close_banks(&shared).await;
     verify::run(&shared).await;
     let mut shared = shared.borrow_mut();
     shared.report.seconds = seconds;
-    Ok(conclude(&mut shared))
+    Ok((conclude(&mut shared), shared.banks.answered))
 }
 
 fn conclude(shared: &mut Shared) -> Report {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use crate::check::{self, Options, Report};
+use crate::check::{self, Options, Report, Transactions};
 use crate::nemesis::{self, Kind, Row};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -61,6 +61,10 @@ pub(super) struct Args {
     /// The target is a node of a cluster: ask it for CLUSTER SLOTS, go straight to each slot's node, follow MOVED
     #[arg(long)]
     cluster: bool,
+    /// Also move amounts between keys of one slot with MULTI, EXEC and WATCH: their sum must never change. Exit with 1 unless
+    /// transfers with and without WATCH were committed
+    #[arg(long)]
+    transactions: bool,
     /// Break the cluster of a 'ringfort up' on this machine meanwhile: kill, pause, partition, disk-full, disk-slow (these three
     /// need 'up --faults'), stop, transfer; of all nodes at once: kill-all, pause-all, disk-full-all
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
@@ -85,13 +89,27 @@ pub(super) struct Args {
     quiet: bool,
 }
 
+/// What `--json` writes.
+#[derive(serde::Serialize)]
+struct Findings<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transactions: Option<Transactions>,
+}
+
 pub(super) fn main(args: Args) -> ExitCode {
-    let (json, is_strict) = (args.json.clone(), args.strict);
+    let (json, is_strict, has_transactions) = (args.json.clone(), args.strict, args.transactions);
     let options = args.into_options();
     let mut out = std::io::stdout();
     let _ = writeln!(out, "checking {} with seed {}", options.targets.join(", "), options.seed);
-    let report = match check::run_until(&options, asked_to_end()) {
-        Ok(report) => report,
+    let result = if has_transactions {
+        check::run_with_transactions(&options, asked_to_end()).map(|(report, counts)| (report, Some(counts)))
+    } else {
+        check::run_until(&options, asked_to_end()).map(|report| (report, None))
+    };
+    let (report, transactions) = match result {
+        Ok(found) => found,
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "ringfort-loadgen: {error}");
             return ExitCode::from(2);
@@ -99,11 +117,22 @@ pub(super) fn main(args: Args) -> ExitCode {
     };
     // A closed standard output is no reason to change the exit code.
     let _ = out.write_all(describe(&report, options.is_cluster).as_bytes());
-    let is_written = json.is_none_or(|path| super::write_json(&path, &report));
+    if let Some(transactions) = transactions {
+        let _ = writeln!(out, "{transactions}");
+    }
+    let is_conclusive = transactions.as_ref().is_none_or(Transactions::is_conclusive);
+    if !is_conclusive {
+        let _ = writeln!(
+            out,
+            "PROBLEM not every kind of transaction was committed: see the errors, or run longer"
+        );
+    }
+    let is_written =
+        json.is_none_or(|path| super::write_json(&path, &Findings { report: &report, transactions }));
     let _ = writeln!(out, "{report}");
     let is_good =
         report.is_clean() && !(is_strict && report.failed + report.unknown + report.reads_failed > 0);
-    if is_good && is_written { ExitCode::SUCCESS } else { ExitCode::from(1) }
+    if is_good && is_conclusive && is_written { ExitCode::SUCCESS } else { ExitCode::from(1) }
 }
 
 /// Ctrl-C or SIGTERM. Another one ends the process, for the last reads may take long.

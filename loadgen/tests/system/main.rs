@@ -6,3 +6,4 @@ mod compare;
 mod load;
 mod manual;
 mod server;
+mod transactions;

@@ -77,7 +77,7 @@ pub(crate) struct Data {
 }
 
 /// What a connection does after a command.
-enum Answer {
+pub(crate) enum Answer {
     Reply(Vec<u8>),
     Cut,
 }
@@ -152,7 +152,7 @@ fn execute(data: &Mutex<Data>, args: &[Vec<u8>], fault: Fault) -> Answer {
     data.lock().expect("no thread panicked").execute(args, fault)
 }
 
-fn talk(stream: TcpStream, mut answer: impl FnMut(&[Vec<u8>]) -> Answer) {
+pub(crate) fn talk(stream: TcpStream, mut answer: impl FnMut(&[Vec<u8>]) -> Answer) {
     stream.set_nodelay(true).expect("a socket takes options");
     let mut writer = stream.try_clone().expect("a socket can be cloned");
     let mut reader = BufReader::new(stream);
@@ -182,7 +182,7 @@ fn read_number(reader: &mut impl std::io::BufRead) -> Option<usize> {
 }
 
 impl Data {
-    fn execute(&mut self, args: &[Vec<u8>], fault: Fault) -> Answer {
+    pub(crate) fn execute(&mut self, args: &[Vec<u8>], fault: Fault) -> Answer {
         if fault == Fault::WantsPassword {
             return Answer::Reply(b"-NOAUTH Authentication required.\r\n".to_vec());
         }
@@ -430,10 +430,10 @@ fn integer(n: usize) -> Vec<u8> {
     format!(":{n}\r\n").into_bytes()
 }
 
-fn bulk(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn bulk(bytes: &[u8]) -> Vec<u8> {
     [format!("${}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat()
 }
 
-fn array(elements: Vec<Vec<u8>>) -> Vec<u8> {
+pub(crate) fn array(elements: Vec<Vec<u8>>) -> Vec<u8> {
     [format!("*{}\r\n", elements.len()).into_bytes(), elements.concat()].concat()
 }

@@ -1,0 +1,188 @@
+//! Sends the transactions of [`super::bank`], and records how they end.
+
+use std::cell::RefCell;
+use std::io;
+
+use ringfort_resp::reply::{Value, parse};
+use tokio::time::{Instant, sleep};
+
+use super::bank::{Transaction, Transfer, accounts, balance};
+use super::client::{BACK_OFF, CONNECT_MAX, Failure, classify};
+use super::history::{ObjectId, Outcome, Phase, Sender};
+use super::{Shared, VERIFY_MAX};
+use crate::conn::Conn;
+use crate::encode::command;
+use crate::reply::Reply;
+use crate::rng::Rng;
+
+/// Reads every bank's sum once more. Then removes its accounts, unless they are to be kept.
+pub(super) async fn close_banks(shared: &RefCell<Shared>) {
+    if shared.borrow().banks.answered.audits == 0 {
+        return; // no transfer was sent
+    }
+    let deadline = Instant::now() + VERIFY_MAX;
+    let banks = shared.borrow().banks.counters.clone();
+    let mut target = 0;
+    for bank in banks {
+        loop {
+            if Instant::now() >= deadline {
+                shared.borrow_mut().history.set_unread(bank);
+                break;
+            }
+            let address = shared.borrow().address(bank, target);
+            if let Ok(conn) = &mut Conn::connect(&address, CONNECT_MAX).await
+                && (Teller { shared, conn, client: u16::MAX, bank }).close().await
+            {
+                break;
+            }
+            target += 1;
+            sleep(BACK_OFF).await;
+            super::refresh_routes(shared).await;
+        }
+    }
+}
+
+/// A client at one bank.
+pub(super) struct Teller<'a> {
+    pub(super) shared: &'a RefCell<Shared>,
+    pub(super) conn: &'a mut Conn,
+    pub(super) client: u16,
+    pub(super) bank: ObjectId,
+}
+
+impl Teller<'_> {
+    /// Runs one transaction. After `false` the connection is of no more use: it is broken, or may still watch keys.
+    pub(super) async fn transact(&mut self, rng: &mut Rng) -> bool {
+        // A server without MULTI would execute the commands of a transfer one by one.
+        let knows_multi = self.shared.borrow().banks.answered.audits > 0;
+        let transfer = Transfer::draw(self.shared.borrow().history.key(self.bank), rng);
+        let transaction = match rng.below(3) {
+            0 if knows_multi => Transaction::Transfer(transfer),
+            1 if knows_multi => {
+                let seen = self.watch(&transfer).await;
+                let Some(seen) = seen else {
+                    self.shared.borrow_mut().report.reads_failed += 1;
+                    return false;
+                };
+                Transaction::Watched(transfer, seen)
+            }
+            _ => Transaction::Audit,
+        };
+        self.exec(&transaction).await
+    }
+
+    async fn close(&mut self) -> bool {
+        let is_audited = self.exec(&Transaction::Audit).await;
+        if is_audited && !self.shared.borrow().options.keep {
+            let accounts = accounts(self.shared.borrow().history.key(self.bank));
+            let mut out = Vec::new();
+            for account in &accounts {
+                command(&mut out, &[b"DEL", account]);
+            }
+            // What cannot be removed now stays.
+            self.call(&out, accounts.len()).await;
+        }
+        is_audited
+    }
+
+    /// Watches both accounts, and returns their balances.
+    async fn watch(&mut self, Transfer { from, to, .. }: &Transfer) -> Option<[i64; 2]> {
+        let mut out = Vec::new();
+        command(&mut out, &[b"WATCH", from, to]);
+        command(&mut out, &[b"GET", from]);
+        command(&mut out, &[b"GET", to]);
+        let [Value::Simple(_), from, to] = &self.call(&out, 3).await[..] else { return None };
+        Some([balance(from)?, balance(to)?])
+    }
+
+    /// Sends MULTI, the counter's command, those of the accounts, and EXEC. Returns whether it was committed or met a conflict.
+    async fn exec(&mut self, transaction: &Transaction) -> bool {
+        let mut out = Vec::new();
+        command(&mut out, &[b"MULTI"]);
+        let (operation, queued) = {
+            let shared = &mut *self.shared.borrow_mut();
+            let (by, now) = (Sender { client: self.client, batch: shared.next_batch() }, shared.now());
+            let operation = match transaction {
+                Transaction::Audit => shared.history.begin_read(self.bank, by, now, &mut out),
+                _ => shared.history.begin_write(self.bank, by, now, &mut out),
+            };
+            (operation, 1 + transaction.encode(shared.history.key(self.bank), &mut out))
+        };
+        command(&mut out, &[b"EXEC"]);
+        let replies = self.call(&out, queued + 2).await;
+
+        let shared = &mut *self.shared.borrow_mut();
+        let now = shared.now();
+        let answered = &mut shared.banks.answered;
+        let outcome = match (replies.last(), transaction) {
+            (Some(Value::Null), Transaction::Watched(..)) => {
+                answered.conflicts += 1;
+                shared.history.end(&operation, &Outcome::Failed, now, Phase::Run);
+                return true;
+            }
+            (Some(Value::Array(replies)), _) if replies.len() == queued => {
+                *match transaction {
+                    Transaction::Transfer(_) => &mut answered.transfers,
+                    Transaction::Watched(..) => &mut answered.watched_transfers,
+                    Transaction::Audit => &mut answered.audits,
+                } += 1;
+                if let Some(complaint) = transaction.complaint(&replies[1..]) {
+                    shared.history.add_stale(self.bank, now, &complaint);
+                }
+                Outcome::Done(counter_reply(&replies[0]))
+            }
+            (Some(Value::Error(text)), _) if classify(text.as_bytes()) == Failure::NotDone => Outcome::Failed,
+            (Some(Value::Error(_)) | None, _) => Outcome::Unknown,
+            (Some(other), _) => {
+                shared.history.add_stale(
+                    self.bank,
+                    now,
+                    &format!("EXEC of {queued} commands answered {other:?}"),
+                );
+                Outcome::Unknown
+            }
+        };
+        shared.end(&operation, &outcome, now);
+        matches!(outcome, Outcome::Done(_))
+    }
+
+    /// The replies to `count` commands; none if the connection broke. Counts the first error.
+    async fn call(&mut self, commands: &[u8], count: usize) -> Vec<Value> {
+        let deadline = Instant::now() + self.shared.borrow().options.timeout;
+        let result = exchange(self.conn, commands, count, deadline).await;
+        let mut shared = self.shared.borrow_mut();
+        let replies = result.unwrap_or_else(|error| {
+            shared.report.connections_broken += 1;
+            shared.count_error(&format!("connection: {error}"));
+            Vec::new()
+        });
+        if let Some(text) = replies.iter().find_map(Value::as_error) {
+            shared.take_error(text.as_bytes());
+        }
+        replies
+    }
+}
+
+async fn exchange(
+    conn: &mut Conn,
+    commands: &[u8],
+    count: usize,
+    deadline: Instant,
+) -> io::Result<Vec<Value>> {
+    conn.send(commands, deadline).await?;
+    let mut replies = Vec::with_capacity(count);
+    for _ in 0..count {
+        let parsed = parse(conn.frame(deadline).await?).map_err(io::Error::other)?;
+        replies.push(parsed.ok_or(io::ErrorKind::UnexpectedEof)?.0);
+    }
+    Ok(replies)
+}
+
+fn counter_reply(value: &Value) -> Reply<'_> {
+    match value {
+        Value::Null => Reply::Null,
+        Value::Integer(n) => Reply::Integer(*n),
+        Value::Bulk(bytes) => Reply::Bulk(bytes),
+        _ => Reply::Other,
+    }
+}
