@@ -1,6 +1,7 @@
 //! A worker: one thread that owns the partitions p with p mod workers = its number.
 
 pub mod core;
+mod exchange;
 mod ports;
 mod replies;
 pub mod shared;
@@ -8,5 +9,6 @@ pub mod shell;
 pub mod status;
 
 pub use core::{Job, JobDone, SnapshotReceive, SnapshotSend, WorkerCore, WorkerOptions};
+pub use exchange::Batch;
 pub use ports::{PEER_BYTES_MAX, WorkerMessage, worker_of};
 pub use shared::{Shared, View};

@@ -1,14 +1,16 @@
 //! Where the effects of a worker's groups go: buffers of peers, of proxies' links and of clients.
 
+pub use super::exchange::WorkerMessage;
+use super::exchange::{Item, Outbox};
 use super::replies::{LargeReply, LinkReplies, ParkedRead};
 use crate::shard::limits::Limits;
 use crate::shard::raft::Message;
-use crate::shard::{Access, Origin, Ports, Submission};
+use crate::shard::{Origin, Ports, Submission};
 use bytes::Bytes;
 use ringfort_proxy::gather::Gather;
 use ringfort_proxy::session::{Answer, PendingReads, Session, Ticket};
 use ringfort_proxy::slab::Slab;
-use ringfort_resp::{Command, Cursor, Protocol, ReplyWriter};
+use ringfort_resp::{Cursor, Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId, Slot};
 use ringfort_store::LargeValue;
 use ringfort_store::REPLY_BYTES_MAX;
@@ -35,53 +37,6 @@ pub const PEER_BYTES_MAX: usize = 64 << 20;
 /// Room for Raft messages to one worker of a peer that is kept from turn to turn.
 const PEER_BYTES_KEPT: usize = 1 << 20;
 
-/// What one worker asks of another one of its node.
-#[derive(Debug)]
-pub enum WorkerMessage {
-    /// Execute a command of a client that is connected to the sender.
-    Command {
-        /// Where the answer goes.
-        origin: Origin,
-        /// The group.
-        group: GroupId,
-        /// What it does, and whose client it is.
-        access: Access,
-        /// Whether a read must see the writes queued before it.
-        is_after_queued: bool,
-        /// The encoded command.
-        body: Vec<u8>,
-    },
-    /// Execute a command on all partitions that the node leads.
-    Everywhere {
-        /// Where the answer goes.
-        origin: Origin,
-        /// The command.
-        command: Command,
-        /// The form of its reply.
-        protocol: Protocol,
-        /// The encoded command.
-        body: Vec<u8>,
-    },
-    /// A report to the meta group ([`ringfort_wire::MetaWrite`] as JSON).
-    Meta(Vec<u8>),
-    /// An answer for a client of the receiver.
-    ClientReply {
-        /// The client.
-        client: u64,
-        /// Its command.
-        ticket: Ticket,
-        /// The reply.
-        reply: Vec<u8>,
-    },
-    /// An answer for a command that the receiver gathers.
-    GatherReply {
-        /// The command.
-        gather: u64,
-        /// The reply.
-        reply: Vec<u8>,
-    },
-}
-
 /// A proxy's link.
 #[derive(Debug, Default)]
 pub(super) struct Link {
@@ -107,6 +62,8 @@ pub(super) struct Client {
     pub(super) reads: PendingReads,
     /// Whether its next command is such a write.
     pub(super) is_held: bool,
+    /// Whether its output waits for the turn of another worker, so that a pipeline's replies leave with one write.
+    pub(super) awaits_receipt: bool,
 }
 
 impl Client {
@@ -161,7 +118,7 @@ pub(super) struct PortTable {
     /// Answers to changes of the cluster map, by their numbers.
     pub(super) meta_answers: Vec<(u64, MetaAnswer)>,
     /// Messages for the other workers of this node.
-    pub(super) workers: Vec<(u16, WorkerMessage)>,
+    pub(super) workers: Outbox,
     /// Links and clients that have something to send.
     pub(super) touched_links: Vec<u64>,
     pub(super) touched_clients: Vec<u64>,
@@ -186,7 +143,7 @@ impl PortTable {
             peers: BTreeMap::new(),
             snapshots: Vec::new(),
             meta_answers: Vec::new(),
-            workers: Vec::new(),
+            workers: Outbox::default(),
             touched_links: Vec::new(),
             touched_clients: Vec::new(),
             reserved_links: Vec::new(),
@@ -211,12 +168,11 @@ impl PortTable {
                 self.client_reply(client, ticket, bytes);
             }
             Origin::Client { worker, client, ticket, .. } => {
-                self.workers
-                    .push((worker, WorkerMessage::ClientReply { client, ticket, reply: bytes.to_vec() }));
+                self.workers.put(worker, Item::Reply { client, ticket }, bytes);
             }
             Origin::Gather { worker, gather } if worker == self.worker => self.gather_reply(gather, bytes),
             Origin::Gather { worker, gather } => {
-                self.workers.push((worker, WorkerMessage::GatherReply { gather, reply: bytes.to_vec() }));
+                self.workers.send(worker, WorkerMessage::GatherReply { gather, reply: bytes.to_vec() });
             }
         }
     }

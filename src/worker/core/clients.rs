@@ -4,6 +4,7 @@ use super::WorkerCore;
 use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::{Access, Group, Origin, Submission};
+use crate::worker::exchange::{Batch, Item};
 use crate::worker::ports::{Client, WorkerMessage, worker_of};
 use crate::worker::shared::View;
 use ringfort_proxy::clients;
@@ -32,6 +33,7 @@ impl<D: Disk> WorkerCore<D> {
             write_tickets: VecDeque::new(),
             reads: PendingReads::default(),
             is_held: false,
+            awaits_receipt: false,
         });
         if let Some(state) = self.ports.clients.get_mut(client) {
             state.session.set_key(client);
@@ -74,6 +76,7 @@ impl<D: Disk> WorkerCore<D> {
         // What another connection of this node has just set holds for the next command here.
         self.view.refresh();
         let mut body = std::mem::take(&mut self.scratch);
+        let mut crossed_to = None;
         while let Some(state) = self.ports.clients.get_mut(client)
             && !state.is_held
         {
@@ -105,6 +108,10 @@ impl<D: Disk> WorkerCore<D> {
                 Place::Slot(slot) => {
                     let Some(map) = self.view.map() else { continue };
                     let group = GroupId::of(map.partitions.of(slot));
+                    let owner = worker_of(group, self.shared.workers);
+                    if owner != worker {
+                        crossed_to = Some(owner);
+                    }
                     let origin = Origin::Client { worker, client, ticket, slot, is_tls, is_scan };
                     self.execute(origin, group, access, is_after_queued, &body, now);
                 }
@@ -121,7 +128,7 @@ impl<D: Disk> WorkerCore<D> {
                             protocol,
                             body,
                         };
-                        self.ports.workers.push((other, message));
+                        self.ports.workers.send(other, message);
                     }
                     self.execute_everywhere(gather, spec.command, protocol, &body, now);
                 }
@@ -136,6 +143,14 @@ impl<D: Disk> WorkerCore<D> {
             }
             if state.session.is_paused() {
                 self.paused_clients.push(client);
+            }
+            // Output that is there already is not held up, or a client that never pauses would get none.
+            if let Some(owner) = crossed_to
+                && 1 < state.session.unanswered()
+                && state.session.output().is_empty()
+                && !std::mem::replace(&mut state.awaits_receipt, true)
+            {
+                self.ports.workers.put(owner, Item::AskReceipt { worker: self.options.worker, client }, &[]);
             }
         }
         self.ports.touched_clients.push(client);
@@ -188,9 +203,7 @@ impl<D: Disk> WorkerCore<D> {
     ) {
         let owner = worker_of(group, self.shared.workers);
         if owner != self.options.worker {
-            let message =
-                WorkerMessage::Command { origin, group, access, is_after_queued, body: body.to_vec() };
-            self.ports.workers.push((owner, message));
+            self.ports.workers.put(owner, Item::Command { origin, group, access, is_after_queued }, body);
             return;
         }
         let submission = Submission { origin, session: 0, seq: 0, acked: 0, is_after_queued, body };
@@ -266,6 +279,7 @@ impl<D: Disk> WorkerCore<D> {
             }
         }
         self.ports.touched_clients.clear();
+        touched.retain(|&client| self.ports.clients.get(client).is_none_or(|c| !c.awaits_receipt));
         touched
     }
 
@@ -273,6 +287,7 @@ impl<D: Disk> WorkerCore<D> {
     pub fn worker_message(&mut self, message: WorkerMessage, now: Now) {
         self.stir();
         match message {
+            WorkerMessage::Batch(batch) => self.worker_batch(batch, now),
             WorkerMessage::Command { origin, group, access, is_after_queued, body } => {
                 self.execute(origin, group, access, is_after_queued, &body, now);
             }
@@ -287,9 +302,34 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Takes the messages for other workers.
+    fn worker_batch(&mut self, mut batch: Batch, now: Now) {
+        // What the sender's clients have just set holds for their commands here.
+        self.view.refresh();
+        self.clients.set_now(now.boot_us);
+        for (item, bytes) in batch.drain() {
+            match item {
+                Item::Command { origin, group, access, is_after_queued } => {
+                    self.execute(origin, group, access, is_after_queued, bytes, now);
+                }
+                Item::Reply { client, ticket } => self.ports.client_reply(client, ticket, bytes),
+                Item::AskReceipt { worker, client } => {
+                    self.ports.workers.put(worker, Item::Receipt { client }, &[])
+                }
+                Item::Receipt { client } => {
+                    if let Some(state) = self.ports.clients.get_mut(client) {
+                        state.awaits_receipt = false;
+                        self.ports.touched_clients.push(client);
+                    }
+                }
+                Item::Message(message) => self.worker_message(*message, now),
+            }
+        }
+        self.ports.workers.reuse(batch);
+    }
+
+    /// Takes the messages for other workers: at most one for each.
     pub fn take_worker_output(&mut self) -> Vec<(u16, WorkerMessage)> {
-        std::mem::take(&mut self.ports.workers)
+        self.ports.workers.take()
     }
 }
 

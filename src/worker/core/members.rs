@@ -5,7 +5,7 @@ use super::{Ending, Job, REPORT_TICKS, WorkerCore, read_age_us_max};
 use crate::log::{Disk, Identity, Recovered, Standing};
 use crate::shard::membership::{Change, Step};
 use crate::shard::{Group, Machine, Origin, Submission};
-use crate::worker::ports::WorkerMessage;
+use crate::worker::WorkerMessage;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
 use ringfort_wire::{ClusterMap, GroupId, MetaWrite};
@@ -184,7 +184,7 @@ impl<D: Disk> WorkerCore<D> {
             } else if self.options.worker == 0 {
                 self.meta_told(&body);
             } else {
-                self.ports.workers.push((0, WorkerMessage::Meta(body.clone())));
+                self.ports.workers.send(0, WorkerMessage::Meta(body.clone()));
             }
         }
     }
