@@ -10,6 +10,7 @@ mod place;
 mod read;
 mod secret;
 mod tls;
+mod worker_ports;
 mod write;
 
 pub use place::Place;
@@ -158,6 +159,10 @@ pub struct NodeConfig {
     pub client: SocketAddr,
     /// Where they connect by TLS; told to them likewise. On all nodes or on none.
     pub tls_client: Option<SocketAddr>,
+    /// The port of the first worker, at the IP of `client`; each further worker has the next one.
+    pub worker_port: Option<u16>,
+    /// The same by TLS, at the IP of `tls_client`; only with that and `worker_port`.
+    pub tls_worker_port: Option<u16>,
     /// Where the other nodes and the proxies connect; never `0.0.0.0`.
     pub peer: SocketAddr,
     /// Where the node also serves as a proxy.
@@ -211,7 +216,7 @@ impl Config {
 
     /// Fingerprint of what the nodes of a cluster must agree on before they form it: `[cluster]` without the path of
     /// the secret, and of each node id, client, peer, proxy, weight, zone and TLS addresses. Independent of comments, order
-    /// and file name, of the stand-alone proxy, of the log, of certificates and of metrics addresses.
+    /// and file name, of the stand-alone proxy, of the log, of certificates, of metrics addresses and of workers' ports.
     pub fn hash(&self) -> u64 {
         let mut bytes = Vec::new();
         let cluster = &self.cluster;

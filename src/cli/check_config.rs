@@ -33,6 +33,11 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if let Some(file) = missing {
         out(&format!("not checked: the peer secret {} is not on this machine", file.display()));
     }
+    for node in &config.nodes {
+        if let Some(room) = config.port_room(node).filter(|room| room.workers < u8::MAX.into()) {
+            out(&format!("node {} has ports for --workers {} at most: {}", node.id, room.workers, room.why));
+        }
+    }
     Ok(())
 }
 

@@ -72,14 +72,22 @@ impl Shift {
     /// One would be no port any more.
     pub(super) fn apply(self, mut config: Config) -> anyhow::Result<Config> {
         for address in addresses(&mut config) {
-            let moved = self.0.saturating_add(address.port().into());
-            let port = u16::try_from(moved).ok().filter(|port| *port != 0).with_context(|| {
-                let other = if moved < 1 { "higher" } else { "lower" };
-                format!("--port would move port {} to {moved}: choose a {other} one", address.port())
-            })?;
-            address.set_port(port);
+            address.set_port(self.moved(address.port())?);
+        }
+        for node in &mut config.nodes {
+            for port in [&mut node.worker_port, &mut node.tls_worker_port].into_iter().flatten() {
+                *port = self.moved(*port)?;
+            }
         }
         Ok(config)
+    }
+
+    fn moved(self, port: u16) -> anyhow::Result<u16> {
+        let moved = self.0.saturating_add(port.into());
+        u16::try_from(moved).ok().filter(|port| *port != 0).with_context(|| {
+            let other = if moved < 1 { "higher" } else { "lower" };
+            format!("--port would move port {port} to {moved}: choose a {other} one")
+        })
     }
 }
 

@@ -44,7 +44,22 @@ pub const KEYS: [(&str, &[&str]); 6] = [
     (TLS, &["cert_file", "key_file", "ca_file", "auth_clients"]),
     (PROXY, &["listen", "tls_listen", "metrics"]),
     (LOG, &["level", "format"]),
-    (NODE, &["id", "client", "tls_client", "peer", "proxy", "tls_proxy", "metrics", "weight", "zone"]),
+    (
+        NODE,
+        &[
+            "id",
+            "client",
+            "tls_client",
+            "worker_port",
+            "tls_worker_port",
+            "peer",
+            "proxy",
+            "tls_proxy",
+            "metrics",
+            "weight",
+            "zone",
+        ],
+    ),
 ];
 
 const DEFAULT_PARTITIONS: u16 = 64;
@@ -97,6 +112,11 @@ struct At<T> {
 fn given<T>(value: Option<At<Option<T>>>) -> Option<At<T>> {
     let At { line, value } = value?;
     Some(At { line, value: value? })
+}
+
+/// Another port at the IP of an address.
+fn with_port(address: Option<At<SocketAddr>>, port: Option<At<u16>>) -> Option<At<SocketAddr>> {
+    Some(At { line: port?.line, value: SocketAddr::new(address?.value.ip(), port?.value) })
 }
 
 /// An address with what it is for.
@@ -281,6 +301,8 @@ impl Reader<'_> {
         let id = self.required(section, "id", name);
         let client = self.required(section, "client", told_address);
         let tls_client = self.maybe(section, "tls_client", told_address);
+        let worker_port = self.maybe(section, "worker_port", port);
+        let tls_worker_port = self.maybe(section, "tls_worker_port", port);
         let peer = self.required(section, "peer", told_address);
         let proxy = self.maybe(section, "proxy", address);
         let tls_proxy = self.maybe(section, "tls_proxy", address);
@@ -293,6 +315,8 @@ impl Reader<'_> {
         for (key, address) in [
             ("client", client),
             ("tls_client", given(tls_client)),
+            ("worker_port", with_port(client, given(worker_port))),
+            ("tls_worker_port", with_port(given(tls_client), given(tls_worker_port))),
             ("peer", peer),
             ("proxy", given(proxy)),
             ("tls_proxy", given(tls_proxy)),
@@ -306,11 +330,19 @@ impl Reader<'_> {
                 "'tls_proxy' in [[node]] needs 'proxy': it is the same proxy by TLS".to_owned(),
             );
         }
+        if let Some(At { line, .. }) = given(tls_worker_port)
+            && (tls_client?.value.is_none() || worker_port?.value.is_none())
+        {
+            let text = "'tls_worker_port' in [[node]] needs 'tls_client' and 'worker_port': add them";
+            return self.problem(line, text.to_owned());
+        }
         let id = id?;
         let value = NodeConfig {
             id: NodeId(id.value),
             client: client?.value,
             tls_client: tls_client?.value,
+            worker_port: worker_port?.value,
+            tls_worker_port: tls_worker_port?.value,
             peer: peer?.value,
             proxy: proxy?.value,
             tls_proxy: tls_proxy?.value,
@@ -560,6 +592,14 @@ fn told_address(value: &DeValue<'_>) -> Result<SocketAddr, String> {
         return Err(format!("is '{address}': others are told this address, so name the one they reach"));
     }
     Ok(address)
+}
+
+fn port(value: &DeValue<'_>) -> Result<u16, String> {
+    let port = integer(value)?;
+    u16::try_from(port)
+        .ok()
+        .filter(|port| *port != 0)
+        .ok_or_else(|| format!("is {port}: use a port from 1 to 65535"))
 }
 
 /// The path of a file that must be named.

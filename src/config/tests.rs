@@ -89,8 +89,8 @@ fn one_clear_line_for_each_mistake() {
         (
             "weight = 1",
             "colour = 1",
-            "x.toml:12: unknown key 'colour' in [[node]]; keys: id, client, tls_client, peer, proxy, tls_proxy, metrics, \
-             weight, zone",
+            "x.toml:12: unknown key 'colour' in [[node]]; keys: id, client, tls_client, worker_port, tls_worker_port, \
+             peer, proxy, tls_proxy, metrics, weight, zone",
         ),
         ("[proxy]", "[prxy]", "x.toml:5: unknown key 'prxy' in the file; did you mean 'proxy'?"),
         ("weight = 1", "weight = \"1\"", "x.toml:12: 'weight' in [[node]] must be a whole number, not text"),

@@ -81,11 +81,28 @@ impl Text {
     }
 
     fn node(&mut self, node: &NodeConfig) {
-        let NodeConfig { id, client, tls_client, peer, proxy, tls_proxy, metrics, weight, zone } = node;
+        let NodeConfig {
+            id,
+            client,
+            tls_client,
+            worker_port,
+            tls_worker_port,
+            peer,
+            proxy,
+            tls_proxy,
+            metrics,
+            weight,
+            zone,
+        } = node;
         self.section("[[node]]");
         self.string("id", &id.0);
         self.address("client", Some(client));
         self.address("tls_client", tls_client.as_ref());
+        for (key, port) in [("worker_port", worker_port), ("tls_worker_port", tls_worker_port)] {
+            if let Some(port) = *port {
+                self.number(key, port.into());
+            }
+        }
         self.address("peer", Some(peer));
         self.address("proxy", proxy.as_ref());
         self.address("tls_proxy", tls_proxy.as_ref());
@@ -160,6 +177,8 @@ format = "json"
 id = "n1"
 client = "[::1]:4"
 tls_client = "127.0.0.1:5"
+worker_port = 10
+tls_worker_port = 20
 peer = "127.0.0.1:6"
 proxy = "127.0.0.1:7"
 tls_proxy = "127.0.0.1:8"

@@ -17,6 +17,7 @@ pub mod replace;
 use ringfort_ring::NodeId;
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
+use ringfort_wire::map::WorkerPorts;
 use ringfort_wire::meta::{SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
 use ringfort_wire::{ClusterMap, MetaWrite, level};
@@ -48,6 +49,7 @@ enum Operation {
 }
 
 const NO_MAP: &[u8] = b"-LOADING the cluster has not formed yet\r\n";
+const MALFORMED: &[u8] = b"-ERR malformed change of the cluster map\r\n";
 
 /// The state machine of the meta group.
 #[derive(Debug, Default)]
@@ -97,6 +99,7 @@ impl MetaMachine {
                 Ok(Operation::Write(MetaWrite::TlsClient(node, address))) => {
                     self.tls_client(&node, address.map(|a| a.to_string()))
                 }
+                Ok(Operation::Write(MetaWrite::WorkerPorts(node, ports))) => self.worker_ports(&node, ports),
                 Ok(Operation::Write(MetaWrite::Lead(partition, node))) => self.lead(partition, node),
                 Ok(Operation::Write(MetaWrite::Drain(node, is_drained))) => {
                     self.map.as_mut().ok_or(NO_MAP).and_then(|map| drain::drain(map, &node, is_drained))
@@ -137,7 +140,7 @@ impl MetaMachine {
                         recover::recover(map, group, incarnation, accept_loss, entry.log_time_ms)
                     })
                 }
-                Err(_) => Err(&b"-ERR malformed change of the cluster map\r\n"[..]),
+                Err(_) => Err(MALFORMED),
             };
             if let Some(map) = &mut self.map {
                 moves::advance(map);
@@ -189,6 +192,20 @@ impl MetaMachine {
         let node = map.nodes.iter_mut().find(|n| n.id == *node).ok_or(&b"-ERR no such node\r\n"[..])?;
         if node.tls_client != address {
             node.tls_client = address;
+            map.epoch += 1;
+        }
+        Ok(())
+    }
+
+    fn worker_ports(&mut self, node: &NodeId, ports: Option<WorkerPorts>) -> Result<(), &'static [u8]> {
+        // Below that level the answer is that of a version which cannot read the change.
+        if self.level() < level::TRANSACTIONS || ports.is_some_and(|ports| ports.workers == 0) {
+            return Err(MALFORMED);
+        }
+        let map = self.map.as_mut().ok_or(NO_MAP)?;
+        map.node(node).ok_or(&b"-ERR no such node\r\n"[..])?;
+        if map.worker_ports(node) != ports {
+            map.set_worker_ports(node, ports);
             map.epoch += 1;
         }
         Ok(())
@@ -345,6 +362,22 @@ mod tests {
             let map = machine.map().unwrap();
             let told = map.nodes[1].tls_client.as_deref();
             assert_eq!((map.epoch, told.is_some()), (epoch, port.is_some()));
+        }
+    }
+
+    #[test]
+    fn ports_of_workers_are_taken_once_every_version_knows_them() {
+        let map = ClusterMap { feature_level: level::LISTS, ..form::tests::sample_map() };
+        let mut machine = MetaMachine::default();
+        machine.change(Change { expected_epoch: 0, map }).unwrap();
+        let (n2, ports) = (NodeId("n2".into()), Some(WorkerPorts { workers: 2, first: 7, tls_first: None }));
+        assert_eq!(machine.worker_ports(&n2, ports), Err(MALFORMED));
+        machine.raise(level::TRANSACTIONS).unwrap();
+        assert!(machine.worker_ports(&NodeId("n9".into()), ports).is_err(), "no member");
+        for (ports, epoch) in [(ports, 3), (ports, 3), (None, 4)] {
+            machine.worker_ports(&n2, ports).unwrap();
+            let map = ClusterMap::from_json(&machine.map().unwrap().to_json()).unwrap();
+            assert_eq!((map.epoch, map.worker_ports(&n2)), (epoch, ports));
         }
     }
 

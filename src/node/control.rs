@@ -14,7 +14,7 @@ use ringfort_proxy::server::{faults, meta};
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::{self, Kind, MAP_WAIT_MS_MAX};
 use ringfort_wire::hello::{self, Channel, Hello, HelloAck, ProbeAck, Responder};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaAnswer, MetaWrite, PeerSecret};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaAnswer, MetaWrite, PeerSecret, level};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -505,6 +505,28 @@ impl Control {
                 }
                 _ => return,
             }
+        }
+    }
+
+    /// Has the cluster map name the ports that this process's workers have. It goes on watching: the map at the start may be
+    /// an old one, or of a level that has no place for them.
+    pub(super) async fn tell_worker_ports(self: Rc<Self>) {
+        let wanted = self.shared.worker_ports();
+        if wanted.is_some() && self.shared.level() < level::TRANSACTIONS {
+            tracing::info!("clients are told the workers' ports after `ringfort upgrade --finish`");
+        }
+        let write = MetaWrite::WorkerPorts(self.node.clone(), wanted);
+        while let Some(map) = self.shared.map() {
+            let may_tell = level::TRANSACTIONS <= map.feature_level && map.node(&self.node).is_some();
+            if !may_tell || map.worker_ports(&self.node) == wanted {
+                self.shared.newer_than(map.epoch).await;
+                continue;
+            }
+            match meta::write(&map, &self.hello(), self.secret.as_ref(), &write, META_WRITE_TIMEOUT).await {
+                Ok(map) => drop(self.shared.set_map(&map)),
+                Err(error) => tracing::debug!(%error, "the cluster map does not name the workers' ports yet"),
+            }
+            tokio::time::sleep(MAP_WAIT).await;
         }
     }
 

@@ -1,8 +1,9 @@
 //! One cache node: builds every part, joins every thread, owns shutdown.
 //!
-//! The calling thread runs the two listeners, the bootstrap and the shutdown; each worker has a thread of its own.
+//! The calling thread runs the listeners, the bootstrap and the shutdown; each worker has a thread of its own.
 
 mod control;
+mod door;
 mod folder;
 mod metrics;
 mod waiting;
@@ -22,20 +23,18 @@ pub(crate) use folder::kept_map;
 use metrics::Metrics;
 use ringfort_proxy::http;
 use ringfort_proxy::server::{ProxyOptions, TlsOptions};
-use ringfort_proxy::stream::ClientSocket;
-use ringfort_proxy::tls::{self, Tls};
+use ringfort_proxy::tls::Tls;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::task::{LocalSet, spawn_local};
 
 /// Most connections of clients to one node, as Redis's `maxclients`.
@@ -83,20 +82,18 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.clone();
     let secret = config.load_peer_secret()?;
     let workers = u16::try_from(workers.max(1)).context("too many workers")?;
+    let worker_ports = door::worker_ports(&config, &node, workers)?;
     failpoint::watch().context("the control file of failpoints")?;
     if rebuild {
         folder::set_aside(&data_dir, &id)?;
     }
     let folder = Folder::open(&data_dir, &id, workers, random()?, folder::boot_id())?;
     let store_id = folder.store_id()?;
-    let client_listener = bind(node.client, "client").await?;
+    let listeners = door::listen(&node, worker_ports, false).await?;
     let peer_listener = bind(node.peer, "peer").await?;
-    let tls_listener = match node.tls_client {
-        Some(address) => Some(bind(address, "tls_client").await?),
-        None => None,
-    };
-    let shared =
-        Arc::new(Shared::new(id.clone(), store_id, workers, random()?, node.client.port(), CLIENTS_MAX));
+    let tls_listeners = door::listen(&node, worker_ports, true).await?;
+    let shared = Shared::new(id.clone(), store_id, workers, random()?, node.client.port(), CLIENTS_MAX);
+    let shared = Arc::new(shared.with_worker_ports(worker_ports));
     let metrics = Arc::new(Metrics {
         shared: Arc::clone(&shared),
         proxy: OnceLock::new(),
@@ -121,7 +118,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     spawn_local(Rc::clone(&control).serve(peer_listener));
     spawn_local(watch_process(Arc::clone(&shared)));
     let mut stop = Stop::new()?;
-    let mut waiting = Box::pin(waiting::serve(&client_listener, &shared));
+    let mut waiting = Box::pin(waiting::serve(&listeners, &shared));
     let map = tokio::select! {
         map = control.join_cluster(random()?) => map?,
         never = &mut waiting => match never {},
@@ -150,15 +147,19 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     spawn_local(Rc::clone(&control).follow_map());
     spawn_local(Rc::clone(&control).keep_maps(kept));
     spawn_local(Rc::clone(&control).tell_tls_address());
-    let door =
-        Arc::new(Door { shared: Arc::clone(&shared), inboxes: inboxes.clone(), next: AtomicUsize::new(0) });
-    spawn_local(accept_clients(client_listener, Arc::clone(&door)));
+    spawn_local(Rc::clone(&control).tell_worker_ports());
+    let door = Arc::new(door::Door::new(Arc::clone(&shared), inboxes.clone()));
+    for listener in listeners {
+        spawn_local(door::accept_clients(listener, Arc::clone(&door)));
+    }
     if let Some(tls) = &tls {
         let tls = Arc::clone(tls);
         spawn_local(async move { tls.watch().await });
     }
-    let _tls_thread = match (tls_listener, &tls) {
-        (Some(listener), Some(tls)) => Some(start_tls(listener, Arc::clone(tls), door)?),
+    let _tls_thread = match &tls {
+        Some(tls) if !tls_listeners.is_empty() => {
+            Some(door::start_tls(tls_listeners, Arc::clone(tls), door)?)
+        }
         _ => None,
     };
     let proxy = node.proxy.map(|listen| {
@@ -304,66 +305,6 @@ async fn start_workers(
         }
     }
     Ok((inboxes, ended))
-}
-
-/// Where clients enter, plain or by TLS: they are dealt to the workers in turn.
-struct Door {
-    shared: Arc<Shared>,
-    inboxes: Vec<Arc<Inbox>>,
-    /// How many were let in.
-    next: AtomicUsize,
-}
-
-impl Door {
-    fn admit(&self, socket: ClientSocket) {
-        let Some(place) = self.shared.clients.accept(self.shared.clients_max) else {
-            return socket.turn_away(b"-ERR max number of clients reached\r\n");
-        };
-        let next = self.next.fetch_add(1, Ordering::Relaxed);
-        self.inboxes[next % self.inboxes.len()].push(Input::Client(socket, place));
-    }
-}
-
-/// Takes plain clients for as long as the node runs.
-async fn accept_clients(listener: TcpListener, door: Arc<Door>) {
-    loop {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                tracing::warn!(%error, "the client port cannot accept");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
-        failpoint::pass(Point::ClientAccept);
-        if let Ok(stream) = stream.into_std() {
-            door.admit(ClientSocket::plain(stream));
-        }
-    }
-}
-
-/// Starts the thread that takes TLS clients. It ends when what is returned is dropped.
-fn start_tls(
-    listener: TcpListener,
-    tls: Arc<Tls>,
-    door: Arc<Door>,
-) -> anyhow::Result<oneshot::Sender<Infallible>> {
-    let (running, stopped) = oneshot::channel();
-    let listener = listener.into_std()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let serve = async move {
-        let listener = TcpListener::from_std(listener)?;
-        tokio::select! {
-            never = tls::serve(&listener, &tls, |socket, _| door.admit(socket)) => match never {},
-            _ = stopped => Ok::<_, std::io::Error>(()),
-        }
-    };
-    std::thread::Builder::new().name("tls".to_owned()).spawn(move || {
-        if let Err(error) = runtime.block_on(serve) {
-            tracing::error!(%error, "the TLS listener is of no use");
-        }
-    })?;
-    Ok(running)
 }
 
 /// Keeps what INFO shows of the process up to date.

@@ -1,13 +1,15 @@
 //! Clients of a node that does not serve yet: commands with keys are answered LOADING, as Redis does while it reads its data.
 
+use super::door::Listener;
 use crate::clock::{Clock as _, SystemClock};
 use crate::worker::shared::{Shared, View};
 use ringfort_proxy::clients::{Address, WorkerClients};
 use ringfort_proxy::session::{Mode, Session};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::task::Poll;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 /// What a command with keys is answered once the node knows the cluster.
@@ -19,11 +21,15 @@ const WAITING_MAX: usize = 1000;
 
 /// Serves clients for as long as it is polled. When it is dropped their connections close; they come back to a node that
 /// serves.
-pub(super) async fn serve(listener: &TcpListener, shared: &Arc<Shared>) -> Infallible {
+pub(super) async fn serve(listeners: &[Listener], shared: &Arc<Shared>) -> Infallible {
     let mut clients = JoinSet::new();
     loop {
+        let accept = std::future::poll_fn(|context| {
+            let mut polls = listeners.iter().map(|listener| listener.socket.poll_accept(context));
+            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        });
         tokio::select! {
-            accepted = listener.accept(), if clients.len() < WAITING_MAX => match accepted {
+            accepted = accept, if clients.len() < WAITING_MAX => match accepted {
                 Ok((stream, address)) => {
                     // Their number is bounded above.
                     let Some(place) = shared.clients.accept(u64::MAX) else { continue };

@@ -64,6 +64,8 @@ pub(super) struct Client {
     pub(super) is_held: bool,
     /// Whether its output waits for the turn of another worker, so that a pipeline's replies leave with one write.
     pub(super) awaits_receipt: bool,
+    /// This worker, if the client came to its own port.
+    pub(super) port_of: Option<u16>,
 }
 
 impl Client {
@@ -383,7 +385,8 @@ impl PortTable {
     /// What a client of the node's own port is told.
     fn client_text(&self, status: Status<'_>, slot: Slot, is_tls: bool) -> String {
         let moved = |map: &ClusterMap, node: &NodeId| {
-            map.node(node).map(|n| format!("MOVED {} {}", slot.0, n.address(is_tls)))
+            let address = map.client_address(node, map.partitions.of(slot), is_tls)?;
+            Some(format!("MOVED {} {address}", slot.0))
         };
         let map = self.map.as_deref();
         match status {

@@ -1,12 +1,13 @@
 //! What the workers of one node share: the cluster map, who leads, counters. Written seldom, read by all.
 
 use super::status::WorkerStatus;
+use super::worker_of;
 use crate::shard::GroupStatus;
 use parking_lot::{Mutex, RwLock};
 use ringfort_proxy::clients::Clients;
 use ringfort_proxy::session::{Facts, FollowerReads, Host, Keyspace, RingfortQuery, Usage, map_json};
 use ringfort_ring::{NodeId, PartitionId, Slot};
-use ringfort_wire::map::MapGroup;
+use ringfort_wire::map::{MapGroup, WorkerPorts};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, GroupId, level};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
@@ -83,6 +84,7 @@ pub struct Shared {
     pub client_port: u16,
     /// Most client connections.
     pub clients_max: u64,
+    worker_ports: Option<WorkerPorts>,
     state: AtomicU8,
     map: RwLock<Option<Arc<ClusterMap>>>,
     epoch: AtomicU64,
@@ -157,6 +159,7 @@ impl Shared {
             run_id,
             client_port,
             clients_max,
+            worker_ports: None,
             state: AtomicU8::new(NodeState::Loading as u8),
             map: RwLock::new(None),
             epoch: AtomicU64::new(0),
@@ -176,6 +179,16 @@ impl Shared {
             sending: Pace::default(),
             receiving: Pace::default(),
         }
+    }
+
+    /// Says that the workers listen on these ports.
+    pub fn with_worker_ports(self, worker_ports: Option<WorkerPorts>) -> Self {
+        Self { worker_ports, ..self }
+    }
+
+    /// The ports on which the workers listen, whether the map names them yet or not.
+    pub fn worker_ports(&self) -> Option<WorkerPorts> {
+        self.worker_ports
     }
 
     /// What the node is doing.
@@ -303,22 +316,41 @@ impl Shared {
 pub struct View {
     shared: Arc<Shared>,
     map: Option<Arc<ClusterMap>>,
+    /// The worker to whose own port the client came that asks now.
+    port_of: Option<u16>,
 }
 
 impl View {
+    /// The next questions are of a client of this worker's own port; `None`: of the node's.
+    pub(super) fn set_port_of(&mut self, worker: Option<u16>) {
+        self.port_of = worker;
+    }
+
+    /// The worker that this client takes for a node. Until the map names the ports as they are, each serves the whole node:
+    /// a redirection could lead back to it, and a FLUSHALL on all announced ports could miss a worker.
+    pub(super) fn lone_worker(&self) -> Option<u16> {
+        let worker = self.port_of?;
+        (self.map()?.worker_ports(&self.shared.node) == self.shared.worker_ports).then_some(worker)
+    }
+
+    /// Whether this client's port serves a group, if the node does.
+    pub(super) fn serves(&self, group: GroupId) -> bool {
+        self.lone_worker().is_none_or(|worker| worker == worker_of(group, self.shared.workers))
+    }
+
     /// A slot from which on a scan of this node finds keys: `slot` itself if its partition is led here, else the first one
     /// of the next partition that is; `None` when none is.
     pub fn next_led(&self, slot: Slot) -> Option<Slot> {
         let partitions = self.map()?.partitions;
         let first = partitions.of(slot);
         let mut led = partitions.iter().filter(|p| first <= *p && self.leader_of(*p) == self.my_node());
-        led.next().map(|p| slot.max(partitions.slots(p).0))
+        led.find(|p| self.serves(GroupId::of(*p))).map(|p| slot.max(partitions.slots(p).0))
     }
 
     /// Looks at `shared`.
     pub fn new(shared: Arc<Shared>) -> Self {
         let map = shared.map();
-        Self { shared, map }
+        Self { shared, map, port_of: None }
     }
 
     /// Follows a newer map. Cheap when there is none.
@@ -354,12 +386,14 @@ impl Host for View {
     }
 
     fn facts(&self) -> Facts {
-        let statuses = self.shared.statuses();
+        let mut statuses = self.shared.statuses();
+        statuses.retain(|status| self.serves(status.id));
+        let worker_port = self.lone_worker().and_then(|worker| self.shared.worker_ports?.port(worker, false));
         let led = || statuses.iter().filter(|s| s.is_leader);
         Facts {
             run_id: format!("{:040x}", self.shared.run_id),
             process_id: std::process::id(),
-            tcp_port: self.shared.client_port,
+            tcp_port: worker_port.unwrap_or(self.shared.client_port),
             uptime_s: self.shared.uptime_s.load(Ordering::Relaxed),
             clients_max: self.shared.clients_max,
             usage: *self.shared.usage.lock(),

@@ -46,3 +46,4 @@ mod stop;
 mod tls;
 mod upgrade;
 mod wait;
+mod worker_ports;

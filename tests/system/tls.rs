@@ -4,6 +4,7 @@ use crate::client::{Client, encode, encode_line};
 use crate::cluster::{Cluster, Options, START};
 use crate::departures::others;
 use crate::wait::eventually;
+use crate::worker_ports::FIRST_PORT;
 use ringfort_resp::reply::{Value, frame_len, parse};
 use rustix::process::Signal;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
@@ -206,6 +207,29 @@ fn plain_and_tls_clients_share_the_data() {
         assert_eq!(client.stream.read(&mut [0]).expect("a farewell"), 0);
     }
     assert_eq!(plain.call("GET {t}n"), "$5\r\n15000\r\n");
+}
+
+#[test]
+fn tls_clients_are_sent_to_the_tls_ports_of_workers() {
+    let mut tls =
+        TlsCluster::start_with(Options { nodes: 1, replicas: 1, workers: 2, ..Options::default() }, "");
+    let text = fs::read_to_string(tls.cluster.config_path()).unwrap();
+    let text = format!("{text}worker_port = {FIRST_PORT}\ntls_worker_port = {}\n", FIRST_PORT + 2);
+    fs::write(tls.cluster.config_path(), text).unwrap();
+    tls.cluster.stop_node(0);
+    tls.cluster.start_all();
+    let [first, second] = [2, 3].map(|n| SocketAddr::new(tls.proxy.ip(), FIRST_PORT + n));
+    let mut client = tls.connect(first);
+    eventually("announced ports", TIMEOUT, || match client.call("GET a") {
+        reply if reply == format!("-MOVED 15495 {second}\r\n") => Ok(()),
+        reply => Err(reply),
+    });
+    assert_eq!(tls.connect(second).call("SET a v"), "+OK\r\n");
+    let nodes = client.call("CLUSTER NODES");
+    assert!(
+        nodes.lines().any(|line| line.contains(&format!(" {first}@")) && line.contains("myself,master")),
+        "{nodes}"
+    );
 }
 
 #[test]

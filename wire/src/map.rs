@@ -1,5 +1,9 @@
 //! The cluster map: who is a member, where each partition's replicas are, at which epoch.
 
+mod worker_ports;
+
+pub use worker_ports::WorkerPorts;
+
 use crate::{GroupId, level};
 use ringfort_ring::{NodeId, PartitionCount, PartitionId, Seats};
 use serde::{Deserialize, Serialize};
@@ -170,6 +174,9 @@ pub struct MapGroup {
     /// When an operator accepted that the group starts anew from what is left (ms since 1970), until it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss_accepted_ms: Option<u64>,
+    /// Of the meta group only: what nodes have told it of their workers' ports ([`ClusterMap::worker_ports`]).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    worker_ports: Vec<worker_ports::NodePorts>,
 }
 
 /// A replica that stands aside, and where its log ends.
@@ -316,6 +323,7 @@ impl MapGroup {
             asides: Vec::new(),
             recovery: None,
             loss_accepted_ms: None,
+            worker_ports: Vec::new(),
         }
     }
 

@@ -8,7 +8,7 @@
 //! Every [`MetaWrite`] is idempotent: who did not hear an answer asks again.
 
 use crate::frame::{self, Kind, Reader, WireError};
-use crate::map::{MapAside, Moving};
+use crate::map::{MapAside, Moving, WorkerPorts};
 use core::net::SocketAddr;
 use ringfort_ring::{NodeId, Seats};
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,9 @@ pub enum MetaWrite {
     Set(BTreeMap<String, String>),
     /// Name this address as the one where a node takes clients by TLS; `None`: it takes none.
     TlsClient(NodeId, Option<SocketAddr>),
+    /// Name these ports as those of a node's workers; `None`: they have none of their own. From
+    /// [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
+    WorkerPorts(NodeId, Option<WorkerPorts>),
     /// The leader of this partition is to be this node, which holds a replica of it.
     Lead(u16, NodeId),
     /// This node is to lead nothing that somebody else can lead; `false`: it leads again as before.

@@ -1,7 +1,10 @@
 //! CLUSTER: the map in the words of Redis Cluster, with the nodes' real addresses.
 
+mod announced;
+
 use super::connection::{Outcome, integer, text};
 use super::{Args, Host};
+use announced::Announced;
 use core::fmt::Write as _;
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId, SLOTS, Slot, slot_of};
@@ -27,21 +30,23 @@ pub(super) fn execute(
     let Some(map) = host.map() else {
         return Err("CLUSTERDOWN Ringfort is starting: no cluster map yet".to_owned());
     };
+    let view = &Announced::new(map, host, is_tls);
+    let map = &*view.map;
     match name {
-        "slots" if is_readonly => write_slots(&ranges_of_readers(map, host), is_tls, out),
-        "slots" => write_slots(&ranges(map, host), is_tls, out),
-        "shards" => write_shards(map, host, is_tls, out),
-        "info" => text(out, &info(map, host)),
-        "nodes" => text(out, &nodes(map, host, is_tls)),
-        "links" => write_links(map, host, out),
-        "replicas" | "slaves" => return write_replicas(map, args.get(2), host, is_tls, out),
+        "slots" if is_readonly => write_slots(&ranges_of_readers(map, view), is_tls, out),
+        "slots" => write_slots(&ranges(map, view), is_tls, out),
+        "shards" => write_shards(map, view, is_tls, out),
+        "info" => text(out, &info(map, view)),
+        "nodes" => text(out, &nodes(map, view, is_tls)),
+        "links" => write_links(map, view, out),
+        "replicas" | "slaves" => return write_replicas(map, args.get(2), view, is_tls, out),
         // Nobody reports: the voters of each partition find out by themselves.
-        "count-failure-reports" => node_by_id(map, args.get(2)).map(|_| out.integer(0))?,
+        "count-failure-reports" => node_by_id(view, args.get(2)).map(|_| out.integer(0))?,
         // "myid" and "myshardid": a shard has the id of the node that leads it.
         _ => {
-            let me = host.my_node().ok_or("ERR a proxy has no node id")?;
-            let master = map.node(me).filter(|_| name == "myshardid");
-            let master = master.and_then(|node| master_of(node, &ranges(map, host)));
+            let me = view.my_node().ok_or("ERR a proxy has no node id")?;
+            let master = map.node(me).or(view.whole).filter(|_| name == "myshardid");
+            let master = master.and_then(|node| master_of(node, &ranges(map, view), view));
             out.bulk(redis_id(master.map_or(me, |node| &node.id)).as_bytes());
         }
     }
@@ -119,8 +124,8 @@ struct Replicas<'a> {
     has_leader: bool,
 }
 
-fn ranges<'a>(map: &'a ClusterMap, host: &dyn Host) -> Vec<Range<'a>> {
-    let leaders: Vec<_> = map.partitions.iter().map(|p| leader_of(p, map, host)).collect();
+fn ranges<'a>(map: &'a ClusterMap, view: &Announced<'_>) -> Vec<Range<'a>> {
+    let leaders: Vec<_> = map.partitions.iter().map(|p| leader_of(p, map, view)).collect();
     let followers: Vec<(&MapNode, &MapNode)> = map
         .nodes
         .iter()
@@ -130,7 +135,7 @@ fn ranges<'a>(map: &'a ClusterMap, host: &dyn Host) -> Vec<Range<'a>> {
             Some((node, leaders[first]?))
         })
         .collect();
-    joined(map, host, |_, leader| {
+    joined(map, view, |_, leader| {
         followers.iter().filter(|(_, master)| *master == leader).map(|(node, _)| *node).collect()
     })
 }
@@ -139,8 +144,8 @@ fn ranges<'a>(map: &'a ClusterMap, host: &dyn Host) -> Vec<Range<'a>> {
 ///
 /// Clients that say so before they ask take a node for what they see it as first. So one slot of each leader stands in front,
 /// without followers: else SCAN, KEYS or FLUSHALL would not reach all leaders.
-fn ranges_of_readers<'a>(map: &'a ClusterMap, host: &dyn Host) -> Vec<Range<'a>> {
-    let mut ranges = joined(map, host, |partition, leader| {
+fn ranges_of_readers<'a>(map: &'a ClusterMap, view: &Announced<'_>) -> Vec<Range<'a>> {
+    let mut ranges = joined(map, view, |partition, leader| {
         let group = map.groups.get(usize::from(partition.0));
         let has_replica = |node: &&MapNode| group.is_some_and(|g| g.replica_on(&node.id).is_some());
         map.nodes.iter().filter(has_replica).filter(|node| *node != leader).collect()
@@ -158,23 +163,23 @@ fn ranges_of_readers<'a>(map: &'a ClusterMap, host: &dyn Host) -> Vec<Range<'a>>
     fronts
 }
 
-fn leader_of<'a>(partition: PartitionId, map: &'a ClusterMap, host: &dyn Host) -> Option<&'a MapNode> {
+fn leader_of<'a>(partition: PartitionId, map: &'a ClusterMap, view: &Announced<'_>) -> Option<&'a MapNode> {
     let wanted = map.groups.get(usize::from(partition.0))?.wanted_leader();
-    map.node(host.leader_of(partition).unwrap_or(wanted))
+    map.node(view.leader_of(partition).unwrap_or(wanted))
 }
 
 /// All partitions in order, with the followers that a function names; neighbours that are alike are one range.
 fn joined<'a>(
     map: &'a ClusterMap,
-    host: &dyn Host,
+    view: &Announced<'_>,
     followers: impl Fn(PartitionId, &'a MapNode) -> Vec<&'a MapNode>,
 ) -> Vec<Range<'a>> {
     let mut ranges: Vec<Range<'a>> = Vec::new();
     for partition in map.partitions.iter() {
-        let leader = leader_of(partition, map, host);
+        let leader = leader_of(partition, map, view);
         let followers = leader.map(|leader| followers(partition, leader)).unwrap_or_default();
         let nodes = leader.into_iter().chain(followers).collect();
-        let replicas = Replicas { nodes, has_leader: host.leader_of(partition).is_some() };
+        let replicas = Replicas { nodes, has_leader: view.leader_of(partition).is_some() };
         let (first, last) = map.partitions.slots(partition);
         match ranges.last_mut() {
             Some(range) if range.replicas == replicas => range.last_slot = last.0,
@@ -214,9 +219,9 @@ struct Shard<'a> {
     slots: Vec<(u16, u16)>,
 }
 
-fn write_shards(map: &ClusterMap, host: &dyn Host, is_tls: bool, out: &mut ReplyWriter<'_>) {
+fn write_shards(map: &ClusterMap, view: &Announced<'_>, is_tls: bool, out: &mut ReplyWriter<'_>) {
     let mut shards: Vec<Shard<'_>> = Vec::new();
-    for range in ranges(map, host) {
+    for range in ranges(map, view) {
         let slots = (range.first_slot, range.last_slot);
         match shards.iter_mut().find(|shard| shard.replicas == range.replicas) {
             Some(shard) => shard.slots.push(slots),
@@ -259,8 +264,8 @@ fn write_shards(map: &ClusterMap, host: &dyn Host, is_tls: bool, out: &mut Reply
     }
 }
 
-fn info(map: &ClusterMap, host: &dyn Host) -> String {
-    let ranges = ranges(map, host);
+fn info(map: &ClusterMap, view: &Announced<'_>) -> String {
+    let ranges = ranges(map, view);
     let led = || ranges.iter().filter(|r| r.replicas.has_leader);
     let leaders = map.nodes.iter().filter(|n| led().any(|r| r.replicas.nodes.first() == Some(n))).count();
     let slots_ok = led().map(|r| u64::from(r.last_slot - r.first_slot) + 1).sum::<u64>();
@@ -272,7 +277,7 @@ fn info(map: &ClusterMap, host: &dyn Host) -> String {
         ("cluster_slots_ok", slots_ok),
         ("cluster_slots_pfail", 0),
         ("cluster_slots_fail", slots - slots_ok),
-        ("cluster_known_nodes", map.nodes.len() as u64),
+        ("cluster_known_nodes", map.nodes.iter().chain(view.whole).count() as u64),
         ("cluster_size", leaders as u64),
         ("cluster_current_epoch", map.epoch),
         ("cluster_my_epoch", map.epoch),
@@ -287,7 +292,14 @@ fn info(map: &ClusterMap, host: &dyn Host) -> String {
 }
 
 /// Whom a node follows; `None` for a node that leads.
-fn master_of<'a>(node: &MapNode, ranges: &[Range<'a>]) -> Option<&'a MapNode> {
+///
+/// Clients look for `myself` among the nodes, and add up the keys of all masters. So on its own port a node whose workers are
+/// announced is a replica in the shard of the first one.
+fn master_of<'a>(node: &MapNode, ranges: &[Range<'a>], view: &'a Announced<'_>) -> Option<&'a MapNode> {
+    if view.whole == Some(node) {
+        let worker = view.first_worker(node)?;
+        return master_of(worker, ranges, view).or(Some(worker));
+    }
     if ranges.iter().any(|r| r.replicas.nodes.first() == Some(&node)) {
         return None;
     }
@@ -295,14 +307,14 @@ fn master_of<'a>(node: &MapNode, ranges: &[Range<'a>]) -> Option<&'a MapNode> {
 }
 
 /// A node's line of CLUSTER NODES: a node that leads anything is a master with the slots that it leads.
-fn node_line(node: &MapNode, epoch: u64, ranges: &[Range<'_>], host: &dyn Host, is_tls: bool) -> String {
-    let master = master_of(node, ranges);
+fn node_line(node: &MapNode, epoch: u64, ranges: &[Range<'_>], view: &Announced<'_>, is_tls: bool) -> String {
+    let master = master_of(node, ranges, view);
     let (ip, port) = split_address(node.address(is_tls));
     let (_, peer_port) = split_address(&node.peer);
     let mut line = format!(
         "{} {ip}:{port}@{peer_port} {}{} {} 0 0 {} connected",
         redis_id(&node.id),
-        if host.my_node() == Some(&node.id) { "myself," } else { "" },
+        if view.my_node() == Some(&node.id) { "myself," } else { "" },
         if master.is_some() { "slave" } else { "master" },
         master.map_or_else(|| "-".to_owned(), |m| redis_id(&m.id)),
         epoch,
@@ -314,14 +326,18 @@ fn node_line(node: &MapNode, epoch: u64, ranges: &[Range<'_>], host: &dyn Host, 
 }
 
 /// One line a node.
-fn nodes(map: &ClusterMap, host: &dyn Host, is_tls: bool) -> String {
-    let ranges = ranges(map, host);
-    map.nodes.iter().map(|node| node_line(node, map.epoch, &ranges, host, is_tls) + "\n").collect()
+fn nodes(map: &ClusterMap, view: &Announced<'_>, is_tls: bool) -> String {
+    let ranges = ranges(map, view);
+    map.nodes
+        .iter()
+        .chain(view.whole)
+        .map(|node| node_line(node, map.epoch, &ranges, view, is_tls) + "\n")
+        .collect()
 }
 
 /// The node of a forty-digit id.
-fn node_by_id<'a>(map: &'a ClusterMap, id: &[u8]) -> Result<&'a MapNode, String> {
-    let found = map.nodes.iter().find(|node| redis_id(&node.id).as_bytes() == id);
+fn node_by_id<'a>(view: &'a Announced<'_>, id: &[u8]) -> Result<&'a MapNode, String> {
+    let found = view.map.nodes.iter().chain(view.whole).find(|node| redis_id(&node.id).as_bytes() == id);
     found.ok_or_else(|| format!("ERR Unknown node {}", String::from_utf8_lossy(id)))
 }
 
@@ -329,26 +345,26 @@ fn node_by_id<'a>(map: &'a ClusterMap, id: &[u8]) -> Result<&'a MapNode, String>
 fn write_replicas(
     map: &ClusterMap,
     id: &[u8],
-    host: &dyn Host,
+    view: &Announced<'_>,
     is_tls: bool,
     out: &mut ReplyWriter<'_>,
 ) -> Outcome {
-    let node = node_by_id(map, id)?;
-    let ranges = ranges(map, host);
-    if master_of(node, &ranges).is_some() {
+    let node = node_by_id(view, id)?;
+    let ranges = ranges(map, view);
+    if master_of(node, &ranges, view).is_some() {
         return Err("ERR The specified node is not a master".to_owned());
     }
-    let followers: Vec<_> = map.nodes.iter().filter(|n| master_of(n, &ranges) == Some(node)).collect();
+    let followers: Vec<_> = map.nodes.iter().filter(|n| master_of(n, &ranges, view) == Some(node)).collect();
     out.array(followers.len());
     for follower in followers {
-        out.bulk(node_line(follower, map.epoch, &ranges, host, is_tls).as_bytes());
+        out.bulk(node_line(follower, map.epoch, &ranges, view, is_tls).as_bytes());
     }
     Ok(())
 }
 
 /// CLUSTER LINKS: a connection to and one from every other node; a proxy has none of this kind.
-fn write_links(map: &ClusterMap, host: &dyn Host, out: &mut ReplyWriter<'_>) {
-    let is_other = |node: &&MapNode| host.my_node().is_some_and(|me| *me != node.id);
+fn write_links(map: &ClusterMap, view: &Announced<'_>, out: &mut ReplyWriter<'_>) {
+    let is_other = |node: &&MapNode| view.my_node().is_some_and(|me| *me != node.id);
     let others: Vec<_> = map.nodes.iter().filter(is_other).collect();
     out.array(others.len() * 2);
     for node in others {

@@ -57,8 +57,8 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Kept>) {
             ..now.clone()
         };
         if new != *node {
-            let text =
-                "proxy, metrics and TLS addresses of a node take effect when `ringfort up` starts again";
+            let text = "worker ports, proxy, metrics and TLS addresses of a node take effect when \
+                        `ringfort up` starts again";
             say(Place::Node(node.id.clone(), "id"), text);
             *node = new;
         }
@@ -138,6 +138,8 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
             id: member.id.clone(),
             client,
             tls_client,
+            worker_port: None,
+            tls_worker_port: None,
             peer,
             proxy: None,
             tls_proxy: None,

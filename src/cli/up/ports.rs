@@ -107,16 +107,8 @@ fn ports(config: &Config) -> Vec<Port> {
 }
 
 fn node_ports(node: &NodeConfig) -> impl Iterator<Item = Port> {
-    let all = [
-        ("client", Some(node.client)),
-        ("tls_client", node.tls_client),
-        ("peer", Some(node.peer)),
-        ("proxy", node.proxy),
-        ("tls_proxy", node.tls_proxy),
-        ("metrics", node.metrics),
-    ];
     let of = format!("node {}", node.id);
-    all.into_iter().filter_map(move |(key, address)| Some(Port { address: address?, key, of: of.clone() }))
+    node.addresses().map(move |(key, address)| Port { address, key, of: of.clone() })
 }
 
 #[cfg(test)]

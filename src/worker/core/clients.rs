@@ -3,7 +3,7 @@
 use super::WorkerCore;
 use crate::clock::Now;
 use crate::log::Disk;
-use crate::shard::{Access, Group, Origin, Submission};
+use crate::shard::{Access, Group, Origin, Ports as _, Submission};
 use crate::worker::exchange::{Batch, Item};
 use crate::worker::ports::{Client, WorkerMessage, worker_of};
 use crate::worker::shared::View;
@@ -17,7 +17,7 @@ use ringfort_resp::{Command, Cursor, Protocol, Scope};
 use ringfort_ring::Slot;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
-use ringfort_wire::request::CommandBody;
+use ringfort_wire::request::{CommandBody, Status};
 use std::collections::VecDeque;
 
 /// The end of a scan.
@@ -27,6 +27,11 @@ impl<D: Disk> WorkerCore<D> {
     /// A client connected.
     pub fn client_open(&mut self, place: clients::Place, address: &clients::Address) -> u64 {
         let session = Session::new(Mode::Node, place, address, self.clients.clone());
+        let port = address.local.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+        let worker = self.options.worker;
+        let is_own_port = self.shared.worker_ports().zip(port).is_some_and(|(ports, port)| {
+            [ports.port(worker, false), ports.port(worker, true)].contains(&Some(port))
+        });
         let client = self.ports.clients.insert(Client {
             session,
             writes: 0,
@@ -34,6 +39,7 @@ impl<D: Disk> WorkerCore<D> {
             reads: PendingReads::default(),
             is_held: false,
             awaits_receipt: false,
+            port_of: is_own_port.then_some(worker),
         });
         if let Some(state) = self.ports.clients.get_mut(client) {
             state.session.set_key(client);
@@ -75,6 +81,7 @@ impl<D: Disk> WorkerCore<D> {
     fn pump(&mut self, client: u64, now: Now) {
         // What another connection of this node has just set holds for the next command here.
         self.view.refresh();
+        self.view.set_port_of(self.ports.clients.get(client).and_then(|state| state.port_of));
         let mut body = std::mem::take(&mut self.scratch);
         let mut crossed_to = None;
         while let Some(state) = self.ports.clients.get_mut(client)
@@ -108,19 +115,24 @@ impl<D: Disk> WorkerCore<D> {
                 Place::Slot(slot) => {
                     let Some(map) = self.view.map() else { continue };
                     let group = GroupId::of(map.partitions.of(slot));
+                    let origin = Origin::Client { worker, client, ticket, slot, is_tls, is_scan };
                     let owner = worker_of(group, self.shared.workers);
                     if owner != worker {
+                        if !self.view.serves(group) {
+                            self.redirect(origin, spec.command, group);
+                            continue;
+                        }
                         crossed_to = Some(owner);
                     }
-                    let origin = Origin::Client { worker, client, ticket, slot, is_tls, is_scan };
                     self.execute(origin, group, access, is_after_queued, &body, now);
                 }
                 Place::Everywhere => {
                     let origin = Origin::Client { worker, client, ticket, slot: Slot(0), is_tls, is_scan };
                     let join = Join::everywhere(spec.command, self.random.next(), false);
-                    let gather = Gather::new(join, protocol, usize::from(self.shared.workers));
+                    let workers = self.view.lone_worker().map_or(0..self.shared.workers, |w| w..w + 1);
+                    let gather = Gather::new(join, protocol, workers.len());
                     let gather = self.ports.gather(gather, origin);
-                    for other in (0..self.shared.workers).filter(|&w| w != worker) {
+                    for other in workers.filter(|&w| w != worker) {
                         let body = body.clone();
                         let message = WorkerMessage::Everywhere {
                             origin: gather,
@@ -154,6 +166,22 @@ impl<D: Disk> WorkerCore<D> {
             }
         }
         self.ports.touched_clients.push(client);
+    }
+
+    /// Answers a command that came to this worker's own port and is another worker's, as a node of Redis Cluster would.
+    fn redirect(&mut self, origin: Origin, command: Command, group: GroupId) {
+        let Origin::Client { slot, is_tls, .. } = origin else { return };
+        let address = group.partition().and_then(|partition| {
+            // Where no leader is known, the worker that owns the partition here says why.
+            let node = self.view.leader_of(partition).unwrap_or(&self.options.node);
+            self.view.map()?.client_address(node, partition, is_tls)
+        });
+        match (command, address) {
+            (Command::SlotCount, _) => self.ports.reply_bytes(origin, b":0\r\n"),
+            (Command::SlotKeys, _) => self.ports.reply_bytes(origin, b"*0\r\n"),
+            (_, Some(to)) => self.ports.reply_bytes(origin, format!("-MOVED {} {to}\r\n", slot.0).as_bytes()),
+            (_, None) => self.ports.reply(origin, Status::NotHere(self.shared.epoch())),
+        }
     }
 
     /// Does what others asked of clients here, and lets go on who was paused.

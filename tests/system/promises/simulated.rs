@@ -18,7 +18,7 @@ use ringfort_proxy::http::health;
 use ringfort_proxy::session::{Host as _, RingfortQuery};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_store::MemoryLimit;
-use ringfort_wire::map::{MapAside, MapChange, MapRecovery, MapSeat};
+use ringfort_wire::map::{MapAside, MapChange, MapRecovery, MapSeat, WorkerPorts};
 use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::Value as Json;
 use std::io::{Read as _, Write as _};
@@ -107,6 +107,9 @@ fn full_map(config: &Config) -> ClusterMap {
     first.recovery = recovery(Some(&old[0]));
     second.recovery = recovery(None);
     map.meta.clone_from(first);
+    for (node, tls_first) in [("n2", None), ("n3", Some(7))] {
+        map.set_worker_ports(&NodeId(node.to_owned()), Some(WorkerPorts { workers: 2, first: 5, tls_first }));
+    }
     assert_eq!(empty_fields(&format!("{map:#?}")), [""; 0], "give these fields of the map a value here");
     map
 }

@@ -1,0 +1,116 @@
+//! `worker_port` names only the first of a node's ports: how many follow is known when the node starts.
+
+use super::{Config, NodeConfig};
+use std::net::SocketAddr;
+
+/// How many workers find a port.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct PortRoom {
+    pub(crate) workers: u16,
+    /// Why no more do.
+    pub(crate) why: String,
+}
+
+impl NodeConfig {
+    /// Where the first worker listens, without and with TLS, by the key that says so.
+    pub(crate) fn first_worker_addresses(&self) -> [(&'static str, Option<SocketAddr>); 2] {
+        let at = |address: Option<SocketAddr>, port: Option<u16>| Some(SocketAddr::new(address?.ip(), port?));
+        [
+            ("worker_port", at(Some(self.client), self.worker_port)),
+            ("tls_worker_port", at(self.tls_client, self.tls_worker_port)),
+        ]
+    }
+
+    /// Every address that the file gives the node, with its key.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> + use<> {
+        let named = [
+            ("client", Some(self.client)),
+            ("tls_client", self.tls_client),
+            ("peer", Some(self.peer)),
+            ("proxy", self.proxy),
+            ("tls_proxy", self.tls_proxy),
+            ("metrics", self.metrics),
+        ];
+        named
+            .into_iter()
+            .chain(self.first_worker_addresses())
+            .filter_map(|(key, address)| Some((key, address?)))
+    }
+}
+
+impl Config {
+    /// The ports that the workers of `node` have before the file's next address; `None` without a `worker_port`.
+    pub(crate) fn port_room(&self, node: &NodeConfig) -> Option<PortRoom> {
+        let mut rooms = Vec::new();
+        for (key, first) in node.first_worker_addresses() {
+            let Some(first) = first else { continue };
+            let mut ends_at = |workers, what: String| {
+                rooms.push(PortRoom { workers, why: format!("'{key}' is {}, and {what}", first.port()) });
+            };
+            ends_at((u16::MAX - first.port()).saturating_add(1), "65535 is the last port".to_owned());
+            let mut note = |address: SocketAddr, key: &str, of: &str, is_same_machine: bool| {
+                let is_in_the_way = match is_same_machine {
+                    true => address.ip() == first.ip() || address.ip().is_unspecified(),
+                    false => address.ip() == first.ip() && !first.ip().is_loopback(),
+                };
+                if is_in_the_way && first.port() < address.port() {
+                    ends_at(address.port() - first.port(), format!("{address} is '{key}' of {of}"));
+                }
+            };
+            for other in &self.nodes {
+                for (key, address) in other.addresses() {
+                    note(address, key, &other.id.0, other.peer.ip() == node.peer.ip());
+                }
+            }
+            if let Some(proxy) = &self.proxy {
+                let all = [
+                    ("listen", Some(proxy.listen)),
+                    ("tls_listen", proxy.tls_listen),
+                    ("metrics", proxy.metrics),
+                ];
+                for (key, address) in all.into_iter().filter_map(|(key, address)| Some((key, address?))) {
+                    note(address, key, "[proxy]", first.ip().is_loopback());
+                }
+            }
+        }
+        rooms.into_iter().min_by_key(|room| room.workers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::LOCAL_TOML;
+
+    fn room(line: &str) -> Result<Option<(u16, String)>, String> {
+        let text = LOCAL_TOML.replace("id = \"n1\"\n", &format!("id = \"n1\"\n{line}\n"));
+        let config = Config::parse(&text, "x.toml").map_err(|error| error.to_string())?;
+        Ok(config.port_room(&config.nodes[0]).map(|room| (room.workers, room.why)))
+    }
+
+    #[test]
+    fn the_ports_of_workers_end_before_the_next_address() {
+        assert_eq!(room(""), Ok(None));
+        for (port, workers, next) in [
+            (7099, 2, "127.0.0.1:7101 is 'peer' of n1"),
+            (6378, 1, "127.0.0.1:6379 is 'listen' of [proxy]"),
+            (65533, 3, "65535 is the last port"),
+        ] {
+            let why = format!("'worker_port' is {port}, and {next}");
+            assert_eq!(room(&format!("worker_port = {port}")), Ok(Some((workers, why))));
+        }
+    }
+
+    #[test]
+    fn a_wrong_first_port_is_refused() {
+        for (line, expected) in [
+            ("worker_port = 7002", "127.0.0.1:7002 (worker_port of n1)"),
+            ("worker_port = 0", "is 0: use a port from 1 to 65535"),
+            ("worker_port = 65536", "is 65536: use a port from 1 to 65535"),
+            ("worker_port = 8000\ntls_worker_port = 9000", "needs 'tls_client' and 'worker_port'"),
+        ] {
+            let error = room(line).unwrap_err();
+            assert!(error.contains(expected), "{line}: {error}");
+        }
+    }
+}

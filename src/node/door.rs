@@ -1,0 +1,137 @@
+//! The ports of clients, plain or with TLS: the node's, whose clients are dealt to the workers in turn, and each worker's own.
+
+use super::{ACCEPT_PAUSE, bind};
+use crate::config::{Config, NodeConfig};
+use crate::failpoint::{self, Point};
+use crate::worker::shared::Shared;
+use crate::worker::shell::{Inbox, Input};
+use ringfort_proxy::stream::ClientSocket;
+use ringfort_proxy::tls::{self, Tls};
+use ringfort_wire::map::WorkerPorts;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+use tokio::task::{LocalSet, spawn_local};
+
+/// One port of clients.
+pub(super) struct Listener {
+    pub(super) socket: TcpListener,
+    /// Whose it is; `None`: the whole node's.
+    worker: Option<u16>,
+}
+
+/// The ports that the config file gives so many workers.
+///
+/// # Errors
+/// They would run into another address of the file.
+pub(super) fn worker_ports(
+    config: &Config,
+    node: &NodeConfig,
+    workers: u16,
+) -> anyhow::Result<Option<WorkerPorts>> {
+    if let Some(room) = config.port_room(node).filter(|room| room.workers < workers) {
+        anyhow::bail!(
+            "{workers} workers need {workers} ports in a row, but {}: change the config file, or start with --workers {}",
+            room.why,
+            room.workers
+        );
+    }
+    Ok(node.worker_port.map(|first| WorkerPorts { workers, first, tls_first: node.tls_worker_port }))
+}
+
+/// Opens the node's ports of one kind.
+///
+/// # Errors
+/// One is taken.
+pub(super) async fn listen(
+    node: &NodeConfig,
+    ports: Option<WorkerPorts>,
+    is_tls: bool,
+) -> anyhow::Result<Vec<Listener>> {
+    let (address, key, worker_key) = match (is_tls, node.tls_client) {
+        (false, _) => (node.client, "client", "worker_port"),
+        (true, Some(address)) => (address, "tls_client", "tls_worker_port"),
+        (true, None) => return Ok(Vec::new()),
+    };
+    let mut listeners = vec![Listener { socket: bind(address, key).await?, worker: None }];
+    let Some(ports) = ports else { return Ok(listeners) };
+    for worker in 0..ports.workers {
+        if let Some(port) = ports.port(worker, is_tls) {
+            let socket = bind(SocketAddr::new(address.ip(), port), worker_key).await?;
+            listeners.push(Listener { socket, worker: Some(worker) });
+        }
+    }
+    Ok(listeners)
+}
+
+/// Where clients enter.
+pub(super) struct Door {
+    shared: Arc<Shared>,
+    inboxes: Vec<Arc<Inbox>>,
+    /// How many were dealt.
+    next: AtomicUsize,
+}
+
+impl Door {
+    pub(super) fn new(shared: Arc<Shared>, inboxes: Vec<Arc<Inbox>>) -> Self {
+        Self { shared, inboxes, next: AtomicUsize::new(0) }
+    }
+
+    fn admit(&self, socket: ClientSocket, worker: Option<u16>) {
+        let Some(place) = self.shared.clients.accept(self.shared.clients_max) else {
+            return socket.turn_away(b"-ERR max number of clients reached\r\n");
+        };
+        let next = worker.map_or_else(|| self.next.fetch_add(1, Ordering::Relaxed), usize::from);
+        self.inboxes[next % self.inboxes.len()].push(Input::Client(socket, place));
+    }
+}
+
+/// Takes plain clients for as long as the node runs.
+pub(super) async fn accept_clients(listener: Listener, door: Arc<Door>) {
+    loop {
+        let stream = match listener.socket.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                tracing::warn!(%error, "the client port cannot accept");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        failpoint::pass(Point::ClientAccept);
+        if let Ok(stream) = stream.into_std() {
+            door.admit(ClientSocket::plain(stream), listener.worker);
+        }
+    }
+}
+
+/// Starts the thread that takes TLS clients. It ends when what is returned is dropped.
+pub(super) fn start_tls(
+    listeners: Vec<Listener>,
+    tls: Arc<Tls>,
+    door: Arc<Door>,
+) -> anyhow::Result<oneshot::Sender<Infallible>> {
+    let (running, stopped) = oneshot::channel();
+    let sockets = listeners.into_iter().map(|listener| Ok((listener.socket.into_std()?, listener.worker)));
+    let sockets = sockets.collect::<std::io::Result<Vec<_>>>()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let serve = async move {
+        for (socket, worker) in sockets {
+            let (socket, tls, door) = (TcpListener::from_std(socket)?, Arc::clone(&tls), Arc::clone(&door));
+            spawn_local(
+                async move { tls::serve(&socket, &tls, |client, _| door.admit(client, worker)).await },
+            );
+        }
+        // Nothing is ever sent: the error says that the sender was dropped.
+        let _ = stopped.await;
+        Ok::<_, std::io::Error>(())
+    };
+    std::thread::Builder::new().name("tls".to_owned()).spawn(move || {
+        if let Err(error) = LocalSet::new().block_on(&runtime, serve) {
+            tracing::error!(%error, "the TLS listener is of no use");
+        }
+    })?;
+    Ok(running)
+}

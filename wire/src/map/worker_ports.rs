@@ -1,0 +1,66 @@
+//! Nodes whose workers have a port each, so that cluster-aware clients reach the thread that owns their key.
+
+use super::{ClusterMap, MapNode};
+use ringfort_ring::{NodeId, PartitionId};
+use serde::{Deserialize, Serialize};
+
+/// The ports of a node's workers: worker w listens on the first one + w, at the IP of the node's address for clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerPorts {
+    /// Number of workers.
+    pub workers: u16,
+    /// The port of worker 0.
+    pub first: u16,
+    /// Its port for TLS; `None`: clients that come by TLS see the node as a whole.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls_first: Option<u16>,
+}
+
+/// What one node has told the meta group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct NodePorts {
+    node: NodeId,
+    #[serde(flatten)]
+    ports: WorkerPorts,
+}
+
+impl WorkerPorts {
+    /// The worker that owns a partition.
+    pub fn owner(self, partition: PartitionId) -> u16 {
+        partition.0 % self.workers.max(1)
+    }
+
+    /// The port of a worker; `None` if it has none of this kind.
+    pub fn port(self, worker: u16, is_tls: bool) -> Option<u16> {
+        let first = if is_tls { self.tls_first? } else { self.first };
+        first.checked_add(worker)
+    }
+
+    /// The address of a worker of `node`; `None` if it has none of this kind.
+    pub fn address(self, node: &MapNode, worker: u16, is_tls: bool) -> Option<String> {
+        let (ip, _) = node.address(is_tls).rsplit_once(':')?;
+        Some(format!("{ip}:{}", self.port(worker, is_tls)?))
+    }
+}
+
+impl ClusterMap {
+    /// The ports of a node's workers; `None` if they have none of their own.
+    pub fn worker_ports(&self, node: &NodeId) -> Option<WorkerPorts> {
+        self.meta.worker_ports.iter().find(|told| told.node == *node).map(|told| told.ports)
+    }
+
+    /// Names the ports of a member's workers, and forgets those of former members.
+    pub fn set_worker_ports(&mut self, node: &NodeId, ports: Option<WorkerPorts>) {
+        let all = &mut self.meta.worker_ports;
+        all.retain(|told| told.node != *node && self.nodes.iter().any(|member| member.id == told.node));
+        all.extend(ports.map(|ports| NodePorts { node: node.clone(), ports }));
+    }
+
+    /// Where a client is sent for a partition on `node`: to its worker, if that has a port. `None`: no such member.
+    pub fn client_address(&self, node: &NodeId, partition: PartitionId, is_tls: bool) -> Option<String> {
+        let member = self.node(node)?;
+        let worker =
+            self.worker_ports(node).and_then(|ports| ports.address(member, ports.owner(partition), is_tls));
+        Some(worker.unwrap_or_else(|| member.address(is_tls).to_owned()))
+    }
+}
