@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::record::{Framed, Record};
+use super::table::ByGroup;
 use super::{HardState, Identity, Mark, Recovered};
 
 /// Where a record lies.
@@ -25,24 +26,42 @@ pub(super) struct Stored<T> {
 /// Live bytes of each segment.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    segments: BTreeMap<u32, u64>,
+    /// In the order of their sequences.
+    segments: Vec<(u32, u64)>,
 }
 
 impl Ledger {
     pub(super) fn live_bytes(&self, segment: u32) -> u64 {
-        self.segments.get(&segment).copied().unwrap_or(0)
+        self.find(segment).map_or(0, |at| self.segments[at].1)
     }
 
     pub(super) fn forget(&mut self, segment: u32) {
-        self.segments.remove(&segment);
+        self.segments.retain(|&(sequence, _)| sequence != segment);
+    }
+
+    #[inline]
+    fn find(&self, segment: u32) -> Result<usize, usize> {
+        match self.segments.last() {
+            Some(&(last, _)) if last == segment => Ok(self.segments.len() - 1),
+            _ => self.segments.binary_search_by_key(&segment, |&(sequence, _)| sequence),
+        }
+    }
+
+    #[inline]
+    fn live_bytes_mut(&mut self, segment: u32) -> &mut u64 {
+        let at = self.find(segment).unwrap_or_else(|at| {
+            self.segments.insert(at, (segment, 0));
+            at
+        });
+        &mut self.segments[at].1
     }
 
     fn add(&mut self, place: Place) {
-        *self.segments.entry(place.segment).or_default() += u64::from(place.bytes);
+        *self.live_bytes_mut(place.segment) += u64::from(place.bytes);
     }
 
     fn subtract(&mut self, place: Place) {
-        let live_bytes = self.segments.entry(place.segment).or_default();
+        let live_bytes = self.live_bytes_mut(place.segment);
         assert!(u64::from(place.bytes) <= *live_bytes, "a record died twice");
         *live_bytes -= u64::from(place.bytes);
     }
@@ -186,7 +205,7 @@ impl Group {
 /// The live records of all groups.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    pub(super) groups: BTreeMap<u16, Group>,
+    pub(super) groups: ByGroup<Group>,
     pub(super) ledger: Ledger,
 }
 
@@ -194,13 +213,13 @@ impl Index {
     /// Takes in a record that was just written.
     pub(super) fn apply(&mut self, framed: &Framed<'_>, place: Place) {
         let Self { groups, ledger } = self;
-        if framed.record == Record::Remove {
-            if let Some(mut group) = groups.remove(&framed.group) {
+        if matches!(framed.record, Record::Remove) {
+            if let Some(mut group) = groups.remove(framed.group) {
                 group.release(ledger);
             }
             return;
         }
-        let group = groups.entry(framed.group).or_default();
+        let group = groups.get_or_default(framed.group);
         match framed.record {
             Record::Entry { index, moved: true, .. } => group.relocate(index, place, ledger),
             Record::Entry { index, term, .. } => group.append(index, term, place, ledger),
@@ -233,7 +252,7 @@ pub(super) struct Replay {
 
 impl Replay {
     pub(super) fn apply(&mut self, framed: &Framed<'_>, place: Place) {
-        if framed.record == Record::Remove {
+        if matches!(framed.record, Record::Remove) {
             self.groups.remove(&framed.group);
             return;
         }
@@ -278,7 +297,7 @@ impl Replay {
                 }
                 group.append(at, term, place, ledger);
             }
-            index.groups.insert(id, group);
+            *index.groups.get_or_default(id) = group;
         }
         Ok(index)
     }

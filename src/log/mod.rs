@@ -79,6 +79,7 @@ mod recover;
 mod rewrite;
 mod snapshot;
 mod sync;
+mod table;
 #[cfg(test)]
 mod tests;
 
@@ -106,6 +107,7 @@ use record::{
 };
 use rewrite::Rewrite;
 use sync::Shared;
+use table::ByGroup;
 
 /// Default of [`LogOptions::segment_bytes`]: large enough that segments change seldom, small enough that dead
 /// ones free room soon.
@@ -236,9 +238,10 @@ pub struct Log<D: Disk> {
     index: Index,
     staging: Vec<u8>,
     staged_records: u32,
-    /// Mark index and last index, as staged, of the groups that have staged entries, marks or removals;
-    /// sorted by group.
-    staged_ranges: Vec<(u16, u64, u64)>,
+    /// Of the groups that have staged entries, marks or removals: `stagings` then, mark index and last index.
+    staged_ranges: ByGroup<(u64, u64, u64)>,
+    /// How often `staging` was emptied; ranges from before do not count.
+    stagings: u64,
     /// Number of the last write.
     written: u64,
     /// A failed write could not be taken back.
@@ -278,7 +281,7 @@ impl<D: Disk> Log<D> {
     pub fn open(disk: D, options: LogOptions) -> Result<(Self, Vec<Recovered>), LogError> {
         let options = LogOptions { segment_bytes: options.segment_bytes.min(SEGMENT_BYTES_MAX), ..options };
         let recovery = recover::recover(&disk, options.last_stop, options.feature_level)?;
-        let recovered = recovery.index.groups.iter().map(|(&id, group)| group.recovered(id)).collect();
+        let recovered = recovery.index.groups.iter_from(0).map(|(id, group)| group.recovered(id)).collect();
         let log = Self {
             disk,
             options,
@@ -286,7 +289,8 @@ impl<D: Disk> Log<D> {
             index: recovery.index,
             staging: vec![0; SEGMENT_HEADER_BYTES + WRITE_HEADER_BYTES],
             staged_records: 0,
-            staged_ranges: Vec::new(),
+            staged_ranges: ByGroup::default(),
+            stagings: 0,
             written: recovery.written,
             is_broken: false,
             shared: Arc::new(Shared::new(recovery.written)),
@@ -391,7 +395,7 @@ impl<D: Disk> Log<D> {
         self.staging.truncate(SEGMENT_HEADER_BYTES + WRITE_HEADER_BYTES);
         self.staging.shrink_to(STAGING_KEPT_BYTES_MAX);
         self.staged_records = 0;
-        self.staged_ranges.clear();
+        self.stagings += 1;
     }
 
     /// Writes all that is staged, of all groups, with one write, and returns its number; with nothing staged,
@@ -424,8 +428,11 @@ impl<D: Disk> Log<D> {
         let is_new = start == 0;
         let records_at = old_bytes + (WRITE_HEADER_BYTES + SEGMENT_HEADER_BYTES - start) as u64;
         let write = self.written + 1;
-        self.fill_headers(sequence, records_at, write, records_bytes);
+        self.fill_write_header(sequence, records_at, write, records_bytes);
         let file = if is_new {
+            let header =
+                SegmentHeader { feature_level: self.options.feature_level, sequence, first_write: write };
+            self.staging[..SEGMENT_HEADER_BYTES].copy_from_slice(&header.encode());
             self.create_segment(sequence, start)?
         } else {
             self.append_segment(sequence, old_bytes, start)?
@@ -502,7 +509,7 @@ impl<D: Disk> Log<D> {
         if hi <= lo {
             return Ok(entries);
         }
-        let Some(live) = self.index.groups.get(&group) else {
+        let Some(live) = self.index.groups.get(group) else {
             return Err(LogError::Beyond { group, index: lo, last: 0 });
         };
         if lo < live.first {
@@ -526,32 +533,32 @@ impl<D: Disk> Log<D> {
     /// Returns the index of the first entry that may be read (one after the mark; 1 for an unknown group).
     #[must_use]
     pub fn first_index(&self, group: u16) -> u64 {
-        self.index.groups.get(&group).map_or(1, |live| live.first)
+        self.index.groups.get(group).map_or(1, |live| live.first)
     }
 
     /// Returns the index of the last entry written, or of the mark when there is none (0 for an unknown
     /// group).
     #[must_use]
     pub fn last_index(&self, group: u16) -> u64 {
-        self.index.groups.get(&group).map_or(0, Group::last)
+        self.index.groups.get(group).map_or(0, Group::last)
     }
 
     /// Returns the term of the entry at `index`, or of the mark; `None` when the log has neither.
     #[must_use]
     pub fn term(&self, group: u16, index: u64) -> Option<u64> {
-        self.index.groups.get(&group)?.term(index)
+        self.index.groups.get(group)?.term(index)
     }
 
     /// Returns all that is written of `group`, as recovery would; `None` for an unknown group.
     #[must_use]
     pub fn group(&self, group: u16) -> Option<Recovered> {
-        self.index.groups.get(&group).map(|live| live.recovered(group))
+        self.index.groups.get(group).map(|live| live.recovered(group))
     }
 
     /// Returns the bytes which the entries of `group` after its mark take.
     #[must_use]
     pub fn group_bytes(&self, group: u16) -> u64 {
-        self.index.groups.get(&group).map_or(0, |live| live.entries_bytes)
+        self.index.groups.get(group).map_or(0, |live| live.entries_bytes)
     }
 
     /// Returns the bytes of all segment files.
@@ -580,7 +587,7 @@ impl<D: Disk> Log<D> {
     /// When it does not.
     pub fn check_invariants(&self) {
         let mut live: BTreeMap<u32, u64> = BTreeMap::new();
-        for (id, group) in &self.index.groups {
+        for (id, group) in self.index.groups.iter_from(0) {
             let state = [group.identity.place, group.hard_state.place, group.mark.place];
             assert_eq!(
                 group.first,
@@ -622,24 +629,19 @@ impl<D: Disk> Log<D> {
     }
 
     fn staged_range(&self, group: u16) -> (u64, u64) {
-        if let Ok(at) = self.staged_ranges.binary_search_by_key(&group, |range| range.0) {
-            let (_, mark, last) = self.staged_ranges[at];
+        if let Some(&(staging, mark, last)) = self.staged_ranges.get(group)
+            && staging == self.stagings
+        {
             return (mark, last);
         }
-        self.index.groups.get(&group).map_or((0, 0), |live| (live.first - 1, live.last()))
+        self.index.groups.get(group).map_or((0, 0), |live| (live.first - 1, live.last()))
     }
 
     fn set_staged_range(&mut self, group: u16, mark: u64, last: u64) {
-        match self.staged_ranges.binary_search_by_key(&group, |range| range.0) {
-            Ok(at) => self.staged_ranges[at] = (group, mark, last),
-            Err(at) => self.staged_ranges.insert(at, (group, mark, last)),
-        }
+        *self.staged_ranges.get_or_default(group) = (self.stagings, mark, last);
     }
 
-    fn fill_headers(&mut self, sequence: u32, records_at: u64, write: u64, records_bytes: usize) {
-        let segment =
-            SegmentHeader { feature_level: self.options.feature_level, sequence, first_write: write }
-                .encode();
+    fn fill_write_header(&mut self, sequence: u32, records_at: u64, write: u64, records_bytes: usize) {
         let header = WriteHeader {
             records_bytes: u32::try_from(records_bytes).expect("bounded by WRITE_BYTES_MAX"),
             records: self.staged_records,
@@ -647,9 +649,7 @@ impl<D: Disk> Log<D> {
             synced: self.shared.synced(),
         };
         let header = header.encode(sequence, records_at - WRITE_HEADER_BYTES as u64);
-        let (first, rest) = self.staging.split_at_mut(SEGMENT_HEADER_BYTES);
-        first.copy_from_slice(&segment);
-        rest[..WRITE_HEADER_BYTES].copy_from_slice(&header);
+        self.staging[SEGMENT_HEADER_BYTES..][..WRITE_HEADER_BYTES].copy_from_slice(&header);
     }
 
     fn create_segment(&mut self, sequence: u32, start: usize) -> Result<D::File, LogError> {

@@ -183,19 +183,19 @@ impl WriteHeader {
     }
 
     fn crc(body: &[u8], segment: u32, offset: u64) -> u32 {
-        let crc = crc32c::crc32c(&segment.to_le_bytes());
-        let crc = crc32c::crc32c_append(crc, &offset.to_le_bytes());
-        crc32c::crc32c_append(crc, body)
+        let mut covered = [0; 40];
+        covered[..4].copy_from_slice(&segment.to_le_bytes());
+        covered[4..12].copy_from_slice(&offset.to_le_bytes());
+        covered[12..].copy_from_slice(body);
+        crc32c::crc32c(&covered)
     }
 }
 
 /// Appends one record: a header, filled in when `body` has written the rest.
 fn put(out: &mut Vec<u8>, group: u16, kind: u8, entry_kind: u8, body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
-    out.extend_from_slice(&[0; 8]);
-    out.extend_from_slice(&group.to_le_bytes());
-    out.push(kind);
-    out.push(entry_kind);
+    let [low, high] = group.to_le_bytes();
+    out.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 0, low, high, kind, entry_kind]);
     body(out);
     let length = u32::try_from(out.len() - start - RECORD_HEADER_BYTES).expect("bounded by RECORD_BYTES_MAX");
     out[start + 4..start + 8].copy_from_slice(&length.to_le_bytes());
@@ -206,17 +206,14 @@ fn put(out: &mut Vec<u8>, group: u16, kind: u8, entry_kind: u8, body: impl FnOnc
 pub(super) fn put_entry(out: &mut Vec<u8>, group: u16, entry: &LogEntry, moved: bool) {
     let kind = if moved { KIND_MOVED_ENTRY } else { KIND_ENTRY };
     put(out, group, kind, entry.kind, |out| {
-        out.extend_from_slice(&entry.index.to_le_bytes());
-        out.extend_from_slice(&entry.term.to_le_bytes());
+        out.extend_from_slice([entry.index, entry.term].map(u64::to_le_bytes).as_flattened());
         out.extend_from_slice(&entry.data);
     });
 }
 
 pub(super) fn put_hard_state(out: &mut Vec<u8>, group: u16, state: &HardState) {
     put(out, group, KIND_HARD_STATE, 0, |out| {
-        out.extend_from_slice(&state.term.to_le_bytes());
-        out.extend_from_slice(&state.vote.to_le_bytes());
-        out.extend_from_slice(&state.commit.to_le_bytes());
+        out.extend_from_slice([state.term, state.vote, state.commit].map(u64::to_le_bytes).as_flattened());
     });
 }
 
@@ -266,6 +263,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Framed<'_>, RecordFault> {
 }
 
 /// Decodes the record at the front of `bytes` without looking at its checksum.
+#[inline]
 pub(super) fn parse(bytes: &[u8]) -> Option<Framed<'_>> {
     let mut header = Fields(bytes);
     let _crc = header.u32()?;

@@ -165,7 +165,7 @@ impl<D: Disk> Log<D> {
     }
 
     fn is_in_first(&self, group: u16, index: u64) -> bool {
-        let place = self.index.groups.get(&group).and_then(|group| group.place(index));
+        let place = self.index.groups.get(group).and_then(|group| group.place(index));
         place.map(|place| place.segment) == self.segments.keys().next().copied()
     }
 
@@ -209,7 +209,7 @@ impl<D: Disk> Log<D> {
         let segment = cursor.segment;
         let mut batch = Batch { segment, heads: Vec::new(), entries: Vec::new(), next: None };
         let (mut bytes, mut scanned) = (0, 0);
-        for (&id, group) in self.index.groups.range(cursor.group..) {
+        for (id, group) in self.index.groups.iter_from(cursor.group) {
             if cursor.group != id {
                 cursor = Cursor { segment, group: id, index: 0 };
             }
@@ -237,7 +237,7 @@ impl<D: Disk> Log<D> {
             self.stage_head(id, read.batch.segment);
         }
         for (&(id, index, place), entry) in read.batch.entries.iter().zip(&read.entries) {
-            let now = self.index.groups.get(&id).and_then(|group| group.place(index));
+            let now = self.index.groups.get(id).and_then(|group| group.place(index));
             if now == Some(place) {
                 record::put_entry(&mut self.staging, id, entry, true);
                 self.staged_records += 1;
@@ -256,7 +256,7 @@ impl<D: Disk> Log<D> {
 
     /// Stages what `segment` holds of a group beside its entries.
     fn stage_head(&mut self, id: u16, segment: u32) {
-        let Some(group) = self.index.groups.get(&id) else { return };
+        let Some(group) = self.index.groups.get(id) else { return };
         let is_here = |place: Option<Place>| place.is_some_and(|place| place.segment == segment);
         let (identity, hard_state, mark) = (&group.identity, &group.hard_state, &group.mark);
         if is_here(identity.place) {

@@ -344,7 +344,7 @@ fn a_gap_in_unsynced_writes_is_torn_after_a_crash_of_the_machine_and_damage_othe
             sync(&mut log);
         }
     }
-    let place = log.index.groups[&1].places[3];
+    let place = log.index.groups.get(1).unwrap().places[3];
     disk.kill();
     disk.flip("log-0000000001.seg", u64::from(place.offset) + 20, 1);
     let process = LogOptions { last_stop: LastStop::Process, ..options(4096) };
@@ -686,7 +686,7 @@ impl Simulation {
                 }
             }
         }
-        assert_eq!(self.log.index.groups.len(), written.len(), "seed {}", self.seed);
+        assert_eq!(self.log.index.groups.iter_from(0).count(), written.len(), "seed {}", self.seed);
     }
 }
 

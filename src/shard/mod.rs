@@ -27,13 +27,14 @@ pub mod membership;
 pub mod memory;
 pub mod raft;
 pub mod reads;
+mod rounds;
 mod status;
 #[cfg(test)]
 mod tests;
 mod writes;
 
 use crate::clock::Now;
-use crate::log::{HardState, LogEntry};
+use crate::log::LogEntry;
 use crate::meta::MetaMachine;
 use lease::Lease;
 use limits::Limits;
@@ -44,12 +45,13 @@ use raft::{EntryReader, Message, Raft, Start};
 use reads::Reads;
 use ringfort_proxy::session::Ticket;
 use ringfort_ring::{NodeId, Slot};
-use ringfort_store::{LargeValue, Spot, Store};
+use ringfort_store::{LargeValue, Store};
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::OPS_MAX;
 use ringfort_wire::request::Status;
+pub use rounds::Work;
+use rounds::{Taken, Unpersisted};
 pub use status::{Activity, FollowerStatus, GroupStatus};
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use writes::{Batch, Inflight};
@@ -193,41 +195,6 @@ pub struct Submission<'a> {
     pub body: &'a [u8],
 }
 
-/// What a round of the group asks of the worker.
-#[derive(Debug, Default)]
-pub struct Work {
-    /// To be appended to the log.
-    pub entries: Vec<LogEntry>,
-    /// To be appended after them.
-    pub hard_state: Option<HardState>,
-    /// A snapshot (index, term) to be installed: the log is emptied and starts after it.
-    pub install: Option<(u64, u64)>,
-}
-
-impl Work {
-    /// Whether anything must reach the log.
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.hard_state.is_none() && self.install.is_none()
-    }
-}
-
-/// What [`Group::take_ready`] took for [`Group::apply_taken`].
-#[derive(Debug, Default)]
-struct Taken {
-    committed: Vec<LogEntry>,
-    /// So many of them have been through [`Group::spots_ahead`].
-    fetched: Cell<usize>,
-    /// Confirmed rounds of reads and their indexes.
-    reads: Vec<(u64, u64)>,
-}
-
-#[derive(Debug)]
-struct Unpersisted {
-    number: u64,
-    has_hard_state: bool,
-    messages: Vec<Message>,
-}
-
 /// What the cluster map says of a group's replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seats {
@@ -253,6 +220,12 @@ pub struct Seats {
     pub rank: usize,
 }
 
+impl Seats {
+    fn node_of(&self, replica: u64) -> Option<&NodeId> {
+        self.peers.iter().find(|(r, _)| *r == replica).map(|(_, node)| node)
+    }
+}
+
 /// One replica of one group.
 #[derive(Debug)]
 pub struct Group {
@@ -270,9 +243,11 @@ pub struct Group {
     /// Number of the batch that was queued last.
     last_batch: u64,
     inflight: VecDeque<Inflight>,
+    /// Room for the origins of the next batch.
+    spare_origins: Vec<Origin>,
     reads: Reads,
     lease: Lease,
-    unpersisted: VecDeque<Unpersisted>,
+    unpersisted: Unpersisted,
     taken: Taken,
     long: long::Long,
     /// A snapshot that is being installed: number of its work, its index.
@@ -332,9 +307,10 @@ impl Group {
             queue_bytes: 0,
             last_batch: 0,
             inflight: VecDeque::new(),
+            spare_origins: Vec::new(),
             reads: Reads::default(),
             lease: Lease::default(),
-            unpersisted: VecDeque::new(),
+            unpersisted: Unpersisted::default(),
             taken: Taken::default(),
             long: long::Long::new(limits.turn_steps),
             installing: None,
@@ -398,7 +374,7 @@ impl Group {
     }
 
     fn node_of(&self, replica: u64) -> Option<&NodeId> {
-        self.seats.peers.iter().find(|(r, _)| *r == replica).map(|(_, node)| node)
+        self.seats.node_of(replica)
     }
 
     fn replica_on(&self, node: &NodeId) -> Option<u64> {
@@ -517,18 +493,6 @@ impl Group {
         self.has_work()
     }
 
-    /// Sends heartbeats, and answers to heartbeats, that wait for nothing and are alone.
-    fn send_heartbeats(&mut self, ports: &mut impl Ports) {
-        if self.unpersisted.iter().any(|u| u.has_hard_state) {
-            return;
-        }
-        for message in self.raft.take_heartbeats() {
-            if let Some((_, node)) = self.seats.peers.iter().find(|(replica, _)| *replica == message.to()) {
-                ports.send(self.id, self.incarnation, node, &message);
-            }
-        }
-    }
-
     /// Says whether this node's disk lacks room, or is slow. A leader where that is so hands over to a follower that is known to
     /// be better off, and no leader elsewhere gives leadership to this replica. The same holds while it lags in long commands.
     pub fn set_hampered(&mut self, is_hampered: bool) {
@@ -571,91 +535,9 @@ impl Group {
         }
     }
 
-    /// Takes one round of work and sends what may be sent; [`Group::apply_taken`] must follow. What it returns must reach the
-    /// log before [`Group::persisted`] is called with the same number. `None`: nothing to do.
-    pub fn take_ready(&mut self, ports: &mut impl Ports) -> Option<(u64, Work)> {
-        self.notice_role(ports);
-        let ready = self.raft.take_ready()?;
-        #[cfg(debug_assertions)]
-        if let Err(violation) = invariants::ordered_indices(&invariants::View::of(self)) {
-            panic!("{violation}");
-        }
-        self.notice_role(ports);
-        for message in &ready.messages {
-            self.send(message, ports);
-        }
-        debug_assert!(self.taken.committed.is_empty(), "what was taken before is applied");
-        self.taken = Taken { committed: ready.committed, reads: ready.reads, fetched: Cell::new(0) };
-        if let Some((index, _)) = ready.snapshot {
-            self.installing = Some((ready.number, index));
-            self.give_up_long_work(ports);
-        }
-        let has_hard_state = ready.hard_state.is_some();
-        let waits_for_disk = self.unpersisted.iter().any(|u| u.has_hard_state) || has_hard_state;
-        let mut messages = ready.persisted_messages;
-        if !waits_for_disk {
-            // An answer to a heartbeat promises nothing that the log must hold: it never waits for a disk.
-            for heartbeat in messages.extract_if(.., |message| message.is_heartbeat_response()) {
-                self.send(&heartbeat, ports);
-            }
-        }
-        self.unpersisted.push_back(Unpersisted { number: ready.number, has_hard_state, messages });
-        let work = Work { entries: ready.entries, hard_state: ready.hard_state, install: ready.snapshot };
-        Some((ready.number, work))
-    }
-
-    /// Tells where the operations to be applied next have their keys, of about `max` of them, and has the processor fetch the
-    /// first thing on the way to each; the caller has it fetch the rest.
-    pub fn spots_ahead<'a>(&'a self, max: usize, tell: &mut impl FnMut(&'a Store, Spot)) {
-        let Machine::Partition(machine) = &self.machine else { return };
-        let mut told = 0;
-        for entry in &self.taken.committed {
-            if max <= told {
-                break;
-            }
-            self.taken.fetched.set(self.taken.fetched.get() + 1);
-            if entry.kind == raft::ENTRY_NORMAL {
-                told += machine.spots_ahead(&entry.data, tell);
-            }
-        }
-    }
-
-    /// Applies what [`Group::take_ready`] took and is committed, and answers it.
-    ///
-    /// # Errors
-    /// An entry cannot be applied: the replica stops.
-    pub fn apply_taken(&mut self, ports: &mut impl Ports) -> Result<(), String> {
-        let taken = std::mem::take(&mut self.taken);
-        self.apply(taken.committed, taken.fetched.get(), ports)?;
-        for (round, index) in taken.reads {
-            if let Some(issued_us) = self.reads.confirm(round, index) {
-                self.lease.confirm(self.raft.term(), issued_us);
-            }
-        }
-        Ok(())
-    }
-
     fn send(&self, message: &Message, ports: &mut impl Ports) {
         if let Some(node) = self.node_of(message.to()) {
             ports.send(self.id, self.incarnation, node, message);
-        }
-    }
-
-    /// All work up to `number` is as durable as the mode asks: votes and acknowledgements may go.
-    pub fn persisted(&mut self, number: u64, ports: &mut impl Ports) {
-        while self.unpersisted.front().is_some_and(|u| u.number <= number) {
-            let done = self.unpersisted.pop_front().expect("the loop saw one");
-            for message in &done.messages {
-                self.send(message, ports);
-            }
-        }
-        self.raft.persisted(number);
-        if let Some((of, index)) = self.installing
-            && of <= number
-        {
-            // The engine learns only now that the snapshot's state is applied: it wants it persisted first.
-            self.installing = None;
-            self.raft.applied(index);
         }
     }
 
@@ -672,8 +554,19 @@ impl Group {
     }
 
     /// Answers whoever waits on an office that is lost.
+    #[inline]
     fn notice_role(&mut self, ports: &mut impl Ports) {
         let led_term = if self.raft.is_leader() { self.raft.term() } else { 0 };
+        if led_term != self.led_term || self.raft.leader() != Some(self.known_leader) {
+            self.change_role(led_term, ports);
+        }
+        if led_term == 0 && (!self.queue.is_empty() || self.reads.is_leader_waited_for()) {
+            self.send_away(ports);
+        }
+    }
+
+    #[cold]
+    fn change_role(&mut self, led_term: u64, ports: &mut impl Ports) {
         if let Some(leader) = self.raft.leader().filter(|leader| *leader != self.known_leader) {
             self.activity.leader_changes += u64::from(self.known_leader != 0);
             self.known_leader = leader;
@@ -693,15 +586,18 @@ impl Group {
             }
             self.memory.forget_office(lost.into_iter().map(|inflight| inflight.change));
         }
-        if led_term == 0 && (!self.queue.is_empty() || self.reads.is_leader_waited_for()) {
-            let hint = self.leader_hint().to_owned();
-            self.queue_bytes = 0;
-            let queued = std::mem::take(&mut self.queue).into_iter().flat_map(|b| b.origins);
-            for origin in queued.chain(self.reads.take_leaders()) {
-                // A follower that asks finds the next leader by itself.
-                if !matches!(origin, Origin::Follower { .. }) {
-                    ports.reply(origin, Status::NotLeader(&hint));
-                }
+    }
+
+    /// Tells all who wait for a leader that this replica is none.
+    #[cold]
+    fn send_away(&mut self, ports: &mut impl Ports) {
+        let hint = self.leader_hint().to_owned();
+        self.queue_bytes = 0;
+        let queued = std::mem::take(&mut self.queue).into_iter().flat_map(|b| b.origins);
+        for origin in queued.chain(self.reads.take_leaders()) {
+            // A follower that asks finds the next leader by itself.
+            if !matches!(origin, Origin::Follower { .. }) {
+                ports.reply(origin, Status::NotLeader(&hint));
             }
         }
     }

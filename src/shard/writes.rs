@@ -10,6 +10,9 @@ use ringfort_wire::entry::{ENTRY_HEADER_BYTES, Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::level;
 use ringfort_wire::request::Status;
 
+/// Most room for origins that goes from an applied entry to the next batch.
+const ORIGINS_KEPT: usize = 128;
+
 /// Writes that become one entry.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
@@ -74,7 +77,8 @@ impl Group {
 
     pub(super) fn queue_batch(&mut self) {
         self.last_batch += 1;
-        self.queue.push_back(Batch { number: self.last_batch, ..Batch::default() });
+        let origins = std::mem::take(&mut self.spare_origins);
+        self.queue.push_back(Batch { number: self.last_batch, origins, ..Batch::default() });
     }
 
     /// Whether the writes of a batch, and of all before it, are applied, or are lost with the office. Their places in the log
@@ -179,16 +183,16 @@ impl Group {
     /// Of the first `fetched` entries the processor has fetched what they look at.
     pub(super) fn apply(
         &mut self,
-        entries: Vec<LogEntry>,
+        entries: &[LogEntry],
         fetched: usize,
         ports: &mut impl Ports,
     ) -> Result<(), String> {
         let mut applied = None;
         self.long.turns.begin();
-        for (number, entry) in entries.into_iter().enumerate() {
-            match !self.long.holds_entries() && self.apply_entry(&entry, number < fetched, ports)? {
+        for (number, entry) in entries.iter().enumerate() {
+            match !self.long.holds_entries() && self.apply_entry(entry, number < fetched, ports)? {
                 true => applied = Some(entry.index),
-                false => self.long.hold(entry),
+                false => self.long.hold(entry.clone()),
             }
         }
         applied.into_iter().for_each(|index| self.raft.applied(index));
@@ -249,6 +253,10 @@ impl Group {
             }
             self.applied_proposals.push(own.proposed_us);
             self.memory.forget(&own.change);
+            if own.origins.capacity() <= ORIGINS_KEPT {
+                self.spare_origins = own.origins;
+                self.spare_origins.clear();
+            }
         }
         Ok(!self.is_busy())
     }

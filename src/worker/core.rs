@@ -9,7 +9,7 @@
 //!    has them (Ongaro's thesis, 10.2.1), replies follow the apply;
 //! 3. appends the records of all groups with **one** write;
 //! 4. lets go of votes and acknowledgements: at once (`buffered`), or when the log thread has synced (`fsync`, and the
-//!    meta group always);
+//!    meta group always); what only waited for that write, as all entries of a single replica do, is applied at once;
 //! 5. executes the reads that waited for that, looks at the clock **again**, and answers those that the lease still covers.
 //!
 //! Reads that wait for nothing are executed together at the turn's start, before anything of it is applied. Then long
@@ -28,6 +28,7 @@ mod long;
 mod members;
 mod meta;
 mod reads;
+mod rounds;
 mod snapshots;
 mod start;
 mod time;
@@ -56,10 +57,8 @@ use ringfort_proxy::errands::Errands;
 use ringfort_proxy::random::Random;
 use ringfort_proxy::session::Host as _;
 use ringfort_ring::NodeId;
-use ringfort_store::{Reach, Spot, Store};
 use ringfort_wire::frame::{Kind, Reader, WireError};
 use ringfort_wire::{ClusterMap, GroupId, settings};
-use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -70,10 +69,6 @@ use std::sync::atomic::Ordering;
 pub const DISK_FREE_MIN: u64 = 256 << 20;
 /// A partition whose log is larger than this, and than its data, is compacted.
 pub const COMPACT_BYTES_MIN: u64 = 64 << 20;
-/// Operations, of all groups of a round, of which the processor fetches at once what they look at: some hundred KiB.
-const FETCH_OPS: usize = 256;
-/// Most rounds of one turn; a group that persists alone needs two to see its own entry committed.
-const ROUNDS_MAX: usize = 16;
 /// Ticks between two rounds of housekeeping (1 s).
 const HOUSEKEEPING_TICKS: u64 = 1000 / TICK_MS;
 /// Ticks between two campaigns of the first leader of a new group (30 ms).
@@ -165,8 +160,8 @@ pub struct WorkerCore<D: Disk> {
     /// The groups of a turn; empty between two.
     touched: Vec<u16>,
     long: long::LongWork,
-    /// Of those that took work in a round, its number, and whether it is nothing for the log; empty between two.
-    taken: Vec<(u16, u64, bool)>,
+    /// Those of them that have taken something to apply; empty between two rounds.
+    taken: Vec<u16>,
     pending: VecDeque<Pending>,
     jobs: Vec<Job<D>>,
     disk: DiskWatch,
@@ -358,25 +353,7 @@ impl<D: Disk> WorkerCore<D> {
             self.go_on(clock, now)?;
         }
         let mut touched = std::mem::take(&mut self.touched);
-        for _ in 0..ROUNDS_MAX {
-            if self.dirty.is_empty() {
-                break;
-            }
-            let before = touched.len();
-            touched.append(&mut self.dirty);
-            for &id in &touched[before..] {
-                self.is_dirty[usize::from(id)] = false;
-                self.drive(id, now)?;
-            }
-            self.fetch_ahead(&touched[before..]);
-            let mut taken = std::mem::take(&mut self.taken);
-            for (id, number, is_nothing) in taken.drain(..) {
-                self.apply(id, number, is_nothing)?;
-            }
-            self.taken = taken;
-            self.write_log()?;
-            self.clients.set_now(clock.now().boot_us);
-        }
+        self.run_rounds(&mut touched, clock, now)?;
         touched.sort_unstable();
         touched.dedup();
         for &id in &touched {
@@ -414,146 +391,6 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.end_turn(now.boot_us + took_us, took_us);
         self.build_snapshot()?;
         self.succeed()
-    }
-
-    fn drive(&mut self, id: u16, now: Now) -> anyhow::Result<()> {
-        let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
-        group.propose(now, &mut self.ports);
-        let ready = group.take_ready(&mut self.ports);
-        if let Some((index, term)) = ready.as_ref().and_then(|(_, work)| work.install) {
-            self.install(id, index, term)?;
-        }
-        if let Some(Some(_)) = self.received.get(&id)
-            && let Some(Received { header, machine }) = self.received.remove(&id).flatten()
-        {
-            // Raft has seen it and did not want it: it knows better.
-            self.jobs.push(Job::Free(Box::new(machine)));
-            self.snapshots.discard(id, header.index)?;
-        }
-        let Some((number, work)) = ready else { return Ok(()) };
-        let mut log = self.log.borrow_mut();
-        if !work.entries.is_empty() {
-            log.stage_entries(id, &work.entries)?;
-        }
-        if let Some(state) = work.hard_state {
-            failpoint::hit(Point::LogHardState)?;
-            log.stage_hard_state(id, &state)?;
-        }
-        self.taken.push((id, number, work.is_empty()));
-        Ok(())
-    }
-
-    /// Has the processor fetch what the operations look at that all these groups apply next.
-    fn fetch_ahead(&mut self, ids: &[u16]) {
-        let mut spots: SmallVec<[(&Store, Spot); 64]> = SmallVec::new();
-        for group in ids.iter().filter_map(|&id| self.groups.get(id)) {
-            let room = FETCH_OPS.saturating_sub(spots.len());
-            group.spots_ahead(room, &mut |store, spot| spots.push((store, spot)));
-        }
-        // One that is alone would only wait for itself.
-        if spots.len() > 1 {
-            for reach in Reach::AFTER_SLOT {
-                spots.iter().for_each(|(store, spot)| store.prefetch(*spot, reach));
-            }
-        }
-    }
-
-    /// Applies what a group has taken as the work `number`, which is nothing for the log if `is_nothing`.
-    fn apply(&mut self, id: u16, number: u64, is_nothing: bool) -> anyhow::Result<()> {
-        if !is_nothing {
-            self.stir();
-        }
-        let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
-        group.apply_taken(&mut self.ports).map_err(anyhow::Error::msg)?;
-        self.long.note(group);
-        // An empty piece of work waits only for what is ahead of it: there may be no further write for long.
-        let write = match is_nothing {
-            true => self.pending.iter().rfind(|p| p.group == id).map(|p| p.write),
-            false => Some(None),
-        };
-        match write {
-            Some(write) => self.pending.push_back(Pending { group: id, number, write }),
-            None => group.persisted(number, &mut self.ports),
-        }
-        if group.has_work() {
-            self.touch(id);
-        }
-        if id == GroupId::META.0 {
-            self.follow_meta();
-        }
-        Ok(())
-    }
-
-    /// Writes what is staged, and lets go of what needs no sync.
-    fn write_log(&mut self) -> anyhow::Result<()> {
-        if !self.log.borrow().has_staged() || (self.is_write_failing && self.ticks < self.write_again_at) {
-            return Ok(());
-        }
-        let written = self.log.borrow_mut().write();
-        match written {
-            Ok(write) => {
-                self.is_write_failing = false;
-                for pending in &mut self.pending {
-                    pending.write.get_or_insert(write);
-                }
-                for ending in self.ending.iter_mut().filter(|ending| ending.awaits_epoch.is_none()) {
-                    ending.write.get_or_insert(write);
-                }
-                for standby in self.asides.values_mut() {
-                    standby.write.get_or_insert(write);
-                }
-            }
-            // Nothing is acknowledged, the staged records stay and are tried again; others may lead meanwhile.
-            Err(LogError::Full { file }) => {
-                self.write_again_at = self.ticks + WRITE_RETRY_TICKS;
-                if !std::mem::replace(&mut self.is_write_failing, true) {
-                    tracing::error!(file, "the disk is full: writes are refused until there is room");
-                    self.hand_over();
-                }
-                return Ok(());
-            }
-            Err(error) => return Err(error.into()),
-        }
-        self.release();
-        let is_withdrawing =
-            self.asides.values().any(|standby| standby.write > Some(self.log.borrow().synced()));
-        let is_ending = self.ending.iter().any(|ending| ending.write.is_some());
-        if self.pending.iter().any(|p| p.write.is_some()) || is_ending || is_withdrawing {
-            self.sync();
-        }
-        Ok(())
-    }
-
-    /// Tells the groups what has become as durable as their mode asks.
-    fn release(&mut self) {
-        let synced = self.log.borrow().synced();
-        let is_fsync = self.view.map().is_some_and(|m| m.fsync);
-        let mut blocked: Vec<u16> = Vec::new();
-        for _ in 0..self.pending.len() {
-            let Some(pending) = self.pending.pop_front() else { break };
-            let needs_sync = is_fsync || pending.group == GroupId::META.0;
-            let is_durable = pending.write.is_some_and(|w| !needs_sync || w <= synced);
-            if !is_durable || blocked.contains(&pending.group) {
-                blocked.push(pending.group);
-                self.pending.push_back(pending);
-                continue;
-            }
-            if let Some(group) = self.groups.get_mut(pending.group) {
-                group.persisted(pending.number, &mut self.ports);
-                if group.has_work() {
-                    self.touch(pending.group);
-                }
-            }
-        }
-    }
-
-    fn sync(&mut self) {
-        if !self.disk.is_syncing()
-            && let Some(job) = self.log.borrow_mut().sync_job()
-        {
-            self.disk.begun(self.ticks);
-            self.jobs.push(Job::Sync(job));
-        }
     }
 
     /// Takes work for the log thread.

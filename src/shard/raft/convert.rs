@@ -52,13 +52,14 @@ pub(super) fn conf_change(change: &Change) -> Option<eraftpb::ConfChangeV2> {
     Some(out)
 }
 
-pub(super) fn from_raft(entry: eraftpb::Entry) -> LogEntry {
-    let kind = match entry.entry_type {
-        eraftpb::EntryType::EntryNormal => 0,
-        eraftpb::EntryType::EntryConfChange => 1,
-        eraftpb::EntryType::EntryConfChangeV2 => 2,
-    };
-    LogEntry { index: entry.index, term: entry.term, kind, data: entry.data }
+pub(super) fn from_raft(mut entry: eraftpb::Entry) -> LogEntry {
+    take_from_raft(&mut entry)
+}
+
+/// Leaves the entry without its data.
+pub(super) fn take_from_raft(entry: &mut eraftpb::Entry) -> LogEntry {
+    let kind = entry_kind(entry.entry_type);
+    LogEntry { index: entry.index, term: entry.term, kind, data: std::mem::take(&mut entry.data) }
 }
 
 pub(super) fn to_raft(entry: LogEntry) -> eraftpb::Entry {
@@ -68,6 +69,14 @@ pub(super) fn to_raft(entry: LogEntry) -> eraftpb::Entry {
         term: entry.term,
         data: entry.data,
         ..eraftpb::Entry::default()
+    }
+}
+
+pub(super) fn entry_kind(entry_type: eraftpb::EntryType) -> u8 {
+    match entry_type {
+        eraftpb::EntryType::EntryNormal => 0,
+        eraftpb::EntryType::EntryConfChange => 1,
+        eraftpb::EntryType::EntryConfChangeV2 => 2,
     }
 }
 

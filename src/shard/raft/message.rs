@@ -1,7 +1,7 @@
 //! Messages between the replicas of a group, and their codec.
 
 use super::Membership;
-use super::convert::{conf_state, to_raft};
+use super::convert::{conf_state, entry_kind, to_raft};
 use crate::log::LogEntry;
 use crate::shard::invariants::Promise;
 use bytes::Bytes;
@@ -130,11 +130,15 @@ impl Message {
             m.request_snapshot,
         ];
         let has_snapshot = m.get_msg_type() == MessageType::MsgSnapshot;
-        out.reserve(1 + size_of_val(&numbers) + 1);
-        out.push(m.get_msg_type() as u8);
-        out.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
-        out.push(u8::from(m.reject) | u8::from(has_snapshot) << 1);
-        put_bytes(out, &m.context);
+        let mut head = [0; 78];
+        head[0] = m.get_msg_type() as u8;
+        head[1..73].copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+        head[73] = u8::from(m.reject) | u8::from(has_snapshot) << 1;
+        head[74..].copy_from_slice(&(m.context.len() as u32).to_le_bytes());
+        out.extend_from_slice(&head);
+        if !m.context.is_empty() {
+            out.extend_from_slice(&m.context);
+        }
         if has_snapshot {
             let meta = m.get_snapshot().get_metadata();
             out.extend_from_slice(&meta.index.to_le_bytes());
@@ -143,14 +147,13 @@ impl Message {
         }
         out.extend_from_slice(&(m.entries.len() as u32).to_le_bytes());
         for entry in &m.entries {
-            out.push(match entry.entry_type {
-                eraftpb::EntryType::EntryNormal => 0,
-                eraftpb::EntryType::EntryConfChange => 1,
-                eraftpb::EntryType::EntryConfChangeV2 => 2,
-            });
-            out.extend_from_slice(&entry.index.to_le_bytes());
-            out.extend_from_slice(&entry.term.to_le_bytes());
-            put_bytes(out, &entry.data);
+            let mut head = [0; 21];
+            head[0] = entry_kind(entry.entry_type);
+            head[1..9].copy_from_slice(&entry.index.to_le_bytes());
+            head[9..17].copy_from_slice(&entry.term.to_le_bytes());
+            head[17..].copy_from_slice(&(entry.data.len() as u32).to_le_bytes());
+            out.extend_from_slice(&head);
+            out.extend_from_slice(&entry.data);
         }
     }
 
@@ -174,7 +177,9 @@ impl Message {
         m.request_snapshot = r.u64()?;
         let flags = r.u8()?;
         m.reject = flags & 1 != 0;
-        m.context = Bytes::copy_from_slice(r.bytes()?);
+        if let context @ [_, ..] = r.bytes()? {
+            m.context = Bytes::copy_from_slice(context);
+        }
         if (flags & 2 != 0) != (kind == MessageType::MsgSnapshot) {
             return Err(r.malformed());
         }

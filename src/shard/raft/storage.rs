@@ -2,10 +2,12 @@
 
 use super::convert::{conf_state, to_raft};
 use super::{EntryReader, Membership};
+use crate::log::LogEntry;
 use raft::eraftpb;
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use std::cell::Cell;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::rc::Rc;
 
 /// The log as the engine reads it: positions and terms in memory, recent entries cached, older ones on disk.
@@ -17,7 +19,7 @@ pub(super) struct GroupStorage {
     pub(super) mark_term: u64,
     pub(super) last_index: u64,
     pub(super) terms: Vec<(u64, u64)>,
-    pub(super) cache: VecDeque<eraftpb::Entry>,
+    pub(super) cache: VecDeque<LogEntry>,
     pub(super) cache_bytes: usize,
     pub(super) cache_bytes_max: usize,
     pub(super) reader: Rc<dyn EntryReader>,
@@ -37,27 +39,56 @@ pub(super) struct GroupStorage {
 }
 
 impl GroupStorage {
-    pub(super) fn append(&mut self, entries: &[eraftpb::Entry]) {
-        let Some(first) = entries.first() else { return };
-        assert!(first.index > self.mark_index, "an entry before the log's start was appended");
-        assert!(first.index <= self.last_index + 1, "a gap in the log was appended");
-        if first.index <= self.unreadable.get() {
+    /// Appends an entry, in place of those from its index on.
+    pub(super) fn append(&mut self, entry: LogEntry) {
+        assert!(entry.index > self.mark_index, "an entry before the log's start was appended");
+        assert!(entry.index <= self.last_index + 1, "a gap in the log was appended");
+        if entry.index <= self.unreadable.get() {
             self.unreadable.set(0);
         }
-        while self.cache.back().is_some_and(|e| e.index >= first.index) {
+        while self.cache.back().is_some_and(|e| e.index >= entry.index) {
             let dropped = self.cache.pop_back().expect("the loop saw an entry");
             self.cache_bytes -= dropped.data.len();
         }
-        while self.terms.last().is_some_and(|&(start, _)| start >= first.index) {
+        while self.terms.last().is_some_and(|&(start, _)| start >= entry.index) {
             self.terms.pop();
         }
-        for entry in entries {
-            if self.terms.last().is_none_or(|&(_, term)| term != entry.term) {
-                self.terms.push((entry.index, entry.term));
+        if self.terms.last().is_none_or(|&(_, term)| term != entry.term) {
+            self.terms.push((entry.index, entry.term));
+        }
+        self.cache_bytes += entry.data.len();
+        self.last_index = entry.index;
+        self.cache.push_back(entry);
+    }
+
+    /// The first of the entries in memory; they reach to the end of the log.
+    fn cache_first(&self) -> u64 {
+        self.last_index + 1 - self.cache.len() as u64
+    }
+
+    /// Whether the entries from `index` on are in memory.
+    pub(super) fn is_cached(&self, index: u64) -> bool {
+        self.cache_first() <= index
+    }
+
+    /// The last `len` entries, which are in memory, in two pieces.
+    pub(super) fn newest(&self, len: usize) -> [&[LogEntry]; 2] {
+        let (front, back) = self.cache.as_slices();
+        let of_back = len.min(back.len());
+        [&front[front.len() - (len - of_back)..], &back[back.len() - of_back..]]
+    }
+
+    /// Puts entries that are in memory into `out`: at least one, and no more than `bytes_max`. Their data is not copied.
+    pub(super) fn share(&self, indexes: Range<u64>, bytes_max: u64, out: &mut Vec<LogEntry>) {
+        let mut bytes = 0;
+        for index in indexes {
+            let entry = &self.cache[(index - self.cache_first()) as usize];
+            assert_eq!(entry.index, index, "the entries in memory have a gap");
+            bytes += entry.data.len() as u64;
+            if bytes_max < bytes && !out.is_empty() {
+                break;
             }
-            self.cache_bytes += entry.data.len();
-            self.cache.push_back(entry.clone());
-            self.last_index = entry.index;
+            out.push(entry.clone());
         }
     }
 
@@ -71,12 +102,7 @@ impl GroupStorage {
     }
 
     /// Everything up to `index` is in a snapshot. Returns what is in memory of that: many entries, to be freed elsewhere.
-    pub(super) fn compact(
-        &mut self,
-        index: u64,
-        term: u64,
-        membership: Membership,
-    ) -> VecDeque<eraftpb::Entry> {
+    pub(super) fn compact(&mut self, index: u64, term: u64, membership: Membership) -> VecDeque<LogEntry> {
         if index < self.mark_index {
             return VecDeque::new();
         }
@@ -161,7 +187,7 @@ impl Storage for GroupStorage {
             return Err(StorageError::Compacted.into());
         }
         let bytes_max = max_size.into();
-        let cache_first = self.cache.front().map_or(self.last_index + 1, |e| e.index);
+        let cache_first = self.cache_first();
         let mut out = Vec::new();
         let mut bytes = 0u64;
         if low < cache_first {
@@ -193,12 +219,13 @@ impl Storage for GroupStorage {
                 if bytes_max.is_some_and(|bytes_max| bytes > bytes_max) && !out.is_empty() {
                     break;
                 }
-                out.push(entry.clone());
+                out.push(to_raft(entry.clone()));
             }
         }
         Ok(out)
     }
 
+    #[inline]
     fn term(&self, index: u64) -> raft::Result<u64> {
         if index == self.mark_index {
             return Ok(self.mark_term);
@@ -208,6 +235,11 @@ impl Storage for GroupStorage {
         }
         if index > self.last_index {
             return Err(StorageError::Unavailable.into());
+        }
+        if let Some(&(start, term)) = self.terms.last()
+            && start <= index
+        {
+            return Ok(term);
         }
         let run = self.terms.partition_point(|&(start, _)| start <= index);
         let term = run.checked_sub(1).and_then(|i| self.terms.get(i)).map(|&(_, term)| term);

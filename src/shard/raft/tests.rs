@@ -366,9 +366,9 @@ fn election_timeouts_of_three_voters_never_overlap() {
         let mut seen: Vec<usize> = (1..=3)
             .map(|id| {
                 let mut raft = Raft::new(start(id, &[1, 2, 3]), Rc::new(NoDisk)).unwrap();
-                raft.raw.raft.term = term;
+                raft.engine.term = term;
                 raft.set_timeout();
-                raft.raw.raft.randomized_election_timeout()
+                raft.engine.randomized_election_timeout()
             })
             .collect();
         seen.sort_unstable();

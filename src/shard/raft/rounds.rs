@@ -1,0 +1,318 @@
+//! Takes from the engine what is to be persisted, sent and applied, and tells it when that is done.
+//!
+//! The crate's `RawNode` does the same with a copy of every entry and new lists in every round.
+//!
+//! # Invariants
+//! They are those of the crate's `raw_node.rs`.
+//! 1. A message is handed out with the round that takes all entries and the hard state that it may rest on. Only a leader's
+//!    may leave before that round is durable. ([`Raft::take_heartbeats`] takes those that rest on nothing new.)
+//! 2. A new term or vote is handed out to be written in the first round after it.
+//! 3. What the engine takes for stable can be read from its storage: first the snapshot, then the entries behind it.
+//! 4. The engine hears of what is durable in the order of the rounds, with the term of the last entry, so that it can tell
+//!    one that was replaced meanwhile. A snapshot voids the entries of the rounds before it.
+//! 5. Entries are handed out to be applied once, in order, and only when they are committed **and** durable here. So none
+//!    is behind a snapshot that is not durable.
+//! 6. Who comes to lead has no entry or snapshot on the way to its disk: it asked for votes behind them.
+
+use super::convert::{from_raft, membership_of, take_from_raft};
+use super::{GroupStorage, Membership, Message, Raft, message};
+use crate::log::{HardState, LogEntry};
+use raft::StateRole;
+use std::collections::VecDeque;
+
+/// What one round asks of the caller, in the order of the fields.
+#[derive(Debug, Default)]
+pub struct Ready {
+    /// To be given to [`Raft::persisted`] once entries and hard state are as durable as the mode asks.
+    pub number: u64,
+    /// Messages that may leave at once (a leader's: Ongaro's thesis, 10.2.1).
+    pub messages: Vec<Message>,
+    /// A snapshot that was accepted (index, term): its state must be installed before anything else is applied.
+    pub snapshot: Option<(u64, u64)>,
+    /// To be appended to the log.
+    pub entries: Vec<LogEntry>,
+    /// To be appended after them.
+    pub hard_state: Option<HardState>,
+    /// Messages that may leave only when the above is durable (votes, acknowledgements).
+    pub persisted_messages: Vec<Message>,
+    /// To be applied.
+    pub committed: Vec<LogEntry>,
+    /// Confirmed read rounds: context, index.
+    pub reads: Vec<(u64, u64)>,
+}
+
+/// A [`Ready`] without its lists.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Round {
+    pub(crate) number: u64,
+    pub(crate) snapshot: Option<(u64, u64)>,
+    /// So many entries are to be appended; [`Raft::entries_of`] lends them.
+    entries_len: usize,
+    pub(crate) hard_state: Option<HardState>,
+    /// Whether its messages may leave only when it is durable.
+    pub(crate) holds_messages: bool,
+}
+
+/// What was handed out so far.
+pub(super) struct Rounds {
+    /// Of the last round.
+    number: u64,
+    office: Office,
+    commit_index: u64,
+    /// The last entry that was handed out to be applied, or that a snapshot stands for.
+    handed_index: u64,
+    /// The rounds with entries or a snapshot that are not durable yet.
+    unpersisted: VecDeque<Unpersisted>,
+    committed_bytes_max: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Office {
+    role: StateRole,
+    leader: u64,
+    term: u64,
+    vote: u64,
+}
+
+struct Unpersisted {
+    number: u64,
+    snapshot_index: Option<u64>,
+    /// Index and term.
+    last_entry: Option<(u64, u64)>,
+}
+
+impl Round {
+    /// Whether nothing must reach the log.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries_len == 0 && self.hard_state.is_none() && self.snapshot.is_none()
+    }
+}
+
+impl Rounds {
+    pub(super) fn new(engine: &raft::Raft<GroupStorage>, applied: u64, committed_bytes_max: u64) -> Self {
+        Self {
+            number: 0,
+            office: Office::of(engine),
+            commit_index: engine.raft_log.committed,
+            handed_index: applied,
+            unpersisted: VecDeque::new(),
+            committed_bytes_max,
+        }
+    }
+}
+
+impl Office {
+    fn of(engine: &raft::Raft<GroupStorage>) -> Self {
+        Self { role: engine.state, leader: engine.leader_id, term: engine.term, vote: engine.vote }
+    }
+}
+
+impl Raft {
+    /// Whether [`Raft::take_ready`] has something.
+    #[inline]
+    pub fn has_ready(&self) -> bool {
+        let has_any =
+            self.commit_index() != self.rounds.commit_index || self.needs_round() || self.has_committed();
+        // What cannot be read stays to be applied.
+        has_any && !(self.is_stuck() && self.is_waiting)
+    }
+
+    /// Whether there is more to do than to apply.
+    #[inline]
+    fn needs_round(&self) -> bool {
+        !self.engine.raft_log.unstable_entries().is_empty()
+            || !self.engine.msgs.is_empty()
+            || !self.engine.read_states.is_empty()
+            || self.has_accepted_snapshot()
+            || Office::of(&self.engine) != self.rounds.office
+    }
+
+    #[inline]
+    fn has_committed(&self) -> bool {
+        let handed = self.rounds.handed_index;
+        handed < self.applicable_index() && self.engine.raft_log.has_next_entries_since(handed)
+    }
+
+    /// The last entry that is committed, and durable here.
+    fn applicable_index(&self) -> u64 {
+        self.commit_index().min(self.engine.raft_log.persisted)
+    }
+
+    /// Whether a snapshot was accepted that [`Raft::take_ready`] has not handed out yet.
+    pub fn has_accepted_snapshot(&self) -> bool {
+        self.engine.snap().is_some()
+    }
+
+    /// Takes what is to be done, if anything. Its entries are readable from then on; see [`Raft::persisted`].
+    pub fn take_ready(&mut self) -> Option<Ready> {
+        let mut ready = Ready::default();
+        let round = self.take_round(&mut ready.committed, &mut ready.reads)?;
+        match round.holds_messages {
+            true => ready.persisted_messages.extend(self.take_messages()),
+            false => ready.messages.extend(self.take_messages()),
+        }
+        let Round { number, snapshot, hard_state, .. } = round;
+        Some(Ready { number, snapshot, hard_state, entries: self.entries_of(&round).concat(), ..ready })
+    }
+
+    /// [`Raft::take_ready`] into the caller's lists. [`Raft::take_messages`] and [`Raft::entries_of`] must follow before
+    /// anything else is done with this replica.
+    pub(crate) fn take_round(
+        &mut self,
+        committed: &mut Vec<LogEntry>,
+        reads: &mut Vec<(u64, u64)>,
+    ) -> Option<Round> {
+        if !self.has_ready() {
+            return None;
+        }
+        let office = Office::of(&self.engine);
+        let before = std::mem::replace(&mut self.rounds.office, office);
+        if before.role != StateRole::Leader && self.is_leader() {
+            assert!(
+                self.rounds.unpersisted.is_empty(),
+                "a replica was elected with a log that is not durable"
+            );
+        }
+        self.rounds.number += 1;
+        let number = self.rounds.number;
+        let snapshot = self.take_snapshot();
+        self.hand_out(committed);
+        let entries_len = self.engine.raft_log.unstable_entries().len();
+        let last_entry = self.store_entries();
+        let has_grown = snapshot.is_some() || last_entry.is_some();
+        if has_grown {
+            let snapshot_index = snapshot.map(|(index, _)| index);
+            self.rounds.unpersisted.push_back(Unpersisted { number, snapshot_index, last_entry });
+        }
+        // A commit index alone is not worth a write. But with entries it is written even if a round before has seen it:
+        // who holds the end of a joint configuration must know for ever that its beginning is committed, or it might
+        // campaign with voters that are two changes old.
+        let must_write = has_grown || (office.term, office.vote) != (before.term, before.vote);
+        let state = HardState { term: office.term, vote: office.vote, commit: self.commit_index() };
+        let hard_state = (must_write && state != self.hard_state).then_some(state);
+        self.hard_state = hard_state.unwrap_or(self.hard_state);
+        if !self.engine.read_states.is_empty() {
+            let states = self.engine.read_states.drain(..);
+            reads.extend(
+                states.filter_map(|s| Some((u64::from_le_bytes(s.request_ctx.try_into().ok()?), s.index))),
+            );
+        }
+        let holds_messages = !self.is_leader();
+        self.is_waiting = !self.is_leader();
+        if self.is_stuck() && self.is_leader() {
+            // It has not applied an entry of its own term, so it has answered nobody; another one can.
+            self.engine.become_follower(office.term, raft::INVALID_ID);
+        }
+        self.set_timeout();
+        Some(Round { number, snapshot, entries_len, hard_state, holds_messages })
+    }
+
+    /// Takes what is to be applied without a round, if it is in memory and nothing else is to be done. Returns whether so.
+    pub(crate) fn take_committed(&mut self, committed: &mut Vec<LogEntry>) -> bool {
+        let is_all = self.rounds.handed_index < self.applicable_index()
+            && self.engine.store().is_cached(self.rounds.handed_index + 1)
+            && !self.needs_round()
+            && !self.is_stuck();
+        if is_all {
+            self.hand_out(committed);
+        }
+        is_all
+    }
+
+    /// Whether [`Raft::take_messages`] has something.
+    pub(crate) fn has_messages(&self) -> bool {
+        !self.engine.msgs.is_empty()
+    }
+
+    /// Takes the messages of the round that was just taken.
+    pub(crate) fn take_messages(&mut self) -> impl Iterator<Item = Message> {
+        for message in &mut self.engine.msgs {
+            message::set_fit(message, !self.is_hampered);
+        }
+        self.engine.msgs.drain(..).map(Message)
+    }
+
+    /// Lends the entries of the round that was just taken, in two pieces.
+    pub(crate) fn entries_of(&self, round: &Round) -> [&[LogEntry]; 2] {
+        self.engine.store().newest(round.entries_len)
+    }
+
+    /// Makes a snapshot that was accepted the start of the log; returns its index and term.
+    fn take_snapshot(&mut self) -> Option<(u64, u64)> {
+        let snapshot = self.engine.snap()?;
+        let metadata = snapshot.get_metadata();
+        let (index, term) = (metadata.index, metadata.term);
+        assert!(self.rounds.handed_index <= index, "a snapshot is older than what was applied");
+        self.rounds.handed_index = index;
+        assert!(!self.has_committed(), "entries are to be applied behind a snapshot that is not durable");
+        // Whoever decoded the message has checked it.
+        let epoch = Membership::decode(&snapshot.data).ok().flatten().map_or(0, |m| m.epoch);
+        self.membership = membership_of(metadata.get_conf_state(), epoch);
+        self.engine.mut_store().install(index, term, self.membership.clone());
+        self.engine.raft_log.stable_snap(index);
+        self.installing = Some(index);
+        Some((index, term))
+    }
+
+    /// Moves the engine's new entries to its storage; returns index and term of the last.
+    fn store_entries(&mut self) -> Option<(u64, u64)> {
+        let log = &mut self.engine.raft_log;
+        let (index, term) = log.unstable.entries.last().map(|last| (last.index, last.term))?;
+        for entry in &mut log.unstable.entries {
+            log.store.append(take_from_raft(entry));
+        }
+        log.stable_entries(index, term);
+        Some((index, term))
+    }
+
+    /// Puts the next entries to be applied into `committed`, which is empty.
+    fn hand_out(&mut self, committed: &mut Vec<LogEntry>) {
+        debug_assert!(committed.is_empty(), "what was taken before is applied");
+        self.rounds.commit_index = self.commit_index();
+        let (handed, last) = (self.rounds.handed_index, self.applicable_index());
+        if last <= handed {
+            return;
+        }
+        let (log, bytes_max) = (&self.engine.raft_log, self.rounds.committed_bytes_max);
+        if log.store.is_cached(handed + 1) {
+            log.store.share(handed + 1..last + 1, bytes_max, committed);
+        } else {
+            committed
+                .extend(log.next_entries_since(handed, Some(bytes_max)).into_iter().flatten().map(from_raft));
+        }
+        if let Some(last) = committed.last() {
+            assert!(handed < last.index, "an entry was handed out twice");
+            self.rounds.handed_index = last.index;
+        }
+    }
+
+    /// All readies up to `number` are as durable as the mode asks.
+    pub fn persisted(&mut self, number: u64) {
+        let (mut snapshot_index, mut last_entry) = (None, None);
+        while let Some(round) = self.rounds.unpersisted.front().filter(|round| round.number <= number) {
+            snapshot_index = round.snapshot_index.or(snapshot_index);
+            // It has none only if it has a snapshot.
+            last_entry = round.last_entry;
+            self.rounds.unpersisted.pop_front();
+        }
+        if let Some(index) = snapshot_index {
+            self.engine.on_persist_snap(index);
+        }
+        if let Some((index, term)) = last_entry {
+            self.engine.on_persist_entries(index, term);
+        }
+        self.set_timeout();
+    }
+
+    /// Everything up to `index` is applied.
+    pub fn applied(&mut self, index: u64) {
+        if self.installing.is_some_and(|i| i <= index) {
+            self.installing = None;
+        }
+        self.engine.commit_apply(index);
+        // Followers are sent them; whoever has none reads them no more, or once, from disk, when it comes to lead.
+        let has_followers = self.is_leader() && !self.is_singleton();
+        let store = self.engine.mut_store();
+        store.applied(index, if has_followers { store.cache_bytes_max } else { 0 });
+    }
+}

@@ -1,0 +1,141 @@
+//! What a replica tells of its role, its log and its followers.
+
+use super::convert::from_raft;
+use super::{ELECTION_TICKS_MAX, Raft};
+use crate::log::LogEntry;
+use raft::{GetEntriesContext, StateRole};
+use std::collections::BTreeMap;
+
+/// Progress of one follower as its leader sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Follower {
+    /// Its replica id.
+    pub replica: u64,
+    /// The last entry that it is known to hold.
+    pub match_index: u64,
+    /// Whether it answered within the last one or two election timeouts, and its link has not broken since.
+    pub is_active: bool,
+    /// Whether entries flow to it (it needs no snapshot and is not being probed).
+    pub is_replicating: bool,
+    /// Whether it votes, and goes on to when a joint configuration ends.
+    pub is_voter: bool,
+    /// Whether its last answer to a heartbeat of this term said that its disk has room and is quick.
+    pub is_fit: bool,
+}
+
+impl Raft {
+    /// Whether committed entries cannot be read back from the log to be applied: it goes on with a snapshot of the leader.
+    pub fn is_stuck(&self) -> bool {
+        self.engine.store().stuck.get() != 0
+    }
+
+    /// Whether this replica is the only voter.
+    pub fn is_singleton(&self) -> bool {
+        self.engine.prs().is_singleton()
+    }
+
+    /// Whether a hand-over is under way.
+    pub fn is_transferring(&self) -> bool {
+        self.engine.lead_transferee.is_some()
+    }
+
+    /// Whether this replica leads.
+    pub fn is_leader(&self) -> bool {
+        self.engine.state == StateRole::Leader
+    }
+
+    /// The leader this replica knows.
+    pub fn leader(&self) -> Option<u64> {
+        Some(self.engine.leader_id).filter(|&id| id != raft::INVALID_ID)
+    }
+
+    /// Whether nobody leads that this replica has heard of lately.
+    pub fn is_leaderless(&self) -> bool {
+        // One that does not vote never campaigns, and would believe in its last leader for ever.
+        let is_silent = self.engine.election_elapsed >= 2 * ELECTION_TICKS_MAX;
+        !self.is_leader() && (self.leader().is_none() || is_silent)
+    }
+
+    /// This replica's id.
+    pub fn replica(&self) -> u64 {
+        self.engine.id
+    }
+
+    /// Current term.
+    pub fn term(&self) -> u64 {
+        self.engine.term
+    }
+
+    /// Whom this replica voted for in its term; 0 = nobody.
+    pub fn vote(&self) -> u64 {
+        self.engine.vote
+    }
+
+    /// The last entry that each replica, this one included, is known to have on disk; for a leader.
+    pub fn held(&self) -> BTreeMap<u64, u64> {
+        self.engine.prs().iter().map(|(&replica, p)| (replica, p.matched)).collect()
+    }
+
+    /// Last entry of the log.
+    pub fn last_index(&self) -> u64 {
+        self.engine.raft_log.last_index()
+    }
+
+    /// Last committed entry.
+    pub fn commit_index(&self) -> u64 {
+        self.engine.raft_log.committed
+    }
+
+    /// Last applied entry.
+    pub fn applied_index(&self) -> u64 {
+        self.engine.raft_log.applied
+    }
+
+    /// Whether an entry of the current term is committed (then everything before it is, too).
+    pub fn is_own_term_committed(&self) -> bool {
+        self.engine.commit_to_current_term()
+    }
+
+    /// Whether an entry of the current term is applied: then so is everything that any earlier leader acknowledged.
+    pub fn is_own_term_applied(&self) -> bool {
+        self.engine.apply_to_current_term()
+    }
+
+    /// Term of the entry at `index`, when it is in the log.
+    pub fn term_at(&self, index: u64) -> Option<u64> {
+        self.engine.raft_log.term(index).ok()
+    }
+
+    /// The entry at `index`, when it is in the log: in memory, or read back from disk.
+    pub fn entry(&self, index: u64) -> Option<LogEntry> {
+        let context = GetEntriesContext::empty(false);
+        let found = self.engine.raft_log.slice(index, index + 1, u64::MAX, context).ok()?;
+        found.into_iter().next().map(from_raft)
+    }
+
+    /// The followers as the leader sees them.
+    pub fn followers(&self) -> Vec<Follower> {
+        let (own, last) = (self.engine.id, self.last_index());
+        let mut all: Vec<_> = self
+            .engine
+            .prs()
+            .iter()
+            .filter(|(id, _)| **id != own)
+            .map(|(&replica, p)| Follower {
+                replica,
+                match_index: p.matched,
+                is_active: p.recent_active || self.heard.contains(&replica),
+                // One that has everything stays in `Probe` until there is a next entry.
+                is_replicating: match p.state {
+                    raft::ProgressState::Replicate => true,
+                    raft::ProgressState::Probe => p.matched >= last,
+                    raft::ProgressState::Snapshot => false,
+                },
+                is_voter: self.membership.voters.contains(&replica),
+                is_fit: self.fit_terms.get(&replica) == Some(&self.term()),
+            })
+            .collect();
+        all.sort_unstable_by_key(|f| f.replica);
+        all
+    }
+}

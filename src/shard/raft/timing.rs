@@ -1,0 +1,127 @@
+//! Ticks and election timeouts.
+
+use super::{ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, Raft};
+use raft::StateRole;
+
+/// Ticks without a word of the leader after which a follower is not calm any more.
+const CALM_TICKS_MAX: usize = 5 * HEARTBEAT_TICKS;
+
+impl Raft {
+    /// Overrides the crate's random timeout; to be called after whatever may have drawn a new one.
+    pub(super) fn set_timeout(&mut self) {
+        let (timeout, term) = self.timeout;
+        if term == self.engine.term {
+            self.engine.set_randomized_election_timeout(timeout);
+        } else {
+            self.draw_timeout();
+        }
+    }
+
+    /// Draws the timeout anew.
+    ///
+    /// The time is drawn from (seed, replica, term) within the window of the replica's rank: windows do not overlap, so
+    /// that the first campaigner usually is the only one. One that cannot win holds nobody up: a pre-vote that is
+    /// asked for does not move the others' clocks.
+    pub(super) fn draw_timeout(&mut self) {
+        let mut key = [0u8; 24];
+        key[..8].copy_from_slice(&self.seed.to_le_bytes());
+        key[8..16].copy_from_slice(&self.engine.id.to_le_bytes());
+        key[16..].copy_from_slice(&self.engine.term.to_le_bytes());
+        let draw = twox_hash::XxHash3_64::oneshot(&key) as usize;
+        let timeout = match self.rank % 3 {
+            0 => 43 + draw % 7,
+            1 => 53 + draw % 7,
+            _ => 63 + draw % 8,
+        };
+        debug_assert!((ELECTION_TICKS_MIN..ELECTION_TICKS_MAX).contains(&timeout));
+        self.timeout = (timeout, self.engine.term);
+        self.engine.set_randomized_election_timeout(timeout);
+    }
+
+    /// Takes another place in the order in which the voters campaign.
+    pub fn set_rank(&mut self, rank: usize) {
+        self.rank = rank;
+        self.draw_timeout();
+    }
+
+    /// Advances the clock by `ticks`. `is_beat`: a leader sends its heartbeats.
+    pub fn tick(&mut self, ticks: u64, is_beat: bool) {
+        // Every campaign window starts after the silence, so that voters which restart together can elect at once.
+        self.silent_ticks = self.silent_ticks.saturating_sub(ticks as usize);
+        self.is_waiting = false;
+        if !self.is_leader() {
+            self.heard.clear();
+        }
+        for _ in self.pass_quietly(ticks)..ticks {
+            self.remember_heard();
+            if self.installing.is_some() {
+                continue;
+            }
+            // The crate's own heartbeats would come at other times.
+            let said = self.engine.msgs.len();
+            self.engine.tick();
+            if self.is_leader() {
+                self.engine.msgs.truncate(said);
+            }
+        }
+        if is_beat && self.installing.is_none() {
+            self.engine.ping();
+        }
+        if self.is_stuck() {
+            // Refused while there is no leader, and until an entry of its term is here: asked again.
+            let _ = self.engine.request_snapshot();
+        }
+        self.set_timeout();
+    }
+
+    /// Counts those of the next ticks at once in which only the crate's clock goes on; returns how many.
+    fn pass_quietly(&mut self, ticks: u64) -> u64 {
+        let raft = &mut self.engine;
+        if self.installing.is_some() {
+            return 0;
+        }
+        let timeout = match raft.state {
+            StateRole::Leader => raft.election_timeout(),
+            _ => raft.randomized_election_timeout(),
+        };
+        // In the tick that reaches the timeout something happens.
+        let quiet = timeout.saturating_sub(raft.election_elapsed + 1).min(ticks as usize);
+        raft.election_elapsed += quiet;
+        quiet as u64
+    }
+
+    /// Keeps who was heard of before the crate's check of the quorum forgets it. Without this every follower would look
+    /// dead from each check to the next heartbeat.
+    fn remember_heard(&mut self) {
+        let raft = &self.engine;
+        if self.is_leader() && raft.election_elapsed + 1 >= raft.election_timeout() {
+            let active = raft.prs().iter().filter(|(_, p)| p.recent_active);
+            self.heard = active.map(|(&replica, _)| replica).collect();
+        }
+    }
+
+    /// Whether nothing is under way that the next ticks could matter for.
+    pub fn is_calm(&self) -> bool {
+        let raft = &self.engine;
+        let log = &raft.raft_log;
+        let is_settled = self.silent_ticks == 0
+            && self.installing.is_none()
+            && !self.is_stuck()
+            && log.applied == log.committed;
+        is_settled
+            && match raft.state {
+                StateRole::Leader => {
+                    let last = log.last_index();
+                    raft.lead_transferee.is_none()
+                        && log.committed == last
+                        && raft.prs().iter().all(|(_, p)| p.matched == last && !p.paused)
+                }
+                StateRole::Follower => {
+                    raft.leader_id != raft::INVALID_ID
+                        && raft.election_elapsed <= CALM_TICKS_MAX
+                        && log.committed == log.last_index()
+                }
+                StateRole::Candidate | StateRole::PreCandidate => false,
+            }
+    }
+}
