@@ -311,6 +311,7 @@ fn read(machine: &PartitionMachine, input: &mut Input<'_>) {
             let len = ringfort_resp::reply::frame_len(&out);
             assert_eq!(len, Ok(Some(out.len())), "one reply");
         }
+        ReadOutcome::Untracked => assert!(out.is_empty()),
         ReadOutcome::AwaitsWrite => panic!("it names no write"),
     }
 }

@@ -11,6 +11,8 @@ const PARTS_BYTES_MAX: usize = OUTPUT_BYTES_MAX;
 pub enum Join {
     /// The integers are added (DEL, UNLINK, EXISTS, TOUCH, DBSIZE).
     Sum,
+    /// Arrays of integers are added place by place (the keys of each database).
+    Sums,
     /// OK when all say so (MSET, FLUSHALL, FLUSHDB).
     AllOk,
     /// The elements of the parts' arrays in the order of the keys: for each key its part and its place there (MGET).
@@ -32,6 +34,7 @@ impl Join {
     pub fn everywhere(command: Command, random: u64, is_part: bool) -> Self {
         match command {
             Command::Keys => Self::Concat,
+            Command::Keyspace => Self::Sums,
             Command::RandomKey => Self::RandomKey { random, is_part },
             command if command.spec().is_write => Self::AllOk,
             _ => Self::Sum,
@@ -97,6 +100,7 @@ impl Gather {
                 let sum = replies().try_fold(0i64, |sum, r| reply::integer(r).map(|n| sum.saturating_add(n)));
                 sum.map(|sum| writer.integer(sum))
             }
+            Join::Sums => sums(replies(), writer),
             Join::AllOk => {
                 let is_ok = replies().all(|reply| reply == b"+OK\r\n");
                 is_ok.then(|| writer.ok())
@@ -112,6 +116,21 @@ impl Gather {
         }
         out
     }
+}
+
+/// Writes one array of the sums of the parts' integers; `None` when a part has another form.
+fn sums<'a>(parts: impl Iterator<Item = &'a [u8]>, writer: &mut ReplyWriter<'_>) -> Option<()> {
+    let mut sums = Vec::new();
+    for part in parts {
+        let numbers = reply::array_elements(part)?;
+        sums.resize(sums.len().max(numbers.len()), 0i64);
+        for (sum, number) in sums.iter_mut().zip(numbers) {
+            *sum = sum.saturating_add(reply::integer(number)?);
+        }
+    }
+    writer.array(sums.len());
+    sums.into_iter().for_each(|sum| writer.integer(sum));
+    Some(())
 }
 
 /// Writes one array of the elements of all parts; `None` when a part is no array.

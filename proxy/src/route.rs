@@ -49,8 +49,10 @@ pub(crate) fn route(ask: &Ask<'_>, partitions: PartitionCount) -> Route {
 }
 
 /// The whole command as a request carries it, in `buffer`, which is empty.
-pub(crate) fn encode_whole(ask: &Ask<'_>, buffer: Vec<u8>) -> Vec<u8> {
-    encode(ask, ask.args.rest(), buffer)
+pub(crate) fn encode_whole(ask: &Ask<'_>, mut buffer: Vec<u8>) -> Vec<u8> {
+    buffer.reserve_exact(ask.args.body_bytes());
+    ask.encode(&mut buffer);
+    buffer
 }
 
 /// RANDOMKEY as a request carries it: with a random number, because a partition has no randomness of its own.
@@ -59,6 +61,11 @@ pub fn encode_random_key(protocol: Protocol, random: u64) -> Vec<u8> {
     let args = [random.to_le_bytes()];
     CommandBody::encode(&mut out, Command::RandomKey as u16, protocol, args.iter());
     out
+}
+
+/// The same in the database of the client that asks.
+pub(crate) fn encode_random(ask: &Ask<'_>, random: u64) -> Vec<u8> {
+    encode(ask, [&random.to_le_bytes()[..]].into_iter(), Vec::new())
 }
 
 /// One part: its keys, each with what stands behind it up to the next key.
@@ -77,6 +84,7 @@ fn encode<'a>(
 ) -> Vec<u8> {
     out.reserve_exact(7 + args.clone().map(|arg| 4 + arg.len()).sum::<usize>());
     CommandBody::encode(&mut out, ask.spec.command as u16, ask.protocol, args);
+    CommandBody::mark_database(&mut out, ask.database());
     if ask.is_no_touch {
         CommandBody::mark_no_touch(&mut out);
     }

@@ -10,6 +10,7 @@
 //!  socket <--sent------- output <---------------- replies in request order <-------+
 //! ```
 
+mod ask;
 mod auth;
 mod client;
 mod client_list;
@@ -18,29 +19,34 @@ mod command;
 mod config;
 mod connection;
 mod info;
+mod judge;
 mod latency;
 mod monitor;
+mod multi;
 mod output;
 mod pending_reads;
 mod recent_args;
 mod replies;
 mod server;
 mod slow_log;
+mod transaction;
 mod transfer;
+mod watched;
 
 use crate::clients::{Address, HELD_STEP, Held, Place, WorkerClients};
 use crate::pace::BULK_BYTES;
 use connection::{Connection, Silence};
+use judge::{CROSSSLOT, Verdict, judge};
 use recent_args::RecentArgs;
 use replies::{Asked, ReplyQueue};
-use ringfort_resp::commands::unknown_command_error;
-use ringfort_resp::{
-    Command, CommandDecoder, CommandSpec, Limits, Protocol, ReplyWriter, ScanArgs, Scope, Status,
-};
-use ringfort_ring::{NodeId, PartitionId, SLOTS, Slot, slot_of};
-use ringfort_wire::{ClusterMap, MetaWrite};
+use ringfort_resp::{Command, CommandDecoder, CommandSpec, Limits, Protocol, ReplyWriter, Status};
+use ringfort_ring::{NodeId, PartitionId};
+use ringfort_wire::{ClusterMap, MetaWrite, level};
 use std::collections::BTreeMap;
+use transaction::{TRANSACTION_BYTES_MAX, Transaction};
+use watched::Watched;
 
+pub use ask::{Args, Ask, Slots, Ticket};
 pub use cluster::map_json;
 pub use info::{Facts, FollowerReads, Keyspace, Usage};
 pub use pending_reads::PendingReads;
@@ -52,9 +58,6 @@ pub const PIPELINE_MAX: usize = 1024;
 pub const OUTPUT_PAUSE_BYTES: usize = 1 << 20;
 /// Most bytes of replies held for a client, in order or not; a client that lets them grow further is cut.
 pub const OUTPUT_BYTES_MAX: usize = 64 << 20;
-
-/// The slot to which a SCAN goes whose cursor lies behind all slots.
-const LAST_SLOT: Slot = Slot(SLOTS - 1);
 
 /// Most names or ids of a question that gives an entry for each: COMMAND INFO and DOCS, CLIENT LIST ID.
 const NAMES_MAX: usize = 1024;
@@ -72,21 +75,6 @@ pub enum Mode {
     Proxy,
     /// A node's client port, as in Redis Cluster: all keys of a command lie in one slot.
     Node,
-}
-
-/// Number of a command of one session that waits for its reply.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(u64);
-
-/// The slots of a command's keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Slots {
-    /// The command has no keys (DBSIZE, FLUSHALL, KEYS).
-    None,
-    /// All keys are in this slot; of SCAN, the slot of its cursor.
-    One(Slot),
-    /// The keys are in several slots (only in [`Mode::Proxy`] and for [`Scope::Split`]).
-    Many,
 }
 
 /// What RINGFORT asks for.
@@ -117,65 +105,6 @@ pub trait Host {
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String>;
 }
 
-/// The arguments of a command, its name first; they borrow the session's input buffer.
-#[derive(Debug, Clone, Copy)]
-pub struct Args<'a> {
-    decoder: &'a CommandDecoder,
-    buf: &'a [u8],
-    len: usize,
-}
-
-impl<'a> Args<'a> {
-    fn new(decoder: &'a CommandDecoder, buf: &'a [u8]) -> Self {
-        Self { decoder, buf, len: decoder.args().len() }
-    }
-
-    /// How many there are, the name included; never 0.
-    #[expect(clippy::len_without_is_empty, reason = "a command has at least its name")]
-    pub fn len(&self) -> usize {
-        self.len
-    }
-
-    /// Argument `i`; 0 is the name.
-    ///
-    /// # Panics
-    /// There is no argument `i`.
-    pub fn get(&self, i: usize) -> &'a [u8] {
-        self.decoder.arg(self.buf, i)
-    }
-
-    /// All but the name, in order.
-    pub fn rest(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a> {
-        let Self { decoder, buf, len } = *self;
-        (1..len).map(move |i| decoder.arg(buf, i))
-    }
-
-    /// All of them in order.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a> {
-        let Self { decoder, buf, len } = *self;
-        (0..len).map(move |i| decoder.arg(buf, i))
-    }
-}
-
-/// A command that the host has to get answered, by [`Session::answer`] with its ticket.
-#[derive(Debug, Clone, Copy)]
-pub struct Ask<'a> {
-    /// Its place among the replies.
-    pub ticket: Ticket,
-    /// Which command it is; its arity is right.
-    pub spec: &'static CommandSpec,
-    /// The form of its reply.
-    pub protocol: Protocol,
-    /// Where its keys are.
-    pub slots: Slots,
-    /// Whether the connection said READONLY.
-    pub is_readonly: bool,
-    /// Whether its keys are read without being used (CLIENT NO-TOUCH).
-    pub is_no_touch: bool,
-    /// Its arguments.
-    pub args: Args<'a>,
-}
-
 /// Whether a session's buffers are needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Buffers {
@@ -184,6 +113,32 @@ enum Buffers {
     /// Nothing did; when that is so for once more, they go.
     Resting,
     GivenBack,
+}
+
+/// A command whose answer is not passed on as it comes.
+#[derive(Debug)]
+enum Pending {
+    /// The text of an INFO that waits for the numbers of keys, with the form of its reply.
+    Info(Protocol, String),
+    /// Its database and keys.
+    Watch(u8, Vec<Vec<u8>>),
+    Exec(Box<Transaction>),
+}
+
+/// What is to be done before anything more is decoded. It has its ticket, so it waits for no room.
+#[derive(Debug)]
+enum Due {
+    /// An EXEC was taken back.
+    Again(Ticket),
+    /// The partition has answered its share of an EXEC.
+    Finish(Ticket, Box<Transaction>, Vec<u8>),
+}
+
+/// A command for the host.
+enum Next {
+    /// It starts at `last_start`.
+    Decoded(&'static CommandSpec, Slots),
+    Exec(Ticket),
 }
 
 /// One client's connection.
@@ -211,9 +166,8 @@ pub struct Session {
     is_input_ended: bool,
     /// A change for the meta group that the caller has not taken yet.
     errand: Option<(Ticket, MetaWrite)>,
-    /// The command behind the errand that is under way: until it is answered nothing more is decoded, so that what
-    /// follows sees the change.
-    on_errand: Option<Ticket>,
+    /// A command that what follows depends on, such as an errand or WATCH: until it is answered nothing more is decoded.
+    awaited: Option<Ticket>,
     /// Whether its next command waits for the end of CLIENT PAUSE.
     is_paused: bool,
     /// Whether its next command was given out before and taken back.
@@ -231,8 +185,13 @@ pub struct Session {
     buffers: Buffers,
     replies: ReplyQueue,
     recent_args: RecentArgs,
-    /// The text of each INFO that waits for the number of keys, with the form of its reply.
-    infos: BTreeMap<Ticket, (Protocol, String)>,
+    pending: BTreeMap<Ticket, Pending>,
+    due: Option<Due>,
+    /// What is queued since MULTI.
+    multi: Option<Box<Transaction>>,
+    watched: Watched,
+    /// Bytes of the transactions that are pending.
+    executing_bytes: usize,
 }
 
 impl Session {
@@ -249,7 +208,7 @@ impl Session {
             is_closing: false,
             is_input_ended: false,
             errand: None,
-            on_errand: None,
+            awaited: None,
             is_paused: false,
             is_put_back: false,
             is_silent: false,
@@ -260,7 +219,11 @@ impl Session {
             buffers: Buffers::GivenBack,
             replies: ReplyQueue::default(),
             recent_args: RecentArgs::default(),
-            infos: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            due: None,
+            multi: None,
+            watched: Watched::default(),
+            executing_bytes: 0,
         }
     }
 
@@ -308,14 +271,15 @@ impl Session {
 
     /// Whether [`Session::next`] may find a command: call it again after answers and after sent output.
     pub fn wants_next(&self) -> bool {
-        self.has_room() && !self.is_starved
+        !self.is_starved && self.has_room() || self.due.is_some()
     }
 
     fn has_room(&self) -> bool {
         !self.is_closing
             && !self.is_cut
-            && self.on_errand.is_none()
+            && self.awaited.is_none()
             && !self.is_paused
+            && self.executing_bytes < TRANSACTION_BYTES_MAX
             && self.replies.unanswered() < self.pipeline_max
             && self.replies.output_bytes() < OUTPUT_PAUSE_BYTES
             && self.replies.has_room()
@@ -326,34 +290,58 @@ impl Session {
     /// `None`: more input is needed, or the session is at a limit ([`Session::wants_next`] tells when to go on), or it is
     /// closing, or there is an errand to take ([`Session::take_errand`]).
     pub fn next(&mut self, host: &dyn Host) -> Option<Ask<'_>> {
-        let Some((start, spec, slots)) = self.next_for_host(host) else {
-            self.note_held();
-            return None;
+        let (mut spec, slots) = match self.next_for_host(host) {
+            Some(Next::Decoded(spec, slots)) => (spec, slots),
+            Some(Next::Exec(ticket)) => return self.exec_ask(ticket),
+            None => {
+                self.note_held();
+                return None;
+            }
         };
-        self.last_start = start;
-        let ticket = self.expect(spec, start);
-        let mut args = Args::new(&self.decoder, &self.input[start..]);
-        let mut asked = spec;
-        if spec.command == Command::Info {
-            let text = info::text(args.rest(), host, &self.connection.clients);
-            self.infos.insert(ticket, (self.connection.protocol(), text));
-            asked = Command::DbSize.spec();
-            args.len = 1;
+        let ticket = self.expect(spec, self.last_start);
+        let mut args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
+        match spec.command {
+            Command::Info => {
+                let text = info::text(args.rest(), host, &self.connection.clients);
+                self.pending.insert(ticket, Pending::Info(self.connection.protocol(), text));
+                let has_databases = host.map().is_some_and(|map| level::TRANSACTIONS <= map.feature_level);
+                spec = if has_databases { Command::Keyspace.spec() } else { Command::DbSize.spec() };
+                args.ranges = &args.ranges[..1];
+            }
+            Command::Watch => {
+                let keys = args.rest().map(<[u8]>::to_vec).collect();
+                self.pending.insert(ticket, Pending::Watch(args.database, keys));
+                self.awaited = Some(ticket);
+            }
+            _ => {}
         }
-        Some(Ask {
+        Some(self.ask(ticket, spec, slots, args))
+    }
+
+    #[inline]
+    fn ask<'a>(&self, ticket: Ticket, spec: &'static CommandSpec, slots: Slots, args: Args<'a>) -> Ask<'a> {
+        // What is read after WATCH must not be older than what that saw.
+        let is_watching = || spec.command == Command::Watch || !self.watched.is_empty();
+        Ask {
             ticket,
-            spec: asked,
+            spec,
             protocol: self.connection.protocol(),
             slots,
-            is_readonly: self.connection.is_readonly(),
+            is_readonly: self.connection.is_readonly() && !is_watching(),
             is_no_touch: self.connection.is_no_touch(),
             args,
-        })
+        }
     }
 
     /// Takes the command that [`Session::next`] gave out last back, unanswered; the next call gives it out again, under the
     /// same ticket.
     pub fn put_back(&mut self) {
+        let ticket = self.replies.last_ticket();
+        if matches!(self.pending.get(&ticket), Some(Pending::Exec(_))) {
+            self.due = Some(Due::Again(ticket));
+            return;
+        }
+        self.awaited = None;
         self.start = self.last_start;
         self.is_put_back = true;
         self.replies.expect_one_less();
@@ -364,8 +352,12 @@ impl Session {
         self.errand.take()
     }
 
-    /// As [`Session::next`]; returns where in the input the command starts.
-    fn next_for_host(&mut self, host: &dyn Host) -> Option<(usize, &'static CommandSpec, Slots)> {
+    fn next_for_host(&mut self, host: &dyn Host) -> Option<Next> {
+        match self.due.take() {
+            Some(Due::Again(ticket)) => return Some(Next::Exec(ticket)),
+            Some(Due::Finish(ticket, multi, answer)) => self.finish_exec(ticket, &multi, &answer, host),
+            None => {}
+        }
         while self.wants_next() {
             let start = self.start;
             match self.decoder.decode(&self.input[start..]) {
@@ -380,43 +372,90 @@ impl Session {
                     break;
                 }
             }
-            if self.decoder.args().is_empty() {
-                continue;
-            }
-            let args = Args::new(&self.decoder, &self.input[start..]);
-            let verdict = judge(self.mode, args, &mut self.connection, host);
-            if !core::mem::take(&mut self.is_put_back) {
-                if let Some(spec) = verdict.executes() {
-                    if self.connection.is_paused(spec) {
-                        self.start = start;
-                        self.is_paused = true;
-                        break;
-                    }
-                    self.connection.asked(spec, args);
-                }
-                self.is_silent = self.connection.take_silence();
-            }
-            match verdict {
-                Verdict::Host(spec, slots) => return Some((start, spec, slots)),
-                Verdict::Errand(spec, write) => {
-                    let ticket = self.expect(spec, start);
-                    self.errand = Some((ticket, write));
-                    self.on_errand = Some(ticket);
-                }
-                Verdict::Reply(spec, reply) => {
-                    let ticket = self.expect(spec, start);
-                    self.answer(ticket, reply);
-                }
-                Verdict::Error(spec, error) => self.refuse(spec, &error),
-                Verdict::Connection(spec) => self.execute(spec, start, host),
-                Verdict::Http => {
-                    self.connection.warn_of_http();
-                    self.is_cut = true;
-                }
+            if !self.decoder.args().is_empty()
+                && let Some(next) = self.dispatch(start, host)
+            {
+                self.last_start = start;
+                return Some(next);
             }
         }
         self.drop_decoded();
         None
+    }
+
+    /// Hands the command that was decoded last, and starts at `start`, to whoever answers it.
+    fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
+        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
+        let verdict = judge(self.mode, args, &mut self.connection, host);
+        let queued =
+            self.multi.as_ref().and_then(|_| verdict.accepted()).filter(|spec| multi::is_queued(spec));
+        if !core::mem::take(&mut self.is_put_back) {
+            if let Some(spec) = verdict.executes() {
+                let ending =
+                    self.multi.as_deref().filter(|multi| spec.command == Command::Exec && !multi.is_spoiled);
+                if self.connection.is_paused(ending.map_or(spec, Transaction::spec)) {
+                    (self.start, self.is_paused) = (start, true);
+                    return None;
+                }
+                self.connection.asked(spec);
+                if self.connection.clients.all().is_monitored() && queued.is_none() && monitor::shows(spec) {
+                    ending
+                        .iter()
+                        .flat_map(|multi| &multi.shown)
+                        .for_each(|shown| self.connection.show(shown));
+                    self.connection.show(&self.connection.shown(spec, args));
+                }
+            }
+            self.is_silent = self.connection.take_silence();
+        }
+        if let Some(spec) = queued {
+            self.queue(spec, verdict, start, host);
+            return None;
+        }
+        match verdict {
+            Verdict::Host(spec, slots) if spec.command != Command::Watch => {
+                return Some(Next::Decoded(spec, slots));
+            }
+            Verdict::Host(watch, _) if self.multi.is_some() => {
+                self.answer_at_once(watch, start, b"-ERR WATCH inside MULTI is not allowed\r\n");
+            }
+            Verdict::Host(watch, slots) => match self.watched.admit(args) {
+                Ok(()) => return Some(Next::Decoded(watch, slots)),
+                Err(error) => self.refuse(Some(watch), error),
+            },
+            Verdict::Transaction(spec) => return self.transact(spec, start, host).map(Next::Exec),
+            Verdict::Errand(spec, write) => {
+                let ticket = self.expect(spec, start);
+                self.errand = Some((ticket, write));
+                self.awaited = Some(ticket);
+            }
+            Verdict::Reply(spec, reply) => self.answer_at_once(spec, start, reply),
+            Verdict::CrossSlot(spec) => self.reject(Some(spec), CROSSSLOT),
+            Verdict::Fails(spec, error) => self.refuse(Some(spec), &error),
+            Verdict::Error(spec, error) => self.reject(spec, &error),
+            Verdict::Connection(spec) => self.execute(spec, start, host),
+            Verdict::Http => {
+                self.connection.warn_of_http();
+                self.is_cut = true;
+            }
+        }
+        None
+    }
+
+    fn answer_at_once(&mut self, spec: &'static CommandSpec, start: usize, reply: &[u8]) {
+        if !self.is_silent {
+            self.replies.write_raw(|out| out.extend_from_slice(reply));
+        }
+        self.connection.count(spec, 0, reply.strip_prefix(b"-"));
+        self.log_if_all_are_slow(spec, start);
+    }
+
+    /// Of a command that took no time.
+    fn log_if_all_are_slow(&self, spec: &CommandSpec, start: usize) {
+        if self.connection.clients.is_slow(0) {
+            let args = Args::new(&self.decoder, &self.input[start..], 0);
+            self.connection.log_slow(0, || recent_args::as_shown(monitor::redacted(spec, args).into_iter()));
+        }
     }
 
     /// Makes room for the reply to the command that starts at `start`.
@@ -440,21 +479,16 @@ impl Session {
     /// Executes a command of the connection itself, whose arguments start at `start`.
     fn execute(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
         let connection = &mut self.connection;
-        let args = Args::new(&self.decoder, &self.input[start..]);
+        let args = Args::new(&self.decoder, &self.input[start..], 0);
         let mut unseen = Vec::new();
-        let result = if self.is_silent {
-            connection.execute(spec, args, host, &mut unseen)
+        if self.is_silent {
+            connection.execute(spec, args, host, &mut unseen);
         } else {
-            self.replies.write_raw(|out| connection.execute(spec, args, host, out))
-        };
-        let stats = connection.clients.stats();
-        stats.answered(spec, 0, result.is_err());
-        if let Err(error) = &result {
-            stats.failed_with(error.as_bytes());
+            self.replies.write_raw(|out| connection.execute(spec, args, host, out));
         }
-        if connection.clients.is_slow(0) {
-            let args = self.keep_args(start, spec);
-            self.log_slow(Asked { spec, at_us: 0, args, is_silent: self.is_silent }, 0);
+        self.log_if_all_are_slow(spec, start);
+        if spec.command == Command::Reset {
+            self.discard();
         }
         let is_on_again = self.connection.take_reply_on();
         if self.is_silent && is_on_again {
@@ -470,7 +504,7 @@ impl Session {
         if !self.connection.clients.has_slow_log() {
             return recent_args::Place::default();
         }
-        let args = Args::new(&self.decoder, &self.input[start..]);
+        let args = Args::new(&self.decoder, &self.input[start..], 0);
         match monitor::first_secret(spec, args) {
             None if self.start.saturating_sub(start) <= recent_args::WHOLE_BYTES_MAX => {
                 self.recent_args.push_whole(&self.input[start..self.start])
@@ -481,14 +515,17 @@ impl Session {
     }
 
     fn log_slow(&self, asked: Asked, us: u64) {
-        let args = self.recent_args.get(asked.args);
-        self.connection.log_slow(us, || args.unwrap_or_else(|| vec![asked.spec.name.into()]));
+        self.connection.log_slow(us, || {
+            self.recent_args.get(asked.args).unwrap_or_else(|| vec![asked.spec.name.into()])
+        });
     }
 
     /// Counts what the session holds among what all do, in steps, so that small commands touch nothing shared. Whoever makes
     /// all of them hold too much is cut, and what it held is dropped.
     fn count_held(&mut self) {
-        let held = self.input.len() - self.start + self.replies.output_bytes() + self.replies.waiting_bytes();
+        let queued = self.multi.as_ref().map_or(0, |multi| multi.held_bytes);
+        let commands = self.input.len() - self.start + queued + self.executing_bytes + self.watched.bytes;
+        let held = commands + self.replies.output_bytes() + self.replies.waiting_bytes();
         if held.abs_diff(self.counted) < HELD_STEP && (held > 0 || self.counted == 0) {
             return;
         }
@@ -596,18 +633,12 @@ impl Session {
 
     /// As [`Session::answer`].
     pub fn answer_with(&mut self, ticket: Ticket, reply: Answer<'_>) {
-        self.on_errand = self.on_errand.filter(|errand| *errand != ticket);
-        if !self.infos.is_empty()
-            && let Some((protocol, text)) = self.infos.remove(&ticket)
+        if !self.pending.is_empty()
+            && let Some(pending) = self.pending.remove(&ticket)
         {
-            let mut whole = Vec::new();
-            info::write(
-                text,
-                ringfort_resp::reply::integer(&reply.bytes()),
-                &mut ReplyWriter::new(&mut whole, protocol),
-            );
-            return self.answer(ticket, &whole);
+            return self.answer_pending(ticket, pending, reply);
         }
+        self.awaited = self.awaited.filter(|awaited| *awaited != ticket);
         let error = match reply {
             Answer::Copied(reply) => reply.strip_prefix(b"-"),
             Answer::Shared(_) => None,
@@ -615,11 +646,9 @@ impl Session {
         let Some(asked) = self.replies.answer(ticket, reply) else { return };
         let (clients, us) =
             (&self.connection.clients, self.connection.clients.now_us().saturating_sub(asked.at_us));
-        clients.stats().answered(asked.spec, us, error.is_some());
-        if let Some(error) = error {
-            clients.stats().failed_with(error);
-        }
-        if clients.is_slow(us) {
+        self.connection.count(asked.spec, us, error);
+        // As in Redis, the slow log shows the commands of a transaction in place of its EXEC.
+        if clients.is_slow(us) && asked.spec.command != Command::Exec {
             self.log_slow(asked, us);
         }
         match self.replies.oldest() {
@@ -627,6 +656,22 @@ impl Session {
             None => self.recent_args.clear(),
         }
         self.count_held();
+    }
+
+    fn answer_pending(&mut self, ticket: Ticket, pending: Pending, answer: Answer<'_>) {
+        match pending {
+            Pending::Info(protocol, text) => {
+                let mut whole = Vec::new();
+                info::write(text, &answer.bytes(), &mut ReplyWriter::new(&mut whole, protocol));
+                self.answer(ticket, &whole);
+            }
+            Pending::Watch(database, keys) => {
+                let answer = answer.bytes();
+                let reply = self.watched.add(database, keys, &answer);
+                self.answer(ticket, reply);
+            }
+            Pending::Exec(multi) => self.answer_exec(ticket, multi, answer),
+        }
     }
 
     /// Answers a command with an error such as `CROSSSLOT Keys in request don't hash to the same slot`.
@@ -697,133 +742,6 @@ impl Drop for Session {
     fn drop(&mut self) {
         self.connection.clients.all().count_held(&mut self.counted, 0);
     }
-}
-
-/// Who answers a command.
-enum Verdict {
-    Host(&'static CommandSpec, Slots),
-    Connection(&'static CommandSpec),
-    /// The meta group.
-    Errand(&'static CommandSpec, MetaWrite),
-    /// Nobody: the answer is this.
-    Reply(&'static CommandSpec, &'static [u8]),
-    /// Nobody: the answer is this error.
-    Error(Option<&'static CommandSpec>, String),
-    /// Nobody: this is an HTTP request, whose body may be a web page's commands. As in Redis the connection is cut.
-    Http,
-}
-
-impl Verdict {
-    /// The command, if anybody executes it.
-    fn executes(&self) -> Option<&'static CommandSpec> {
-        match self {
-            Self::Host(spec, _) | Self::Errand(spec, _) | Self::Reply(spec, _) | Self::Connection(spec) => {
-                Some(spec)
-            }
-            Self::Error(..) | Self::Http => None,
-        }
-    }
-}
-
-/// The first word of an HTTP request that may have a body, and of the header that each request has.
-const HTTP_WORDS: [&[u8]; 2] = [b"POST", b"Host:"];
-
-fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, host: &dyn Host) -> Verdict {
-    let name = args.get(0);
-    let Some(spec) = connection.look_up(name) else {
-        return match HTTP_WORDS.iter().any(|word| word.eq_ignore_ascii_case(name)) {
-            true => Verdict::Http,
-            false => Verdict::Error(None, unknown_command_error(name, args.rest())),
-        };
-    };
-    let spec = match spec.judge(args.rest()) {
-        // Without a destination it is a read, which one replica executes and no log keeps.
-        Ok(spec)
-            if spec.command == Command::Sort && spec.keys_among(args.len(), |i| args.get(i)).count() == 1 =>
-        {
-            Command::SortRo.spec()
-        }
-        Ok(spec) => spec,
-        Err(error) => return Verdict::Error(Some(spec), error),
-    };
-    if let Err(error) = connection.admit(spec, host) {
-        return Verdict::Error(Some(spec), error);
-    }
-    if spec.scope == Scope::Connection {
-        return judge_of_connection(mode, spec, args, host);
-    }
-    if host.map().is_none() {
-        return Verdict::Error(Some(spec), NO_MAP.to_owned());
-    }
-    if connection.is_monitor {
-        return Verdict::Error(Some(spec), "ERR Replica can't interact with the keyspace".to_owned());
-    }
-    if spec.scope == Scope::Cursor {
-        return match ScanArgs::parse(&args.rest().collect::<Vec<_>>()) {
-            Ok(scan) => Verdict::Host(spec, Slots::One(scan.cursor.map_or(LAST_SLOT, |at| Slot(at.slot())))),
-            Err(error) => Verdict::Error(Some(spec), error.to_string()),
-        };
-    }
-    let slots = slots_of(spec, args);
-    if slots == Slots::Many && (mode == Mode::Node || spec.scope != Scope::Split) {
-        let error = "CROSSSLOT Keys in request don't hash to the same slot";
-        return Verdict::Error(Some(spec), error.to_owned());
-    }
-    Verdict::Host(spec, slots)
-}
-
-/// A command of [`Scope::Connection`]: some of them ask the cluster all the same.
-fn judge_of_connection(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
-    if spec.command == Command::Config {
-        return match config::change(spec, args, host) {
-            Ok(Some(write)) => Verdict::Errand(spec, write),
-            Ok(None) => Verdict::Connection(spec),
-            Err(error) => Verdict::Error(Some(spec), error),
-        };
-    }
-    let change = match spec.name {
-        "ringfort|transfer" => Some(transfer::change(args, host)),
-        "ringfort|drain" => Some(transfer::drain(args, true, host)),
-        "ringfort|undrain" => Some(transfer::drain(args, false, host)),
-        "ringfort|upgrade" => Some(transfer::upgrade(args, host)),
-        _ => None,
-    };
-    if let Some(change) = change {
-        return match change {
-            Ok(write) => Verdict::Errand(spec, write),
-            Err(error) => Verdict::Error(Some(spec), error),
-        };
-    }
-    if let Some(question) = cluster::slot_question(spec) {
-        return judge_slot_question(question, args, host);
-    }
-    let is_keyspace_asked = spec.command == Command::Info && info::is_with_keyspace(args.rest());
-    if is_keyspace_asked && mode == Mode::Proxy && host.map().is_some() {
-        return Verdict::Host(spec, Slots::None);
-    }
-    Verdict::Connection(spec)
-}
-
-/// CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT. As in Redis Cluster, a node answers for the slots it serves, and of any other
-/// slot that it is empty.
-fn judge_slot_question(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
-    let slot = match cluster::slot_of_question(spec, args) {
-        Ok(slot) => slot,
-        Err(error) => return Verdict::Error(Some(spec), error),
-    };
-    let Some(map) = host.map() else { return Verdict::Error(Some(spec), NO_MAP.to_owned()) };
-    let is_elsewhere = host.my_node().is_some() && host.leader_of(map.partitions.of(slot)) != host.my_node();
-    match spec.command {
-        Command::SlotCount if is_elsewhere => Verdict::Reply(spec, b":0\r\n"),
-        _ if is_elsewhere => Verdict::Reply(spec, b"*0\r\n"),
-        _ => Verdict::Host(spec, Slots::One(slot)),
-    }
-}
-
-fn slots_of(spec: &CommandSpec, args: Args<'_>) -> Slots {
-    let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| slot_of(args.get(i)));
-    let Some(first) = keys.next() else { return Slots::None };
-    if keys.all(|slot| slot == first) { Slots::One(first) } else { Slots::Many }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::lane::{Call, Lane, What, WriteNumber};
 use crate::large_reply::LargeReply;
 use crate::limits::{Holder, Limits, Used};
 use crate::random::Random;
-use crate::route::{Part, Route, encode_part, encode_random_key, encode_whole, route};
+use crate::route::{Part, Route, encode_part, encode_random, encode_whole, route};
 use crate::session::{Ask, Facts, Host, RingfortQuery, Ticket, map_json};
 use crate::slab::Slab;
 use bytes::Bytes;
@@ -449,7 +449,7 @@ impl Upstream {
             Route::Split(parts) => parts,
         };
         let join = match ask.spec.command {
-            Command::MGet => Join::Elements(key_order(ask, &to)),
+            Command::MGet | Command::Watch => Join::Elements(key_order(ask, &to)),
             Command::MSet => Join::AllOk,
             command if ask.spec.scope == Scope::AllPartitions => {
                 Join::everywhere(command, self.random.next(), false)
@@ -460,7 +460,7 @@ impl Upstream {
         let mut full = None;
         for (part, number) in to.iter().zip(0u32..) {
             let body = match ask.spec.command {
-                Command::RandomKey => encode_random_key(ask.protocol, self.random.next()),
+                Command::RandomKey => encode_random(ask, self.random.next()),
                 _ if part.keys.is_empty() => encode_whole(ask, Vec::new()),
                 _ => encode_part(ask, part),
             };

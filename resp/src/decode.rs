@@ -224,7 +224,9 @@ impl CommandDecoder {
         self.args.iter().map(move |range| &source[range.clone()])
     }
 
-    fn source<'a>(&'a self, buf: &'a [u8]) -> &'a [u8] {
+    /// What the ranges of [`CommandDecoder::args`] are ranges of; `buf` is the buffer that was decoded.
+    #[inline]
+    pub fn source<'a>(&'a self, buf: &'a [u8]) -> &'a [u8] {
         if self.is_in_scratch { &self.scratch } else { buf }
     }
 

@@ -61,6 +61,11 @@ impl<'a> ReplyWriter<'a> {
         self.out.truncate(len);
     }
 
+    /// As [`ReplyWriter::truncate`], and returns what is taken back.
+    pub fn split_off(&mut self, len: usize) -> Vec<u8> {
+        self.out.split_off(len)
+    }
+
     /// Puts what was written since the buffer had `tail` bytes before what was written since it had `start`: a header that
     /// says how many elements there are, when that is known behind the last one. O(bytes moved).
     pub fn put_before(&mut self, start: usize, tail: usize) {

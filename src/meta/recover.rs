@@ -26,8 +26,11 @@ pub const LOSS_ACCEPTED_MS: u64 = 15_000;
 /// The index after which the log of an incarnation begins. No earlier incarnation reaches it, so that an index - and a
 /// session's id, which is made of it - never means two things, even if the end of a history was lost.
 pub const fn first_index(incarnation: u32) -> u64 {
-    (incarnation.saturating_sub(1) as u64) << 40
+    (incarnation.saturating_sub(1) as u64) << INCARNATION_SHIFT
 }
+
+/// The bits of an index from this one on count how often its group has started anew.
+pub const INCARNATION_SHIFT: u32 = 40;
 
 /// Notes replicas that stand aside; groups of which all have been heard start anew.
 pub fn asides(map: &mut ClusterMap, said: &[Aside], at_ms: u64) {

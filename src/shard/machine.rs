@@ -5,15 +5,19 @@
 //! - Log time never goes back, whatever an entry says.
 //! - A session's command is executed at most once, and in the order of its seq (RIFL, Lee et al. 2015).
 
-use core::ops::Range;
+mod snapshot;
+mod transaction;
+
+pub use snapshot::MachineRestorer;
+
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{
-    ApplyContext, ExpiredKey, LargeValue, MemoryLimit, Name, Reach, ReadContext, Restorer, Spot, Store, Task,
+    ApplyContext, ExpiredKey, LargeValue, MemoryLimit, Name, Reach, ReadContext, Spot, Store, Task,
 };
 use ringfort_wire::entry::{Entry, Op, OpKind};
-use ringfort_wire::frame::{Reader, WireError, put_bytes};
+use ringfort_wire::frame::WireError;
 use ringfort_wire::level;
-use ringfort_wire::request::{CommandBody, SESSION_WINDOW, SESSIONS_MAX, Status};
+use ringfort_wire::request::{Args, CommandBody, SESSION_WINDOW, SESSIONS_MAX, Status};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -43,6 +47,10 @@ pub struct PartitionMachine {
     level: u16,
     /// What of the log time is no silence of sessions.
     leapt_ms: u64,
+    /// Of the last entry that had a level; a snapshot keeps it from [`level::TRANSACTIONS`] on.
+    index: u64,
+    /// Log time after which the store's marks go; 0: it has none.
+    tracked_until_ms: u64,
     slots: (u16, u16),
     snapshot_head: Option<Vec<u8>>,
     /// Keys evicted since the start; of this replica alone.
@@ -126,6 +134,9 @@ const REPLY_GONE: &str = "ERR outcome unknown: the reply of this write is no lon
 /// The answer to a command that may need memory when there is none left; the text is Redis's.
 const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
+const MALFORMED: &str = "ERR malformed command";
+const LEVEL_TOO_LOW: &str = "ERR this command is not supported by the feature level of the cluster";
+
 /// Commands whose arguments do not tell how much they store ([`Store::is_overfull`]).
 const STORING_ANEW: [Command; 10] = [
     Command::Copy,
@@ -151,13 +162,29 @@ pub enum ReadOutcome {
     Expired(Vec<ExpiredKey>),
     /// Nothing was appended: a write of the same connection, sent before it, is not applied yet.
     AwaitsWrite,
+    /// Nothing was appended: it is a WATCH, for which the log must have a `Track` first.
+    Untracked,
     /// The command is not one that this version can read; an error was appended.
     Refused,
 }
 
 /// Where the record of a command's first argument stands, if that is a key of this store.
 pub fn spot_of(store: &Store, command: &[u8]) -> Option<Spot> {
-    store.spot(Name::of_first(CommandBody::decode(command).ok()?.first_arg()?))
+    let body = CommandBody::decode(command).ok()?;
+    let key = body.first_arg().filter(|_| body.command != Command::Exec as u16)?;
+    store.spot(Name { key, database: body.database() })
+}
+
+/// Takes an encoded command apart; `None`: it is malformed, or unknown to this version.
+#[inline]
+pub(super) fn parse(command: &[u8]) -> Option<(CommandBody<'_>, Command, Args<'_>)> {
+    let body = CommandBody::decode(command).ok()?;
+    Some((body, Command::from_u16(body.command)?, body.args().ok()?))
+}
+
+/// Each operation draws from its own seed, derived from the one before it.
+fn next_seed(seed: u64) -> u64 {
+    seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407)
 }
 
 impl PartitionMachine {
@@ -169,6 +196,8 @@ impl PartitionMachine {
             log_time_ms: 0,
             level: level::FIRST,
             leapt_ms: 0,
+            index: 0,
+            tracked_until_ms: 0,
             slots: (first, last),
             snapshot_head: None,
             evicted_keys: 0,
@@ -202,8 +231,10 @@ impl PartitionMachine {
     }
 
     /// Follows the time and the level of an entry; neither goes back.
-    fn follow(&mut self, entry: &Entry<'_>) {
-        self.level = self.level.max(entry.feature_level);
+    fn follow(&mut self, index: u64, entry: &Entry<'_>) {
+        (self.index, self.level) = (index, self.level.max(entry.feature_level));
+        self.store.set_index(index);
+        self.store.set_level(self.level);
         let passed_ms = entry.log_time_ms.saturating_sub(self.log_time_ms);
         self.log_time_ms += passed_ms;
         if level::QUIET_LEAPS <= self.level {
@@ -275,7 +306,7 @@ impl PartitionMachine {
             }
         }
         let Stopped { position: first, mut seed, .. } = turns.stopped.take().unwrap_or_else(|| {
-            self.follow(&entry);
+            self.follow(index, &entry);
             Stopped { position: 0, seed: entry.seed, running: None }
         });
         let (steps, mut reply) = (turns.steps, std::mem::take(&mut self.reply));
@@ -295,8 +326,7 @@ impl PartitionMachine {
                 }
             }
             let op = op?;
-            // Each operation draws from its own seed, derived from the entry's.
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            seed = next_seed(seed);
             match op.kind {
                 OpKind::OpenSession => {
                     let id = index << 16 | position as u64;
@@ -308,6 +338,7 @@ impl PartitionMachine {
                         self.store.expire(Name { key, database: op.database }, u64::from_le_bytes(*at));
                     }
                 }
+                OpKind::Track => self.track(),
                 OpKind::Limit => {
                     if let Some(limit) = MemoryLimit::decode(op.body) {
                         self.store.set_limit(limit);
@@ -342,6 +373,7 @@ impl PartitionMachine {
         reply.shrink_to(REPLY_KEPT_BYTES);
         self.reply = reply;
         self.forget_idle_session();
+        self.forget_idle_marks();
         Ok(())
     }
 
@@ -436,13 +468,13 @@ impl PartitionMachine {
     /// Executes a command, or begins to.
     fn execute(&mut self, op: &Op<'_>, seed: u64, steps: usize, reply: &mut Vec<u8>) -> Outcome {
         let context = ApplyContext { log_time_ms: self.log_time_ms, seed };
-        self.store.select(op.database);
         let parsed = CommandBody::decode(op.body).and_then(|body| {
             let args = body.args()?;
             Ok((body, args))
         });
         match parsed {
             Ok((body, args)) => {
+                self.store.select(body.database());
                 let mut writer = ReplyWriter::new(reply, body.protocol);
                 let known = Command::from_u16(body.command);
                 match known.filter(|command| command.spec().feature_level <= self.level) {
@@ -450,21 +482,21 @@ impl PartitionMachine {
                         writer.error(OUT_OF_MEMORY);
                     }
                     Some(command) => {
-                        let Some(mut task) =
-                            self.store.apply_begin(&context, command, &args, steps, &mut writer)
-                        else {
+                        let task = match command {
+                            Command::Exec => self.exec(context, &args, steps, &mut writer),
+                            _ => self.store.apply_begin(&context, command, &args, steps, &mut writer),
+                        };
+                        let Some(mut task) = task else {
                             return Outcome::Replied;
                         };
                         // What might take long often does not: LREM finds its element near the end of a long list.
                         let Some(whole) = task.go_on(&mut self.store) else { return Outcome::Pending(task) };
                         writer.raw(&whole);
                     }
-                    None => {
-                        writer.error("ERR this command is not supported by the feature level of the cluster")
-                    }
+                    None => writer.error(LEVEL_TOO_LOW),
                 }
             }
-            Err(_) => ReplyWriter::new(reply, Protocol::Resp2).error("ERR malformed command"),
+            Err(_) => ReplyWriter::new(reply, Protocol::Resp2).error(MALFORMED),
         }
         Outcome::Replied
     }
@@ -551,7 +583,7 @@ impl PartitionMachine {
         out: &mut Vec<u8>,
     ) -> (ReadOutcome, Option<Task>) {
         let Ok(body) = CommandBody::decode(command) else {
-            ReplyWriter::new(out, Protocol::Resp2).error("ERR malformed command");
+            ReplyWriter::new(out, Protocol::Resp2).error(MALFORMED);
             return (ReadOutcome::Refused, None);
         };
         let known = Command::from_u16(body.command).filter(|c| !c.spec().is_write);
@@ -564,7 +596,11 @@ impl PartitionMachine {
         let now_ms = now_ms.max(self.log_time_ms);
         let reply = &mut ReplyWriter::new(out, body.protocol);
         let context = ReadContext { now_ms, is_use: !body.is_no_touch, is_replica, steps };
-        let (large, task) = self.store.read_begin(&context, command, &args, reply, &mut expired);
+        let (large, task) = match command {
+            Command::Exec => return self.exec_reads(context, &args, reply),
+            Command::Watch => return (self.watch(now_ms, body.database(), &args, reply), None),
+            _ => self.store.read_begin_in(body.database(), &context, command, &args, reply, &mut expired),
+        };
         let outcome = match large {
             _ if !expired.is_empty() => ReadOutcome::Expired(expired),
             Some(value) => ReadOutcome::Large(value),
@@ -575,11 +611,8 @@ impl PartitionMachine {
 
     /// Bytes of the values that a read returns; 0 for commands that return none as they are.
     pub fn value_bytes(&self, command: &[u8]) -> usize {
-        let Ok(body) = CommandBody::decode(command) else { return 0 };
-        match (Command::from_u16(body.command), body.args()) {
-            (Some(command), Ok(args)) => self.store.value_bytes(command, &args),
-            _ => 0,
-        }
+        parse(command)
+            .map_or(0, |(body, command, args)| self.store.value_bytes_in(body.database(), command, &args))
     }
 
     /// Digest of keys and sessions: equal on all replicas at the same index.
@@ -593,156 +626,6 @@ impl PartitionMachine {
     pub fn reclaim(&mut self, steps: usize) {
         self.store.reclaim(steps);
     }
-
-    /// Begins a snapshot of the present state; writes may go on meanwhile.
-    ///
-    /// Its bytes: length of the head (4, never 0), the head, the keys. Above the first level a 0 (4) and the level (2) come first.
-    pub fn snapshot_begin(&mut self) {
-        let mut head = Vec::new();
-        self.encode_head(&mut head);
-        let mut framed = Vec::with_capacity(head.len() + 10);
-        if level::FIRST < self.level {
-            framed.extend_from_slice(&[0; 4]);
-            framed.extend_from_slice(&self.level.to_le_bytes());
-        }
-        put_bytes(&mut framed, &head);
-        self.snapshot_head = Some(framed);
-        self.store.snapshot_begin_at(self.level);
-    }
-
-    /// Appends about `bytes` more bytes of the snapshot; true at its end.
-    pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
-        if let Some(head) = self.snapshot_head.take() {
-            out.extend_from_slice(&head);
-        }
-        self.store.snapshot_next(bytes, out)
-    }
-
-    /// Gives the snapshot up.
-    pub fn snapshot_abort(&mut self) {
-        self.snapshot_head = None;
-        self.store.snapshot_abort();
-    }
-
-    /// Log time and sessions: time (8); from [`level::QUIET_LEAPS`] on what of it is no silence (8); count (4); each session: id,
-    /// last, used (8 each), count of replies (4), each a tag (0 OK, 1 skipped, 2 bytes) and for bytes a length (4) and the bytes.
-    /// Then, if one was ever set, the memory limit.
-    fn encode_head(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.log_time_ms.to_le_bytes());
-        if level::QUIET_LEAPS <= self.level {
-            out.extend_from_slice(&self.leapt_ms.to_le_bytes());
-        }
-        out.extend_from_slice(&(self.sessions.len() as u32).to_le_bytes());
-        for (id, session) in &self.sessions {
-            for n in [*id, session.last, session.used_ms] {
-                out.extend_from_slice(&n.to_le_bytes());
-            }
-            out.extend_from_slice(&(session.replies.len() as u32).to_le_bytes());
-            for reply in &session.replies {
-                match reply {
-                    StoredReply::Ok => out.push(0),
-                    StoredReply::Skipped => out.push(1),
-                    StoredReply::Bytes(bytes) => {
-                        out.push(2);
-                        put_bytes(out, bytes);
-                    }
-                }
-            }
-        }
-        if *self.store.limit() != MemoryLimit::default() {
-            out.extend_from_slice(&self.store.limit().encode());
-        }
-    }
-
-    fn decode_head(&mut self, head: &[u8]) -> Result<(), WireError> {
-        let mut r = Reader::new(head, "snapshot head");
-        self.log_time_ms = r.u64()?;
-        if level::QUIET_LEAPS <= self.level {
-            self.leapt_ms = r.u64()?;
-            if self.log_time_ms < self.leapt_ms {
-                return Err(r.malformed());
-            }
-        }
-        for _ in 0..r.u32()? {
-            let id = r.u64()?;
-            let mut session = Session { last: r.u64()?, used_ms: r.u64()?, replies: VecDeque::new() };
-            for _ in 0..r.u32()? {
-                session.replies.push_back(match r.u8()? {
-                    0 => StoredReply::Ok,
-                    1 => StoredReply::Skipped,
-                    2 => StoredReply::Bytes(r.bytes()?.into()),
-                    _ => return Err(r.malformed()),
-                });
-            }
-            self.sessions.insert(id, session);
-        }
-        if !r.is_empty() {
-            let error = r.malformed();
-            self.store.set_limit(MemoryLimit::decode(r.rest()).ok_or(error)?);
-        }
-        Ok(())
-    }
-
-    /// Starts to read a snapshot into a fresh state.
-    pub fn restorer(&self) -> MachineRestorer {
-        MachineRestorer { slots: self.slots, head: Vec::new(), body: None }
-    }
-}
-
-/// Reads a snapshot, in any pieces.
-#[derive(Debug)]
-pub struct MachineRestorer {
-    slots: (u16, u16),
-    /// What has come of the head; empty once that is read.
-    head: Vec<u8>,
-    /// The state without its keys, and these, which come into a store of their own.
-    body: Option<(PartitionMachine, Restorer)>,
-}
-
-impl MachineRestorer {
-    /// Takes the next bytes.
-    ///
-    /// # Errors
-    /// The snapshot is malformed, or of a later version; the sentence says how.
-    pub fn push(&mut self, bytes: &[u8]) -> Result<(), String> {
-        if let Some((_, store)) = &mut self.body {
-            return store.push(bytes).map_err(|e| e.to_string());
-        }
-        self.head.extend_from_slice(bytes);
-        let Some((level, head)) = split_head(&self.head) else { return Ok(()) };
-        if level::NEWEST < level {
-            return Err(level::too_old("this process", level::NEWEST, level));
-        }
-        let mut machine = PartitionMachine { level, ..PartitionMachine::new(self.slots.0, self.slots.1) };
-        machine.decode_head(&self.head[head.clone()]).map_err(|e| e.to_string())?;
-        let mut store = Store::restorer_at(self.slots.0, self.slots.1, level);
-        store.set_limit(*machine.store.limit(), machine.log_time_ms);
-        store.push(&self.head[head.end..]).map_err(|e| e.to_string())?;
-        self.body = Some((machine, store));
-        self.head = Vec::new();
-        Ok(())
-    }
-
-    /// Ends the snapshot.
-    ///
-    /// # Errors
-    /// It is incomplete or malformed.
-    pub fn finish(self) -> Result<PartitionMachine, String> {
-        let (mut machine, store) = self.body.ok_or("the snapshot ends before its sessions do")?;
-        machine.store = store.finish().map_err(|e| e.to_string())?;
-        Ok(machine)
-    }
-}
-
-/// The level of a snapshot and where its head stands; `None` while not all of that has come.
-fn split_head(bytes: &[u8]) -> Option<(u16, Range<usize>)> {
-    let number = |at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize);
-    let (level, at) = match number(0)? {
-        0 => (u16::from_le_bytes(*bytes.get(4..)?.first_chunk()?), 6),
-        _ => (level::FIRST, 0),
-    };
-    let head = at + 4..at + 4 + number(at)?;
-    (head.end <= bytes.len()).then_some((level, head))
 }
 
 #[cfg(test)]

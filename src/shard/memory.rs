@@ -8,16 +8,17 @@
 //! ([`Store::growth_max`](ringfort_store::Store::growth_max)); a victim that a write under way changed stays. When that has
 //! left the partition above its quota, or nothing more may go, the entries under way are awaited before the next one.
 
-use super::{Batch, ENTRY_BYTES, Group, Machine, OPS_MAX, Origin, machine::PartitionMachine};
+use super::machine::{PartitionMachine, parse};
+use super::{Batch, ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
 use ringfort_resp::Command;
 use ringfort_store::{Evictor, MemoryLimit, Policy, Store, Thresholds};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
-use ringfort_wire::request::CommandBody;
 use ringfort_wire::settings::{
     HASH_MAX_LISTPACK_ENTRIES, HASH_MAX_LISTPACK_VALUE, LFU_DECAY_TIME, LFU_LOG_FACTOR, MAXMEMORY,
     MAXMEMORY_POLICY, MAXMEMORY_SAMPLES, SET_MAX_INTSET_ENTRIES, SET_MAX_LISTPACK_ENTRIES,
     SET_MAX_LISTPACK_VALUE, ZSET_MAX_LISTPACK_ENTRIES, ZSET_MAX_LISTPACK_VALUE,
 };
+use ringfort_wire::transaction::Commands;
 use ringfort_wire::{ClusterMap, level};
 
 /// Most keys that one entry evicts, beside as many again for each of its writes.
@@ -217,12 +218,14 @@ fn evicting(machine: &PartitionMachine) -> Option<u64> {
 
 /// Logical bytes by which an operation grows the keyspace at most.
 fn growth_max(store: &Store, op: &Op<'_>) -> u64 {
-    if op.kind != OpKind::Command {
-        return 0;
-    }
-    let Ok((command, args)) = CommandBody::decode(op.body).and_then(|body| Ok((body.command, body.args()?)))
-    else {
-        return 0;
+    let of_one = |command| {
+        parse(command).map_or(0, |(body, command, args)| store.growth_max_in(body.database(), command, &args))
     };
-    Command::from_u16(command).map_or(0, |command| store.growth_max(command, &args))
+    match parse(op.body).filter(|_| op.kind == OpKind::Command) {
+        Some((_, Command::Exec, args)) => {
+            args.last().map_or(0, |commands| Commands(commands).map(of_one).sum())
+        }
+        Some((body, command, args)) => store.growth_max_in(body.database(), command, &args),
+        None => 0,
+    }
 }

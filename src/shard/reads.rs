@@ -14,6 +14,7 @@ use super::{Group, Machine, Origin, Ports, Submission, machine::ReadOutcome};
 use crate::clock::Now;
 use ringfort_store::LargeValue;
 use ringfort_wire::GroupId;
+use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::Status;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -486,6 +487,11 @@ impl Group {
             ReadOutcome::AwaitsWrite => return Attempt::After(read.after_batch),
             ReadOutcome::Expired(keys) => {
                 self.queue_deletions(keys);
+                return Attempt::After(self.last_batch);
+            }
+            ReadOutcome::Untracked => {
+                let track = Op { kind: OpKind::Track, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
+                self.push(Origin::None, &track);
                 return Attempt::After(self.last_batch);
             }
             ReadOutcome::Done | ReadOutcome::Refused => None,

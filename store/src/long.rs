@@ -92,6 +92,15 @@ impl Task {
         Self { future: Box::pin(future), lent, steps, needs_keyspace: true }
     }
 
+    /// One that calls `slice` in each turn, until that returns the reply. Nothing else may be applied meanwhile.
+    pub fn from_slices(steps: usize, mut slice: impl FnMut(&mut Store) -> Option<Vec<u8>> + 'static) -> Self {
+        let lent = Rc::new(RefCell::new(Store::new(0, 0)));
+        let store = Rc::clone(&lent);
+        let future =
+            core::future::poll_fn(move |_| slice(&mut store.borrow_mut()).map_or(Poll::Pending, Poll::Ready));
+        Self { future: Box::pin(future), lent, steps, needs_keyspace: true }
+    }
+
     /// Does the work of one turn, on the store that began it. Returns the reply when that was the last one.
     ///
     /// # Panics
@@ -150,8 +159,9 @@ impl Store {
         self.spent.take()
     }
 
+    /// Adds to what [`Store::take_spent`] tells.
     #[inline]
-    fn count_spent(&self, steps: usize) {
+    pub fn count_spent(&self, steps: usize) {
         self.spent.set(self.spent.get().saturating_add(steps));
     }
 

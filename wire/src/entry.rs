@@ -31,6 +31,8 @@ pub enum OpKind {
     Limit = 5,
     /// Deletes a key to make room, if its record is exactly the one that was judged.
     Evict = 6,
+    /// Has changes of keys marked for a while, for WATCH; from [`crate::level::TRANSACTIONS`] on.
+    Track = 7,
 }
 
 /// One operation of an entry.
@@ -38,7 +40,7 @@ pub enum OpKind {
 pub struct Op<'a> {
     /// What it does.
     pub kind: OpKind,
-    /// The database of its keys, below 16.
+    /// The database of the key that is expired or evicted, below 16. A command carries its own.
     pub database: u8,
     /// Session, 0 = none.
     pub session: u64,
@@ -212,6 +214,7 @@ fn read_ops(bytes: &[u8], count: u32) -> impl Iterator<Item = Result<Op<'_>, Wir
             4 => OpKind::Expire,
             5 => OpKind::Limit,
             6 => OpKind::Evict,
+            7 => OpKind::Track,
             _ => return Err(r.malformed()),
         };
         Ok(Op {

@@ -11,6 +11,7 @@
 //! - [`frame`]: cutting frames out of a buffer, and the little reader and writer that all bodies use.
 //! - [`hello`]: the handshake that opens every link, and the frames by which an empty cluster forms.
 //! - [`request`]: a command for one partition and its answer.
+//! - [`transaction`]: WATCH and EXEC as such commands.
 //! - [`entry`]: what a Raft log entry of a partition holds.
 //! - [`map`]: the cluster map with its epoch.
 //! - [`meta`]: changes that a client asks of the meta group.
@@ -25,6 +26,7 @@ pub mod meta;
 pub mod request;
 pub mod secret;
 pub mod settings;
+pub mod transaction;
 
 pub use frame::{FRAME_BYTES_MAX, Kind, WireError};
 pub use map::ClusterMap;

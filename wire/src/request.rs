@@ -25,7 +25,7 @@
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 2 | number of the command |
-//! | 2 | 1 | protocol of the reply: 2 or 3 |
+//! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3; bits 2 to 5: the database; bit 7: no touch |
 //! | 3 | 4 | count of arguments, the name not included |
 //! | 7 | .. | each argument: length (4), bytes |
 //!
@@ -256,6 +256,7 @@ pub struct CommandBody<'a> {
     pub protocol: Protocol,
     /// Whether reading a key is no use of it, for eviction (CLIENT NO-TOUCH).
     pub is_no_touch: bool,
+    database: u8,
     argc: u32,
     args: &'a [u8],
 }
@@ -264,6 +265,12 @@ pub struct CommandBody<'a> {
 const PROTOCOL_AT: usize = 2;
 /// Bit of that byte: the keys are read without being used.
 const NO_TOUCH: u8 = 0x80;
+/// Bits of that byte: the database, from [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
+const DATABASE_SHIFT: u8 = 2;
+const DATABASE_BITS: u8 = (DATABASES - 1) << DATABASE_SHIFT;
+
+/// Databases are numbered below this.
+pub const DATABASES: u8 = 16;
 
 impl<'a> CommandBody<'a> {
     /// Appends a command with its arguments (the name not included).
@@ -291,6 +298,19 @@ impl<'a> CommandBody<'a> {
         }
     }
 
+    /// Gives an encoded command of database 0 another one.
+    #[inline]
+    pub fn mark_database(body: &mut [u8], database: u8) {
+        if let Some(byte) = body.get_mut(PROTOCOL_AT) {
+            *byte |= (database << DATABASE_SHIFT) & DATABASE_BITS;
+        }
+    }
+
+    /// The database of its keys.
+    pub fn database(&self) -> u8 {
+        self.database
+    }
+
     /// Reads the header; the arguments follow by [`CommandBody::args`].
     ///
     /// # Errors
@@ -299,13 +319,13 @@ impl<'a> CommandBody<'a> {
         let mut r = Reader::new(bytes, "command");
         let command = r.u16()?;
         let byte = r.u8()?;
-        let protocol = match byte & !NO_TOUCH {
+        let protocol = match byte & !(NO_TOUCH | DATABASE_BITS) {
             2 => Protocol::Resp2,
             3 => Protocol::Resp3,
             _ => return Err(r.malformed()),
         };
-        let argc = r.u32()?;
-        Ok(Self { command, protocol, is_no_touch: byte & NO_TOUCH != 0, argc, args: r.rest() })
+        let (database, argc) = ((byte & DATABASE_BITS) >> DATABASE_SHIFT, r.u32()?);
+        Ok(Self { command, protocol, is_no_touch: byte & NO_TOUCH != 0, database, argc, args: r.rest() })
     }
 
     /// The first argument, of most commands a key; `None` when there is none, or it is malformed.

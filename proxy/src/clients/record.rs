@@ -1,7 +1,7 @@
 //! What the process knows of one connection.
 
 use core::fmt::Write as _;
-use core::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
+use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 use ringfort_resp::{CommandSpec, commands};
 use std::os::fd::AsRawFd as _;
@@ -87,6 +87,10 @@ pub(crate) struct Record {
     last_us: AtomicU64,
     /// Row of the last command.
     row: AtomicU16,
+    pub(crate) database: AtomicU8,
+    /// Commands since MULTI, or -1, and their bytes.
+    queued: AtomicI64,
+    queued_bytes: AtomicU64,
     pub(crate) is_readonly: AtomicBool,
     pub(crate) is_monitor: AtomicBool,
     pub(crate) is_paused: AtomicBool,
@@ -115,6 +119,9 @@ impl Record {
             key: AtomicU64::new(0),
             last_us: AtomicU64::new(now_us),
             row: AtomicU16::new(NO_COMMAND),
+            database: AtomicU8::new(0),
+            queued: AtomicI64::new(-1),
+            queued_bytes: AtomicU64::new(0),
             is_readonly: AtomicBool::new(false),
             is_monitor: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
@@ -144,6 +151,12 @@ impl Record {
     pub(crate) fn asked(&self, spec: &CommandSpec, now_us: u64) {
         self.row.store(spec.row() as u16, Relaxed);
         self.last_us.store(now_us, Relaxed);
+    }
+
+    /// So many commands of so many bytes are queued; `None`: no transaction is open.
+    pub(crate) fn set_queued(&self, queued: Option<(usize, usize)>) {
+        self.queued.store(queued.map_or(-1, |(commands, _)| commands as i64), Relaxed);
+        self.queued_bytes.store(queued.map_or(0, |(_, bytes)| bytes as u64), Relaxed);
     }
 
     /// Bytes went either way.
@@ -186,6 +199,7 @@ impl Record {
     fn flags(&self) -> String {
         let all = [
             (&self.is_monitor, 'O'),
+            (&AtomicBool::new(self.queued.load(Relaxed) >= 0), 'x'),
             (&self.is_paused, 'b'),
             (&self.is_readonly, 'r'),
             (&self.is_no_evict, 'e'),
@@ -200,14 +214,16 @@ impl Record {
         let at = |value: &AtomicU64| value.load(Relaxed);
         let (input, free, output, waiting) =
             (at(&self.input), at(&self.input_free), at(&self.output), at(&self.waiting));
-        let total = input + free + output + waiting + size_of::<Self>() as u64;
+        let (database, queued, queued_bytes) =
+            (self.database.load(Relaxed), self.queued.load(Relaxed), at(&self.queued_bytes));
+        let total = queued_bytes + input + free + output + waiting + size_of::<Self>() as u64;
         let spec = commands::rows().nth(usize::from(self.row.load(Relaxed)));
         let names = self.names.lock();
         let Address { peer, local, fd } = &self.address;
         writeln!(
             out,
-            "id={} addr={peer} laddr={local} fd={fd} name={} age={} idle={} flags={} db=0 sub=0 psub=0 ssub=0 multi=-1 \
-             qbuf={input} qbuf-free={free} argv-mem=0 multi-mem=0 rbs={output} rbp={} obl={output} oll=0 \
+            "id={} addr={peer} laddr={local} fd={fd} name={} age={} idle={} flags={} db={database} sub=0 psub=0 ssub=0 multi={queued} \
+             qbuf={input} qbuf-free={free} argv-mem=0 multi-mem={queued_bytes} rbs={output} rbp={} obl={output} oll=0 \
              omem={waiting} tot-mem={total} events={} cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}",
             self.id,
             names.name,

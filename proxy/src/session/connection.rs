@@ -9,6 +9,8 @@ use crate::server::faults;
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
+use ringfort_wire::level;
+use ringfort_wire::request::DATABASES;
 use std::sync::Arc;
 
 const HELLO_BEFORE_AUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
@@ -33,6 +35,7 @@ pub(super) struct Connection {
     /// What the others see of it.
     pub(super) record: Arc<Record>,
     protocol: Protocol,
+    pub(super) database: u8,
     is_readonly: bool,
     /// Whether the client came by TLS, so that it is sent to TLS addresses.
     pub(super) is_tls: bool,
@@ -58,6 +61,7 @@ impl Connection {
             clients,
             place,
             protocol: Protocol::Resp2,
+            database: 0,
             is_readonly: false,
             is_tls: false,
             is_monitor: false,
@@ -138,16 +142,27 @@ impl Connection {
     }
 
     /// A command is to be executed.
-    pub(super) fn asked(&self, spec: &'static CommandSpec, args: Args<'_>) {
+    pub(super) fn asked(&self, spec: &CommandSpec) {
         self.record.asked(spec, self.clients.now_us());
-        if self.clients.all().is_monitored() && monitor::shows(spec) {
-            let line = monitor::line(
-                self.clients.wall_us(),
-                &self.record.address.peer,
-                &monitor::redacted(spec, args),
-            );
-            self.clients.all().monitor(&line);
+    }
+
+    /// Counts a command that was answered after `us`, perhaps with the text of an error.
+    #[inline]
+    pub(super) fn count(&self, spec: &CommandSpec, us: u64, error: Option<&[u8]>) {
+        self.clients.stats().answered(spec, us, error.is_some());
+        if let Some(error) = error {
+            self.clients.stats().failed_with(error);
         }
+    }
+
+    /// What monitors see of a command.
+    pub(super) fn shown(&self, spec: &CommandSpec, args: Args<'_>) -> Vec<u8> {
+        monitor::shown(args.database, &self.record.address.peer, &monitor::redacted(spec, args))
+    }
+
+    /// Sends that to them.
+    pub(super) fn show(&self, shown: &[u8]) {
+        self.clients.all().monitor(&monitor::line(self.clients.wall_us(), shown));
     }
 
     /// Whether the reply of the command that comes now is dropped.
@@ -183,19 +198,19 @@ impl Connection {
         self.is_readonly
     }
 
-    /// Executes a command of [`ringfort_resp::Scope::Connection`] whose arity is right and appends its reply.
-    ///
-    /// # Errors
-    /// The text of the error reply, which is appended too.
+    /// Executes a command of [`ringfort_resp::Scope::Connection`] whose arity is right, counts it and appends its reply.
     pub(super) fn execute(
         &mut self,
         spec: &'static CommandSpec,
         args: Args<'_>,
         host: &dyn Host,
         out: &mut Vec<u8>,
-    ) -> Outcome {
-        self.try_execute(spec, args, host, out)
-            .inspect_err(|error| ReplyWriter::new(out, self.protocol).error(error))
+    ) {
+        let error = self.try_execute(spec, args, host, out).err();
+        if let Some(error) = &error {
+            ReplyWriter::new(out, self.protocol).error(error);
+        }
+        self.count(spec, 0, error.as_ref().map(String::as_bytes));
     }
 
     /// Appends the reply, or appends nothing and returns the text of the error reply.
@@ -242,19 +257,13 @@ impl Connection {
             Command::SlowLog => return slow_log::execute(spec, args, self.clients.all(), out),
             Command::Latency => return latency::execute(spec, args, self.clients.all(), out),
             Command::Acl => auth::acl(spec, out),
-            Command::Select => match integer(args.get(1)) {
-                None => return Err("ERR value is not an integer or out of range".to_owned()),
-                Some(0) => out.ok(),
-                Some(n) if i32::try_from(n).is_err() => {
-                    let range = "value must between -2147483648 and 2147483647";
-                    return Err(format!("ERR value is out of range, {range}"));
-                }
-                Some(_) if host.my_node().is_some() => {
-                    return Err("ERR SELECT is not allowed in cluster mode".to_owned());
-                }
-                Some(_) => return Err("ERR DB index is out of range".to_owned()),
-            },
-            Command::Info => info::write(info::text(args.rest(), host, &self.clients), None, out),
+            Command::Select => {
+                self.select(database_of(args.get(1), host)?);
+                out.ok();
+            }
+            // Within a transaction, whose EXEC has done it.
+            Command::Unwatch => out.ok(),
+            Command::Info => info::write(info::text(args.rest(), host, &self.clients), b"", out),
             container if spec.name.ends_with("|help") => write_help(container.spec(), out),
             Command::Time
             | Command::LastSave
@@ -280,6 +289,7 @@ impl Connection {
     fn reset(&mut self) {
         self.set_protocol(Protocol::Resp2);
         self.set_name(String::new());
+        self.select(0);
         self.set_readonly(false);
         self.is_authenticated = false;
         self.knows_password = false;
@@ -291,6 +301,11 @@ impl Connection {
         }
         self.record.is_no_evict.store(false, Relaxed);
         self.record.is_no_touch.store(false, Relaxed);
+    }
+
+    fn select(&mut self, database: u8) {
+        self.database = database;
+        self.record.database.store(database, Relaxed);
     }
 
     fn set_protocol(&mut self, protocol: Protocol) {
@@ -361,6 +376,23 @@ impl Connection {
         out.bulk(b"modules");
         out.array(0);
         Ok(())
+    }
+}
+
+/// The database that SELECT names.
+pub(super) fn database_of(arg: &[u8], host: &dyn Host) -> Result<u8, &'static str> {
+    let number = integer(arg).ok_or("ERR value is not an integer or out of range")?;
+    i32::try_from(number)
+        .map_err(|_| "ERR value is out of range, value must between -2147483648 and 2147483647")?;
+    match (u8::try_from(number), host.map()) {
+        (Ok(0), _) => Ok(0),
+        _ if host.my_node().is_some() => Err("ERR SELECT is not allowed in cluster mode"),
+        (Ok(DATABASES..) | Err(_), _) => Err("ERR DB index is out of range"),
+        (_, None) => Err(super::NO_MAP),
+        (Ok(database), Some(map)) if level::TRANSACTIONS <= map.feature_level => Ok(database),
+        _ => Err(
+            "ERR DB index is out of range: the feature level of the cluster has only 0; run `ringfort upgrade`",
+        ),
     }
 }
 

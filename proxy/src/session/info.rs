@@ -4,7 +4,7 @@ use super::Host;
 use crate::clients::WorkerClients;
 use crate::stats::Snapshot;
 use core::fmt::Write as _;
-use ringfort_resp::ReplyWriter;
+use ringfort_resp::{ReplyWriter, reply};
 use ringfort_wire::settings;
 
 /// The version of Redis whose behaviour clients may expect.
@@ -125,16 +125,20 @@ pub(super) fn text<'a>(
     out
 }
 
-/// Writes the reply; `keys`: the number of keys, for the last section.
-pub(super) fn write(mut text: String, keys: Option<i64>, out: &mut ReplyWriter<'_>) {
-    if let Some(keys @ 1..) = keys {
-        write_keyspace(keys.unsigned_abs(), 0, &mut Lines(&mut text));
+/// Writes the reply. `counts`, for the last section: the partitions' answer to `Command::Keyspace` or to DBSIZE, if any.
+pub(super) fn write(mut text: String, counts: &[u8], out: &mut ReplyWriter<'_>) {
+    let counts = reply::array_elements(counts).unwrap_or_else(|| vec![counts]);
+    for (database, pair) in counts.chunks(2).enumerate() {
+        let count = |i: usize| pair.get(i).and_then(|n| reply::integer(n)).map_or(0, i64::unsigned_abs);
+        if count(0) != 0 {
+            write_keyspace(database, count(0), count(1), &mut Lines(&mut text));
+        }
     }
     super::connection::text(out, &text);
 }
 
-fn write_keyspace(keys: u64, expires: u64, out: &mut Lines<'_>) {
-    out.line("db0", &format_args!("keys={keys},expires={expires},avg_ttl=0"));
+fn write_keyspace(database: usize, keys: u64, expires: u64, out: &mut Lines<'_>) {
+    out.line(&format!("db{database}"), &format_args!("keys={keys},expires={expires},avg_ttl=0"));
 }
 
 /// Text in lines `name:value`.
@@ -199,7 +203,7 @@ impl Info<'_> {
             _ => {
                 out.title("Keyspace");
                 if let Some(Keyspace { keys: keys @ 1.., expires, .. }) = self.facts.keyspace {
-                    write_keyspace(keys, expires, out);
+                    write_keyspace(0, keys, expires, out);
                 }
             }
         }

@@ -28,9 +28,14 @@ pub(super) fn redacted<'a>(spec: &CommandSpec, args: Args<'a>) -> Vec<&'a [u8]> 
 }
 
 /// One line, as Redis writes it.
-pub(super) fn line(unix_us: u64, addr: &str, args: &[&[u8]]) -> Vec<u8> {
+pub(super) fn line(unix_us: u64, shown: &[u8]) -> Vec<u8> {
     let (s, us) = (unix_us / 1_000_000, unix_us % 1_000_000);
-    let mut out = format!("+{s}.{us:06} [0 {addr}]").into_bytes();
+    [format!("+{s}.{us:06} ").as_bytes(), shown].concat()
+}
+
+/// What stands behind the time.
+pub(super) fn shown(database: u8, addr: &str, args: &[&[u8]]) -> Vec<u8> {
+    let mut out = format!("[{database} {addr}]").into_bytes();
     for arg in args {
         out.extend_from_slice(b" \"");
         for &byte in *arg {
@@ -60,7 +65,7 @@ mod tests {
     fn lines_are_those_of_redis() {
         let args: [&[u8]; 3] = [b"set", b"a\"\n1", b"b\x01\r\n\t\\\x07\x08\xff'"];
         assert_eq!(
-            String::from_utf8(line(1_795_228_757_006_328, "127.0.0.1:58772", &args)).unwrap(),
+            String::from_utf8(line(1_795_228_757_006_328, &shown(0, "127.0.0.1:58772", &args))).unwrap(),
             "+1795228757.006328 [0 127.0.0.1:58772] \"set\" \"a\\\"\\n1\" \"b\\x01\\r\\n\\t\\\\\\a\\b\\xff'\"\r\n"
         );
     }

@@ -87,10 +87,7 @@ impl RecentArgs {
         if place.is_whole {
             let mut decoder = CommandDecoder::new(Limits::default());
             decoder.decode(rest).ok()?;
-            let count = decoder.args().len();
-            let args = decoder.iter(rest).take(shown(count));
-            let args = args.map(|arg| shortened(&arg[..arg.len().min(ARG_BYTES_MAX)], arg.len()));
-            return Some(with_count(args.collect(), count));
+            return Some(as_shown(decoder.iter(rest)));
         }
         let count = take_u32(&mut rest)?;
         let mut args = Vec::new();
@@ -127,6 +124,13 @@ impl RecentArgs {
     pub(super) fn buffer_bytes(&self) -> usize {
         self.bytes.capacity()
     }
+}
+
+/// Arguments as the slow log shows them.
+pub(super) fn as_shown<'a>(args: impl ExactSizeIterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {
+    let count = args.len();
+    let args = args.take(shown(count)).map(|arg| shortened(&arg[..arg.len().min(ARG_BYTES_MAX)], arg.len()));
+    with_count(args.collect(), count)
 }
 
 /// The first bytes of an argument, and how many more it has.

@@ -159,7 +159,17 @@ impl ReplyQueue {
     /// Makes room for a reply that comes later.
     pub(super) fn expect_one(&mut self, asked: Asked) -> Ticket {
         self.waiting.push_back(Waiting { asked: Some(asked), reply: None });
-        Ticket(self.first + (self.waiting.len() - 1) as u64)
+        self.last_ticket()
+    }
+
+    /// What [`Self::expect_one`] has just returned.
+    pub(super) fn last_ticket(&self) -> Ticket {
+        Ticket((self.first + self.waiting.len() as u64).wrapping_sub(1))
+    }
+
+    /// The command of a ticket.
+    pub(super) fn asked(&self, ticket: Ticket) -> Option<Asked> {
+        self.waiting.get(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)?.asked
     }
 
     /// Takes back the last [`Self::expect_one`], which nothing followed.

@@ -1,7 +1,10 @@
+mod multi;
+
 use super::*;
 use crate::clients::{Address, Clients};
 use crate::testing;
 use ringfort_resp::reply::{self as resp_reply, Value};
+use ringfort_ring::Slot;
 
 struct Fake {
     map: Option<ClusterMap>,
@@ -98,7 +101,7 @@ fn connection_commands_answer_as_redis_does() {
         ("get", "-ERR wrong number of arguments for 'get' command\r\n"),
         ("mset a 1 b", "-ERR wrong number of arguments for 'mset' command\r\n"),
         ("SELECT 0", "+OK\r\n"),
-        ("SELECT 1", "-ERR DB index is out of range\r\n"),
+        ("SELECT 16", "-ERR DB index is out of range\r\n"),
         (
             "SELECT 99999999999",
             "-ERR value is out of range, value must between -2147483648 and 2147483647\r\n",
@@ -194,7 +197,6 @@ fn connection_commands_answer_as_redis_does() {
         ("WAITAOF 1 1 0", "-ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.\r\n"),
         ("WAITAOF 2 1 0", "-ERR value is out of range, must be between 0 and 1\r\n"),
         ("WAITAOF 0 -1 0", "-ERR value is out of range, must be positive\r\n"),
-        ("SWAPDB 0 1", "-ERR SWAPDB is not supported: there is one database, 0\r\n"),
     ] {
         assert_eq!(reply(&proxy(), command), expected, "{command}");
     }

@@ -71,7 +71,7 @@ pub static ALL: &[Setting] = &[
     fixed("cluster-node-timeout", "700", RAFT),
     fixed("cluster-require-full-coverage", "no", RAFT),
     fixed("daemonize", "no", NO_PART),
-    fixed("databases", "1", "Ringfort has one database, as Redis Cluster"),
+    fixed("databases", "16", "a proxy has databases 0 to 15, a node's own port only 0"),
     fixed("dbfilename", "dump.rdb", LOG),
     fixed("dir", "", FILE),
     compact("hash-max-listpack-entries", ENTRIES, "512", "most fields of a hash that takes little room"),

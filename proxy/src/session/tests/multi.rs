@@ -1,0 +1,93 @@
+use super::*;
+
+const ABORTED: &str = "-EXECABORT Transaction discarded because of previous errors.\r\n";
+
+fn newest() -> Fake {
+    let mut host = proxy();
+    host.map.as_mut().unwrap().feature_level = ringfort_wire::FEATURE_LEVEL;
+    host
+}
+
+/// Sends commands that are parted by `;`, and answers the asks in turn. Returns those, and the output.
+fn run(commands: &str, answers: &[&str]) -> (Vec<String>, String) {
+    let (host, mut session, mut asked) = (newest(), session(Mode::Proxy), Vec::new());
+    session.set_pipeline_max(1);
+    session.push_input(format!("{}\r\n", commands.replace(';', "\r\n")).as_bytes());
+    while session.wants_next() {
+        let Some(ask) = session.next(&host) else { continue };
+        let ticket = ask.ticket;
+        asked.push(format!(
+            "{}{} {}",
+            ask.spec.name,
+            if ask.spec.is_write { "!" } else { "" },
+            ask.database()
+        ));
+        if ask.spec.is_write {
+            session.put_back();
+            assert!(session.wants_next());
+            assert_eq!(session.next(&host).unwrap().ticket, ticket);
+        }
+        session.answer(ticket, answers[asked.len() - 1].as_bytes());
+    }
+    (asked, String::from_utf8(session.output().to_vec()).unwrap())
+}
+
+#[test]
+fn the_connections_share_is_executed_only_with_the_partitions() {
+    let commands = "WATCH k;MULTI;PING;INCR k;SELECT 2;MSET k 1 x;GET k;EXEC;GET k";
+    let (asked, output) = run(commands, &["*1\r\n:4\r\n", "*2\r\n:1\r\n$-1\r\n", ":9\r\n"]);
+    assert_eq!(asked, ["watch 0", "exec! 0", "get 2"]);
+    let half = "-ERR wrong number of arguments for 'mset' command";
+    assert!(output.ends_with(&format!("*5\r\n+PONG\r\n:1\r\n+OK\r\n{half}\r\n$-1\r\n:9\r\n")), "{output}");
+    let (asked, output) = run(commands, &["*1\r\n:4\r\n", "*-1\r\n", ":9\r\n"]);
+    assert_eq!(asked[2], "get 0");
+    assert!(output.ends_with("+QUEUED\r\n*-1\r\n:9\r\n"), "{output}");
+}
+
+#[test]
+fn reads_alone_stay_out_of_the_log() {
+    assert_eq!(run("MULTI;GET k;TTL k;EXEC", &["*2\r\n$-1\r\n:-2\r\n"]).0, ["exec 0"]);
+}
+
+#[test]
+fn nothing_overtakes_a_watch() {
+    let (host, mut session) = (newest(), session(Mode::Proxy));
+    session.push_input(b"READONLY\r\nWATCH k\r\nGET k\r\n");
+    let Ask { ticket, is_readonly, .. } = session.next(&host).unwrap();
+    assert!(!is_readonly && session.next(&host).is_none());
+    session.answer(ticket, b"*1\r\n:4\r\n");
+    assert!(!session.next(&host).unwrap().is_readonly, "a follower may be older than the watch");
+}
+
+#[test]
+fn a_watch_that_failed_lets_no_transaction_through() {
+    let (_, output) = run("WATCH k;MULTI;INCR k;EXEC", &["-TRYAGAIN\r\n"]);
+    assert_eq!(output, "-TRYAGAIN\r\n+OK\r\n+QUEUED\r\n*-1\r\n");
+}
+
+#[test]
+fn keys_of_two_slots_are_named_with_their_cure() {
+    for (commands, cure) in [
+        ("INCR a;INCR b", "'{tag}a' and '{tag}b'"),
+        ("MSET {u}a 1 b 2", "'{u}a' and '{u}b'"),
+        ("RENAME a \"x\\r\\ny\"", "'{tag}a' and '{tag}x  y'"),
+        ("FLUSHALL", "send it outside of MULTI"),
+    ] {
+        let (_, output) = run(&format!("MULTI;{commands};EXEC"), &[]);
+        assert!(
+            output.contains("-CROSSSLOT ") && output.ends_with(&format!("{cure}\r\n{ABORTED}")),
+            "{output}"
+        );
+    }
+    let (_, output) = run("WATCH a;MULTI;INCR b;EXEC", &["*1\r\n:4\r\n"]);
+    assert!(output.contains("+QUEUED\r\n-CROSSSLOT "), "{output}");
+}
+
+#[test]
+fn a_transaction_has_a_bound() {
+    let (mut input, value) = (b"MULTI\r\n".to_vec(), vec![b'v'; 25 << 20]);
+    (0..2).for_each(|_| ringfort_resp::encode::write_command(&[&b"SET"[..], b"k", &value], &mut input));
+    input.extend_from_slice(b"EXEC\r\n");
+    let (output, _) = talk(Mode::Proxy, &newest(), &input, 1 << 20);
+    assert!(output.contains("+QUEUED\r\n-ERR a transaction holds at most") && output.ends_with(ABORTED));
+}

@@ -1,0 +1,329 @@
+//! WATCH and EXEC in a partition; [`ringfort_wire::transaction`] has their forms.
+//!
+//! A partition remembers no watcher. WATCH answers the index of the last entry, and EXEC asks the store's marks whether the key
+//! has changed since. Marks are replicated state, so a failover between the two changes nothing. They cost each write something,
+//! so they are kept only for a while after a `Track` operation, which the leader logs when a WATCH needs one.
+
+use super::{
+    LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, SLICES_PER_TURN, next_seed, parse,
+};
+use crate::meta::recover::INCARNATION_SHIFT;
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_store::{ApplyContext, ExpiredKey, Name, REPLY_BYTES_MAX, ReadContext, Store, Task};
+use ringfort_wire::frame::Reader;
+use ringfort_wire::level;
+use ringfort_wire::request::CommandBody;
+use ringfort_wire::transaction::{Commands, Look, Seen};
+
+/// Log time for which a WATCH holds at least. A `Track` keeps the marks twice as long, so that few are needed.
+const WATCH_MS: u64 = 300_000;
+
+/// Logical bytes by which a transaction that has begun may pass its partition's quota.
+const OVERDRAFT_BYTES: u64 = 256 << 20;
+
+/// What each command weighs towards the end of a turn, beside the steps that it counts itself, and how many bytes of its reply
+/// weigh one more.
+const COMMAND_STEPS: usize = 16;
+const REPLY_BYTES_PER_STEP: usize = 64;
+
+const NO_USAGE: &str =
+    "ERR OBJECT FREQ and IDLETIME are not known in a transaction that writes; ask outside of it";
+const REPLIES_TOO_LARGE: &str =
+    "ERR the transaction was executed, but its replies are too large; ask for less at once";
+
+impl PartitionMachine {
+    /// Applies a `Track`.
+    pub(super) fn track(&mut self) {
+        if level::TRANSACTIONS <= self.level {
+            self.tracked_until_ms = self.log_time_ms.saturating_add(2 * WATCH_MS);
+            self.store.track();
+        }
+    }
+
+    /// Drops the marks when no WATCH has asked for them for long.
+    pub(super) fn forget_idle_marks(&mut self) {
+        if (1..self.log_time_ms).contains(&self.tracked_until_ms) {
+            self.tracked_until_ms = 0;
+            self.store.untrack();
+        }
+    }
+
+    /// Executes WATCH.
+    pub(super) fn watch(
+        &self,
+        now_ms: u64,
+        database: u8,
+        keys: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+    ) -> ReadOutcome {
+        if self.tracked_until_ms < now_ms.saturating_add(WATCH_MS) {
+            return ReadOutcome::Untracked;
+        }
+        // Else the deletion of a key that had expired before would count as a change.
+        let mut expired = Vec::new();
+        self.find_expired(now_ms, database, keys, &mut expired);
+        if !expired.is_empty() {
+            return ReadOutcome::Expired(expired);
+        }
+        reply.array(keys.len());
+        for key in keys {
+            let exists = self.store.exists_at(Name { key, database }, now_ms);
+            reply.integer(Seen { index: self.index, exists }.number().cast_signed());
+        }
+        ReadOutcome::Done
+    }
+
+    /// Applies EXEC, or begins to.
+    pub(super) fn exec(
+        &mut self,
+        mut context: ApplyContext,
+        args: &[&[u8]],
+        steps: usize,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Option<Task> {
+        let mut run = self.begin_exec(args, context.log_time_ms, true, steps, reply)?;
+        // The seeds that follow this one are those of the next operations.
+        context.seed = context.seed.swap_bytes();
+        let mut apply = move |store: &mut Store, command: &[u8], reply: &mut ReplyWriter<'_>| {
+            context.seed = next_seed(context.seed);
+            apply_one(store, &context, command, steps, reply)
+        };
+        let at_once = steps.saturating_mul(SLICES_PER_TURN);
+        let is_done = run.go_on(args[1], at_once, reply, |command, reply| {
+            (apply(&mut self.store, command, reply), self.store.take_spent())
+        });
+        self.store.count_spent(run.spent);
+        (!is_done).then(|| run.into_task(args[1], reply, apply))
+    }
+
+    /// Executes an EXEC that only reads, or begins to. Its task has the partition's writes wait.
+    pub(super) fn exec_reads(
+        &self,
+        context: ReadContext,
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+    ) -> (ReadOutcome, Option<Task>) {
+        let Some(mut run) = self.begin_exec(args, context.now_ms, false, context.steps, reply) else {
+            return (ReadOutcome::Done, None);
+        };
+        let mut expired = Vec::new();
+        for (body, command, args) in Commands(args[1]).filter(|_| !context.is_replica).filter_map(parse) {
+            for key in command.spec().keys_among(args.len() + 1, |i| args[i - 1]) {
+                self.find_expired(context.now_ms, body.database(), &args[key - 1..key], &mut expired);
+            }
+        }
+        if !expired.is_empty() {
+            reply.truncate(run.start);
+            return (ReadOutcome::Expired(expired), None);
+        }
+        let at_once = context.steps.saturating_mul(SLICES_PER_TURN);
+        let is_done = run.go_on(args[1], at_once, reply, |command, reply| {
+            (read_one(&self.store, &context, command, reply), self.store.take_spent())
+        });
+        self.store.count_spent(run.spent);
+        let task = (!is_done).then(|| {
+            run.into_task(args[1], reply, move |store, command, reply| {
+                read_one(store, &context, command, reply)
+            })
+        });
+        (ReadOutcome::Done, task)
+    }
+
+    /// Writes the head of EXEC's reply; `None`: it is not executed, and all of the reply is written.
+    fn begin_exec(
+        &self,
+        args: &[&[u8]],
+        now_ms: u64,
+        is_logged: bool,
+        steps: usize,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Option<Run> {
+        let judged = match *args {
+            [looks, commands] => self
+                .count_allowed(commands, is_logged)
+                .and_then(|count| Ok(self.is_unchanged(looks, now_ms)?.then_some(count))),
+            _ => Err(MALFORMED),
+        };
+        match judged {
+            Ok(Some(count)) => {
+                let start = reply.len();
+                reply.array(count);
+                return Some(Run { start, steps, ..Run::default() });
+            }
+            Ok(None) => reply.null_array(),
+            Err(why) => reply.error(&format!("EXECABORT Transaction discarded because of: {why}")),
+        }
+        None
+    }
+
+    /// The number of the commands, or why one of them may not be executed.
+    fn count_allowed(&self, commands: &[u8], is_logged: bool) -> Result<usize, &'static str> {
+        let (mut commands, mut count) = (Commands(commands), 0);
+        for bytes in &mut commands {
+            let body = CommandBody::decode(bytes).map_err(|_| MALFORMED)?;
+            let command = Command::from_u16(body.command).ok_or(LEVEL_TOO_LOW)?;
+            match is_logged {
+                true if self.level < command.spec().feature_level => return Err(LEVEL_TOO_LOW),
+                true if self.is_out_of_memory(command) => return Err(OUT_OF_MEMORY),
+                false if command.spec().is_write => return Err(MALFORMED),
+                _ => count += 1,
+            }
+        }
+        if commands.0.is_empty() { Ok(count) } else { Err(MALFORMED) }
+    }
+
+    fn is_unchanged(&self, looks: &[u8], now_ms: u64) -> Result<bool, &'static str> {
+        let mut looks = Reader::new(looks, "watched keys");
+        while !looks.is_empty() {
+            let Look { seen, database, key } = Look::decode(&mut looks).map_err(|_| MALFORMED)?;
+            // A group that has started anew may lack what the watcher has read.
+            let is_of_this_log = seen.index <= self.index
+                && seen.index >> INCARNATION_SHIFT == self.index >> INCARNATION_SHIFT;
+            if !is_of_this_log
+                || self.store.has_changed(Name { key, database }, seen.index, seen.exists, now_ms)
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Adds those of `keys` that the log must delete before a leader may say that they are gone.
+    fn find_expired(&self, now_ms: u64, database: u8, keys: &[&[u8]], expired: &mut Vec<ExpiredKey>) {
+        if self.store.expires_len() != 0 {
+            let context = ReadContext { now_ms, is_use: false, is_replica: false, steps: usize::MAX };
+            let mut unseen = Vec::new();
+            let unseen = &mut ReplyWriter::new(&mut unseen, Protocol::Resp2);
+            self.store.read_begin_in(database, &context, Command::Exists, keys, unseen, expired);
+        }
+    }
+}
+
+fn apply_one(
+    store: &mut Store,
+    context: &ApplyContext,
+    command: &[u8],
+    steps: usize,
+    reply: &mut ReplyWriter<'_>,
+) -> Option<Task> {
+    let quota = store.limit().quota_bytes;
+    let is_overdrawn = quota != 0 && quota.saturating_add(OVERDRAFT_BYTES) < store.logical_bytes();
+    match parse(command) {
+        None => reply.error(MALFORMED),
+        Some((_, command, _)) if is_overdrawn && command.spec().may_need_memory() => {
+            reply.error(OUT_OF_MEMORY)
+        }
+        Some((_, Command::Object, args)) if args.first().is_some_and(|what| is_usage(what)) => {
+            reply.error(NO_USAGE)
+        }
+        Some((body, command, args)) => {
+            store.select(body.database());
+            return store.apply_begin(context, command, &args, steps, reply);
+        }
+    }
+    None
+}
+
+/// Whether OBJECT asks for what each replica knows differently. The replies of a logged command are replicated state.
+fn is_usage(what: &[u8]) -> bool {
+    what.eq_ignore_ascii_case(b"freq") || what.eq_ignore_ascii_case(b"idletime")
+}
+
+fn read_one(
+    store: &Store,
+    context: &ReadContext,
+    command: &[u8],
+    reply: &mut ReplyWriter<'_>,
+) -> Option<Task> {
+    let Some((body, command, args)) = parse(command) else {
+        reply.error(MALFORMED);
+        return None;
+    };
+    // Expired keys were looked for before the first command.
+    let context = ReadContext { is_replica: true, ..*context };
+    let (large, task) =
+        store.read_begin_in(body.database(), &context, command, &args, reply, &mut Vec::new());
+    if let Some(value) = large {
+        reply.raw(value.as_ref());
+        reply.raw(b"\r\n");
+    }
+    task
+}
+
+/// How far the commands of a transaction are.
+#[derive(Default)]
+struct Run {
+    /// Where its reply begins.
+    start: usize,
+    /// Bytes of the commands that are begun.
+    begun_bytes: usize,
+    /// The last of them, if it is not done.
+    running: Option<Task>,
+    /// Steps of a slice, and those of the present one so far.
+    steps: usize,
+    spent: usize,
+    is_too_large: bool,
+}
+
+impl Run {
+    /// Executes commands until one takes long or `steps` are spent; returns whether all are done. `execute` tells what is left
+    /// of one, and its steps.
+    fn go_on(
+        &mut self,
+        commands: &[u8],
+        steps: usize,
+        reply: &mut ReplyWriter<'_>,
+        mut execute: impl FnMut(&[u8], &mut ReplyWriter<'_>) -> (Option<Task>, usize),
+    ) -> bool {
+        let mut left = Commands(&commands[self.begun_bytes..]);
+        self.spent = 0;
+        while self.running.is_none() {
+            self.is_too_large |= REPLY_BYTES_MAX < reply.len() - self.start;
+            if self.is_too_large {
+                reply.truncate(self.start);
+            }
+            let Some(command) = left.next() else {
+                if self.is_too_large {
+                    reply.error(REPLIES_TOO_LARGE);
+                }
+                return true;
+            };
+            if steps < self.spent {
+                break;
+            }
+            let before = reply.len();
+            let (task, spent) = execute(command, reply);
+            self.spent += COMMAND_STEPS + spent + (reply.len() - before) / REPLY_BYTES_PER_STEP;
+            (self.running, self.begun_bytes) = (task, commands.len() - left.0.len());
+        }
+        false
+    }
+
+    /// Leaves the rest to later turns, and takes back what is written of the reply.
+    #[cold]
+    fn into_task(
+        mut self,
+        commands: &[u8],
+        reply: &mut ReplyWriter<'_>,
+        mut execute: impl FnMut(&mut Store, &[u8], &mut ReplyWriter<'_>) -> Option<Task> + 'static,
+    ) -> Task {
+        let commands = commands[std::mem::take(&mut self.begun_bytes)..].to_vec();
+        let (mut out, protocol) = (reply.split_off(std::mem::take(&mut self.start)), reply.protocol());
+        Task::from_slices(self.steps, move |store| {
+            if let Some(task) = &mut self.running {
+                out.append(&mut task.go_on(store)?);
+                self.running = None;
+            }
+            store.take_spent();
+            let reply = &mut ReplyWriter::new(&mut out, protocol);
+            let is_done = self.go_on(&commands, self.steps, reply, |command, reply| {
+                (execute(store, command, reply), store.take_spent())
+            });
+            store.count_spent(self.spent);
+            is_done.then(|| std::mem::take(&mut out))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,182 @@
+use super::*;
+use crate::shard::machine::Turns;
+use ringfort_resp::reply;
+use ringfort_store::MemoryLimit;
+use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
+use ringfort_wire::request::Status;
+use ringfort_wire::transaction::put_command;
+
+const NIL: &str = "*-1\r\n";
+
+/// A partition that works in slices of so many steps.
+struct Partition {
+    machine: PartitionMachine,
+    index: u64,
+    now_ms: u64,
+    steps: usize,
+    turns: usize,
+}
+
+fn command(text: &str) -> Vec<u8> {
+    let (words, mut body) = (text.split(' ').collect::<Vec<_>>(), Vec::new());
+    let spec = ringfort_resp::commands::lookup(words[0].as_bytes()).unwrap();
+    CommandBody::encode(&mut body, spec.command as u16, Protocol::Resp2, words[1..].iter());
+    body
+}
+
+fn exec(looks: &[u8], texts: &[&str]) -> Vec<u8> {
+    let (mut commands, mut body) = (Vec::new(), Vec::new());
+    texts.iter().for_each(|text| put_command(&mut commands, |out| out.extend(command(text))));
+    CommandBody::encode(&mut body, Command::Exec as u16, Protocol::Resp2, [looks, &commands].iter());
+    body
+}
+
+impl Partition {
+    fn new(steps: usize) -> Self {
+        Self { machine: PartitionMachine::new(0, 16383), index: 0, now_ms: 1000, steps, turns: 0 }
+    }
+
+    fn log(&mut self, kind: OpKind, body: &[u8]) -> String {
+        let mut builder = EntryBuilder::default();
+        builder.push(&Op { kind, database: 0, session: 0, seq: 0, acked: 0, body });
+        let (entry, mut turns, mut out) =
+            (builder.finish(self.now_ms, 7), Turns::new(self.steps), Vec::new());
+        self.index += 1;
+        loop {
+            let answer = |_, status: Status<'_>| match status {
+                Status::Done(reply) => out.extend_from_slice(reply),
+                other => panic!("{other:?}"),
+            };
+            self.machine.apply_in_turns(&mut turns, self.index, &entry, false, answer).unwrap();
+            if !turns.is_stopped() {
+                return String::from_utf8(out).unwrap();
+            }
+            self.turns += 1;
+            turns.begin();
+        }
+    }
+
+    fn write(&mut self, body: &[u8]) -> String {
+        self.log(OpKind::Command, body)
+    }
+
+    fn read(&mut self, body: &[u8]) -> String {
+        let mut out = Vec::new();
+        match self.machine.read_begin(self.now_ms, false, self.steps, body, &mut out) {
+            (ReadOutcome::Untracked, _) => self.log(OpKind::Track, b""),
+            (ReadOutcome::Expired(keys), _) => {
+                self.log(OpKind::Expire, &[&keys[0].expires_at_ms.to_le_bytes(), &keys[0].key[..]].concat())
+            }
+            (_, task) => {
+                if let Some(mut task) = task {
+                    out.extend(std::iter::repeat(()).find_map(|()| self.machine.go_on(&mut task)).unwrap());
+                }
+                return String::from_utf8(out).unwrap();
+            }
+        };
+        assert_eq!(out, b"");
+        self.read(body)
+    }
+
+    fn watch(&mut self, key: &str) -> Vec<u8> {
+        let seen = self.read(&command(&format!("WATCH {key}")));
+        let seen = reply::integer(reply::array_elements(seen.as_bytes()).unwrap()[0]).unwrap();
+        let mut look = Vec::new();
+        Look { seen: Seen::from_number(seen.cast_unsigned()), database: 0, key: key.as_bytes() }
+            .encode(&mut look);
+        look
+    }
+
+    fn restore(&mut self) {
+        let (mut bytes, mut restorer, digest) = (Vec::new(), self.machine.restorer(), self.machine.digest());
+        self.machine.snapshot_begin();
+        while !self.machine.snapshot_next(1000, &mut bytes) {}
+        restorer.push(&bytes).unwrap();
+        self.machine = restorer.finish().unwrap();
+        assert_eq!(self.machine.digest(), digest);
+    }
+}
+
+#[test]
+fn a_change_that_is_taken_back_is_seen_also_from_a_snapshot() {
+    let mut p = Partition::new(usize::MAX);
+    p.write(&command("MSET a 1 b 1"));
+    let (a, b) = (p.watch("a"), p.watch("b"));
+    p.write(&exec(b"", &["SET a 2", "SET a 1"]));
+    p.restore();
+    assert_eq!(p.read(&exec(&a, &["GET a"])), NIL);
+    assert_eq!(p.read(&exec(&b, &["GET b"])), "*1\r\n$1\r\n1\r\n");
+    assert_eq!(p.write(&exec(&a, &["INCR b"])), NIL);
+    assert_eq!(p.write(&exec(&b, &["INCR b"])), "*1\r\n:2\r\n");
+}
+
+#[test]
+fn expiry_is_a_change_only_after_the_watch() {
+    let mut p = Partition::new(usize::MAX);
+    p.write(&exec(b"", &["SET early v PX 10", "SET late v PX 30", "SET read v PX 30"]));
+    p.now_ms += 20;
+    let (early, late) = (p.watch("early"), p.watch("late"));
+    p.now_ms += 20;
+    assert_eq!(p.write(&exec(&early, &[])), "*0\r\n");
+    assert_eq!(p.write(&exec(&late, &[])), NIL);
+    assert_eq!(p.read(&exec(b"", &["GET read", "TTL late"])), "*2\r\n$-1\r\n:-2\r\n");
+    assert_eq!(p.machine.store.len(), 0, "what was seen gone cannot come back");
+}
+
+#[test]
+fn a_watch_fails_when_its_marks_or_its_log_are_gone() {
+    let mut p = Partition::new(usize::MAX);
+    let old = p.watch("k");
+    p.now_ms += 2 * WATCH_MS + 1;
+    p.write(&command("SET other 1"));
+    assert!(!p.machine.store.is_tracking());
+    let new = p.watch("k");
+    assert_eq!(p.write(&exec(&old, &[])), NIL);
+    assert_eq!(p.write(&exec(&new, &[])), "*0\r\n");
+    p.index = 1 << INCARNATION_SHIFT;
+    assert_eq!(p.write(&exec(&new, &[])), NIL);
+}
+
+#[test]
+fn memory_is_judged_once_for_all_commands() {
+    let mut p = Partition::new(usize::MAX);
+    p.log(OpKind::Limit, &MemoryLimit { quota_bytes: 1, ..MemoryLimit::default() }.encode());
+    assert_eq!(p.write(&exec(b"", &["INCR a", "INCR b"])), "*2\r\n:1\r\n:1\r\n");
+    let refused = p.write(&exec(b"", &["DEL a", "INCR b"]));
+    assert!(refused.starts_with("-EXECABORT Transaction discarded because of: OOM"), "{refused}");
+    assert_eq!(p.write(&exec(b"", &["DEL a", "GET b"])), "*2\r\n:1\r\n$1\r\n1\r\n");
+}
+
+#[test]
+fn where_a_transaction_stops_changes_nothing() {
+    let fill: Vec<String> = (0..600).map(|n| format!("SADD s m{n}")).collect();
+    let mut writes: Vec<&str> = fill.iter().map(String::as_str).collect();
+    writes.extend(["SUNIONSTORE t s s", "INCR s", "SPOP t", "SORT t ALPHA STORE l"]);
+    let reads = ["SCARD s", "SORT_RO t ALPHA", "GET s", "LRANGE l 0 -1"];
+    let [whole, sliced] = [usize::MAX, 1].map(|steps| {
+        let mut p = Partition::new(steps);
+        let replies = (p.write(&exec(b"", &writes)), p.read(&exec(b"", &reads)));
+        assert_eq!(p.turns > 600, steps == 1);
+        (replies, p.machine.digest())
+    });
+    assert_eq!(whole, sliced);
+}
+
+#[test]
+fn each_command_draws_for_itself() {
+    let mut p = Partition::new(usize::MAX);
+    p.write(&command("SADD s a b c d e f g h"));
+    let drawn = p.write(&exec(b"", &["SRANDMEMBER s"; 8]));
+    assert!(reply::array_elements(drawn.as_bytes()).unwrap().windows(2).any(|two| two[0] != two[1]));
+}
+
+#[test]
+fn replies_have_a_bound_and_the_writes_behind_it_are_done() {
+    let mut p = Partition::new(1000);
+    p.write(&command("SETRANGE k 20000000 v"));
+    assert_eq!(
+        p.write(&exec(b"", &["GET k", "GET k", "GET k", "DEL k"])),
+        format!("-{REPLIES_TOO_LARGE}\r\n")
+    );
+    assert_eq!(p.machine.store.len(), 0);
+}
