@@ -1,0 +1,92 @@
+"""Loads of scripts/bench that the load generator does not make. Each returns the part of its report that is read there."""
+
+import csv
+import functools
+import itertools
+import os
+import selectors
+import socket
+import subprocess
+import time
+from typing import Any
+
+from lib.resp import encode
+
+Report = dict[str, Any]
+# SETs of one slot in a group, and how many different groups there are.
+GROUP_SETS = 5
+GROUPS = 10_000
+
+
+def report(operations: int, rate: float, p99_us: float, cpu_seconds: float) -> Report:
+    return {
+        "operations": operations,
+        "ops_per_second": rate,
+        "latency": {"p99_us": p99_us},
+        "generator_cpu_us": cpu_seconds * 1e6 / operations,
+    }
+
+
+def redis_benchmark(command: list[str], requests: int) -> Report:
+    """`command` runs one test of redis-benchmark."""
+    before = sum(os.times()[2:4])
+    done = subprocess.run([*command, "-n", str(requests), "--csv"], capture_output=True, text=True, timeout=600)
+    if done.returncode:
+        raise SystemExit(f"redis-benchmark failed: {done.stderr.strip()}")
+    [row] = csv.DictReader(line for line in done.stdout.splitlines() if line.startswith('"'))
+    return report(requests, float(row["rps"]), float(row["p99_latency_ms"]) * 1000, sum(os.times()[2:4]) - before)
+
+
+@functools.cache
+def batches_of(is_transaction: bool, pipeline: int, value_bytes: int) -> tuple[list[bytes], bytes]:
+    """Pipelines of groups, and the reply to each."""
+    groups = [
+        b"".join(encode(["SET", f"{{{group:08}}}:{n}", b"v" * value_bytes]) for n in range(GROUP_SETS))
+        for group in range(max(GROUPS, pipeline))
+    ]
+    reply = b"+OK\r\n" * GROUP_SETS
+    if is_transaction:
+        groups = [encode(["MULTI"]) + group + encode(["EXEC"]) for group in groups]
+        reply = b"+OK\r\n" + b"+QUEUED\r\n" * GROUP_SETS + b"*%d\r\n" % GROUP_SETS + reply
+    starts = range(0, len(groups) - pipeline + 1, pipeline)
+    return [b"".join(groups[at : at + pipeline]) for at in starts], reply * pipeline
+
+
+def groups_of_sets(port: int, clients: int, is_transaction: bool, pipeline: int, value_bytes: int, seconds: float) -> Report:
+    """A closed loop in which an operation is a group of SETs, between MULTI and EXEC or bare."""
+    batches, reply = batches_of(is_transaction, pipeline, value_bytes)
+    next_batches, latencies = itertools.cycle(batches), []
+    # For each connection, when its batch left and what is still to come of the reply.
+    waiting: dict[socket.socket, tuple[float, bytes]] = {}
+
+    def ask(connection: socket.socket) -> None:
+        waiting[connection] = time.monotonic(), reply
+        connection.sendall(next(next_batches))
+
+    start, cpu_before = time.monotonic(), time.process_time()
+    with selectors.DefaultSelector() as selector:
+        for _ in range(clients):
+            connection = socket.create_connection(("127.0.0.1", port))
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            selector.register(connection, selectors.EVENT_READ, connection)
+            ask(connection)
+        while waiting:
+            if not (ready := selector.select(30)):
+                raise SystemExit(f"port {port} did not answer for 30 s")
+            for connection in (key.data for key, _ in ready):
+                (sent, rest), received = waiting.pop(connection), connection.recv(1 << 16)
+                if not received or not rest.startswith(received):
+                    raise SystemExit(f"port {port} answered {received[:200]!r}")
+                if len(received) < len(rest):
+                    waiting[connection] = sent, rest[len(received) :]
+                    continue
+                now = time.monotonic()
+                latencies.append(now - sent)
+                if now < start + seconds:
+                    ask(connection)
+                else:
+                    selector.unregister(connection)
+                    connection.close()
+    operations, took = len(latencies) * pipeline, time.monotonic() - start
+    p99 = sorted(latencies)[len(latencies) * 99 // 100]
+    return report(operations, operations / took, p99 * 1e6, time.process_time() - cpu_before)
