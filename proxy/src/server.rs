@@ -5,9 +5,8 @@
 //!                   map fetcher --newer maps----->
 //! ```
 //!
-//! A worker is one thread with its own runtime, so its core needs no lock. Connection tasks only read into the core and ask
-//! for a turn; the turn task runs when all sockets that are ready have been read, and writes one buffer to each link and
-//! each client.
+//! A worker is one thread with its own runtime, so its core needs no lock. Tasks of links only read into the core and ask
+//! for a turn. The turn reads the clients that are ready, lets the core decide, and writes one buffer to each link and client.
 
 mod client;
 mod control;
@@ -15,6 +14,8 @@ pub mod faults;
 mod link;
 pub mod meta;
 pub mod peer;
+pub mod sockets;
+pub mod turns;
 mod worker;
 
 use crate::clients::{Clients, Place};

@@ -130,6 +130,17 @@ impl ClientStream {
         }
     }
 
+    /// Tells the runtime of a read with `room` for so many bytes that went past it, before it runs again. See [`read_some`].
+    pub(crate) fn note_read(&self, read: &io::Result<usize>, room: usize) {
+        let is_empty = match read {
+            Ok(count) => (1..room).contains(count),
+            Err(error) => error.kind() == io::ErrorKind::WouldBlock,
+        };
+        if is_empty {
+            let _ = self.tcp.try_io(Interest::READABLE, || Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+        }
+    }
+
     /// Sends bytes to the client; returns how many were taken, at least one.
     ///
     /// # Errors

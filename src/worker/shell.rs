@@ -1,8 +1,7 @@
 //! A worker's thread: moves bytes between sockets and the [`WorkerCore`], and runs its turns.
 //!
-//! Connection tasks only read into the core and wake the one turn task, which lets all sockets that are ready be
-//! read first. Nobody awaits a send: what a socket does not take at once stays in a bounded buffer, and its own task
-//! sends it when the socket is writable.
+//! Tasks of links only read into the core and ask for a turn, which runs after them and reads the clients that are ready. Nobody
+//! awaits a send: what a socket does not take at once stays in a bounded buffer, and a task sends it when there is room.
 
 mod alarm;
 mod clients;
@@ -21,27 +20,25 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError};
 use alarm::Alarm;
-use clients::ClientConnection;
 use links::Connection;
 use peers::PeerLink;
 use ringfort_proxy::pace::BulkPace;
-use ringfort_proxy::stream::{self, ClientStream};
+use ringfort_proxy::server::sockets::Sockets;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, MetaAnswer, PeerSecret};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use threads::{job_thread, yield_to_turns};
 use tokio::sync::oneshot;
-use tokio::task::spawn_local;
+use tokio::task::{LocalSet, spawn_local};
 
-/// Most bytes read from one socket at a time, so that no client holds up the others.
+/// Most bytes read from one link at a time, so that none holds up the others.
 const READ_BYTES: usize = 64 << 10;
-const _: () = assert!(READ_BYTES >= ClientStream::READ_BYTES_MIN);
 /// Most bytes written to one socket before the others have their turn.
 const WRITE_BYTES: usize = 128 << 10;
 
@@ -74,14 +71,16 @@ pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
     let inbox = Arc::clone(&options.inboxes[usize::from(worker)]);
     core.set_wake({
         let inbox = Arc::clone(&inbox);
-        move || inbox.wake.notify_one()
+        move || inbox.turns.ask()
     });
     let (syncs, sync_thread) = job_thread(format!("log-{worker}"), &inbox, || {})?;
     // Snapshots may be large: the log's syncs, for which writes wait, must not queue behind them.
     let (snapshots, snapshot_thread) = job_thread(format!("snapshot-{worker}"), &inbox, yield_to_turns)?;
     let transfers = snapshots::Transfers::start(worker)?;
+    let (core, pace) = (Rc::new(RefCell::new(core)), Rc::default());
+    let clients = Sockets::new(Rc::clone(&core), Arc::clone(&inbox.turns), Rc::clone(&pace));
     let shell = Rc::new(Shell {
-        core: RefCell::new(core),
+        core,
         clock: SystemClock,
         inbox,
         inboxes: options.inboxes,
@@ -96,14 +95,13 @@ pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
         node: options.core.node,
         worker,
         peers: RefCell::new(BTreeMap::new()),
-        pace: Rc::default(),
+        pace,
         links: RefCell::new(BTreeMap::new()),
-        clients: RefCell::new(BTreeMap::new()),
+        clients,
         is_leaving: Cell::new(false),
-        client_buffer: RefCell::new(vec![0; READ_BYTES].into_boxed_slice()),
     });
     ready();
-    let result = tokio::task::LocalSet::new().block_on(&runtime, Rc::clone(&shell).main());
+    let result = shell.main(&runtime);
     let last_sync = shell.core.borrow_mut().last_sync();
     let inbox = Arc::clone(&shell.inbox);
     drop(shell);
@@ -148,7 +146,7 @@ fn late_failure(inbox: &Inbox) -> anyhow::Result<()> {
 }
 
 struct Shell {
-    core: RefCell<WorkerCore<FsDisk>>,
+    core: Rc<RefCell<WorkerCore<FsDisk>>>,
     clock: SystemClock,
     inbox: Arc<Inbox>,
     inboxes: Vec<Arc<Inbox>>,
@@ -166,56 +164,42 @@ struct Shell {
     worker: u16,
     peers: RefCell<BTreeMap<(NodeId, u16), Rc<PeerLink>>>,
     links: RefCell<BTreeMap<u64, Rc<Connection>>>,
-    clients: RefCell<BTreeMap<u64, Rc<ClientConnection>>>,
+    clients: Rc<Sockets<WorkerCore<FsDisk>>>,
     is_leaving: Cell<bool>,
     /// For replies of megabytes to clients and proxies.
     pace: Rc<BulkPace>,
-    /// What every client's task reads into; nobody holds it across an await.
-    client_buffer: RefCell<Box<[u8]>>,
 }
 
 impl Shell {
-    /// The turn task.
-    async fn main(self: Rc<Self>) -> anyhow::Result<()> {
-        self.follow_peers();
-        let mut alarm = Alarm::new()?;
-        let (mut alarm_us, mut followed_us) = (None, 0);
-        loop {
-            let next_us = self.core.borrow().next_tick_us();
-            if alarm_us != Some(next_us) {
-                alarm.set(next_us)?;
-                alarm_us = Some(next_us);
-            }
-            if self.core.borrow().wants_turn() {
-                tokio::task::yield_now().await;
-            } else {
-                tokio::select! {
-                    biased;
-                    () = self.inbox.wake.notified() => {
-                        // Lets every socket that is ready be read, so that this turn serves them all.
-                        tokio::task::yield_now().await;
-                    }
-                    passed = alarm.passed() => {
-                        passed?;
-                        alarm_us = None;
-                    }
-                }
-            }
-            self.core.borrow_mut().pass_time(self.clock.now());
+    /// Runs turns until the worker stops.
+    fn main(self: &Rc<Self>, runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
+        let _timers = runtime.enter();
+        let (mut alarm, mut alarm_us) = (Alarm::new()?, 0);
+        self.inbox.turns.run(runtime, LocalSet::new(), |cx| {
+            self.clients.receive();
+            let now = self.clock.now();
+            self.core.borrow_mut().pass_time(now);
             if self.take_inputs()? {
-                return Ok(());
-            }
-            let next_us = self.core.borrow().next_tick_us();
-            if next_us != std::mem::replace(&mut followed_us, next_us) {
-                self.follow_peers();
+                return Poll::Ready(Ok(()));
             }
             self.core.borrow_mut().turn(&self.clock)?;
             self.flush();
-            if self.core.borrow().has_long_work() {
+            let core = self.core.borrow();
+            let next_us = core.next_tick_us();
+            if next_us != alarm_us || alarm_us <= now.boot_us {
+                alarm.set(next_us, cx)?;
+                alarm_us = next_us;
+                self.follow_peers();
+            }
+            if core.wants_turn() {
+                self.inbox.turns.ask();
+            }
+            if core.has_long_work() {
                 // This thread will not sleep for a while: whoever it has just woken on its processor goes first.
                 std::thread::yield_now();
             }
-        }
+            Poll::Pending
+        })
     }
 
     /// Sends what the turn has produced: one write to each peer, link and client.
@@ -240,12 +224,10 @@ impl Shell {
         self.flush_workers();
         let links = self.core.borrow_mut().take_touched_links(now);
         for id in links {
-            self.flush_link(id, None);
+            self.flush_link(id, None, now);
         }
         let clients = self.core.borrow_mut().take_touched_clients(now);
-        for id in clients {
-            self.flush_client(id, None);
-        }
+        self.clients.send(clients.into_iter(), now);
         for (number, answer) in self.core.borrow_mut().take_meta_answers() {
             if let Some(sender) = self.meta_writes.borrow_mut().remove(&number) {
                 // Nobody waits any more when the link broke.
@@ -261,14 +243,6 @@ impl Shell {
         if self.is_leaving.get() && self.core.borrow().has_left() {
             self.inbox.has_left.store(true, Ordering::Release);
         }
-    }
-}
-
-/// What a socket took; an error when it is of no use any more.
-fn sent(result: io::Result<usize>) -> io::Result<usize> {
-    match result {
-        Err(error) if !stream::is_fatal(&error) => Ok(0),
-        result => result,
     }
 }
 

@@ -123,14 +123,14 @@ pub(super) async fn hold(worker: Rc<Worker>, link: Rc<LinkShell>) {
                 if worker.core.borrow_mut().link_up(link.wanted.link, ack.workers, now_us) {
                     tracing::debug!(node = %link.wanted.node, worker = link.wanted.link.worker, "link up");
                     pause = RECONNECT_PAUSE;
-                    worker.turn.notify_one();
+                    worker.turns.ask();
                     let error = serve(&worker, &link, read).await;
                     tracing::debug!(node = %link.wanted.node, worker = link.wanted.link.worker, %error, "link down");
                     worker.core.borrow_mut().link_down(link.wanted.link, worker.shared.now_us());
                 }
                 *link.write.borrow_mut() = None;
                 link.forget_output();
-                worker.turn.notify_one();
+                worker.turns.ask();
             }
             Err(error) => tracing::debug!(node = %link.wanted.node, %error, "cannot connect"),
         }
@@ -178,7 +178,7 @@ async fn serve(worker: &Worker, link: &LinkShell, mut read: OwnedReadHalf) -> io
         tokio::select! {
             result = poll_fn(|cx| poll_read(cx, worker, link, &mut read, &mut input)) => match result {
                 Ok(count) => {
-                    worker.turn.notify_one();
+                    worker.turns.ask();
                     if LARGE_READ_BYTES <= count {
                         // There is more, perhaps for long: others have their turn.
                         tokio::task::yield_now().await;

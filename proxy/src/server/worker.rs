@@ -1,22 +1,23 @@
 //! One worker thread: a core, its clients and its links.
 
-use super::client::ClientShell;
 use super::link::{self, LinkShell};
+use super::sockets::Sockets;
+use super::turns::Turns;
 use super::{Accepted, STOP_GRACE, Shared, control, meta, random, wall_us};
-use crate::pace::BulkPace;
 use crate::session::Facts;
-use crate::{ClientId, LinkId, Proxy};
+use crate::{LinkId, Proxy};
 use core::cell::{Cell, RefCell};
-use core::pin::pin;
+use core::pin::Pin;
+use core::task::{Context, Poll};
 use core::time::Duration;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{ClusterMap, MetaWrite};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
 
 /// Largest single read from a link, bytes; a client's is smaller.
 const READ_BYTES: usize = 256 << 10;
@@ -27,15 +28,14 @@ const FACTS_US: u64 = 100_000;
 pub(super) struct Worker {
     pub(super) shared: Arc<Shared>,
     pub(super) number: u16,
-    pub(super) core: RefCell<Proxy>,
-    /// Asks for a turn.
-    pub(super) turn: Arc<Notify>,
-    pub(super) clients: RefCell<BTreeMap<ClientId, Rc<ClientShell>>>,
+    pub(super) core: Rc<RefCell<Proxy>>,
+    pub(super) turns: Arc<Turns>,
+    pub(super) clients: Rc<Sockets<Proxy>>,
     pub(super) links: RefCell<BTreeMap<LinkId, Rc<LinkShell>>>,
-    /// What every task reads into; nobody holds it across an await.
+    /// What every link's task reads into; nobody holds it across an await.
     pub(super) read_buffer: RefCell<Box<[u8]>>,
-    /// For replies of megabytes to clients.
-    pub(super) pace: Rc<BulkPace>,
+    /// When clients that have not gone are cut off, µs; `None` until the proxy stops.
+    stop_at_us: Cell<Option<u64>>,
     facts_due_us: Cell<u64>,
 }
 
@@ -49,72 +49,98 @@ pub(super) fn run(
 ) {
     let deadline_us =
         u64::try_from(shared.options.deadline.as_micros()).unwrap_or(u64::MAX / 4).min(u64::MAX / 4);
-    let turn = Arc::new(Notify::new());
+    let turns = Arc::new(Turns::default());
     let clients = shared.clients.worker(usize::from(number));
     clients.set_wake({
-        let turn = Arc::clone(&turn);
-        move || turn.notify_one()
+        let turns = Arc::clone(&turns);
+        move || turns.ask()
     });
+    let core = Rc::new(RefCell::new(Proxy::new(random(), deadline_us, clients)));
     let worker = Rc::new(Worker {
         number,
-        core: RefCell::new(Proxy::new(random(), deadline_us, clients)),
-        turn: Arc::clone(&turn),
-        clients: RefCell::default(),
+        clients: Sockets::new(Rc::clone(&core), Arc::clone(&turns), Rc::default()),
+        core,
+        turns,
         links: RefCell::default(),
         read_buffer: RefCell::new(vec![0; READ_BYTES].into_boxed_slice()),
-        pace: Rc::default(),
+        stop_at_us: Cell::new(None),
         facts_due_us: Cell::new(0),
         shared,
     });
+    let _timers = runtime.enter();
+    let mut wakeup = Wakeup { sleep: Box::pin(tokio::time::sleep(Duration::ZERO)), at_us: 0 };
+    let mut map = worker.shared.maps.subscribe();
+    worker.take_map(&mut map);
     // Dropping the set ends the tasks of clients that did not go in time, and the links.
-    LocalSet::new().block_on(runtime, worker.run(sockets, stopped));
+    let tasks = LocalSet::new();
+    tasks.spawn_local(Rc::clone(&worker).listen(sockets, map.clone(), stopped));
+    worker.turns.run(runtime, tasks, |cx| {
+        worker.clients.receive();
+        // What one worker's client changed, the next command of another's client must see.
+        if map.has_changed().unwrap_or(false) {
+            worker.take_map(&mut map);
+        }
+        let now_us = worker.shared.now_us();
+        worker.turn(now_us);
+        let next_us = worker.core.borrow().next_wakeup_us();
+        if let Some(at_us) = next_us.into_iter().chain(worker.stop_at_us.get()).min() {
+            wakeup.no_later_than(at_us, now_us, cx);
+        }
+        if worker.has_stopped(now_us) { Poll::Ready(()) } else { Poll::Pending }
+    });
+}
+
+/// Asks for a turn at a time. It is never put off: one turn too many is cheaper than setting a timer in each.
+struct Wakeup {
+    sleep: Pin<Box<Sleep>>,
+    at_us: u64,
+}
+
+impl Wakeup {
+    fn no_later_than(&mut self, at_us: u64, now_us: u64, cx: &mut Context<'_>) {
+        if now_us < self.at_us && self.at_us <= at_us {
+            return;
+        }
+        self.at_us = at_us;
+        self.sleep.as_mut().reset(Instant::now() + Duration::from_micros(at_us.saturating_sub(now_us)));
+        if self.sleep.as_mut().poll(cx).is_ready() {
+            cx.waker().wake_by_ref();
+        }
+    }
 }
 
 impl Worker {
-    async fn run(self: Rc<Self>, mut sockets: mpsc::Receiver<Accepted>, mut stopped: watch::Receiver<bool>) {
-        let mut map = self.shared.maps.subscribe();
-        self.take_map(&mut map);
-        let mut wakeup = pin!(tokio::time::sleep(Duration::ZERO));
-        let mut stop_at: Option<Instant> = None;
+    /// Takes what other threads send, for as long as the worker runs.
+    async fn listen(
+        self: Rc<Self>,
+        mut sockets: mpsc::Receiver<Accepted>,
+        mut map: watch::Receiver<Option<Arc<ClusterMap>>>,
+        mut stopped: watch::Receiver<bool>,
+    ) {
         loop {
-            let next_us = self.core.borrow().next_wakeup_us();
-            if let Some(next_us) = next_us {
-                let wait = next_us.saturating_sub(self.shared.now_us());
-                wakeup.as_mut().reset(Instant::now() + Duration::from_micros(wait));
-            }
+            let is_serving = self.stop_at_us.get().is_none();
             tokio::select! {
-                () = self.turn.notified() => {}
-                () = &mut wakeup, if next_us.is_some() => {}
-                Some(accepted) = sockets.recv() => {
-                    // A stopping worker closes what comes: nothing of it was read.
-                    if stop_at.is_none() {
-                        ClientShell::open(&self, accepted);
-                    }
-                    continue;
-                }
-                Ok(()) = map.changed() => self.take_map(&mut map),
+                // A stopping worker closes what comes: nothing of it was read.
+                Some(accepted) = sockets.recv() => if is_serving { self.accept_client(accepted) },
+                Ok(()) = map.changed() => {}
                 // An error means that the proxy was dropped.
-                _ = stopped.wait_for(|stop| *stop), if stop_at.is_none() => {
-                    stop_at = Some(Instant::now() + STOP_GRACE);
-                    self.clients.borrow().values().for_each(|client| client.end_input(&self));
-                }
-                () = tokio::time::sleep_until(stop_at.unwrap_or_else(Instant::now)), if stop_at.is_some() => {
-                    let clients = self.clients.borrow().len();
-                    tracing::warn!(clients, "these clients did not get or take all their replies in time");
-                    return;
+                _ = stopped.wait_for(|stop| *stop), if is_serving => {
+                    self.stop_at_us.set(Some(self.shared.now_us() + STOP_GRACE.as_micros() as u64));
+                    self.clients.end_input();
                 }
             }
-            // Every socket that is ready is read before the turn.
-            tokio::task::yield_now().await;
-            // What one worker's client changed, the next command of another's client must see.
-            if map.has_changed().unwrap_or(false) {
-                self.take_map(&mut map);
-            }
-            self.turn();
-            if stop_at.is_some() && self.clients.borrow().is_empty() {
-                return;
-            }
+            self.turns.ask();
         }
+    }
+
+    /// Whether the proxy stops, and the clients have gone or have had their time.
+    fn has_stopped(&self, now_us: u64) -> bool {
+        let Some(stop_at_us) = self.stop_at_us.get() else { return false };
+        let (clients, is_late) = (self.clients.count(), stop_at_us <= now_us);
+        if is_late && clients > 0 {
+            tracing::warn!(clients, "these clients did not get or take all their replies in time");
+        }
+        is_late || clients == 0
     }
 
     fn take_map(&self, map: &mut watch::Receiver<Option<Arc<ClusterMap>>>) {
@@ -141,12 +167,11 @@ impl Worker {
             control::take_map(map, &self.shared.maps).map_err(|error| format!("ERR {error}"))
         });
         self.core.borrow_mut().errand_done(errand, &outcome);
-        self.turn.notify_one();
+        self.turns.ask();
     }
 
     /// One turn: the core decides, then each link and each client gets its bytes with one write.
-    fn turn(self: &Rc<Self>) {
-        let now_us = self.shared.now_us();
+    fn turn(self: &Rc<Self>, now_us: u64) {
         self.update_facts(now_us);
         self.core.borrow_mut().turn(now_us);
         let links = self.core.borrow().links_with_output();
@@ -158,12 +183,7 @@ impl Worker {
             }
         }
         let touched = self.core.borrow_mut().take_touched();
-        for id in touched {
-            let client = self.clients.borrow().get(&id).cloned();
-            if let Some(client) = client {
-                client.after_turn(self);
-            }
-        }
+        self.clients.send(touched.into_iter().map(|id| id.0), ());
         if self.core.borrow_mut().take_links_changed() {
             self.hold_wanted_links();
         }
@@ -174,7 +194,7 @@ impl Worker {
             self.shared.map_wish.notify_one();
         }
         if self.core.borrow().has_work() {
-            self.turn.notify_one();
+            self.turns.ask();
         }
     }
 

@@ -1,18 +1,20 @@
-//! The time at which the turn task wakes by itself.
+//! The time at which a worker runs a turn unasked.
 //!
 //! The runtime's own timers wake a thread once more on the way to a time that is more than some ten milliseconds off, to sort
 //! them anew: at rest that would be two wakes in five.
 
 use std::io;
+use std::task::Context;
 
 #[cfg(target_os = "linux")]
 mod system {
-    use super::io;
+    use super::{Context, io};
     use rustix::time::{
         Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
         timerfd_settime,
     };
     use std::os::fd::OwnedFd;
+    use std::task::Poll;
     use tokio::io::Interest;
     use tokio::io::unix::AsyncFd;
 
@@ -33,8 +35,8 @@ mod system {
             Ok(Self(timer))
         }
 
-        /// Sets it to a time in µs since boot, instead of the one that it was set to.
-        pub(in super::super) fn set(&mut self, at_us: u64) -> io::Result<()> {
+        /// Has it wake `cx` at a time in µs since boot, instead of the one that it was set to.
+        pub(in super::super) fn set(&mut self, at_us: u64, cx: &mut Context<'_>) -> io::Result<()> {
             let at_us = at_us.max(1); // 0 would be never
             let at = Timespec {
                 tv_sec: i64::try_from(at_us / 1_000_000).unwrap_or(i64::MAX),
@@ -42,13 +44,10 @@ mod system {
             };
             let once = Itimerspec { it_interval: Timespec::default(), it_value: at };
             timerfd_settime(self.0.get_ref(), TimerfdTimerFlags::ABSTIME, &once)?;
-            Ok(())
-        }
-
-        /// Waits for the time. It may return before, when another one had come that nobody waited for.
-        pub(in super::super) async fn passed(&self) -> io::Result<()> {
             // Nothing is read: the next time is told whether or not the last one was.
-            self.0.readable().await?.clear_ready();
+            while let Poll::Ready(ready) = self.0.poll_read_ready(cx) {
+                ready?.clear_ready();
+            }
             Ok(())
         }
     }
@@ -56,30 +55,28 @@ mod system {
 
 #[cfg(not(target_os = "linux"))]
 mod system {
-    use super::io;
+    use super::{Context, io};
     use crate::clock::{Clock as _, SystemClock};
+    use std::pin::Pin;
     use std::time::Duration;
-    use tokio::time::{Instant, sleep_until};
+    use tokio::time::{Sleep, sleep};
 
     /// A timer of the runtime.
     #[derive(Debug)]
-    pub(in super::super) struct Alarm(Instant);
+    pub(in super::super) struct Alarm(Pin<Box<Sleep>>);
 
     impl Alarm {
         /// Makes one that is set to now.
         pub(in super::super) fn new() -> io::Result<Self> {
-            Ok(Self(Instant::now()))
+            Ok(Self(Box::pin(sleep(Duration::ZERO))))
         }
 
-        /// Sets it to a time in µs since boot, instead of the one that it was set to.
-        pub(in super::super) fn set(&mut self, at_us: u64) -> io::Result<()> {
-            self.0 = Instant::now() + Duration::from_micros(at_us.saturating_sub(SystemClock.now().boot_us));
-            Ok(())
-        }
-
-        /// Waits for the time.
-        pub(in super::super) async fn passed(&self) -> io::Result<()> {
-            sleep_until(self.0).await;
+        /// Has it wake `cx` at a time in µs since boot, instead of the one that it was set to.
+        pub(in super::super) fn set(&mut self, at_us: u64, cx: &mut Context<'_>) -> io::Result<()> {
+            self.0.set(sleep(Duration::from_micros(at_us.saturating_sub(SystemClock.now().boot_us))));
+            if self.0.as_mut().poll(cx).is_ready() {
+                cx.waker().wake_by_ref();
+            }
             Ok(())
         }
     }
@@ -91,6 +88,20 @@ pub(super) use system::Alarm;
 mod tests {
     use super::Alarm;
     use crate::clock::{Clock as _, SystemClock};
+    use std::task::Poll;
+
+    /// Sets the alarm to each of the times, and waits until it wakes this task.
+    async fn wait(alarm: &mut Alarm, times_us: &[u64]) {
+        let mut is_set = false;
+        std::future::poll_fn(|cx| {
+            if std::mem::replace(&mut is_set, true) {
+                return Poll::Ready(());
+            }
+            times_us.iter().for_each(|&at_us| alarm.set(at_us, cx).unwrap());
+            Poll::Pending
+        })
+        .await;
+    }
 
     #[tokio::test]
     async fn it_passes_at_its_time_again_and_again() {
@@ -98,10 +109,8 @@ mod tests {
         let mut at_us = SystemClock.now().boot_us;
         for wait_us in [0, 1, 20_000, 1_000, 150_000, 0] {
             at_us += wait_us;
-            alarm.set(at_us).unwrap();
-            while SystemClock.now().boot_us < at_us {
-                alarm.passed().await.unwrap();
-            }
+            wait(&mut alarm, &[at_us]).await;
+            assert!(at_us <= SystemClock.now().boot_us);
         }
     }
 
@@ -109,9 +118,7 @@ mod tests {
     async fn a_later_time_takes_the_place_of_an_earlier_one() {
         let mut alarm = Alarm::new().unwrap();
         let begun_us = SystemClock.now().boot_us;
-        alarm.set(begun_us + 3_600_000_000).unwrap();
-        alarm.set(begun_us + 10_000).unwrap();
-        alarm.passed().await.unwrap();
+        wait(&mut alarm, &[begun_us + 3_600_000_000, begun_us + 10_000]).await;
         assert!(begun_us + 10_000 <= SystemClock.now().boot_us);
     }
 }

@@ -9,12 +9,14 @@ use crate::log::FsDisk;
 use crossbeam::queue::SegQueue;
 use ringfort_proxy::clients::Place;
 use ringfort_proxy::errands::TOO_MANY;
+use ringfort_proxy::server::turns::Turns;
 use ringfort_proxy::stream::ClientSocket;
 use ringfort_wire::MetaAnswer;
 use ringfort_wire::hello::Channel;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 /// Most changes of the cluster map that wait for the meta group here; the next is refused.
 const META_WRITES_MAX: usize = 256;
@@ -46,7 +48,7 @@ pub enum Input {
 #[derive(Debug, Default)]
 pub struct Inbox {
     pub(super) queue: SegQueue<Input>,
-    pub(super) wake: Notify,
+    pub(super) turns: Arc<Turns>,
     pub(super) has_left: std::sync::atomic::AtomicBool,
 }
 
@@ -54,7 +56,7 @@ impl Inbox {
     /// Hands an input to the worker.
     pub fn push(&self, input: Input) {
         self.queue.push(input);
-        self.wake.notify_one();
+        self.turns.ask();
     }
 
     /// Whether every leadership has been handed over since [`Input::Leave`].

@@ -1,8 +1,8 @@
 //! Links that others have opened, and among them those of proxies: requests in, replies out.
 
 use super::super::shared::LinkPlace;
-use super::{READ_BYTES, Shell, WRITE_BYTES, sent};
-use crate::clock::Clock as _;
+use super::{READ_BYTES, Shell, WRITE_BYTES};
+use crate::clock::{Clock as _, Now};
 use crate::failpoint::{self, Point};
 use ringfort_proxy::pace::Pass;
 use ringfort_proxy::stream;
@@ -78,7 +78,7 @@ impl Shell {
             let ready = tokio::select! {
                 ready = ready(&connection, wants_input, has_output) => ready,
                 pass = poll_fn(|cx| poll_pass(&mut next_pass, cx)) => {
-                    self.flush_link(id, Some(&pass));
+                    self.flush_link(id, Some(&pass), self.clock.now());
                     drop(pass);
                     tokio::task::yield_now().await;
                     continue;
@@ -86,7 +86,7 @@ impl Shell {
             };
             let Ok(ready) = ready else { break };
             if ready.is_writable() {
-                self.flush_link(id, None);
+                self.flush_link(id, None, self.clock.now());
                 tokio::task::yield_now().await;
             }
             if ready.is_readable() {
@@ -103,7 +103,7 @@ impl Shell {
                             tracing::warn!(%error, "a proxy's link is dropped");
                             break;
                         }
-                        self.inbox.wake.notify_one();
+                        self.inbox.turns.ask();
                         if n == buffer.len() {
                             tokio::task::yield_now().await;
                         }
@@ -118,9 +118,8 @@ impl Shell {
     }
 
     /// Sends the next bytes of a link's output, those of bulk replies only with a pass; its task sends the rest.
-    pub(super) fn flush_link(&self, id: u64, pass: Option<&Pass>) {
+    pub(super) fn flush_link(&self, id: u64, pass: Option<&Pass>, now: Now) {
         let Some(connection) = self.links.borrow().get(&id).cloned() else { return };
-        let now = self.clock.now();
         let mut core = self.core.borrow_mut();
         if pass.is_some() {
             core.link_let_bulk(id);
@@ -157,7 +156,7 @@ impl Shell {
             connection.wake.notify_one();
         }
         if core.wants_turn() {
-            self.inbox.wake.notify_one();
+            self.inbox.turns.ask();
         }
     }
 }
@@ -171,6 +170,14 @@ fn poll_pass<F: Future<Output = Pass>>(
     let pass = std::task::ready!(waiting.as_mut().poll(context));
     *next_pass = None;
     Poll::Ready(pass)
+}
+
+/// What a socket took; an error when it is of no use any more.
+fn sent(result: io::Result<usize>) -> io::Result<usize> {
+    match result {
+        Err(error) if !stream::is_fatal(&error) => Ok(0),
+        result => result,
+    }
 }
 
 /// Waits until the connection can be read or written, as wanted, or until it is woken; then with nothing ready.

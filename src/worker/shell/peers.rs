@@ -71,7 +71,7 @@ impl Shell {
                 wait = RECONNECT.0;
                 refusals = Refusals::default();
                 self.core.borrow_mut().peer_up_at(key.0.clone(), ack.workers, ack.feature_level);
-                self.inbox.wake.notify_one();
+                self.inbox.turns.ask();
                 for worker in 1..ack.workers {
                     if !self.peers.borrow().contains_key(&(key.0.clone(), worker)) {
                         self.open_peer((key.0.clone(), worker));
@@ -90,7 +90,7 @@ impl Shell {
                 link.unsent.borrow_mut().clear();
                 tracing::debug!(peer = %key.0, worker = key.1, "link to peer is lost");
                 self.core.borrow_mut().peer_worker_down(&key.0, key.1);
-                self.inbox.wake.notify_one();
+                self.inbox.turns.ask();
             }
             tokio::time::sleep(wait).await;
             wait = (wait * 2).min(RECONNECT.1);
@@ -159,7 +159,7 @@ impl Shell {
             self.shared.set_map(&map);
         });
         self.core.borrow_mut().errand_done(errand, &outcome);
-        self.inbox.wake.notify_one();
+        self.inbox.turns.ask();
     }
 
     /// Reads the Raft messages of a peer that knows feature levels up to `level`.
@@ -205,7 +205,7 @@ impl Shell {
             }
             input.drain(..start);
             failpoint::pass(Point::PeerReceived);
-            self.inbox.wake.notify_one();
+            self.inbox.turns.ask();
             if is_full {
                 // There is more, perhaps for long: others have their turn.
                 tokio::task::yield_now().await;

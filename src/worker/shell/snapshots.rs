@@ -84,7 +84,7 @@ impl Shell {
             }
         }
         self.core.borrow_mut().snapshot_sent(group, replica, outcome.is_ok());
-        self.inbox.wake.notify_one();
+        self.inbox.turns.ask();
     }
 
     async fn copy_snapshot(&self, send: SnapshotSend<FsDisk>) -> anyhow::Result<()> {
@@ -132,7 +132,7 @@ impl Shell {
         let id = id.ok_or_else(|| anyhow::anyhow!("another snapshot of the group came just before"))?;
         let (sender, durable) = oneshot::channel();
         self.received.borrow_mut().insert(id, sender);
-        self.inbox.wake.notify_one();
+        self.inbox.turns.ask();
         // The leader goes on from the snapshot only when it is durable here; else it would send it again.
         anyhow::ensure!(durable.await.unwrap_or(false), "the snapshot could not be made durable");
         failpoint::hit(Point::SnapshotAcknowledge)?;
