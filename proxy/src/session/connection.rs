@@ -388,7 +388,8 @@ pub(super) fn database_of(arg: &[u8], host: &dyn Host) -> Result<u8, &'static st
         (Ok(0), _) => Ok(0),
         _ if host.my_node().is_some() => Err("ERR SELECT is not allowed in cluster mode"),
         (Ok(DATABASES..) | Err(_), _) => Err("ERR DB index is out of range"),
-        (_, None) => Err(super::NO_MAP),
+        // Refused, ioredis would go on in database 0. If the level turns out too low, the nodes refuse its commands.
+        (Ok(database), None) => Ok(database),
         (Ok(database), Some(map)) if level::TRANSACTIONS <= map.feature_level => Ok(database),
         _ => Err(
             "ERR DB index is out of range: the feature level of the cluster has only 0; run `ringfort upgrade`",

@@ -91,3 +91,13 @@ fn a_transaction_has_a_bound() {
     let (output, _) = talk(Mode::Proxy, &newest(), &input, 1 << 20);
     assert!(output.contains("+QUEUED\r\n-ERR a transaction holds at most") && output.ends_with(ABORTED));
 }
+
+#[test]
+fn a_database_can_be_selected_before_the_map_is_known() {
+    let mut session = session(Mode::Proxy);
+    session.push_input(b"SELECT 1\r\n");
+    assert!(session.next(&Fake { map: None, ..proxy() }).is_none());
+    assert_eq!(session.output(), b"+OK\r\n");
+    session.push_input(b"SET k v\r\n");
+    assert_eq!(session.next(&newest()).unwrap().database(), 1);
+}
