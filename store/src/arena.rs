@@ -1,6 +1,6 @@
 //! Memory of records and buckets: objects of a few sizes in pages of 4 KiB, named by 31 bits.
 //!
-//! Each store has its own. A node has its slots in 16 to 1024 stores, so what an arena costs beyond its objects is to grow
+//! Each database of a store has its own. A node has its slots in 16 to 1024 stores, so what an arena costs beyond its objects is to grow
 //! with them: a page belongs to objects of one size, and each size in use leaves half a page unused on average.
 //! Of 64 stores with 15,000 keys of 16 bytes and values of 32, each has 205 pages of records of 56 bytes and some 30 pages
 //! of buckets in about three sizes: 6 KiB unused of 960, or 0.4 bytes a key. Values of 16 to 64 bytes take seven sizes,

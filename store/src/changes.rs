@@ -103,6 +103,10 @@ pub enum Event {
     RenameTo,
     /// A copy was made; this is its name.
     CopyTo,
+    /// The key went to another database.
+    MoveFrom,
+    /// The key came from another database.
+    MoveTo,
     /// The key is to expire.
     Expire,
     /// The key is not to expire any more.
@@ -111,7 +115,7 @@ pub enum Event {
     Expired,
     /// The key had to make room.
     Evicted,
-    /// All keys are gone; Redis has no event for it.
+    /// All keys of the database are gone, by a flush or a swap; Redis has no event for it.
     Flush,
 }
 
@@ -139,7 +143,7 @@ pub enum EventClass {
 
 impl Event {
     /// Every event with its name and class in Redis.
-    const ALL: [(Self, &'static str, EventClass); 46] = [
+    const ALL: [(Self, &'static str, EventClass); 48] = [
         (Self::Set, "set", EventClass::String),
         (Self::Append, "append", EventClass::String),
         (Self::SetRange, "setrange", EventClass::String),
@@ -181,6 +185,8 @@ impl Event {
         (Self::RenameFrom, "rename_from", EventClass::Generic),
         (Self::RenameTo, "rename_to", EventClass::Generic),
         (Self::CopyTo, "copy_to", EventClass::Generic),
+        (Self::MoveFrom, "move_from", EventClass::Generic),
+        (Self::MoveTo, "move_to", EventClass::Generic),
         (Self::Expire, "expire", EventClass::Generic),
         (Self::Persist, "persist", EventClass::Generic),
         (Self::Expired, "expired", EventClass::Expired),
@@ -207,6 +213,7 @@ impl Event {
             Command::IncrByFloat => Self::IncrByFloat,
             Command::Rename | Command::RenameNx => Self::RenameTo,
             Command::Copy => Self::CopyTo,
+            Command::Move => Self::MoveTo,
             Command::HSet | Command::HMSet | Command::HSetNx => Self::HSet,
             Command::HDel => Self::HDel,
             Command::HIncrBy => Self::HIncrBy,
@@ -449,7 +456,9 @@ mod tests {
             ("ZRANGESTORE y z 0 0", "zrangestore y"),
             ("ZREMRANGEBYSCORE z 0 4", "zremrangebyscore z"),
             ("ZREMRANGEBYLEX z - +", "zremrangebylex z, del z"),
-            ("FLUSHALL", "flush "),
+            ("MOVE y 1", "move_from y, move_to y"),
+            ("SWAPDB 1 2", "flush , flush "),
+            ("FLUSHDB", "flush "),
             ("SET k v PX 5", "set k, expire k"),
         ] {
             session.run(line);

@@ -23,11 +23,6 @@ impl KeyCounts {
         self.change(table, u32::MAX);
     }
 
-    /// All tables are empty.
-    pub(crate) fn clear(&mut self) {
-        self.0.fill(0);
-    }
-
     fn change(&mut self, table: usize, by: u32) {
         let mut i = table + 1;
         while let Some(sum) = self.0.get_mut(i) {
@@ -75,7 +70,7 @@ mod tests {
                 lens.iter().enumerate().flat_map(|(t, len)| std::iter::repeat_n(t, *len)).collect();
             let found: Vec<usize> = (0..expected.len()).map(|n| counts.table_of(n as u32)).collect();
             assert_eq!(found, expected, "{tables} tables");
-            counts.clear();
+            counts = KeyCounts::new(tables);
             counts.add(tables - 1);
             assert_eq!(counts.table_of(0), tables - 1);
         }

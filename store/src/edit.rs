@@ -27,9 +27,9 @@ impl Store {
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
         let at = self.touch_at(place, key, self.usage.log_time_ms);
-        let record = at.map(|at| self.record(at));
+        let record = at.map(|at| self.record(place, at));
         record.map_or(Ok(()), |record| C::check(record.kind()))?;
-        at.into_iter().for_each(|at| self.count_use(at));
+        record.into_iter().for_each(|record| self.count_use(record));
         match at.filter(|_| record.is_some_and(Record::is_large)) {
             Some(at) => self.edit_large(place, key, at, change),
             None => self.edit_compact(place, key, at, change),
@@ -44,7 +44,7 @@ impl Store {
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
         let memory = core::mem::take(&mut self.memory);
-        let (mut collection, expires_at_ms) = match at.map(|at| self.record(at)) {
+        let (mut collection, expires_at_ms) = match at.map(|at| self.record(place, at)) {
             None => (C::new(*self.thresholds(), memory), None),
             Some(record) => {
                 let run = RunBuf::of(Run::new(record.stored()), memory);
@@ -71,7 +71,7 @@ impl Store {
         at: At,
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        let (thresholds, expires_at_ms) = (*self.thresholds(), self.record(at).expires_at_ms());
+        let (thresholds, expires_at_ms) = (*self.thresholds(), self.record(place, at).expires_at_ms());
         let (mut done, mut is_changed, mut is_empty) = (Err(CommandError::WrongType), false, false);
         let mut compact = None;
         self.update_large(place, at, |body| {

@@ -56,15 +56,18 @@ pub(crate) enum CommandError {
     /// A COUNT of LMPOP that is none, or not positive.
     #[error("ERR count should be greater than 0")]
     CountZero,
-    /// COPY of a key to itself.
+    /// COPY or MOVE of a key to itself.
     #[error("ERR source and destination objects are the same")]
     SameKey,
     /// A database number that is no 32-bit integer.
     #[error("ERR value is out of range, value must between -2147483648 and 2147483647")]
     NotInt32,
-    /// A database other than 0.
+    /// A database that there is not.
     #[error("ERR DB index is out of range")]
     Database,
+    /// An argument of SWAPDB that is no 32-bit integer.
+    #[error("ERR invalid {0} DB index")]
+    SwapIndex(&'static str),
     /// LCS of a value that is no string.
     #[error("ERR The specified keys must contain string values")]
     LcsWrongType,

@@ -21,12 +21,12 @@ mod newcomers;
 use std::collections::HashSet;
 
 use crate::{
-    Policy, Store,
+    DATABASES, Policy, Store,
     changes::Event,
-    keyspace::Place,
+    databases::Named,
     memory::{SAMPLES_MAX, USES_MAX, is_new, judged_mark, next_random, uses},
-    record::{Name, Record},
-    slots::{Expiring, Hand},
+    record::Name,
+    slots::Hand,
 };
 use ghosts::Ghosts;
 pub(crate) use newcomers::Newcomers;
@@ -71,14 +71,15 @@ impl Victim {
 pub struct Evictor {
     /// Number of the next newcomer to be judged.
     next: u64,
-    /// Where the walk over all keys is.
+    /// Where the walk over all keys is: in which database, and where there.
+    database: u8,
     hand: Hand,
     /// Newcomers that were evicted.
     ghosts: Ghosts,
     /// Victims that are proposed and not deleted yet.
     chosen: HashSet<u64>,
-    /// The segment at which the draw from those with expiries is.
-    cursor: Option<u32>,
+    /// The segment at which the draw from those with expiries is, in each database.
+    cursors: [Option<u32>; DATABASES as usize],
     random: u64,
 }
 
@@ -101,7 +102,7 @@ impl Store {
     pub fn evict<'a>(&mut self, name: impl Into<Name<'a>>, version: u64) -> bool {
         let name = name.into();
         let Ok(place) = self.locate(name) else { return false };
-        self.find(place, name.key).is_some_and(|record| record.version() == version)
+        self.find(place, name.key).is_some_and(|record| record.version(name.database) == version)
             && self.remove_as(Event::Evicted, place, name.key)
     }
 
@@ -112,18 +113,18 @@ impl Store {
             Policy::VolatileTtl => max.saturating_add(evictor.chosen.len()),
             _ => 0,
         };
-        let mut soonest = self.tables().soonest(u64::MAX, soonest_len).into_iter();
+        let mut soonest = self.databases().soonest(u64::MAX, soonest_len).into_iter().map(|(_, next)| next);
         let (mut victims, mut freed) = (Vec::new(), 0);
         while freed < bytes
             && victims.len() < max
-            && let Some(record) = self.victim(evictor, &mut soonest)
+            && let Some(named @ Named { database, record }) = self.victim(evictor, &mut soonest)
         {
-            let hash = record.name().hash();
+            let hash = named.name().hash();
             evictor.chosen.insert(hash);
             let bytes = record.logical_bytes();
             freed += bytes;
-            let Name { key, database } = record.name();
-            victims.push(Victim { key: key.to_vec(), database, digest: record.version(), bytes, hash });
+            let (key, digest) = (record.key().to_vec(), record.version(database));
+            victims.push(Victim { key, database, digest, bytes, hash });
         }
         victims
     }
@@ -131,16 +132,13 @@ impl Store {
     fn victim<'a>(
         &'a self,
         evictor: &mut Evictor,
-        soonest: &mut impl Iterator<Item = Expiring<'a>>,
-    ) -> Option<Record<'a>> {
+        soonest: &mut impl Iterator<Item = Named<'a>>,
+    ) -> Option<Named<'a>> {
         match self.limit().policy {
             Policy::NoEviction => None,
-            Policy::VolatileTtl => {
-                soonest.find(|next| !evictor.chosen.contains(&next.hash)).map(|next| next.record)
-            }
+            Policy::VolatileTtl => soonest.find(|next| !evictor.chosen.contains(&next.name().hash())),
             Policy::AllKeysRandom | Policy::VolatileRandom => (0..RANDOM_DRAWS_MAX).find_map(|_| {
-                let (record, place) = self.draw(evictor)?;
-                (!evictor.chosen.contains(&place.hash)).then_some(record)
+                self.draw(evictor).filter(|drawn| !evictor.chosen.contains(&drawn.name().hash()))
             }),
             Policy::AllKeysLru | Policy::AllKeysLfu | Policy::VolatileLru | Policy::VolatileLfu => {
                 self.unused(evictor)
@@ -149,8 +147,8 @@ impl Store {
     }
 
     /// A key that is used little.
-    fn unused<'a>(&'a self, evictor: &mut Evictor) -> Option<Record<'a>> {
-        let mut least: Option<(u32, Record<'a>)> = None;
+    fn unused<'a>(&'a self, evictor: &mut Evictor) -> Option<Named<'a>> {
+        let mut least: Option<(u32, Named<'a>)> = None;
         for _ in 0..self.limit().samples.clamp(1, SAMPLES_MAX) * LOOKS_PER_SAMPLE {
             let look = match self.next_newcomer(evictor) {
                 Some(place) => self.judge_newcomer(evictor, place),
@@ -178,64 +176,78 @@ impl Store {
     }
 
     /// Has a newcomer go (0) or stay; returns how much it is worth. `None`: it may not go.
-    fn judge_newcomer(&self, evictor: &mut Evictor, place: u64) -> Option<(u32, Record<'_>)> {
-        let record = self.record_at(place).filter(|record| is_new(record.mark()))?;
-        let hash = self.candidate(evictor, record)?;
+    fn judge_newcomer(&self, evictor: &mut Evictor, place: u64) -> Option<(u32, Named<'_>)> {
+        let mut new = self.records_at(place).filter(|named| is_new(named.record.mark()));
+        let (named, hash) = new.find_map(|named| Some((named, self.candidate(evictor, named)?)))?;
+        let record = named.record;
         let stay_uses = if self.limit().policy.is_lfu() { STAY_USES_LFU } else { STAY_USES_LRU };
         let uses = uses(record.mark());
         if uses < stay_uses && !evictor.ghosts.remove(hash) {
             evictor.ghosts.insert(hash, self.candidates_len());
-            return Some((0, record));
+            return Some((0, named));
         }
         record.set_mark(judged_mark(record.mark(), 0));
-        Some((uses + 1, record))
+        Some((uses + 1, named))
     }
 
     /// Takes a use off the next key that the hand comes to; returns how many it had. `None`: it may not go.
-    fn judge_next(&self, evictor: &mut Evictor) -> Option<(u32, Record<'_>)> {
-        let record = self.tables().walk(&mut evictor.hand, self.limit().policy.is_volatile())?;
+    fn judge_next(&self, evictor: &mut Evictor) -> Option<(u32, Named<'_>)> {
+        let named @ Named { record, .. } = self.walk(evictor)?;
         let uses = uses(record.mark());
         if is_new(record.mark()) {
             // It has its time as a newcomer; or it is forgotten among them, and judged when the hand comes again.
             record.set_mark(judged_mark(record.mark(), uses));
-            return self.candidate(evictor, record).map(|_| (uses + USES_MAX, record));
+            return self.candidate(evictor, named).map(|_| (uses + USES_MAX, named));
         }
         record.set_mark(judged_mark(record.mark(), uses.saturating_sub(1)));
-        self.candidate(evictor, record).map(|_| (uses, record))
+        self.candidate(evictor, named).map(|_| (uses, named))
     }
 
     /// The hash of a key, if it may go.
-    fn candidate(&self, evictor: &Evictor, record: Record<'_>) -> Option<u64> {
-        let hash = record.name().hash();
-        let may_go = !self.limit().policy.is_volatile() || record.expires_at_ms().is_some();
+    fn candidate(&self, evictor: &Evictor, named: Named<'_>) -> Option<u64> {
+        let hash = named.name().hash();
+        let may_go = !self.limit().policy.is_volatile() || named.record.expires_at_ms().is_some();
         (may_go && !evictor.chosen.contains(&hash)).then_some(hash)
     }
 
-    /// Number of keys that may go.
-    pub(crate) fn candidates_len(&self) -> usize {
-        if self.limit().policy.is_volatile() { self.expires_len() } else { self.len() }
+    /// The next key that the hand comes to. It goes through one database after the other, so that it meets all keys equally often.
+    fn walk(&self, evictor: &mut Evictor) -> Option<Named<'_>> {
+        let (databases, policy) = (self.databases(), self.limit().policy);
+        let step = |Evictor { database, hand, .. }: &mut Evictor| {
+            let record = databases.get(*database)?.tables.walk(hand, policy.is_volatile())?;
+            Some(Named { database: *database, record })
+        };
+        let has_candidates = |database: &u8| databases.totals(*database).candidates(policy) != 0;
+        if has_candidates(&evictor.database) {
+            let next = step(evictor);
+            if !evictor.hand.has_wrapped {
+                return next;
+            }
+        }
+        evictor.database = (evictor.database + 1..DATABASES).chain(0..DATABASES).find(has_candidates)?;
+        evictor.hand = Hand::default();
+        step(evictor)
     }
 
     /// A random key, of those that expire where only they may go.
-    fn draw(&self, evictor: &mut Evictor) -> Option<(Record<'_>, Place)> {
-        if !self.limit().policy.is_volatile() {
-            return self.random_record(&mut evictor.random);
-        }
-        if self.expires_len() == 0 {
-            return None;
+    fn draw(&self, evictor: &mut Evictor) -> Option<Named<'_>> {
+        let mut random = || next_random(&mut evictor.random) as usize;
+        let (policy, nth) = (self.limit().policy, random().checked_rem(self.candidates_len())?);
+        let (database, keys, nth) = self.databases().of_nth(nth, |totals| totals.candidates(policy))?;
+        if !policy.is_volatile() {
+            return Some(Named { database, record: keys.random_near(nth, random)? });
         }
         for _ in 0..DRAWS_MAX {
-            let (record, place) = self.random_record(&mut evictor.random)?;
+            let record = keys.random_near(random() % keys.totals.keys, &mut random)?;
             if record.expires_at_ms().is_some() {
-                return Some((record, place));
+                return Some(Named { database, record });
             }
         }
         // Few keys expire: from one segment after the other.
-        let random = &mut evictor.random;
-        let (segment, next) =
-            self.tables().expiring_after(evictor.cursor, || next_random(random) as usize)?;
-        evictor.cursor = Some(segment);
-        Some((next.record, Place::of(next.slot, next.record)))
+        let cursor = &mut evictor.cursors[usize::from(database)];
+        let (segment, record) = keys.tables.expiring_after(*cursor, random)?;
+        *cursor = Some(segment);
+        Some(Named { database, record })
     }
 }
 

@@ -1,11 +1,11 @@
 //! How much a command may make the keyspace grow: what a leader makes room for before it proposes one.
 
 use ringfort_rdb::Value;
-use ringfort_resp::Command;
+use ringfort_resp::{Command, level};
 
 use crate::{
     MADE_BYTES_MAX, Name, Store, VALUE_BYTES_MAX,
-    commands::{RangeQuery, SortQuery, open_payload},
+    commands::{CopyOptions, RangeQuery, SortQuery, open_payload},
     element::{Digits, Element},
     number::parse_i64,
     record::{Kind, LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES, Record},
@@ -77,7 +77,11 @@ impl Estimator<'_> {
             (Command::MSet | Command::MSetNx, pairs) => {
                 pairs.as_chunks::<2>().0.iter().map(|[key, value]| pair(key, &|_| len(value))).sum()
             }
-            (Command::Copy, [source, target, ..]) => self.sources_growth_max(&[source], target),
+            (Command::Copy, [source, key, options @ ..]) => {
+                let Ok(options) = CopyOptions::parse(options, self.database, level::NEWEST) else { return 0 };
+                self.sources_growth_max(&[source], Name { key, database: options.database })
+            }
+            (Command::Move | Command::SwapDb, _) => 0,
             (Command::SUnionStore, [target, sources @ ..]) => self.joined_growth_max(sources, target),
             // The result is a part of the smallest source, or of the first one.
             (Command::SInterStore, [target, sources @ ..]) => {
@@ -180,18 +184,19 @@ impl Estimator<'_> {
 
     /// The same where `target` comes to hold the members of these sets, or some of them.
     fn joined_growth_max(&self, sources: &[&[u8]], target: &[u8]) -> u64 {
+        let target = Name { key: target, database: self.database };
         self.sources_growth_max(sources, target) + self.joining_growth_max(sources)
     }
 
     /// The same where `target` comes to hold no more than what all of these keys hold.
-    fn sources_growth_max(&self, sources: &[&[u8]], target: &[u8]) -> u64 {
+    fn sources_growth_max(&self, sources: &[&[u8]], target: Name<'_>) -> u64 {
         let bytes = |key: &[u8]| self.record_of(key).map(Record::logical_bytes);
         let stored: u64 = sources.iter().filter_map(|key| bytes(key)).sum();
         if stored == 0 {
             return 0;
         }
-        let new_bytes = stored + LOGICAL_EXPIRY_BYTES + target.len() as u64;
-        new_bytes.saturating_sub(bytes(target).unwrap_or(0))
+        let new_bytes = stored + LOGICAL_EXPIRY_BYTES + target.key.len() as u64;
+        new_bytes.saturating_sub(self.store.record_of(target).map_or(0, Record::logical_bytes))
     }
 
     /// What more it costs when the members of compact sets come into a large one.

@@ -1,6 +1,6 @@
 //! The keyspace: the slots' tables and the counters over them.
 
-use core::cell::Cell;
+use core::{cell::Cell, ops::RangeInclusive};
 
 use ringfort_resp::level;
 use ringfort_ring::{SLOTS, slot_of};
@@ -9,14 +9,14 @@ use crate::{
     ExpiredKey, KEY_BYTES_MAX, LargeValue, MemoryLimit, VALUE_BYTES_MAX,
     arena::Tidiness,
     changes::{Changes, Event},
-    counts::KeyCounts,
+    databases::{Database, Databases, Named, Totals},
     error::CommandError,
     evict::Newcomers,
     large::{Body, Large},
     long::Task,
-    memory::{Usage, next_random},
+    memory::Usage,
     reclaim::Reclaim,
-    record::{Content, DATABASES, EXPIRY_MS_MAX, Name, Record, hash_key, overwrite, set_expiry},
+    record::{Content, EXPIRY_MS_MAX, Name, Record, hash_key, overwrite, set_expiry},
     slots::{At, SlotTables},
     snapshot::Snapshot,
     types::Thresholds,
@@ -25,11 +25,11 @@ use crate::{
 /// The keyspace of the slots of one partition.
 ///
 /// # Invariants
-/// - Every record stands in the table of its key's slot, under its key's hash, once.
+/// - Every record stands in the table of its key's slot in its database, under its key's hash, once.
 /// - `len`, `logical_bytes`, `expires_len` and the counts of each table are the sums over the records.
 /// - A slot that a running snapshot has not written yet holds what it held when the snapshot began.
 ///
-/// Only `put`, `update`, `remove` and `flush`, and what of them is for large collections, change the tables.
+/// Only `put`, `update`, `remove`, `flush` and `swap`, and what of them is for large collections, change the tables.
 #[derive(Debug)]
 pub struct Store {
     first: u16,
@@ -39,8 +39,8 @@ pub struct Store {
     pub(crate) level: u16,
     /// The seed of the operation that is being applied: the version of the large collections that it changes.
     pub(crate) stamp: u64,
-    tables: SlotTables,
-    counts: KeyCounts,
+    databases: Databases,
+    /// Over all databases.
     totals: Totals,
     pub(crate) usage: Usage,
     pub(crate) newcomers: Newcomers,
@@ -53,14 +53,6 @@ pub struct Store {
     pub(crate) steps: usize,
     /// See [`Store::take_spent`].
     pub(crate) spent: Cell<usize>,
-}
-
-/// Sums over all records.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Totals {
-    keys: usize,
-    expires: usize,
-    logical_bytes: u64,
 }
 
 /// What lies on the way to a key's record. Each is found in the one before, so whoever asks for a later one that is not in a
@@ -94,8 +86,8 @@ pub struct Spot(Place);
 pub(crate) struct Place {
     table: u16,
     database: u8,
-    /// The name's hash.
-    pub(crate) hash: u64,
+    /// The key's hash.
+    hash: u64,
 }
 
 impl Store {
@@ -112,8 +104,7 @@ impl Store {
             database: 0,
             level: level::NEWEST,
             stamp: 0,
-            counts: KeyCounts::new(slots),
-            tables: SlotTables::new(slots, hash_key),
+            databases: Databases::new(slots),
             totals: Totals::default(),
             usage: Usage::default(),
             newcomers: Newcomers::default(),
@@ -133,10 +124,10 @@ impl Store {
 
     /// Last slot.
     pub fn last_slot(&self) -> u16 {
-        self.first + (self.tables.slots_len() - 1) as u16
+        self.first + (self.databases.slots_len() - 1) as u16
     }
 
-    /// Number of keys; those that are past their expiry but not removed yet count.
+    /// Number of keys of all databases; those that are past their expiry but not removed yet count.
     pub fn len(&self) -> usize {
         self.totals.keys
     }
@@ -191,15 +182,24 @@ impl Store {
         self.totals.expires
     }
 
-    /// Number of keys in a slot; 0 for a slot of another partition.
+    /// Number of keys in a slot, of all databases; 0 for a slot of another partition.
     pub fn slot_len(&self, slot: u16) -> usize {
-        self.table(slot).map_or(0, |table| self.tables.len_of(table))
+        self.databases.iter().map(|(database, _)| self.slot_len_in(database, slot)).sum()
+    }
+
+    /// The same of one database.
+    pub(crate) fn slot_len_in(&self, database: u8, slot: u16) -> usize {
+        self.table(database, slot).map_or(0, |(tables, table)| tables.len_of(table))
     }
 
     /// The first `max` keys of a slot in byte order, those of database 0. O(k log k), k = keys of the slot.
     pub fn keys_in_slot(&self, slot: u16, max: usize) -> Vec<Vec<u8>> {
-        let records = self.records_of_slot(slot).filter(|record| record.name().database == 0);
-        let mut keys: Vec<&[u8]> = records.map(Record::key).collect();
+        self.slot_keys_in(0, slot, max)
+    }
+
+    /// The same of any database.
+    pub(crate) fn slot_keys_in(&self, database: u8, slot: u16, max: usize) -> Vec<Vec<u8>> {
+        let mut keys: Vec<&[u8]> = self.records_of_slot(database, slot).map(Record::key).collect();
         keys.sort_unstable();
         keys.into_iter().take(max).map(<[u8]>::to_vec).collect()
     }
@@ -207,12 +207,20 @@ impl Store {
     /// Digest of a slot's content: the wrapping sum of xxh3 over key, value and expiry of each record, hence independent
     /// of order and history. 0 for an empty slot and for a slot of another partition. O(bytes of the slot).
     pub fn digest_slot(&self, slot: u16) -> u64 {
-        digest_of(self.records_of_slot(slot))
+        self.digest_of(slot..=slot)
     }
 
     /// Digest of the whole content: the wrapping sum of the slots' digests.
     pub fn digest(&self) -> u64 {
-        (0..self.tables.slots_len()).map(|i| digest_of(self.tables.records_of(i))).fold(0, u64::wrapping_add)
+        self.digest_of(self.first..=self.last_slot())
+    }
+
+    fn digest_of(&self, slots: RangeInclusive<u16>) -> u64 {
+        let digests = self.databases.iter().flat_map(|(database, _)| {
+            let records = slots.clone().flat_map(move |slot| self.records_of_slot(database, slot));
+            records.map(move |record| record.digest(database))
+        });
+        digests.fold(0, u64::wrapping_add)
     }
 
     /// Removes a key when its expiry is exactly `expires_at_ms`; returns whether it did.
@@ -228,15 +236,19 @@ impl Store {
     /// Up to `max` keys that are due at `now_ms`, the longest overdue first, for the leader to propose. O(1) when
     /// nothing is due.
     pub fn due(&self, now_ms: u64, max: usize) -> Vec<ExpiredKey> {
-        let due = self.tables.soonest(now_ms, max).into_iter();
-        due.map(|e| ExpiredKey::new(e.record.name(), e.expires_at_ms)).collect()
+        if self.totals.expires == 0 {
+            return Vec::new();
+        }
+        let due = self.databases.soonest(now_ms, max).into_iter();
+        due.map(|(expires_at_ms, key)| ExpiredKey::new(key.name(), expires_at_ms)).collect()
     }
 
     /// Does up to `max` small steps to give memory back, of flushed tables and of pages with few records; returns whether
     /// more is to be done. Writes do some steps as well; a worker calls this when it is idle. Changes nothing that can be
     /// observed.
     pub fn reclaim(&mut self, max: usize) -> bool {
-        self.garbage.step_at_rest(max) || (0..max).all(|_| self.tables.tidy(Tidiness::Idle))
+        let tidy = |database: &mut Database| (0..max).all(|_| database.tables.tidy(Tidiness::Idle));
+        self.garbage.step_at_rest(max) || self.databases.iter_mut().any(tidy)
     }
 
     /// Where a key's record would stand; `None` when its slot is of another partition.
@@ -247,8 +259,10 @@ impl Store {
     /// Has the processor fetch one thing on the way to a key's record. Changes nothing.
     #[inline]
     pub fn prefetch(&self, Spot(place): Spot, reach: Reach) {
-        if place.table() < self.tables.slots_len() {
-            self.tables.prefetch(place.table(), place.hash, reach);
+        if let Some(tables) = self.tables(place.database)
+            && place.table() < tables.slots_len()
+        {
+            tables.prefetch(place.table(), place.hash, reach);
         }
     }
 
@@ -258,35 +272,43 @@ impl Store {
     /// When one does not hold.
     pub fn check_invariants(&self) {
         let mut totals = Totals::default();
-        self.tables.check_invariants();
-        for i in 0..self.tables.slots_len() {
+        for (number, database) in self.databases.iter() {
+            self.check_database(number, database);
+            totals.replace(Totals::NONE, database.totals);
+        }
+        assert_eq!(self.totals, totals, "the counters are the sums over the databases");
+        if let Some(snapshot) = &self.snapshot {
+            snapshot.check_invariants(self.databases.slots_len());
+        }
+    }
+
+    fn check_database(&self, database: u8, Database { tables, counts, totals }: &Database) {
+        let mut sums = Totals::NONE;
+        tables.check_invariants();
+        for i in 0..tables.slots_len() {
             let mut names = std::collections::BTreeSet::new();
-            for record in self.tables.records_of(i) {
-                let name = record.name();
+            for record in tables.records_of(i) {
+                let name = Name { key: record.key(), database };
                 let place = self.locate(name).expect("the key's slot is of this partition");
                 assert_eq!(place.table(), i, "a record stands in its slot's table");
                 assert!(names.insert(name), "a key stands in its table once");
                 assert!(self.find(place, name.key).is_some(), "a record is found under its key");
                 assert!(name.key.len() <= KEY_BYTES_MAX, "a key is within its limit");
-                assert!(name.database < DATABASES, "a database is within its limit");
                 assert!(record.stored().len() <= VALUE_BYTES_MAX, "a value is within its limit");
-                totals.add(record.logical_bytes(), record.expires_at_ms());
+                sums.replace(Totals::NONE, Totals::of(record));
                 if let Some(expires_at_ms) = record.expires_at_ms() {
                     assert!(expires_at_ms <= EXPIRY_MS_MAX, "an expiry is within its limit");
                 }
             }
         }
-        let tables_of_keys = (0..self.tables.slots_len()).map(|i| (i, self.tables.len_of(i)));
+        let tables_of_keys = (0..tables.slots_len()).map(|i| (i, tables.len_of(i)));
         let mut nth = 0;
         for (i, len) in tables_of_keys.filter(|(_, len)| *len != 0) {
-            assert_eq!(self.counts.table_of(nth), i, "the counts are those of the tables");
+            assert_eq!(counts.table_of(nth), i, "the counts are those of the tables");
             nth += len as u32;
-            assert_eq!(self.counts.table_of(nth - 1), i, "the counts are those of the tables");
+            assert_eq!(counts.table_of(nth - 1), i, "the counts are those of the tables");
         }
-        assert_eq!(self.totals, totals, "the counters are the sums over the records");
-        if let Some(snapshot) = &self.snapshot {
-            snapshot.check_invariants(self.tables.slots_len());
-        }
+        assert_eq!(*totals, sums, "the counters are the sums over the records");
     }
 
     /// Where a name stands or would stand.
@@ -296,8 +318,8 @@ impl Store {
     pub(crate) fn locate(&self, name: Name<'_>) -> Result<Place, CommandError> {
         let table = slot_of(name.key).0.checked_sub(self.first);
         let table =
-            table.filter(|i| usize::from(*i) < self.tables.slots_len()).ok_or(CommandError::Misplaced)?;
-        Ok(Place { table, database: name.database, hash: name.hash() })
+            table.filter(|i| usize::from(*i) < self.databases.slots_len()).ok_or(CommandError::Misplaced)?;
+        Ok(Place { table, database: name.database, hash: hash_key(name.key) })
     }
 
     /// Where `key` stands or would stand in the database of the command that is being applied.
@@ -324,7 +346,8 @@ impl Store {
     /// The record of a key, past its expiry or not.
     #[inline]
     pub(crate) fn find(&self, place: Place, key: &[u8]) -> Option<Record<'_>> {
-        self.find_at(place, key).map(|at| self.tables.record(at))
+        let tables = self.tables(place.database)?;
+        tables.find(place.table(), place.hash, key).map(|at| tables.record(at))
     }
 
     /// The same by its name; none is of another partition.
@@ -334,13 +357,14 @@ impl Store {
 
     /// The record of a key that is about to be written; removes it when it is past its expiry.
     pub(crate) fn touch(&mut self, place: Place, key: &[u8], now_ms: u64) -> Option<Record<'_>> {
-        self.touch_at(place, key, now_ms).map(|at| self.tables.record(at))
+        self.touch_at(place, key, now_ms).map(|at| self.record(place, at))
     }
 
     /// Where that record stands.
     pub(crate) fn touch_at(&mut self, place: Place, key: &[u8], now_ms: u64) -> Option<At> {
-        let at = self.find_at(place, key)?;
-        if self.tables.record(at).is_expired(now_ms) {
+        let tables = self.tables(place.database)?;
+        let at = tables.find(place.table(), place.hash, key)?;
+        if tables.record(at).is_expired(now_ms) {
             self.remove_as(Event::Expired, place, key);
             return None;
         }
@@ -348,14 +372,14 @@ impl Store {
     }
 
     /// Counts the use of a record by a command that writes, even if it changes nothing there.
-    pub(crate) fn count_use(&self, at: At) {
-        let record = self.tables.record(at);
+    pub(crate) fn count_use(&self, record: Record<'_>) {
         record.set_mark(self.usage.used_mark(record.mark(), self.usage.log_time_ms));
     }
 
     /// The record that stands there.
-    pub(crate) fn record(&self, at: At) -> Record<'_> {
-        self.tables.record(at)
+    #[inline]
+    pub(crate) fn record(&self, place: Place, at: At) -> Record<'_> {
+        self.tables(place.database).expect("a record was found there").record(at)
     }
 
     /// Inserts a record or replaces the one of its key.
@@ -370,26 +394,28 @@ impl Store {
             self.find_at(place, content.name.key),
             "the key is looked up once, before the change"
         );
-        self.before_write(place.table());
+        self.before_write(place);
         self.changes.push_written(content.name);
-        self.totals.add(content.logical_bytes(), content.expires_at_ms);
+        let new = Totals::of_key(content.logical_bytes(), content.expires_at_ms);
+        let database = self.databases.open(place.database);
         if let Some(at) = at {
-            let old = self.tables.record(at);
+            let old = database.tables.record(at);
             let (mark, is_large) = (old.mark(), old.is_large());
-            self.totals.sub(old.logical_bytes(), old.expires_at_ms());
+            database.recount(&mut self.totals, Totals::of(old), new);
             if is_large {
-                self.release(at);
+                self.garbage.release(&mut database.tables, at);
             }
-            self.tables.replace(at, self.usage.used_mark(mark, self.usage.log_time_ms), content);
+            database.tables.replace(at, self.usage.used_mark(mark, self.usage.log_time_ms), content);
         } else {
+            database.recount(&mut self.totals, Totals::NONE, new);
             let is_new = self.usage.limit.judges(content.expires_at_ms);
             if is_new {
-                self.newcomers.push(place, self.candidates_len());
+                self.newcomers.push(place, self.totals.candidates(self.usage.limit.policy));
             }
-            self.tables.insert(place.table(), place.hash, self.usage.new_mark(is_new), content);
-            self.counts.add(place.table());
+            database.tables.insert(place.table(), place.hash, self.usage.new_mark(is_new), content);
+            database.counts.add(place.table());
         }
-        self.tables.tidy(Tidiness::Busy);
+        database.tables.tidy(Tidiness::Busy);
     }
 
     /// The same for a large collection.
@@ -401,34 +427,28 @@ impl Store {
         large: Large,
         expires_at_ms: Option<u64>,
     ) {
-        let (kind, logical_bytes) = (large.body.kind(), large.logical_bytes());
-        let number = self.tables.insert_large(large).to_le_bytes();
+        let database = self.databases.open(place.database);
+        database.recount(&mut self.totals, Totals::NONE, Totals::of_bytes(large.logical_bytes()));
+        let kind = large.body.kind();
+        let number = database.tables.insert_large(large).to_le_bytes();
         let name = place.name(key);
         self.put_at(place, at, Content { name, kind, is_large: true, value: &number, expires_at_ms });
-        self.totals.logical_bytes += logical_bytes;
     }
 
     /// Has `change` change a large collection where it stands, as a new version of it unless it says that nothing changed.
     /// Does nothing where there is none. The caller tells of the change.
     pub(crate) fn update_large(&mut self, place: Place, at: At, change: impl FnOnce(&mut Body) -> bool) {
-        self.before_write(place.table());
-        let Some(large) = self.tables.large_mut(at) else { return };
+        self.before_write(place);
+        let database = self.databases.open(place.database);
+        let Some(large) = database.tables.large_mut(at) else { return };
         let old_bytes = large.logical_bytes();
         if !change(&mut large.body) {
             return;
         }
         large.stamp = self.stamp;
         let new_bytes = large.logical_bytes();
-        self.totals.logical_bytes = self.totals.logical_bytes - old_bytes + new_bytes;
-        let record = self.tables.record(at);
-        record.set_mark(self.usage.used_mark(record.mark(), self.usage.log_time_ms));
-    }
-
-    /// Has the large collection of a record that is about to go freed little by little.
-    fn release(&mut self, at: At) {
-        if let Some(large) = self.tables.take_large(at) {
-            self.garbage.push_large(large.body);
-        }
+        database.recount(&mut self.totals, Totals::of_bytes(old_bytes), Totals::of_bytes(new_bytes));
+        self.count_use(self.record(place, at));
     }
 
     /// Has the target hold what the source holds, and expire when it does. Does nothing without a source.
@@ -444,16 +464,16 @@ impl Store {
         self.put(to, content);
     }
 
-    /// As [`Store::copy`], and removes the source.
-    pub(crate) fn rename(&mut self, (from, source): (Place, &[u8]), to: (Place, &[u8])) {
-        self.changes.push(Event::RenameFrom, from.name(source));
+    /// As [`Store::copy`], and removes the source, which meets `event`.
+    pub(crate) fn rename(&mut self, event: Event, (from, source): (Place, &[u8]), to: (Place, &[u8])) {
+        self.changes.push(event, from.name(source));
         self.copy((from, source), to);
         self.take_away(from, source);
     }
 
     /// Makes room in a slot without keys for so many that come now.
-    pub(crate) fn reserve(&mut self, slot: u16, keys: u32) {
-        self.tables.reserve(usize::from(slot - self.first_slot()), keys);
+    pub(crate) fn reserve(&mut self, place: Place, keys: u32) {
+        self.databases.open(place.database).tables.reserve(place.table(), keys);
     }
 
     /// Appends to a value. Does nothing without a record.
@@ -486,16 +506,15 @@ impl Store {
 
     /// Changes a record in place, but not its key; `change` gets its place and its new mark.
     fn update(&mut self, place: Place, key: &[u8], change: impl FnOnce(&mut SlotTables, At, u32)) {
-        self.before_write(place.table());
+        self.before_write(place);
         let Some(at) = self.find_at(place, key) else { return };
-        let old = self.tables.record(at);
-        let mark = old.mark();
-        self.totals.sub(old.logical_bytes(), old.expires_at_ms());
-        change(&mut self.tables, at, self.usage.used_mark(mark, self.usage.log_time_ms));
-        let new = self.find(place, key).expect("its key is the same");
-        let (bytes, expires_at_ms) = (new.logical_bytes(), new.expires_at_ms());
-        self.totals.add(bytes, expires_at_ms);
-        self.tables.tidy(Tidiness::Busy);
+        let database = self.databases.open(place.database);
+        let old = database.tables.record(at);
+        let (mark, old) = (old.mark(), Totals::of(old));
+        change(&mut database.tables, at, self.usage.used_mark(mark, self.usage.log_time_ms));
+        let at = database.tables.find(place.table(), place.hash, key).expect("its key is the same");
+        database.recount(&mut self.totals, old, Totals::of(database.tables.record(at)));
+        database.tables.tidy(Tidiness::Busy);
     }
 
     /// Removes a key; returns whether it was there.
@@ -514,102 +533,108 @@ impl Store {
 
     fn take_away(&mut self, place: Place, key: &[u8]) -> bool {
         let Some(at) = self.find_at(place, key) else { return false };
-        self.before_write(place.table());
-        let old = self.tables.record(at);
+        self.before_write(place);
+        let database = self.databases.open(place.database);
+        let old = database.tables.record(at);
         let is_large = old.is_large();
-        self.totals.sub(old.logical_bytes(), old.expires_at_ms());
+        database.recount(&mut self.totals, Totals::of(old), Totals::NONE);
         if is_large {
-            self.release(at);
+            self.garbage.release(&mut database.tables, at);
         }
-        self.tables.remove(place.table(), place.hash, at);
-        self.counts.sub(place.table());
-        self.tables.tidy(Tidiness::Busy);
+        database.tables.remove(place.table(), place.hash, at);
+        database.counts.sub(place.table());
+        database.tables.tidy(Tidiness::Busy);
         true
     }
 
-    /// Removes every key. O(slots), whatever their number of keys: the tables are moved away and freed later.
-    pub(crate) fn flush(&mut self) {
-        let tables = SlotTables::new(self.tables.slots_len(), hash_key);
-        let tables = core::mem::replace(&mut self.tables, tables);
-        match &mut self.snapshot {
-            Some(snapshot) if snapshot.needs_tables() => snapshot.freeze(tables),
-            _ => self.garbage.push_tables(tables),
+    /// Removes every key of a database. O(1): its tables are moved away and freed later.
+    pub(crate) fn flush(&mut self, number: u8) {
+        let Some(database) = self.databases.take(number) else { return };
+        self.totals.replace(database.totals, Totals::NONE);
+        if database.totals.keys != 0 {
+            self.changes.push_turnover(number, false);
         }
-        self.totals = Totals::default();
-        self.counts.clear();
-        self.newcomers.clear();
-        self.changes.push_turnover(self.database, false);
+        // Where most keys went, eviction would look in vain for most newcomers.
+        if self.totals.keys <= database.totals.keys {
+            self.newcomers.clear();
+        }
+        match &mut self.snapshot {
+            Some(snapshot) if snapshot.needs(number) => snapshot.freeze(number, database.tables),
+            _ => self.garbage.push_tables(database.tables),
+        }
     }
 
-    /// A random key, each as likely as any other. `None` without keys. O(log slots), and within the slot O(1) on average.
-    pub(crate) fn random_record(&self, random: &mut u64) -> Option<(Record<'_>, Place)> {
-        let len = self.totals.keys as u64;
-        let nth = next_random(random).checked_rem(len)?;
-        let table = self.counts.table_of(nth as u32);
-        let record = self.tables.random_of(table, || next_random(random) as usize)?;
-        Some((record, Place::of(table, record)))
+    /// Has each of two databases hold what the other one held. O(1).
+    pub(crate) fn swap(&mut self, one: u8, other: u8) {
+        if one == other {
+            return;
+        }
+        self.databases.swap(one, other);
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.swap(one, other);
+        }
+        for number in [one, other] {
+            self.changes.push_turnover(number, self.databases.totals(number).keys != 0);
+        }
     }
 
-    /// The record at a place that was packed, if it is still there.
-    pub(crate) fn record_at(&self, packed: u64) -> Option<Record<'_>> {
-        self.tables.with_hash((packed >> 8) as u16 as usize, packed, Place::PACKED)
+    /// Number of keys that eviction may take.
+    pub(crate) fn candidates_len(&self) -> usize {
+        self.totals.candidates(self.usage.limit.policy)
+    }
+
+    /// The records that stand at a place that was packed, in any database: it may have been swapped since.
+    pub(crate) fn records_at(&self, packed: u64) -> impl Iterator<Item = Named<'_>> {
+        self.databases.iter().filter_map(move |(database, Database { tables, .. })| {
+            let record = tables.with_hash((packed >> 8) as u16 as usize, packed, Place::PACKED)?;
+            Some(Named { database, record })
+        })
     }
 
     /// The records of a slot in no particular order; none for a slot of another partition.
-    pub(crate) fn records_of_slot(&self, slot: u16) -> impl Iterator<Item = Record<'_>> {
-        self.table(slot).into_iter().flat_map(|table| self.tables.records_of(table))
+    fn records_of_slot(&self, database: u8, slot: u16) -> impl Iterator<Item = Record<'_>> {
+        self.table(database, slot).into_iter().flat_map(|(tables, table)| tables.records_of(table))
     }
 
     /// The records of a slot whose hash is `from` or more, and some others, in portions of some tens: all hashes of a
     /// portion are less than those of the next one.
     pub(crate) fn portions_of_slot(
         &self,
+        database: u8,
         slot: u16,
         from: u64,
     ) -> impl Iterator<Item = impl Iterator<Item = Record<'_>>> {
-        self.table(slot).into_iter().flat_map(move |table| self.tables.segments_of(table, from))
+        self.table(database, slot)
+            .into_iter()
+            .flat_map(move |(tables, table)| tables.segments_of(table, from))
     }
 
-    /// One of the records of a slot, each as likely as any other; `random` gives random numbers. `None`: it is empty.
-    pub(crate) fn random_of_slot(&self, slot: u16, random: impl FnMut() -> usize) -> Option<Record<'_>> {
-        self.tables.random_of(self.table(slot)?, random)
-    }
-
-    pub(crate) fn tables(&self) -> &SlotTables {
-        &self.tables
+    pub(crate) fn databases(&self) -> &Databases {
+        &self.databases
     }
 
     #[inline]
     pub(crate) fn find_at(&self, place: Place, key: &[u8]) -> Option<At> {
-        self.tables.find(place.table(), place.hash, place.name(key))
+        self.tables(place.database)?.find(place.table(), place.hash, key)
     }
 
     /// Has a running snapshot write the slot out before it changes.
     #[inline]
-    fn before_write(&mut self, table: usize) {
+    fn before_write(&mut self, place: Place) {
         if let Some(snapshot) = &mut self.snapshot {
-            snapshot.write_ahead(table, &self.tables);
+            snapshot.write_ahead(place.database, place.table(), &self.databases);
         }
     }
 
-    /// The number of a slot's table; `None`: it is of another partition.
-    fn table(&self, slot: u16) -> Option<usize> {
-        let table = usize::from(slot.checked_sub(self.first)?);
-        (table < self.tables.slots_len()).then_some(table)
-    }
-}
-
-impl Totals {
-    fn add(&mut self, logical_bytes: u64, expires_at_ms: Option<u64>) {
-        self.keys += 1;
-        self.expires += usize::from(expires_at_ms.is_some());
-        self.logical_bytes += logical_bytes;
+    #[inline]
+    fn tables(&self, database: u8) -> Option<&SlotTables> {
+        self.databases.get(database).map(|database| &database.tables)
     }
 
-    fn sub(&mut self, logical_bytes: u64, expires_at_ms: Option<u64>) {
-        self.keys -= 1;
-        self.expires -= usize::from(expires_at_ms.is_some());
-        self.logical_bytes -= logical_bytes;
+    /// The tables of a database and the number of a slot among them; `None`: there are none, or it is of another partition.
+    fn table(&self, database: u8, slot: u16) -> Option<(&SlotTables, usize)> {
+        let (tables, table) = (self.tables(database)?, usize::from(slot.checked_sub(self.first)?));
+        (table < tables.slots_len()).then_some((tables, table))
     }
 }
 
@@ -617,15 +642,14 @@ impl Place {
     /// The bits of the hash that are kept by [`Place::packed`]: all by which it is looked up.
     const PACKED: u64 = !0xffff00;
 
-    /// The place in 8 bytes, less some bits of the hash.
+    /// The place in 8 bytes, less the database and some bits of the hash.
     pub(crate) fn packed(self) -> u64 {
         self.hash & Self::PACKED | u64::from(self.table) << 8
     }
 
-    /// Where a record of a table stands.
-    pub(crate) fn of(table: usize, record: Record<'_>) -> Self {
-        let name = record.name();
-        Self { table: table as u16, database: name.database, hash: name.hash() }
+    /// The place of the same key in another database.
+    pub(crate) fn in_database(self, database: u8) -> Self {
+        Self { database, ..self }
     }
 
     /// The name of the key that it is the place of.
@@ -718,6 +742,11 @@ impl<'a> Reader<'a> {
         self.store
     }
 
+    /// Number of keys of its database; those past their expiry count until they are removed.
+    pub(crate) fn keys_len(&self) -> usize {
+        self.store.databases.totals(self.database).keys
+    }
+
     /// The time of the read, milliseconds since 1970.
     pub(crate) fn now_ms(&self) -> u64 {
         self.now_ms
@@ -742,10 +771,6 @@ impl<'a> Reader<'a> {
             }
         }
     }
-}
-
-fn digest_of<'a>(records: impl Iterator<Item = Record<'a>>) -> u64 {
-    records.map(Record::digest).fold(0, u64::wrapping_add)
 }
 
 #[cfg(test)]

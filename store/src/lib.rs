@@ -20,6 +20,7 @@ mod changes;
 mod commands;
 mod compact;
 mod counts;
+mod databases;
 mod edit;
 mod element;
 mod error;

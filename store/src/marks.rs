@@ -144,3 +144,79 @@ fn places(name: Name<'_>) -> [usize; 2] {
     let hash = name.hash();
     [hash, hash >> 32].map(|bits| (bits % MARKS_LEN as u64) as usize)
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::{Name, commands::testing::Session};
+
+    /// Whether the key `{t}` has changed by the commands and the milliseconds behind `|`.
+    fn has_changed(case: &str) -> bool {
+        let mut session = Session::of_tag();
+        let mut look = (0, false);
+        session.store.track();
+        for (index, line) in (1..).zip(case.split(", ")) {
+            session.store.set_index(index);
+            match line.parse::<u64>() {
+                Ok(ms) => session.now_ms += ms,
+                _ if line == "|" => look = (index - 1, session.store.exists_at("{t}", session.now_ms)),
+                _ => assert!(!session.run(line).starts_with('-'), "{line}"),
+            }
+        }
+        session.store.has_changed("{t}", look.0, look.1, session.now_ms)
+    }
+
+    #[test]
+    fn time_flushes_and_swaps_change_the_keys_that_they_meet() {
+        for (case, expected) in [
+            ("SET {t} v PX 5, |, 4", false),
+            ("SET {t} v PX 5, |, 5", true),
+            ("SET {t} v PX 5, 5, |, 5", false),
+            ("|, SET {t} v PX 5, 5", true),
+            ("SET {t} v, |, FLUSHALL", true),
+            ("SET {t}x v, |, FLUSHALL", false),
+            ("SET {t} v, |, SELECT 1, SET {t} v, FLUSHDB, SWAPDB 1 2, SWAPDB 0 0", false),
+            ("SET {t} v, COPY {t} {t} DB 1, |, SWAPDB 0 1", true),
+            ("SET {t}x v, MOVE {t}x 1, |, SWAPDB 0 1", false),
+            ("SET {t} v, MOVE {t} 1, |, SWAPDB 0 1, SWAPDB 0 1", true),
+            ("SET {t} v, MOVE {t} 1, |, SWAPDB 0 1, FLUSHDB", true),
+            ("SET {t} v PX 5, MOVE {t} 1, |, SWAPDB 0 1, 5", true),
+        ] {
+            assert_eq!(has_changed(case), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn what_was_before_the_table_counts_as_changed() {
+        let mut store = Session::of_tag().store;
+        for index in [7, 9] {
+            store.set_index(index);
+            store.track();
+        }
+        assert_eq!([6, 7].map(|index| store.has_changed("{t}", index, false, 0)), [true, false]);
+        store.untrack();
+        assert!(store.has_changed("{t}", 9, false, 0));
+    }
+
+    #[test]
+    fn the_places_of_a_name_are_part_of_the_format() {
+        assert_eq!(
+            [0, 1].map(|database| super::places(Name { key: b"k", database })),
+            [[1851, 1646], [848, 40]]
+        );
+    }
+
+    #[test]
+    fn reads_what_it_wrote_and_refuses_the_rest() {
+        let (mut session, mut other, mut bytes) = (Session::of_tag(), Session::of_tag().store, Vec::new());
+        session.store.set_index(3);
+        session.store.track();
+        session.script("SET {t} v -> +OK\nSWAPDB 0 1 -> +OK");
+        session.store.encode_marks(&mut bytes);
+        assert!(other.decode_marks(&bytes));
+        assert_eq!(other.changes.marks(), session.store.changes.marks());
+        assert!(other.decode_marks(&[]) && !other.is_tracking());
+        for bad in [&bytes[..9], &bytes[..bytes.len() - 1], &[&bytes[..], &[0xff; 10]].concat()] {
+            assert!(!other.decode_marks(bad));
+        }
+    }
+}

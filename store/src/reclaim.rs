@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use crate::{
     large::{Body, Leftovers},
-    slots::SlotTables,
+    slots::{At, SlotTables},
 };
 
 /// Leaves of large collections that a step frees where nothing else is done: some ten microseconds.
@@ -27,13 +27,20 @@ impl Reclaim {
     }
 
     /// Takes tables, if any, to be freed later.
-    pub(crate) fn extend(&mut self, tables: Option<SlotTables>) {
+    pub(crate) fn extend(&mut self, tables: impl Iterator<Item = SlotTables>) {
         self.tables.extend(tables);
     }
 
     /// Takes a large collection to be freed later.
     pub(crate) fn push_large(&mut self, body: Body) {
         self.larges.push(body);
+    }
+
+    /// Takes the large collection of a record that is about to go.
+    pub(crate) fn release(&mut self, tables: &mut SlotTables, at: At) {
+        if let Some(large) = tables.take_large(at) {
+            self.push_large(large.body);
+        }
     }
 
     /// Whether there is nothing to be freed.

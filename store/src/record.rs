@@ -47,11 +47,8 @@ const KIND_BITS: u8 = 7 << KIND_SHIFT;
 /// Set when the value is the number of a [`Large`].
 const FLAG_LARGE: u8 = 1 << 5;
 
-/// Set when the database is not 0.
-const FLAG_DATABASE: u8 = 1 << 7;
-
 /// Most bytes of a body before its key.
-const HEAD_BYTES_MAX: usize = 1 + 1 + 2 + 8;
+const HEAD_BYTES_MAX: usize = 1 + 2 + 8;
 
 /// Databases: 0 to 15, as a Redis has them that nobody configured.
 pub const DATABASES: u8 = 16;
@@ -126,9 +123,8 @@ pub(crate) struct WrongType;
 ///
 /// | offset | size | field |
 /// | --- | --- | --- |
-/// | 0 | 1 | flags: bit 0 an expiry is stored, 1 the key's length takes two bytes, 2 to 4 [`Kind`], 5 large, 7 a database is stored |
-/// | 1 | 0 or 1 | database, if it is not 0 |
-/// | then | 1 or 2 | length k of the key, little endian |
+/// | 0 | 1 | flags: bit 0 an expiry is stored, 1 the key's length takes two bytes, 2 to 4 [`Kind`], 5 large |
+/// | 1 | 1 or 2 | length k of the key, little endian |
 /// | then | 0 or 8 | expiry, milliseconds since 1970, little endian |
 /// | then | k | key |
 /// | then | rest | value |
@@ -184,7 +180,6 @@ impl core::fmt::Debug for LargeValue {
 
 /// What a record's first bytes say.
 struct Header {
-    database: u8,
     expires_at_ms: Option<u64>,
     key_start: usize,
     value_start: usize,
@@ -202,20 +197,13 @@ impl<'a> Name<'a> {
         Self { key, database: 0 }
     }
 
-    /// The hash under which it stands in its slot's table.
-    #[inline]
+    /// A hash that tells it from the same key of another database.
     pub(crate) fn hash(self) -> u64 {
-        self.hash_by(hash_key)
-    }
-
-    /// The same with another hash of the key.
-    #[inline]
-    pub(crate) fn hash_by(self, hash: impl Fn(&[u8]) -> u64) -> u64 {
-        hash(self.key).wrapping_add(u64::from(self.database).wrapping_mul(DATABASE_HASH))
+        hash_key(self.key).wrapping_add(u64::from(self.database).wrapping_mul(DATABASE_HASH))
     }
 }
 
-/// The hash under which a key of database 0 stands in its slot's table.
+/// The hash under which a key stands in its slot's table.
 pub(crate) fn hash_key(key: &[u8]) -> u64 {
     XxHash3_64::oneshot_with_seed(KEY_SEED, key)
 }
@@ -268,21 +256,17 @@ impl<'a> Content<'a> {
 
     fn head(&self) -> ([u8; HEAD_BYTES_MAX], usize) {
         let kind = (self.kind as u8) << KIND_SHIFT | if self.is_large { FLAG_LARGE } else { 0 };
-        head(kind, self.name.database, self.name.key.len(), self.expires_at_ms)
+        head(kind, self.name.key.len(), self.expires_at_ms)
     }
 }
 
 /// The bytes of a body before its key, and how many of them there are; `kind`: the flags that say what the value is.
 #[inline]
-fn head(kind: u8, database: u8, key_len: usize, expires_at_ms: Option<u64>) -> ([u8; HEAD_BYTES_MAX], usize) {
+fn head(kind: u8, key_len: usize, expires_at_ms: Option<u64>) -> ([u8; HEAD_BYTES_MAX], usize) {
     let mut head = [0; HEAD_BYTES_MAX];
     let [low, high] = (key_len as u16).to_le_bytes();
     let mut len = 2;
     (head[0], head[1]) = (kind, low);
-    if database != 0 {
-        head[0] |= FLAG_DATABASE;
-        (head[1], head[2], len) = (database, low, 3);
-    }
     if key_len > usize::from(u8::MAX) {
         head[0] |= FLAG_LONG_KEY;
         head[len] = high;
@@ -301,32 +285,20 @@ fn logical_bytes(content_len: usize, expires_at_ms: Option<u64>) -> u64 {
     LOGICAL_OVERHEAD_BYTES + content_len as u64 + expiry
 }
 
-/// The database, the length of the key and where the rest begins, where the key is long or not in database 0.
-#[cold]
-fn rare_head(body: &[u8]) -> (u8, usize, usize) {
-    let (database, at) = if body[0] & FLAG_DATABASE == 0 { (0, 1) } else { (body[1], 2) };
-    if body[0] & FLAG_LONG_KEY == 0 {
-        (database, usize::from(body[at]), at + 1)
-    } else {
-        (database, usize::from(u16::from_le_bytes([body[at], body[at + 1]])), at + 2)
-    }
-}
-
 impl Header {
     #[inline]
     fn of(body: &[u8]) -> Self {
-        let (database, key_len, at) = if body[0] & (FLAG_LONG_KEY | FLAG_DATABASE) == 0 {
-            (0, usize::from(body[1]), 2)
+        let (key_len, at) = if body[0] & FLAG_LONG_KEY == 0 {
+            (usize::from(body[1]), 2)
         } else {
-            rare_head(body)
+            (usize::from(u16::from_le_bytes([body[1], body[2]])), 3)
         };
         if body[0] & FLAG_EXPIRY == 0 {
-            return Self { database, expires_at_ms: None, key_start: at, value_start: at + key_len };
+            return Self { expires_at_ms: None, key_start: at, value_start: at + key_len };
         }
         let mut expiry = [0; 8];
         expiry.copy_from_slice(&body[at..at + 8]);
         Self {
-            database,
             expires_at_ms: Some(u64::from_le_bytes(expiry)),
             key_start: at + 8,
             value_start: at + 8 + key_len,
@@ -366,13 +338,6 @@ impl<'a> Record<'a> {
     pub(crate) fn key(self) -> &'a [u8] {
         let header = Header::of(self.body);
         &self.body[header.key_start..header.value_start]
-    }
-
-    /// The key and its database.
-    #[inline]
-    pub(crate) fn name(self) -> Name<'a> {
-        let header = Header::of(self.body);
-        Name { key: &self.body[header.key_start..header.value_start], database: header.database }
     }
 
     /// What it holds.
@@ -486,18 +451,19 @@ impl<'a> Record<'a> {
     }
 
     /// A number that changes with it and its expiry, for the conditional deletion of a victim.
-    pub(crate) fn version(self) -> u64 {
-        let Some(large) = self.large() else { return self.digest() };
+    pub(crate) fn version(self, database: u8) -> u64 {
+        let Some(large) = self.large() else { return self.digest(database) };
         let expiry = self.expires_at_ms().map_or(0, |at| XxHash3_64::oneshot(&at.to_le_bytes()));
         large.stamp ^ expiry
     }
 
     /// Its part of the digest.
-    pub(crate) fn digest(self) -> u64 {
+    pub(crate) fn digest(self, database: u8) -> u64 {
+        let name = Name { key: self.key(), database };
         if let Some(large) = self.large() {
-            return large.digest(self.name(), self.expires_at_ms());
+            return large.digest(name, self.expires_at_ms());
         }
-        digest(self.name(), self.kind(), self.stored(), self.expires_at_ms())
+        digest(name, self.kind(), self.stored(), self.expires_at_ms())
     }
 }
 
@@ -522,7 +488,7 @@ pub(crate) fn expiry_of(body: &[u8]) -> Option<u64> {
 pub(crate) fn set_expiry(body: &mut Vec<u8>, expires_at_ms: Option<u64>) {
     let header = Header::of(body);
     let (kind, key_len) = (body[0] & (KIND_BITS | FLAG_LARGE), header.value_start - header.key_start);
-    let (head, head_len) = head(kind, header.database, key_len, expires_at_ms);
+    let (head, head_len) = head(kind, key_len, expires_at_ms);
     body.splice(..header.key_start, head[..head_len].iter().copied());
 }
 
@@ -568,7 +534,7 @@ mod tests {
                             let bytes =
                                 32 + (key_len + value_len + 4) as u64 + if expiry.is_some() { 8 } else { 0 };
                             assert_eq!((record.logical_bytes(), content.logical_bytes()), (bytes, bytes));
-                            assert_eq!(record.digest(), content.digest());
+                            assert_eq!(record.digest(0), content.digest());
                         });
                     }
                 }

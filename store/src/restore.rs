@@ -72,6 +72,8 @@ pub struct Restorer {
     /// The oldest one that the head may state in its place.
     version_min: u8,
     state: State,
+    /// Whether the next record is the first of its slot.
+    is_first: bool,
     /// A large collection that is being built, and its slot.
     parts: Option<(u16, Box<PartsReader>)>,
     /// Bytes that are not a whole part yet.
@@ -107,6 +109,7 @@ impl Store {
             version: version(level),
             version_min: version(level),
             state: State::Head,
+            is_first: false,
             parts: None,
             rest: Vec::new(),
             digest: 0,
@@ -211,7 +214,7 @@ impl Restorer {
         if left == 0 {
             return Err(RestoreError::Slot(slot));
         }
-        self.store.reserve(slot, left);
+        self.is_first = true;
         self.state = State::Records { slot, left };
         Ok(Some(BLOCK_HEAD_BYTES))
     }
@@ -249,7 +252,13 @@ impl Restorer {
         if !is_canonical || expires_at_ms.is_some_and(|at| EXPIRY_MS_MAX < at) {
             return Err(invalid);
         }
-        self.place_of_new(slot, name)?;
+        let place = self.place_of_new(slot, name)?;
+        // The block does not say how many records each database has; most partitions use one.
+        if core::mem::take(&mut self.is_first)
+            && self.store.len() / 2 <= self.store.databases().totals(name.database).keys
+        {
+            self.store.reserve(place, left);
+        }
         self.state = if left == 1 { State::Block } else { State::Records { slot, left: left - 1 } };
         match value.first_chunk::<STAMP_BYTES>() {
             Some(stamp) if is_in_parts => {
@@ -260,7 +269,7 @@ impl Restorer {
                 kind.check(value).map_err(|_| invalid)?;
                 let content = Content { name, kind, is_large: false, value, expires_at_ms };
                 self.digest = self.digest.wrapping_add(content.digest());
-                self.store.put(self.place_of_new(slot, name)?, content);
+                self.store.put(place, content);
             }
         }
         Ok(Some(len))

@@ -1,4 +1,4 @@
-//! The tables of a store: for each slot the references of its records, in buckets of a cache line, and the records.
+//! The tables of a database: for each slot the references of its records, in buckets of a cache line, and the records.
 //!
 //! ```text
 //! hash   [ d bits: segment ][ 8 bits: position in the segment ] ...            [ 8 bits: tag ]
@@ -34,7 +34,7 @@ use crate::{
     expiry::{Bounds, NEVER},
     large::{Large, Larges},
     packed::Packed,
-    record::{Content, Name, Record, expiry_of},
+    record::{Content, Record, expiry_of},
 };
 use directory::{Directory, Slot, prefix};
 pub(crate) use slab::Slab;
@@ -124,6 +124,8 @@ pub(crate) struct Hand {
     segment: u32,
     /// The next cell, by number in the segment.
     cell: u32,
+    /// Set when it begins another round.
+    pub(crate) has_wrapped: bool,
 }
 
 /// Sparse pages are emptied.
@@ -165,8 +167,8 @@ impl SlotTables {
 
     /// Where a key stands.
     #[inline]
-    pub(crate) fn find(&self, slot: usize, hash: u64, name: Name<'_>) -> Option<At> {
-        self.probe(slot, hash, |at| self.record(at).name() == name)
+    pub(crate) fn find(&self, slot: usize, hash: u64, key: &[u8]) -> Option<At> {
+        self.probe(slot, hash, |at| self.record(at).key() == key)
     }
 
     /// A record of a key with this hash, as far as the bits in `mask` go: the first 40 and the last 8 at least.
@@ -176,7 +178,7 @@ impl SlotTables {
     }
 
     fn hash_of(&self, record: Record<'_>) -> u64 {
-        record.name().hash_by(self.hash)
+        (self.hash)(record.key())
     }
 
     /// A record.
@@ -240,12 +242,10 @@ impl SlotTables {
         &self,
         after: Option<u32>,
         mut random: impl FnMut() -> usize,
-    ) -> Option<(u32, Expiring<'_>)> {
+    ) -> Option<(u32, Record<'_>)> {
         let id = self.next_expiring(after.map_or(0, |after| after + 1))?;
-        let expiring = || self.records_of_segment(id).filter_map(|r| Some((r.expires_at_ms()?, r)));
-        let (expires_at_ms, record) = expiring().nth(random() % expiring().count().max(1))?;
-        let slot = usize::from(self.segments[id as usize].slot);
-        Some((id, Expiring { expires_at_ms, slot, hash: self.hash_of(record), record }))
+        let expiring = || self.records_of_segment(id).filter(|record| record.expires_at_ms().is_some());
+        Some((id, expiring().nth(random() % expiring().count().max(1))?))
     }
 
     /// The next record in a walk over all segments, which never ends; `of_expiring`: of those that expire. `None`: much was
@@ -254,12 +254,12 @@ impl SlotTables {
         for _ in 0..WALK_CELLS {
             let run = self.segments.get(hand.segment as usize).map_or(&[][..], |segment| self.run(segment));
             let Some(bucket) = run.get(hand.cell as usize / CELLS) else {
-                hand.cell = 0;
-                hand.segment = if of_expiring {
+                let segment = if of_expiring {
                     self.next_expiring(hand.segment + 1)?
                 } else {
                     (hand.segment + 1) % self.segments.len().max(1) as u32
                 };
+                *hand = Hand { segment, cell: 0, has_wrapped: hand.has_wrapped || segment <= hand.segment };
                 continue;
             };
             let i = hand.cell as usize % CELLS;
@@ -922,8 +922,8 @@ impl Segment {
 }
 
 impl<'a> Expiring<'a> {
-    fn order(&self) -> (u64, usize, u64, Name<'a>) {
-        (self.expires_at_ms, self.slot, self.hash, self.record.name())
+    fn order(&self) -> (u64, usize, u64, &'a [u8]) {
+        (self.expires_at_ms, self.slot, self.hash, self.record.key())
     }
 }
 

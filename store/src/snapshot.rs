@@ -33,9 +33,10 @@ use std::collections::VecDeque;
 use ringfort_resp::level;
 
 use crate::{
-    Store,
+    DATABASES, Store,
+    databases::{Databases, Named},
     reclaim::Reclaim,
-    record::{LOGICAL_OVERHEAD_BYTES, Record},
+    record::LOGICAL_OVERHEAD_BYTES,
     slots::SlotTables,
 };
 
@@ -70,7 +71,7 @@ pub fn snapshot_bytes(keys: u64, logical_bytes: u64) -> u64 {
 ///
 /// # Invariants
 /// - A slot is *written* once its parts are in `ahead` or were handed out. Until then its records as of the beginning stand
-///   in `frozen` if there is that, else in the store's tables.
+///   in `frozen`, and in those databases of the store that have an origin.
 /// - Every slot below `next` is written.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
@@ -80,8 +81,10 @@ pub(crate) struct Snapshot {
     /// What comes next: the head, blocks of slots that were written to, the rest of a block with a large collection.
     ahead: VecDeque<Part>,
     ahead_bytes: usize,
-    /// The tables that the first FLUSHALL took away.
-    frozen: Option<SlotTables>,
+    /// Of each database of the store the number that it had at the beginning; `None`: all its keys came later.
+    origins: [Option<u8>; DATABASES as usize],
+    /// The tables that flushes took away, each behind its origin.
+    frozen: Vec<(u8, SlotTables)>,
     keys: u64,
     digest: u64,
 }
@@ -104,7 +107,7 @@ impl Store {
     /// Below [`level::COLLECTIONS`] there are no collections and no databases but 0: no entry of such a level makes any.
     pub fn snapshot_begin_at(&mut self, level: u16) {
         self.snapshot_abort();
-        self.snapshot = Some(Snapshot::new(self.first_slot(), self.last_slot(), level));
+        self.snapshot = Some(Snapshot::new(self.first_slot(), self.last_slot(), level, self.databases()));
     }
 
     /// Appends whole slots to `out`, or parts of large collections, until at least `bytes` (at least 1) were appended or the end
@@ -116,10 +119,10 @@ impl Store {
         while out.len() < enough {
             if let Some(part) = snapshot.ahead.pop_front() {
                 snapshot.hand_out(part, out, &mut self.garbage);
-            } else if snapshot.next < self.tables().slots_len() {
-                snapshot.step(self.tables(), out);
+            } else if snapshot.next < self.databases().slots_len() {
+                snapshot.step(self.databases(), out);
             } else {
-                self.garbage.extend(snapshot.frozen.take());
+                self.garbage.extend(snapshot.take_frozen());
                 snapshot.end(out);
                 return true;
             }
@@ -130,8 +133,8 @@ impl Store {
 
     /// Gives up the running snapshot, if any.
     pub fn snapshot_abort(&mut self) {
-        if let Some(snapshot) = self.snapshot.take() {
-            self.garbage.extend(snapshot.frozen);
+        if let Some(mut snapshot) = self.snapshot.take() {
+            self.garbage.extend(snapshot.take_frozen());
             for part in snapshot.ahead {
                 if let Part::Large(parts) = part {
                     self.garbage.push_large(parts.into_body());
@@ -153,7 +156,7 @@ impl Store {
 }
 
 impl Snapshot {
-    fn new(first: u16, last: u16, level: u16) -> Self {
+    fn new(first: u16, last: u16, level: u16, databases: &Databases) -> Self {
         let mut head = vec![version(level)];
         head.extend_from_slice(&first.to_le_bytes());
         head.extend_from_slice(&last.to_le_bytes());
@@ -163,33 +166,43 @@ impl Snapshot {
             is_written: vec![false; usize::from(last - first) + 1],
             ahead_bytes: head.len(),
             ahead: VecDeque::from([Part::Bytes(head)]),
-            frozen: None,
+            origins: core::array::from_fn(|i| Some(i as u8).filter(|i| databases.totals(*i).keys != 0)),
+            frozen: Vec::new(),
             keys: 0,
             digest: 0,
         }
     }
 
-    /// Whether slots are left that it reads from the store's tables.
-    pub(crate) fn needs_tables(&self) -> bool {
-        self.frozen.is_none() && self.next < self.is_written.len()
+    /// Whether it reads from a database of the store.
+    pub(crate) fn needs(&self, database: u8) -> bool {
+        self.origins[usize::from(database)].is_some()
     }
 
-    /// Serialises a slot that is about to change, unless it is written or frozen.
-    pub(crate) fn write_ahead(&mut self, i: usize, tables: &SlotTables) {
-        if self.frozen.is_some() || core::mem::replace(&mut self.is_written[i], true) || tables.len_of(i) == 0
-        {
+    /// Serialises a slot that is about to change in a database, unless it is written or not read from there.
+    pub(crate) fn write_ahead(&mut self, database: u8, i: usize, databases: &Databases) {
+        if !self.needs(database) || core::mem::replace(&mut self.is_written[i], true) {
             return;
         }
         let mut block = Vec::new();
-        let rest = self.write(i, tables, &mut block);
-        self.push(Part::Bytes(block));
+        let rest = self.write(i, databases, &mut block);
+        if !block.is_empty() {
+            self.push(Part::Bytes(block));
+        }
         rest.into_iter().for_each(|part| self.push(part));
     }
 
-    /// Keeps the tables, in place of serialising them.
-    pub(crate) fn freeze(&mut self, tables: SlotTables) {
-        debug_assert!(self.frozen.is_none(), "later tables do not matter");
-        self.frozen = Some(tables);
+    /// Keeps the tables of a database that it needs, in place of serialising them.
+    pub(crate) fn freeze(&mut self, database: u8, tables: SlotTables) {
+        self.frozen.extend(self.origins[usize::from(database)].take().map(|origin| (origin, tables)));
+    }
+
+    /// Two databases of the store have changed places.
+    pub(crate) fn swap(&mut self, one: u8, other: u8) {
+        self.origins.swap(one.into(), other.into());
+    }
+
+    fn take_frozen(&mut self) -> impl Iterator<Item = SlotTables> {
+        self.frozen.drain(..).map(|(_, tables)| tables)
     }
 
     fn push(&mut self, part: Part) {
@@ -214,39 +227,47 @@ impl Snapshot {
     }
 
     /// Writes the next slot of the walk.
-    fn step(&mut self, tables: &SlotTables, out: &mut Vec<u8>) {
+    fn step(&mut self, databases: &Databases, out: &mut Vec<u8>) {
         let i = self.next;
         self.next += 1;
-        let frozen = self.frozen.take();
-        let tables = frozen.as_ref().unwrap_or(tables);
-        if !core::mem::replace(&mut self.is_written[i], true) && tables.len_of(i) != 0 {
+        if !core::mem::replace(&mut self.is_written[i], true) {
             // Nothing else waits, or it would have come first.
-            let rest = self.write(i, tables, out);
+            let rest = self.write(i, databases, out);
             rest.into_iter().for_each(|part| self.push(part));
         }
-        self.frozen = frozen;
     }
 
-    /// Appends the block of a slot up to its first large collection; returns the rest.
-    fn write(&mut self, i: usize, tables: &SlotTables, out: &mut Vec<u8>) -> Vec<Part> {
-        let mut records: Vec<_> = tables.records_of(i).map(|record| (record.name().hash(), record)).collect();
+    /// Appends the block of a slot, if it has keys, up to its first large collection; returns the rest.
+    fn write(&mut self, i: usize, databases: &Databases, out: &mut Vec<u8>) -> Vec<Part> {
+        let live = databases
+            .iter()
+            .filter_map(|(number, database)| Some((self.origins[usize::from(number)]?, &database.tables)));
+        let mut records = Vec::new();
+        for (database, tables) in live.chain(self.frozen.iter().map(|(origin, tables)| (*origin, tables))) {
+            let named = tables.records_of(i).map(|record| Named { database, record });
+            records.reserve(tables.len_of(i));
+            records.extend(named.map(|named| (named.name().hash(), named)));
+        }
+        if records.is_empty() {
+            return Vec::new();
+        }
         records.sort_unstable_by(|(a, x), (b, y)| a.cmp(b).then_with(|| x.name().cmp(&y.name())));
         out.extend_from_slice(&(self.first + i as u16).to_le_bytes());
         out.extend_from_slice(&(records.len() as u32).to_le_bytes());
         self.keys += records.len() as u64;
         let mut rest = Vec::new();
-        for (_, record) in records {
+        for (_, named @ Named { database, record }) in records {
             let out = match rest.last_mut() {
                 Some(Part::Bytes(bytes)) => bytes,
                 _ => &mut *out,
             };
-            write_record(record, out);
+            write_record(named, out);
             let Some(large) = record.large() else {
-                self.digest = self.digest.wrapping_add(record.digest());
+                self.digest = self.digest.wrapping_add(record.digest(database));
                 continue;
             };
             out.extend_from_slice(&large.stamp.to_le_bytes());
-            let mut parts = PartsWriter::new(record, large);
+            let mut parts = PartsWriter::new(named, large);
             if large.body.sum().bytes < LARGE_BYTES_MIN {
                 let digest = core::iter::repeat_with(|| parts.write(out)).find_map(|digest| digest);
                 self.digest = self.digest.wrapping_add(digest.unwrap_or_default());
@@ -271,8 +292,10 @@ impl Snapshot {
         assert_eq!(self.is_written.len(), tables_len, "a snapshot knows every table");
         assert!(self.next <= tables_len, "the walk stays within the tables");
         assert!(self.is_written[..self.next].iter().all(|w| *w), "the walk wrote what it passed");
-        let frozen_len = self.frozen.as_ref().map_or(tables_len, SlotTables::slots_len);
-        assert_eq!(frozen_len, tables_len, "what is frozen are tables of the same slots");
+        let mut origins: Vec<_> = self.origins.iter().flatten().collect();
+        origins.extend(self.frozen.iter().map(|(origin, _)| origin));
+        origins.sort_unstable();
+        assert!(origins.is_sorted_by(|a, b| a < b), "a database is read from one place");
     }
 }
 
@@ -287,8 +310,8 @@ impl Part {
 }
 
 /// Writes a record; of one that is large all before its stamp.
-fn write_record(record: Record<'_>, out: &mut Vec<u8>) {
-    let (name, expiry) = (record.name(), record.expires_at_ms());
+fn write_record(named: Named<'_>, out: &mut Vec<u8>) {
+    let (name, record, expiry) = (named.name(), named.record, named.record.expires_at_ms());
     let value = if record.is_large() { &[][..] } else { record.stored() };
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
     out.push(
@@ -333,7 +356,7 @@ mod tests {
         session.run("FLUSHALL");
         let snapshot = session.store.snapshot.as_ref().unwrap();
         assert_eq!(snapshot.ahead.len(), 2, "the head and the slot of the SET");
-        assert!(snapshot.frozen.is_some());
+        assert!(!snapshot.frozen.is_empty());
         let ahead_bytes = session.store.snapshot_ahead_bytes();
         assert!((10..1000).contains(&ahead_bytes), "{ahead_bytes} bytes of one slot");
         session.run("SET 2 new");

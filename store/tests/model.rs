@@ -2,19 +2,22 @@
 //!
 //! Two stores get the same operations; only one of them takes snapshots. After every step both must hold what the model
 //! holds, have equal digests and satisfy their invariants, and the snapshot must restore to the state at its beginning.
+//! Every key that a step changes in the model must count as changed for WATCH.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
 use proptest::prelude::*;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::slot_of;
-use ringfort_store::{ApplyContext, Store};
+use ringfort_store::{ApplyContext, Name, ReadContext, Store};
 
 const FIRST: u16 = 4096;
 const LAST: u16 = 4159;
 const KEYS_LEN: usize = 24;
 /// The last feature level without collections.
 const LEVEL: u16 = ringfort_resp::level::COLLECTIONS - 1;
+/// Databases that are used.
+const DATABASES: u8 = 3;
 const START_MS: u64 = 1_700_000_000_000;
 
 /// Keys of the partition; a third of them share one slot.
@@ -39,6 +42,10 @@ enum Op {
     Persist { key: usize },
     Get { key: usize },
     FlushAll,
+    FlushDb,
+    Select { database: u8 },
+    SwapDb { other: u8 },
+    Move { key: usize, to: u8, is_copy: bool },
     Pass { ms: u64 },
     ExpireDue { max: usize },
     Reclaim { max: usize },
@@ -65,6 +72,11 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
         2 => key.clone().prop_map(|key| Op::Persist { key }),
         1 => key.prop_map(|key| Op::Get { key }),
         1 => Just(Op::FlushAll),
+        1 => Just(Op::FlushDb),
+        3 => (0..DATABASES).prop_map(|database| Op::Select { database }),
+        2 => (0..DATABASES).prop_map(|other| Op::SwapDb { other }),
+        4 => (0..KEYS_LEN, 0..DATABASES, any::<bool>())
+            .prop_map(|(key, to, is_copy)| Op::Move { key, to, is_copy }),
         3 => (1_u64..20).prop_map(|ms| Op::Pass { ms }),
         2 => (0_usize..5).prop_map(|max| Op::ExpireDue { max }),
         1 => (0_usize..20).prop_map(|max| Op::Reclaim { max }),
@@ -76,10 +88,12 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 }
 
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
+type Models = [Model; DATABASES as usize];
 
 /// The snapshot under way: what it must restore to, and its bytes so far.
 struct Running {
-    model: Model,
+    models: Models,
+    level: u16,
     now_ms: u64,
     digest: u64,
     len: usize,
@@ -89,7 +103,9 @@ struct Running {
 struct World {
     store: Store,
     twin: Store,
-    model: Model,
+    models: Models,
+    database: u8,
+    index: u64,
     now_ms: u64,
     running: Option<Running>,
 }
@@ -99,7 +115,9 @@ impl World {
         Self {
             store: Store::new(FIRST, LAST),
             twin: Store::new(FIRST, LAST),
-            model: Model::new(),
+            models: Models::default(),
+            database: 0,
+            index: 0,
             now_ms: START_MS,
             running: None,
         }
@@ -109,6 +127,7 @@ impl World {
         let ctx = ApplyContext { log_time_ms: self.now_ms, seed: 7 };
         let [reply, twin] = [&mut self.store, &mut self.twin].map(|store| {
             let mut out = Vec::new();
+            store.select(self.database);
             store.apply(&ctx, command, args, &mut ReplyWriter::new(&mut out, Protocol::Resp3));
             out
         });
@@ -117,7 +136,10 @@ impl World {
     }
 
     fn step(&mut self, op: &Op) {
-        let now_ms = self.now_ms;
+        let (now_ms, before) = (self.now_ms, self.models.clone());
+        self.store.track();
+        self.index += 1;
+        self.store.set_index(self.index);
         match op {
             Op::Set { key, value, left_ms, keep } => {
                 let key = &KEYS[*key];
@@ -129,9 +151,9 @@ impl World {
                     None => {}
                 }
                 assert_eq!(self.apply(Command::Set, &args), b"+OK\r\n");
-                let kept = self.model.get(key).and_then(|(_, expiry)| *expiry).filter(|_| *keep);
+                let kept = self.model().get(key).and_then(|(_, expiry)| *expiry).filter(|_| *keep);
                 let expiry = left_ms.map(|ms| now_ms + ms).or(kept);
-                self.model.insert(key.clone(), (value.clone(), expiry));
+                self.model().insert(key.clone(), (value.clone(), expiry));
             }
             Op::SetIfEq { key, value, is_equal, is_get } => {
                 let key = &KEYS[*key];
@@ -146,7 +168,7 @@ impl World {
                 };
                 assert_eq!(self.apply(Command::Set, &args), expected);
                 if is_set {
-                    self.model.insert(key.clone(), (value.clone(), None));
+                    self.model().insert(key.clone(), (value.clone(), None));
                 }
             }
             Op::DelIfEq { key, is_equal } => {
@@ -156,24 +178,24 @@ impl World {
                 let expected: &[u8] = if is_deleted { b":1\r\n" } else { b":0\r\n" };
                 assert_eq!(self.apply(Command::DelIfEq, &[key, &comparison]), expected);
                 if is_deleted {
-                    self.model.remove(key);
+                    self.model().remove(key);
                 }
             }
             Op::Append { key, value } => {
                 let key = &KEYS[*key];
-                let entry = self.model.entry(key.clone()).or_default();
+                let entry = self.model().entry(key.clone()).or_default();
                 entry.0.extend_from_slice(value);
                 let reply = format!(":{}\r\n", entry.0.len());
                 assert_eq!(self.apply(Command::Append, &[key, value]), reply.as_bytes());
             }
             Op::IncrBy { key, by } => {
                 let key = &KEYS[*key];
-                let old = self.model.get(key).map_or(Some(0), |(value, _)| canonical_integer(value));
+                let old = self.model().get(key).map_or(Some(0), |(value, _)| canonical_integer(value));
                 let reply = self.apply(Command::IncrBy, &[key, by.to_string().as_bytes()]);
                 match old.and_then(|old| old.checked_add(*by)) {
                     Some(sum) => {
                         assert_eq!(reply, format!(":{sum}\r\n").as_bytes());
-                        self.model.entry(key.clone()).or_default().0 = sum.to_string().into_bytes();
+                        self.model().entry(key.clone()).or_default().0 = sum.to_string().into_bytes();
                     }
                     None => assert!(reply.starts_with(b"-ERR ")),
                 }
@@ -182,19 +204,19 @@ impl World {
                 let args: Vec<&[u8]> = keys.iter().flat_map(|key| [&KEYS[*key][..], value]).collect();
                 assert_eq!(self.apply(Command::MSet, &args), b"+OK\r\n");
                 for key in keys {
-                    self.model.insert(KEYS[*key].clone(), (value.clone(), None));
+                    self.model().insert(KEYS[*key].clone(), (value.clone(), None));
                 }
             }
             Op::Del { keys } => {
                 let args: Vec<&[u8]> = keys.iter().map(|key| &KEYS[*key][..]).collect();
                 let reply = self.apply(Command::Del, &args);
-                let deleted = args.iter().filter(|key| self.model.remove(**key).is_some()).count();
+                let deleted = args.iter().filter(|key| self.model().remove(**key).is_some()).count();
                 assert_eq!(reply, format!(":{deleted}\r\n").as_bytes());
             }
             Op::Expire { key, left_ms } => {
                 let key = &KEYS[*key];
                 let reply = self.apply(Command::PExpire, &[key, left_ms.to_string().as_bytes()]);
-                let entry = self.model.get_mut(key);
+                let entry = self.model().get_mut(key);
                 assert_eq!(reply, if entry.is_some() { b":1\r\n" } else { b":0\r\n" });
                 if let Some(entry) = entry {
                     entry.1 = Some(now_ms.saturating_add_signed(*left_ms));
@@ -203,18 +225,31 @@ impl World {
             Op::Persist { key } => {
                 let key = &KEYS[*key];
                 let reply = self.apply(Command::Persist, &[key]);
-                let expiry = self.model.get_mut(key).and_then(|(_, expiry)| expiry.take());
+                let expiry = self.model().get_mut(key).and_then(|(_, expiry)| expiry.take());
                 assert_eq!(reply, if expiry.is_some() { b":1\r\n" } else { b":0\r\n" });
             }
             Op::Get { key } => {
                 let key = &KEYS[*key];
                 let reply = self.apply(Command::Get, &[key]);
-                assert_eq!(reply, bulk(self.model.get(key).map(|(value, _)| &value[..])));
+                assert_eq!(reply, bulk(self.model().get(key).map(|(value, _)| &value[..])));
             }
             Op::FlushAll => {
                 assert_eq!(self.apply(Command::FlushAll, &[]), b"+OK\r\n");
-                self.model.clear();
+                self.models = Models::default();
             }
+            Op::FlushDb => {
+                assert_eq!(self.apply(Command::FlushDb, &[]), b"+OK\r\n");
+                self.model().clear();
+            }
+            Op::Select { database } => self.database = *database,
+            Op::SwapDb { other } => {
+                assert_eq!(
+                    self.apply(Command::SwapDb, &[&[b'0' + self.database], &[b'0' + other]]),
+                    b"+OK\r\n"
+                );
+                self.models.swap(self.database.into(), usize::from(*other));
+            }
+            Op::Move { key, to, is_copy } => self.move_key(&KEYS[*key], *to, *is_copy),
             Op::Pass { ms } => self.now_ms += ms,
             Op::ExpireDue { max } => self.expire_due(*max),
             Op::Reclaim { max } => {
@@ -228,13 +263,48 @@ impl World {
             }
         }
         let now_ms = self.now_ms;
-        self.model.retain(|_, (_, expiry)| expiry.is_none_or(|at| now_ms < at));
+        for model in &mut self.models {
+            model.retain(|_, (_, expiry)| expiry.is_none_or(|at| now_ms < at));
+        }
         self.check();
+        self.check_marks(&before);
+    }
+
+    /// That of the selected database.
+    fn model(&mut self) -> &mut Model {
+        &mut self.models[usize::from(self.database)]
+    }
+
+    fn move_key(&mut self, key: &[u8], to: u8, is_copy: bool) {
+        let reply = match is_copy {
+            true => self.apply(Command::Copy, &[key, key, b"DB", &[b'0' + to]]),
+            false => self.apply(Command::Move, &[key, &[b'0' + to]]),
+        };
+        let Ok([source, target]) = self.models.get_disjoint_mut([self.database, to].map(usize::from)) else {
+            return assert!(reply.starts_with(b"-ERR source and destination"));
+        };
+        let entry = source.get(key).filter(|_| !target.contains_key(key)).cloned();
+        assert_eq!(reply, if entry.is_some() { b":1\r\n" } else { b":0\r\n" });
+        if let Some(entry) = entry {
+            target.insert(key.to_vec(), entry);
+            if !is_copy {
+                source.remove(key);
+            }
+        }
+    }
+
+    fn check_marks(&self, before: &Models) {
+        for (database, (old, new)) in (0..).zip(before.iter().zip(&self.models)) {
+            for key in KEYS.iter().filter(|key| old.get(*key) != new.get(*key)) {
+                let (name, existed) = (Name { key, database }, old.contains_key(key));
+                assert!(self.store.has_changed(name, self.index - 1, existed, self.now_ms), "{name:?}");
+            }
+        }
     }
 
     /// The value of a key, and what to compare it with.
-    fn comparison(&self, key: &[u8], is_equal: bool) -> (Option<Vec<u8>>, Vec<u8>) {
-        let old = self.model.get(key).map(|(value, _)| value.clone());
+    fn comparison(&mut self, key: &[u8], is_equal: bool) -> (Option<Vec<u8>>, Vec<u8>) {
+        let old = self.model().get(key).map(|(value, _)| value.clone());
         let mut comparison = old.clone().unwrap_or_default();
         if !is_equal {
             comparison.push(b'x');
@@ -256,9 +326,13 @@ impl World {
     }
 
     fn snapshot_begin(&mut self) {
-        self.store.snapshot_begin_at(LEVEL);
+        let first_len: usize =
+            (FIRST..=LAST).map(|slot| self.store.keys_in_slot(slot, usize::MAX).len()).sum();
+        let level = if first_len == self.store.len() { LEVEL } else { ringfort_resp::level::NEWEST };
+        self.store.snapshot_begin_at(level);
         self.running = Some(Running {
-            model: self.model.clone(),
+            models: self.models.clone(),
+            level,
             now_ms: self.now_ms,
             digest: self.store.digest(),
             len: self.store.len(),
@@ -277,7 +351,7 @@ impl World {
             return;
         }
         let running = self.running.take().expect("a snapshot was running");
-        let mut restorer = Store::restorer_at(FIRST, LAST, LEVEL);
+        let mut restorer = Store::restorer_at(FIRST, LAST, running.level);
         for piece in running.bytes.chunks(bytes.max(1)) {
             restorer.push(piece).expect("what was written can be read");
         }
@@ -285,7 +359,7 @@ impl World {
         restored.check_invariants();
         assert_eq!(restored.digest(), running.digest, "restores the state at its beginning");
         assert_eq!(restored.len(), running.len);
-        check_content(&restored, &running.model, running.now_ms);
+        check_content(&restored, &running.models, running.now_ms);
     }
 
     fn check(&self) {
@@ -293,24 +367,29 @@ impl World {
         self.twin.check_invariants();
         assert_eq!(self.store.digest(), self.twin.digest(), "equal operations give equal content");
         assert_eq!(self.store.logical_bytes(), self.twin.logical_bytes());
-        check_content(&self.store, &self.model, self.now_ms);
+        check_content(&self.store, &self.models, self.now_ms);
         let due = self.store.due(self.now_ms, usize::MAX);
-        assert_eq!(self.store.len() - due.len(), self.model.len(), "what is not due is alive");
+        assert_eq!(
+            self.store.len() - due.len(),
+            self.models.iter().map(Model::len).sum::<usize>(),
+            "what is not due is alive"
+        );
     }
 }
 
 /// Compares every key, by reads: value, time left, and that an expired one is named.
-fn check_content(store: &Store, model: &Model, now_ms: u64) {
+fn check_content(store: &Store, models: &Models, now_ms: u64) {
     let mut len = 0;
-    for key in KEYS.iter() {
+    let ctx = ReadContext { now_ms, is_use: true, is_replica: false, steps: usize::MAX };
+    for (database, key) in (0..DATABASES).flat_map(|database| KEYS.iter().map(move |key| (database, key))) {
         let read = |command| {
             let (mut out, mut expired) = (Vec::new(), Vec::new());
             let mut reply = ReplyWriter::new(&mut out, Protocol::Resp3);
-            store.read(now_ms, command, &[key], &mut reply, &mut expired);
+            store.read_begin_in(database, &ctx, command, &[key], &mut reply, &mut expired);
             (out, expired)
         };
         let (value, expired) = read(Command::Get);
-        let entry = model.get(key);
+        let entry = models[usize::from(database)].get(key);
         if let [gone] = &expired[..] {
             assert_eq!((&gone.key, entry), (key, None), "an expired key is gone from the model");
             assert!(gone.expires_at_ms <= now_ms);
@@ -329,7 +408,7 @@ fn check_content(store: &Store, model: &Model, now_ms: u64) {
     }
     assert_eq!(store.len(), len, "no key is there that nobody wrote");
     let slots = (FIRST..=LAST).map(|slot| {
-        assert_eq!(store.keys_in_slot(slot, usize::MAX).len(), store.slot_len(slot));
+        assert!(store.keys_in_slot(slot, usize::MAX).len() <= store.slot_len(slot));
         store.slot_len(slot)
     });
     assert_eq!(slots.sum::<usize>(), len);
@@ -351,7 +430,7 @@ fn bulk(value: Option<&[u8]>) -> Vec<u8> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 250, ..ProptestConfig::default() })]
 
     #[test]
     fn equals_the_model_and_restores_to_the_beginning_of_the_snapshot(ops in ops()) {

@@ -1,9 +1,9 @@
-//! DEL, UNLINK, EXISTS, TOUCH, TYPE, RENAME, RENAMENX, COPY.
+//! DEL, UNLINK, EXISTS, TOUCH, TYPE, RENAME, RENAMENX, COPY, MOVE.
 
-use ringfort_resp::ReplyWriter;
+use ringfort_resp::{ReplyWriter, level};
 
-use super::{Done, is_option};
-use crate::{Store, error::CommandError, keyspace::Reader, number::parse_i64};
+use super::{Done, is_option, server::parse_database};
+use crate::{Event, Store, error::CommandError, keyspace::Reader};
 
 /// `DEL key [key ...]`, `UNLINK key [key ...]`: how many were there.
 pub(super) fn del(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
@@ -71,20 +71,37 @@ pub(super) fn renamenx(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &m
     Ok(())
 }
 
-/// `COPY source destination [DB 0] [REPLACE]`: whether it was copied.
+/// `COPY source destination [DB database] [REPLACE]`: whether it was copied.
 pub(super) fn copy(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [source, target, options @ ..] = args else { return Err(CommandError::Arity("copy")) };
-    let is_replace = parse_copy_options(options)?;
-    if source == target {
+    let CopyOptions { database, is_replace } = CopyOptions::parse(options, store.database, store.level)?;
+    if (source, store.database) == (target, database) {
         return Err(CommandError::SameKey);
     }
-    let (from, to) = (store.place(source)?, store.place_for_write(target)?);
+    let (from, to) = (store.place(source)?, store.place_for_write(target)?.in_database(database));
     let is_copied = store.touch(from, source, now_ms).is_some()
         && (store.touch(to, target, now_ms).is_none() || is_replace);
     if is_copied {
         store.copy((from, source), (to, target));
     }
     reply.integer(i64::from(is_copied));
+    Ok(())
+}
+
+/// `MOVE key database`: whether it was moved.
+pub(super) fn move_key(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key, database] = args else { return Err(CommandError::Arity("move")) };
+    let database = parse_database(database)?;
+    if database == store.database {
+        return Err(CommandError::SameKey);
+    }
+    let from = store.place(key)?;
+    let to = from.in_database(database);
+    let is_moved = store.touch(from, key, now_ms).is_some() && store.touch(to, key, now_ms).is_none();
+    if is_moved {
+        store.rename(Event::MoveFrom, (from, key), (to, key));
+    }
+    reply.integer(i64::from(is_moved));
     Ok(())
 }
 
@@ -108,29 +125,36 @@ fn move_record(
     if !is_replace && store.touch(to, target, now_ms).is_some() {
         return Ok(false);
     }
-    store.rename((from, source), (to, target));
+    store.rename(Event::RenameFrom, (from, source), (to, target));
     Ok(true)
 }
 
-/// Whether REPLACE is among the options of COPY. As in cluster mode, there is only database 0.
-fn parse_copy_options(args: &[&[u8]]) -> Result<bool, CommandError> {
-    let mut is_replace = false;
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
-        if is_option(arg, "replace") {
-            is_replace = true;
-        } else if is_option(arg, "db") {
-            let number = parse_i64(args.next().ok_or(CommandError::Syntax)?);
-            match i32::try_from(number.ok_or(CommandError::NotInteger)?) {
-                Ok(0) => {}
-                Ok(_) => return Err(CommandError::Database),
-                Err(_) => return Err(CommandError::NotInt32),
+/// What stands behind the keys of COPY.
+pub(crate) struct CopyOptions {
+    /// That of the destination.
+    pub(crate) database: u8,
+    is_replace: bool,
+}
+
+impl CopyOptions {
+    /// Reads those of a command in `database`, as a feature level does.
+    pub(crate) fn parse(args: &[&[u8]], database: u8, level: u16) -> Result<Self, CommandError> {
+        let mut options = Self { database, is_replace: false };
+        let mut args = args.iter();
+        while let Some(arg) = args.next() {
+            if is_option(arg, "replace") {
+                options.is_replace = true;
+            } else if is_option(arg, "db") {
+                options.database = parse_database(args.next().ok_or(CommandError::Syntax)?)?;
+                if options.database != 0 && level < level::TRANSACTIONS {
+                    return Err(CommandError::Database);
+                }
+            } else {
+                return Err(CommandError::Syntax);
             }
-        } else {
-            return Err(CommandError::Syntax);
         }
+        Ok(options)
     }
-    Ok(is_replace)
 }
 
 #[cfg(test)]
@@ -271,7 +295,7 @@ mod tests {
              COPY a b DB 0 REPLACE -> :1
              GET b -> $1|2
              TTL b -> :-1
-             COPY a b DB 1 -> -ERR DB index is out of range
+             COPY a b DB 16 -> -ERR DB index is out of range
              COPY a b DB x -> -ERR value is not an integer or out of range
              COPY a b DB 2147483648 -> -ERR value is out of range, value must between -2147483648 and 2147483647
              COPY a b DB -> -ERR syntax error

@@ -29,6 +29,7 @@ mod strings;
 use ringfort_resp::{Command, ReplyWriter};
 
 pub(crate) use dump::open_payload;
+pub(crate) use keys::CopyOptions;
 pub(crate) use sort::Query as SortQuery;
 pub(crate) use sorted_ranges::Query as RangeQuery;
 
@@ -87,12 +88,14 @@ pub(crate) fn write(
         Command::Rename => keys::rename(store, now_ms, args, reply),
         Command::RenameNx => keys::renamenx(store, now_ms, args, reply),
         Command::Copy => keys::copy(store, now_ms, args, reply),
+        Command::Move => keys::move_key(store, now_ms, args, reply),
         Command::Expire => expire::expire(store, now_ms, args, reply),
         Command::PExpire => expire::pexpire(store, now_ms, args, reply),
         Command::ExpireAt => expire::expireat(store, now_ms, args, reply),
         Command::PExpireAt => expire::pexpireat(store, now_ms, args, reply),
         Command::Persist => expire::persist(store, now_ms, args, reply),
-        Command::FlushAll | Command::FlushDb => server::flushall(store, args, reply),
+        Command::FlushAll | Command::FlushDb => server::flush(store, command, args, reply),
+        Command::SwapDb => server::swapdb(store, args, reply),
         Command::HSetNx => hashes::hsetnx(store, args, reply),
         Command::HIncrBy => hashes::hincrby(store, args, reply),
         Command::HIncrByFloat => hashes::hincrbyfloat(store, args, reply),
@@ -170,6 +173,7 @@ pub(crate) fn read(
         Command::Object => introspect::object(reader, args, reply),
         Command::Memory => introspect::memory(reader, args, reply),
         Command::DbSize => server::dbsize(reader, args, reply),
+        Command::Keyspace => server::keyspace(reader, reply),
         Command::Scan => scan::scan(reader, args, reply),
         Command::Keys => scan::keys(reader, args, reply),
         Command::RandomKey => scan::random_key(reader, args, reply),
@@ -253,8 +257,18 @@ pub(super) mod testing {
             Self { store: Store::new(0, SLOTS - 1), now_ms: START_MS, seed: 0, protocol: Protocol::Resp2 }
         }
 
+        /// One of the slot of `{t}` alone, which is quick to check.
+        pub(crate) fn of_tag() -> Self {
+            let slot = ringfort_ring::slot_of(b"{t}").0;
+            Self { store: Store::new(slot, slot), ..Self::new() }
+        }
+
         /// Applies one line (words divided by one space); the reply without its last line break, others as `|`.
         pub(crate) fn run(&mut self, line: &str) -> String {
+            if let Some(database) = line.strip_prefix("SELECT ") {
+                self.store.select(database.parse().unwrap());
+                return "+OK".into();
+            }
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             let reply = self.run_args(command(line), &words[1..]);
             String::from_utf8(reply).unwrap().trim_end().replace("\r\n", "|")

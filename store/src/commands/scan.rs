@@ -9,7 +9,11 @@ use ringfort_ring::SLOTS;
 
 use super::Done;
 use crate::{
-    REPLY_BYTES_MAX, Store, error::CommandError, keyspace::Reader, number::parse_i64, record::Record,
+    REPLY_BYTES_MAX,
+    error::CommandError,
+    keyspace::Reader,
+    number::parse_i64,
+    record::{Record, hash_key},
 };
 
 /// Most keys that one SCAN looks at, whatever its COUNT; but see [`SLOT_CALLS_MAX`].
@@ -61,8 +65,8 @@ fn batch<'a>(
         if left == 0 {
             return Ok((Cursor::slot_start(slot), keys));
         }
-        let wanted = left.max(store.slot_len(slot).div_ceil(SLOT_CALLS_MAX));
-        let found = first_of_slot(store, slot, start, wanted);
+        let wanted = left.max(store.slot_len_in(reader.database, slot).div_ceil(SLOT_CALLS_MAX));
+        let found = first_of_slot(reader, slot, start, wanted);
         let mut last = None;
         for (position, record) in &found {
             if SCAN_BYTES_MAX <= bytes && last.is_some_and(|last| last < *position) {
@@ -87,9 +91,9 @@ fn batch<'a>(
 
 /// The first `wanted` records of a slot at or behind a position, ordered by position and key, and all others of the last
 /// one's position; fewer when there are no more.
-fn first_of_slot(store: &Store, slot: u16, start: u64, wanted: usize) -> Vec<(u64, Record<'_>)> {
+fn first_of_slot<'a>(reader: &Reader<'a>, slot: u16, start: u64, wanted: usize) -> Vec<(u64, Record<'a>)> {
     let mut found = Vec::new();
-    for portion in store.portions_of_slot(slot, Cursor::hash_min(start)) {
+    for portion in reader.store().portions_of_slot(reader.database, slot, Cursor::hash_min(start)) {
         add_sorted(portion, start, &mut found);
         if wanted <= found.len() {
             break;
@@ -111,14 +115,14 @@ fn add_sorted<'a>(records: impl Iterator<Item = Record<'a>>, start: u64, found: 
 }
 
 fn position(record: Record<'_>) -> u64 {
-    Cursor::position_of(record.name().hash())
+    Cursor::position_of(hash_key(record.key()))
 }
 
 /// `KEYS pattern`: the keys of this partition that match. O(keys of the partition): a scan from end to end.
 pub(super) fn keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [pattern] = args else { return Err(CommandError::Arity("keys")) };
     let store = reader.store();
-    let (slots, steps) = (store.first_slot()..=store.last_slot(), store.len() * KEY_STEPS);
+    let (slots, steps) = (store.first_slot()..=store.last_slot(), reader.keys_len() * KEY_STEPS);
     reader.walk(&[], &[pattern], reply, async move |inputs, call| {
         let (filter, mut count) = (Filter::new(parse_pattern(call.args[0])?, None), 0);
         call.pace.expect(steps).await;
@@ -126,7 +130,7 @@ pub(super) fn keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
             let mut next = Some(0);
             while let Some(start) = next {
                 let steps = inputs.look(|reader| {
-                    let found = first_of_slot(reader.store(), slot, start, KEYS_AT_ONCE);
+                    let found = first_of_slot(reader, slot, start, KEYS_AT_ONCE);
                     let behind = found.get(KEYS_AT_ONCE - 1).map(|(last, _)| Cursor::new(slot, last + 1));
                     next = behind.filter(|cursor| cursor.slot() == slot).map(Cursor::position);
                     for (_, record) in
@@ -159,15 +163,14 @@ pub(super) fn random_key(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) as usize
     };
-    let (store, now_ms) = (reader.store(), reader.now_ms());
-    let tries = if store.is_empty() { 0 } else { RANDOM_TRIES };
-    let found = (0..tries).find_map(|_| {
-        let slot = slot_of_nth(store, random() % store.len())?;
-        let record = store.random_of_slot(slot, &mut random)?;
+    let (database, len, now_ms) =
+        (reader.store().databases().get(reader.database), reader.keys_len(), reader.now_ms());
+    let found = (0..RANDOM_TRIES).find_map(|_| {
+        let record = database?.random_near(random().checked_rem(len)?, &mut random)?;
         (!record.is_expired(now_ms)).then(|| record.key())
     });
     reply.array(2);
-    reply.integer(if found.is_some() { store.len() as i64 } else { 0 });
+    reply.integer(if found.is_some() { len as i64 } else { 0 });
     match found {
         Some(key) => reply.bulk(key),
         None => reply.null(),
@@ -175,22 +178,12 @@ pub(super) fn random_key(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
     Ok(())
 }
 
-/// The slot of key `n` of the partition, in the order of slots.
-fn slot_of_nth(store: &Store, mut n: usize) -> Option<u16> {
-    (store.first_slot()..=store.last_slot()).find(|slot| {
-        let len = store.slot_len(*slot);
-        let is_here = n < len;
-        n = n.saturating_sub(len);
-        is_here
-    })
-}
-
 /// `CLUSTER COUNTKEYSINSLOT slot`; as in Redis, keys past their expiry count until they are removed.
 pub(super) fn slot_count(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [_, slot] = args else { return Err(CommandError::Arity("cluster|countkeysinslot")) };
     let slot = parse_i64(slot).ok_or(CommandError::NotInteger)?;
     let slot = checked_slot(slot).ok_or(CommandError::Slot)?;
-    reply.integer(reader.store().slot_len(slot) as i64);
+    reply.integer(reader.store().slot_len_in(reader.database, slot) as i64);
     Ok(())
 }
 
@@ -201,7 +194,7 @@ pub(super) fn slot_keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Rep
     let count = parse_i64(count).ok_or(CommandError::NotInteger)?;
     let count = usize::try_from(count).map_err(|_| CommandError::SlotOrCount)?;
     let slot = checked_slot(slot).ok_or(CommandError::SlotOrCount)?;
-    let keys = reader.store().keys_in_slot(slot, count);
+    let keys = reader.store().slot_keys_in(reader.database, slot, count);
     if REPLY_BYTES_MAX < keys.iter().map(|key| key.len() + REPLY_KEY_BYTES).sum() {
         return Err(CommandError::KeysTooLong);
     }
@@ -250,6 +243,7 @@ mod tests {
 
     use super::super::testing::{Session, apply};
     use super::*;
+    use crate::Store;
 
     /// One call: the next cursor and the keys.
     fn call(store: &Store, now_ms: u64, cursor: u64, options: &[&str]) -> (u64, Vec<Vec<u8>>) {

@@ -1,29 +1,71 @@
-//! DBSIZE, FLUSHALL, FLUSHDB: the whole partition.
+//! DBSIZE, FLUSHALL, FLUSHDB, SWAPDB: whole databases of the partition.
 
-use ringfort_resp::ReplyWriter;
+use ringfort_resp::{Command, ReplyWriter};
 
 use super::{Done, is_option};
-use crate::{Store, error::CommandError, keyspace::Reader};
+use crate::{DATABASES, Store, error::CommandError, keyspace::Reader, number::parse_i64};
 
 /// `DBSIZE`: the number of keys of this partition; as in Redis, those past their expiry count until they are removed.
 pub(super) fn dbsize(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     if !args.is_empty() {
         return Err(CommandError::Arity("dbsize"));
     }
-    reply.integer(reader.store().len() as i64);
+    reply.integer(reader.keys_len() as i64);
     Ok(())
 }
 
-/// `FLUSHALL [ASYNC | SYNC]`, `FLUSHDB [ASYNC | SYNC]`: both modes empty the partition at once and free the memory step by step.
-pub(super) fn flushall(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+/// For INFO: of each database the number of its keys, and of those with an expiry.
+pub(super) fn keyspace(reader: &mut Reader<'_>, reply: &mut ReplyWriter<'_>) -> Done {
+    reply.array(2 * usize::from(DATABASES));
+    for database in 0..DATABASES {
+        let totals = reader.store().databases().totals(database);
+        reply.integer(totals.keys as i64);
+        reply.integer(totals.expires as i64);
+    }
+    Ok(())
+}
+
+/// `FLUSHALL [ASYNC | SYNC]`, `FLUSHDB [ASYNC | SYNC]`: both modes remove the keys at once and free the memory step by step.
+pub(super) fn flush(
+    store: &mut Store,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Done {
     match args {
         [] => {}
         [mode] if is_option(mode, "async") || is_option(mode, "sync") => {}
         _ => return Err(CommandError::Syntax),
     }
-    store.flush();
+    match command {
+        Command::FlushDb => store.flush(store.database),
+        _ => (0..DATABASES).for_each(|database| store.flush(database)),
+    }
     reply.ok();
     Ok(())
+}
+
+/// `SWAPDB index1 index2`.
+pub(super) fn swapdb(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [one, other] = args else { return Err(CommandError::Arity("swapdb")) };
+    let one = parse_i32(one).map_err(|_| CommandError::SwapIndex("first"))?;
+    let other = parse_i32(other).map_err(|_| CommandError::SwapIndex("second"))?;
+    store.swap(checked_database(one)?, checked_database(other)?);
+    reply.ok();
+    Ok(())
+}
+
+/// The database that an argument names.
+pub(super) fn parse_database(arg: &[u8]) -> Result<u8, CommandError> {
+    checked_database(parse_i32(arg)?)
+}
+
+fn parse_i32(arg: &[u8]) -> Result<i32, CommandError> {
+    parse_i64(arg).ok_or(CommandError::NotInteger)?.try_into().map_err(|_| CommandError::NotInt32)
+}
+
+fn checked_database(number: i32) -> Result<u8, CommandError> {
+    u8::try_from(number).ok().filter(|number| *number < DATABASES).ok_or(CommandError::Database)
 }
 
 #[cfg(test)]

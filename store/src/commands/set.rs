@@ -23,7 +23,7 @@ pub(super) fn set(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut Re
     let place = store.place_for_write(key)?;
 
     let at = store.touch_at(place, key, now_ms);
-    let old = at.map(|at| store.record(at));
+    let old = at.map(|at| store.record(place, at));
     let is_allowed = match options.condition {
         Condition::None => true,
         Condition::Nx => old.is_none(),

@@ -426,7 +426,7 @@ impl Replica {
     fn versions(&self) -> Vec<Option<u64>> {
         let version = |key: &String| {
             let place = self.store.place(key.as_bytes()).unwrap();
-            self.store.find(place, key.as_bytes()).map(Record::version)
+            self.store.find(place, key.as_bytes()).map(|record| record.version(0))
         };
         KEYS.iter().map(version).collect()
     }

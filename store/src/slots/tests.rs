@@ -43,11 +43,11 @@ impl World {
     }
 
     fn find(&self, slot: usize, key: &[u8]) -> Option<At> {
-        self.tables.find(slot, self.hash(key), Name::of_first(key))
+        self.tables.find(slot, self.hash(key), key)
     }
 
     fn put(&mut self, slot: usize, key: &[u8], value: &[u8], expiry: Option<u64>) {
-        let content = Content::new(Name::of_first(key), value, expiry);
+        let content = Content::new(crate::Name::of_first(key), value, expiry);
         match self.find(slot, key) {
             Some(at) => self.tables.replace(at, 1, content),
             None => self.tables.insert(slot, self.hash(key), 1, content),

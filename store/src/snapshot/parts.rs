@@ -11,9 +11,10 @@ use core::fmt;
 
 use crate::{
     VALUE_BYTES_MAX,
+    databases::Named,
     element::{Element, Malformed, check},
     large::{Body, Digest, Large},
-    record::{Kind, Name, Record, digest_seed},
+    record::{Kind, Name, digest_seed},
     scored::ScoredBuilder,
     tree::{Appender, Builder, Text},
 };
@@ -37,8 +38,8 @@ pub(crate) struct PartsWriter {
 
 impl PartsWriter {
     /// Takes the collection of a record.
-    pub(crate) fn new(record: Record<'_>, large: &Large) -> Self {
-        let digest_seed = digest_seed(record.name(), record.kind(), record.expires_at_ms());
+    pub(crate) fn new(named: Named<'_>, large: &Large) -> Self {
+        let digest_seed = digest_seed(named.name(), named.record.kind(), named.record.expires_at_ms());
         let large = Large { stamp: large.stamp, body: large.body.share() };
         Self { large, digest_seed, digest: None, next: 0 }
     }

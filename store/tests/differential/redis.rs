@@ -35,7 +35,7 @@ impl Redis {
         std::fs::create_dir_all(&dir)?;
         let mut process = Command::new("redis-server")
             .args(["--port", &port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])
-            .args(["--proto-max-bulk-len", "32mb", "--databases", "1", "--daemonize", "no", "--logfile", ""])
+            .args(["--proto-max-bulk-len", "32mb", "--daemonize", "no", "--logfile", ""])
             .args(["--cluster-port", &bus.port().to_string()])
             .args(more)
             // SORT ALPHA follows the locale.
