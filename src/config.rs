@@ -20,6 +20,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use ringfort_proxy::logging::{Format, LEVELS_DEFAULT};
+use ringfort_proxy::server::sockets::Io;
 use ringfort_proxy::tls::AuthClients;
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
 use ringfort_store::Policy;
@@ -80,6 +81,8 @@ pub struct ClusterConfig {
     /// File that holds the secret which the peers prove to each other; given when an address is not loopback. A
     /// relative path counts from the folder of the config file.
     pub peer_secret_file: Option<PathBuf>,
+    /// How a process reads and writes its clients' sockets. Processes need not agree on it.
+    pub io: Io,
 }
 
 /// What an acknowledged write survives.
@@ -214,7 +217,7 @@ impl Config {
         self.nodes.iter().find(|node| node.id == *id)
     }
 
-    /// Fingerprint of what the nodes of a cluster must agree on before they form it: `[cluster]` without the path of
+    /// Fingerprint of what the nodes of a cluster must agree on before they form it: `[cluster]` without `io` and the path of
     /// the secret, and of each node id, client, peer, proxy, weight, zone and TLS addresses. Independent of comments, order
     /// and file name, of the stand-alone proxy, of the log, of certificates, of metrics addresses and of workers' ports.
     pub fn hash(&self) -> u64 {

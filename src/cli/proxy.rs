@@ -48,6 +48,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         None => None,
     };
     let secret = config.load_peer_secret()?;
+    config.cluster.io.choose();
     process::raise_open_files();
     if args.faults {
         process::enable_faults(&config)?;

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use ringfort_proxy::logging::{Format, LEVELS_DEFAULT, check_levels};
+use ringfort_proxy::server::sockets::Io;
 use ringfort_proxy::tls::AuthClients;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_store::Policy;
@@ -39,6 +40,7 @@ pub const KEYS: [(&str, &[&str]); 6] = [
             "moves_at_once",
             "down_after",
             "peer_secret_file",
+            "io",
         ],
     ),
     (TLS, &["cert_file", "key_file", "ca_file", "auth_clients"]),
@@ -193,6 +195,7 @@ impl Reader<'_> {
         let at_once = self.optional(section, "moves_at_once", moves_at_once, || Ok(default.at_once));
         let down_after = self.optional(section, "down_after", down_after, || Ok(default.down_after_s));
         let secret = self.optional(section, "peer_secret_file", string, || Ok(String::new()));
+        let io = self.optional(section, "io", io, || Ok(Io::default()));
         Some(ClusterConfig {
             name: name?.value,
             partitions: partitions?.value,
@@ -206,6 +209,7 @@ impl Reader<'_> {
                 down_after_s: down_after?.value,
             },
             peer_secret_file: Some(secret?.value).filter(|path| !path.is_empty()).map(PathBuf::from),
+            io: io?.value,
         })
     }
 
@@ -648,6 +652,14 @@ fn durability(value: &DeValue<'_>) -> Result<Durability, String> {
         "buffered" => Ok(Durability::Buffered),
         "fsync" => Ok(Durability::Fsync),
         other => Err(format!("is '{}': use \"buffered\" or \"fsync\"", printable(other))),
+    }
+}
+
+fn io(value: &DeValue<'_>) -> Result<Io, String> {
+    match string(value)?.as_str() {
+        "io_uring" => Ok(Io::Uring),
+        "epoll" => Ok(Io::Epoll),
+        other => Err(format!("is '{}': use \"io_uring\" or \"epoll\"", printable(other))),
     }
 }
 

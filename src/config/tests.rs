@@ -317,6 +317,7 @@ fn hash_ignores_comments_order_file_name_and_what_is_no_membership() {
     let mut turned = good();
     turned.nodes.reverse();
     turned.proxy = None;
+    turned.cluster.io = Io::Epoll;
     turned.cluster.peer_secret_file = Some("elsewhere".into());
     assert_eq!(turned.hash(), hash);
 }

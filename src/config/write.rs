@@ -2,6 +2,7 @@
 //! whatever is in that file by now.
 
 use super::{ClusterConfig, Config, FileKey, LogConfig, NodeConfig, ProxyConfig, TlsConfig};
+use ringfort_proxy::server::sockets::Io;
 use ringfort_proxy::tls::AuthClients;
 use ringfort_wire::map::Moving;
 use std::fmt::Write as _;
@@ -46,6 +47,7 @@ impl Text {
             maxmemory_policy,
             moving: Moving { bytes_per_s, at_once, down_after_s },
             peer_secret_file,
+            io,
         } = cluster;
         self.section("[cluster]");
         self.string("name", name);
@@ -57,6 +59,10 @@ impl Text {
         self.number("move_rate", *bytes_per_s);
         self.number("moves_at_once", (*at_once).into());
         self.number("down_after", (*down_after_s).into());
+        // Left out where it can be: older versions refuse the key.
+        if *io != Io::default() {
+            self.string("io", io.as_str());
+        }
         if let Some(path) = peer_secret_file {
             self.path("peer_secret_file", path);
         }
@@ -160,6 +166,7 @@ maxmemory_policy = "allkeys-lru"
 move_rate = "2mb"
 moves_at_once = 7
 down_after = "1h"
+io = "epoll"
 peer_secret_file = "/s \"quoted\" \\ {"
 [tls]
 cert_file = "/c"

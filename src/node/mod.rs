@@ -81,6 +81,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     let NodeOptions { config, id, data_dir, workers, tls, rebuild } = options;
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.clone();
     let secret = config.load_peer_secret()?;
+    config.cluster.io.choose();
     let workers = u16::try_from(workers.max(1)).context("too many workers")?;
     let worker_ports = door::worker_ports(&config, &node, workers)?;
     failpoint::watch().context("the control file of failpoints")?;

@@ -474,6 +474,7 @@ impl View {
             "store_id": format!("{:032x}", self.shared.store_id), "workers": self.shared.workers,
             "memory_bytes": memory_bytes, "is_disk_full": is_disk_full, "is_disk_slow": is_disk_slow,
             "commands_per_s": self.shared.commands_per_s.load(Ordering::Relaxed),
+            "io": ringfort_proxy::server::sockets::Io::in_use().as_str(),
             "term_meta": term_meta, "epoch": self.shared.epoch(), "groups": groups,
         })
     }

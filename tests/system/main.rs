@@ -42,6 +42,7 @@ mod scan;
 mod secret;
 mod settings;
 mod snapshot;
+mod sockets;
 mod stop;
 mod tls;
 mod upgrade;

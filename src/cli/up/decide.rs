@@ -32,6 +32,10 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Kept>) {
             "peer_secret_file takes effect when `ringfort up` starts again",
         );
     }
+    if now.io != new.io {
+        new.io = now.io;
+        say(Place::Cluster("io"), "io takes effect when `ringfort up` starts again");
+    }
     if paths(running.tls.as_ref()) != paths(file.tls.as_ref()) {
         say(Place::File, "[tls] takes effect when `ringfort up` starts again");
     }
