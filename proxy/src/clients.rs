@@ -7,6 +7,7 @@ mod pause;
 mod record;
 mod slow_log;
 
+use crate::server::open_files;
 use crate::stats::{Snapshot, Stats};
 use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use parking_lot::Mutex;
@@ -14,6 +15,7 @@ use pause::Pause;
 use ringfort_wire::{ClusterMap, settings};
 use slow_log::SlowLog;
 use std::collections::BTreeMap;
+use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 
 pub use record::Address;
@@ -174,19 +176,29 @@ impl Clients {
         clients.store(if is_set { map.setting_integer(settings::MAXCLIENTS) } else { 0 }, Relaxed);
     }
 
-    /// Most open connections: the setting, else `default`.
+    /// Most open connections: the setting, else `default`, as far as the limit of open files allows.
     pub fn max(&self, default: u64) -> u64 {
-        match u64::try_from(self.limits.clients.load(Relaxed)) {
+        let wanted = match u64::try_from(self.limits.clients.load(Relaxed)) {
             Ok(max @ 1..) => max,
             _ => default,
-        }
+        };
+        wanted.min(open_files::clients_max())
     }
 
     /// Counts a connection just accepted. `None`: there are `max` open ones already (unless the setting `maxclients` names
     /// another limit), and it must be turned away.
     pub fn accept(self: &Arc<Self>, max: u64) -> Option<Place> {
+        self.accept_below(self.max(max))
+    }
+
+    /// As [`Clients::accept`]; also `None` when the process needs the socket's file for itself.
+    pub fn accept_socket(self: &Arc<Self>, socket: impl AsFd, max: u64) -> Option<Place> {
+        self.accept_below(if open_files::is_reserved(socket) { 0 } else { self.max(max) })
+    }
+
+    fn accept_below(self: &Arc<Self>, max: u64) -> Option<Place> {
         let id = self.accepted.fetch_add(1, Relaxed) + 1;
-        if self.open.fetch_add(1, Relaxed) >= self.max(max) {
+        if self.open.fetch_add(1, Relaxed) >= max {
             self.open.fetch_sub(1, Relaxed);
             self.turned_away.fetch_add(1, Relaxed);
             return None;

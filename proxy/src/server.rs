@@ -13,6 +13,7 @@ mod control;
 pub mod faults;
 mod link;
 pub mod meta;
+pub mod open_files;
 pub mod peer;
 pub mod sockets;
 pub mod turns;
@@ -208,6 +209,8 @@ pub fn run(options: ProxyOptions) -> Result<(), ServerError> {
         use tokio::signal::unix::{SignalKind, signal};
         let mut terminate = signal(SignalKind::terminate()).map_err(ServerError::Start)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(ServerError::Start)?;
+        // The handler stays when this is dropped: SIGHUP does not end the process.
+        drop(signal(SignalKind::hangup()).map_err(ServerError::Start)?);
         let tls = options.tls.as_ref().map(|options| Arc::clone(&options.tls));
         let running = start(options)?;
         let watch_files = async {
@@ -425,7 +428,7 @@ async fn accept_tls(
 
 /// Gives a connection to a worker, or turns it away.
 fn admit(shared: &Shared, worker: &mpsc::Sender<Accepted>, socket: ClientSocket) {
-    match shared.clients.accept(shared.options.client_connections_max as u64) {
+    match shared.clients.accept_socket(&socket, shared.options.client_connections_max as u64) {
         // A worker whose queue is full lets the connection go.
         Some(place) => drop(worker.try_send((socket, place))),
         None => socket.turn_away(b"-ERR max number of clients reached\r\n"),

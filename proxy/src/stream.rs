@@ -6,6 +6,7 @@ use core::task::{Context, Poll, ready};
 use core::time::Duration;
 use std::io;
 use std::net::Shutdown;
+use std::os::fd::{AsFd, BorrowedFd};
 use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 
@@ -72,6 +73,12 @@ impl ClientSocket {
             None => io::Write::write(&mut tcp, word),
             Some(mut tls) => tls.write(word, &mut tcp).inspect(|_| tls.end(&mut tcp)),
         };
+    }
+}
+
+impl AsFd for ClientSocket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.tcp.as_fd()
     }
 }
 

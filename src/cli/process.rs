@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use ringfort_proxy::logging::{self, Format};
-use ringfort_proxy::server::faults;
+use ringfort_proxy::server::{faults, open_files};
 use rustix::process::{Resource, Rlimit, Signal, getpid, getrlimit, kill_process, setrlimit};
 
 use crate::config::{Config, LogConfig};
@@ -80,7 +80,7 @@ impl LogArgs {
     }
 }
 
-/// Raises the soft limit of open files to the hard one: each client is a file.
+/// Raises the soft limit of open files to the hard one, and fits `maxclients` to it: each client is a file.
 pub(super) fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
@@ -88,6 +88,12 @@ pub(super) fn raise_open_files() {
         if let Err(error) = setrlimit(Resource::Nofile, raised) {
             tracing::warn!(%error, "cannot raise the limit of open files");
         }
+    }
+    let Some(limit) = getrlimit(Resource::Nofile).current else { return };
+    open_files::reserve(limit);
+    let maxclients = open_files::clients_max();
+    if maxclients < crate::node::CLIENTS_MAX {
+        tracing::warn!(limit, maxclients, "the limit of open files lowers maxclients: raise `ulimit -n`");
     }
 }
 

@@ -9,6 +9,7 @@ use crate::worker::WorkerMessage;
 use crate::worker::shared::{LINKS_MAX, Links, Shared};
 use crate::worker::shell::refusals::STARTING;
 use crate::worker::shell::{Inbox, Input};
+use ringfort_proxy::server::open_files;
 use ringfort_proxy::server::peer::{self, read_frame};
 use ringfort_proxy::server::{faults, meta};
 use ringfort_ring::NodeId;
@@ -29,6 +30,8 @@ use tokio::task::{AbortHandle, spawn_local};
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most links that have not said who they are; one more ends the oldest, so that strangers who stall hold nobody up.
 const GREETINGS_MAX: usize = 1024;
+/// The same while the process is short of files.
+const GREETINGS_RESERVED_MAX: usize = 32;
 /// Least time between two warnings of refused links, µs.
 const WARNING_US: u64 = 5_000_000;
 /// Time for another node to answer a probe.
@@ -90,7 +93,9 @@ impl Control {
             match listener.accept().await {
                 Ok((stream, _)) => {
                     greetings.retain(Greeting::is_under_way);
-                    if greetings.len() >= GREETINGS_MAX
+                    let is_short = open_files::is_reserved(&stream);
+                    let max = if is_short { GREETINGS_RESERVED_MAX } else { GREETINGS_MAX };
+                    while greetings.len() >= max
                         && let Some(oldest) = greetings.pop_front()
                     {
                         oldest.task.abort();
@@ -98,6 +103,10 @@ impl Control {
                     let is_done = Rc::new(Cell::new(false));
                     let task = spawn_local(Rc::clone(&self).take(stream, Rc::clone(&is_done)));
                     greetings.push_back(Greeting { task: task.abort_handle(), is_done });
+                    if is_short {
+                        // An ended greeting closes its socket when its task runs.
+                        tokio::task::yield_now().await;
+                    }
                 }
                 Err(error) => {
                     tracing::warn!(%error, "the peer port cannot accept");

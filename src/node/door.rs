@@ -81,7 +81,7 @@ impl Door {
     }
 
     fn admit(&self, socket: ClientSocket, worker: Option<u16>) {
-        let Some(place) = self.shared.clients.accept(self.shared.clients_max) else {
+        let Some(place) = self.shared.clients.accept_socket(&socket, self.shared.clients_max) else {
             return socket.turn_away(b"-ERR max number of clients reached\r\n");
         };
         let next = worker.map_or_else(|| self.next.fetch_add(1, Ordering::Relaxed), usize::from);

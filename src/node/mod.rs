@@ -342,6 +342,8 @@ struct Stop {
 impl Stop {
     fn new() -> anyhow::Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
+        // The handler stays when this is dropped: SIGHUP does not end the process.
+        drop(signal(SignalKind::hangup())?);
         Ok(Self { term: signal(SignalKind::terminate())?, int: signal(SignalKind::interrupt())? })
     }
 

@@ -32,7 +32,7 @@ pub(super) async fn serve(listeners: &[Listener], shared: &Arc<Shared>) -> Infal
             accepted = accept, if clients.len() < WAITING_MAX => match accepted {
                 Ok((stream, address)) => {
                     // Their number is bounded above.
-                    let Some(place) = shared.clients.accept(u64::MAX) else { continue };
+                    let Some(place) = shared.clients.accept_socket(&stream, u64::MAX) else { continue };
                     let worker = shared.clients.worker(usize::from(shared.workers));
                     let address = Address { peer: address.to_string(), ..Address::default() };
                     let session = Session::new(Mode::Node, place, &address, worker.clone());

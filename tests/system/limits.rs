@@ -100,7 +100,8 @@ fn a_client_that_reads_slowly_holds_nobody_up() {
 #[test]
 fn one_client_too_many_is_told_so() {
     let limit = getrlimit(Resource::Nofile);
-    let needed = CLIENTS_MAX as u64 + 200;
+    // An eighth of them is not for clients.
+    let needed = (CLIENTS_MAX as u64 + 200) * 8 / 7;
     if limit.maximum.is_some_and(|maximum| maximum < needed) {
         println!("skipped: {needed} open files are needed");
         return;

@@ -21,6 +21,7 @@ mod failpoints;
 mod faults;
 mod first_hour;
 mod follow;
+mod guards;
 mod limits;
 mod long;
 mod memory;

@@ -1,6 +1,7 @@
 //! The TLS port: accepts, shakes hands, hands the connections on.
 
 use super::{Tls, TlsSession};
+use crate::server::open_files;
 use crate::stream::ClientSocket;
 use core::convert::Infallible;
 use core::net::SocketAddr;
@@ -18,6 +19,8 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most handshakes under way on one port; one more ends the oldest, so that clients who stall hold nobody up.
 pub const HANDSHAKES_MAX: usize = 1024;
 
+/// Most handshakes on one port while the process is short of files.
+const HANDSHAKES_RESERVED_MAX: usize = 8;
 /// Pause after a failed accept (no file descriptors left), so that it does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Least time between two log lines about clients whose handshake failed.
@@ -44,12 +47,18 @@ pub async fn serve(
             accepted = listener.accept() => match accepted {
                 Ok((stream, address)) => {
                     running.retain(|(handshake, _)| !handshake.is_finished());
-                    if running.len() >= HANDSHAKES_MAX && let Some((oldest, client)) = running.pop_front() {
+                    let is_short = open_files::is_reserved(&stream);
+                    let max = if is_short { HANDSHAKES_RESERVED_MAX } else { HANDSHAKES_MAX };
+                    while running.len() >= max && let Some((oldest, client)) = running.pop_front() {
                         oldest.abort();
                         log.note(&Failure::Crowded, client);
                     }
                     let handshake = bounded_handshake(stream, tls.current(), address);
                     running.push_back((handshakes.spawn(handshake), address));
+                    if is_short {
+                        // An ended handshake closes its socket when its task runs.
+                        tokio::task::yield_now().await;
+                    }
                 }
                 Err(error) => {
                     tracing::warn!(%error, "the TLS port cannot accept");
@@ -74,7 +83,7 @@ enum Failure {
     Tls(rustls::Error),
     #[error("its handshake was not done within {} s", HANDSHAKE_TIMEOUT.as_secs())]
     Slow,
-    #[error("{HANDSHAKES_MAX} handshakes are under way, and its is the oldest")]
+    #[error("too many handshakes are under way, and its is the oldest")]
     Crowded,
     #[error("it went away: {0}")]
     Gone(#[from] io::Error),
