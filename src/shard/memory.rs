@@ -25,6 +25,8 @@ use ringfort_wire::{ClusterMap, level};
 const VICTIMS_MAX: usize = 256;
 /// Most victims for each write of an entry.
 const VICTIMS_PER_WRITE: usize = 2;
+/// Or one for so many of its bytes, the least that a key of MSET takes: one write, EXEC too, may add thousands of keys.
+const WRITTEN_BYTES_PER_VICTIM: usize = 8;
 /// Most writes of one entry under a policy that evicts, so that their victims have room beside them.
 const WRITES_MAX: usize = (OPS_MAX - VICTIMS_MAX) / (VICTIMS_PER_WRITE + 1);
 /// An entry's writes are at most one part in so many of the quota.
@@ -176,7 +178,9 @@ impl Group {
         let Some(excess) = expected.checked_sub(quota).filter(|excess| *excess > 0) else {
             return Ok((batch, change));
         };
-        let most = VICTIMS_MAX + VICTIMS_PER_WRITE * batch.origins.len();
+        let writes = batch.origins.len();
+        let earned = (VICTIMS_PER_WRITE * writes).max(batch.builder.bytes_len() / WRITTEN_BYTES_PER_VICTIM);
+        let most = (VICTIMS_MAX + earned).min(OPS_MAX - writes);
         let victims = store.victims(&mut self.memory.evictor, excess, most);
         let mut builder = EntryBuilder::default();
         let mut body = Vec::new();

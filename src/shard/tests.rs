@@ -565,6 +565,32 @@ fn a_leader_makes_room_before_it_writes() {
 }
 
 #[test]
+fn writes_of_many_keys_do_not_outrun_eviction() {
+    for command in [Command::Exec, Command::MSet] {
+        let mut trio = Trio::new();
+        trio.groups.iter_mut().for_each(|group| group.seats.level = ringfort_wire::FEATURE_LEVEL);
+        let limit =
+            MemoryLimit { quota_bytes: 100_000, policy: Policy::AllKeysLru, ..MemoryLimit::default() };
+        trio.groups[0].follow_limit(&limit);
+        trio.settle();
+        for round in 0..8 {
+            let keys: Vec<String> = (0..1000).map(|n| format!("{round}-{n}")).collect();
+            let pairs: Vec<&[u8]> = keys.iter().flat_map(|key| [key.as_bytes(), b"v"]).collect();
+            let mut sets = Vec::new();
+            for pair in pairs.chunks(2) {
+                ringfort_wire::transaction::put_command(&mut sets, |out| {
+                    out.extend(body(Command::Set, pair))
+                });
+            }
+            let args = if command == Command::Exec { vec![&[][..], &sets] } else { pairs };
+            trio.write(1, 1, &args, command);
+            trio.settle();
+        }
+        assert!((50_000..=100_000).contains(&bytes(&trio)[0]), "{command:?}: {:?}", bytes(&trio));
+    }
+}
+
+#[test]
 fn writes_that_were_queued_before_the_limit_count_as_well() {
     let mut trio = Trio::new();
     let limit = MemoryLimit { quota_bytes: 10_000, policy: Policy::AllKeysLru, ..MemoryLimit::default() };
