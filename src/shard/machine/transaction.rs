@@ -18,7 +18,7 @@ use ringfort_wire::transaction::{Commands, Look, Seen};
 /// Log time for which a WATCH holds at least. A `Track` keeps the marks twice as long, so that few are needed.
 const WATCH_MS: u64 = 300_000;
 
-/// Logical bytes by which a transaction that has begun may pass its partition's quota.
+/// Logical bytes by which a transaction that has begun may pass its partition's quota, or its size if that is above.
 const OVERDRAFT_BYTES: u64 = 256 << 20;
 
 /// What each command weighs towards the end of a turn, beside the steps that it counts itself, and how many bytes of its reply
@@ -84,9 +84,13 @@ impl PartitionMachine {
         let mut run = self.begin_exec(args, context.log_time_ms, true, steps, reply)?;
         // The seeds that follow this one are those of the next operations.
         context.seed = context.seed.swap_bytes();
+        let bytes_max = match self.store.limit().quota_bytes {
+            0 => u64::MAX,
+            quota => quota.max(self.store.logical_bytes()).saturating_add(OVERDRAFT_BYTES),
+        };
         let mut apply = move |store: &mut Store, command: &[u8], reply: &mut ReplyWriter<'_>| {
             context.seed = next_seed(context.seed);
-            apply_one(store, &context, command, steps, reply)
+            apply_one(store, &context, bytes_max, command, steps, reply)
         };
         let at_once = steps.saturating_mul(SLICES_PER_TURN);
         let is_done = run.go_on(args[1], at_once, reply, |command, reply| {
@@ -202,12 +206,12 @@ impl PartitionMachine {
 fn apply_one(
     store: &mut Store,
     context: &ApplyContext,
+    bytes_max: u64,
     command: &[u8],
     steps: usize,
     reply: &mut ReplyWriter<'_>,
 ) -> Option<Task> {
-    let quota = store.limit().quota_bytes;
-    let is_overdrawn = quota != 0 && quota.saturating_add(OVERDRAFT_BYTES) < store.logical_bytes();
+    let is_overdrawn = bytes_max < store.logical_bytes();
     match parse(command) {
         None => reply.error(MALFORMED),
         Some((_, command, _)) if is_overdrawn && command.spec().may_need_memory() => {

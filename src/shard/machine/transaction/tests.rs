@@ -1,7 +1,7 @@
 use super::*;
 use crate::shard::machine::Turns;
 use ringfort_resp::reply;
-use ringfort_store::MemoryLimit;
+use ringfort_store::{MemoryLimit, Policy};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::request::Status;
 use ringfort_wire::transaction::put_command;
@@ -179,4 +179,16 @@ fn replies_have_a_bound_and_the_writes_behind_it_are_done() {
         format!("-{REPLIES_TOO_LARGE}\r\n")
     );
     assert_eq!(p.machine.store.len(), 0);
+}
+
+#[test]
+fn a_lowered_limit_tears_no_transaction() {
+    let mut p = Partition::new(usize::MAX);
+    p.write(&command("SETRANGE large 16777216 v"));
+    for n in 0..=OVERDRAFT_BYTES >> 24 {
+        p.write(&command(&format!("COPY large {n}")));
+    }
+    let limit = MemoryLimit { quota_bytes: 1, policy: Policy::AllKeysLru, ..MemoryLimit::default() };
+    p.log(OpKind::Limit, &limit.encode());
+    assert_eq!(p.write(&exec(b"", &["DEL 0", "SET k v"])), "*2\r\n:1\r\n+OK\r\n");
 }
