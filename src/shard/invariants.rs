@@ -16,6 +16,7 @@
 //! | [`whole_entries`] | our own: [`super::long`] |
 //! | [`known_level`] | our own: [`ringfort_wire::level`] |
 //! | [`stable_reply`], [`growing_session`] | RIFL (Lee et al. 2015), §3: a completion record is found again for every retry |
+//! | [`whole_transactions`], [`unchanged_watch`] | what Redis promises of EXEC and WATCH |
 //! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
 
 use super::membership::{Change, Membership};
@@ -160,6 +161,22 @@ pub fn whole_entries(before: &View, now: &View) -> Verdict {
     let has_begun = now.snapshot.is_some() && now.snapshot != before.snapshot;
     let holds = !now.is_busy || (now.applied < now.commit && !(is_same_entry && has_begun));
     judge("a state is that of whole entries", holds, || format!("{before:?} -> {now:?}"))
+}
+
+/// All or nothing: two counters that only transactions increment, each of them both, are equal inside every EXEC.
+///
+/// # Errors
+/// They differ.
+pub fn whole_transactions(one: u64, other: u64) -> Verdict {
+    judge("a transaction is executed whole or not at all", one == other, || format!("{one} beside {other}"))
+}
+
+/// An EXEC that succeeds finds in the watched keys what was read there after WATCH.
+///
+/// # Errors
+/// It found something else.
+pub fn unchanged_watch(read: &[u64], found: &[u64]) -> Verdict {
+    judge("no EXEC succeeds over a changed key", read == found, || format!("{read:?} -> {found:?}"))
 }
 
 /// At most one replica leads a group in each term; `first` is the one that was seen first to lead in `v`'s term.
@@ -446,6 +463,12 @@ mod tests {
         let wrong = [View { applied: 20, ..busy }, View { snapshot: Some(18), ..busy }];
         let next = View { applied: 19, snapshot: Some(19), ..busy };
         refuses(whole_entries(&busy, &next), &wrong.map(|v| whole_entries(&busy, &v)));
+    }
+
+    #[test]
+    fn the_laws_of_transactions_refuse_a_half_and_a_changed_key() {
+        refuses(whole_transactions(3, 3), &[whole_transactions(4, 3)]);
+        refuses(unchanged_watch(&[1, 2], &[1, 2]), &[unchanged_watch(&[1, 2], &[1, 3])]);
     }
 
     #[test]

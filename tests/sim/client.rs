@@ -4,6 +4,7 @@ use crate::check::sequence::Token;
 use crate::history::{Answer, Ask, COUNTERS, FIELDS, Key, LISTS, MIXED, Outcome, REGISTERS, TALLIES, Word};
 use crate::options::has_memory_limit;
 use crate::rng::Rng;
+use crate::transaction::Teller;
 use ringfort_loadgen::linear::Op;
 use ringfort_resp::reply::{self, Value};
 use std::collections::{BTreeMap, VecDeque};
@@ -34,6 +35,9 @@ pub(crate) struct Client {
     pub(crate) pending: VecDeque<Pending>,
     /// Received bytes that are no whole reply yet.
     pub(crate) input: Vec<u8>,
+    /// The replies so far to the oldest operation, which may have several commands.
+    pub(crate) replies: Vec<Value>,
+    pub(crate) teller: Teller,
     /// Whether it says READONLY, and reads only.
     pub(crate) is_readonly: bool,
     /// Its connections to the nodes, as indices of the network's.
@@ -59,6 +63,8 @@ impl Client {
             id: None,
             pending: VecDeque::new(),
             input: Vec::new(),
+            replies: Vec::new(),
+            teller: Teller::default(),
             is_readonly: false,
             conns: Vec::new(),
             node: 0,
@@ -273,12 +279,14 @@ pub(crate) fn has_collections(seed: u64) -> bool {
     matches!(seed % 7, 0 | 5)
 }
 
-/// Appends a command in RESP.
+/// The commands of an operation in RESP.
 pub(crate) fn encode(ask: &Ask, is_hot: bool) -> Vec<u8> {
-    let args = ask.args(is_hot);
-    let mut out = format!("*{}\r\n", args.len()).into_bytes();
-    for arg in args {
-        out.extend_from_slice(format!("${}\r\n{arg}\r\n", arg.len()).as_bytes());
+    let mut out = Vec::new();
+    for args in ask.commands(is_hot) {
+        out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
+        for arg in args {
+            out.extend_from_slice(format!("${}\r\n{arg}\r\n", arg.len()).as_bytes());
+        }
     }
     out
 }
@@ -286,7 +294,7 @@ pub(crate) fn encode(ask: &Ask, is_hot: bool) -> Vec<u8> {
 /// What a reply says.
 pub(crate) fn judge(reply: &Value) -> Result<Outcome, String> {
     if let Some(error) = reply.as_error() {
-        let is_failed = ["CLUSTERDOWN", "MOVED", "TRYAGAIN", "LOADING", "MISCONF", "OOM"]
+        let is_failed = ["CLUSTERDOWN", "MOVED", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "EXECABORT"]
             .iter()
             .any(|e| error.starts_with(e));
         return match () {

@@ -4,6 +4,7 @@ use crate::check::ephemeral::Ephemeral;
 use crate::check::register::Register;
 use crate::check::sequence::{List, Sequence, Token};
 use crate::check::{NEVER, Span};
+use crate::transaction::{Pair, Step};
 use ringfort_loadgen::linear::{self, Call, Fault, Op};
 use std::collections::BTreeMap;
 
@@ -34,6 +35,8 @@ pub(crate) enum Key {
     Tally(u64),
     /// A collection whose members come and go by chance. What is in it is for the replicas to agree on.
     Churn(u64),
+    /// The keys of transactions.
+    Pair(Pair),
     /// Only written, to see whether a partition serves.
     Probe(u64),
 }
@@ -51,6 +54,7 @@ impl Key {
             Self::Field(n) | Self::Tally(n) => format!("{hot}hash:{}", n % HASHES),
             Self::Churn(n) if is_hot => format!("{hot}churn:{n}"),
             Self::Churn(n) => format!("{{churn}}:{n}"),
+            Self::Pair(pair) => format!("{hot}{{pair:{}}}", pair.number),
             Self::Probe(n) => format!("probe:{n}"),
         }
     }
@@ -81,6 +85,8 @@ pub(crate) enum Ask {
     Mixed(Key, Op),
     /// Any command on collections, the first of which is this one: its name and what follows the key.
     Churn(&'static str, Key, Vec<Word>),
+    /// A transaction, or what comes before one.
+    Pair(Pair, Step),
 }
 
 /// An argument of [`Ask::Churn`].
@@ -93,10 +99,21 @@ pub(crate) enum Word {
 }
 
 impl Ask {
-    /// Its arguments.
-    pub(crate) fn args(&self, is_hot: bool) -> Vec<String> {
+    /// How the trace shows it.
+    pub(crate) fn text(&self) -> String {
+        self.commands(false).iter().map(|args| args.join(" ")).collect::<Vec<_>>().join("; ")
+    }
+
+    /// How many replies it gets.
+    pub(crate) fn replies_len(&self) -> usize {
+        if matches!(self, Self::Pair(..)) { self.commands(false).len() } else { 1 }
+    }
+
+    /// The arguments of each of its commands.
+    pub(crate) fn commands(&self, is_hot: bool) -> Vec<Vec<String>> {
         let mut args = Vec::new();
         match self {
+            Self::Pair(pair, step) => return pair.commands(*step, is_hot),
             Self::Get(key) if let Some(field) = key.field() => {
                 args.extend(["HGET".to_owned(), key.name(is_hot), field]);
             }
@@ -143,7 +160,7 @@ impl Ask {
                 }));
             }
         }
-        args
+        vec![args]
     }
 
     /// Its key, or its first one.
@@ -157,6 +174,7 @@ impl Ask {
             | Self::Append(k, _)
             | Self::Mixed(k, _)
             | Self::Churn(_, k, _) => *k,
+            Self::Pair(pair, _) => Key::Pair(*pair),
             Self::MGet(keys) => keys[0],
             Self::MSet(pairs) => pairs[0].0,
         }
@@ -284,6 +302,15 @@ impl History {
             (Ask::Incr(key), Some(Answer::Integer(n))) if 0 < *n => {
                 self.counters.entry(*key).or_default().additions.push((*n as u64, span));
             }
+            (Ask::Pair(_, Step::Exec { is_write: true, .. }), None) => {
+                self.counters.entry(ask.key()).or_default().unknown.push(invoke);
+            }
+            (Ask::Pair(_, Step::Exec { is_write, .. }), Some(Answer::Integer(n))) => {
+                let Sequence { additions, reads, .. } = self.counters.entry(ask.key()).or_default();
+                let calls = if *is_write { additions } else { reads };
+                calls.push((*n as u64, span));
+            }
+            (Ask::Pair(..), _) => {}
             (Ask::Append(key, token), None) => {
                 self.lists.entry(*key).or_default().appends.push((*token, None, span));
             }
@@ -325,8 +352,8 @@ impl History {
             Key::Ephemeral(_) => {
                 self.ephemerals.entry(key).or_default().reads.push((value.is_some(), span));
             }
-            // Read by `Ask::Mixed`, or not at all.
-            Key::Mixed(_) | Key::Churn(_) | Key::Probe(_) => {}
+            // Read by `Ask::Mixed` or `Ask::Pair`, or not at all.
+            Key::Mixed(_) | Key::Pair(_) | Key::Churn(_) | Key::Probe(_) => {}
         }
         Ok(())
     }

@@ -28,6 +28,7 @@ mod options;
 mod rng;
 mod settings;
 mod trace;
+mod transaction;
 mod world;
 
 use options::Options;
@@ -154,6 +155,7 @@ fn seeds() {
     }
     if seeds.len() >= SEEDS as usize {
         assert!(report.busy_changes > 0, "no leader changed in the middle of a long command");
+        assert!(report.watched_commits > 0 && report.conflicts > 0, "WATCH decided nothing");
     }
 }
 

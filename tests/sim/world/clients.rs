@@ -4,6 +4,7 @@ use super::{Event, World};
 use crate::client::{Pending, Via, encode, judge, moved_to};
 use crate::history::{Ask, Outcome};
 use crate::options::SECOND;
+use crate::transaction::{self, Step, Watch};
 use ringfort_proxy::clients::{Address, Clients};
 use ringfort_resp::reply::Value;
 use ringfort_ring::slot_of;
@@ -36,18 +37,23 @@ impl World {
         if depth <= self.clients[client].pending.len() || !self.ensure_connected(client) {
             return Ok(());
         }
+        let has_transactions = transaction::is_in(self.options.seed) && !self.clients[client].is_readonly;
         let ask = match self.probes.get(&client) {
             Some(probes) => match probes.last() {
                 Some(ask) => ask.clone(),
                 None => return Ok(()),
             },
+            None if has_transactions && self.rng.one_in(4) => {
+                let (c, fresh) = (&mut self.clients[client], self.workload.fresh());
+                c.teller.draw(&mut self.rng, c.via != Via::Nodes, fresh)
+            }
             None if self.options.memory.is_some() => {
                 self.workload.draw_large(&mut self.rng, &mut self.clients[client])
             }
             None => self.workload.draw(&mut self.rng, &mut self.clients[client]),
         };
         let bytes = encode(&ask, self.options.is_hot);
-        self.line(|| format!("client {client}: {}", ask.args(false).join(" ")));
+        self.line(|| format!("client {client}: {}", ask.text()));
         match self.clients[client].via {
             Via::Proxy(proxy) => {
                 let Some(id) = self.clients[client].id else { return Ok(()) };
@@ -115,19 +121,25 @@ impl World {
             if self.clients[client].is_readonly && is_read && matches!(reply, Value::Simple(_)) {
                 continue; // to READONLY, in front of the read
             }
-            let Some(Pending { ask, invoke }) = self.clients[client].pending.pop_front() else {
-                return Err(format!("client {client} got a reply that it did not ask for: {reply:?}"));
+            let c = &mut self.clients[client];
+            c.replies.push(reply);
+            if c.pending.front().is_some_and(|pending| c.replies.len() < pending.ask.replies_len()) {
+                continue;
+            }
+            let replies = std::mem::take(&mut c.replies);
+            let Some(Pending { ask, invoke }) = c.pending.pop_front() else {
+                return Err(format!("client {client} got a reply that it did not ask for: {replies:?}"));
             };
-            let outcome = judge(&reply).map_err(|e| format!("{e} for {ask:?}"))?;
+            let outcome =
+                self.judge_replies(client, &ask, &replies).map_err(|e| format!("{e} for {ask:?}"))?;
+            let error = replies.iter().find_map(Value::as_error);
             self.trace.note(self.now, 11, client as u64, invoke);
-            self.line(|| {
-                format!("client {client}: {} (of {invoke}) -> {reply:?}", ask.args(false).join(" "))
-            });
+            self.line(|| format!("client {client}: {} (of {invoke}) -> {replies:?}", ask.text()));
             self.clients[client].asked += 1;
             if self.clients[client].via == Via::Nodes && outcome != Outcome::Unknown {
                 let partition =
                     self.map.partitions.of(slot_of(ask.key().name(self.options.is_hot).as_bytes()));
-                if let Some(error) = reply.as_error() {
+                if let Some(error) = error {
                     let guess = moved_to(error).filter(|n| *n < self.nodes.len());
                     let other = self.rng.index(self.nodes.len());
                     self.clients[client].guess[usize::from(partition.0)] = guess.unwrap_or(other);
@@ -136,7 +148,7 @@ impl World {
             // What a follower may answer is what a leader might have a while ago.
             let age = if self.clients[client].is_readonly { self.options.read_age_us() } else { 0 };
             self.record(&ask, &outcome, invoke.saturating_sub(age))?;
-            let is_full = reply.as_error().is_some_and(|error| error.starts_with("OOM "));
+            let is_full = error.is_some_and(|error| error.starts_with("OOM "));
             if is_full {
                 self.report.refused += 1;
             }
@@ -151,11 +163,26 @@ impl World {
         Ok(())
     }
 
+    fn judge_replies(&mut self, client: usize, ask: &Ask, replies: &[Value]) -> Result<Outcome, String> {
+        let &Ask::Pair(pair, step) = ask else { return judge(&replies[0]) };
+        let outcome = self.clients[client].teller.judge(pair, step, replies, self.options.evicts())?;
+        let has_error = replies.iter().any(|reply| reply.as_error().is_some());
+        match (step, &outcome) {
+            (Step::Exec { watch: Watch::Never, .. }, Outcome::Done(_)) => self.report.commits += 1,
+            (Step::Exec { .. }, Outcome::Done(_)) => self.report.watched_commits += 1,
+            (Step::Exec { .. }, Outcome::Failed) if !has_error => self.report.conflicts += 1,
+            _ => {}
+        }
+        Ok(outcome)
+    }
+
     /// A client's connection is gone: nobody knows what became of what it had asked.
     pub(super) fn give_up(&mut self, client: usize) -> Result<(), String> {
         let c = &mut self.clients[client];
         let pending = std::mem::take(&mut c.pending);
         c.input.clear();
+        c.replies.clear();
+        c.teller = transaction::Teller::default();
         c.id = None;
         c.connection = 0;
         c.tokens = 0;

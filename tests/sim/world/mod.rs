@@ -25,6 +25,7 @@ use crate::options::{Options, PARTITIONS};
 use crate::rng::Rng;
 use crate::settings::{self, Settings};
 use crate::trace::Trace;
+use crate::transaction;
 use event::Event;
 use folders::MAP_EVERY_US;
 use network::Late;
@@ -206,6 +207,10 @@ impl World {
         if self.options.changes_members() {
             let after = self.rng.below(self.options.change_us);
             self.after(after, Event::Change);
+        }
+        // A proxy learns from the map that other databases may be used.
+        let awaits_level = self.options.is_upgrading && transaction::is_in(self.options.seed);
+        if self.options.changes_members() || awaits_level {
             self.after(MAP_EVERY_US, Event::ProxyMaps);
         }
         if settings::is_in(self.options.seed) {

@@ -27,6 +27,10 @@ pub(crate) struct Report {
     pub(crate) done: u64,
     pub(crate) failed: u64,
     pub(crate) unknown: u64,
+    /// Transactions that were committed without WATCH, with it, and answered nil.
+    pub(crate) commits: u64,
+    pub(crate) watched_commits: u64,
+    pub(crate) conflicts: u64,
     pub(crate) elections: u64,
     /// Faults drawn, by kind; some find nothing that they could break just then.
     pub(crate) faults: BTreeMap<Fault, u64>,
@@ -80,6 +84,9 @@ impl Report {
             ("operations_done", self.done),
             ("operations_failed", self.failed),
             ("operations_unknown", self.unknown),
+            ("exec_commits", self.commits),
+            ("exec_watched_commits", self.watched_commits),
+            ("exec_conflicts", self.conflicts),
             ("elections", self.elections),
             ("restarts", self.restarts),
             ("snapshots_sent", self.snapshots),
@@ -117,6 +124,9 @@ impl Report {
         self.done += other.done;
         self.failed += other.failed;
         self.unknown += other.unknown;
+        self.commits += other.commits;
+        self.watched_commits += other.watched_commits;
+        self.conflicts += other.conflicts;
         self.elections += other.elections;
         for (&fault, count) in &other.faults {
             *self.faults.entry(fault).or_default() += count;

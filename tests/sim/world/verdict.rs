@@ -2,10 +2,12 @@
 
 use super::liveness::PROGRESS_US;
 use super::{Event, World};
+use crate::client::Via;
 use crate::history::{Ask, COUNTERS, Key, LISTS, REGISTERS};
 use crate::invariants::Invariants;
 use crate::options::{PARTITIONS, SECOND};
 use crate::settings;
+use crate::transaction::{self, Pair, Step, Watch};
 use ringfort::shard::{Group, Machine};
 use ringfort_loadgen::linear::Op;
 use ringfort_ring::{PartitionId, slot_of};
@@ -87,6 +89,12 @@ impl World {
             probes.extend((0..LISTS).map(|n| Ask::Get(Key::List(n))));
             probes.extend(self.workload.fields().map(Ask::Get));
             probes.extend(self.workload.mixed_keys().map(|key| Ask::Mixed(key, Op::Get)));
+            if transaction::is_in(self.options.seed) {
+                // Nobody writes them any more, so WATCH must let an EXEC pass.
+                let read = Step::Exec { is_write: false, watch: Watch::Now };
+                let pairs = Pair::all(self.clients[client].via != Via::Nodes);
+                probes.extend(pairs.into_iter().map(|pair| Ask::Pair(pair, read)));
+            }
             for p in 0..PARTITIONS {
                 let key = self.probe_key(PartitionId(p));
                 probes.push(Ask::Set(key, self.workload.fresh()));

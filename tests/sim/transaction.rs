@@ -1,0 +1,175 @@
+//! Transactions of the clients: what they send, and what the replies must say.
+//!
+//! A *pair* is three keys of one slot: two counters that every writing transaction increments, and a note that plain SETs
+//! overwrite. Its names are the same in every database. The counters' history is judged as that of one counter.
+
+use crate::client::judge;
+use crate::history::{Answer, Ask, Key, Outcome};
+use crate::rng::Rng;
+use ringfort::shard::invariants as laws;
+use ringfort_resp::reply::Value;
+
+/// Pairs of each database.
+const PAIRS: u64 = 2;
+/// Databases that the clients of proxies use.
+const DATABASES: [u8; 2] = [0, 9];
+
+/// Whether a seed has transactions: three in eleven, none of the listed regressions.
+pub(crate) fn is_in(seed: u64) -> bool {
+    matches!(seed % 11, 0 | 2 | 7)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Pair {
+    pub(crate) number: u64,
+    database: u8,
+}
+
+/// Commands on a pair that are sent at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// SET of the note to a value that it never had.
+    Note(u64),
+    /// WATCH and GET of the note and of one counter.
+    Watch,
+    /// MULTI, GET of the note, GET or INCR of both counters, EXEC.
+    Exec { is_write: bool, watch: Watch },
+}
+
+/// When the keys of an EXEC are watched.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Watch {
+    Never,
+    /// By a [`Step::Watch`] before: faults have time to come between.
+    Earlier,
+    /// In the same packet.
+    Now,
+}
+
+impl Pair {
+    /// Those that a client can reach: a node's own port has database 0 only.
+    pub(crate) fn all(is_proxy: bool) -> Vec<Self> {
+        let databases = DATABASES.into_iter().filter(|&database| is_proxy || database == 0);
+        databases.flat_map(|database| (0..PAIRS).map(move |number| Self { number, database })).collect()
+    }
+
+    /// The commands of a step; they leave the connection in database 0.
+    pub(crate) fn commands(self, step: Step, is_hot: bool) -> Vec<Vec<String>> {
+        let name = Key::Pair(self).name(is_hot);
+        let mut lines = Vec::new();
+        if step.watches() {
+            lines.push("UNWATCH".to_owned());
+            lines.extend([
+                format!("WATCH {name}:note {name}:a"),
+                format!("GET {name}:note"),
+                format!("GET {name}:a"),
+            ]);
+        }
+        match step {
+            Step::Watch => {}
+            Step::Note(value) => lines.push(format!("SET {name}:note {value}")),
+            Step::Exec { is_write, .. } => {
+                let command = if is_write { "INCR" } else { "GET" };
+                lines.extend(["MULTI".to_owned(), format!("GET {name}:note")]);
+                lines.extend([
+                    format!("{command} {name}:a"),
+                    format!("{command} {name}:b"),
+                    "EXEC".to_owned(),
+                ]);
+            }
+        }
+        if self.database != 0 {
+            lines.insert(0, format!("SELECT {}", self.database));
+            lines.push("SELECT 0".to_owned());
+        }
+        lines.iter().map(|line| line.split(' ').map(str::to_owned).collect()).collect()
+    }
+}
+
+impl Step {
+    fn watches(self) -> bool {
+        matches!(self, Self::Watch | Self::Exec { watch: Watch::Now, .. })
+    }
+}
+
+/// What a connection remembers of its transactions.
+#[derive(Debug, Default)]
+pub(crate) struct Teller {
+    /// The pair of the [`Step::Watch`] that was sent and has no EXEC yet.
+    watching: Option<Pair>,
+    /// Note and counter as they were read after the last WATCH, if that succeeded.
+    seen: Option<[u64; 2]>,
+    /// Whether a SELECT of another database has succeeded.
+    has_selected: bool,
+}
+
+impl Teller {
+    /// The next step. `fresh` is a value that nobody has written.
+    pub(crate) fn draw(&mut self, rng: &mut Rng, is_proxy: bool, fresh: u64) -> Ask {
+        let (pairs, watched) = (Pair::all(is_proxy), self.watching.take());
+        let pair = watched.unwrap_or_else(|| pairs[rng.index(pairs.len())]);
+        // Before its feature level SELECT is refused, and the commands behind it are executed in database 0.
+        let may_write = pair.database == 0 || self.has_selected;
+        let is_write = may_write && !rng.one_in(3);
+        if watched.is_some() {
+            return Ask::Pair(pair, Step::Exec { is_write, watch: Watch::Earlier });
+        }
+        let step = match rng.below(6) {
+            0 if may_write => Step::Note(fresh),
+            // A client of the nodes sends each step on whichever connection.
+            1 | 2 if is_proxy => Step::Watch,
+            3 => Step::Exec { is_write, watch: Watch::Now },
+            _ => Step::Exec { is_write, watch: Watch::Never },
+        };
+        self.watching = (step == Step::Watch).then_some(pair);
+        Ask::Pair(pair, step)
+    }
+
+    /// What the replies to a step say; of an EXEC, the counters' value. Where keys are evicted, the two may differ.
+    pub(crate) fn judge(
+        &mut self,
+        pair: Pair,
+        step: Step,
+        replies: &[Value],
+        evicts: bool,
+    ) -> Result<Outcome, String> {
+        for reply in replies {
+            judge(reply)?;
+        }
+        if pair.database != 0 && replies[0].as_error().is_some() {
+            self.seen = None;
+            return Ok(Outcome::Failed);
+        }
+        self.has_selected |= pair.database != 0;
+        let replies = if pair.database == 0 { replies } else { &replies[1..replies.len() - 1] };
+        if step.watches() {
+            self.seen = numbers(&replies[2..4]).filter(|_| replies[1].as_error().is_none());
+        }
+        let last = &replies[replies.len() - 1];
+        let Step::Exec { is_write, watch } = step else { return judge(last) };
+        let seen = self.seen.take();
+        let found = match last {
+            Value::Error(_) => return judge(last),
+            Value::Null if watch != Watch::Never => return Ok(Outcome::Failed),
+            _ => last.elements().and_then(numbers),
+        };
+        let [note, a, b] = found.ok_or_else(|| format!("EXEC answered {last:?}"))?;
+        if !evicts {
+            laws::whole_transactions(a, b).map_err(|v| v.to_string())?;
+        }
+        if let Some(seen) = seen {
+            laws::unchanged_watch(&seen, &[note, a - u64::from(is_write)]).map_err(|v| v.to_string())?;
+        }
+        Ok(Outcome::Done(Answer::Integer(a as i64)))
+    }
+}
+
+/// The numbers in replies to GET or INCR.
+fn numbers<const N: usize>(replies: &[Value]) -> Option<[u64; N]> {
+    let number = |reply: &Value| match reply {
+        Value::Null => Some(0),
+        Value::Integer(n) => u64::try_from(*n).ok(),
+        _ => std::str::from_utf8(reply.as_bytes()?).ok()?.parse().ok(),
+    };
+    replies.iter().map(number).collect::<Option<Vec<_>>>()?.try_into().ok()
+}
