@@ -46,6 +46,7 @@ mod snapshot;
 mod sockets;
 mod stop;
 mod tls;
+mod transactions;
 mod upgrade;
 mod wait;
 mod worker_ports;
