@@ -12,8 +12,9 @@ use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::{self, FRAME_BYTES_MAX, Kind, Reader, WireError};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, Initiator, ProbeAck, Responder};
+use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
-use ringfort_wire::request::{CommandBody, Reply, Request};
+use ringfort_wire::request::{CommandBody, Reply, Request, Status};
 use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite, PeerSecret, settings};
 use std::sync::OnceLock;
 
@@ -69,7 +70,15 @@ fn stream(bytes: &[u8], seed: u8) {
 pub fn body(kind: u8, bytes: &[u8]) {
     match kind {
         1 => round_trip(bytes, Hello::decode, |hello, out| hello.encode(out)),
-        11 => round_trip(bytes, Reply::decode, |reply, out| reply.encode(out)),
+        11 => {
+            round_trip(bytes, Reply::decode, |reply, out| reply.encode(out));
+            if let Ok(Reply { status: Status::Done(answers), .. }) = Reply::decode(bytes) {
+                let mut again = Vec::new();
+                many::answers(answers).for_each(|answer| many::put_answer(&mut again, answer));
+                assert!(answers.starts_with(&again), "answers to parts are encoded as other bytes");
+            }
+        }
+        16 => read_many(bytes),
         10 => {
             round_trip(bytes, Request::decode, |request, out| request.encode(out));
             if let Ok(request) = Request::decode(bytes) {
@@ -146,6 +155,17 @@ fn round_trip<'a, T: PartialEq + core::fmt::Debug>(
     // Bytes behind the last field are not looked at; the others are as they were.
     assert!(bytes.starts_with(body), "{value:?} is encoded as other bytes");
     assert_eq!(decode(&bytes[..body.len()]).as_ref(), Ok(&value));
+}
+
+fn read_many(bytes: &[u8]) {
+    round_trip(bytes, ReadMany::decode, |request, out| request.encode(out));
+    let Ok(request) = ReadMany::decode(bytes) else { return };
+    let mut again = Vec::new();
+    for (partition, body) in many::parts(request.parts).take(many::PARTS_MAX) {
+        command(body);
+        many::put_part(&mut again, partition, |out| out.extend_from_slice(body));
+    }
+    assert_eq!(again, request.parts);
 }
 
 fn message(bytes: &[u8]) {

@@ -194,7 +194,7 @@ impl Proxied {
         let mut proxy = Proxy::new(1, DEADLINE_US, clients.worker(0));
         assert!(proxy.update_map(cluster.map.clone()), "the proxy had no map");
         let link = proxy.wanted_links()[0].link;
-        assert!(proxy.link_up(link, 1, NOW.boot_us), "the proxy wanted the link");
+        assert!(proxy.link_up_at(link, 1, FEATURE_LEVEL, NOW.boot_us), "the proxy wanted the link");
         let node_link = cluster.nodes[0].link_open_at(FEATURE_LEVEL);
         let open = |_| {
             let place = clients.accept(100_000).expect("there is room for a client");

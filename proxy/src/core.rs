@@ -11,16 +11,15 @@
 use crate::clients::{Address, Place, WorkerClients};
 use crate::errands::{self, Errands};
 use crate::gather::{Gather, Join};
-use crate::lane::WriteNumber;
+use crate::lane::LastWrites;
 use crate::limits::Limits;
 use crate::session::{Answer, Ask, Facts, Mode, PIPELINE_MAX, PendingReads, Session, Ticket};
 use crate::slab::Slab;
-use crate::upstream::{Failure, LinkId, Origin, Outcome, Upstream, WantedLink};
+use crate::upstream::{Failure, LinkId, Origin, Outcome, Upstream, WantedLink, is_of_bundle};
 use bytes::Bytes;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::{ClusterMap, MetaWrite, Reply, Status, WireError};
-use std::collections::BTreeMap;
 
 /// Interval at which deadlines and silence are looked at, µs.
 const SWEEP_US: u64 = 10_000;
@@ -37,7 +36,7 @@ pub struct ClientId(pub(crate) u64);
 struct Client {
     session: Session,
     /// Its last write in each partition, to make its later reads see it; cleared when everything is answered.
-    last_writes: BTreeMap<u16, WriteNumber>,
+    last_writes: LastWrites,
     /// The slots of its unanswered reads, in the order of the tickets.
     reads: PendingReads,
     /// Whether a full lane holds it up.
@@ -124,7 +123,7 @@ impl Proxy {
     pub fn client_open(&mut self, place: Place, address: &Address) -> ClientId {
         let id = self.clients.insert(Client {
             session: Session::new(Mode::Proxy, place, address, self.shared.clone()),
-            last_writes: BTreeMap::new(),
+            last_writes: LastWrites::default(),
             reads: PendingReads::default(),
             is_blocked: false,
             is_held: false,
@@ -269,8 +268,13 @@ impl Proxy {
 
     /// A link's handshake is done; the node has so many workers. `false`: the link is of no use, close it.
     pub fn link_up(&mut self, link: LinkId, workers: u16, now_us: u64) -> bool {
+        self.link_up_at(link, workers, ringfort_wire::level::FIRST, now_us)
+    }
+
+    /// The same of a node that knows feature levels up to `level`, and the frames that they brought.
+    pub fn link_up_at(&mut self, link: LinkId, workers: u16, level: u16, now_us: u64) -> bool {
         self.set_now(now_us);
-        self.upstream.link_up(link, workers)
+        self.upstream.link_up(link, workers, level)
     }
 
     /// A link is lost, with its unsent output.
@@ -343,7 +347,31 @@ impl Proxy {
 
     /// A reply came on a link.
     pub fn link_reply(&mut self, link: LinkId, reply: &Reply<'_>, now_us: u64) {
-        self.handle_reply(link, reply, None, now_us);
+        match is_of_bundle(reply) {
+            true => self.handle_bundle(link, reply, now_us),
+            false => self.handle_reply(link, reply, None, now_us),
+        }
+    }
+
+    fn handle_bundle(&mut self, link: LinkId, reply: &Reply<'_>, now_us: u64) {
+        self.set_now(now_us);
+        let mut whole = None;
+        self.upstream.handle_bundle(link, reply, |gather, part, reply| {
+            if let Some(gathering) = self.gatherings.get_mut(gather)
+                && let Some(joined) = gathering.gather.answer(part as usize, reply)
+            {
+                whole = Some((gather, joined));
+            }
+        });
+        if let Some((gather, joined)) = whole {
+            self.answer_gathered(gather, &joined);
+        }
+    }
+
+    fn answer_gathered(&mut self, gather: u64, joined: &[u8]) {
+        if let Some(Gathering { client, ticket, .. }) = self.gatherings.remove(gather) {
+            self.answer(client, ticket, Answer::Copied(joined));
+        }
     }
 
     /// `pieces`: the bytes of the reply, to be kept as they are, in place of those in it.
@@ -441,7 +469,7 @@ impl Proxy {
                     client.session.cut_if_idle();
                     if client.session.give_back_buffers() {
                         client.reads = PendingReads::default();
-                        client.last_writes.clear();
+                        client.last_writes = LastWrites::default();
                     }
                     if client.session.is_over() {
                         self.touch(id);
@@ -522,9 +550,7 @@ impl Proxy {
             Origin::Part { gather, part } => {
                 let Some(gathering) = self.gatherings.get_mut(gather) else { return };
                 if let Some(joined) = gathering.gather.answer(part as usize, &reply.bytes()) {
-                    let (client, ticket) = (gathering.client, gathering.ticket);
-                    self.gatherings.remove(gather);
-                    self.answer(client, ticket, Answer::Copied(&joined));
+                    self.answer_gathered(gather, &joined);
                 }
             }
         }

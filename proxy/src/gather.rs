@@ -5,6 +5,8 @@ use ringfort_resp::{Command, Protocol, ReplyWriter, reply};
 
 /// Most bytes of the parts' replies altogether; more would cut the client anyway.
 const PARTS_BYTES_MAX: usize = OUTPUT_BYTES_MAX;
+/// Most room that is made for replies before they come.
+const GUESSED_BYTES_MAX: usize = 16 << 10;
 
 /// How the parts' replies become one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,10 +49,10 @@ impl Join {
 pub struct Gather {
     join: Join,
     protocol: Protocol,
-    replies: Vec<Option<Box<[u8]>>>,
+    /// Where each stands in `bytes`.
+    replies: Vec<Option<(usize, usize)>>,
     missing: usize,
-    /// Bytes in `replies`.
-    bytes: usize,
+    bytes: Vec<u8>,
     /// Whether they were more than [`PARTS_BYTES_MAX`]; then they are dropped.
     is_too_large: bool,
 }
@@ -58,17 +60,30 @@ pub struct Gather {
 impl Gather {
     /// A command in `parts` parts, whose reply has the form of `protocol`.
     pub fn new(join: Join, protocol: Protocol, parts: usize) -> Self {
-        Self { join, protocol, replies: vec![None; parts], missing: parts, bytes: 0, is_too_large: false }
+        Self {
+            join,
+            protocol,
+            replies: vec![None; parts],
+            missing: parts,
+            bytes: Vec::new(),
+            is_too_large: false,
+        }
     }
 
     /// Takes the reply of part `i`; the joined reply when it was the last.
     pub(crate) fn answer(&mut self, i: usize, reply: &[u8]) -> Option<Vec<u8>> {
         let place @ None = self.replies.get_mut(i)? else { return None };
-        self.bytes += reply.len();
-        self.is_too_large |= PARTS_BYTES_MAX < self.bytes;
-        *place = Some(if self.is_too_large { Box::default() } else { reply.into() });
+        let (start, end) = (self.bytes.len(), self.bytes.len() + reply.len());
+        *place = Some((start, end));
+        self.is_too_large |= PARTS_BYTES_MAX < end;
         if self.is_too_large {
-            self.replies.iter_mut().flatten().for_each(|reply| *reply = Box::default());
+            self.bytes = Vec::new();
+        } else {
+            if self.bytes.capacity() < end {
+                // The others are likely to be alike.
+                self.bytes.reserve(reply.len() + (reply.len() * self.missing).min(GUESSED_BYTES_MAX));
+            }
+            self.bytes.extend_from_slice(reply);
         }
         self.missing -= 1;
         (self.missing == 0).then(|| self.joined())
@@ -85,13 +100,13 @@ impl Gather {
     }
 
     fn joined(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(if self.is_too_large { 0 } else { self.bytes });
+        let mut out = Vec::with_capacity(self.bytes.len());
         let writer = &mut ReplyWriter::new(&mut out, self.protocol);
         if self.is_too_large {
             writer.error("ERR the reply is too large; ask for less at once");
             return out;
         }
-        let replies = || self.replies.iter().flatten().map(|reply| &**reply);
+        let replies = || self.replies.iter().flatten().map(|&(start, end)| &self.bytes[start..end]);
         if let Some(error) = replies().find(|reply| reply.starts_with(b"-")) {
             return error.to_vec();
         }
@@ -176,10 +191,18 @@ fn elements<'a>(
     parts: impl Iterator<Item = &'a [u8]>,
     writer: &mut ReplyWriter<'_>,
 ) -> Option<()> {
-    let parts: Vec<Vec<&[u8]>> = parts.map(reply::array_elements).collect::<Option<_>>()?;
+    let (mut all, mut ranges) = (Vec::with_capacity(order.len()), Vec::with_capacity(order.len()));
+    for part in parts {
+        let start = all.len();
+        match part.strip_prefix(b"*1\r\n") {
+            Some(element) if reply::frame_len(element).ok()? == Some(element.len()) => all.push(element),
+            _ => all.extend(reply::array_elements(part)?),
+        }
+        ranges.push(start..all.len());
+    }
     writer.array(order.len());
     for (part, place) in order {
-        writer.raw(parts.get(*part as usize)?.get(*place as usize)?);
+        writer.raw(all[ranges.get(*part as usize)?.clone()].get(*place as usize)?);
     }
     Some(())
 }
@@ -249,7 +272,7 @@ mod tests {
         let mut gather = Gather::new(Join::Concat, Protocol::Resp2, 3);
         assert_eq!(gather.push(&part), None);
         assert_eq!(gather.push(&part), None);
-        assert!(gather.replies.iter().flatten().all(|reply| reply.is_empty()));
+        assert_eq!(gather.bytes.capacity(), 0);
         let answer = gather.push(b"*0\r\n").unwrap();
         assert_eq!(answer, b"-ERR the reply is too large; ask for less at once\r\n");
     }

@@ -20,10 +20,16 @@
 //! - No copy of a write in `waiting` is in doubt.
 //! - A read is sent only when each write that it must see is answered or was sent in this round.
 
+mod bundled;
+mod last_writes;
+
+pub(crate) use last_writes::LastWrites;
+
 use crate::limits::Limits;
+use crate::slab::Slab;
 use ringfort_wire::RequestKind;
 use ringfort_wire::request::SESSION_WINDOW;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Commands that wait in one lane at which clients that ask for more are held up.
 pub(crate) const LANE_REQUESTS_MAX: usize = 8192;
@@ -51,6 +57,8 @@ pub(crate) struct Call<O> {
 
 /// Number of a write in its lane, from 1; it never changes.
 pub(crate) type WriteNumber = u64;
+/// The same of a read.
+pub(crate) type ReadNumber = u64;
 
 #[derive(Debug)]
 struct Write<O> {
@@ -86,6 +94,7 @@ impl<O> WriteState<O> {
 #[derive(Debug)]
 struct Read<O> {
     call: Call<O>,
+    number: ReadNumber,
     /// The last write of its own client before it; 0 for none.
     after: WriteNumber,
 }
@@ -132,8 +141,11 @@ pub(crate) struct Lane<O> {
     reads: VecDeque<Read<O>>,
     /// Reads that wait until their write is sent in this round.
     reads_after: VecDeque<Read<O>>,
-    reads_sent: BTreeMap<u64, Read<O>>,
-    next_read: u64,
+    reads_sent: Slab<Read<O>>,
+    last_read: ReadNumber,
+    /// Reads in bundles, and whether their answers are void.
+    bundled: usize,
+    is_recalling: bool,
     /// Bytes in `waiting`, `reads` and `reads_after`.
     queued_bytes: usize,
     /// Before this time no write is sent: the partition takes none (its disk is full), while reads go on.
@@ -161,8 +173,10 @@ impl<O> Default for Lane<O> {
             waiting: VecDeque::new(),
             reads: VecDeque::new(),
             reads_after: VecDeque::new(),
-            reads_sent: BTreeMap::new(),
-            next_read: 1,
+            reads_sent: Slab::default(),
+            last_read: 0,
+            bundled: 0,
+            is_recalling: false,
             queued_bytes: 0,
             write_resume_us: 0,
             round: 1,
@@ -192,7 +206,8 @@ impl<O> Lane<O> {
     /// Queues a read; `after` is the last write of its own client before it (0: none), which it must see.
     pub(crate) fn push_read(&mut self, call: Call<O>, after: WriteNumber) {
         self.queued_bytes += call.body.len();
-        let read = Read { call, after };
+        self.last_read += 1;
+        let read = Read { call, number: self.last_read, after };
         if self.last_open(after).is_some() {
             self.reads_after.push_back(read)
         } else {
@@ -205,6 +220,11 @@ impl<O> Lane<O> {
         let queued = self.waiting.len() + self.reads.len() + self.reads_after.len();
         let (requests, bytes) = self.full;
         requests <= queued || bytes <= self.queued_bytes
+    }
+
+    /// Whether it has nothing to send.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.cursor == self.sent.len() && self.waiting.is_empty() && !self.has_queued_reads()
     }
 
     /// The number of the current round.
@@ -229,7 +249,12 @@ impl<O> Lane<O> {
 
     /// The last write up to `number` that is neither answered nor given up: what a read must see whose client wrote
     /// `number` last. That one may have its answer before an earlier one of the same client has.
+    #[inline]
     fn last_open(&self, number: WriteNumber) -> Option<WriteNumber> {
+        if number == 0 { None } else { self.find_open(number) }
+    }
+
+    fn find_open(&self, number: WriteNumber) -> Option<WriteNumber> {
         let waiting = self.waiting.partition_point(|(n, _)| *n <= number);
         if let Some((n, _)) = waiting.checked_sub(1).and_then(|i| self.waiting.get(i)) {
             return Some(*n);
@@ -339,6 +364,7 @@ impl<O> Lane<O> {
 
     fn choose_read(&mut self, has_room: &impl Fn(usize) -> bool) -> Option<u64> {
         let from_after = match self.reads_after.front() {
+            _ if self.is_recalling => return None,
             Some(read) if self.can_send_after(read.after) => true,
             _ if !self.reads.is_empty() => false,
             _ => return None,
@@ -349,10 +375,7 @@ impl<O> Lane<O> {
         }
         let read = queue.pop_front()?;
         self.queued_bytes -= read.call.body.len();
-        let number = self.next_read;
-        self.next_read += 1;
-        self.reads_sent.insert(number, read);
-        Some(number)
+        Some(self.reads_sent.insert(read))
     }
 
     /// Whether a read that must see the writes up to `after` may be sent: they went before it in this round, or need no
@@ -380,7 +403,7 @@ impl<O> Lane<O> {
                 Outgoing { what, kind: RequestKind::Skip, session, seq, acked, command: &[] }
             }
             What::Read(number) => {
-                let read = self.reads_sent.get(&number);
+                let read = self.reads_sent.get(number);
                 let seq = read.and_then(|r| self.seq_of(self.last_open(r.after)?)).unwrap_or(0);
                 let session = if seq == 0 { 0 } else { self.session.unwrap_or(0) };
                 let command = read.map_or(&[][..], |read| &read.call.body);
@@ -485,12 +508,12 @@ impl<O> Lane<O> {
 
     /// The reply to a read came; its call, unless it was answered, given up or sent again before.
     pub(crate) fn settle_read(&mut self, number: u64) -> Option<Call<O>> {
-        self.reads_sent.remove(&number).map(|read| read.call)
+        self.reads_sent.remove(number).map(|read| read.call)
     }
 
     /// Who waits for the reply to a read that was sent.
     pub(crate) fn reader(&self, number: u64) -> Option<&O> {
-        self.reads_sent.get(&number).map(|read| &read.call.origin)
+        self.reads_sent.get(number).map(|read| &read.call.origin)
     }
 
     /// Ends the round: everything unanswered is to be sent again.
@@ -500,15 +523,7 @@ impl<O> Lane<O> {
         self.in_flight = 0;
         self.is_opening = false;
         self.cursor = 0;
-        // Into the front of the queues, the oldest first.
-        while let Some((_, read)) = self.reads_sent.pop_last() {
-            self.queued_bytes += read.call.body.len();
-            if self.last_open(read.after).is_some() {
-                self.reads_after.push_front(read);
-            } else {
-                self.reads.push_front(read);
-            }
-        }
+        self.recall_reads(0);
     }
 
     /// Gives the session up. Returns the writes that may or may not be executed; the others wait for the next session.
@@ -562,10 +577,8 @@ impl<O> Lane<O> {
                 expired.not_executed.push(read.call);
             }
         }
-        let is_late = |read: &Read<O>| read.call.deadline_us <= now_us;
-        let late: Vec<u64> =
-            self.reads_sent.iter().filter(|(_, read)| is_late(read)).map(|(n, _)| *n).collect();
-        expired.not_executed.extend(late.iter().filter_map(|number| self.settle_read(*number)));
+        let late = self.reads_sent.take_if(|read| read.call.deadline_us <= now_us);
+        expired.not_executed.extend(late.into_iter().map(|read| read.call));
         expired
     }
 
@@ -573,6 +586,7 @@ impl<O> Lane<O> {
     #[cfg(test)]
     pub(crate) fn check_invariants(&self) {
         assert!(self.sent.len() as u64 <= SESSION_WINDOW, "more writes were sent than the window holds");
+        assert!(!self.is_recalling || self.bundled != 0, "reads wait for no bundle");
         assert!(self.cursor <= self.sent.len(), "the cursor passed the end");
         assert!(
             !matches!(self.sent.front().map(|w| &w.state), Some(WriteState::Answered)),

@@ -1,29 +1,33 @@
 //! Which partitions a command goes to, and the part of it that each one gets.
 
-use crate::session::{Args, Ask, Slots};
+use crate::session::{Ask, Slots};
 use ringfort_resp::{Command, Protocol, Scope};
 use ringfort_ring::{PartitionCount, PartitionId, slot_of};
 use ringfort_wire::request::CommandBody;
-use std::collections::BTreeMap;
 
 /// Where a command goes.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Route {
     /// As it is to one partition.
     One(PartitionId),
-    /// A part of it to each of several partitions.
-    Split(Vec<Part>),
+    /// A part of it to each of several partitions: its keys, in ascending order. See [`parts`].
+    Split(Vec<Key>),
     /// As it is to every partition.
     All,
 }
 
-/// What one partition gets of a command that is split.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Part {
-    /// The partition.
-    pub(crate) partition: PartitionId,
-    /// The argument indexes of its keys, ascending.
-    pub(crate) keys: Vec<usize>,
+/// A key of a command that is split: its partition in the upper half, its place among the arguments in the lower.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key(u64);
+
+impl Key {
+    pub(crate) fn partition(self) -> PartitionId {
+        PartitionId((self.0 >> 32) as u16)
+    }
+
+    fn arg(self) -> usize {
+        self.0 as u32 as usize
+    }
 }
 
 /// Routes a command; the parts are ordered by partition.
@@ -33,19 +37,36 @@ pub(crate) fn route(ask: &Ask<'_>, partitions: PartitionCount) -> Route {
         Slots::None if ask.spec.scope == Scope::AllPartitions => Route::All,
         // The session answers what has neither keys nor that scope; partition 0 can refuse it as well as any.
         Slots::None => Route::One(PartitionId(0)),
-        Slots::Many => {
-            let mut parts: BTreeMap<PartitionId, Vec<usize>> = BTreeMap::new();
-            for key in ask.spec.keys_among(ask.args.len(), |i| ask.args.get(i)) {
-                parts.entry(partitions.of(slot_of(ask.args.get(key)))).or_default().push(key);
-            }
-            match parts.first_key_value() {
-                Some((partition, _)) if parts.len() == 1 => Route::One(*partition),
-                _ => Route::Split(
-                    parts.into_iter().map(|(partition, keys)| Part { partition, keys }).collect(),
-                ),
-            }
+        Slots::Many => split(ask, partitions),
+    }
+}
+
+fn split(ask: &Ask<'_>, partitions: PartitionCount) -> Route {
+    let mut keys = Vec::with_capacity(ask.args.len());
+    for arg in ask.spec.keys_among(ask.args.len(), |i| ask.args.get(i)) {
+        keys.push(Key(u64::from(partitions.of(slot_of(ask.args.get(arg))).0) << 32 | arg as u64));
+    }
+    keys.sort_unstable();
+    match keys[..] {
+        [first, .., last] if first.partition() == last.partition() => Route::One(first.partition()),
+        _ => Route::Split(keys),
+    }
+}
+
+/// The keys of each partition; none is empty.
+pub(crate) fn parts(keys: &[Key]) -> impl Iterator<Item = &[Key]> {
+    keys.chunk_by(|a, b| a.partition() == b.partition())
+}
+
+/// For each key of a command whose arguments all are keys: its part, and its place among the keys of that part.
+pub(crate) fn key_order(keys: &[Key]) -> Vec<(u32, u32)> {
+    let mut order = vec![(0, 0); keys.len()];
+    for (part, number) in parts(keys).zip(0..) {
+        for (key, place) in part.iter().zip(0..) {
+            order[key.arg() - 1] = (number, place);
         }
     }
+    order
 }
 
 /// The whole command as a request carries it, in `buffer`, which is empty.
@@ -65,28 +86,30 @@ pub fn encode_random_key(protocol: Protocol, random: u64) -> Vec<u8> {
 
 /// The same in the database of the client that asks.
 pub(crate) fn encode_random(ask: &Ask<'_>, random: u64) -> Vec<u8> {
-    encode(ask, [&random.to_le_bytes()[..]].into_iter(), Vec::new())
-}
-
-/// One part: its keys, each with what stands behind it up to the next key.
-pub(crate) fn encode_part(ask: &Ask<'_>, part: &Part) -> Vec<u8> {
-    let args: &Args<'_> = &ask.args;
-    let step = usize::from(ask.spec.keys.step.max(1));
-    let chosen: Vec<&[u8]> =
-        part.keys.iter().flat_map(|key| (*key..*key + step).map(|i| args.get(i))).collect();
-    encode(ask, chosen.into_iter(), Vec::new())
-}
-
-fn encode<'a>(
-    ask: &Ask<'_>,
-    args: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
-    mut out: Vec<u8>,
-) -> Vec<u8> {
-    out.reserve_exact(7 + args.clone().map(|arg| 4 + arg.len()).sum::<usize>());
-    CommandBody::encode(&mut out, ask.spec.command as u16, ask.protocol, args);
-    CommandBody::mark_database(&mut out, ask.database());
-    if ask.is_no_touch {
-        CommandBody::mark_no_touch(&mut out);
-    }
+    let mut out = Vec::new();
+    encode(ask, [&random.to_le_bytes()[..]].into_iter(), &mut out);
     out
+}
+
+/// One part in `buffer`, which is empty: its keys, each with what stands behind it up to the next key.
+pub(crate) fn encode_part(ask: &Ask<'_>, keys: &[Key], mut buffer: Vec<u8>) -> Vec<u8> {
+    let step = usize::from(ask.spec.keys.step.max(1));
+    let args = (0..keys.len() * step).map(|i| ask.args.get(keys[i / step].arg() + i % step));
+    buffer.reserve_exact(7 + args.clone().map(|arg| 4 + arg.len()).sum::<usize>());
+    encode(ask, args, &mut buffer);
+    buffer
+}
+
+/// Appends one part of a command whose arguments all are keys.
+pub(crate) fn put_keys(ask: &Ask<'_>, keys: &[Key], out: &mut Vec<u8>) {
+    encode(ask, keys.iter().map(|key| ask.args.get(key.arg())), out);
+}
+
+fn encode<'a>(ask: &Ask<'_>, args: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut Vec<u8>) {
+    let start = out.len();
+    CommandBody::encode(out, ask.spec.command as u16, ask.protocol, args);
+    CommandBody::mark_database(&mut out[start..], ask.database());
+    if ask.is_no_touch {
+        CommandBody::mark_no_touch(&mut out[start..]);
+    }
 }

@@ -73,6 +73,26 @@ impl<T> Slab<T> {
         }
     }
 
+    /// The same, and returns them.
+    pub(crate) fn take_if(&mut self, is_taken: impl Fn(&T) -> bool) -> Vec<T> {
+        let mut taken = Vec::new();
+        if self.len() == 0 {
+            return taken;
+        }
+        for (place, (_, held)) in self.places.iter_mut().enumerate() {
+            if let Some(value) = held.take_if(|value| is_taken(value)) {
+                taken.push(value);
+                self.free.push(place as u32);
+            }
+        }
+        taken
+    }
+
+    /// All values in the order of their places.
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.places.iter_mut().filter_map(|(_, held)| held.as_mut())
+    }
+
     /// All values in the order of their places.
     pub fn values(&self) -> impl Iterator<Item = &T> {
         self.places.iter().filter_map(|(_, held)| held.as_ref())

@@ -1,21 +1,24 @@
 //! The proxy's node side: lanes to the partitions, links to the nodes' workers, and what becomes of replies.
 
-use crate::gather::Join;
-use crate::lane::{Call, Lane, What, WriteNumber};
+mod bundles;
+mod submit;
+
+pub(crate) use bundles::is_of_bundle;
+
+use crate::lane::{Call, Lane, What};
 use crate::large_reply::LargeReply;
 use crate::limits::{Holder, Limits, Used};
 use crate::random::Random;
-use crate::route::{Part, Route, encode_part, encode_random, encode_whole, route};
-use crate::session::{Ask, Facts, Host, RingfortQuery, Ticket, map_json};
+use crate::session::{Facts, Host, RingfortQuery, Ticket, map_json};
 use crate::slab::Slab;
+use bundles::Bundle;
 use bytes::Bytes;
 use core::cell::Cell;
-use ringfort_resp::{Command, Scope};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::frame::{self, FRAME_HEADER_BYTES};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::{ClusterMap, Kind, Reply, Request, Status, WireError};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 /// First pause of a lane after a failed round, µs; it doubles with each further one.
 pub(crate) const RETRY_BACKOFF_US: u64 = 10_000;
@@ -116,12 +119,17 @@ struct Node {
 #[derive(Debug, Default)]
 struct Link {
     is_up: bool,
+    /// The newest feature level that the node knows.
+    level: u16,
     /// Frames to send.
     output: Vec<u8>,
     /// Unanswered requests.
     used: Used,
-    /// The same of each lane that has some.
-    used_by_lane: BTreeMap<u16, Used>,
+    /// The same of each lane, up to the last that has used it.
+    used_by_lane: Vec<Used>,
+    /// The same of bundles, and since when there are any.
+    used_by_bundles: Used,
+    bundled_since_us: u64,
     /// Lanes that wait for credit, in turn.
     starved: Vec<u16>,
     /// The large reply whose parts are coming.
@@ -131,22 +139,25 @@ struct Link {
 }
 
 impl Link {
-    fn sent(&mut self, lane: u16, bytes: usize, now_us: u64) {
+    fn use_credit(&mut self, bytes: usize, now_us: u64) {
         if self.used.requests == 0 {
             self.silent_since_us = now_us;
         }
         self.used.add(bytes);
-        self.used_by_lane.entry(lane).or_default().add(bytes);
+    }
+
+    fn sent(&mut self, lane: u16, bytes: usize, now_us: u64) {
+        self.use_credit(bytes, now_us);
+        let lane = usize::from(lane);
+        if self.used_by_lane.len() <= lane {
+            self.used_by_lane.resize(lane + 1, Used::default());
+        }
+        self.used_by_lane[lane].add(bytes);
     }
 
     fn answered(&mut self, lane: u16, bytes: usize) {
         self.used.give_back(bytes);
-        if let Some(used) = self.used_by_lane.get_mut(&lane) {
-            used.give_back(bytes);
-            if used.requests == 0 {
-                self.used_by_lane.remove(&lane);
-            }
-        }
+        self.used_by_lane[usize::from(lane)].give_back(bytes);
     }
 }
 
@@ -200,11 +211,14 @@ pub(crate) struct Upstream {
     places: Vec<Place>,
     limits: Limits,
     flights: Slab<Flight>,
+    bundles: Slab<Bundle>,
+    /// Those of the command that is being submitted.
+    packed: Vec<Bundle>,
     /// Lanes that may have something to send, in turn.
     ready: VecDeque<u16>,
     /// Lanes that pause, by the time at which they go on.
     asleep: BTreeSet<(u64, u16)>,
-    /// Calls in lanes.
+    /// Calls in lanes and bundles.
     calls: usize,
     /// Empty buffers for the commands of calls.
     spares: Vec<Vec<u8>>,
@@ -230,6 +244,8 @@ impl Upstream {
             places: Vec::new(),
             limits: Limits::default(),
             flights: Slab::default(),
+            bundles: Slab::default(),
+            packed: Vec::new(),
             ready: VecDeque::new(),
             asleep: BTreeSet::new(),
             calls: 0,
@@ -322,7 +338,7 @@ impl Upstream {
     }
 
     /// The handshake of a link is done; `workers` is the node's number of workers. Returns whether the link is used.
-    pub(crate) fn link_up(&mut self, id: LinkId, workers: u16) -> bool {
+    pub(crate) fn link_up(&mut self, id: LinkId, workers: u16, level: u16) -> bool {
         if workers == 0 || workers > NODE_WORKERS_MAX || self.link_mut(id).is_none() {
             return false;
         }
@@ -336,7 +352,7 @@ impl Upstream {
             self.links_changed = true;
         }
         let Some(link) = self.link_mut(id) else { return false };
-        link.is_up = true;
+        (link.is_up, link.level) = (true, level);
         self.ready_all();
         true
     }
@@ -363,6 +379,7 @@ impl Upstream {
         let starved = core::mem::take(&mut link.starved);
         *link = Link::default();
         self.flights.remove_if(|flight| flight.link == id);
+        self.lose_bundles(id);
         let workers = self.nodes[id.node].links.len();
         for p in 0..self.places.len() as u16 {
             let place = &self.places[usize::from(p)];
@@ -427,71 +444,6 @@ impl Upstream {
         })
     }
 
-    // Commands.
-
-    /// Puts a command of a client into its lanes. `last_writes` are the client's last writes by partition. Returns a lane
-    /// that is full now: the client should wait for [`Self::take_unblocked`].
-    pub(crate) fn submit(
-        &mut self,
-        client: u64,
-        last_writes: &mut BTreeMap<u16, WriteNumber>,
-        ask: &Ask<'_>,
-        gathers: &mut Slab<crate::core::Gathering>,
-    ) -> Option<u16> {
-        let partitions = self.map.as_ref()?.partitions;
-        let to = match route(ask, partitions) {
-            Route::One(partition) => {
-                let body = encode_whole(ask, self.spares.pop().unwrap_or_default());
-                let origin = Origin::Whole { client, ticket: ask.ticket };
-                return self.push(partition.0, origin, body, ask.spec.is_write, last_writes);
-            }
-            Route::All => partitions.iter().map(|partition| Part { partition, keys: Vec::new() }).collect(),
-            Route::Split(parts) => parts,
-        };
-        let join = match ask.spec.command {
-            Command::MGet | Command::Watch => Join::Elements(key_order(ask, &to)),
-            Command::MSet => Join::AllOk,
-            command if ask.spec.scope == Scope::AllPartitions => {
-                Join::everywhere(command, self.random.next(), false)
-            }
-            _ => Join::Sum,
-        };
-        let gather = gathers.insert(crate::core::Gathering::new(client, ask, join, to.len()));
-        let mut full = None;
-        for (part, number) in to.iter().zip(0u32..) {
-            let body = match ask.spec.command {
-                Command::RandomKey => encode_random(ask, self.random.next()),
-                _ if part.keys.is_empty() => encode_whole(ask, Vec::new()),
-                _ => encode_part(ask, part),
-            };
-            let origin = Origin::Part { gather, part: number };
-            let pushed = self.push(part.partition.0, origin, body, ask.spec.is_write, last_writes);
-            full = full.or(pushed);
-        }
-        full
-    }
-
-    fn push(
-        &mut self,
-        p: u16,
-        origin: Origin,
-        body: Vec<u8>,
-        is_write: bool,
-        last_writes: &mut BTreeMap<u16, WriteNumber>,
-    ) -> Option<u16> {
-        let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
-        let lane = &mut self.places[usize::from(p)].lane;
-        if is_write {
-            last_writes.insert(p, lane.push_write(call));
-        } else {
-            lane.push_read(call, last_writes.get(&p).copied().unwrap_or(0));
-        }
-        self.calls += 1;
-        let is_full = lane.is_full();
-        self.make_ready(p);
-        is_full.then_some(p)
-    }
-
     /// Holds a client up until a lane has room.
     pub(crate) fn block(&mut self, p: u16, client: u64) {
         self.places[usize::from(p)].blocked.push(client);
@@ -546,7 +498,7 @@ impl Upstream {
             let is_starved = Cell::new(false);
             let round = lane.round();
             let (used, limits) = (link.used, &self.limits);
-            let used_by_lane = link.used_by_lane.get(&p).copied().unwrap_or_default();
+            let used_by_lane = link.used_by_lane.get(usize::from(p)).copied().unwrap_or_default();
             // What is left of earlier rounds keeps no new one from asking.
             let is_first = lane.silent_since_us().is_none();
             let request = lane.next_request(self.now_us, |command_bytes| {
@@ -574,6 +526,9 @@ impl Upstream {
                 command: request.command,
             }
             .encode(&mut link.output);
+            if lane.is_drained() {
+                return;
+            }
         }
         self.make_ready(p);
     }
@@ -659,10 +614,10 @@ impl Upstream {
         self.link_heard(link);
         if let Some(link) = self.link_mut(link) {
             link.answered(flight.lane, flight.bytes);
-            let starved = core::mem::take(&mut link.starved);
-            starved.into_iter().for_each(|p| self.make_ready(p));
+            if !link.starved.is_empty() {
+                core::mem::take(&mut link.starved).into_iter().for_each(|p| self.make_ready(p));
+            }
         }
-        self.make_ready(flight.lane);
         let lane = &mut self.places[usize::from(flight.lane)].lane;
         let is_current = lane.heard(flight.round, self.now_us);
         if let What::Write { session, seq } = flight.what
@@ -700,6 +655,10 @@ impl Upstream {
             _ if !is_current => Outcome::Nothing,
             (_, status) => self.handle_complaint(flight.lane, status),
         };
+        let place = &self.places[usize::from(flight.lane)];
+        if !place.lane.is_drained() || !place.blocked.is_empty() {
+            self.make_ready(flight.lane);
+        }
         (flight.lane, outcome)
     }
 
@@ -786,6 +745,7 @@ impl Upstream {
         if self.calls == 0 {
             return given_up;
         }
+        self.sweep_bundles();
         for p in 0..self.places.len() as u16 {
             let place = &mut self.places[usize::from(p)];
             let expired = place.lane.expire(self.now_us);
@@ -812,11 +772,16 @@ impl Upstream {
         for (n, node) in self.nodes.iter().enumerate() {
             for (worker, link) in node.links.iter().enumerate() {
                 let id = LinkId { node: n, worker: worker as u16 };
-                let mut used_by_lane: BTreeMap<u16, Used> = BTreeMap::new();
+                let mut used_by_lane = vec![Used::default(); link.used_by_lane.len()];
                 let mut used = Used::default();
+                self.bundles
+                    .values()
+                    .filter(|bundle| bundle.link == id)
+                    .for_each(|bundle| used.add(bundle.bytes));
+                assert_eq!(used, link.used_by_bundles, "credit is miscounted on {id:?}");
                 for flight in self.flights.values().filter(|flight| flight.link == id) {
                     used.add(flight.bytes);
-                    used_by_lane.entry(flight.lane).or_default().add(flight.bytes);
+                    used_by_lane[usize::from(flight.lane)].add(flight.bytes);
                 }
                 assert_eq!(used, link.used, "credit is miscounted on {id:?}");
                 assert_eq!(used_by_lane, link.used_by_lane, "credit is miscounted on {id:?}");
@@ -834,16 +799,6 @@ fn is_disowned(status: Status<'_>) -> bool {
         }
         Status::Done(_) | Status::Retry | Status::NoSession | Status::Opened(_) => false,
     }
-}
-
-/// For each key of a command its part and its place among the keys of that part.
-fn key_order(ask: &Ask<'_>, parts: &[Part]) -> Vec<(u32, u32)> {
-    let mut order: Vec<(usize, (u32, u32))> = Vec::with_capacity(ask.args.len());
-    for (part, i) in parts.iter().zip(0u32..) {
-        order.extend(part.keys.iter().zip(0u32..).map(|(key, place)| (*key, (i, place))));
-    }
-    order.sort_unstable_by_key(|(key, _)| *key);
-    order.into_iter().map(|(_, place)| place).collect()
 }
 
 impl Host for Upstream {

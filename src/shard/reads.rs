@@ -9,6 +9,10 @@
 //! while its last round was issued, by its own clock, less than [`Group::set_read_age_max`] ago; else a read waits for a
 //! round that is issued after it came.
 
+mod many;
+
+pub(crate) use many::PartRead;
+
 use super::long::{LONG_READS_MAX, LongRead};
 use super::{Group, Machine, Origin, Ports, Submission, machine::ReadOutcome};
 use crate::clock::Now;

@@ -148,6 +148,11 @@ impl LinkReplies {
         }
     }
 
+    /// Takes a reply that is made of small ones.
+    pub(super) fn put_whole(&mut self, reply: &Reply<'_>) {
+        reply.encode(&mut self.small);
+    }
+
     /// Takes the word that a partition is at a long command.
     pub(super) fn put_working(&mut self, partition: u16) {
         frame::put(&mut self.small, frame::Kind::Working, |out| {

@@ -14,6 +14,7 @@ use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::{self, Kind, put_bytes};
 use ringfort_wire::hello::ProbeAck;
+use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::request::{CommandBody, Reply, Request, RequestKind, Status};
 use ringfort_wire::{MetaAnswer, MetaWrite};
 
@@ -282,8 +283,15 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
         };
         request.encode(&mut requests);
     }
+    let (mut parts, mut answers) = (Vec::new(), Vec::new());
+    for (p, answer) in [(3, Some(Answered { applied_index: 7, reply: b":1\r\n" })), (5, None)] {
+        many::put_part(&mut parts, PartitionId(p), |out| out.extend_from_slice(&command));
+        many::put_answer(&mut answers, answer);
+    }
+    ReadMany { id: 9, parts: &parts }.encode(&mut requests);
     let mut replies = vec![0, 3];
     for status in [
+        Status::Done(&answers),
         Status::Done(b"+OK\r\n"),
         Status::NotLeader("n2"),
         Status::Retry,

@@ -38,6 +38,8 @@ pub enum Kind {
     /// The leader of this partition (2 bytes) is at a long command: that it answers nothing is no reason to ask another
     /// replica. Only to proxies that know [`crate::level::LISTS`].
     Working = 15,
+    /// Reads of several partitions ([`crate::many`]). Only to nodes that know [`crate::many::LEVEL`].
+    ReadMany = 16,
     /// Asks for the cluster map if its epoch is above the one in the body (8 bytes); the answer may wait for such a map
     /// for so many milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]).
     MapGet = 20,
@@ -79,6 +81,7 @@ impl Kind {
             13 => Self::PartTaken,
             14 => Self::RestUnwanted,
             15 => Self::Working,
+            16 => Self::ReadMany,
             20 => Self::MapGet,
             21 => Self::Map,
             22 => Self::MetaWrite,

@@ -12,6 +12,7 @@
 //! - [`hello`]: the handshake that opens every link, and the frames by which an empty cluster forms.
 //! - [`request`]: a command for one partition and its answer.
 //! - [`transaction`]: WATCH and EXEC as such commands.
+//! - [`many`]: a read of several partitions in one request.
 //! - [`entry`]: what a Raft log entry of a partition holds.
 //! - [`map`]: the cluster map with its epoch.
 //! - [`meta`]: changes that a client asks of the meta group.
@@ -21,6 +22,7 @@
 pub mod entry;
 pub mod frame;
 pub mod hello;
+pub mod many;
 pub mod map;
 pub mod meta;
 pub mod request;

@@ -120,7 +120,12 @@ pub(super) async fn hold(worker: Rc<Worker>, link: Rc<LinkShell>) {
                 *link.write.borrow_mut() = Some(write);
                 link.forget_output();
                 let now_us = worker.shared.now_us();
-                if worker.core.borrow_mut().link_up(link.wanted.link, ack.workers, now_us) {
+                if worker.core.borrow_mut().link_up_at(
+                    link.wanted.link,
+                    ack.workers,
+                    ack.feature_level,
+                    now_us,
+                ) {
                     tracing::debug!(node = %link.wanted.node, worker = link.wanted.link.worker, "link up");
                     pause = RECONNECT_PAUSE;
                     worker.turns.ask();

@@ -11,6 +11,7 @@ use ringfort_resp::Command;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::{self, Kind, WireError};
+use ringfort_wire::many::ReadMany;
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody, Request, RequestKind, Status};
 
 /// What a write is answered while the disk is almost full; Redis's prefix for a server that cannot persist.
@@ -61,6 +62,10 @@ impl<D: Disk> WorkerCore<D> {
         while let Some(frame) = frame::next(&input[start..])? {
             match frame.kind {
                 Kind::Request => self.request(link, &Request::decode(frame.body)?, now)?,
+                Kind::ReadMany => {
+                    self.take_credit(link)?;
+                    self.queue_many(link, &ReadMany::decode(frame.body)?);
+                }
                 Kind::PartTaken => self.ports.part_taken(link),
                 Kind::RestUnwanted => {
                     let id =
@@ -74,12 +79,17 @@ impl<D: Disk> WorkerCore<D> {
         Ok(start)
     }
 
-    fn request(&mut self, link: u64, request: &Request<'_>, now: Now) -> Result<(), WireError> {
+    fn take_credit(&mut self, link: u64) -> Result<(), WireError> {
         let Some(state) = self.ports.links.get_mut(link) else { return Ok(()) };
         state.unanswered += 1;
         if state.unanswered > CREDIT_REQUESTS {
             return Err(WireError::Malformed("use of the link's credit"));
         }
+        Ok(())
+    }
+
+    fn request(&mut self, link: u64, request: &Request<'_>, now: Now) -> Result<(), WireError> {
+        self.take_credit(link)?;
         let origin = Origin::Link { link, id: request.id };
         let partitions = self.view.map().map_or(0, |m| m.partitions.get());
         if request.partition.0 >= partitions {

@@ -2,6 +2,8 @@
 //! look at. A read alone waits for memory four times where keys are many, some 100 ns each: for its slot, the segment, the
 //! bucket and the record.
 
+mod many;
+
 use super::WorkerCore;
 use super::links::{LEVEL_TOO_LOW, level_of};
 use crate::clock::Now;
@@ -25,11 +27,12 @@ const BATCH_BYTES: usize = 64 << 10;
 pub(super) struct ReadBatch {
     reads: Vec<BatchedRead>,
     bodies: Vec<u8>,
+    many: many::ManyReads,
 }
 
 impl ReadBatch {
     pub(super) fn is_empty(&self) -> bool {
-        self.reads.is_empty()
+        self.reads.is_empty() && self.many.is_empty()
     }
 }
 
@@ -81,7 +84,8 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Executes the reads that are queued, in their order.
     pub(super) fn execute_reads(&mut self, now: Now) {
-        if self.batch.is_empty() {
+        self.execute_many(now);
+        if self.batch.reads.is_empty() {
             return;
         }
         let mut batch = std::mem::take(&mut self.batch);
@@ -112,6 +116,7 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Answers the reads that were executed before `after`.
     pub(super) fn finish_reads(&mut self, after: Now) {
+        self.finish_many(after);
         let mut executed = std::mem::take(&mut self.executed);
         executed.drain(|id, read, bytes| match self.groups.get_mut(id.0) {
             Some(group) => {

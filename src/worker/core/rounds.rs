@@ -38,6 +38,7 @@ impl<D: Disk> WorkerCore<D> {
             self.clients.set_now(clock.now().boot_us);
             self.apply_written(&touched[before..])?;
         }
+        self.execute_uncovered(now);
         Ok(())
     }
 

@@ -1,5 +1,7 @@
 //! Workers of several nodes on one thread; messages and the ends of disk jobs are passed on by hand.
 
+mod many;
+
 use super::*;
 use crate::clock::Clock;
 use crate::log::{LastStop, LogOptions, MemDisk};

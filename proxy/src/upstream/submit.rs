@@ -1,0 +1,101 @@
+//! From a client's command to calls in lanes and bundles.
+
+use super::{Origin, Upstream, bundles};
+use crate::core::Gathering;
+use crate::gather::Join;
+use crate::lane::{Call, LastWrites};
+use crate::route::{self, Key, Route, encode_part, encode_random, encode_whole, put_keys, route};
+use crate::session::Ask;
+use crate::slab::Slab;
+use ringfort_resp::Command;
+
+impl Upstream {
+    /// Puts a command of a client into its lanes. Returns a lane that is full now: see [`Self::block`].
+    pub(crate) fn submit(
+        &mut self,
+        client: u64,
+        last_writes: &mut LastWrites,
+        ask: &Ask<'_>,
+        gathers: &mut Slab<Gathering>,
+    ) -> Option<u16> {
+        match route(ask, self.map.as_ref()?.partitions) {
+            Route::One(partition) => {
+                let body = encode_whole(ask, self.spares.pop().unwrap_or_default());
+                let origin = Origin::Whole { client, ticket: ask.ticket };
+                self.push(partition.0, origin, body, ask.spec.is_write, last_writes)
+            }
+            Route::All => {
+                let join = Join::everywhere(ask.spec.command, self.random.next(), false);
+                let gather = gathers.insert(Gathering::new(client, ask, join, self.places.len()));
+                self.submit_to_all(gather, ask, last_writes)
+            }
+            Route::Split(keys) => {
+                let join = match ask.spec.command {
+                    Command::MGet | Command::Watch => Join::Elements(route::key_order(&keys)),
+                    Command::MSet => Join::AllOk,
+                    _ => Join::Sum,
+                };
+                let gather = gathers.insert(Gathering::new(client, ask, join, route::parts(&keys).count()));
+                self.submit_parts(gather, ask, &keys, last_writes)
+            }
+        }
+    }
+
+    fn submit_to_all(&mut self, gather: u64, ask: &Ask<'_>, last_writes: &mut LastWrites) -> Option<u16> {
+        let mut full = None;
+        for p in 0..self.places.len() as u16 {
+            let body = match ask.spec.command {
+                Command::RandomKey => encode_random(ask, self.random.next()),
+                _ => encode_whole(ask, Vec::new()),
+            };
+            let origin = Origin::Part { gather, part: u32::from(p) };
+            let pushed = self.push(p, origin, body, ask.spec.is_write, last_writes);
+            full = full.or(pushed);
+        }
+        full
+    }
+
+    fn submit_parts(
+        &mut self,
+        gather: u64,
+        ask: &Ask<'_>,
+        keys: &[Key],
+        last_writes: &mut LastWrites,
+    ) -> Option<u16> {
+        let is_bundled = bundles::is_bundled(ask);
+        let mut full = None;
+        for (keys, part) in route::parts(keys).zip(0..) {
+            let p = keys[0].partition().0;
+            if is_bundled && self.pack(p, (gather, part), last_writes.get(p), |out| put_keys(ask, keys, out))
+            {
+                continue;
+            }
+            let body = encode_part(ask, keys, self.spares.pop().unwrap_or_default());
+            let pushed = self.push(p, Origin::Part { gather, part }, body, ask.spec.is_write, last_writes);
+            full = full.or(pushed);
+        }
+        self.send_bundles();
+        full
+    }
+
+    fn push(
+        &mut self,
+        p: u16,
+        origin: Origin,
+        body: Vec<u8>,
+        is_write: bool,
+        last_writes: &mut LastWrites,
+    ) -> Option<u16> {
+        let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
+        let lane = &mut self.places[usize::from(p)].lane;
+        if is_write {
+            last_writes.insert(p, lane.push_write(call));
+        } else {
+            lane.push_read(call, last_writes.get(p));
+        }
+        self.calls += 1;
+        let is_full = lane.is_full();
+        self.make_ready(p);
+        is_full.then_some(p)
+    }
+}

@@ -1,0 +1,52 @@
+//! A group's part in a [read of many partitions](ringfort_wire::many): under the lease and at once, or not at all.
+
+use crate::clock::Now;
+use crate::shard::machine::ReadOutcome;
+use crate::shard::{Group, Machine};
+
+/// What became of a part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PartRead {
+    /// Its reply may leave if [`Group::finish_part`] agrees.
+    Executed { term: u64, applied_index: u64 },
+    /// No read is executed now. That may change when the turn has applied what is committed.
+    Uncovered,
+    /// It must be asked alone.
+    Declined,
+}
+
+impl Group {
+    /// Executes a part, and appends its reply if that has at most `room` bytes.
+    pub(crate) fn read_part(&mut self, body: &[u8], room: usize, now: Now, out: &mut Vec<u8>) -> PartRead {
+        if !self.raft.is_leader() || self.is_busy() {
+            return PartRead::Declined;
+        }
+        self.reads.is_used = true;
+        if !self.is_covered(now.boot_us) {
+            return PartRead::Uncovered;
+        }
+        let Machine::Partition(machine) = &self.machine else { return PartRead::Declined };
+        // Values of megabytes are not copied only to be thrown away.
+        if room <= machine.value_bytes(body) {
+            return PartRead::Declined;
+        }
+        let start = out.len();
+        match machine.read_begin(now.wall_ms, false, self.limits.turn_steps, body, out) {
+            (ReadOutcome::Done, None) if out.len() - start <= room => {
+                PartRead::Executed { term: self.raft.term(), applied_index: self.raft.applied_index() }
+            }
+            _ => {
+                out.truncate(start);
+                PartRead::Declined
+            }
+        }
+    }
+
+    /// Whether a part that was executed in `term` may be answered. `after` is taken after it was executed.
+    pub(crate) fn finish_part(&mut self, term: u64, after: Now) -> bool {
+        let is_in_office = self.raft.is_leader() && self.raft.term() == term;
+        let is_covered = is_in_office && self.lease.covers(term, after.boot_us);
+        self.activity.lease_reads += u64::from(is_covered);
+        is_covered
+    }
+}
