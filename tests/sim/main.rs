@@ -154,6 +154,8 @@ fn seeds() {
         assert!(report.rests > 0, "no worker came to rest");
     }
     if seeds.len() >= SEEDS as usize {
+        assert!(report.parts_answered > 0, "no part of a bundle was answered");
+        assert!(report.parts_declined > 0, "no part of a bundle was declined");
         assert!(report.busy_changes > 0, "no leader changed in the middle of a long command");
         assert!(report.watched_commits > 0 && report.conflicts > 0, "WATCH decided nothing");
     }

@@ -150,6 +150,13 @@ impl World {
                             self.line(|| format!("proxy {proxy} <- n{}: {} {text:.80}", node + 1, reply.id));
                         }
                         self.invariants.check_reply(conn, self.conns[conn].life, &reply)?;
+                        // No reply in RESP begins as these answers do.
+                        if let Status::Done(bytes) = reply.status {
+                            for answer in ringfort_wire::many::answers(bytes) {
+                                self.report.parts_answered += u64::from(answer.is_some());
+                                self.report.parts_declined += u64::from(answer.is_none());
+                            }
+                        }
                         self.proxies[proxy].core.link_reply(link, &reply, self.now);
                     }
                     if f.kind == Kind::Working {

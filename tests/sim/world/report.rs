@@ -69,6 +69,9 @@ pub(crate) struct Report {
     pub(crate) refused: u64,
     /// Reads that followers answered, of the last processes.
     pub(crate) follower_reads: u64,
+    /// Parts of reads of many partitions that were answered, and declined.
+    pub(crate) parts_answered: u64,
+    pub(crate) parts_declined: u64,
     /// Times that a worker lay down to rest for more than one tick.
     pub(crate) rests: u64,
     /// Keys whose history was too hard to judge.
@@ -104,6 +107,8 @@ impl Report {
             ("levels_raised", self.raises),
             ("machines_suspect", self.suspects),
             ("follower_reads", self.follower_reads),
+            ("parts_answered", self.parts_answered),
+            ("parts_declined", self.parts_declined),
             ("rests", self.rests),
             ("keys_undecided", self.undecided),
         ];
@@ -152,6 +157,8 @@ impl Report {
         self.evicted += other.evicted;
         self.refused += other.refused;
         self.follower_reads += other.follower_reads;
+        self.parts_answered += other.parts_answered;
+        self.parts_declined += other.parts_declined;
         self.rests += other.rests;
         self.undecided += other.undecided;
     }
