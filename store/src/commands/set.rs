@@ -42,7 +42,10 @@ pub(super) fn set(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut Re
         match expiry {
             // Born expired: nobody can see it, so it is not stored, but it does replace what was there.
             Some(at) if at <= now_ms => {
-                store.remove(place, key);
+                if !store.remove(place, key) {
+                    // To a watcher it came and went.
+                    store.changes.push(Event::Expired, place.name(key));
+                }
             }
             _ => {
                 store.put_at(place, at, Content::new(place.name(key), value, expiry.or(kept)));

@@ -128,7 +128,8 @@ pub(super) fn append(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
     check_value_len(len)?;
     match old_len {
         None => store.put(place, Content::new(place.name(key), suffix, None)),
-        Some(_) if suffix.is_empty() => {}
+        // As in Redis, it counts as a change.
+        Some(_) if suffix.is_empty() => store.changes.push_written(place.name(key)),
         Some(_) => store.append(place, key, suffix),
     }
     reply.integer(len as i64);
