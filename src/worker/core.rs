@@ -658,6 +658,8 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     fn publish(&self) {
+        let lens = self.groups.iter().filter_map(|group| Some((group.id(), group.store()?.lens_in(0))));
+        self.shared.publish_first_databases(self.options.worker, lens.collect());
         self.shared.publish(self.options.worker, self.groups.iter().map(Group::status).collect());
     }
 

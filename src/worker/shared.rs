@@ -9,6 +9,7 @@ use ringfort_proxy::session::{Facts, FollowerReads, Host, Keyspace, RingfortQuer
 use ringfort_ring::{NodeId, PartitionId, Slot};
 use ringfort_wire::map::{MapGroup, WorkerPorts};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, GroupId, level};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::watch;
@@ -96,6 +97,8 @@ pub struct Shared {
     kept_epoch: AtomicU64,
     leaders: Vec<AtomicU16>,
     statuses: Vec<Mutex<Vec<GroupStatus>>>,
+    /// Of each worker's replicas: the keys of database 0, and those of them that expire.
+    first_databases: Vec<Mutex<BTreeMap<GroupId, [usize; 2]>>>,
     worker_statuses: Vec<Mutex<WorkerStatus>>,
     /// The clients of the node's own port; one part for each worker, and the last for those of a node that does not serve yet.
     pub clients: Arc<Clients>,
@@ -168,6 +171,7 @@ impl Shared {
             kept_epoch: AtomicU64::new(0),
             leaders: (0..1024).map(|_| AtomicU16::new(NOT_HERE)).collect(),
             statuses: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
+            first_databases: (0..workers).map(|_| Mutex::default()).collect(),
             worker_statuses: (0..workers).map(|_| Mutex::default()).collect(),
             clients: Clients::new(usize::from(workers) + 1),
             digests_asked: AtomicU64::new(0),
@@ -284,6 +288,17 @@ impl Shared {
         }
     }
 
+    /// Publishes what a worker's replicas hold in the one database that a node's port has.
+    pub(super) fn publish_first_databases(&self, worker: u16, lens: BTreeMap<GroupId, [usize; 2]>) {
+        if let Some(place) = self.first_databases.get(usize::from(worker)) {
+            *place.lock() = lens;
+        }
+    }
+
+    fn first_database(&self, group: GroupId) -> Option<[usize; 2]> {
+        self.first_databases.get(usize::from(worker_of(group, self.workers)))?.lock().get(&group).copied()
+    }
+
     /// Publishes the digests of a worker's replicas.
     pub fn publish_digests(&self, worker: u16, digests: Vec<(GroupId, u64, u64)>) {
         if let Some(place) = self.digests.get(usize::from(worker)) {
@@ -390,6 +405,7 @@ impl Host for View {
         statuses.retain(|status| self.serves(status.id));
         let worker_port = self.lone_worker().and_then(|worker| self.shared.worker_ports?.port(worker, false));
         let led = || statuses.iter().filter(|s| s.is_leader);
+        let lens = || led().filter_map(|s| self.shared.first_database(s.id));
         Facts {
             run_id: format!("{:040x}", self.shared.run_id),
             process_id: std::process::id(),
@@ -398,8 +414,8 @@ impl Host for View {
             clients_max: self.shared.clients_max,
             usage: *self.shared.usage.lock(),
             keyspace: Some(Keyspace {
-                keys: led().map(|s| s.keys).sum(),
-                expires: led().map(|s| s.expires).sum(),
+                keys: lens().map(|[keys, _]| keys as u64).sum(),
+                expires: lens().map(|[_, expires]| expires as u64).sum(),
                 bytes: led().map(|s| s.bytes).sum(),
                 evicted_keys: statuses.iter().map(|s| s.evicted_keys).sum(),
             }),

@@ -182,6 +182,12 @@ impl Store {
         self.totals.expires
     }
 
+    /// Number of keys of one database, and of those that have an expiry.
+    pub fn lens_in(&self, database: u8) -> [usize; 2] {
+        let totals = self.databases.totals(database);
+        [totals.keys, totals.expires]
+    }
+
     /// Number of keys in a slot, of all databases; 0 for a slot of another partition.
     pub fn slot_len(&self, slot: u16) -> usize {
         self.databases.iter().map(|(database, _)| self.slot_len_in(database, slot)).sum()

@@ -160,3 +160,18 @@ fn a_scan_of_a_node_is_never_redirected() {
         });
     }
 }
+
+#[test]
+fn a_node_counts_database_0_and_a_proxy_each() {
+    let cluster = Cluster::start(Options::default());
+    let mut client = cluster.client();
+    for line in ["SELECT 5", "MSET {k}a 1 {k}b 2", "SELECT 0", "SET k v EX 1000"] {
+        assert_eq!(client.call(line), "+OK\r\n");
+    }
+    let info = client.call("INFO keyspace");
+    assert!(info.contains("db0:keys=1,expires=1,avg_ttl=0\r\ndb5:keys=2,expires=0,"), "{info}");
+    eventually("the count of the leader", START, || {
+        let all = [0, 1, 2].map(|n| cluster.node_client(n).call("INFO keyspace")).concat();
+        if all.contains("db0:keys=1,expires=1,") { Ok(()) } else { Err(all) }
+    });
+}

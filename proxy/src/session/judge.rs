@@ -6,6 +6,7 @@ use ringfort_resp::commands::unknown_command_error;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
 use ringfort_ring::{SLOTS, Slot, slot_of};
 use ringfort_wire::MetaWrite;
+use ringfort_wire::request::DATABASES;
 
 pub(super) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
@@ -114,15 +115,27 @@ pub(super) fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, hos
 
 /// Redis's words for what a command does with another database than 0, which a node's own port does not have.
 fn other_database(spec: &CommandSpec, args: Args<'_>) -> Option<&'static str> {
-    let names_one = |at: usize| {
-        args.get(at - 1).eq_ignore_ascii_case(b"db") && matches!(integer(args.get(at)), Some(1..16))
-    };
     match spec.command {
         Command::Move => Some("MOVE"),
         Command::SwapDb => Some("SWAPDB"),
-        Command::Copy if (4..args.len()).any(names_one) => Some("Copying to another database"),
+        Command::Copy if matches!(copy_database(args), Some(1..)) => Some("Copying to another database"),
         _ => None,
     }
+}
+
+/// The database to which COPY copies; `None`: the partition will refuse its options.
+fn copy_database(args: Args<'_>) -> Option<i64> {
+    let (mut options, mut database) = (args.rest().skip(2), 0);
+    while let Some(option) = options.next() {
+        // As in Redis, a zero byte ends an option.
+        let option = option.split(|byte| *byte == 0).next()?;
+        if option.eq_ignore_ascii_case(b"db") {
+            database = integer(options.next()?).filter(|number| (0..DATABASES.into()).contains(number))?;
+        } else if !option.eq_ignore_ascii_case(b"replace") {
+            return None;
+        }
+    }
+    Some(database)
 }
 
 /// A command of [`Scope::Connection`]: some of them ask the cluster all the same.

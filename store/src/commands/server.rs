@@ -17,10 +17,8 @@ pub(super) fn dbsize(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
 /// For INFO: of each database the number of its keys, and of those with an expiry.
 pub(super) fn keyspace(reader: &mut Reader<'_>, reply: &mut ReplyWriter<'_>) -> Done {
     reply.array(2 * usize::from(DATABASES));
-    for database in 0..DATABASES {
-        let totals = reader.store().databases().totals(database);
-        reply.integer(totals.keys as i64);
-        reply.integer(totals.expires as i64);
+    for len in (0..DATABASES).flat_map(|database| reader.store().lens_in(database)) {
+        reply.integer(len as i64);
     }
     Ok(())
 }
