@@ -2,6 +2,7 @@
 "use strict";
 const assert = require("node:assert");
 const Redis = require("ioredis");
+const { Banks } = require("./locking.js");
 const { run, writesWhileKilling } = require("./steps.js");
 
 const [mode, port, , victim] = process.argv.slice(2);
@@ -14,6 +15,10 @@ const client = isProxy
       redisOptions: { maxRetriesPerRequest: 50 },
     });
 client.on("error", () => {});
+/** Further connections, closed at the end. */
+const others = [];
+
+const commit = async (connection, pairs) => (await connection.multi(pairs.map((pair) => ["set", ...pair])).exec()) !== null;
 
 const steps = {
   async basics() {
@@ -48,6 +53,13 @@ const steps = {
     );
     const all = await Promise.all([...Array(500).keys()].map((i) => client.incr(`js:q${i % 50}`)));
     assert.equal(all.length, 500);
+  },
+  async transactions() {
+    const replies = await client.multi().set("{js}t1", "x").incr("{js}t1").append("{js}t1", "y").exec();
+    assert.deepEqual(
+      replies.map(([error, reply]) => error?.message ?? reply),
+      ["OK", "ERR value is not an integer or out of range", 2],
+    );
   },
   async many() {
     const keys = [...Array(100).keys()].map((i) => (isProxy ? `js:m${i}` : `{js}m${i}`));
@@ -224,7 +236,15 @@ const steps = {
   async failover() {
     const keys = [...Array(30).keys()].map((i) => `js:f${i}`);
     for (const key of keys) await client.del(key);
-    const errors = await writesWhileKilling(victim, (i) => client.incr(keys[i % 30]));
+    // WATCH needs connections of its own, which a cluster client does not give.
+    const tellers = isProxy ? [client.duplicate({ db: 1 }), client.duplicate({ db: 1 })] : [];
+    const banks = new Banks("js", tellers, commit);
+    others.push(...tellers);
+    const errors = await writesWhileKilling(victim, async (i) => {
+      if (i % 3 === 0) await banks.race(i);
+      await client.incr(keys[i % 30]);
+    });
+    if (isProxy) await banks.audit(errors);
     let total = 0;
     for (const key of keys) total += Number(await client.get(key));
     assert(total >= 900, `900 acknowledged, ${total} there`);
@@ -232,4 +252,4 @@ const steps = {
   },
 };
 
-run(steps).then(() => client.disconnect());
+run(steps).then(() => [client, ...others].forEach((each) => each.disconnect()));

@@ -1,7 +1,8 @@
 // node-redis (the package `redis`) against a proxy (`proxy`) or a node (`cluster`): MODE PORT PROTOCOL PID-TO-KILL.
 "use strict";
 const assert = require("node:assert");
-const { createClient, createCluster, RESP_TYPES } = require("redis");
+const { createClient, createCluster, RESP_TYPES, WatchError } = require("redis");
+const { Banks } = require("./locking.js");
 const { run, writesWhileKilling } = require("./steps.js");
 
 const [mode, port, protocol, victim] = process.argv.slice(2);
@@ -11,6 +12,8 @@ const client = isProxy
   ? createClient({ socket, RESP: Number(protocol) })
   : createCluster({ rootNodes: [{ socket }], defaults: { socket: { reconnectStrategy: 100 } }, RESP: Number(protocol) });
 client.on("error", () => {});
+/** Further connections, closed at the end. */
+const others = [];
 
 /** All that an iterator of node-redis yields, part by part. */
 const all = async (iterator) => {
@@ -18,6 +21,12 @@ const all = async (iterator) => {
   for await (const part of iterator) found.push(...part);
   return found;
 };
+
+const commit = (connection, pairs) =>
+  pairs
+    .reduce((multi, [key, value]) => multi.set(key, value), connection.multi())
+    .exec()
+    .catch((error) => (error instanceof WatchError ? false : Promise.reject(error)));
 
 const steps = {
   async basics() {
@@ -36,6 +45,10 @@ const steps = {
       await pipe.execAsPipeline(),
       [...Array(500).keys()].flatMap((i) => ["OK", String(i)]),
     );
+  },
+  async transactions() {
+    const [, added, fields] = await client.multi().del("{nr}t1").hSet("{nr}t1", "a", "1").hGetAll("{nr}t1").exec();
+    assert.deepEqual([added, { ...fields }], [1, { a: "1" }]);
   },
   async hashes() {
     const h = "{nr}h";
@@ -140,7 +153,15 @@ const steps = {
   async failover() {
     const keys = [...Array(30).keys()].map((i) => `nr:f${i}`);
     for (const key of keys) await client.del(key);
-    const errors = await writesWhileKilling(victim, (i) => client.hIncrBy(keys[i % 30], "n", 1));
+    // WATCH needs connections of its own, which a cluster client does not give.
+    const tellers = isProxy ? [await client.duplicate().connect(), await client.duplicate().connect()] : [];
+    const banks = new Banks("nr", tellers, commit);
+    others.push(...tellers);
+    const errors = await writesWhileKilling(victim, async (i) => {
+      if (i % 3 === 0) await banks.race(i);
+      await client.hIncrBy(keys[i % 30], "n", 1);
+    });
+    if (isProxy) await banks.audit(errors);
     let total = 0;
     for (const key of keys) total += Number(await client.hGet(key, "n"));
     assert(total >= 900, `900 acknowledged, ${total} there`);
@@ -151,4 +172,4 @@ const steps = {
 client
   .connect()
   .then(() => run(steps))
-  .then(() => client.destroy());
+  .then(() => [client, ...others].forEach((each) => each.destroy()));

@@ -47,6 +47,29 @@ def pipelines(r: Client) -> None:
     assert replies == [x for i in range(1000) for x in (True, str(i))]
 
 
+def transfer(r: Client, bank: str) -> None:
+    """Moves 1 by optimistic locking. A rival moves 1 between WATCH and EXEC of the first attempt."""
+    source, target, attempts = f"{bank}from", f"{bank}to", 0
+
+    def move(pipe: redis.client.Pipeline) -> None:
+        nonlocal attempts
+        attempts += 1
+        assert attempts < 100, "EXEC never succeeds"
+        had = [int(pipe.get(key) or 0) for key in (source, target)]
+        if attempts == 1:
+            r.pipeline(transaction=True).decr(source).incr(target).execute()
+        pipe.multi()
+        pipe.set(source, had[0] - 1).set(target, had[1] + 1)
+
+    r.transaction(move, source, target)
+
+
+def transactions(r: Client) -> None:
+    r.delete("{py}from", "{py}to")
+    transfer(r, "{py}")
+    assert r.pipeline(transaction=True).get("{py}from").get("{py}to").execute() == ["-2", "2"]
+
+
 def many(r: Client) -> None:
     keys = [f"py:m{i}" for i in range(100)]
     if MODE == "proxy":
@@ -225,7 +248,18 @@ def failover(r: Client) -> None:
     keys = [f"py:f{i}" for i in range(30)]
     for key in keys:
         r.delete(key)
-    errors = writes_while_killing(VICTIM, lambda i: r.incr(keys[i % 30]))
+    databases = [redis.Redis(host="127.0.0.1", port=PORT, protocol=PROTOCOL, db=n) for n in (0, 1) if MODE == "proxy"]
+    banks = [(client, f"{{py{PROTOCOL}.{n}}}") for client in databases for n in range(10)]
+
+    def write(i: int) -> None:
+        if banks and i % 3 == 0:
+            transfer(*banks[i % 20])
+        r.incr(keys[i % 30])
+
+    errors = writes_while_killing(VICTIM, write)
+    for client, bank in banks:
+        source, target = map(int, client.mget(f"{bank}from", f"{bank}to"))
+        assert source + target == 0 and 30 <= target <= 30 + 2 * errors, (source, target)
     total = sum(int(r.get(key)) for key in keys)
     assert total >= 900, f"900 acknowledged, {total} there"
     # Through a proxy a write is executed once whatever happens; a cluster client may repeat one whose answer was lost.
@@ -234,7 +268,7 @@ def failover(r: Client) -> None:
 
 r = connect()
 for check in (
-    basics, handshake, pipelines, many, expiry, scan, hashes, sets, queue, timeline, leaderboard, rate_limit, sort, dump_and_restore,
-    keys_of_types, errors, server, replicas, failover,
+    basics, handshake, pipelines, transactions, many, expiry, scan, hashes, sets, queue, timeline, leaderboard, rate_limit, sort,
+    dump_and_restore, keys_of_types, errors, server, replicas, failover,
 ):
     step(check, r)
