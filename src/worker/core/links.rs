@@ -234,8 +234,9 @@ impl<D: Disk> WorkerCore<D> {
 /// The feature level that a command needs of every node. A number that this version does not know might be executed by some
 /// replicas and not by others: no level is enough for it, nor for what is no command.
 pub(super) fn level_of(body: &[u8]) -> u16 {
-    let command = CommandBody::decode(body).ok().and_then(|body| Command::from_u16(body.command));
-    command.map_or(u16::MAX, |command| command.spec().feature_level)
+    let Ok(body) = CommandBody::decode(body) else { return u16::MAX };
+    let level = Command::from_u16(body.command).map_or(u16::MAX, |command| command.spec().feature_level);
+    if body.database() == 0 { level } else { level.max(ringfort_wire::level::TRANSACTIONS) }
 }
 
 #[cfg(test)]
@@ -243,6 +244,14 @@ mod tests {
     use super::*;
     use ringfort_resp::Protocol;
     use ringfort_wire::FEATURE_LEVEL;
+
+    #[test]
+    fn another_database_needs_its_level() {
+        let mut body = Vec::new();
+        CommandBody::encode(&mut body, Command::Incr as u16, Protocol::Resp2, [b"k"].iter());
+        CommandBody::mark_database(&mut body, 1);
+        assert_eq!(level_of(&body), ringfort_wire::level::TRANSACTIONS);
+    }
 
     #[test]
     fn no_level_is_enough_for_a_command_that_is_not_known() {
