@@ -25,6 +25,7 @@ mod monitor;
 mod multi;
 mod output;
 mod pending_reads;
+mod plain;
 mod recent_args;
 mod replies;
 mod server;
@@ -50,6 +51,7 @@ pub use ask::{Args, Ask, Slots, Ticket};
 pub use cluster::map_json;
 pub use info::{Facts, FollowerReads, Keyspace, Usage};
 pub use pending_reads::PendingReads;
+pub use plain::{Plain, UnderWay};
 pub use replies::Answer;
 
 /// Most unanswered commands of one session (fewer while its replies are large); at the limit it stops decoding and its caller stops reading the socket.
@@ -270,10 +272,12 @@ impl Session {
     }
 
     /// Whether [`Session::next`] may find a command: call it again after answers and after sent output.
+    #[inline]
     pub fn wants_next(&self) -> bool {
         !self.is_starved && self.has_room() || self.due.is_some()
     }
 
+    #[inline]
     fn has_room(&self) -> bool {
         !self.is_closing
             && !self.is_cut
@@ -384,7 +388,23 @@ impl Session {
     }
 
     /// Hands the command that was decoded last, and starts at `start`, to whoever answers it.
+    #[inline]
     fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
+        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
+        let is_plain = !self.is_put_back && self.connection.is_plain();
+        let Some((spec, slot)) = is_plain.then(|| self.connection.judge_plain(args)).flatten() else {
+            return self.dispatch_by_verdict(start, host);
+        };
+        self.connection.asked(spec);
+        self.is_silent = false;
+        let Some(multi) = &mut self.multi else { return Some(Next::Decoded(spec, Slots::One(slot))) };
+        let queued = multi.push(spec, Slots::One(slot), self.connection.protocol(), args);
+        self.answer_queued(spec, queued);
+        None
+    }
+
+    #[inline(never)]
+    fn dispatch_by_verdict(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
         let verdict = judge(self.mode, args, &mut self.connection, host);
         let queued =
@@ -459,9 +479,12 @@ impl Session {
     }
 
     /// Makes room for the reply to the command that starts at `start`.
+    #[inline]
     fn expect(&mut self, spec: &'static CommandSpec, start: usize) -> Ticket {
-        let (args, at_us) = (self.keep_args(start, spec), self.connection.clients.now_us());
-        self.replies.expect_one(Asked { spec, at_us, args, is_silent: self.is_silent })
+        let whole = &self.input[start..self.start];
+        let asked =
+            self.connection.note(spec, whole, Args::new(&self.decoder, whole, 0), &mut self.recent_args);
+        self.replies.expect_one(Asked { is_silent: self.is_silent, ..asked })
     }
 
     /// Answers a command that nobody executes.
@@ -499,22 +522,8 @@ impl Session {
         }
     }
 
-    /// Keeps the arguments of the command that starts at `start` for the slow log.
-    fn keep_args(&mut self, start: usize, spec: &CommandSpec) -> recent_args::Place {
-        if !self.connection.clients.has_slow_log() {
-            return recent_args::Place::default();
-        }
-        let args = Args::new(&self.decoder, &self.input[start..], 0);
-        match monitor::first_secret(spec, args) {
-            None if self.start.saturating_sub(start) <= recent_args::WHOLE_BYTES_MAX => {
-                self.recent_args.push_whole(&self.input[start..self.start])
-            }
-            None => self.recent_args.push(args.iter()),
-            Some(_) => self.recent_args.push(monitor::redacted(spec, args).into_iter()),
-        }
-    }
-
-    fn log_slow(&self, asked: Asked, us: u64) {
+    #[cold]
+    fn log_slow(&self, asked: &Asked, us: u64) {
         self.connection.log_slow(us, || {
             self.recent_args.get(asked.args).unwrap_or_else(|| vec![asked.spec.name.into()])
         });
@@ -632,7 +641,20 @@ impl Session {
     }
 
     /// As [`Session::answer`].
+    #[inline]
     pub fn answer_with(&mut self, ticket: Ticket, reply: Answer<'_>) {
+        // Most answers of writes: it needs no buffer, and adds too little to be counted among what is held.
+        if matches!(reply, Answer::Copied(replies::OK)) && self.awaited.is_none() && self.pending.is_empty() {
+            let is_next = self.replies.is_next(ticket);
+            if let Some(asked) = self.replies.answer_ok(ticket) {
+                self.answered(&asked, None, is_next);
+            }
+        } else {
+            self.answer_any(ticket, reply);
+        }
+    }
+
+    fn answer_any(&mut self, ticket: Ticket, reply: Answer<'_>) {
         if !self.pending.is_empty()
             && let Some(pending) = self.pending.remove(&ticket)
         {
@@ -643,7 +665,15 @@ impl Session {
             Answer::Copied(reply) => reply.strip_prefix(b"-"),
             Answer::Shared(_) => None,
         };
+        let is_next = self.replies.is_next(ticket);
         let Some(asked) = self.replies.answer(ticket, reply) else { return };
+        self.answered(&asked, error, is_next);
+        self.count_held();
+    }
+
+    /// Tells the statistics and the slow log. `is_oldest`: the commands before it were answered.
+    #[inline]
+    fn answered(&mut self, asked: &Asked, error: Option<&[u8]>, is_oldest: bool) {
         let (clients, us) =
             (&self.connection.clients, self.connection.clients.now_us().saturating_sub(asked.at_us));
         self.connection.count(asked.spec, us, error);
@@ -651,11 +681,12 @@ impl Session {
         if clients.is_slow(us) && asked.spec.command != Command::Exec {
             self.log_slow(asked, us);
         }
-        match self.replies.oldest() {
-            Some(oldest) => self.recent_args.forget_before(oldest.args),
-            None => self.recent_args.clear(),
+        if is_oldest {
+            match self.replies.oldest() {
+                Some(oldest) => self.recent_args.forget_before(oldest.args),
+                None => self.recent_args.clear(),
+            }
         }
-        self.count_held();
     }
 
     fn answer_pending(&mut self, ticket: Ticket, pending: Pending, answer: Answer<'_>) {

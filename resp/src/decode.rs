@@ -1,5 +1,9 @@
 //! Client bytes -> commands.
 
+mod whole;
+
+pub use whole::split_whole;
+
 use core::ops::Range;
 
 use memchr::{memchr, memchr2};
@@ -141,11 +145,35 @@ impl CommandDecoder {
     ///
     /// # Errors
     /// The bytes can never become a command: answer the error and close the connection.
+    #[inline]
     pub fn decode(&mut self, buf: &[u8]) -> Result<Status, ProtocolError> {
+        if matches!(self.state, State::Start) {
+            self.forget_last();
+            let Limits { bulk_bytes_max, args_max, inline_bytes_max, command_bytes_max } = self.limits;
+            if let Some(consumed) = split_whole(buf, 0, &mut self.args)
+                && consumed <= bulk_bytes_max.min(command_bytes_max)
+                && self.args.len() <= args_max
+                && whole::HEADER_BYTES_MAX <= inline_bytes_max
+            {
+                self.start_anew();
+                return Ok(Status::Complete { consumed });
+            }
+        }
+        self.decode_in_steps(buf)
+    }
+
+    /// Forgets what it has seen of a command that was incomplete.
+    #[inline]
+    pub fn start_anew(&mut self) {
+        self.go_to(0);
+        self.state = State::Start;
+    }
+
+    fn decode_in_steps(&mut self, buf: &[u8]) -> Result<Status, ProtocolError> {
         loop {
             match self.state {
                 State::Start => {
-                    self.forget_last();
+                    self.args.clear();
                     match buf.first() {
                         None => return Ok(Status::Incomplete),
                         Some(b'*') => {}
@@ -230,6 +258,7 @@ impl CommandDecoder {
         if self.is_in_scratch { &self.scratch } else { buf }
     }
 
+    #[inline]
     fn forget_last(&mut self) {
         self.args.clear();
         self.args.shrink_to(ARGS_KEPT_MAX);
@@ -245,8 +274,7 @@ impl CommandDecoder {
 
     fn complete(&mut self) -> Status {
         let consumed = self.offset;
-        self.go_to(0);
-        self.state = State::Start;
+        self.start_anew();
         Status::Complete { consumed }
     }
 

@@ -153,7 +153,7 @@ impl Group {
         while bytes_left != 0
             && let Some(entry) = self.long.backlog.pop_front()
         {
-            if !self.apply_entry(&entry, false, ports)? {
+            if !self.apply_entry(&entry, ports)? {
                 self.long.logged_steps += self.limits.turn_steps as u64;
                 self.long.backlog.push_front(entry);
                 break;

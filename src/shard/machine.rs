@@ -5,20 +5,23 @@
 //! - Log time never goes back, whatever an entry says.
 //! - A session's command is executed at most once, and in the order of its seq (RIFL, Lee et al. 2015).
 
+mod ahead;
 mod snapshot;
 mod transaction;
 
+pub use ahead::fetch_records;
 pub use snapshot::MachineRestorer;
 
+use ahead::Ahead;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{
-    ApplyContext, ExpiredKey, LargeValue, MemoryLimit, Name, Reach, ReadContext, Spot, Store, Task,
+    ApplyContext, ExpiredKey, LargeValue, MemoryLimit, Name, ReadContext, Spot, Store, Task,
 };
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::WireError;
 use ringfort_wire::level;
 use ringfort_wire::request::{Args, CommandBody, SESSION_WINDOW, SESSIONS_MAX, Status};
-use smallvec::SmallVec;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Sessions that have been silent for so long are forgotten; far beyond any proxy's deadline.
@@ -27,9 +30,6 @@ const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
 /// What an entry adds to a silence at most, from [`level::QUIET_LEAPS`] on: a clock that leaps ahead by hours would end every
 /// session else, and each write that waits for its answer would have an unknown outcome.
 const SILENCE_STEP_MS: u64 = 60 * 1000;
-
-/// Operations whose records the processor fetches at once.
-const PREFETCH_OPS: usize = 16;
 
 /// Capacity of the buffer of replies that is kept from entry to entry.
 const REPLY_KEPT_BYTES: usize = 1 << 10;
@@ -67,6 +67,7 @@ pub struct Turns {
     /// Steps of this turn so far.
     spent: usize,
     stopped: Option<Stopped>,
+    ahead: RefCell<Ahead>,
 }
 
 /// Where an entry goes on that is not whole yet.
@@ -83,7 +84,7 @@ struct Stopped {
 impl Turns {
     /// For slices of so many steps ([`Store::apply_begin`]).
     pub fn new(steps: usize) -> Self {
-        Self { steps, spent: 0, stopped: None }
+        Self { steps, spent: 0, stopped: None, ahead: RefCell::default() }
     }
 
     /// Another turn begins.
@@ -91,10 +92,38 @@ impl Turns {
         self.spent = 0;
     }
 
+    /// As [`PartitionMachine::spots_ahead`], for about `max` operations of the committed entries that are applied next, each with
+    /// its index. The spots are kept for that.
+    pub fn look_ahead<'a, 'e>(
+        &self,
+        store: &'a Store,
+        entries: impl Iterator<Item = (u64, &'e [u8])>,
+        mut max: usize,
+        tell: &mut impl FnMut(&'a Store, Spot),
+    ) {
+        let mut ahead = self.ahead.borrow_mut();
+        ahead.clear();
+        for (index, entry) in entries.take(max) {
+            let (1.., Ok(entry)) = (max, Entry::decode(entry)) else { continue };
+            ahead.add(store, (index, 0), entry.ops().map_while(Result::ok), |spot| {
+                max = max.saturating_sub(1);
+                tell(store, spot);
+            });
+        }
+    }
+
     /// Whether an entry is applied in part.
     pub fn is_stopped(&self) -> bool {
         self.stopped.is_some()
     }
+}
+
+/// How an operation is executed: its random number, the steps of a slice, and where its first key stands.
+#[derive(Clone, Copy)]
+struct How {
+    seed: u64,
+    steps: usize,
+    spot: Option<Spot>,
 }
 
 /// What became of an operation of a session.
@@ -177,7 +206,7 @@ pub fn spot_of(store: &Store, command: &[u8]) -> Option<Spot> {
 
 /// Takes an encoded command apart; `None`: it is malformed, or unknown to this version.
 #[inline]
-pub(super) fn parse(command: &[u8]) -> Option<(CommandBody<'_>, Command, Args<'_>)> {
+pub(crate) fn parse(command: &[u8]) -> Option<(CommandBody<'_>, Command, Args<'_>)> {
     let body = CommandBody::decode(command).ok()?;
     Some((body, Command::from_u16(body.command)?, body.args().ok()?))
 }
@@ -253,11 +282,10 @@ impl PartitionMachine {
         entry: &[u8],
         answer: impl FnMut(usize, Status<'_>),
     ) -> Result<(), WireError> {
-        self.apply_fetched(index, entry, false, answer)
+        self.apply_in_turns(&mut Turns::new(usize::MAX), index, entry, answer)
     }
 
-    /// The same; `is_fetched`: it has been through [`PartitionMachine::spots_ahead`], and the processor has fetched what they
-    /// lead to.
+    /// [`PartitionMachine::apply`] as version 0.1 offers it.
     ///
     /// # Errors
     /// As there.
@@ -265,10 +293,10 @@ impl PartitionMachine {
         &mut self,
         index: u64,
         entry: &[u8],
-        is_fetched: bool,
+        _is_fetched: bool,
         answer: impl FnMut(usize, Status<'_>),
     ) -> Result<(), WireError> {
-        self.apply_in_turns(&mut Turns::new(usize::MAX), index, entry, is_fetched, answer)
+        self.apply(index, entry, answer)
     }
 
     /// The same, but it stops when the work of a turn is done. As long as `turns` [is stopped](Turns::is_stopped) the same entry
@@ -281,7 +309,6 @@ impl PartitionMachine {
         turns: &mut Turns,
         index: u64,
         entry: &[u8],
-        is_fetched: bool,
         mut answer: impl FnMut(usize, Status<'_>),
     ) -> Result<(), WireError> {
         if entry.is_empty() {
@@ -297,10 +324,8 @@ impl PartitionMachine {
             );
         }
         let entry = Entry::decode(entry)?;
-        let mut ops = 0;
         for op in entry.ops() {
             let op = op?;
-            ops += 1;
             if op.kind == OpKind::Limit && MemoryLimit::decode(op.body).is_none() {
                 return Err(WireError::Malformed("memory limit"));
             }
@@ -310,22 +335,16 @@ impl PartitionMachine {
             Stopped { position: 0, seed: entry.seed, running: None }
         });
         let (steps, mut reply) = (turns.steps, std::mem::take(&mut self.reply));
-        let mut ahead = entry.ops().skip(first);
-        for (position, op) in entry.ops().enumerate().skip(first) {
+        let mut ops = entry.ops().map_while(Result::ok);
+        ops.by_ref().take(first).for_each(drop);
+        for position in first.. {
+            let from_here = ops.clone();
+            let Some(op) = ops.next() else { break };
             if steps < turns.spent / SLICES_PER_TURN {
                 turns.stopped = Some(Stopped { position, seed, running: None });
                 return Ok(());
             }
-            if (position - first) % PREFETCH_OPS == 0 {
-                let window = ahead.by_ref().take(PREFETCH_OPS);
-                let is_window_fetched = is_fetched && position == 0;
-                // One that is alone would only wait for itself.
-                match is_window_fetched || ops == 1 {
-                    true => window.for_each(drop),
-                    false => self.prefetch(window),
-                }
-            }
-            let op = op?;
+            let spot = turns.ahead.get_mut().take(&self.store, (index, position), from_here);
             seed = next_seed(seed);
             match op.kind {
                 OpKind::OpenSession => {
@@ -353,8 +372,8 @@ impl PartitionMachine {
                 }
                 OpKind::Command | OpKind::Skip => {
                     let outcome = match op.session {
-                        0 => self.execute(&op, seed, steps, &mut reply),
-                        _ => self.apply_in_session(&op, seed, steps, &mut reply),
+                        0 => self.execute(&op, How { seed, steps, spot }, &mut reply),
+                        _ => self.apply_in_session(&op, How { seed, steps, spot }, &mut reply),
                     };
                     match outcome {
                         Outcome::Replied => answer(position, Status::Done(&reply)),
@@ -387,33 +406,16 @@ impl PartitionMachine {
     /// Tells where the first operations of an entry (at most 16) have their keys, and has the processor fetch the first thing on
     /// the way to each. Returns how many there are.
     pub fn spots_ahead<'a>(&'a self, entry: &[u8], tell: &mut impl FnMut(&'a Store, Spot)) -> usize {
-        let Ok(entry) = Entry::decode(entry) else { return 0 };
-        self.spots_of(entry.ops().take(PREFETCH_OPS)).map(|spot| tell(&self.store, spot)).count()
-    }
-
-    /// Where operations have their keys. The processor fetches the first thing on the way to each.
-    fn spots_of<'a>(
-        &self,
-        ops: impl Iterator<Item = Result<Op<'a>, WireError>>,
-    ) -> impl Iterator<Item = Spot> {
-        let commands = ops.flatten().filter(|op| op.kind == OpKind::Command);
-        commands.filter_map(|op| {
-            let spot = spot_of(&self.store, op.body)?;
-            self.store.prefetch(spot, Reach::Slot);
-            Some(spot)
-        })
-    }
-
-    /// Has the processor fetch the records of operations that are applied next.
-    fn prefetch<'a>(&self, ops: impl Iterator<Item = Result<Op<'a>, WireError>>) {
-        let spots: SmallVec<[Spot; PREFETCH_OPS]> = self.spots_of(ops).collect();
-        for reach in Reach::AFTER_SLOT {
-            spots.iter().for_each(|spot| self.store.prefetch(*spot, reach));
-        }
+        let mut told = 0;
+        Turns::new(0).look_ahead(&self.store, [(0, entry)].into_iter(), 1, &mut |store, spot| {
+            told += 1;
+            tell(store, spot);
+        });
+        told
     }
 
     /// Executes the operation if its seq is the session's next.
-    fn apply_in_session(&mut self, op: &Op<'_>, seed: u64, steps: usize, reply: &mut Vec<u8>) -> Outcome {
+    fn apply_in_session(&mut self, op: &Op<'_>, how: How, reply: &mut Vec<u8>) -> Outcome {
         let now = self.quiet_ms();
         let Some(session) = self.sessions.get_mut(&op.session) else {
             return Outcome::Refused(Status::NoSession);
@@ -447,7 +449,7 @@ impl PartitionMachine {
             ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
             StoredReply::Skipped
         } else {
-            if let pending @ Outcome::Pending(_) = self.execute(op, seed, steps, reply) {
+            if let pending @ Outcome::Pending(_) = self.execute(op, how, reply) {
                 return pending;
             }
             if reply == OK { StoredReply::Ok } else { StoredReply::Bytes(reply.as_slice().into()) }
@@ -466,7 +468,8 @@ impl PartitionMachine {
     }
 
     /// Executes a command, or begins to.
-    fn execute(&mut self, op: &Op<'_>, seed: u64, steps: usize, reply: &mut Vec<u8>) -> Outcome {
+    fn execute(&mut self, op: &Op<'_>, how: How, reply: &mut Vec<u8>) -> Outcome {
+        let How { seed, steps, spot } = how;
         let context = ApplyContext { log_time_ms: self.log_time_ms, seed };
         let parsed = CommandBody::decode(op.body).and_then(|body| {
             let args = body.args()?;
@@ -484,6 +487,9 @@ impl PartitionMachine {
                     Some(command) => {
                         let task = match command {
                             Command::Exec => self.exec(context, &args, steps, &mut writer),
+                            _ if let Some(spot) = spot => {
+                                self.store.apply_at(spot, &context, command, &args, steps, &mut writer)
+                            }
                             _ => self.store.apply_begin(&context, command, &args, steps, &mut writer),
                         };
                         let Some(mut task) = task else {

@@ -15,7 +15,7 @@
 //! # Invariants
 //! - `applied <= committed <= last`; log time never goes back.
 //! - A reply is given at most once for each [`Origin`], and for a write only after its entry is applied.
-//! - A read that is answered was executed while this replica led and nobody else could have.
+//! - A read that is answered saw the state of a moment, after it came, at which nobody else could lead.
 
 mod handover;
 pub mod invariants;
@@ -25,6 +25,7 @@ pub mod long;
 pub mod machine;
 pub mod membership;
 pub mod memory;
+pub mod plain;
 pub mod raft;
 pub mod reads;
 mod rounds;
@@ -47,7 +48,7 @@ use ringfort_proxy::session::Ticket;
 use ringfort_ring::{NodeId, Slot};
 use ringfort_store::{LargeValue, Store};
 use ringfort_wire::GroupId;
-use ringfort_wire::entry::OPS_MAX;
+use ringfort_wire::entry::{EntryBuilder, OPS_MAX};
 use ringfort_wire::request::Status;
 pub use rounds::Work;
 use rounds::{Taken, Unpersisted};
@@ -245,6 +246,7 @@ pub struct Group {
     inflight: VecDeque<Inflight>,
     /// Room for the origins of the next batch.
     spare_origins: Vec<Origin>,
+    spare_builder: EntryBuilder,
     reads: Reads,
     lease: Lease,
     unpersisted: Unpersisted,
@@ -308,6 +310,7 @@ impl Group {
             last_batch: 0,
             inflight: VecDeque::new(),
             spare_origins: Vec::new(),
+            spare_builder: EntryBuilder::default(),
             reads: Reads::default(),
             lease: Lease::default(),
             unpersisted: Unpersisted::default(),

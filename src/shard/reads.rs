@@ -31,6 +31,8 @@ pub const READS_BYTES_MAX: usize = 16 << 20;
 const EXECUTED_BYTES_MAX: usize = 16 << 20;
 /// The same in steps of work on collections: some ten milliseconds.
 const EXECUTED_STEPS_MAX: usize = 1 << 19;
+/// Bytes of a reply that is not kept among them which count as a step.
+pub(super) const BYTES_PER_STEP: usize = EXECUTED_BYTES_MAX / EXECUTED_STEPS_MAX;
 /// Capacity for the bytes of executed reads that is kept from turn to turn.
 const EXECUTED_KEPT_BYTES: usize = 1 << 20;
 /// Executed reads for which memory is kept from turn to turn.
@@ -61,7 +63,7 @@ pub(super) struct Reads {
     /// issue; 0 = none.
     confirmed: (u64, u64),
     /// Whether a read came since the last round was issued: only then is lease or age renewed.
-    is_used: bool,
+    pub(super) is_used: bool,
     /// What followers asked since the last turn: replica, its round.
     asks: Vec<(u64, u64)>,
     /// Age below which a follower answers at once.
@@ -143,6 +145,11 @@ impl ExecutedReads {
         self.steps = 0;
         self.bytes.clear();
         self.bytes.shrink_to(EXECUTED_KEPT_BYTES);
+    }
+
+    /// Counts the work of a read that was answered at once.
+    pub fn count(&mut self, steps: usize) {
+        self.steps += steps;
     }
 
     /// Whether another read may be executed before these are answered.
@@ -427,6 +434,7 @@ impl Group {
 
     /// The conditions of a lease read that do not depend on the time. An entry of the own term is applied, so everything
     /// that an earlier leader acknowledged is; what this one acknowledged is, because it answers after it applied.
+    #[inline]
     pub(super) fn is_lease_usable(&mut self) -> bool {
         if !self.raft.is_leader() {
             return false;
@@ -440,7 +448,8 @@ impl Group {
     }
 
     /// Whether a read may be executed at once: under the leader's lease, or at the follower's age.
-    fn is_covered(&mut self, now_us: u64) -> bool {
+    #[inline]
+    pub(super) fn is_covered(&mut self, now_us: u64) -> bool {
         if self.raft.is_leader() {
             // Followers may have applied, and shown, all that is committed, while this one waits for its own disk.
             self.is_lease_usable()
@@ -575,7 +584,9 @@ impl Group {
         self.reads.is_waiting()
     }
 
-    fn must_renew(&self, now: Now) -> bool {
+    /// Whether lease or age is to be renewed because reads came.
+    #[inline]
+    pub fn must_renew(&self, now: Now) -> bool {
         self.reads.is_used
             && match self.raft.is_leader() {
                 true => self.lease.is_half_gone(self.raft.term(), now.boot_us),

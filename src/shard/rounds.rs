@@ -4,7 +4,6 @@ use super::raft::{self, Message, Round};
 use super::{Group, Machine, Ports};
 use crate::log::{HardState, LogEntry};
 use ringfort_store::{Spot, Store};
-use std::cell::Cell;
 use std::collections::VecDeque;
 
 /// Room for entries, and for messages, that a group keeps from round to round.
@@ -32,8 +31,6 @@ impl Work {
 #[derive(Debug, Default)]
 pub(super) struct Taken {
     committed: Vec<LogEntry>,
-    /// So many of them have been through [`Group::spots_ahead`].
-    fetched: Cell<usize>,
     /// Confirmed rounds of reads and their indexes.
     reads: Vec<(u64, u64)>,
 }
@@ -121,16 +118,13 @@ impl Group {
     /// first thing on the way to each; the caller has it fetch the rest.
     pub fn spots_ahead<'a>(&'a self, max: usize, tell: &mut impl FnMut(&'a Store, Spot)) {
         let Machine::Partition(machine) = &self.machine else { return };
-        let mut told = 0;
-        for entry in &self.taken.committed {
-            if max <= told {
-                break;
-            }
-            self.taken.fetched.set(self.taken.fetched.get() + 1);
-            if entry.kind == raft::ENTRY_NORMAL {
-                told += machine.spots_ahead(&entry.data, tell);
-            }
-        }
+        let entries = self.taken.committed.iter().filter(|entry| entry.kind == raft::ENTRY_NORMAL);
+        self.long.turns.look_ahead(
+            machine.store(),
+            entries.map(|entry| (entry.index, &entry.data[..])),
+            max,
+            tell,
+        );
     }
 
     /// Applies what [`Group::take_ready`] took and is committed, and answers it.
@@ -139,7 +133,7 @@ impl Group {
     /// An entry cannot be applied: the replica stops.
     pub fn apply_taken(&mut self, ports: &mut impl Ports) -> Result<(), String> {
         let mut committed = std::mem::take(&mut self.taken.committed);
-        self.apply(&committed, self.taken.fetched.take(), ports)?;
+        self.apply(&committed, ports)?;
         committed.clear();
         committed.shrink_to(KEPT_LEN);
         self.taken.committed = committed;

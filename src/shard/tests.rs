@@ -1157,6 +1157,6 @@ fn an_entry_has_the_level_of_the_cluster_and_one_that_is_not_known_stops_a_repli
         kind: raft::ENTRY_NORMAL,
         data: EntryBuilder::default().finish_at(9, 0, 0).into(),
     };
-    let refused = group.apply(&[entry], 0, ports).unwrap_err();
+    let refused = group.apply(&[entry], ports).unwrap_err();
     assert!(refused.contains("knows feature levels up to 8, and the cluster is at level 9"), "{refused}");
 }

@@ -59,18 +59,36 @@ impl Group {
         );
     }
 
+    /// Whether [`Group::write_with`] may be called.
+    #[inline]
+    pub fn takes_writes(&self) -> bool {
+        self.raft.is_leader() && self.queue_bytes < self.limits.queue_bytes / 2
+    }
+
+    /// Queues a command without a session, whose `body_bytes` are encoded straight into the entry.
+    #[inline]
+    pub fn write_with(&mut self, origin: Origin, body_bytes: usize, encode: impl FnOnce(&mut Vec<u8>)) {
+        let op = Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
+        self.push_with(origin, body_bytes, |builder| builder.push_with(&op, body_bytes, encode));
+    }
+
     pub(super) fn push(&mut self, origin: Origin, op: &Op<'_>) {
+        self.push_with(origin, op.body.len(), |builder| builder.push(op));
+    }
+
+    #[inline]
+    fn push_with(&mut self, origin: Origin, body_bytes: usize, push: impl FnOnce(&mut EntryBuilder)) {
         let (bytes_max, ops_max) = self.entry_bounds();
         let has_room = self
             .queue
             .back()
-            .is_some_and(|b| b.builder.bytes_len() + op.body.len() <= bytes_max && b.builder.len() < ops_max);
+            .is_some_and(|b| b.builder.bytes_len() + body_bytes <= bytes_max && b.builder.len() < ops_max);
         if !has_room {
             self.queue_batch();
         }
         let batch = self.queue.back_mut().expect("one was just pushed when there was none");
         let before = batch.builder.bytes_len();
-        batch.builder.push(op);
+        push(&mut batch.builder);
         batch.origins.push(origin);
         self.queue_bytes += batch.builder.bytes_len() - before;
     }
@@ -78,7 +96,11 @@ impl Group {
     pub(super) fn queue_batch(&mut self) {
         self.last_batch += 1;
         let origins = std::mem::take(&mut self.spare_origins);
-        self.queue.push_back(Batch { number: self.last_batch, origins, ..Batch::default() });
+        self.queue.push_back(Batch {
+            number: self.last_batch,
+            origins,
+            builder: std::mem::take(&mut self.spare_builder),
+        });
     }
 
     /// Whether the writes of a batch, and of all before it, are applied, or are lost with the office. Their places in the log
@@ -155,6 +177,7 @@ impl Group {
             self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(now.wall_ms | 1);
             let level = self.seats.level.max(self.machine.level());
             let data = batch.builder.finish_at(level, log_time, self.seed);
+            self.spare_builder = batch.builder;
             match self.raft.propose(data) {
                 Ok(index) => self.inflight.push_back(Inflight {
                     batch: batch.number,
@@ -180,17 +203,11 @@ impl Group {
         !self.inflight.is_empty()
     }
 
-    /// Of the first `fetched` entries the processor has fetched what they look at.
-    pub(super) fn apply(
-        &mut self,
-        entries: &[LogEntry],
-        fetched: usize,
-        ports: &mut impl Ports,
-    ) -> Result<(), String> {
+    pub(super) fn apply(&mut self, entries: &[LogEntry], ports: &mut impl Ports) -> Result<(), String> {
         let mut applied = None;
         self.long.turns.begin();
-        for (number, entry) in entries.iter().enumerate() {
-            match !self.long.holds_entries() && self.apply_entry(entry, number < fetched, ports)? {
+        for entry in entries {
+            match !self.long.holds_entries() && self.apply_entry(entry, ports)? {
                 true => applied = Some(entry.index),
                 false => self.long.hold(entry.clone()),
             }
@@ -200,12 +217,7 @@ impl Group {
     }
 
     /// Applies an entry, or goes on with it; returns whether it is whole. Until then it counts as under way.
-    pub(super) fn apply_entry(
-        &mut self,
-        entry: &LogEntry,
-        is_fetched: bool,
-        ports: &mut impl Ports,
-    ) -> Result<bool, String> {
+    pub(super) fn apply_entry(&mut self, entry: &LogEntry, ports: &mut impl Ports) -> Result<bool, String> {
         // What was proposed at its index in another term is lost.
         self.lose_inflight(entry.index, ports);
         let is_own =
@@ -234,7 +246,7 @@ impl Group {
         let evicted_before = self.machine.evicted_keys();
         match &mut self.machine {
             Machine::Partition(m) => {
-                m.apply_in_turns(&mut self.long.turns, entry.index, &entry.data, is_fetched, &mut answer)
+                m.apply_in_turns(&mut self.long.turns, entry.index, &entry.data, &mut answer)
             }
             Machine::Meta(m) => m.apply(&entry.data, &mut answer),
         }

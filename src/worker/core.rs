@@ -12,8 +12,8 @@
 //!    meta group always); what only waited for that write, as all entries of a single replica do, is applied at once;
 //! 5. executes the reads that waited for that, looks at the clock **again**, and answers those that the lease still covers.
 //!
-//! Reads that wait for nothing are executed together at the turn's start, before anything of it is applied. Then long
-//! commands get their slices.
+//! Reads that wait for nothing are executed together at the turn's start, before anything of it is applied; those of one
+//! key are [answered at once](crate::shard::plain). Then long commands get their slices.
 //!
 //! The shell then sends one buffer to each peer, link and client. The cost of I/O does not depend on the number of
 //! partitions.
@@ -27,6 +27,7 @@ mod links;
 mod long;
 mod members;
 mod meta;
+mod plain;
 mod reads;
 mod rounds;
 mod snapshots;
@@ -205,6 +206,7 @@ pub struct WorkerCore<D: Disk> {
     is_leaving: bool,
     scratch: Vec<u8>,
     batch: ReadBatch,
+    short: plain::ShortWay,
     executed: ExecutedReads,
     errands: Errands,
     random: Random,
@@ -245,11 +247,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     fn touch(&mut self, group: u16) {
-        if let Some(flag) = self.is_dirty.get_mut(usize::from(group))
-            && !std::mem::replace(flag, true)
-        {
-            self.dirty.push(group);
-        }
+        touch(&mut self.is_dirty, &mut self.dirty, group);
     }
 
     /// Number of workers of a node, 1 while it is not known.
@@ -325,6 +323,7 @@ impl<D: Disk> WorkerCore<D> {
     pub fn wants_turn(&self) -> bool {
         !self.dirty.is_empty()
             || !self.batch.is_empty()
+            || !self.short.clients.is_empty()
             || !self.executed.is_empty()
             || !self.ports.workers.is_empty()
             || self.has_long_work()
@@ -348,6 +347,7 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.now_us = now.boot_us;
         self.clients.set_now(now.boot_us);
         self.attend_clients(now);
+        self.go_short_way(now);
         self.execute_reads(now);
         if self.has_long_work() {
             self.go_on(clock, now)?;
@@ -695,6 +695,16 @@ impl<D: Disk> WorkerCore<D> {
     /// Whether no group is led here that somebody else could lead.
     pub fn has_left(&self) -> bool {
         !self.groups.iter().any(|g| g.raft().is_leader() && !g.raft().is_singleton())
+    }
+}
+
+/// Has the next round look at a group.
+#[inline]
+fn touch(is_dirty: &mut [bool], dirty: &mut Vec<u16>, group: u16) {
+    if let Some(flag) = is_dirty.get_mut(usize::from(group))
+        && !std::mem::replace(flag, true)
+    {
+        dirty.push(group);
     }
 }
 

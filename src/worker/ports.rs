@@ -3,12 +3,13 @@
 pub use super::exchange::WorkerMessage;
 use super::exchange::{Item, Outbox};
 use super::replies::{LargeReply, LinkReplies, ParkedRead};
+use crate::clock::Now;
 use crate::shard::limits::Limits;
 use crate::shard::raft::Message;
 use crate::shard::{Origin, Ports, Submission};
 use bytes::Bytes;
 use ringfort_proxy::gather::Gather;
-use ringfort_proxy::session::{Answer, PendingReads, Session, Ticket};
+use ringfort_proxy::session::{Answer, PendingReads, Session, Ticket, UnderWay};
 use ringfort_proxy::slab::Slab;
 use ringfort_resp::{Cursor, Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId, Slot};
@@ -54,10 +55,10 @@ pub(super) struct Link {
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) session: Session,
-    /// Its writes that are not answered; while there are any, its reads wait for them.
-    pub(super) writes: usize,
-    /// Tickets of those writes, oldest first.
-    pub(super) write_tickets: VecDeque<Ticket>,
+    /// Its commands that are not answered; its reads wait for the writes among them.
+    pub(super) under_way: UnderWay,
+    /// Since when its input waits for the turn.
+    pub(super) planned_at: Option<Now>,
     /// Its reads that are not answered; a write on their slots waits for them.
     pub(super) reads: PendingReads,
     /// Whether its next command is such a write.
@@ -69,6 +70,12 @@ pub(super) struct Client {
 }
 
 impl Client {
+    /// Whether a write of a slot has to wait for a read.
+    #[inline]
+    pub(super) fn is_read(&self, slot: Slot) -> bool {
+        self.under_way.touches(slot, &self.session) && self.reads.has(slot)
+    }
+
     /// Whether its next command can be executed.
     pub(super) fn wants_next(&self) -> bool {
         !self.is_held && self.session.wants_next()
@@ -237,10 +244,6 @@ impl PortTable {
 
     pub(super) fn client_answer(&mut self, client: u64, ticket: Ticket, answer: Answer<'_>) {
         let Some(state) = self.clients.get_mut(client) else { return };
-        if let Some(at) = state.write_tickets.iter().position(|t| *t == ticket) {
-            state.write_tickets.remove(at);
-            state.writes -= 1;
-        }
         state.reads.remove(ticket);
         state.is_held = false;
         state.session.answer_with(ticket, answer);

@@ -19,6 +19,7 @@ use crate::{
     record::{Content, EXPIRY_MS_MAX, Name, Record, hash_key, overwrite, set_expiry},
     slots::{At, SlotTables},
     snapshot::Snapshot,
+    spot::Located,
     types::Thresholds,
 };
 
@@ -53,6 +54,7 @@ pub struct Store {
     pub(crate) steps: usize,
     /// See [`Store::take_spent`].
     pub(crate) spent: Cell<usize>,
+    pub(crate) located: Cell<Option<Located>>,
 }
 
 /// What lies on the way to a key's record. Each is found in the one before, so whoever asks for a later one that is not in a
@@ -77,12 +79,12 @@ impl Reach {
     pub const AFTER_SLOT: [Self; 3] = [Self::Segment, Self::Bucket, Self::Record];
 }
 
-/// Where a key stands, or would stand: what [`Store::prefetch`] takes. One of another keyspace is of no use, and does no harm.
-#[derive(Debug, Clone, Copy)]
-pub struct Spot(Place);
+/// Where a key stands, or would stand: what [`Store::prefetch`] takes. To fetch one of another keyspace does no harm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Spot(pub(crate) Place);
 
 /// Where a key stands, or would stand.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
     table: u16,
     database: u8,
@@ -114,6 +116,7 @@ impl Store {
             memory: Vec::new(),
             steps: usize::MAX,
             spent: Cell::new(0),
+            located: Cell::new(None),
         }
     }
 
@@ -259,7 +262,15 @@ impl Store {
 
     /// Where a key's record would stand; `None` when its slot is of another partition.
     pub fn spot<'a>(&self, name: impl Into<Name<'a>>) -> Option<Spot> {
-        self.locate(name.into()).ok().map(Spot)
+        let name = name.into();
+        self.spot_in(slot_of(name.key).0, name)
+    }
+
+    /// The same for a key whose slot is known.
+    #[inline]
+    pub fn spot_in(&self, slot: u16, name: Name<'_>) -> Option<Spot> {
+        let table = slot.checked_sub(self.first).filter(|i| usize::from(*i) < self.databases.slots_len())?;
+        Some(Spot(Place { table, database: name.database, hash: hash_key(name.key) }))
     }
 
     /// Has the processor fetch one thing on the way to a key's record. Changes nothing.
@@ -321,11 +332,12 @@ impl Store {
     ///
     /// # Errors
     /// Its slot is not one of this partition's.
+    #[inline]
     pub(crate) fn locate(&self, name: Name<'_>) -> Result<Place, CommandError> {
-        let table = slot_of(name.key).0.checked_sub(self.first);
-        let table =
-            table.filter(|i| usize::from(*i) < self.databases.slots_len()).ok_or(CommandError::Misplaced)?;
-        Ok(Place { table, database: name.database, hash: hash_key(name.key) })
+        match self.located.get().and_then(|located| located.place_of(name)) {
+            Some(place) => Ok(place),
+            None => self.spot(name).map(|Spot(place)| place).ok_or(CommandError::Misplaced),
+        }
     }
 
     /// Where `key` stands or would stand in the database of the command that is being applied.

@@ -42,6 +42,7 @@ mod score;
 mod scored;
 mod slots;
 mod snapshot;
+mod spot;
 mod tree;
 mod types;
 mod value;

@@ -59,6 +59,9 @@ pub const OP_HEADER_BYTES: usize = 29;
 /// Most operations of one entry: the position in it must fit the low 16 bits of a session id.
 pub const OPS_MAX: usize = 1 << 16;
 
+/// Capacity that a builder keeps for its next entry.
+const BUFFER_KEPT_BYTES: usize = 16 << 10;
+
 /// Builds one entry, operation by operation.
 #[derive(Debug, Default)]
 pub struct EntryBuilder {
@@ -84,9 +87,15 @@ impl EntryBuilder {
 
     /// Appends an operation.
     pub fn push(&mut self, op: &Op<'_>) {
+        self.push_with(op, op.body.len(), |body| body.extend_from_slice(op.body));
+    }
+
+    /// The same with another body than its own: the `body_bytes` that `encode` appends.
+    #[inline]
+    pub fn push_with(&mut self, op: &Op<'_>, body_bytes: usize, encode: impl FnOnce(&mut Vec<u8>)) {
         assert!(self.len() < OPS_MAX, "an entry holds at most {OPS_MAX} operations");
         if self.bytes.is_empty() {
-            self.bytes.reserve_exact(ENTRY_HEADER_BYTES + OP_HEADER_BYTES + op.body.len());
+            self.bytes.reserve_exact(ENTRY_HEADER_BYTES + OP_HEADER_BYTES + body_bytes);
             self.bytes.resize(ENTRY_HEADER_BYTES, 0);
         }
         let mut head = [0u8; OP_HEADER_BYTES];
@@ -95,9 +104,11 @@ impl EntryBuilder {
         head[1..9].copy_from_slice(&op.session.to_le_bytes());
         head[9..17].copy_from_slice(&op.seq.to_le_bytes());
         head[17..25].copy_from_slice(&op.acked.to_le_bytes());
-        head[25..29].copy_from_slice(&(op.body.len() as u32).to_le_bytes());
+        head[25..29].copy_from_slice(&(body_bytes as u32).to_le_bytes());
         self.bytes.extend_from_slice(&head);
-        self.bytes.extend_from_slice(op.body);
+        let end = self.bytes.len() + body_bytes;
+        encode(&mut self.bytes);
+        assert!(self.bytes.len() == end, "a body is as long as was said");
         self.count += 1;
     }
 
@@ -150,7 +161,10 @@ impl EntryBuilder {
 
     /// The same for a cluster that may be at an earlier feature level.
     pub fn finish_at(&mut self, level: u16, log_time_ms: u64, seed: u64) -> Vec<u8> {
-        let mut bytes = core::mem::take(&mut self.bytes);
+        // One copy costs less than to grow a new buffer for each entry.
+        let is_kept = self.bytes.capacity() <= BUFFER_KEPT_BYTES;
+        let mut bytes = if is_kept { self.bytes.clone() } else { core::mem::take(&mut self.bytes) };
+        self.bytes.clear();
         bytes.resize(bytes.len().max(ENTRY_HEADER_BYTES), 0);
         bytes[..2].copy_from_slice(&level.to_le_bytes());
         bytes[2..10].copy_from_slice(&log_time_ms.to_le_bytes());
@@ -198,34 +212,33 @@ impl<'a> Entry<'a> {
     }
 
     /// The operations, in order; the first malformed one ends them with an error.
-    pub fn ops(&self) -> impl Iterator<Item = Result<Op<'a>, WireError>> + use<'a> {
+    pub fn ops(&self) -> impl Iterator<Item = Result<Op<'a>, WireError>> + Clone + use<'a> {
         read_ops(self.ops, self.count)
     }
 }
 
-fn read_ops(bytes: &[u8], count: u32) -> impl Iterator<Item = Result<Op<'_>, WireError>> {
-    let mut r = Reader::new(bytes, "log operation");
-    (0..count).map(move |_| {
-        let first = r.u8()?;
-        let kind = match first & 0xf {
-            1 => OpKind::Command,
-            2 => OpKind::OpenSession,
-            3 => OpKind::Skip,
-            4 => OpKind::Expire,
-            5 => OpKind::Limit,
-            6 => OpKind::Evict,
-            7 => OpKind::Track,
-            _ => return Err(r.malformed()),
-        };
-        Ok(Op {
-            kind,
-            database: first >> 4,
-            session: r.u64()?,
-            seq: r.u64()?,
-            acked: r.u64()?,
-            body: r.bytes()?,
-        })
-    })
+#[inline]
+fn read_ops(mut bytes: &[u8], count: u32) -> impl Iterator<Item = Result<Op<'_>, WireError>> + Clone {
+    (0..count).map(move |_| read_op(&mut bytes).ok_or(WireError::Malformed("log operation")))
+}
+
+#[inline(always)]
+fn read_op<'a>(bytes: &mut &'a [u8]) -> Option<Op<'a>> {
+    let (head, rest) = bytes.split_first_chunk::<OP_HEADER_BYTES>()?;
+    let kind = match head[0] & 0xf {
+        1 => OpKind::Command,
+        2 => OpKind::OpenSession,
+        3 => OpKind::Skip,
+        4 => OpKind::Expire,
+        5 => OpKind::Limit,
+        6 => OpKind::Evict,
+        7 => OpKind::Track,
+        _ => return None,
+    };
+    let word = |at: usize| head[at..].first_chunk().copied().map(u64::from_le_bytes);
+    let (body, rest) = rest.split_at_checked(u32::from_le_bytes(*head.last_chunk()?) as usize)?;
+    *bytes = rest;
+    Some(Op { kind, database: head[0] >> 4, session: word(1)?, seq: word(9)?, acked: word(17)?, body })
 }
 
 #[cfg(test)]

@@ -274,18 +274,21 @@ pub const DATABASES: u8 = 16;
 
 impl<'a> CommandBody<'a> {
     /// Appends a command with its arguments (the name not included).
+    #[inline]
     pub fn encode<A: AsRef<[u8]>>(
         out: &mut Vec<u8>,
         command: u16,
         protocol: Protocol,
         args: impl ExactSizeIterator<Item = A>,
     ) {
-        out.extend_from_slice(&command.to_le_bytes());
-        out.push(match protocol {
+        let mut head = [0; 7];
+        head[..PROTOCOL_AT].copy_from_slice(&command.to_le_bytes());
+        head[PROTOCOL_AT] = match protocol {
             Protocol::Resp2 => 2,
             Protocol::Resp3 => 3,
-        });
-        out.extend_from_slice(&(args.len() as u32).to_le_bytes());
+        };
+        head[PROTOCOL_AT + 1..].copy_from_slice(&(args.len() as u32).to_le_bytes());
+        out.extend_from_slice(&head);
         for arg in args {
             put_bytes(out, arg.as_ref());
         }
@@ -315,6 +318,7 @@ impl<'a> CommandBody<'a> {
     ///
     /// # Errors
     /// It is malformed.
+    #[inline]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(bytes, "command");
         let command = r.u16()?;
@@ -329,6 +333,7 @@ impl<'a> CommandBody<'a> {
     }
 
     /// The first argument, of most commands a key; `None` when there is none, or it is malformed.
+    #[inline]
     pub fn first_arg(&self) -> Option<&'a [u8]> {
         Reader::new(self.args, "command arguments").bytes().ok().filter(|_| self.argc > 0)
     }
@@ -337,6 +342,7 @@ impl<'a> CommandBody<'a> {
     ///
     /// # Errors
     /// They are malformed.
+    #[inline]
     pub fn args(&self) -> Result<Args<'a>, WireError> {
         let mut args = Args::new();
         let mut r = Reader::new(self.args, "command arguments");

@@ -1,5 +1,7 @@
 //! The commands that a connection answers by itself.
 
+use super::recent_args::{self, RecentArgs};
+use super::replies::Asked;
 use super::{
     Args, Host, RingfortQuery, auth, cluster, command, config, info, latency, monitor, server, slow_log,
 };
@@ -8,7 +10,7 @@ use crate::logging;
 use crate::server::faults;
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
-use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
+use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
 use ringfort_wire::level;
 use ringfort_wire::request::DATABASES;
 use std::sync::Arc;
@@ -144,6 +146,24 @@ impl Connection {
     /// A command is to be executed.
     pub(super) fn asked(&self, spec: &CommandSpec) {
         self.record.asked(spec, self.clients.now_us());
+    }
+
+    /// What is remembered of a command until it is answered. `whole`: its bytes; they are kept for the slow log.
+    #[inline]
+    pub(super) fn note(
+        &self,
+        spec: &'static CommandSpec,
+        whole: &[u8],
+        args: Args<'_>,
+        kept: &mut RecentArgs,
+    ) -> Asked {
+        let args = match spec.scope {
+            _ if !self.clients.has_slow_log() => recent_args::Place::default(),
+            Scope::Connection => kept.push(monitor::redacted(spec, args).into_iter()),
+            _ if whole.len() <= recent_args::WHOLE_BYTES_MAX => kept.push_whole(whole),
+            _ => kept.push(args.iter()),
+        };
+        Asked { spec, at_us: self.clients.now_us(), args, is_silent: false }
     }
 
     /// Counts a command that was answered after `us`, perhaps with the text of an error.

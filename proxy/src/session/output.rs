@@ -45,18 +45,24 @@ impl Output {
     }
 
     /// Has something appended to a buffer.
-    pub(super) fn write<T>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
-        if let Some(Part::Written(bytes)) = self.parts.back_mut() {
-            let before = bytes.len();
-            let result = write(bytes);
-            self.len += bytes.len() - before;
-            return result;
+    #[inline]
+    pub(super) fn write(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        let (bytes, len) = self.buffer();
+        let before = bytes.len();
+        write(bytes);
+        *len += bytes.len() - before;
+    }
+
+    /// That buffer, and the count to which the caller adds what it appends.
+    #[inline]
+    pub(super) fn buffer(&mut self) -> (&mut Vec<u8>, &mut usize) {
+        if !matches!(self.parts.back(), Some(Part::Written(_))) {
+            self.parts.push_back(Part::Written(Vec::new()));
         }
-        let mut bytes = Vec::new();
-        let result = write(&mut bytes);
-        self.len += bytes.len();
-        self.parts.push_back(Part::Written(bytes));
-        result
+        match self.parts.back_mut() {
+            Some(Part::Written(bytes)) => (bytes, &mut self.len),
+            _ => unreachable!("one was just pushed"),
+        }
     }
 
     /// Appends bytes as they are.

@@ -2,7 +2,7 @@
 
 use super::{Ask, Slots, Ticket};
 use ringfort_resp::Scope;
-use ringfort_ring::slot_of;
+use ringfort_ring::{Slot, slot_of};
 use std::collections::VecDeque;
 
 /// The slots that unanswered reads of one client look at.
@@ -36,12 +36,18 @@ impl PendingReads {
         self.0.drain(start..start + count);
     }
 
+    /// Whether one of them looks at a slot.
+    #[inline]
+    pub fn has(&self, slot: Slot) -> bool {
+        self.0.iter().any(|(_, s)| *s == slot.0 || *s == ALL_SLOTS)
+    }
+
     /// Whether `write` has to wait: put it back into its session until the next command is answered.
     pub fn conflicts_with(&self, write: &Ask<'_>) -> bool {
         let mut is_conflict = false;
         if !self.0.is_empty() {
             each_slot(write, |slot| {
-                is_conflict |= slot == ALL_SLOTS || self.0.iter().any(|(_, s)| *s == slot || *s == ALL_SLOTS);
+                is_conflict |= slot == ALL_SLOTS || self.has(Slot(slot));
             });
         }
         is_conflict

@@ -16,6 +16,8 @@ const SPARE_BYTES_MAX: usize = 1 << 10;
 /// Of this many answers, a large one is forgotten by a factor of e.
 const REPLIES_REMEMBERED: usize = 64;
 
+pub(super) const OK: &[u8] = b"+OK\r\n";
+
 /// A command that is given out, or a reply that waits for the replies before it.
 #[derive(Debug)]
 struct Waiting {
@@ -53,6 +55,7 @@ impl Answer<'_> {
 /// An answer that waits for those before it.
 #[derive(Debug)]
 enum Kept {
+    Ok,
     Copied(Vec<u8>),
     Shared(Vec<Bytes>),
 }
@@ -60,6 +63,7 @@ enum Kept {
 impl Kept {
     fn len(&self) -> usize {
         match self {
+            Self::Ok => OK.len(),
             Self::Copied(bytes) => bytes.len(),
             Self::Shared(pieces) => pieces.iter().map(Bytes::len).sum(),
         }
@@ -111,10 +115,26 @@ impl Default for ReplyQueue {
     }
 }
 
+/// Where a reply goes that is known at once and has to wait. Small ones that follow each other share one place.
+fn last_buffer<'a>(waiting: &'a mut VecDeque<Waiting>, spares: &mut Vec<Vec<u8>>) -> &'a mut Vec<u8> {
+    let is_open = |last: &Waiting| {
+        last.asked.is_none() && last.reply.as_ref().is_some_and(|r| r.len() < SPARE_BYTES_MAX / 4)
+    };
+    if !waiting.back().is_some_and(is_open) {
+        waiting
+            .push_back(Waiting { asked: None, reply: Some(Kept::Copied(spares.pop().unwrap_or_default())) });
+    }
+    match waiting.back_mut() {
+        Some(Waiting { reply: Some(Kept::Copied(bytes)), .. }) => bytes,
+        _ => unreachable!("what the session answers itself is copied"),
+    }
+}
+
 impl ReplyQueue {
     /// Whether one more command may be given out: if all replies to come are as large as the largest of the last ones,
     /// half of [`OUTPUT_BYTES_MAX`] holds them. So a pipeline of large reads is held up, and not cut, when the client reads
     /// more slowly than the cluster answers. One command may always be given out.
+    #[inline]
     pub(super) fn has_room(&self) -> bool {
         let held = self.output_bytes() + self.waiting_bytes;
         let to_come = (self.waiting.len() + 1).saturating_mul(self.large_reply_bytes);
@@ -157,6 +177,7 @@ impl ReplyQueue {
     }
 
     /// Makes room for a reply that comes later.
+    #[inline]
     pub(super) fn expect_one(&mut self, asked: Asked) -> Ticket {
         self.waiting.push_back(Waiting { asked: Some(asked), reply: None });
         self.last_ticket()
@@ -165,6 +186,11 @@ impl ReplyQueue {
     /// What [`Self::expect_one`] has just returned.
     pub(super) fn last_ticket(&self) -> Ticket {
         Ticket((self.first + self.waiting.len() as u64).wrapping_sub(1))
+    }
+
+    /// The first ticket whose reply is not in the output.
+    pub(super) fn first_ticket(&self) -> Ticket {
+        Ticket(self.first)
     }
 
     /// The command of a ticket.
@@ -187,18 +213,34 @@ impl ReplyQueue {
     }
 
     /// As [`Self::write`], with the buffer itself.
+    #[inline]
     pub(super) fn write_raw<T>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
-        let result = if self.waiting.is_empty() {
-            self.output.write(write)
-        } else {
-            let mut reply = self.spares.pop().unwrap_or_default();
-            let result = write(&mut reply);
-            self.waiting_bytes += reply.len();
-            self.waiting.push_back(Waiting { asked: None, reply: Some(Kept::Copied(reply)) });
-            result
+        let (out, counted) = match self.waiting.is_empty() {
+            true => self.output.buffer(),
+            false => (last_buffer(&mut self.waiting, &mut self.spares), &mut self.waiting_bytes),
         };
+        let before = out.len();
+        let result = write(out);
+        *counted += out.len() - before;
         self.check_size();
         result
+    }
+
+    /// As [`Self::answer`] with `+OK`.
+    #[inline]
+    pub(super) fn answer_ok(&mut self, ticket: Ticket) -> Option<Asked> {
+        let i = usize::try_from(ticket.0.checked_sub(self.first)?).ok()?;
+        let waiting = self.waiting.get_mut(i).filter(|waiting| waiting.reply.is_none())?;
+        let Some(asked @ Asked { is_silent: false, .. }) = waiting.asked else {
+            return self.answer(ticket, Answer::Copied(OK));
+        };
+        waiting.reply = Some(Kept::Ok);
+        self.waiting_bytes += OK.len();
+        self.large_reply_bytes -= self.large_reply_bytes / REPLIES_REMEMBERED;
+        if i == 0 {
+            self.write_ready();
+        }
+        Some(asked)
     }
 
     /// Takes the reply for a ticket; `None` when it has one already.
@@ -237,6 +279,7 @@ impl ReplyQueue {
         while let Some(reply) = self.waiting.front_mut().and_then(|waiting| waiting.reply.take()) {
             self.waiting_bytes -= reply.len();
             match reply {
+                Kept::Ok => self.output.write(|out| out.extend_from_slice(OK)),
                 Kept::Copied(mut bytes) => {
                     self.output.write(|out| out.extend_from_slice(&bytes));
                     if bytes.capacity() <= SPARE_BYTES_MAX && self.spares.len() < SPARES_MAX {
@@ -251,6 +294,7 @@ impl ReplyQueue {
         }
     }
 
+    #[inline]
     fn check_size(&mut self) {
         if self.output_bytes() + self.waiting_bytes > OUTPUT_BYTES_MAX {
             self.overflow();

@@ -12,13 +12,15 @@ use ringfort_proxy::errands;
 use ringfort_proxy::gather::{Gather, Join};
 use ringfort_proxy::random::Random;
 use ringfort_proxy::route::encode_random_key;
-use ringfort_proxy::session::{Ask, Host as _, Mode, PendingReads, Session, Slots};
-use ringfort_resp::{Command, Cursor, Protocol, Scope};
+use ringfort_proxy::session::{Ask, Host as _, Mode, PendingReads, Session, Slots, Ticket, UnderWay};
+use ringfort_resp::{Command, CommandSpec, Cursor, Protocol, Scope};
 use ringfort_ring::Slot;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::{CommandBody, Status};
-use std::collections::VecDeque;
+
+/// Input that waits for the turn at which a client is not read any more.
+const PLANNED_BYTES_MAX: usize = 64 << 10;
 
 /// The end of a scan.
 const SCAN_OVER: &[u8] = b"*2\r\n$1\r\n0\r\n*0\r\n";
@@ -34,8 +36,8 @@ impl<D: Disk> WorkerCore<D> {
         });
         let client = self.ports.clients.insert(Client {
             session,
-            writes: 0,
-            write_tickets: VecDeque::new(),
+            under_way: UnderWay::default(),
+            planned_at: None,
             reads: PendingReads::default(),
             is_held: false,
             awaits_receipt: false,
@@ -56,6 +58,9 @@ impl<D: Disk> WorkerCore<D> {
 
     /// A client is gone. What it asked for goes on; the answers are dropped.
     pub fn client_close(&mut self, client: u64) {
+        if let Some(then) = self.ports.clients.get(client).and_then(|state| state.planned_at) {
+            self.pump(client, then);
+        }
         self.ports.clients.remove(client);
     }
 
@@ -67,7 +72,7 @@ impl<D: Disk> WorkerCore<D> {
         if let Some(state) = self.ports.clients.get_mut(client) {
             state.session.push_input(bytes);
         }
-        self.pump(client, now);
+        self.plan(client, now);
     }
 
     /// A client will send no more: its connection ends when what it sent is answered and the answers are sent.
@@ -78,75 +83,24 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Executes the commands of a client that are decoded and within its bounds.
-    fn pump(&mut self, client: u64, now: Now) {
+    pub(super) fn pump(&mut self, client: u64, now: Now) {
         // What another connection of this node has just set holds for the next command here.
         self.view.refresh();
         self.view.set_port_of(self.ports.clients.get(client).and_then(|state| state.port_of));
-        let mut body = std::mem::take(&mut self.scratch);
         let mut crossed_to = None;
         while let Some(state) = self.ports.clients.get_mut(client)
             && !state.is_held
         {
             let Some(ask) = state.session.next(&self.view) else { break };
-            if !ask.spec.is_write {
-                state.reads.add(&ask);
-            } else if state.reads.conflicts_with(&ask) {
+            if ask.spec.is_write && state.reads.conflicts_with(&ask) {
                 state.session.put_back();
                 state.is_held = true;
                 break;
             }
-            let (ticket, spec, protocol) = (ask.ticket, ask.spec, ask.protocol);
-            let access = match (spec.is_write, ask.is_readonly && spec.scope != Scope::Cursor) {
-                (true, _) => Access::Write,
-                (false, false) => Access::Read,
-                (false, true) => Access::ReadReplica,
-            };
-            let place = encode(&ask, &self.view, &mut self.random, &mut body);
-            let is_after_queued = state.writes > 0;
-            let is_tls = state.session.is_tls();
-            let is_scan = spec.scope == Scope::Cursor;
-            if spec.is_write {
-                state.writes += 1;
-                state.write_tickets.push_back(ticket);
-            }
-            let worker = self.options.worker;
-            match place {
-                Place::Nowhere => self.ports.client_reply(client, ticket, SCAN_OVER),
-                Place::Slot(slot) => {
-                    let Some(map) = self.view.map() else { continue };
-                    let group = GroupId::of(map.partitions.of(slot));
-                    let origin = Origin::Client { worker, client, ticket, slot, is_tls, is_scan };
-                    let owner = worker_of(group, self.shared.workers);
-                    if owner != worker {
-                        if !self.view.serves(group) {
-                            self.redirect(origin, spec.command, group);
-                            continue;
-                        }
-                        crossed_to = Some(owner);
-                    }
-                    self.execute(origin, group, access, is_after_queued, &body, now);
-                }
-                Place::Everywhere => {
-                    let origin = Origin::Client { worker, client, ticket, slot: Slot(0), is_tls, is_scan };
-                    let join = Join::everywhere(spec.command, self.random.next(), false);
-                    let workers = self.view.lone_worker().map_or(0..self.shared.workers, |w| w..w + 1);
-                    let gather = Gather::new(join, protocol, workers.len());
-                    let gather = self.ports.gather(gather, origin);
-                    for other in workers.filter(|&w| w != worker) {
-                        let body = body.clone();
-                        let message = WorkerMessage::Everywhere {
-                            origin: gather,
-                            command: spec.command,
-                            protocol,
-                            body,
-                        };
-                        self.ports.workers.send(other, message);
-                    }
-                    self.execute_everywhere(gather, spec.command, protocol, &body, now);
-                }
-            }
+            let place = encode(&ask, &self.view, &mut self.random, &mut self.scratch);
+            let given = Given::note(&ask, place, &mut state.reads, &mut state.under_way);
+            crossed_to = self.submit(client, given, now).or(crossed_to);
         }
-        self.scratch = body;
         if let Some(state) = self.ports.clients.get_mut(client) {
             if let Some((ticket, write)) = state.session.take_errand()
                 && !self.errands.begin(client, ticket, write)
@@ -160,12 +114,57 @@ impl<D: Disk> WorkerCore<D> {
             if let Some(owner) = crossed_to
                 && 1 < state.session.unanswered()
                 && state.session.output().is_empty()
-                && !std::mem::replace(&mut state.awaits_receipt, true)
             {
-                self.ports.workers.put(owner, Item::AskReceipt { worker: self.options.worker, client }, &[]);
+                self.await_receipt(client, owner);
             }
         }
         self.ports.touched_clients.push(client);
+    }
+
+    /// Holds a client's output until another worker has had its turn, so that all replies leave with one send.
+    pub(super) fn await_receipt(&mut self, client: u64, owner: u16) {
+        if let Some(state) = self.ports.clients.get_mut(client)
+            && !std::mem::replace(&mut state.awaits_receipt, true)
+        {
+            self.ports.workers.put(owner, Item::AskReceipt { worker: self.options.worker, client }, &[]);
+        }
+    }
+
+    /// Sends a command, which is encoded in `scratch`, to its place. Returns the other worker that has its slot, if any.
+    pub(super) fn submit(&mut self, client: u64, given: Given, now: Now) -> Option<u16> {
+        let Given { ticket, spec, protocol, access, place } = given;
+        let (state, partitions) = (self.ports.clients.get(client)?, self.view.map()?.partitions);
+        let (is_after_queued, is_tls) = (state.under_way.has_writes(&state.session), state.session.is_tls());
+        let (worker, is_scan) = (self.options.worker, spec.scope == Scope::Cursor);
+        let origin = |slot| Origin::Client { worker, client, ticket, slot, is_tls, is_scan };
+        let (body, mut crossed_to) = (std::mem::take(&mut self.scratch), None);
+        match place {
+            Place::Nowhere => self.ports.client_reply(client, ticket, SCAN_OVER),
+            Place::Slot(slot) => {
+                let group = GroupId::of(partitions.of(slot));
+                if self.view.serves(group) {
+                    crossed_to = Some(worker_of(group, self.shared.workers)).filter(|owner| *owner != worker);
+                    self.execute(origin(slot), group, access, is_after_queued, &body, now);
+                } else {
+                    self.redirect(origin(slot), spec.command, group);
+                }
+            }
+            Place::Everywhere => {
+                let join = Join::everywhere(spec.command, self.random.next(), false);
+                let workers = self.view.lone_worker().map_or(0..self.shared.workers, |w| w..w + 1);
+                let gather = Gather::new(join, protocol, workers.len());
+                let gather = self.ports.gather(gather, origin(Slot(0)));
+                for other in workers.filter(|&w| w != worker) {
+                    let body = body.clone();
+                    let message =
+                        WorkerMessage::Everywhere { origin: gather, command: spec.command, protocol, body };
+                    self.ports.workers.send(other, message);
+                }
+                self.execute_everywhere(gather, spec.command, protocol, &body, now);
+            }
+        }
+        self.scratch = body;
+        crossed_to
     }
 
     /// Answers a command that came to this worker's own port and is another worker's, as a node of Redis Cluster would.
@@ -210,7 +209,7 @@ impl<D: Disk> WorkerCore<D> {
                 state.session.cut_if_idle();
                 if state.session.give_back_buffers() {
                     state.reads = PendingReads::default();
-                    state.write_tickets = VecDeque::new();
+                    state.under_way = UnderWay::default();
                 }
                 if state.session.is_over() {
                     self.ports.touched_clients.push(client);
@@ -287,13 +286,16 @@ impl<D: Disk> WorkerCore<D> {
         let Some(state) = self.ports.clients.get_mut(client) else { return };
         state.session.sent(count);
         if state.wants_next() {
-            self.pump(client, now);
+            self.plan(client, now);
         }
     }
 
     /// Whether the client's socket should be read.
     pub fn client_wants_input(&mut self, client: u64) -> bool {
-        self.ports.clients.get_mut(client).is_some_and(|c| !c.is_held && c.session.wants_input())
+        self.ports.clients.get_mut(client).is_some_and(|state| match state.planned_at {
+            Some(_) => state.session.takes_more(PLANNED_BYTES_MAX),
+            None => !state.is_held && state.session.wants_input(),
+        })
     }
 
     /// Clients that may have something to send, or may go on, since the last call.
@@ -303,7 +305,7 @@ impl<D: Disk> WorkerCore<D> {
         touched.dedup();
         for &client in &touched {
             if self.ports.clients.get_mut(client).is_some_and(|c| c.wants_next()) {
-                self.pump(client, now);
+                self.plan(client, now);
             }
         }
         self.ports.touched_clients.clear();
@@ -361,8 +363,40 @@ impl<D: Disk> WorkerCore<D> {
     }
 }
 
+/// A command that a session has given out, without its arguments.
+pub(super) struct Given {
+    ticket: Ticket,
+    spec: &'static CommandSpec,
+    protocol: Protocol,
+    access: Access,
+    place: Place,
+}
+
+impl Given {
+    /// Notes it among the unanswered commands of its client.
+    #[inline]
+    pub(super) fn note(
+        ask: &Ask<'_>,
+        place: Place,
+        reads: &mut PendingReads,
+        under_way: &mut UnderWay,
+    ) -> Self {
+        let Ask { ticket, spec, protocol, .. } = *ask;
+        let access = match (spec.is_write, ask.is_readonly && spec.scope != Scope::Cursor) {
+            (true, _) => Access::Write,
+            (false, false) => Access::Read,
+            (false, true) => Access::ReadReplica,
+        };
+        under_way.add(ask);
+        if !spec.is_write {
+            reads.add(ask);
+        }
+        Self { ticket, spec, protocol, access, place }
+    }
+}
+
 /// Where a command of a client is executed.
-enum Place {
+pub(super) enum Place {
     /// On the partition of this slot.
     Slot(Slot),
     /// On every partition that the node leads.
@@ -393,10 +427,7 @@ fn encode(ask: &Ask<'_>, view: &View, random: &mut Random, body: &mut Vec<u8>) -
             Place::Slot(view.next_led(Slot(0)).unwrap_or(Slot(0)))
         }
         Slots::One(slot) => {
-            CommandBody::encode(body, ask.spec.command as u16, ask.protocol, args);
-            if ask.is_no_touch {
-                CommandBody::mark_no_touch(body);
-            }
+            ask.encode(body);
             Place::Slot(slot)
         }
         Slots::None | Slots::Many => {

@@ -8,21 +8,24 @@ use super::WorkerCore;
 use super::links::{LEVEL_TOO_LOW, level_of};
 use crate::clock::Now;
 use crate::log::Disk;
-use crate::shard::machine::spot_of;
+use crate::shard::machine::{fetch_records, parse, spot_of};
+use crate::shard::plain::PlainRead;
 use crate::shard::{Group, Origin, Ports as _, Submission};
 use ringfort_proxy::session::Host as _;
+use ringfort_resp::{ReplyWriter, Scope};
 use ringfort_store::{Reach, Spot, Store};
 use ringfort_wire::request::Status;
 use ringfort_wire::{FEATURE_LEVEL, GroupId};
 use smallvec::SmallVec;
 use std::ops::Range;
 
-/// Most reads of one batch; the processor fetches about so many lines at once.
+/// Reads that are fetched together; the processor fetches about so many lines at once.
 const BATCH_READS: usize = 32;
-/// Most bytes of the commands of a batch, beyond which the next read begins another one.
-const BATCH_BYTES: usize = 64 << 10;
+/// Most reads that wait for the turn, and bytes of their commands; beyond, they go the long way at once.
+const QUEUED_READS: usize = 4096;
+const BATCH_BYTES: usize = 256 << 10;
 
-/// Reads that are executed next: when there are [`BATCH_READS`] of them, or at the start of the turn.
+/// Reads that are executed at the start of the turn.
 #[derive(Debug, Default)]
 pub(super) struct ReadBatch {
     reads: Vec<BatchedRead>,
@@ -77,41 +80,77 @@ impl<D: Disk> WorkerCore<D> {
             body: start..self.batch.bodies.len(),
             spot,
         });
-        if self.batch.reads.len() >= BATCH_READS || self.batch.bodies.len() >= BATCH_BYTES {
-            self.execute_reads(now);
+        if self.batch.reads.len() >= QUEUED_READS || self.batch.bodies.len() >= BATCH_BYTES {
+            self.execute_batch(now, false);
         }
     }
 
-    /// Executes the reads that are queued, in their order.
+    /// Executes the reads that are queued, in their order. `now` was read after they came.
     pub(super) fn execute_reads(&mut self, now: Now) {
         self.execute_many(now);
+        self.execute_batch(now, true);
+    }
+
+    fn execute_batch(&mut self, now: Now, may_go_short: bool) {
         if self.batch.reads.is_empty() {
             return;
         }
         let mut batch = std::mem::take(&mut self.batch);
-        // One that is alone would only wait for itself.
-        if batch.reads.len() > 1 {
-            let of_store = |read: &BatchedRead| Some((self.groups.get(read.group.0)?.store()?, read.spot?));
-            let spots: SmallVec<[(&Store, Spot); BATCH_READS]> =
-                batch.reads.iter().filter_map(of_store).collect();
-            for reach in Reach::AFTER_SLOT {
-                spots.iter().for_each(|(store, spot)| store.prefetch(*spot, reach));
+        for reads in batch.reads.chunks(BATCH_READS) {
+            // One that is alone would only wait for itself.
+            if reads.len() > 1 {
+                let of_store =
+                    |read: &BatchedRead| Some((self.groups.get(read.group.0)?.store()?, read.spot?));
+                let spots: SmallVec<[(&Store, Spot); BATCH_READS]> =
+                    reads.iter().filter_map(of_store).collect();
+                fetch_records(spots.iter().copied());
+            }
+            for read in reads {
+                let submission = Submission {
+                    origin: read.origin,
+                    session: read.session,
+                    seq: read.seq,
+                    acked: 0,
+                    is_after_queued: read.is_after_queued,
+                    body: &batch.bodies[read.body.clone()],
+                };
+                if !may_go_short || self.answer_at_once(read, &submission, now).is_none() {
+                    self.submit_read(read.group, submission, read.is_replicas, now);
+                }
             }
         }
-        for read in batch.reads.drain(..) {
-            let submission = Submission {
-                origin: read.origin,
-                session: read.session,
-                seq: read.seq,
-                acked: 0,
-                is_after_queued: read.is_after_queued,
-                body: &batch.bodies[read.body],
-            };
-            self.submit_read(read.group, submission, read.is_replicas, now);
-        }
+        batch.reads.clear();
         batch.bodies.clear();
         batch.bodies.shrink_to(BATCH_BYTES);
         self.batch = batch;
+    }
+
+    /// The [short way](crate::shard::plain) for a read of a proxy or of another worker; `None`: it has to go the long one.
+    fn answer_at_once(&mut self, read: &BatchedRead, submission: &Submission<'_>, now: Now) -> Option<()> {
+        let (body, command, args) = parse(submission.body)?;
+        let is_plain = command.spec().scope == Scope::Slot && !command.spec().is_write && !body.is_no_touch;
+        let group = self.groups.get_mut(read.group.0)?;
+        let (room, small_bytes) = (self.ports.room(read.origin), self.options.limits.large_reply_bytes);
+        if !is_plain || !self.executed.has_room() || !group.has_applied_before(submission) {
+            return None;
+        }
+        self.scratch.clear();
+        let plain = PlainRead { command, args: args.iter().copied(), spot: read.spot?, room };
+        self.executed.count(group.read_plain(
+            plain,
+            now,
+            &mut ReplyWriter::new(&mut self.scratch, body.protocol),
+        )?);
+        if group.must_renew(now) {
+            self.touch(read.group.0);
+        }
+        if self.scratch.len() <= small_bytes {
+            self.ports.reply_bytes(read.origin, &self.scratch);
+        } else {
+            self.ports.reserve(read.origin, self.scratch.len());
+            self.ports.reply_owned(read.origin, std::mem::take(&mut self.scratch));
+        }
+        Some(())
     }
 
     /// Answers the reads that were executed before `after`.

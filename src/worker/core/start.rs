@@ -4,6 +4,7 @@ use super::asides::Standby;
 use super::disk_watch::DiskWatch;
 use super::groups::Groups;
 use super::members::{Found, has_left, judge};
+use super::plain::ShortWay;
 use super::reads::ReadBatch;
 use super::time::Time;
 use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Restore};
@@ -86,6 +87,7 @@ impl<D: Disk> WorkerCore<D> {
             is_leaving: false,
             scratch: Vec::new(),
             batch: ReadBatch::default(),
+            short: ShortWay::default(),
             executed: ExecutedReads::default(),
             errands: Errands::default(),
             random: Random::new(options.seed),

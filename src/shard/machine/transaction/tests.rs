@@ -47,7 +47,7 @@ impl Partition {
                 Status::Done(reply) => out.extend_from_slice(reply),
                 other => panic!("{other:?}"),
             };
-            self.machine.apply_in_turns(&mut turns, self.index, &entry, false, answer).unwrap();
+            self.machine.apply_in_turns(&mut turns, self.index, &entry, answer).unwrap();
             if !turns.is_stopped() {
                 return String::from_utf8(out).unwrap();
             }

@@ -1,0 +1,142 @@
+use super::*;
+use crate::clock::Clock;
+use crate::log::MemDisk;
+use crate::meta::form::tests::sample_map;
+use crate::worker::core::tests::start;
+use ringfort_proxy::clients::Address;
+use ringfort_resp::write_command;
+use ringfort_ring::slot_of;
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, frame};
+
+/// A clock that stands at so many µs.
+struct At(u64);
+
+impl Clock for At {
+    fn now(&self) -> Now {
+        Now { boot_us: self.0, wall_ms: self.0 / 1000 }
+    }
+}
+
+/// Three nodes, the first of which leads the key `k` under a lease, and has a client.
+struct Trio {
+    nodes: [WorkerCore<MemDisk>; 3],
+    client: u64,
+    clock: At,
+}
+
+impl Trio {
+    fn new() -> Self {
+        let map = ClusterMap { feature_level: FEATURE_LEVEL, ..sample_map() };
+        let mut nodes = [1, 2, 3].map(|n| start(n, &map, &MemDisk::new(), false));
+        let group = GroupId::of(map.partitions.of(slot_of(b"k")));
+        nodes.sort_by_key(|node| !node.group(group).unwrap().is_preferred());
+        let client = nodes[0].client_open(nodes[0].shared.clients.accept(10).unwrap(), &Address::default());
+        let mut trio = Self { nodes, client, clock: At(1_000_000) };
+        for _ in 0..10 {
+            trio.nodes[0].tick(1, trio.clock.now()).unwrap();
+            trio.settle();
+        }
+        assert_eq!(trio.ask("SET k old"), "+OK\r\n");
+        trio
+    }
+
+    fn settle(&mut self) {
+        for from in (0..3).cycle().take(60) {
+            let (node, mut sent) = (&mut self.nodes[from], Vec::new());
+            node.turn(&self.clock).unwrap();
+            node.take_touched_clients(self.clock.now());
+            node.take_jobs().into_iter().for_each(|job| node.job_done(job.run()).unwrap());
+            node.send_raft_output(|to, _, bytes| sent.push((to.clone(), bytes.to_vec())));
+            for (to, bytes) in sent {
+                let (node, mut rest) =
+                    (self.nodes.iter_mut().find(|n| n.options.node == to).unwrap(), &bytes[..]);
+                while let Some(frame) = frame::next(rest).unwrap() {
+                    node.raft_frame(frame.body).unwrap_or_default();
+                    rest = &rest[frame.consumed..];
+                }
+            }
+        }
+    }
+
+    fn send(&mut self, bytes: &[u8]) {
+        self.nodes[0].client_data(self.client, bytes, self.clock.now());
+    }
+
+    fn output(&mut self) -> String {
+        let output = self.nodes[0].client_output(self.client).unwrap().0.to_vec();
+        self.nodes[0].client_sent(self.client, output.len(), self.clock.now());
+        String::from_utf8(output).unwrap()
+    }
+
+    fn ask(&mut self, commands: &str) -> String {
+        self.send(&encoded(commands));
+        self.settle();
+        self.output()
+    }
+}
+
+/// Commands that are parted by `;`, as client libraries send them.
+fn encoded(commands: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    commands
+        .split(';')
+        .for_each(|command| write_command(&command.split(' ').collect::<Vec<_>>(), &mut bytes));
+    bytes
+}
+
+#[test]
+fn plain_reads_are_answered_where_they_stand() {
+    let mut trio = Trio::new();
+    trio.send(&encoded("GET k;gEt {k}none;STRLEN k;HGET k f"));
+    trio.nodes[0].go_short_way(trio.clock.now());
+    assert!(trio.output().starts_with("$3\r\nold\r\n$-1\r\n:3\r\n-WRONGTYPE "));
+}
+
+#[test]
+fn the_lease_is_judged_by_a_time_after_the_read_came() {
+    let mut trio = Trio::new();
+    // The thread has slept between its look at the clock and its look at the socket.
+    trio.send(&encoded("GET k"));
+    trio.clock.0 += 1_000_000;
+    trio.nodes[0].turn(&trio.clock).unwrap();
+    assert_eq!(trio.output(), "", "another one may lead by now");
+    trio.settle();
+    assert_eq!(trio.output(), "$3\r\nold\r\n");
+}
+
+#[test]
+fn a_pipeline_keeps_its_order_wherever_it_is_cut() {
+    let mut trio = Trio::new();
+    let bytes = encoded("GET k;SET k 1;GET k;INCR k;PING;GET k;SET k old");
+    for cut in 0..bytes.len() {
+        trio.send(&bytes[..cut]);
+        trio.nodes[0].turn(&trio.clock).unwrap();
+        trio.send(&bytes[cut..]);
+        trio.settle();
+        assert_eq!(
+            trio.output(),
+            "$3\r\nold\r\n+OK\r\n$1\r\n1\r\n:2\r\n+PONG\r\n$1\r\n2\r\n+OK\r\n",
+            "{cut}"
+        );
+    }
+}
+
+#[test]
+fn an_expired_key_is_deleted_by_the_log_before_it_is_gone() {
+    let mut trio = Trio::new();
+    trio.ask("PEXPIRE k 5");
+    trio.clock.0 += 10_000;
+    assert_eq!(trio.ask("GET k"), "$-1\r\n");
+    assert_eq!(trio.ask("DBSIZE"), ":0\r\n");
+}
+
+#[test]
+fn what_a_client_sent_before_it_left_is_done() {
+    let mut trio = Trio::new();
+    trio.send(&encoded("SET k new"));
+    let node = &mut trio.nodes[0];
+    node.client_close(trio.client);
+    trio.client = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
+    trio.settle();
+    assert_eq!(trio.ask("GET k"), "$3\r\nnew\r\n");
+}
