@@ -9,6 +9,7 @@
 
 mod accept;
 mod files;
+mod pem;
 mod session;
 
 pub use accept::{HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, serve};

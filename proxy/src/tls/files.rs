@@ -1,5 +1,6 @@
 //! The certificate, its key and the clients' authority: files that are checked, used, and read anew when they change.
 
+use super::pem;
 use core::convert::Infallible;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
@@ -237,13 +238,13 @@ fn contents(path: &Path) -> Result<Vec<u8>, String> {
     if bytes.len() as u64 > PEM_BYTES_MAX {
         return Err(format!("is larger than {PEM_BYTES_MAX} bytes: is it a PEM file?"));
     }
-    Ok(bytes)
+    pem::tidy(&bytes)
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     CertificateDer::pem_slice_iter(&contents(path)?)
         .collect::<Result<_, _>>()
-        .map_err(|error| format!("is not a PEM file: {error}"))
+        .map_err(|error| pem::explain(&error))
 }
 
 /// Warns of a certificate that is not valid now, or soon will not be.
