@@ -6,10 +6,12 @@
 //! configs/local.toml:12: unknown key 'wieght' in [[node]]; did you mean 'weight'?
 //! ```
 
+mod mistakes;
 mod place;
 mod read;
 mod secret;
 mod tls;
+mod warnings;
 mod worker_ports;
 mod write;
 
@@ -83,6 +85,8 @@ pub struct ClusterConfig {
     pub peer_secret_file: Option<PathBuf>,
     /// How a process reads and writes its clients' sockets. Processes need not agree on it.
     pub io: Io,
+    /// Whether only loopback clients are served while there is no password. CONFIG SET overrides it.
+    pub protected_mode: bool,
 }
 
 /// What an acknowledged write survives.
@@ -194,7 +198,7 @@ impl Config {
     /// The file cannot be read or is wrong; see [`ConfigError`].
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
-        let text = read_text(path).map_err(|why| ConfigError::of_file(&file, why))?;
+        let text = read_text(path)?;
         let mut config = Self::parse(&text, &file)?;
         if let Some(folder) = path.parent() {
             let secret = config.cluster.peer_secret_file.iter_mut();
@@ -217,8 +221,8 @@ impl Config {
         self.nodes.iter().find(|node| node.id == *id)
     }
 
-    /// Fingerprint of what the nodes of a cluster must agree on before they form it: `[cluster]` without `io` and the path of
-    /// the secret, and of each node id, client, peer, proxy, weight, zone and TLS addresses. Independent of comments, order
+    /// Fingerprint of what the nodes of a cluster must agree on before they form it: `[cluster]` without `io`, `protected_mode`
+    /// and the secret's path, and of each node id, client, peer, proxy, weight, zone and TLS addresses. Independent of comments, order
     /// and file name, of the stand-alone proxy, of the log, of certificates, of metrics addresses and of workers' ports.
     pub fn hash(&self) -> u64 {
         let mut bytes = Vec::new();
@@ -259,7 +263,13 @@ fn put(bytes: &mut Vec<u8>, field: &str) {
     bytes.extend_from_slice(field.as_bytes());
 }
 
-fn read_text(path: &Path) -> Result<String, String> {
+fn read_text(path: &Path) -> Result<String, ConfigError> {
+    let file = path.display().to_string();
+    let bytes = read_bytes(path).map_err(|why| ConfigError::of_file(&file, why))?;
+    mistakes::decode(bytes).map_err(|problem| ConfigError::new(&file, vec![problem]))
+}
+
+fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
     use std::io::Read as _;
     let file = std::fs::File::open(path).map_err(|error| format!("cannot be read: {}", reason(&error)))?;
     let mut bytes = Vec::new();
@@ -269,7 +279,7 @@ fn read_text(path: &Path) -> Result<String, String> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(format!("is larger than {FILE_BYTES_MAX} bytes: is it a config file?"));
     }
-    String::from_utf8(bytes).map_err(|_| "is not UTF-8 text: is it a config file?".to_owned())
+    Ok(bytes)
 }
 
 /// The text of an I/O error without Rust's `(os error N)`.

@@ -85,6 +85,22 @@ fn check_config_prints_each_problem_on_its_line() {
 }
 
 #[test]
+fn check_config_warns_of_an_open_address_and_of_maxmemory_without_a_unit() {
+    let warnings = |keys: &str| {
+        let cluster =
+            ONE_NODE.replace("[[node]]", &format!("{keys}\npeer_secret_file = \"elsewhere\"\n[[node]]"));
+        let file = TempFile::new("warnings", &format!("{cluster}[proxy]\nlisten = \"0.0.0.0:3\"\n"));
+        let output = ringfort(&["check-config", file.path()]);
+        assert!(output.status.success(), "{output:?}");
+        text(&output.stdout).lines().filter(|line| line.starts_with("warning: ")).collect::<String>()
+    };
+    let said = warnings("maxmemory = 512");
+    assert!(said.contains("without a password, anybody who reaches 0.0.0.0:3 "), "{said}");
+    assert!(said.contains(":4: maxmemory is only 512 bytes"), "{said}");
+    assert_eq!(warnings("protected_mode = true"), "");
+}
+
+#[test]
 fn a_missing_file_is_one_line() {
     assert_fails(
         &["check-config", "/no/such.toml"],

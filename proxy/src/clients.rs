@@ -7,6 +7,7 @@ mod pause;
 mod record;
 mod slow_log;
 
+use crate::exposure;
 use crate::server::open_files;
 use crate::stats::{Snapshot, Stats};
 use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -61,6 +62,8 @@ pub struct Clients {
     slow_log: Mutex<SlowLog>,
     /// Time from which on an HTTP request is worth a warning again, µs.
     http_warning_us: AtomicU64,
+    /// Whether the last map left the cluster open to anybody.
+    is_exposed: AtomicBool,
     limits: Limits,
     /// Bytes that are held for all connections, and from which on clients are cut.
     held: AtomicUsize,
@@ -148,6 +151,7 @@ impl Clients {
             is_monitored: AtomicBool::new(false),
             slow_log: Mutex::default(),
             http_warning_us: AtomicU64::new(0),
+            is_exposed: AtomicBool::new(false),
             limits: Limits {
                 slow_us: AtomicI64::new(10_000),
                 slow_log: AtomicI64::new(128),
@@ -174,6 +178,12 @@ impl Clients {
         idle_s.store(map.setting_integer(settings::TIMEOUT), Relaxed);
         let is_set = map.settings.contains_key(settings::MAXCLIENTS);
         clients.store(if is_set { map.setting_integer(settings::MAXCLIENTS) } else { 0 }, Relaxed);
+        let warning = exposure::warning(exposure::open_addresses(map));
+        if !self.is_exposed.swap(warning.is_some(), Relaxed)
+            && let Some(warning) = warning
+        {
+            tracing::warn!("{warning}");
+        }
     }
 
     /// Most open connections: the setting, else `default`, as far as the limit of open files allows.

@@ -16,6 +16,7 @@
 pub mod clients;
 pub mod core;
 pub mod errands;
+pub mod exposure;
 pub mod gather;
 pub mod http;
 mod lane;

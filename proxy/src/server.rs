@@ -331,6 +331,7 @@ fn listen(addr: SocketAddr) -> Result<(std::net::TcpListener, SocketAddr), Serve
     let open = || {
         let listener = std::net::TcpListener::bind(addr)?;
         listener.set_nonblocking(true)?;
+        crate::stream::widen_backlog(&listener)?;
         let addr = listener.local_addr()?;
         Ok((listener, addr))
     };

@@ -19,6 +19,15 @@ const SEE_OFF_TIMEOUT: Duration = Duration::from_millis(500);
 /// Most bytes that are thrown away with one read.
 const DROP_BYTES: usize = 16 << 10;
 
+/// Lets 1024 connections wait to be accepted (Redis: `tcp-backlog`). With the usual 128, some clients of a pool that
+/// connects all at once wait a second for their next try.
+///
+/// # Errors
+/// The socket is no listener.
+pub fn widen_backlog(listener: &impl AsFd) -> io::Result<()> {
+    socket2::SockRef::from(listener).listen(1024)
+}
+
 /// Whether an error of a socket that does not block says that it is of no use any more, and not only that nothing can be
 /// done now. Whoever takes the first for the second tries again for ever.
 pub fn is_fatal(error: &io::Error) -> bool {

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::config::{Config, LogConfig};
+use ringfort_proxy::exposure;
+
+use crate::config::{Config, ConfigError, LogConfig, Place};
 
 use super::output::out;
 use super::process;
@@ -30,6 +32,12 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         config.load_peer_secret()?;
     }
     out(&format!("{}: ok: {}", args.file.display(), summary(&config)));
+    let open = exposure::warning(&config.exposure().addresses).filter(|_| !config.cluster.protected_mode);
+    let warnings = [("protected_mode", open), ("maxmemory", config.maxmemory_warning())];
+    let placed = warnings.into_iter().filter_map(|(key, text)| Some((Place::Cluster(key), text?)));
+    for line in ConfigError::at(&args.file, placed).lines() {
+        out(&format!("warning: {line}"));
+    }
     if let Some(file) = missing {
         out(&format!("not checked: the peer secret {} is not on this machine", file.display()));
     }

@@ -26,6 +26,10 @@ pub(super) enum Locked {
     NoPassword,
     #[error("the password in {PASSWORD} is wrong")]
     WrongPassword,
+    #[error(
+        "protected mode serves only loopback: run `redis-cli config set requirepass PASSWORD` there, and set {PASSWORD}"
+    )]
+    Protected,
 }
 
 /// A connection to a node or proxy.
@@ -60,6 +64,7 @@ impl Client {
         match self.read_reply()? {
             Value::Error(text) if text.starts_with("NOAUTH") => Err(Locked::NoPassword.into()),
             Value::Error(text) if text.starts_with("WRONGPASS") => Err(Locked::WrongPassword.into()),
+            Value::Error(text) if text.starts_with("DENIED") => Err(Locked::Protected.into()),
             Value::Error(text) => anyhow::bail!("it answers: {text}"),
             value => Ok(value),
         }

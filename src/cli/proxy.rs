@@ -49,6 +49,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     };
     let secret = config.load_peer_secret()?;
     config.cluster.io.choose();
+    config.exposure().declare();
     process::raise_open_files();
     if args.faults {
         process::enable_faults(&config)?;

@@ -213,6 +213,9 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
         has_log_files: plan.has_log_files,
     };
     out(&banner.text(Style::of_stdout(ColorChoice::Auto)));
+    for warning in ready::open_warning(plan.listen).await.into_iter().chain(plan.config.maxmemory_warning()) {
+        say(&format!("warning: {warning}"));
+    }
 }
 
 /// Waits until all `children` have ended; a signal meanwhile kills them. Whether that happened.

@@ -219,7 +219,7 @@ fn settings_have_their_rows_with_their_defaults() {
     assert_eq!(told, settings().map(|setting| setting.name).collect::<Vec<_>>());
     for (setting, row) in settings().zip(&rows) {
         let default = match setting.name {
-            settings::MAXMEMORY => "the file's".to_owned(),
+            settings::MAXMEMORY | settings::PROTECTED_MODE => "the file's".to_owned(),
             _ if setting.default.is_empty() => "none".to_owned(),
             _ => format!("`{}`", setting.default),
         };

@@ -14,7 +14,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::{
     ClusterConfig, Config, Durability, FileKey, LogConfig, NAME_BYTES_MAX, NODES_MAX, NodeConfig,
-    ProxyConfig, TlsConfig, WEIGHT_MAX, ZONE_BYTES_MAX,
+    ProxyConfig, TlsConfig, WEIGHT_MAX, ZONE_BYTES_MAX, mistakes,
 };
 
 const TOP: &str = "the file";
@@ -41,6 +41,7 @@ pub const KEYS: [(&str, &[&str]); 6] = [
             "down_after",
             "peer_secret_file",
             "io",
+            "protected_mode",
         ],
     ),
     (TLS, &["cert_file", "key_file", "ca_file", "auth_clients"]),
@@ -92,7 +93,8 @@ pub(super) fn config(text: &str) -> Result<Config, Vec<Problem>> {
         Ok(root) => root,
         Err(error) => {
             let line = line_of(text, error.span().map_or(0, |span| span.start));
-            return Err(vec![Problem { line, text: format!("not TOML: {}", one_line(error.message())) }]);
+            let unexplained = || Problem { line, text: format!("not TOML: {}", one_line(error.message())) };
+            return Err(vec![mistakes::explain(text, line).unwrap_or_else(unexplained)]);
         }
     };
     let mut reader = Reader { text, problems: Vec::new(), addresses: Vec::new() };
@@ -196,6 +198,7 @@ impl Reader<'_> {
         let down_after = self.optional(section, "down_after", down_after, || Ok(default.down_after_s));
         let secret = self.optional(section, "peer_secret_file", string, || Ok(String::new()));
         let io = self.optional(section, "io", io, || Ok(Io::default()));
+        let protected_mode = self.optional(section, "protected_mode", switch, || Ok(false));
         Some(ClusterConfig {
             name: name?.value,
             partitions: partitions?.value,
@@ -210,6 +213,7 @@ impl Reader<'_> {
             },
             peer_secret_file: Some(secret?.value).filter(|path| !path.is_empty()).map(PathBuf::from),
             io: io?.value,
+            protected_mode: protected_mode?.value,
         })
     }
 
@@ -263,7 +267,7 @@ impl Reader<'_> {
         };
         let line = self.line(value);
         let DeValue::Array(list) = value.get_ref() else {
-            return self.problem(line, "a node is written [[node]], with two brackets".to_owned());
+            return self.problem(line, mistakes::ONE_BRACKET.to_owned());
         };
         if list.is_empty() || NODES_MAX < list.len() {
             return self.problem(line, format!("{} nodes: a cluster has 1 to {NODES_MAX}", list.len()));
@@ -660,6 +664,15 @@ fn io(value: &DeValue<'_>) -> Result<Io, String> {
         "io_uring" => Ok(Io::Uring),
         "epoll" => Ok(Io::Epoll),
         other => Err(format!("is '{}': use \"io_uring\" or \"epoll\"", printable(other))),
+    }
+}
+
+/// TOML's words for on and off, or Redis's.
+fn switch(value: &DeValue<'_>) -> Result<bool, String> {
+    match (value, value.as_str()) {
+        (DeValue::Boolean(true), _) | (_, Some("yes")) => Ok(true),
+        (DeValue::Boolean(false), _) | (_, Some("no")) => Ok(false),
+        _ => Err("must be true or false, without quotes".to_owned()),
     }
 }
 

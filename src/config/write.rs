@@ -48,6 +48,7 @@ impl Text {
             moving: Moving { bytes_per_s, at_once, down_after_s },
             peer_secret_file,
             io,
+            protected_mode,
         } = cluster;
         self.section("[cluster]");
         self.string("name", name);
@@ -62,6 +63,9 @@ impl Text {
         // Left out where it can be: older versions refuse the key.
         if *io != Io::default() {
             self.string("io", io.as_str());
+        }
+        if *protected_mode {
+            self.line("protected_mode = true");
         }
         if let Some(path) = peer_secret_file {
             self.path("peer_secret_file", path);

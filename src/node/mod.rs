@@ -82,6 +82,10 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.clone();
     let secret = config.load_peer_secret()?;
     config.cluster.io.choose();
+    config.exposure().declare();
+    if let Some(warning) = config.maxmemory_warning() {
+        tracing::warn!("{warning}");
+    }
     let workers = u16::try_from(workers.max(1)).context("too many workers")?;
     let worker_ports = door::worker_ports(&config, &node, workers)?;
     failpoint::watch().context("the control file of failpoints")?;
@@ -321,7 +325,8 @@ async fn watch_process(shared: Arc<Shared>) {
 }
 
 async fn bind(address: SocketAddr, key: &str) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| {
+    let widen = |listener| ringfort_proxy::stream::widen_backlog(&listener).map(|()| listener);
+    TcpListener::bind(address).await.and_then(widen).with_context(|| {
         format!("cannot listen on {address} (the node's '{key}'): stop what uses it, or change it in the config file")
     })
 }

@@ -37,6 +37,8 @@ pub const ZSET_MAX_LISTPACK_VALUE: &str = "zset-max-listpack-value";
 pub const REPLICA_MAX_STALENESS_MS: &str = "replica-max-staleness-ms";
 /// Password of the user `default`; empty = none.
 pub const REQUIREPASS: &str = "requirepass";
+/// Whether only loopback clients are served while there is no password. Unless it is set, the config file decides.
+pub const PROTECTED_MODE: &str = "protected-mode";
 /// Seconds after which a silent client is cut; 0 = never.
 pub const TIMEOUT: &str = "timeout";
 /// Most client connections of one process.

@@ -5,12 +5,17 @@
 
 use super::connection::{Connection, Outcome};
 use super::{Args, Host, NO_MAP};
+use crate::exposure::is_protected;
+use core::net::SocketAddr;
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 use ringfort_wire::settings::REQUIREPASS;
 
 const WRONG: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
                            sure your configuration is correct?";
+pub(super) const DENIED: &str = "DENIED Ringfort is running in protected mode and has no password, so it serves only \
+    loopback clients. From there, run 'CONFIG SET requirepass PASSWORD'. To serve anybody, run 'CONFIG SET \
+    protected-mode no', or set protected_mode = false in the config file and restart.";
 
 impl Connection {
     /// Whether the connection may execute a command now.
@@ -30,6 +35,9 @@ impl Connection {
             };
             return if is_about_others { Err(NO_MAP.to_owned()) } else { Ok(()) };
         };
+        if self.is_denied(host) {
+            return Err(DENIED.to_owned());
+        }
         let is_open = map.setting(REQUIREPASS).is_empty();
         if !core::mem::replace(&mut self.knows_password, true) {
             self.is_authenticated = is_open;
@@ -39,6 +47,14 @@ impl Connection {
         } else {
             Err("NOAUTH Authentication required.".to_owned())
         }
+    }
+
+    /// Whether protected mode keeps the client out. One that was served before stays, as in Redis.
+    pub(super) fn is_denied(&self, host: &dyn Host) -> bool {
+        let is_loopback = |peer: SocketAddr| peer.ip().to_canonical().is_loopback();
+        !self.is_authenticated
+            && host.map().is_some_and(|map| is_protected(Some(map)) && map.setting(REQUIREPASS).is_empty())
+            && !self.record.address.peer.parse().is_ok_and(is_loopback)
     }
 
     /// Whether HELLO without AUTH must be refused.

@@ -89,6 +89,8 @@ pub fn map_json<'a>(map: &ClusterMap, leader_of: impl Fn(PartitionId) -> Option<
         map: ClusterMap,
         placement: Vec<Placement<'a>>,
         leaders: Vec<Option<&'a NodeId>>,
+        #[serde(skip_serializing_if = "<[_]>::is_empty")]
+        open_addresses: &'a [String],
     }
     #[derive(Serialize)]
     struct Placement<'a> {
@@ -103,6 +105,7 @@ pub fn map_json<'a>(map: &ClusterMap, leader_of: impl Fn(PartitionId) -> Option<
         map: ClusterMap { settings: BTreeMap::new(), ..map.clone() },
         placement: placement.collect(),
         leaders: map.partitions.iter().map(leader_of).collect(),
+        open_addresses: crate::exposure::open_addresses(map),
     };
     serde_json::to_string(&shown).expect("a map has only string keys and plain values")
 }

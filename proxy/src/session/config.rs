@@ -3,6 +3,7 @@
 use super::connection::Outcome;
 use super::{Args, Host};
 use crate::clients::Clients;
+use crate::exposure::is_protected;
 use ringfort_resp::glob::Glob;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 use ringfort_wire::MetaWrite;
@@ -40,6 +41,7 @@ fn get(args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) {
         out.bulk(setting.name.as_bytes());
         match setting.name {
             "port" => out.bulk(host.facts().tcp_port.to_string().as_bytes()),
+            settings::PROTECTED_MODE => out.bulk(if is_protected(host.map()) { b"yes" } else { b"no" }),
             "cluster-enabled" => out.bulk(if host.my_node().is_some() { b"yes" } else { b"no" }),
             _ => out.bulk(setting.value(host.map()).as_bytes()),
         }
@@ -63,6 +65,12 @@ pub(super) fn change(
         return Ok(None);
     }
     let map = host.map().ok_or(super::NO_MAP)?;
+    let ends_protection = pairs.contains_key(settings::PROTECTED_MODE) && is_protected(Some(map));
     let pairs = settings::of_level(pairs, map.feature_level)?;
+    if ends_protection && !pairs.contains_key(settings::PROTECTED_MODE) {
+        return Err(
+            "ERR until `ringfort upgrade` has run, only the config file turns protected mode off".to_owned()
+        );
+    }
     Ok((!pairs.is_empty()).then_some(MetaWrite::Set(pairs)))
 }

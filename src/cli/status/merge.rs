@@ -29,6 +29,8 @@ pub(in crate::cli) struct ClusterMap {
     pub(super) moving: Moving,
     #[serde(default = "first_level")]
     pub(super) feature_level: u16,
+    #[serde(default)]
+    pub(in crate::cli) open_addresses: Vec<String>,
 }
 
 /// A node in the map.
@@ -116,6 +118,9 @@ pub(in crate::cli) struct Status {
     pub(in crate::cli) summary: String,
     /// Everything that is not as it should be, a sentence each.
     pub(in crate::cli) problems: Vec<String>,
+    /// Addresses beyond loopback that serve anybody.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::cli) open_addresses: Vec<String>,
     /// The node that leads the meta group, which owns the map and the settings.
     pub(in crate::cli) meta_leader: Option<NodeId>,
     /// Nodes whose replicas of it hold what its leader holds.
@@ -336,6 +341,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         health,
         summary,
         problems,
+        open_addresses: map.open_addresses.clone(),
         meta_leader,
         meta_live,
         keys: leaders.iter().flatten().map(|leader| leader.group.keys).sum(),

@@ -77,6 +77,11 @@ pub(super) fn for_people(status: &Status, style: Style, width: usize) -> String 
         lines.push(style.paint(Paint::Bold, "upgrade"));
         lines.push(format!("  {}", cut(&sentence, width.saturating_sub(2))));
     }
+    if let Some(warning) = ringfort_proxy::exposure::warning(&status.open_addresses) {
+        lines.push(String::new());
+        lines.push(style.paint(Paint::Bold, "warning"));
+        lines.push(format!("  {}", style.paint(Paint::Yellow, &wrap(&warning, 2, width))));
+    }
     if !status.problems.is_empty() {
         lines.push(String::new());
         lines.push(style.paint(Paint::Bold, "problems"));
@@ -141,6 +146,13 @@ mod tests {
     fn sample() -> Status {
         let (map, answers) = two_nodes_one_down();
         merge(&map, answers).unwrap()
+    }
+
+    #[test]
+    fn an_open_address_is_warned_of() {
+        let status = Status { open_addresses: vec!["0.0.0.0:6379".to_owned()], ..sample() };
+        let text = for_people(&status, Style::PLAIN, 80);
+        assert!(text.contains("warning\n  without a password, anybody who reaches 0.0.0.0:6379"), "{text}");
     }
 
     #[test]

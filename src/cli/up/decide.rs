@@ -32,6 +32,13 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Kept>) {
             "peer_secret_file takes effect when `ringfort up` starts again",
         );
     }
+    if now.protected_mode != new.protected_mode {
+        new.protected_mode = now.protected_mode;
+        say(
+            Place::Cluster("protected_mode"),
+            "protected_mode takes effect when `ringfort up` starts again; CONFIG SET protected-mode changes it now",
+        );
+    }
     if now.io != new.io {
         new.io = now.io;
         say(Place::Cluster("io"), "io takes effect when `ringfort up` starts again");

@@ -9,8 +9,10 @@ use anyhow::Context as _;
 use tokio::time::sleep;
 
 use crate::cli::client::{Client, Locked};
+use crate::cli::find::ask_by;
 use crate::cli::output::{Paint, Style, wrap};
 use crate::cli::program::word;
+use crate::cli::status::ClusterMap;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::{Config, Durability};
 
@@ -40,6 +42,13 @@ pub(super) async fn wait(listen: SocketAddr, grumble: impl Fn(&str)) {
         }
         sleep(POLL).await;
     }
+}
+
+/// The warning for a cluster that serves anybody. One that does not let this program ask needs none.
+pub(super) async fn open_warning(listen: SocketAddr) -> Option<String> {
+    let ask = move || ask_by::<ClusterMap>(&mut Client::connect(listen)?, "MAP");
+    let map = tokio::task::spawn_blocking(ask).await.ok()?.ok()?;
+    ringfort_proxy::exposure::warning(&map.open_addresses)
 }
 
 /// Where clients on this machine reach what listens at an address.

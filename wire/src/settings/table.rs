@@ -135,7 +135,15 @@ pub static ALL: &[Setting] = &[
     fixed("min-replicas-to-write", "0", RAFT),
     fixed("notify-keyspace-events", "", "Ringfort does not publish keyspace events yet"),
     fixed("port", "6379", FILE),
-    fixed("protected-mode", "no", FILE),
+    Setting {
+        level: level::TRANSACTIONS,
+        ..own(
+            "protected-mode",
+            Kind::Bool,
+            "no",
+            "whether only loopback is served while there is no password; overrides the file",
+        )
+    },
     fixed("proto-max-bulk-len", "33554432", LIMIT),
     fixed("repl-backlog-size", "67108864", RAFT),
     fixed("repl-diskless-sync", "yes", RAFT),
