@@ -422,6 +422,21 @@ impl Replica {
         format!("{:?}", record.map(Record::string))
     }
 
+    /// What reads that could tell of a collection's shape answer when the log has them, in a transaction.
+    fn logged_reads(&mut self, ctx: &ApplyContext) -> Vec<String> {
+        const READS: &str = "MEMORY USAGE @,OBJECT ENCODING @,OBJECT REFCOUNT @,DUMP @,HSCAN @ 0 COUNT 3,\
+            SSCAN @ 0 COUNT 3,ZSCAN @ 0 COUNT 3,HRANDFIELD @ 3,SRANDMEMBER @ -3,ZRANDMEMBER @ 9,SUNION @ @,\
+            SORT_RO @ BY nosort";
+        let lines = KEYS.iter().flat_map(|key| READS.split(',').map(|line| line.replace('@', key)));
+        let read = |line: String| {
+            let (words, mut out) = (line.split(' ').map(str::as_bytes).collect::<Vec<_>>(), Vec::new());
+            let command = ringfort_resp::commands::lookup(words[0]).unwrap().command;
+            self.store.apply(ctx, command, &words[1..], &mut ReplyWriter::new(&mut out, Protocol::Resp2));
+            format!("{line}: {:x}", crate::record::hash_key(&out))
+        };
+        lines.map(read).collect()
+    }
+
     /// The versions of all keys, by which they are evicted.
     fn versions(&self) -> Vec<Option<u64>> {
         let version = |key: &String| {
@@ -503,7 +518,10 @@ proptest! {
                 assert_eq!(bytes, replicas[0].store.logical_bytes(), "{name}: equal sizes");
             }
         }
-        let [_, writing, _] = &mut replicas;
+        let [plain, writing, restored] = &mut replicas;
+        restored.store = restored.snapshot_next(usize::MAX).unwrap();
+        let reads = plain.logged_reads(&ctx);
+        assert_eq!([&writing.logged_reads(&ctx), &restored.logged_reads(&ctx)], [&reads; 2]);
         while writing.snapshot.is_some() && writing.snapshot_next(1000).is_none() {}
         while writing.store.reclaim(10) {}
     }

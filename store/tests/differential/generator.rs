@@ -10,6 +10,8 @@
 mod collections;
 #[path = "comparison.rs"]
 mod comparison;
+#[path = "databases.rs"]
+mod databases;
 #[path = "lists.rs"]
 mod lists;
 #[path = "sort.rs"]

@@ -16,6 +16,7 @@
 #[expect(dead_code, reason = "the comparison of whole clusters uses the rest")]
 mod generator;
 mod redis;
+mod watch;
 
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
@@ -25,9 +26,9 @@ use std::{
 
 use generator::{Comparison, Generator, Words, shown, wall_clock_ms};
 use redis::Redis;
-use ringfort_resp::{Protocol, ReplyWriter, Value, reply};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Value, reply};
 use ringfort_ring::SLOTS;
-use ringfort_store::{ApplyContext, Store};
+use ringfort_store::{ApplyContext, ReadContext, Store};
 
 const COMMANDS_LEN: usize = 50_000;
 const FLOATS_LEN: usize = 20_000;
@@ -98,10 +99,11 @@ impl Reference {
 /// The store behind the checks that a session makes: known name, arity.
 struct Ours {
     store: Store,
-    /// Applies the same log in the shortest turns, to be equal at any time.
+    /// Applies the same log in the shortest turns, and now and then comes from a snapshot, to be equal at any time.
     replica: Store,
     now_ms: u64,
     protocol: Protocol,
+    database: u8,
     /// Operations so far.
     applied: u64,
 }
@@ -109,7 +111,16 @@ struct Ours {
 impl Ours {
     fn new(protocol: Protocol) -> Self {
         let store = || Store::new(0, SLOTS - 1);
-        Self { store: store(), replica: store(), now_ms: wall_clock_ms(), protocol, applied: 0 }
+        Self { store: store(), replica: store(), now_ms: wall_clock_ms(), protocol, database: 0, applied: 0 }
+    }
+
+    fn restore_replica(&mut self) {
+        let (mut bytes, mut restorer) = (Vec::new(), Store::restorer(0, SLOTS - 1));
+        self.store.snapshot_begin();
+        self.store.snapshot_next(usize::MAX, &mut bytes);
+        restorer.push(&bytes).expect("what was written can be read");
+        self.replica = restorer.finish().expect("the snapshot is whole");
+        self.replica.select(self.database);
     }
 
     /// The reply to a command; reads go through `read`, and through `apply` when `is_applied`.
@@ -121,6 +132,11 @@ impl Ours {
         let judged = spec.judge(args.iter().copied());
         if let (true, Err(error)) = (spec.subcommands.is_empty(), judged) {
             reply.error(&error);
+        } else if spec.command == Command::Select {
+            self.database = String::from_utf8_lossy(args[0]).parse().expect("a database");
+            self.store.select(self.database);
+            self.replica.select(self.database);
+            reply.ok();
         } else if spec.is_write || is_applied {
             self.applied += 1;
             let ctx = ApplyContext { log_time_ms: self.now_ms, seed: self.applied };
@@ -135,7 +151,12 @@ impl Ours {
             assert_eq!(out, other, "a replica replies the same to {}", shown(words));
         } else {
             let mut expired = Vec::new();
-            self.store.read(self.now_ms, spec.command, &args, &mut reply, &mut expired);
+            let ctx = ReadContext { now_ms: self.now_ms, is_use: true, is_replica: false, steps: usize::MAX };
+            let (large, _) =
+                self.store.read_begin_in(self.database, &ctx, spec.command, &args, &mut reply, &mut expired);
+            if let Some(large) = large {
+                out.extend([large.as_ref(), b"\r\n"].concat());
+            }
             assert_eq!(expired, [], "no expiry passes while the test runs");
         }
         out
@@ -150,6 +171,17 @@ fn random_commands_are_answered_as_redis_answers_them() {
 #[test]
 fn so_they_are_under_resp3() {
     compare(Protocol::Resp3);
+}
+
+fn number<T: std::str::FromStr>(name: &str) -> Option<T> {
+    std::env::var(name).ok()?.parse().ok()
+}
+
+/// Commands that are sent together.
+fn batch(generator: &mut Generator) -> Vec<Words> {
+    let step =
+        |_| if generator.random(25) == 0 { vec![generator.database_command()] } else { generator.step() };
+    (0..BATCH_LEN).flat_map(step).collect()
 }
 
 /// Each side restores what the other one dumps of a key, and dumps the same of that copy as of its own key.
@@ -225,19 +257,15 @@ fn compare(protocol: Protocol) {
         println!("skipped: there is no redis-server to compare with");
         return;
     };
-    let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(20_260_711);
+    let seed = number("SEED").unwrap_or(20_260_711);
     println!("SEED={seed} {protocol:?}");
     let mut generator = Generator::alone(seed);
     let mut ours = Ours::new(protocol);
     let mut comparison = Comparison::default();
     let (mut errors, mut history) = (0, Vec::new());
-    let commands_len =
-        std::env::var("COMMANDS").ok().and_then(|len| len.parse().ok()).unwrap_or(COMMANDS_LEN);
+    let commands_len = number("COMMANDS").unwrap_or(COMMANDS_LEN);
     for batch in 0..commands_len / BATCH_LEN {
-        let mut commands = Vec::with_capacity(2 * BATCH_LEN);
-        for _ in 0..BATCH_LEN {
-            commands.extend(generator.step());
-        }
+        let commands = self::batch(&mut generator);
         redis.send(&commands);
         ours.now_ms = wall_clock_ms();
         history.drain(..history.len().saturating_sub(HISTORY_LEN));
@@ -255,8 +283,12 @@ fn compare(protocol: Protocol) {
             errors += usize::from(b[0] == b'-');
         }
         exchange(&mut ours, &mut redis, &generator.touch("")[1..], batch);
-        ours.store.check_invariants();
-        assert_eq!(ours.store.digest(), ours.replica.digest(), "replicas are equal");
+        // These walk over all slots of all databases.
+        if batch % 10 == 9 {
+            ours.store.check_invariants();
+            assert_eq!(ours.store.digest(), ours.replica.digest(), "replicas are equal");
+            ours.restore_replica();
+        }
     }
     println!("{errors} of the replies were errors");
     assert!((commands_len / 100..commands_len / 2).contains(&errors), "{errors} errors: a poor mix");
@@ -268,7 +300,7 @@ fn floats_are_read_added_and_written_as_redis_does() {
         println!("skipped: there is no redis-server to compare with");
         return;
     };
-    let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(20_260_712);
+    let seed = number("SEED").unwrap_or(20_260_712);
     println!("SEED={seed}");
     let mut generator = Generator::alone(seed);
     let mut ours = Ours::new(Protocol::Resp2);

@@ -1,0 +1,39 @@
+//! Commands that go from one database to another.
+
+use super::{Generator, Words};
+
+impl Generator {
+    /// SELECT, MOVE, COPY to a database, or for somebody who is alone SWAPDB.
+    pub(crate) fn database_command(&mut self) -> Words {
+        let name = self.one_of(&["SELECT", "SWAPDB", "MOVE", "MOVE", "MOVE", "COPY", "COPY"]);
+        let name = if name == "SWAPDB" && !self.is_alone { "MOVE" } else { name };
+        let keys = self.touch(&self.tags[self.tag]);
+        let key = keys[1 + self.random(keys.len() as u64 - 1) as usize].clone();
+        let mut words = vec![self.cased(name)];
+        match name {
+            "SELECT" => return vec![name.into(), self.database().to_string().into_bytes()],
+            "SWAPDB" => words.extend([self.any_database(), self.any_database()]),
+            "MOVE" => words.extend([key, self.any_database()]),
+            _ => {
+                words.extend([key.clone(), key, self.cased("DB"), self.any_database()]);
+                self.copy_options(&mut words);
+            }
+        }
+        self.miscount(&mut words);
+        words
+    }
+
+    /// One of a few databases, so that commands meet.
+    pub(crate) fn database(&mut self) -> u8 {
+        self.one_of(&[0, 0, 1, 15])
+    }
+
+    /// The same, or now and then what may be none.
+    pub(crate) fn any_database(&mut self) -> Vec<u8> {
+        match self.random(16) {
+            0 => self.number(),
+            1 => b"16".to_vec(),
+            _ => self.database().to_string().into_bytes(),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! A key is watched over each random command: it counts as changed exactly when Redis gives up the transaction.
+
+use std::collections::BTreeSet;
+
+use ringfort_resp::{Protocol, commands};
+use ringfort_store::Name;
+
+use crate::{
+    BATCH_LEN, Ours, Reference,
+    generator::{Generator, Words, shown},
+    number,
+};
+
+const COMMANDS_LEN: u64 = 30_000;
+/// Writes that the generator does not make.
+const NOT_SENT: [&str; 2] = ["delifeq", "restore"];
+
+/// A command, and the key that is watched over it.
+struct Case {
+    words: Words,
+    key: Vec<u8>,
+    database: u8,
+    has_changed: bool,
+}
+
+#[test]
+fn watched_keys_change_when_they_do_in_redis() {
+    let Some(mut redis) = Reference::start(Protocol::Resp2) else {
+        println!("skipped: there is no redis-server to compare with");
+        return;
+    };
+    let seed = number("SEED").unwrap_or(20_261_225);
+    let (mut generator, mut ours) = (Generator::alone(seed), Ours::new(Protocol::Resp2));
+    let mut markers = BTreeSet::new();
+    ours.store.track();
+    for _ in 0..number("COMMANDS").unwrap_or(COMMANDS_LEN) / BATCH_LEN as u64 {
+        let (mut cases, mut sent) = (Vec::new(), Vec::new());
+        for words in crate::batch(&mut generator) {
+            let selected = ours.database;
+            let case = Case::run(words, &mut generator, &mut ours);
+            sent.extend(case.for_redis(selected));
+            cases.push(case);
+        }
+        redis.send(&sent);
+        for case in cases {
+            let [.., reply, _, exec] = [(); Case::SENT].map(|()| redis.reply());
+            assert_eq!(
+                case.has_changed,
+                exec == b"*-1\r\n",
+                "SEED={seed}: {} in database {}, by {}-> {}",
+                case.key.escape_ascii(),
+                case.database,
+                shown(&case.words),
+                reply.escape_ascii()
+            );
+            markers.extend(case.has_changed.then(|| case.words[0].to_ascii_lowercase()));
+        }
+    }
+    for spec in commands::all().iter().filter(|spec| spec.is_write && !NOT_SENT.contains(&spec.name)) {
+        assert!(markers.contains(spec.name.as_bytes()), "{} never changed a watched key", spec.name);
+    }
+}
+
+impl Case {
+    /// Commands that Redis gets for one.
+    const SENT: usize = 7;
+
+    fn run(words: Words, generator: &mut Generator, ours: &mut Ours) -> Self {
+        let keys: Vec<_> = words.iter().filter(|word| word.windows(4).any(|part| part == b"key:")).collect();
+        let key = if keys.is_empty() { generator.key() } else { generator.one_of(&keys).clone() };
+        let database = if generator.random(4) == 0 { generator.database() } else { ours.database };
+        let name = Name { key: &key, database };
+        let (index, existed) = (ours.applied, ours.store.exists_at(name, ours.now_ms));
+        ours.store.set_index(index + 1);
+        ours.run(&words, true);
+        let has_changed = ours.store.has_changed(name, index, existed, ours.now_ms);
+        Self { words, key, database, has_changed }
+    }
+
+    fn for_redis(&self, selected: u8) -> [Words; Self::SENT] {
+        let select = |database: u8| vec!["SELECT".into(), database.to_string().into_bytes()];
+        [
+            select(self.database),
+            // Removes it if it is past its expiry.
+            vec!["EXISTS".into(), self.key.clone()],
+            vec!["WATCH".into(), self.key.clone()],
+            select(selected),
+            self.words.clone(),
+            vec!["MULTI".into()],
+            vec!["EXEC".into()],
+        ]
+    }
+}
