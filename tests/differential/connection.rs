@@ -85,6 +85,8 @@ const CLUSTER_LINES: &[&str] = &[
     "READONLY",
     "READWRITE",
     "READONLY x",
+    "COPY k k DB\0 1",
+    "COPY k k DB 1 DB 0",
     "CLUSTER KEYSLOT foo",
     "CLUSTER KEYSLOT {foo}bar",
     "CLUSTER KEYSLOT a b",

@@ -3,7 +3,7 @@
 use crate::Target;
 use crate::client::Client;
 use crate::generator::Words;
-use crate::link::{Disturbed, Link, ask};
+use crate::link::{Disturbed, Link, ask, words};
 use ringfort_resp::reply::{array_elements, integer};
 use ringfort_ring::slot_of;
 
@@ -30,6 +30,11 @@ pub(crate) fn compare(
             flush(link)?;
             return Ok(Some(if link.generator.random(2) == 0 { "flushall" } else { "flushdb" }));
         }
+        13..=15 => {
+            let swap = vec![b"SWAPDB".to_vec(), link.generator.any_database(), link.generator.any_database()];
+            link.compare(&[swap], None)?;
+            Some("swapdb")
+        }
         _ => return Ok(None),
     }
     .map_or(Ok(None), |name| Ok(Some(name)))
@@ -44,10 +49,6 @@ pub(crate) fn flush(link: &mut Link) -> Result<(), Disturbed> {
         }
     }
     Ok(())
-}
-
-fn words(line: &str) -> Words {
-    line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }
 
 fn disturbed(reply: &[u8]) -> Disturbed {
@@ -66,7 +67,7 @@ fn elements(reply: &[u8]) -> Result<Vec<Vec<u8>>, Disturbed> {
 /// Reads every key of all connections, so that what is expired is gone.
 fn touch(link: &mut Link, tags: &[String]) -> Result<(), Disturbed> {
     let all: Vec<Words> = tags.iter().map(|tag| link.generator.touch(tag)).collect();
-    link.run(&all).map(drop)
+    link.run(&all, None).map(drop)
 }
 
 fn keys(link: &mut Link) -> Result<Option<&'static str>, Disturbed> {

@@ -5,6 +5,7 @@ use crate::cluster::Cluster;
 use crate::generator::{Comparison, Generator, Words, shown};
 use crate::{Target, connection};
 use ringfort_resp::commands::{self, CommandSpec, Scope};
+use ringfort_resp::reply::array_elements;
 use ringfort_ring::slot_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,7 +13,7 @@ use std::net::SocketAddr;
 /// Slots that one connection uses.
 const TAGS: u64 = 4;
 /// Commands on the same keys that a failure shows.
-const CONTEXT: usize = 12;
+const CONTEXT: usize = 20;
 /// Commands that are remembered for it.
 const HISTORY_MAX: usize = 4000;
 /// How far the time left may differ, seconds: the machine may be busy.
@@ -40,10 +41,12 @@ pub(crate) struct Link {
     target: Target,
     number: u64,
     seed: u64,
-    protocol: &'static str,
+    pub(crate) protocol: &'static str,
     reference: Client,
     ours: Ours,
     comparison: Comparison,
+    /// The commands of an open transaction.
+    queued: Vec<Words>,
     history: Vec<Words>,
 }
 
@@ -62,7 +65,18 @@ impl Link {
         }
         let generator = Generator::among_others(seed ^ number << 56, tags);
         let comparison = Comparison::default();
-        Self { generator, target, number, seed, protocol, reference, ours, comparison, history: Vec::new() }
+        Self {
+            generator,
+            target,
+            number,
+            seed,
+            protocol,
+            reference,
+            ours,
+            comparison,
+            queued: Vec::new(),
+            history: Vec::new(),
+        }
     }
 
     pub(crate) fn tags(&self) -> Vec<String> {
@@ -74,20 +88,23 @@ impl Link {
         let len = self.generator.one_of(&[1, 1, 3, 10, 30, 100]);
         let mut all = Vec::new();
         while all.len() < len {
-            all.extend(match self.generator.random(12) {
-                0 => connection::step(&mut self.generator, self.target, self.protocol),
+            all.extend(match self.generator.random(24) {
+                0 => vec![self.generator.database_command()],
+                1 | 2 => connection::step(&mut self.generator, self.target, self.protocol),
                 _ => self.generator.step(),
             });
             // Behind a proxy there are slots, in a Redis of one process there are none.
             all.retain(|words| self.target == Target::Nodes || !spans_slots(words));
         }
-        let (ours, theirs) = self.run(&all)?;
+        self.compare(&all, None)
+    }
+
+    /// Sends a pipeline to both and compares; `door`: the one that gets all of it.
+    pub(crate) fn compare(&mut self, all: &[Words], door: Option<usize>) -> Result<Counted, Disturbed> {
+        let (ours, theirs) = self.run(all, door)?;
         let mut counted = Counted::default();
         for ((words, a), b) in all.iter().zip(&ours).zip(&theirs) {
-            let is_same = self.comparison.is_equal(words, a, b, TTL_SLACK_S) || is_explained(words, a, b);
-            if !connection::is_incomparable(words, b) {
-                self.assert_equal(words, is_same, a, b);
-            }
+            self.compare_reply(words, a, b);
             counted.replies += 1;
             counted.errors += u64::from(b.starts_with(b"-"));
             counted.names.extend(commands::lookup(&words[0]).map(|spec| spec.name));
@@ -99,11 +116,57 @@ impl Link {
         Ok(counted)
     }
 
+    fn compare_reply(&mut self, words: &Words, ours: &[u8], theirs: &[u8]) {
+        let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
+        if theirs == b"+QUEUED\r\n" {
+            self.queued.push(words.clone());
+            self.assert_equal(words, ours == theirs, ours, theirs);
+        } else if is("exec")
+            && let [Some(ours), Some(theirs)] = [ours, theirs].map(array_elements)
+            && !ours.is_empty()
+            && ours.len() == theirs.len()
+        {
+            for ((words, a), b) in core::mem::take(&mut self.queued).iter().zip(ours).zip(theirs) {
+                self.compare_reply(words, a, b);
+            }
+        } else {
+            if is("multi") && theirs == b"+OK\r\n" {
+                self.queued.clear();
+            }
+            let is_same = self.comparison.is_equal(words, ours, theirs, TTL_SLACK_S)
+                || is_explained(words, ours, theirs)
+                || connection::is_incomparable(words, theirs);
+            self.assert_equal(words, is_same, ours, theirs);
+        }
+    }
+
+    /// The door that serves a key.
+    pub(crate) fn door_of(&mut self, key: &str) -> Result<usize, Disturbed> {
+        self.run(&[words(&format!("EXISTS {key}"))], None)?;
+        Ok(self.ours.leaders.get(&slot_of(key.as_bytes()).0).copied().unwrap_or(0))
+    }
+
+    /// Has the connections to all doors be alike: as new ones.
+    pub(crate) fn reset(&mut self) {
+        self.everywhere(&words("RESET"));
+        self.everywhere(&words(&format!("HELLO {}", self.protocol)));
+    }
+
     /// The replies of both sides to a pipeline.
-    pub(crate) fn run(&mut self, all: &[Words]) -> Result<(Replies, Replies), Disturbed> {
+    pub(crate) fn run(
+        &mut self,
+        all: &[Words],
+        door: Option<usize>,
+    ) -> Result<(Replies, Replies), Disturbed> {
         let refs: Vec<&Words> = all.iter().collect();
         send(&mut self.reference, &refs);
-        let ours = self.ours.run(all);
+        let ours = match door.map(|door| &mut self.ours.clients[door]) {
+            None => self.ours.run(all),
+            Some(client) => {
+                send(client, &refs);
+                all.iter().map(|words| reply(client, words)).collect()
+            }
+        };
         let theirs = all.iter().map(|words| reply(&mut self.reference, words)).collect();
         let is_disturbed = |reply: &&Vec<u8>| {
             let starts = [&b"-ERR outcome unknown"[..], b"-CLUSTERDOWN", b"-TRYAGAIN", b"-MOVED"];
@@ -128,6 +191,7 @@ impl Link {
 
     pub(crate) fn forget(&mut self) {
         self.history.clear();
+        self.reset();
     }
 
     /// Ends the test with what is needed to understand a difference.
@@ -136,7 +200,11 @@ impl Link {
             return;
         }
         let keys: Vec<_> = words[1..].iter().filter(|word| is_key(word)).collect();
-        let related = self.history.iter().rev().filter(|old| old.iter().any(|word| keys.contains(&word)));
+        let related = self
+            .history
+            .iter()
+            .rev()
+            .filter(|old| keys.is_empty() || old.iter().any(|word| keys.contains(&word)));
         let context: Vec<_> = related.take(CONTEXT).map(shown).collect();
         let context: String = context.iter().rev().map(|line| format!("  {line}\n")).collect();
         panic!(
@@ -211,7 +279,7 @@ impl Ours {
 }
 
 /// The command's row of the table, and the slots of its keys.
-fn slots(words: &Words) -> Option<(&'static CommandSpec, impl Iterator<Item = u16>)> {
+pub(crate) fn slots(words: &Words) -> Option<(&'static CommandSpec, impl Iterator<Item = u16>)> {
     let spec = commands::lookup(&words[0])?;
     let spec = spec.judge(words[1..].iter().map(|word| &word[..])).ok()?;
     Some((spec, spec.keys_among(words.len(), |i| &words[i]).map(|key| slot_of(&words[key]).0)))
@@ -228,6 +296,10 @@ fn spans_slots(words: &Words) -> bool {
         let first = slots.next();
         spec.scope != Scope::Split && slots.any(|slot| Some(slot) != first)
     })
+}
+
+pub(crate) fn words(line: &str) -> Words {
+    line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }
 
 fn send(client: &mut Client, all: &[&Words]) {

@@ -1,8 +1,9 @@
 //! Random commands to a cluster, through its proxy and directly on its nodes, and to a real `redis-server`: the replies
 //! must be equal byte for byte, but for what [`EXPLAINED`] lists.
 //!
-//! Several connections, of RESP2 and RESP3, send pipelines at the same time, each on keys of its own; commands on all keys
-//! run between the pipelines. `SEED=n` replays a run as far as its timing does not matter, `COMMANDS=n` makes it longer;
+//! Several connections, of RESP2 and RESP3, send pipelines at the same time, each on keys of its own; transactions and
+//! commands on all keys run between the pipelines.
+//! `SEED=n` replays a run as far as its timing does not matter, `COMMANDS=n` makes it longer;
 //! `scripts/differential` runs the release build. Without `redis-server` in the path the tests pass with a note.
 
 #[path = "../system/client.rs"]
@@ -21,12 +22,13 @@ mod link;
 mod process;
 #[path = "../../store/tests/differential/redis.rs"]
 mod redis;
+mod transactions;
 #[path = "../system/wait.rs"]
 mod wait;
 
 use client::Client;
 use cluster::{Cluster, Options, START};
-use link::{Disturbed, Link};
+use link::{Counted, Disturbed, Link};
 use redis::Redis;
 use ringfort_resp::{Scope, commands};
 use std::collections::BTreeSet;
@@ -55,6 +57,8 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("expiretime", "beyond the last half second of 64-bit milliseconds Redis overflows"),
     ("memory usage", "another size: compared by whether there is one"),
     ("object encoding, refcount", "Redis remembers how a value came about: compared right after a SET"),
+    ("object refcount in a transaction", "Redis counts the queued SET as a reference. Not sent"),
+    ("hello, config set, commands on all keys in a transaction", "refused while queueing. Not sent"),
     ("object freq, idletime, help", "depend on time, policy and version. Not sent"),
     ("lrem and lpos with -2^63", "7.2 refuses it, 7.0.15 does not. Not sent"),
     (
@@ -141,17 +145,21 @@ impl Run {
         Self { target, seed, cluster, links, compared: 0, errors: 0, disturbed: 0, names, _redis: redis }
     }
 
-    /// A pipeline on each connection, all at the same time; then something on all keys.
+    /// A pipeline on each connection, all at the same time; then transactions, and something on all keys.
     fn round(&mut self) -> Result<(), Disturbed> {
         let counts: Vec<_> = std::thread::scope(|scope| {
             let threads: Vec<_> = self.links.iter_mut().map(|link| scope.spawn(|| link.pipeline())).collect();
             threads.into_iter().map(|t| t.join().unwrap_or_else(|e| std::panic::resume_unwind(e))).collect()
         });
         for counted in counts {
-            let counted = counted?;
-            self.compared += counted.replies;
-            self.errors += counted.errors;
-            self.names.extend(counted.names);
+            self.count(counted?);
+        }
+        // Each connection has its turn, and so each protocol.
+        self.links.rotate_left(1);
+        if let [.., link, other] = &mut self.links[..] {
+            transactions::compare(link, other, self.target)?
+                .into_iter()
+                .for_each(|counted| self.count(counted));
         }
         let (link, others) = self.links.split_first_mut().expect("there are connections");
         let tags: Vec<_> = others.iter().flat_map(|link| link.tags()).chain(link.tags()).collect();
@@ -159,6 +167,12 @@ impl Run {
         self.names.extend(name);
         self.compared += u64::from(name.is_some());
         Ok(())
+    }
+
+    fn count(&mut self, counted: Counted) {
+        self.compared += counted.replies;
+        self.errors += counted.errors;
+        self.names.extend(counted.names);
     }
 
     /// After a disturbance: everything is emptied, and goes on from there.

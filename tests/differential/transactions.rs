@@ -1,0 +1,179 @@
+//! Transactions on the keys of one slot, with mistakes at every place, and with another connection that writes to what is watched.
+//!
+//! They run while the other connections rest, whose writes could make an EXEC answer nil without need.
+
+use crate::Target;
+use crate::generator::{Generator, Words};
+use crate::link::{Counted, Disturbed, Link, slots, words};
+use ringfort_ring::slot_of;
+
+/// In all lines `@` is one of a few keys, and `#` a database.
+const BEFORE: &[&str] = &[
+    "WATCH @",
+    "WATCH @",
+    "WATCH @",
+    "WATCH @ @",
+    "WATCH @ @ @",
+    "WATCH",
+    "UNWATCH",
+    "UNWATCH x",
+    "EXEC",
+    "EXEC x",
+    "DISCARD",
+    "MULTI x",
+    "GET @",
+    "SET @ 1",
+    "SELECT #",
+    "NOSUCH",
+    "RESET",
+];
+
+/// Some change their key, some do not, some meet another type.
+const WRITES: &[&str] = &[
+    "SET @ 1",
+    "SET @ 1 NX",
+    "INCR @",
+    "DEL @",
+    "SADD @ a",
+    "SREM @ b",
+    "EXPIRE @ 100000",
+    "PERSIST @",
+    "RENAME @ @",
+    "MSET @ 1 @ 2",
+    "MOVE @ #",
+    "COPY @ @ DB # REPLACE",
+    "SELECT #",
+];
+
+/// Of the other connection; a node executes them for a part of the keys only.
+const WHOLE_DATABASES: &[&str] = &["FLUSHDB", "SWAPDB # #"];
+
+const READS: &[&str] = &["GET @", "MGET @ @", "EXISTS @ @", "SMEMBERS @", "TYPE @", "SELECT #"];
+
+/// Commands of the connection, and mistakes that leave the transaction as it is.
+const HARMLESS: &[&str] = &[
+    "PING",
+    "PING a b",
+    "ECHO x",
+    "CLIENT SETNAME inside",
+    "CLIENT GETNAME",
+    "COMMAND GETKEYS get k",
+    "CONFIG GET nosuch",
+    "SELECT #",
+    "SELECT 16",
+    "SELECT x",
+    "MULTI",
+    "WATCH @",
+    "UNWATCH",
+    "HSET @ a 1 b",
+    "MSET @ 1 @",
+    "SET @ 1 NOSUCH",
+];
+
+/// Mistakes for which EXEC executes nothing.
+const FATAL: &[&str] = &[
+    "NOSUCH @",
+    "GET",
+    "SET @",
+    "ECHO",
+    "CLIENT NOSUCH",
+    "OBJECT ENCODING",
+    "MULTI x",
+    "DISCARD x",
+    "WATCH",
+];
+
+/// Ends but for EXEC.
+const ENDS: &[&str] = &["DISCARD", "DISCARD", "EXEC x", "RESET"];
+
+/// Has `link` make a few transactions, and `other` interfere.
+pub(crate) fn compare(link: &mut Link, other: &mut Link, target: Target) -> Result<Vec<Counted>, Disturbed> {
+    let tag = link.generator.random(link.tags().len() as u64) as usize;
+    let tag = link.tags().swap_remove(tag);
+    let door = link.door_of(&tag)?;
+    link.reset();
+    let mut counted = Vec::new();
+    for _ in 0..3 {
+        let mut script =
+            Script { protocol: link.protocol, generator: &mut link.generator, tag: &tag, all: Vec::new() };
+        let mut interference = script.interference(target);
+        let mut first = script.transaction();
+        if link.generator.random(4) != 0 {
+            interference.insert(0, words("SELECT 0"));
+        }
+        let second = first.split_off(link.generator.random(first.len() as u64) as usize);
+        counted.push(link.compare(&first, Some(door))?);
+        counted.push(other.compare(&interference, None)?);
+        counted.push(link.compare(&second, Some(door))?);
+    }
+    link.reset();
+    Ok(counted)
+}
+
+/// Commands on the keys of one tag.
+struct Script<'a> {
+    generator: &'a mut Generator,
+    protocol: &'static str,
+    tag: &'a str,
+    all: Vec<Words>,
+}
+
+impl Script<'_> {
+    fn interference(&mut self, target: Target) -> Vec<Words> {
+        for _ in 0..self.generator.random(3) {
+            self.line(WRITES);
+        }
+        if target == Target::Proxy && self.generator.random(20) == 0 {
+            self.line(WHOLE_DATABASES);
+        }
+        core::mem::take(&mut self.all)
+    }
+
+    fn transaction(mut self) -> Vec<Words> {
+        for _ in 0..self.generator.random(4) {
+            self.line(BEFORE);
+        }
+        self.line(&["MULTI"]);
+        let is_read = self.generator.random(4) == 0;
+        for _ in 0..self.generator.one_of(&[0, 1, 1, 2, 3, 5, 12]) {
+            match self.generator.random(30) {
+                0 => self.line(FATAL),
+                1..8 => self.line(HARMLESS),
+                8..14 if !is_read => self.line(WRITES),
+                14..26 if !is_read => self.any_step(),
+                _ => self.line(READS),
+            }
+        }
+        let is_executed = self.generator.random(8) != 0;
+        self.line(if is_executed { &["EXEC"] } else { ENDS });
+        self.line(READS);
+        self.all
+    }
+
+    /// Any command of the generator whose keys have the tag.
+    fn any_step(&mut self) {
+        let slot = slot_of(self.tag.as_bytes()).0;
+        let fits = |words: &Words| {
+            slots(words).is_some_and(|(spec, mut slots)| {
+                // WITHSCORE is an argument too many for Redis 7.0.
+                let is_newer = matches!(spec.name, "zrank" | "zrevrank") && 3 < words.len();
+                !is_newer && spec.name != "object|refcount" && slots.all(|other| other == slot)
+            })
+        };
+        let step = core::iter::repeat_with(|| self.generator.step()).find(|step| step.iter().all(fits));
+        self.all.extend(step.into_iter().flatten());
+    }
+
+    fn line(&mut self, lines: &[&str]) {
+        let line = self.generator.one_of(lines);
+        let word = |word| match word {
+            "@" => format!("{}watched-key:{}", self.tag, self.generator.random(3)).into_bytes(),
+            "#" => self.generator.database().to_string().into_bytes(),
+            word => word.into(),
+        };
+        self.all.push(line.split(' ').map(word).collect());
+        if line == "RESET" {
+            self.all.push(words(&format!("HELLO {}", self.protocol)));
+        }
+    }
+}
