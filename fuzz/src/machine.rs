@@ -10,9 +10,10 @@ use ringfort::meta::MetaMachine;
 use ringfort::shard::machine::{PartitionMachine, ReadOutcome};
 use ringfort_resp::{Command, Keys, Protocol};
 use ringfort_store::{Evictor, MemoryLimit, Policy};
-use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::request::CommandBody;
+use ringfort_wire::transaction::{Look, Seen, put_command};
+use ringfort_wire::{FEATURE_LEVEL, level};
 use std::sync::OnceLock;
 
 use super::input::Input;
@@ -43,7 +44,8 @@ pub fn run(data: &[u8]) {
                 snapshot = Some(Vec::new());
                 late = Some(restore([self::snapshot(&mut leader).as_slice()]).expect("a snapshot restores"));
             }
-            1 => read(&leader, &mut input),
+            1 => read(&leader, command, &mut input),
+            2 => read(&leader, exec, &mut input),
             _ => {}
         }
         if let Some(bytes) = &mut snapshot
@@ -132,7 +134,16 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
     let time = machine.log_time_ms().max(1_700_000_000_000).saturating_add(passed);
     for _ in 0..1 + input.u8() % 4 {
         let (session, seq, acked, body);
+        let mut database = 0;
         let kind = match input.u8() {
+            130..140 => {
+                (session, seq, acked, body) = (0, 0, 0, Vec::new());
+                OpKind::Track
+            }
+            140..160 if level::TRANSACTIONS <= machine.level() => {
+                (session, seq, acked, body) = (0, 0, 0, exec(input));
+                OpKind::Command
+            }
             0..160 => {
                 (session, seq, acked) = (0, 0, 0);
                 body = write(input);
@@ -153,6 +164,7 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
             215..225 => {
                 (session, seq, acked) = (0, 0, 0);
                 let due = machine.store().due(time, 1);
+                database = due.first().map_or(0, |due| due.database);
                 body = match due.first() {
                     Some(due) => [&due.expires_at_ms.to_le_bytes()[..], &due.key].concat(),
                     None => input.bytes().to_vec(),
@@ -165,6 +177,7 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
                 body = match victims.first() {
                     Some(victim) => {
                         evictor.forget(victim.hash);
+                        database = victim.database;
                         [&victim.digest.to_le_bytes()[..], &victim.key].concat()
                     }
                     None => input.bytes().to_vec(),
@@ -181,11 +194,29 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
                 OpKind::Limit
             }
         };
-        builder.push(&Op { kind, database: 0, session, seq, acked, body: &body });
+        builder.push(&Op { kind, database, session, seq, acked, body: &body });
     }
     // The cluster's level rises now and then.
     let level = if passed == PASSES_MS[7] { FEATURE_LEVEL } else { machine.level() };
     builder.finish_at(level, time, input.number())
+}
+
+/// A transaction. Layout: count of watched keys (1), of each what was seen (a number), database (1) and key (1); count of
+/// commands (1), of each its database (1) and the command.
+fn exec(input: &mut Input<'_>) -> Vec<u8> {
+    const DATABASES: [u8; 4] = [0, 1, 2, 15];
+    let (mut looks, mut commands, mut body) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..input.u8() % 4 {
+        let seen = Seen::from_number(input.number());
+        Look { seen, database: input.one_of(&DATABASES), key: key(input.u8()) }.encode(&mut looks);
+    }
+    for _ in 0..input.u8() % 8 {
+        let (database, mut command) = (input.one_of(&DATABASES), command(input));
+        CommandBody::mark_database(&mut command, database);
+        put_command(&mut commands, |out| out.append(&mut command));
+    }
+    CommandBody::encode(&mut body, Command::Exec as u16, Protocol::Resp2, [looks, commands].iter());
+    body
 }
 
 /// A command of the log: no OBJECT, which tells of the replica and not of the state.
@@ -280,7 +311,7 @@ fn argument(input: &mut Input<'_>) -> Vec<u8> {
 }
 
 /// One of a few keys whose slots are those of the partition; most in a slot with others.
-fn key(n: u8) -> &'static [u8] {
+pub fn key(n: u8) -> &'static [u8] {
     static KEYS: OnceLock<Vec<Vec<u8>>> = OnceLock::new();
     let keys = KEYS.get_or_init(|| {
         let tags = (0_u32..).map(|n| format!("{n}"));
@@ -291,7 +322,7 @@ fn key(n: u8) -> &'static [u8] {
 }
 
 /// A read. Layout: time since the last entry (1), command.
-fn read(machine: &PartitionMachine, input: &mut Input<'_>) {
+fn read(machine: &PartitionMachine, command: fn(&mut Input<'_>) -> Vec<u8>, input: &mut Input<'_>) {
     let before = machine.digest();
     let now_ms = machine.log_time_ms() + u64::from(input.u8()) * 100;
     let mut body = command(input);

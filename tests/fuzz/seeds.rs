@@ -16,6 +16,7 @@ use ringfort_wire::frame::{self, Kind, put_bytes};
 use ringfort_wire::hello::ProbeAck;
 use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::request::{CommandBody, Reply, Request, RequestKind, Status};
+use ringfort_wire::transaction::{Look, Seen, put_command};
 use ringfort_wire::{MetaAnswer, MetaWrite};
 
 /// Name and bytes of each seed of a target, by name.
@@ -186,12 +187,48 @@ fn script() -> Vec<u8> {
     script
 }
 
+/// Transactions in several databases, with a snapshot between what they saw and their EXEC.
+fn transactions() -> Vec<u8> {
+    // The newest level, and marks.
+    let mut script = vec![7, 7, 0, 130, 1];
+    // It watches a key that it saw absent at entry 1, sets it, and counts in another database.
+    let exec = [1, 0, 140, 1, 2, 1, 0, 2, 1, 1, 2, 0, 0, 200, 5, 3, 4, 1, 0, 1, 1];
+    script.extend(with(&[7], &exec));
+    // The same behind a snapshot, and behind a transaction that reads.
+    script.extend(with(&[0], &exec));
+    script.extend(with(&[2, 0, 0, 1, 1, 0, 1, 0, 0, 99], &exec));
+    // SWAPDB, which has no place among the commands with keys.
+    let with_keys = (0..1000).filter_map(Command::from_u16).filter(|c| c.spec().keys != Keys::NONE).count();
+    script.extend([7, 1, 0, 0, with_keys as u8, Command::SwapDb as u8, 0, 2, 200, 0, 200, 1, 1]);
+    script
+}
+
+/// An entry with a transaction, of which every byte can be changed.
+fn exec_entry() -> Vec<u8> {
+    let (mut looks, mut commands, mut exec) = (Vec::new(), Vec::new(), Vec::new());
+    let key = crate::targets::machine::key(0);
+    Look { seen: Seen { index: 1, exists: false }, database: 0, key }.encode(&mut looks);
+    for command in [Command::Set, Command::Move] {
+        put_command(&mut commands, |out| {
+            CommandBody::encode(out, command as u16, Protocol::Resp2, [key, b"7"].iter())
+        });
+    }
+    CommandBody::encode(&mut exec, Command::Exec as u16, Protocol::Resp2, [looks, commands].iter());
+    let mut builder = EntryBuilder::default();
+    for (kind, body) in [(OpKind::Track, &[][..]), (OpKind::Command, &exec)] {
+        builder.push(&Op { kind, database: 0, session: 0, seq: 0, acked: 0, body });
+    }
+    builder.finish_at(ringfort_wire::level::TRANSACTIONS, 1, 2)
+}
+
 fn machine() -> Vec<(&'static str, Vec<u8>)> {
     let mut meta = EntryBuilder::default();
     let write = MetaWrite::Set([("timeout".to_owned(), "7".to_owned())].into()).to_json();
     meta.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &write });
     vec![
         ("entry", with(&[0xff], &entry())),
+        ("entry-exec", with(&[0xff], &exec_entry())),
+        ("transactions", with(&[0], &transactions())),
         ("meta", with(&[0xff], &meta.finish_at(1, 1, 2))),
         ("script", with(&[0], &script())),
     ]
@@ -218,7 +255,11 @@ fn snapshot() -> Vec<(&'static str, Vec<u8>)> {
     let forged =
         [&[1, 2, 0, 1, 0, 3, 1, 4, b'c', b'o', b'n', b'f', 9, 2, 2][..], &short(&bytes), &short(b"x")]
             .concat();
+    let mut marked = PartitionMachine::new(0, crate::targets::machine::LAST_SLOT);
+    marked.apply(1, &exec_entry(), |_, _| ()).unwrap();
+    assert_eq!(marked.store().len(), 1, "the transaction is executed");
     vec![
+        ("contents-marks", with(&[3, 2], &crate::targets::machine::snapshot(&mut marked))),
         ("any", with(&[0, 2], &file)),
         ("contents", with(&[3, 2], &bytes)),
         ("contents-meta", with(&[3, 2], &map)),
