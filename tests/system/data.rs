@@ -88,12 +88,17 @@ fn open(folder: &Path) {
     }
     assert_eq!(client.call("RPUSH new:list a b"), ":2\r\n");
     assert_eq!(client.call("ZADD new:zset 1.5 a"), ":1\r\n");
+    for line in ["SELECT 9", "WATCH new:0", "MULTI", "INCR new:0"] {
+        assert!(client.call(line).starts_with('+'), "{line}");
+    }
+    assert_eq!(client.call("EXEC"), "*1\r\n:1\r\n");
     cluster.stop_all();
     cluster.start_all();
     assert_contents(&mut cluster.client(), &contents);
     assert_new(&mut cluster.client(), "43");
     assert_eq!(cluster.client().call("LINDEX new:list 1"), "$1\r\nb\r\n");
     assert_eq!(cluster.client().call("ZSCORE new:zset a"), "$3\r\n1.5\r\n");
+    assert_eq!(cluster.client().call("MOVE new:0 9"), ":0\r\n", "that database has the key too");
     cluster.wait_until_equal();
     cluster.stop_all();
 }
