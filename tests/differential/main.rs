@@ -59,6 +59,7 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("object encoding, refcount", "Redis remembers how a value came about: compared right after a SET"),
     ("object refcount in a transaction", "Redis counts the queued SET as a reference. Not sent"),
     ("hello, config set, commands on all keys in a transaction", "refused while queueing. Not sent"),
+    ("copy with DB 01", "a node refuses the other database, Redis Cluster the leading zero"),
     ("object freq, idletime, help", "depend on time, policy and version. Not sent"),
     ("lrem and lpos with -2^63", "7.2 refuses it, 7.0.15 does not. Not sent"),
     (
