@@ -263,6 +263,11 @@ impl Clients {
         self.held.load(Relaxed)
     }
 
+    /// Whether clients may pile up more replies. An eighth is left for those under way, so that nobody is cut for them.
+    pub(crate) fn has_room_to_spare(&self) -> bool {
+        self.held() < self.held_max / 8 * 7
+    }
+
     /// A connection for which `counted` bytes are counted holds `held` now. Returns whether it must be cut.
     pub(crate) fn count_held(&self, counted: &mut usize, held: usize) -> bool {
         let before = core::mem::replace(counted, held);

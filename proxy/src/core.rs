@@ -471,7 +471,7 @@ impl Proxy {
                         client.reads = PendingReads::default();
                         client.last_writes = LastWrites::default();
                     }
-                    if client.session.is_over() {
+                    if client.session.is_over() || client.session.drops_input() {
                         self.touch(id);
                     }
                 }

@@ -1,10 +1,9 @@
 //! Joining the replies of a command that went to several partitions.
 
-use crate::session::OUTPUT_BYTES_MAX;
 use ringfort_resp::{Command, Protocol, ReplyWriter, reply};
 
-/// Most bytes of the parts' replies altogether; more would cut the client anyway.
-const PARTS_BYTES_MAX: usize = OUTPUT_BYTES_MAX;
+/// Most bytes of the parts' replies altogether.
+const PARTS_BYTES_MAX: usize = 64 << 20;
 /// Most room that is made for replies before they come.
 const GUESSED_BYTES_MAX: usize = 16 << 10;
 

@@ -30,8 +30,10 @@ mod recent_args;
 mod replies;
 mod server;
 mod slow_log;
+mod strangers;
 mod transaction;
 mod transfer;
+mod unread;
 mod watched;
 
 use crate::clients::{Address, HELD_STEP, Held, Place, WorkerClients};
@@ -40,11 +42,13 @@ use connection::{Connection, Silence};
 use judge::{CROSSSLOT, Verdict, judge};
 use recent_args::RecentArgs;
 use replies::{Asked, ReplyQueue};
-use ringfort_resp::{Command, CommandDecoder, CommandSpec, Limits, Protocol, ReplyWriter, Status};
+use ringfort_resp::{Command, CommandDecoder, CommandSpec, Protocol, ReplyWriter, Status};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::{ClusterMap, MetaWrite, level};
 use std::collections::BTreeMap;
+use strangers::Allowance;
 use transaction::{TRANSACTION_BYTES_MAX, Transaction};
+use unread::Flow;
 use watched::Watched;
 
 pub use ask::{Args, Ask, Slots, Ticket};
@@ -56,10 +60,11 @@ pub use replies::Answer;
 
 /// Most unanswered commands of one session (fewer while its replies are large); at the limit it stops decoding and its caller stops reading the socket.
 pub const PIPELINE_MAX: usize = 1024;
-/// Unsent bytes of replies at which a session stops decoding until the client has read some.
+/// Unsent bytes of replies at which a session stops decoding until the client has read some, unless the client keeps writing.
 pub const OUTPUT_PAUSE_BYTES: usize = 1 << 20;
-/// Most bytes of replies held for a client, in order or not; a client that lets them grow further is cut.
-pub const OUTPUT_BYTES_MAX: usize = 64 << 20;
+/// Most bytes of replies held for a client, in order or not; a client that lets them grow further gets an error, and no more.
+/// It leaves room for the replies that are under way when a session stops executing.
+pub const OUTPUT_BYTES_MAX: usize = 320 << 20;
 
 /// Most names or ids of a question that gives an entry for each: COMMAND INFO and DOCS, CLIENT LIST ID.
 const NAMES_MAX: usize = 1024;
@@ -160,6 +165,8 @@ pub struct Session {
     /// Start of the command that was given out last.
     last_start: usize,
     decoder: CommandDecoder,
+    allowance: Allowance,
+    flow: Flow,
     /// Whether the decoder has seen all of the input and needs more.
     is_starved: bool,
     /// Whether nothing more is decoded: QUIT, a protocol error, or the caller's wish.
@@ -205,7 +212,9 @@ impl Session {
             input: Vec::new(),
             start: 0,
             last_start: 0,
-            decoder: CommandDecoder::new(Limits::default()),
+            decoder: Allowance::Stranger.decoder(),
+            allowance: Allowance::Stranger,
+            flow: Flow::Moving,
             is_starved: true,
             is_closing: false,
             is_input_ended: false,
@@ -254,9 +263,9 @@ impl Session {
         self.connection.protocol()
     }
 
-    /// Whether the caller should read the socket: not while too much is unanswered or unread, nor when closing.
+    /// Whether the caller should read the socket: not while too much is unanswered or unread.
     pub fn wants_input(&self) -> bool {
-        self.has_room() && self.is_starved && !self.is_input_ended
+        (self.has_room() && self.is_starved || self.reads_ahead()) && !self.is_input_ended
     }
 
     /// Takes bytes of the client; afterwards call [`Session::next`] until it returns `None`.
@@ -285,7 +294,7 @@ impl Session {
             && !self.is_paused
             && self.executing_bytes < TRANSACTION_BYTES_MAX
             && self.replies.unanswered() < self.pipeline_max
-            && self.replies.output_bytes() < OUTPUT_PAUSE_BYTES
+            && (self.replies.output_bytes() < OUTPUT_PAUSE_BYTES || self.executes_ahead())
             && self.replies.has_room()
     }
 
@@ -371,9 +380,8 @@ impl Session {
                     break;
                 }
                 Err(error) => {
-                    self.replies.write(self.connection.protocol(), |w| w.protocol_error(&error));
-                    self.close();
-                    break;
+                    self.handle_undecodable(&error, host);
+                    continue;
                 }
             }
             if !self.decoder.args().is_empty()
@@ -454,6 +462,7 @@ impl Session {
             Verdict::Fails(spec, error) => self.refuse(Some(spec), &error),
             Verdict::Error(spec, error) => self.reject(spec, &error),
             Verdict::Connection(spec) => self.execute(spec, start, host),
+            Verdict::Denied => self.close_with(auth::DENIED),
             Verdict::Http => {
                 self.connection.warn_of_http();
                 self.is_cut = true;
@@ -512,6 +521,7 @@ impl Session {
         self.log_if_all_are_slow(spec, start);
         if spec.command == Command::Reset {
             self.discard();
+            self.allow(Allowance::Stranger);
         }
         let is_on_again = self.connection.take_reply_on();
         if self.is_silent && is_on_again {
@@ -538,13 +548,7 @@ impl Session {
         if held.abs_diff(self.counted) < HELD_STEP && (held > 0 || self.counted == 0) {
             return;
         }
-        if self.connection.clients.all().count_held(&mut self.counted, held) {
-            self.is_cut = true;
-            self.start = 0;
-            self.input = Vec::new();
-            self.replies.overflow();
-            self.connection.clients.all().count_held(&mut self.counted, 0);
-        }
+        self.bound_held(held);
     }
 
     /// Tells CLIENT LIST how much memory the session holds.
@@ -570,9 +574,10 @@ impl Session {
             self.is_cut = true;
         }
         let lines = self.connection.take_lines();
-        if !lines.is_empty() {
+        if !lines.is_empty() && !self.is_closing {
             self.buffers = Buffers::Used;
             self.replies.write_raw(|out| out.extend_from_slice(&lines));
+            self.count_held();
         }
     }
 
@@ -587,8 +592,10 @@ impl Session {
         self.connection.set_paused(false);
     }
 
-    /// Ends the session if the client was silent for too long (the setting `timeout`).
+    /// Ends the session if the client was silent for too long (the setting `timeout`), or if each waits for the other to
+    /// read. Afterwards it may be [over](Session::is_over), or [drop input](Session::drops_input).
     pub fn cut_if_idle(&mut self) {
+        self.dismiss_if_deadlocked();
         if self.replies.unanswered() == 0 && !self.is_paused && self.connection.is_idle() {
             self.is_cut = true;
         }
@@ -611,7 +618,7 @@ impl Session {
         }
         self.input = Vec::new();
         self.start = 0;
-        self.decoder = CommandDecoder::new(Limits::default());
+        self.decoder = self.allowance.decoder();
         self.replies.give_back_buffers();
         self.recent_args.give_back_buffer();
         self.note_held();
@@ -719,6 +726,12 @@ impl Session {
         self.drop_decoded();
     }
 
+    /// As [`Session::close`], with an error after the last reply.
+    fn close_with(&mut self, error: &str) {
+        self.replies.write(self.connection.protocol(), |w| w.error(error));
+        self.close();
+    }
+
     /// The client will send no more: the session ends when what it sent is answered and the answers are sent.
     pub fn end_input(&mut self) {
         self.is_input_ended = true;
@@ -734,7 +747,7 @@ impl Session {
     pub fn reply_room(&self, ticket: Ticket) -> usize {
         let output = self.replies.output_bytes();
         let is_free = match self.replies.is_next(ticket) {
-            true => output < OUTPUT_PAUSE_BYTES,
+            true => output < OUTPUT_PAUSE_BYTES || self.executes_ahead(),
             false => output + self.replies.waiting_bytes() == 0,
         };
         if is_free { usize::MAX } else { OUTPUT_PAUSE_BYTES }
@@ -759,13 +772,11 @@ impl Session {
         self.note_held();
     }
 
-    /// Whether the connection is to be closed now: all is said, or the client passed [`OUTPUT_BYTES_MAX`], or more
+    /// Whether the connection is to be closed now: all is said, or the client holds more
     /// than its share while all clients pass [`CLIENTS_BYTES_MAX`](crate::clients::CLIENTS_BYTES_MAX).
     pub fn is_over(&self) -> bool {
         let is_last = self.is_closing || (self.is_input_ended && self.is_starved);
-        self.is_cut
-            || self.replies.has_overflowed()
-            || (is_last && self.replies.unanswered() == 0 && self.replies.output_bytes() == 0)
+        self.is_cut || (is_last && self.replies.unanswered() == 0 && self.replies.output_bytes() == 0)
     }
 }
 

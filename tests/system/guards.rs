@@ -1,6 +1,6 @@
-//! What must not end a process: a terminal that hangs up, and more connections than it may open files.
+//! What must not end or hang a process: a terminal that hangs up, too many connections, a client that only writes.
 
-use crate::client::Client;
+use crate::client::{Client, encode_line};
 use crate::cluster::{Cluster, Options, START};
 use crate::process::Process;
 use crate::wait::eventually;
@@ -59,4 +59,18 @@ fn idle_connections_leave_a_node_the_files_that_it_needs() {
     });
     node.stop();
     assert!(!node.output().contains("Too many open files"), "{}", node.output());
+}
+
+#[test]
+fn a_pipeline_larger_than_the_sockets_may_be_written_before_it_is_read() {
+    const COMMANDS: usize = 5000;
+    let cluster = Cluster::start(one_node());
+    // The key is long to fill the sockets with few commands; its tag is quick to hash.
+    let text = format!("{{t}}{}", "x".repeat(10_000));
+    assert_eq!(cluster.client().call(&format!("SET {text} {text}")), "+OK\r\n");
+    let reply = format!("${}\r\n{text}\r\n", text.len());
+    for mut client in [cluster.client(), cluster.node_client(0)] {
+        client.send(&encode_line(&format!("GET {text}")).repeat(COMMANDS)).expect("all is read");
+        assert!((0..COMMANDS).all(|_| client.reply() == reply));
+    }
 }

@@ -35,9 +35,6 @@ impl Connection {
             };
             return if is_about_others { Err(NO_MAP.to_owned()) } else { Ok(()) };
         };
-        if self.is_denied(host) {
-            return Err(DENIED.to_owned());
-        }
         let is_open = map.setting(REQUIREPASS).is_empty();
         if !core::mem::replace(&mut self.knows_password, true) {
             self.is_authenticated = is_open;

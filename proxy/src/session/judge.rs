@@ -31,6 +31,8 @@ pub(super) enum Verdict {
     Error(Option<&'static CommandSpec>, String),
     /// Nobody: this is an HTTP request, whose body may be a web page's commands. As in Redis the connection is cut.
     Http,
+    /// Nobody: protected mode keeps the client out.
+    Denied,
 }
 
 impl Verdict {
@@ -42,7 +44,7 @@ impl Verdict {
             | Self::Reply(spec, _)
             | Self::Connection(spec)
             | Self::Transaction(spec) => Some(spec),
-            Self::CrossSlot(_) | Self::Fails(..) | Self::Error(..) | Self::Http => None,
+            Self::CrossSlot(_) | Self::Fails(..) | Self::Error(..) | Self::Http | Self::Denied => None,
         }
     }
 
@@ -59,6 +61,9 @@ impl Verdict {
 const HTTP_WORDS: [&[u8]; 2] = [b"POST", b"Host:"];
 
 pub(super) fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, host: &dyn Host) -> Verdict {
+    if connection.is_denied(host) {
+        return Verdict::Denied;
+    }
     let name = args.get(0);
     let Some(spec) = connection.look_up(name) else {
         return match HTTP_WORDS.iter().any(|word| word.eq_ignore_ascii_case(name)) {

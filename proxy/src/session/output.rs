@@ -82,6 +82,10 @@ impl Output {
         self.sent += count;
         self.len -= count;
         if !self.first().is_empty() {
+            // A buffer is freed only when all of it is sent, so one that a slow reader never empties must not grow for ever.
+            if matches!(self.parts.back(), Some(Part::Written(last)) if 4 * KEPT_BYTES < last.len()) {
+                self.parts.push_back(Part::Written(Vec::new()));
+            }
             return;
         }
         self.sent = 0;
@@ -119,6 +123,17 @@ mod tests {
         }
         assert_eq!(output.len(), 0);
         sent
+    }
+
+    #[test]
+    fn what_is_sent_is_freed_although_more_is_always_waiting() {
+        let (mut output, reply) = (Output::default(), vec![0; KEPT_BYTES]);
+        output.write(|out| out.extend_from_slice(&reply));
+        for _ in 0..100 {
+            output.write(|out| out.extend_from_slice(&reply));
+            output.sent(reply.len());
+        }
+        assert!(output.buffer_bytes() < 20 * KEPT_BYTES);
     }
 
     #[test]

@@ -1,13 +1,15 @@
 //! Replies in request order, whatever order the answers come in.
 
+use super::Ticket;
 use super::output::Output;
 use super::recent_args::Place;
-use super::{OUTPUT_BYTES_MAX, Ticket};
 use bytes::Bytes;
 use ringfort_resp::{CommandSpec, Protocol, ReplyWriter};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
+/// Bytes that the replies of the unanswered commands are expected to have at most.
+const EXPECTED_BYTES_MAX: usize = 32 << 20;
 /// Size that a session's first replies are taken to have, bytes.
 const FIRST_REPLY_BYTES: usize = 1 << 20;
 /// Most buffers of answers that are kept for the next ones, and the capacity up to which one is, bytes.
@@ -98,7 +100,6 @@ pub(super) struct ReplyQueue {
     waiting_bytes: usize,
     /// The largest of the last replies, fading.
     large_reply_bytes: usize,
-    has_overflowed: bool,
 }
 
 impl Default for ReplyQueue {
@@ -110,7 +111,6 @@ impl Default for ReplyQueue {
             spares: Vec::new(),
             waiting_bytes: 0,
             large_reply_bytes: FIRST_REPLY_BYTES,
-            has_overflowed: false,
         }
     }
 }
@@ -132,13 +132,12 @@ fn last_buffer<'a>(waiting: &'a mut VecDeque<Waiting>, spares: &mut Vec<Vec<u8>>
 
 impl ReplyQueue {
     /// Whether one more command may be given out: if all replies to come are as large as the largest of the last ones,
-    /// half of [`OUTPUT_BYTES_MAX`] holds them. So a pipeline of large reads is held up, and not cut, when the client reads
+    /// [`EXPECTED_BYTES_MAX`] holds them. So a pipeline of large reads is held up, and not cut, when the client reads
     /// more slowly than the cluster answers. One command may always be given out.
     #[inline]
     pub(super) fn has_room(&self) -> bool {
-        let held = self.output_bytes() + self.waiting_bytes;
         let to_come = (self.waiting.len() + 1).saturating_mul(self.large_reply_bytes);
-        self.waiting.is_empty() || held + to_come <= OUTPUT_BYTES_MAX / 2
+        self.waiting.is_empty() || self.waiting_bytes + to_come <= EXPECTED_BYTES_MAX
     }
 
     /// Replies that are still to be written to the output.
@@ -169,11 +168,6 @@ impl ReplyQueue {
     /// Bytes to send, altogether.
     pub(super) fn output_bytes(&self) -> usize {
         self.output.len()
-    }
-
-    /// Whether the client let more than [`OUTPUT_BYTES_MAX`] bytes pile up; what was held is dropped then.
-    pub(super) fn has_overflowed(&self) -> bool {
-        self.has_overflowed
     }
 
     /// Makes room for a reply that comes later.
@@ -222,7 +216,6 @@ impl ReplyQueue {
         let before = out.len();
         let result = write(out);
         *counted += out.len() - before;
-        self.check_size();
         result
     }
 
@@ -270,7 +263,6 @@ impl ReplyQueue {
                 Answer::Shared(pieces) => Kept::Shared(pieces),
             });
         }
-        self.check_size();
         asked
     }
 
@@ -294,17 +286,16 @@ impl ReplyQueue {
         }
     }
 
-    #[inline]
-    fn check_size(&mut self) {
-        if self.output_bytes() + self.waiting_bytes > OUTPUT_BYTES_MAX {
-            self.overflow();
-        }
+    /// Drops the replies that are not in the output, and those still to come.
+    pub(super) fn drop_waiting(&mut self) {
+        self.first += self.waiting.len() as u64;
+        (self.waiting, self.waiting_bytes) = (VecDeque::new(), 0);
     }
 
-    /// Drops what is held, and what is still to come.
-    pub(super) fn overflow(&mut self) {
-        *self =
-            Self { has_overflowed: true, first: self.first + self.waiting.len() as u64, ..Self::default() };
+    /// Drops the output too.
+    pub(super) fn drop_all(&mut self) {
+        self.drop_waiting();
+        self.output = Output::default();
     }
 
     /// Gives the memory of the buffers back, which are empty.
@@ -383,18 +374,5 @@ mod tests {
             assert_eq!(queue.output(), reply);
             queue.sent(reply.len());
         }
-    }
-
-    #[test]
-    fn output_beyond_the_limit_ends_the_session() {
-        let mut queue = ReplyQueue::default();
-        let (first, second) = (queue.expect_one(asked()), queue.expect_one(asked()));
-        queue.answer(second, Answer::Copied(&vec![b'x'; OUTPUT_BYTES_MAX]));
-        assert!(!queue.has_overflowed());
-        queue.answer(first, Answer::Copied(b"+\r\n"));
-        assert!(queue.has_overflowed());
-        assert_eq!((queue.output().len(), queue.unanswered()), (0, 0));
-        queue.answer(second, Answer::Copied(b"+late\r\n"));
-        assert_eq!(queue.output().len(), 0);
     }
 }

@@ -1,3 +1,4 @@
+mod guards;
 mod multi;
 
 use super::*;
@@ -587,7 +588,7 @@ fn large_replies_shorten_the_pipeline_so_that_the_client_is_not_cut() {
 }
 
 #[test]
-fn unread_output_stops_decoding_then_ends_the_session() {
+fn unread_output_stops_decoding() {
     let mut session = session(Mode::Proxy);
     session.push_input(b"GET a\r\nGET b\r\n");
     let tickets = [session.next(&proxy()).unwrap().ticket, session.next(&proxy()).unwrap().ticket];
@@ -596,8 +597,6 @@ fn unread_output_stops_decoding_then_ends_the_session() {
     assert!(!session.wants_next() && session.next(&proxy()).is_none());
     session.sent(1);
     assert!(session.wants_next());
-    session.answer(tickets[1], &vec![b'x'; OUTPUT_BYTES_MAX]);
-    assert!(session.is_over() && session.output().is_empty());
 }
 
 /// What one session holds when it wants a reply of so many bytes and reads nothing.

@@ -211,7 +211,7 @@ impl<D: Disk> WorkerCore<D> {
                     state.reads = PendingReads::default();
                     state.under_way = UnderWay::default();
                 }
-                if state.session.is_over() {
+                if state.session.is_over() || state.session.drops_input() {
                     self.ports.touched_clients.push(client);
                 }
             }
