@@ -44,7 +44,7 @@ fn of_a_node_behind_a_proxy() {
 
 #[test]
 fn of_a_proxy() {
-    for (spread, most) in [(Spread::One, [0.2, 0.26]), (Spread::Many, [0.34, 0.21])] {
+    for (spread, most) in [(Spread::One, [0.14, 0.14]), (Spread::Many, [0.14, 0.14])] {
         let mut client = Proxied::new(1);
         check("on a proxy", spread, |p, n| client.ask(p, n, |node| opt_out(node)), most);
     }
