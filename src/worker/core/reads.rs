@@ -87,11 +87,12 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Executes the reads that are queued, in their order. `now` was read after they came.
     pub(super) fn execute_reads(&mut self, now: Now) {
-        self.execute_many(now);
-        self.execute_batch(now, true);
+        // A part that is declined at the end of the turn is asked again, and no read behind it may be answered by then.
+        self.execute_batch(now, self.batch.many.is_empty());
     }
 
     fn execute_batch(&mut self, now: Now, may_go_short: bool) {
+        self.execute_many(now);
         if self.batch.reads.is_empty() {
             return;
         }
