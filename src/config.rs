@@ -6,8 +6,10 @@
 //! configs/local.toml:12: unknown key 'wieght' in [[node]]; did you mean 'weight'?
 //! ```
 
+mod hosts;
 mod mistakes;
 mod place;
+mod proxies;
 mod read;
 mod secret;
 mod tls;
@@ -15,6 +17,7 @@ mod warnings;
 mod worker_ports;
 mod write;
 
+pub use hosts::Hosts;
 pub use place::Place;
 pub use read::KEYS;
 
@@ -22,6 +25,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use ringfort_proxy::logging::{Format, LEVELS_DEFAULT};
+use ringfort_proxy::server::Front;
 use ringfort_proxy::server::sockets::Io;
 use ringfort_proxy::tls::AuthClients;
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
@@ -140,6 +144,10 @@ pub struct ProxyConfig {
     pub tls_listen: Option<SocketAddr>,
     /// Where it answers `/metrics` and `/health`.
     pub metrics: Option<SocketAddr>,
+    /// The names in these addresses.
+    pub hosts: Hosts,
+    /// Its further addresses, `announce`, `tls_announce` and `cluster`.
+    pub front: Front,
 }
 
 /// The `[log]` section.
@@ -162,15 +170,15 @@ impl Default for LogConfig {
 pub struct NodeConfig {
     /// Its id, never reused. Same letters as the cluster's name.
     pub id: NodeId,
-    /// Where cluster-aware clients connect; told to them, so never `0.0.0.0`.
+    /// Where it listens for cluster-aware clients; they are told [`Self::told_client`].
     pub client: SocketAddr,
-    /// Where they connect by TLS; told to them likewise. On all nodes or on none.
+    /// The same by TLS. On all nodes or on none.
     pub tls_client: Option<SocketAddr>,
     /// The port of the first worker, at the IP of `client`; each further worker has the next one.
     pub worker_port: Option<u16>,
     /// The same by TLS, at the IP of `tls_client`; only with that and `worker_port`.
     pub tls_worker_port: Option<u16>,
-    /// Where the other nodes and the proxies connect; never `0.0.0.0`.
+    /// Where it listens for other nodes and proxies; they are told [`Self::told_peer`].
     pub peer: SocketAddr,
     /// Where the node also serves as a proxy.
     pub proxy: Option<SocketAddr>,
@@ -178,6 +186,8 @@ pub struct NodeConfig {
     pub tls_proxy: Option<SocketAddr>,
     /// Where it answers `/metrics` and `/health`.
     pub metrics: Option<SocketAddr>,
+    /// The names in these addresses, and `bind`.
+    pub hosts: Hosts,
     /// Its share of replicas and leaders relative to the others; 0 = holds nothing.
     pub weight: u32,
     /// Its failure domain; empty = the nodes without a zone share one.
@@ -243,13 +253,14 @@ impl Config {
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
         for node in nodes {
             put(&mut bytes, &node.id.0);
-            put(&mut bytes, &node.client.to_string());
-            put(&mut bytes, &node.peer.to_string());
-            put(&mut bytes, &node.proxy.map(|address| address.to_string()).unwrap_or_default());
+            put(&mut bytes, &node.told_client());
+            put(&mut bytes, &node.told_peer());
+            put(&mut bytes, &node.proxy.map(|at| node.hosts.written("proxy", at)).unwrap_or_default());
             put(&mut bytes, &node.weight.to_string());
             put(&mut bytes, &node.zone);
             // Without TLS the hash is that of a version which knows none.
-            for address in [node.tls_client, node.tls_proxy].into_iter().flatten() {
+            let tls_proxy = node.tls_proxy.map(|at| node.hosts.written("tls_proxy", at));
+            for address in [node.told_tls_client(), tls_proxy].into_iter().flatten() {
                 put(&mut bytes, &format!("tls {address}"));
             }
         }

@@ -22,7 +22,7 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Asks the addresses in turn for `CLUSTER SLOTS`.
+    /// Asks the addresses in turn for `CLUSTER SLOTS`. A proxy of Ringfort stands for its nodes.
     ///
     /// # Errors
     /// No address gave a map; the last one's reason.
@@ -47,16 +47,24 @@ impl Routes {
 
     async fn fetch_from(address: &str) -> io::Result<Self> {
         let mut conn = Conn::connect(address, FETCH_MAX).await?;
-        let mut out = Vec::new();
-        encode::command(&mut out, &[b"CLUSTER", b"SLOTS"]);
-        let deadline = Instant::now() + FETCH_MAX;
-        conn.send(&out, deadline).await?;
-        let frame = conn.frame(deadline).await?;
-        let value = reply::parse(frame).map_err(io::Error::other)?;
+        let mut routes = Self::ask(&mut conn, address).await?;
+        if routes.as_ref().is_none_or(|routes| routes.addresses.len() == 1)
+            && let Some(nodes) = nodes_behind(&mut conn).await
+        {
+            routes = None;
+            for node in nodes {
+                let Ok(mut conn) = Conn::connect(&node, FETCH_MAX).await else { continue };
+                if let Ok(Some(routes)) = Self::ask(&mut conn, &node).await {
+                    return Ok(routes);
+                }
+            }
+        }
+        routes.ok_or_else(|| io::Error::other(format!("{address} is no cluster node")))
+    }
+
+    async fn ask(conn: &mut Conn, address: &str) -> io::Result<Option<Self>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        value
-            .and_then(|(value, _)| Self::from_slots(&value, host))
-            .ok_or_else(|| io::Error::other(format!("{address} is no cluster node")))
+        Ok(call(conn, &[b"CLUSTER", b"SLOTS"]).await?.and_then(|value| Self::from_slots(&value, host)))
     }
 
     /// Reads the reply to `CLUSTER SLOTS`; `host` stands for nodes that do not know their own.
@@ -123,6 +131,25 @@ impl Routes {
         });
         u16::try_from(index).ok()
     }
+}
+
+/// The nodes' addresses, if the other end is a proxy of Ringfort.
+async fn nodes_behind(conn: &mut Conn) -> Option<Vec<String>> {
+    let info = call(conn, &[b"INFO", b"server"]).await.ok()??;
+    if !String::from_utf8_lossy(info.as_bytes()?).contains("ringfort_role:proxy") {
+        return None;
+    }
+    let map = call(conn, &[b"RINGFORT", b"MAP"]).await.ok()??;
+    let map: serde_json::Value = serde_json::from_slice(map.as_bytes()?).ok()?;
+    map["nodes"].as_array()?.iter().map(|node| node["client"].as_str().map(str::to_owned)).collect()
+}
+
+async fn call(conn: &mut Conn, words: &[&[u8]]) -> io::Result<Option<Value>> {
+    let mut out = Vec::new();
+    encode::command(&mut out, words);
+    let deadline = Instant::now() + FETCH_MAX;
+    conn.send(&out, deadline).await?;
+    Ok(reply::parse(conn.frame(deadline).await?).map_err(io::Error::other)?.map(|(value, _)| value))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ mod record;
 mod slow_log;
 
 use crate::exposure;
+use crate::face::Face;
 use crate::server::open_files;
 use crate::stats::{Snapshot, Stats};
 use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -43,6 +44,7 @@ pub(crate) const HELD_STEP: usize = 16 << 10;
 #[derive(Debug)]
 pub struct Clients {
     workers: Box<[Worker]>,
+    face: OnceLock<Face>,
     /// By CLIENT ID.
     records: Mutex<BTreeMap<u64, Arc<Record>>>,
     /// Open connections.
@@ -134,6 +136,15 @@ impl Clients {
         Self::with_held_max(workers, CLIENTS_BYTES_MAX)
     }
 
+    /// Says how a proxy answers CLUSTER, before its first client comes.
+    pub(crate) fn set_face(&self, face: Face) {
+        self.face.get_or_init(|| face);
+    }
+
+    pub(crate) fn face(&self) -> &Face {
+        self.face.get_or_init(Face::default)
+    }
+
     /// As [`Clients::new`] with another value in place of [`CLIENTS_BYTES_MAX`].
     pub fn with_held_max(workers: usize, held_max: usize) -> Arc<Self> {
         Arc::new(Self {
@@ -141,6 +152,7 @@ impl Clients {
             held_max,
             workers: (0..workers).map(|_| Worker::default()).collect(),
             records: Mutex::default(),
+            face: OnceLock::new(),
             open: AtomicU64::new(0),
             accepted: AtomicU64::new(0),
             turned_away: AtomicU64::new(0),

@@ -17,6 +17,7 @@ pub mod clients;
 pub mod core;
 pub mod errands;
 pub mod exposure;
+pub mod face;
 pub mod gather;
 pub mod http;
 mod lane;

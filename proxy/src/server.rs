@@ -10,8 +10,10 @@
 
 mod client;
 mod control;
+pub mod directory;
 pub mod faults;
 mod link;
+mod listen;
 pub mod meta;
 pub mod open_files;
 pub mod peer;
@@ -19,13 +21,17 @@ pub mod sockets;
 pub mod turns;
 mod worker;
 
+pub use listen::listen_among;
+
 use crate::clients::{Clients, Place};
+use crate::face::Face;
 use crate::http::{self, Handler, Response};
 use crate::metrics::{self, Exposition};
 use crate::stream::ClientSocket;
 use crate::tls::{self, Tls};
 use core::net::SocketAddr;
 use core::time::Duration;
+use listen::{listen, serve_each};
 use ringfort_wire::PeerSecret;
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::io;
@@ -62,6 +68,17 @@ pub struct ProxyOptions {
     pub client_connections_max: usize,
     /// Where metrics and health are told over HTTP.
     pub metrics: Option<SocketAddr>,
+}
+
+/// How clients find a proxy, beyond the addresses of its [`ProxyOptions`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Front {
+    /// Further addresses for clients.
+    pub more_listen: Vec<SocketAddr>,
+    /// Further addresses for TLS clients.
+    pub more_tls_listen: Vec<SocketAddr>,
+    /// How it answers CLUSTER.
+    pub face: Face,
 }
 
 /// A proxy's TLS port.
@@ -204,6 +221,14 @@ impl Running {
 /// # Errors
 /// It cannot start: see [`ServerError`].
 pub fn run(options: ProxyOptions) -> Result<(), ServerError> {
+    run_with(options, Front::default())
+}
+
+/// As [`run`], with a front.
+///
+/// # Errors
+/// It cannot start: see [`ServerError`].
+pub fn run_with(options: ProxyOptions, front: Front) -> Result<(), ServerError> {
     let runtime = runtime().map_err(ServerError::Start)?;
     runtime.block_on(async {
         use tokio::signal::unix::{SignalKind, signal};
@@ -212,7 +237,7 @@ pub fn run(options: ProxyOptions) -> Result<(), ServerError> {
         // The handler stays when this is dropped: SIGHUP does not end the process.
         drop(signal(SignalKind::hangup()).map_err(ServerError::Start)?);
         let tls = options.tls.as_ref().map(|options| Arc::clone(&options.tls));
-        let running = start(options)?;
+        let running = start_with(options, front)?;
         let watch_files = async {
             match tls {
                 Some(tls) => tls.watch().await,
@@ -239,12 +264,24 @@ pub fn run(options: ProxyOptions) -> Result<(), ServerError> {
 /// # Errors
 /// It cannot start: see [`ServerError`].
 pub fn start(options: ProxyOptions) -> Result<Running, ServerError> {
+    start_with(options, Front::default())
+}
+
+/// As [`start`], with a front.
+///
+/// # Errors
+/// It cannot start: see [`ServerError`].
+pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, ServerError> {
     if options.seeds.is_empty() {
         return Err(ServerError::NoSeeds);
     }
-    let (listener, addr) = listen(options.listen)?;
-    let tls = options.tls.clone().map(|tls| Ok((tls.tls, listen(tls.listen)?))).transpose()?;
-    let metrics = options.metrics.map(listen).transpose()?;
+    let (listeners, addr) = listen(options.listen, &front.more_listen)?;
+    let tls = options
+        .tls
+        .clone()
+        .map(|tls| Ok((tls.tls, listen(tls.listen, &front.more_tls_listen)?)))
+        .transpose()?;
+    let metrics = options.metrics.map(|addr| listen(addr, &[])).transpose()?;
     let shared = Arc::new(Shared {
         addr,
         tls_addr: tls.as_ref().map(|(_, (_, addr))| *addr),
@@ -255,6 +292,7 @@ pub fn start(options: ProxyOptions) -> Result<Running, ServerError> {
         map_wish: Notify::new(),
         options,
     });
+    shared.clients.set_face(front.face);
     let (stop, stopped) = watch::channel(false);
     let mut running = Running { shared: Arc::clone(&shared), stop, threads: Vec::new() };
     let mut workers = Vec::new();
@@ -267,23 +305,23 @@ pub fn start(options: ProxyOptions) -> Result<Running, ServerError> {
             worker::run(&runtime, worker as u16, shared, sockets_in, stopped);
         })?);
     }
-    if let Some((tls, (listener, _))) = tls {
+    if let Some((tls, (listeners, _))) = tls {
         let (shared, workers, stopped) = (Arc::clone(&shared), workers.clone(), stopped.clone());
         let runtime = runtime().map_err(ServerError::Start)?;
         running.threads.push(thread("proxy-tls".to_owned(), move || {
-            runtime.block_on(accept_tls(&shared, listener, &tls, &workers, stopped));
+            runtime.block_on(accept_tls(&shared, listeners, &tls, &workers, stopped));
         })?);
     }
-    if let Some((listener, _)) = metrics {
+    if let Some((listeners, _)) = metrics {
         let (shared, stopped) = (Arc::clone(&shared), stopped.clone());
         let runtime = runtime().map_err(ServerError::Start)?;
         running.threads.push(thread("proxy-metrics".to_owned(), move || {
-            runtime.block_on(tell_metrics(shared, listener, stopped));
+            runtime.block_on(tell_metrics(shared, listeners, stopped));
         })?);
     }
     let runtime = runtime().map_err(ServerError::Start)?;
     running.threads.push(thread("proxy-accept".to_owned(), move || {
-        runtime.block_on(accept_and_fetch(&shared, listener, &workers, stopped));
+        runtime.block_on(accept_and_fetch(&shared, listeners, &workers, stopped));
     })?);
     Ok(running)
 }
@@ -291,19 +329,12 @@ pub fn start(options: ProxyOptions) -> Result<Running, ServerError> {
 /// The metrics thread, until the proxy stops.
 async fn tell_metrics(
     shared: Arc<Shared>,
-    listener: std::net::TcpListener,
+    listeners: Vec<std::net::TcpListener>,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let listener = match TcpListener::from_std(listener) {
-        Ok(listener) => listener,
-        Err(error) => {
-            tracing::error!(%error, "the metrics listener is of no use");
-            return;
-        }
-    };
     let handler: Handler = Arc::new(move |path| answer_http(&shared, path));
     tokio::select! {
-        never = http::serve(listener, handler) => match never {},
+        () = serve_each(listeners, |listener| http::serve(listener, Arc::clone(&handler))) => {}
         // An error means that the proxy was dropped.
         _ = stopped.wait_for(|stop| *stop) => {}
     }
@@ -318,24 +349,13 @@ fn answer_http(shared: &Shared, path: &str) -> Option<Response> {
             metrics::write_clients(&[("proxy", &shared.clients)], &mut out);
             Some(Response { status: 200, content_type: metrics::CONTENT_TYPE, body: out.finish() })
         }
-        "/health" if epoch == 0 => {
+        "/health" | "/health/settled" if epoch == 0 => {
             Some(http::health("loading", Some("no node has given the cluster map yet")))
         }
-        "/health" => Some(http::health("up", None)),
+        "/health" | "/health/settled" => Some(http::health("up", None)),
         "/health/live" => Some(http::health(if epoch == 0 { "loading" } else { "up" }, None)),
         _ => None,
     }
-}
-
-fn listen(addr: SocketAddr) -> Result<(std::net::TcpListener, SocketAddr), ServerError> {
-    let open = || {
-        let listener = std::net::TcpListener::bind(addr)?;
-        listener.set_nonblocking(true)?;
-        crate::stream::widen_backlog(&listener)?;
-        let addr = listener.local_addr()?;
-        Ok((listener, addr))
-    };
-    open().map_err(|source| ServerError::Listen { addr, source })
 }
 
 fn runtime() -> io::Result<tokio::runtime::Runtime> {
@@ -349,25 +369,17 @@ fn thread(name: String, run: impl FnOnce() + Send + 'static) -> Result<JoinHandl
 /// The acceptor thread: takes clients until the proxy stops, and fetches maps until all are served.
 async fn accept_and_fetch(
     shared: &Shared,
-    listener: std::net::TcpListener,
+    listeners: Vec<std::net::TcpListener>,
     workers: &[mpsc::Sender<Accepted>],
     mut stopped: watch::Receiver<bool>,
 ) {
-    let listener = match TcpListener::from_std(listener) {
-        Ok(listener) => listener,
-        Err(error) => {
-            tracing::error!(%error, "the listener is of no use");
-            return;
-        }
-    };
     let serve = async move {
         tokio::select! {
-            () = accept(shared, &listener, workers) => {}
+            () = serve_each(listeners, |listener| accept(shared, listener, workers)) => {}
             // An error means that the proxy was dropped.
             _ = stopped.wait_for(|stop| *stop) => {}
         }
-        // Another process can have the port now.
-        drop(listener);
+        // Another process can have the ports now.
         for worker in workers {
             worker.closed().await;
         }
@@ -382,7 +394,7 @@ async fn accept_and_fetch(
 type Accepted = (ClientSocket, Place);
 
 /// Deals sockets to the workers in turn.
-async fn accept(shared: &Shared, listener: &TcpListener, workers: &[mpsc::Sender<Accepted>]) {
+async fn accept(shared: &Shared, listener: TcpListener, workers: &[mpsc::Sender<Accepted>]) {
     for worker in workers.iter().cycle() {
         let socket = loop {
             match listener.accept().await {
@@ -402,26 +414,22 @@ async fn accept(shared: &Shared, listener: &TcpListener, workers: &[mpsc::Sender
 /// The TLS thread, until the proxy stops: deals connections whose handshake is done to the workers in turn.
 async fn accept_tls(
     shared: &Shared,
-    listener: std::net::TcpListener,
+    listeners: Vec<std::net::TcpListener>,
     tls: &Tls,
     workers: &[mpsc::Sender<Accepted>],
     mut stopped: watch::Receiver<bool>,
 ) {
-    let listener = match TcpListener::from_std(listener) {
-        Ok(listener) => listener,
-        Err(error) => {
-            tracing::error!(%error, "the TLS listener is of no use");
-            return;
-        }
-    };
-    let mut workers = workers.iter().cycle();
-    let admit = |socket, _| {
-        if let Some(worker) = workers.next() {
-            admit(shared, worker, socket);
-        }
+    let serve = |listener| async move {
+        let mut workers = workers.iter().cycle();
+        let admit = |socket, _| {
+            if let Some(worker) = workers.next() {
+                admit(shared, worker, socket);
+            }
+        };
+        tls::serve(&listener, tls, admit).await
     };
     tokio::select! {
-        never = tls::serve(&listener, tls, admit) => match never {},
+        () = serve_each(listeners, serve) => {}
         // An error means that the proxy was dropped.
         _ = stopped.wait_for(|stop| *stop) => {}
     }

@@ -24,7 +24,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let config = Config::load(&args.file)?;
     // A certificate that will soon expire is said in the log.
     process::LogArgs::default().start(&LogConfig::default())?;
-    config.load_tls(&args.file)?;
+    let tls = config.load_tls(&args.file)?;
     // The secret is only on the machines that run the cluster.
     let is_here = |file: &std::path::Path| file.try_exists().unwrap_or(true);
     let missing = config.cluster.peer_secret_file.as_deref().filter(|file| !is_here(file));
@@ -40,6 +40,14 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     }
     if let Some(file) = missing {
         out(&format!("not checked: the peer secret {} is not on this machine", file.display()));
+    }
+    for (who, address) in config.told_by_tls() {
+        if tls.as_ref().is_some_and(|tls| !tls.covers(&address)) {
+            out(&format!(
+                "warning: {who} sends cluster-aware clients to {address}, and the certificate on this machine is not \
+                 valid for that host: add it to the certificate, or write a name that the certificate has"
+            ));
+        }
     }
     for node in &config.nodes {
         if let Some(room) = config.port_room(node).filter(|room| room.workers < u8::MAX.into()) {

@@ -4,8 +4,7 @@ use std::io::IsTerminal as _;
 
 use anyhow::Context as _;
 
-use super::client::Client;
-use super::find::Target;
+use super::find::{Target, connect};
 use super::looks::Looks;
 use super::output::{bar, out, out_in_place};
 use super::status::{NodeState, NodeStatus, Status, look};
@@ -92,8 +91,7 @@ fn ask(target: &Target, command: &str, node: &str) -> anyhow::Result<Status> {
     let status = look(target)?;
     judge(&status.nodes, node)?;
     let serving = status.nodes.iter().find(|node| node.state == NodeState::Up).context("no node serves")?;
-    let address = serving.client.parse().with_context(|| format!("'{}' is no address", serving.client))?;
-    Client::connect(address)?.call(&["RINGFORT", command, node])?;
+    connect(&serving.client)?.call(&["RINGFORT", command, node])?;
     Ok(status)
 }
 

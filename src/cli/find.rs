@@ -105,9 +105,10 @@ pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
     file: &str,
     order: impl Fn(&T) -> K,
 ) -> anyhow::Result<T> {
-    let mut addresses: Vec<SocketAddr> = config.nodes.iter().map(|node| node.client).collect();
-    addresses.extend(config.proxy.as_ref().map(|proxy| proxy.listen));
-    let answers: Vec<anyhow::Result<T>> = in_parallel(&addresses, |address| ask(*address, "MAP"));
+    let mut addresses: Vec<String> = config.nodes.iter().map(|node| node.told_client()).collect();
+    addresses.extend(config.proxy.as_ref().map(|proxy| proxy.hosts.written("listen", proxy.listen)));
+    let answers: Vec<anyhow::Result<T>> =
+        in_parallel(&addresses, |address| ask_by(&mut connect(address)?, "MAP"));
     let locked = answers.iter().find_map(|answer| answer.as_ref().err()?.downcast_ref::<Locked>());
     if let Some(&locked) = locked
         && answers.iter().all(Result::is_err)
@@ -161,7 +162,14 @@ pub(super) fn ask_node<T: DeserializeOwned>(client: &str) -> anyhow::Result<T> {
 /// # Errors
 /// It does not answer.
 pub(super) fn connect(client: &str) -> anyhow::Result<Client> {
-    Client::connect(client.parse().with_context(|| format!("'{client}' is no address"))?)
+    let mut last = anyhow::anyhow!("the name has no address");
+    for address in client.to_socket_addrs()? {
+        match Client::connect(address) {
+            Err(error) if !error.is::<Locked>() => last = error,
+            outcome => return outcome,
+        }
+    }
+    Err(last)
 }
 
 fn ask<T: DeserializeOwned>(address: SocketAddr, what: &str) -> anyhow::Result<T> {

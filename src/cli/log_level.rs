@@ -1,12 +1,10 @@
 //! `ringfort log-level`: what the log of running processes shows.
 
-use std::net::SocketAddr;
-
 use anyhow::Context as _;
 use ringfort_proxy::logging::check_levels;
 
-use super::client::{Client, Locked};
-use super::find::{Target, in_parallel, resolve};
+use super::client::Locked;
+use super::find::{Target, connect, in_parallel, resolve};
 use super::output::{Cell, ColorChoice, Style, out, table};
 
 /// Show or change what the logs of running nodes and of the proxy show.
@@ -34,7 +32,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         check_levels(levels).map_err(anyhow::Error::msg)?;
     }
     let processes = processes(&args.target)?;
-    let answers = in_parallel(&processes, |(_, address)| ask(*address, args.levels.as_deref()));
+    let answers = in_parallel(&processes, |(_, address)| ask(address, args.levels.as_deref()));
     let mut rows = Vec::new();
     let mut failures = Vec::new();
     for ((name, address), answer) in processes.iter().zip(answers) {
@@ -53,20 +51,20 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 }
 
 /// Name and client address of the processes that are asked.
-fn processes(target: &Target) -> anyhow::Result<Vec<(String, SocketAddr)>> {
+fn processes(target: &Target) -> anyhow::Result<Vec<(String, String)>> {
     if let Some(at) = &target.at {
-        let address = resolve(at)?.into_iter().next().with_context(|| format!("'{at}' has no address"))?;
-        return Ok(vec![(at.clone(), address)]);
+        resolve(at)?;
+        return Ok(vec![(at.clone(), at.clone())]);
     }
     let (config, _) = target.file()?;
-    let mut all: Vec<_> = config.nodes.iter().map(|node| (node.id.to_string(), node.client)).collect();
-    all.extend(config.proxy.map(|proxy| ("proxy".to_owned(), proxy.listen)));
+    let mut all: Vec<_> = config.nodes.iter().map(|node| (node.id.to_string(), node.told_client())).collect();
+    all.extend(config.proxy.map(|proxy| ("proxy".to_owned(), proxy.hosts.written("listen", proxy.listen))));
     Ok(all)
 }
 
 /// Changes the levels of one process if asked to; what they are then.
-fn ask(address: SocketAddr, levels: Option<&str>) -> anyhow::Result<String> {
-    let mut client = Client::connect(address)?;
+fn ask(address: &str, levels: Option<&str>) -> anyhow::Result<String> {
+    let mut client = connect(address)?;
     if let Some(levels) = levels {
         client.call(&["RINGFORT", "LOG", levels])?;
     }

@@ -102,7 +102,10 @@ pub(super) fn raise_open_files() {
 /// # Errors
 /// The thread that ends faults cannot be started.
 pub(super) fn enable_faults(config: &Config) -> anyhow::Result<()> {
-    let nodes = config.nodes.iter().map(|node| (node.id.0.clone(), node.peer));
+    let nodes = config.nodes.iter().flat_map(|node| {
+        let addresses = super::find::resolve(&node.told_peer()).unwrap_or_default();
+        addresses.into_iter().map(|address| (node.id.0.clone(), address))
+    });
     faults::enable(nodes).context("cannot start a thread")
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 
-use ringfort_proxy::server::{ProxyOptions, TlsOptions, run as run_proxy};
+use ringfort_proxy::server::{ProxyOptions, TlsOptions, run_with};
 
 use crate::config::Config;
 
@@ -42,6 +42,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let config = Config::load(&args.config)?;
     let proxy = config.proxy.as_ref();
     let proxy = proxy.with_context(|| format!("{} has no [proxy] section", args.config.display()))?;
+    let proxy = proxy.looked_up()?;
     args.log.start(&config.log)?;
     let tls = match proxy.tls_listen {
         Some(listen) => config.load_tls(&args.config)?.map(|tls| TlsOptions { listen, tls: Arc::new(tls) }),
@@ -59,8 +60,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         process::stop_with_parent()?;
     }
     let workers = args.workers.map_or_else(process::default_workers, |workers| workers.get().into());
-    let seeds = config.nodes.iter().map(|node| node.peer.to_string()).collect();
+    let seeds = config.nodes.iter().map(|node| node.told_peer()).collect();
     let metrics = proxy.metrics;
-    run_proxy(ProxyOptions { tls, workers, metrics, secret, ..ProxyOptions::new(proxy.listen, seeds) })
-        .with_context(|| format!("the proxy of {}", args.config.display()))
+    let options = ProxyOptions { tls, workers, metrics, secret, ..ProxyOptions::new(proxy.listen, seeds) };
+    run_with(options, proxy.named_front()).with_context(|| format!("the proxy of {}", args.config.display()))
 }

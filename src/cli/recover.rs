@@ -126,8 +126,8 @@ fn leaderless(target: &Target, only: Option<u16>) -> anyhow::Result<(Status, Vec
         anyhow::ensure!(
             !is_long,
             "the meta group has no leader, so nothing can be changed: start the nodes that hold its replicas (one of one, \
-             two of three, three of five). If their folders are lost for good, the cluster cannot be continued: start it \
-             anew with empty folders"
+             two of three, three of five), with a file that has their present addresses. If their folders are lost \
+             for good, the cluster cannot be continued: start it anew with empty folders"
         );
         lost = Some(now_lost);
         pause(LOOK);

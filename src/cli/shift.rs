@@ -95,6 +95,7 @@ fn addresses(config: &mut Config) -> Vec<&mut SocketAddr> {
     let mut all = Vec::new();
     if let Some(proxy) = &mut config.proxy {
         all.push(&mut proxy.listen);
+        all.extend(proxy.front.more_listen.iter_mut().chain(&mut proxy.front.more_tls_listen));
         all.extend([&mut proxy.tls_listen, &mut proxy.metrics].into_iter().flatten());
     }
     for node in &mut config.nodes {

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use super::client::Client;
-use super::find::Target;
+use super::find::{Target, connect};
 use super::output::out;
 use super::process::pause;
 use super::status::{NodeState, PartitionStatus, Status, look};
@@ -42,8 +41,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let before = judge(&status, number, node)?;
     let addresses = status.nodes.iter().filter(|node| node.state == NodeState::Up).map(|node| &node.client);
     let address = addresses.clone().next().context("no node serves")?;
-    let address = address.parse().with_context(|| format!("'{address}' is no address"))?;
-    Client::connect(address)?.call(&["RINGFORT", "TRANSFER", &number.to_string(), node])?;
+    connect(address)?.call(&["RINGFORT", "TRANSFER", &number.to_string(), node])?;
     let started_us = SystemClock.now().boot_us;
     loop {
         let waited_us = SystemClock.now().boot_us.saturating_sub(started_us);

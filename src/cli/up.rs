@@ -108,9 +108,10 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let (config, file, stamp) = prepare::config(args.config, args.data_dir.as_deref())?;
     let shift = args.port.map_or(Ok(Shift::NONE), |port| Shift::to(port, &config))?;
     let config = shift.apply(config)?;
-    let listen = config.proxy.as_ref().map(|proxy| proxy.listen).with_context(|| {
+    let proxy = config.proxy.as_ref().with_context(|| {
         format!("{} has no [proxy] section: add it with listen = \"127.0.0.1:6379\"", file.display())
     })?;
+    let listen = proxy.looked_up()?.listen;
     config.load_tls(&file)?;
     config.load_peer_secret()?;
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name));
@@ -152,16 +153,7 @@ fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide:
         map.name,
         config.cluster.name
     );
-    let start = decide::start(config, &map, ports::is_taken);
-    if let Some(members) = decide::stranded(&start.running, &map) {
-        let old: Vec<&str> = members.iter().flat_map(|node| [node.client.as_str(), &node.peer]).collect();
-        anyhow::bail!(
-            "the cluster in {data_dir} needs its old ports to move to new ones: free {}, or start a new cluster with \
-             --data-dir",
-            old.join(", ")
-        );
-    }
-    Ok(start)
+    Ok(decide::start(config, &map, ports::is_taken))
 }
 
 async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {

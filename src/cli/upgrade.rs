@@ -2,8 +2,7 @@
 
 use anyhow::Context as _;
 
-use super::client::Client;
-use super::find::Target;
+use super::find::{Target, connect};
 use super::output::out;
 use super::status::{NodeState, Status, look};
 
@@ -105,8 +104,7 @@ impl Upgrade {
 /// No node serves, or the leader of the meta group knows of somebody who does not know the level.
 pub(super) fn raise(status: &Status, level: u16) -> anyhow::Result<()> {
     let serving = status.nodes.iter().find(|node| node.state == NodeState::Up).context("no node serves")?;
-    let address = serving.client.parse().with_context(|| format!("'{}' is no address", serving.client))?;
-    Client::connect(address)?.call(&["RINGFORT", "UPGRADE", &level.to_string()])?;
+    connect(&serving.client)?.call(&["RINGFORT", "UPGRADE", &level.to_string()])?;
     Ok(())
 }
 

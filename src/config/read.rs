@@ -3,7 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use ringfort_proxy::face::Face;
 use ringfort_proxy::logging::{Format, LEVELS_DEFAULT, check_levels};
+use ringfort_proxy::server::Front;
 use ringfort_proxy::server::sockets::Io;
 use ringfort_proxy::tls::AuthClients;
 use ringfort_ring::{NodeId, PartitionCount};
@@ -13,7 +15,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{
-    ClusterConfig, Config, Durability, FileKey, LogConfig, NAME_BYTES_MAX, NODES_MAX, NodeConfig,
+    ClusterConfig, Config, Durability, FileKey, Hosts, LogConfig, NAME_BYTES_MAX, NODES_MAX, NodeConfig,
     ProxyConfig, TlsConfig, WEIGHT_MAX, ZONE_BYTES_MAX, mistakes,
 };
 
@@ -45,7 +47,7 @@ pub const KEYS: [(&str, &[&str]); 6] = [
         ],
     ),
     (TLS, &["cert_file", "key_file", "ca_file", "auth_clients"]),
-    (PROXY, &["listen", "tls_listen", "metrics"]),
+    (PROXY, &["listen", "tls_listen", "metrics", "announce", "tls_announce", "cluster"]),
     (LOG, &["level", "format"]),
     (
         NODE,
@@ -59,6 +61,7 @@ pub const KEYS: [(&str, &[&str]); 6] = [
             "proxy",
             "tls_proxy",
             "metrics",
+            "bind",
             "weight",
             "zone",
         ],
@@ -68,6 +71,9 @@ pub const KEYS: [(&str, &[&str]); 6] = [
 const DEFAULT_PARTITIONS: u16 = 64;
 const DEFAULT_REPLICAS: u16 = 3;
 const DEFAULT_MAXMEMORY_BYTES: u64 = 1 << 30;
+
+/// Most addresses in one list, as in Redis's `bind`.
+const LISTEN_MAX: usize = 16;
 
 /// Slowest rate of moves, bytes per second: below, a partition of some hundred MB takes minutes.
 const MOVE_RATE_MIN: u64 = 1 << 20;
@@ -128,8 +134,10 @@ struct Address {
     line: usize,
     /// For example `client of n1`.
     label: String,
-    /// The machine it is opened on, as far as the file tells: the IP of its node's peer address.
-    machine: Option<IpAddr>,
+    /// The machine it is opened on, as far as the file tells: the host of its node's peer address.
+    machine: Option<String>,
+    /// As the file has it.
+    written: String,
     is_tls: bool,
     value: SocketAddr,
 }
@@ -219,13 +227,38 @@ impl Reader<'_> {
 
     fn proxy(&mut self, section: &Section<'_, '_>) -> Option<ProxyConfig> {
         self.refuse_unknown_keys(section);
-        let listen = self.required(section, "listen", address);
-        let tls_listen = self.maybe(section, "tls_listen", address);
-        self.note_address("listen", "[proxy]", None, listen);
-        let metrics = self.maybe(section, "metrics", address);
-        self.note_address("tls_listen", "[proxy]", None, given(tls_listen));
-        self.note_address("metrics", "[proxy]", None, given(metrics));
-        Some(ProxyConfig { listen: listen?.value, tls_listen: tls_listen?.value, metrics: metrics?.value })
+        let (mut hosts, mut front) = (Hosts::default(), Front::default());
+        let listen =
+            self.required(section, "listen", |v| listens("listen", v, &mut hosts, &mut front.more_listen));
+        let tls_listen = self.maybe(section, "tls_listen", |v| {
+            listens("tls_listen", v, &mut hosts, &mut front.more_tls_listen)
+        });
+        let metrics = self.address(section, "metrics", &mut hosts);
+        let announce = self.maybe(section, "announce", announced);
+        let tls_announce = self.maybe(section, "tls_announce", announced);
+        let cluster = self.optional(section, "cluster", switch, || Ok(true));
+        for (key, first, more) in [
+            ("listen", listen, &front.more_listen[..]),
+            ("tls_listen", given(tls_listen), &front.more_tls_listen[..]),
+            ("metrics", given(metrics), &[]),
+        ] {
+            let Some(At { line, value }) = first else { continue };
+            for &value in [&value].into_iter().chain(more) {
+                self.note_address(key, PROXY, None, &hosts, Some(At { line, value }));
+            }
+        }
+        front.face = Face {
+            announce: announce?.value,
+            tls_announce: tls_announce?.value,
+            refuses_cluster: !cluster?.value,
+        };
+        Some(ProxyConfig {
+            listen: listen?.value,
+            tls_listen: tls_listen?.value,
+            metrics: metrics?.value,
+            hosts,
+            front,
+        })
     }
 
     fn tls(&mut self, section: &Section<'_, '_>) -> Option<TlsConfig> {
@@ -307,19 +340,20 @@ impl Reader<'_> {
     fn node(&mut self, section: &Section<'_, '_>) -> Option<At<NodeConfig>> {
         self.refuse_unknown_keys(section);
         let id = self.required(section, "id", name);
-        let client = self.required(section, "client", told_address);
-        let tls_client = self.maybe(section, "tls_client", told_address);
+        let mut hosts = Hosts::bound_to(self.maybe(section, "bind", ip).and_then(|bind| bind.value));
+        let client = self.required(section, "client", |value| hosts.read("client", &string(value)?));
+        let tls_client = self.address(section, "tls_client", &mut hosts);
         let worker_port = self.maybe(section, "worker_port", port);
         let tls_worker_port = self.maybe(section, "tls_worker_port", port);
-        let peer = self.required(section, "peer", told_address);
-        let proxy = self.maybe(section, "proxy", address);
-        let tls_proxy = self.maybe(section, "tls_proxy", address);
-        let metrics = self.maybe(section, "metrics", address);
+        let peer = self.required(section, "peer", |value| hosts.read("peer", &string(value)?));
+        let proxy = self.address(section, "proxy", &mut hosts);
+        let tls_proxy = self.address(section, "tls_proxy", &mut hosts);
+        let metrics = self.address(section, "metrics", &mut hosts);
         let weight = self.optional(section, "weight", weight, || Ok(1));
         let zone = self.optional(section, "zone", zone, || Ok(String::new()));
 
         let of = id.as_ref().map_or_else(|| "a node".to_owned(), |id| id.value.clone());
-        let machine = peer.as_ref().map(|peer| peer.value.ip());
+        let machine = peer.as_ref().map(|peer| hosts.machine(peer.value));
         for (key, address) in [
             ("client", client),
             ("tls_client", given(tls_client)),
@@ -330,7 +364,7 @@ impl Reader<'_> {
             ("tls_proxy", given(tls_proxy)),
             ("metrics", given(metrics)),
         ] {
-            self.note_address(key, &of, machine, address);
+            self.note_address(key, &of, machine.clone(), &hosts, address);
         }
         if let (Some(At { line, .. }), None) = (given(tls_proxy), given(proxy)) {
             return self.problem(
@@ -355,10 +389,21 @@ impl Reader<'_> {
             proxy: proxy?.value,
             tls_proxy: tls_proxy?.value,
             metrics: metrics?.value,
+            hosts,
             weight: weight?.value,
             zone: zone?.value,
         };
         Some(At { line: id.line, value })
+    }
+
+    /// An optional `HOST:PORT`.
+    fn address(
+        &mut self,
+        section: &Section<'_, '_>,
+        key: &'static str,
+        hosts: &mut Hosts,
+    ) -> Option<At<Option<SocketAddr>>> {
+        self.maybe(section, key, |value| hosts.read(key, &string(value)?))
     }
 
     /// Keeps an address for the checks of all of them.
@@ -366,12 +411,14 @@ impl Reader<'_> {
         &mut self,
         key: &str,
         of: &str,
-        machine: Option<IpAddr>,
+        machine: Option<String>,
+        hosts: &Hosts,
         address: Option<At<SocketAddr>>,
     ) {
         if let Some(At { line, value }) = address {
             let is_tls = key.starts_with("tls_");
-            self.addresses.push(Address { line, label: format!("{key} of {of}"), machine, is_tls, value });
+            let (label, written) = (format!("{key} of {of}"), hosts.written(key, value));
+            self.addresses.push(Address { line, label, machine, written, is_tls, value });
         }
     }
 
@@ -383,7 +430,7 @@ impl Reader<'_> {
             if let Some(first) = addresses[..at].iter().find(|first| clash(first, second)) {
                 let text = format!(
                     "address {} ({}) is taken: line {} has {} ({})",
-                    second.value, second.label, first.line, first.value, first.label
+                    second.written, second.label, first.line, first.written, first.label
                 );
                 let _: Option<()> = self.problem(second.line, text);
             }
@@ -393,7 +440,7 @@ impl Reader<'_> {
             let text = format!(
                 "address {} ({}) is not loopback: set 'peer_secret_file' in [cluster] to a file with a secret that all \
                  nodes share",
-                open.value, open.label
+                open.written, open.label
             );
             let _: Option<()> = self.problem(open.line, text);
         }
@@ -549,8 +596,14 @@ fn hint(key: &str, section: &str, known: &[&str]) -> String {
 /// Two listeners cannot have both. Two machines may each have the same address of their own, such as 127.0.0.1.
 fn clash(a: &Address, b: &Address) -> bool {
     let is_own = |address: SocketAddr| address.ip().is_unspecified() || is_loopback(address);
-    let covers = |any: SocketAddr, other: SocketAddr| any.ip().is_unspecified() && is_loopback(other);
-    let apart = matches!((a.machine, b.machine), (Some(a), Some(b)) if a != b);
+    let covers = |any: SocketAddr, other: SocketAddr| {
+        any.ip().is_unspecified() && is_loopback(other) && (any.is_ipv6() || other.is_ipv4())
+    };
+    let apart = matches!((&a.machine, &b.machine), (Some(a), Some(b)) if a != b);
+    let is_named = a.written != a.value.to_string() && !is_loopback(a.value);
+    if is_named && a.written == b.written {
+        return true;
+    }
     if a.value.port() != b.value.port() || (apart && is_own(a.value) && is_own(b.value)) {
         return false;
     }
@@ -584,22 +637,39 @@ fn zone(value: &DeValue<'_>) -> Result<String, String> {
     Ok(text)
 }
 
-fn address(value: &DeValue<'_>) -> Result<SocketAddr, String> {
-    let text = string(value)?;
-    match text.parse::<SocketAddr>() {
-        Ok(address) if address.port() != 0 => Ok(address),
-        Ok(_) => Err(format!("is '{text}': port 0 is no fixed address; use 1 to 65535")),
-        Err(_) => Err(format!("is '{}': write IP:PORT, for example 127.0.0.1:7001", printable(&text))),
+/// One address or a list: returns the first, and puts the others into `more`.
+fn listens(
+    key: &'static str,
+    value: &DeValue<'_>,
+    hosts: &mut Hosts,
+    more: &mut Vec<SocketAddr>,
+) -> Result<SocketAddr, String> {
+    let DeValue::Array(list) = value else { return hosts.read(key, &string(value)?) };
+    if !(1..=LISTEN_MAX).contains(&list.len()) {
+        return Err(format!("has {} addresses: give 1 to {LISTEN_MAX}", list.len()));
     }
+    for item in list.iter() {
+        let text = string(item.get_ref())?;
+        let address = Hosts::default().read(key, &text)?;
+        if text.parse::<SocketAddr>().is_err() && !is_loopback(address) {
+            return Err(format!("has '{text}': a list takes IP addresses and localhost"));
+        }
+        more.push(address);
+    }
+    Ok(more.remove(0))
 }
 
-/// An address that is told to others, which `0.0.0.0` cannot be.
-fn told_address(value: &DeValue<'_>) -> Result<SocketAddr, String> {
-    let address = address(value)?;
-    if address.ip().is_unspecified() {
-        return Err(format!("is '{address}': others are told this address, so name the one they reach"));
-    }
-    Ok(address)
+fn announced(value: &DeValue<'_>) -> Result<String, String> {
+    let mut hosts = Hosts::default();
+    let address = hosts.read("announce", &string(value)?)?;
+    Ok(hosts.written("announce", address))
+}
+
+fn ip(value: &DeValue<'_>) -> Result<IpAddr, String> {
+    let text = string(value)?;
+    let wrong =
+        |_| format!("is '{}': write an IP address without a port, such as 0.0.0.0 or ::", printable(&text));
+    text.parse().map_err(wrong)
 }
 
 fn port(value: &DeValue<'_>) -> Result<u16, String> {
@@ -780,7 +850,7 @@ fn kind(value: &DeValue<'_>) -> &'static str {
 }
 
 /// At most 64 characters of `text`, on one line.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     text.chars().take(64).flat_map(char::escape_debug).filter(|c| *c != '\\').collect()
 }
 

@@ -90,7 +90,7 @@ fn one_clear_line_for_each_mistake() {
             "weight = 1",
             "colour = 1",
             "x.toml:12: unknown key 'colour' in [[node]]; keys: id, client, tls_client, worker_port, tls_worker_port, \
-             peer, proxy, tls_proxy, metrics, weight, zone",
+             peer, proxy, tls_proxy, metrics, bind, weight, zone",
         ),
         ("[proxy]", "[prxy]", "x.toml:5: unknown key 'prxy' in the file; did you mean 'proxy'?"),
         ("weight = 1", "weight = \"1\"", "x.toml:12: 'weight' in [[node]] must be a whole number, not text"),
@@ -120,8 +120,9 @@ fn one_clear_line_for_each_mistake() {
         ),
         (
             "127.0.0.1:7002",
-            "localhost:7002",
-            "x.toml:16: 'client' in [[node]] is 'localhost:7002': write IP:PORT, for example 127.0.0.1:7001",
+            "::1:7002",
+            "x.toml:16: 'client' in [[node]] is '::1:7002': write HOST:PORT, for example 127.0.0.1:7001, \
+             [::1]:7001 or cache-1:7001",
         ),
         (
             "127.0.0.1:7002",

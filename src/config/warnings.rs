@@ -11,12 +11,18 @@ impl Config {
     /// Where other machines can connect as clients, and whether they need a password.
     pub fn exposure(&self) -> Exposure {
         let needs_certificate = self.tls.as_ref().is_some_and(|tls| tls.auth_clients == AuthClients::Yes);
-        let proxy = self.proxy.iter().map(|proxy| (Some(proxy.listen), proxy.tls_listen));
-        let nodes = self.nodes.iter().flat_map(|n| [(Some(n.client), n.tls_client), (n.proxy, n.tls_proxy)]);
-        let all = proxy.chain(nodes).flat_map(|(plain, tls)| [plain, tls.filter(|_| !needs_certificate)]);
-        let reachable = all.flatten().filter(|address| !address.ip().to_canonical().is_loopback());
+        let is_for_anybody = |key| match key {
+            "listen" | "client" | "proxy" => true,
+            "tls_listen" | "tls_client" | "tls_proxy" => !needs_certificate,
+            _ => false,
+        };
+        let proxy = self.proxy.iter().flat_map(|proxy| proxy.addresses().map(|at| (&proxy.hosts, at)));
+        let nodes = self.nodes.iter().flat_map(|node| node.addresses().map(|at| (&node.hosts, at)));
+        let reachable = proxy
+            .chain(nodes)
+            .filter(|(_, (key, at))| is_for_anybody(*key) && !at.ip().to_canonical().is_loopback());
         Exposure {
-            addresses: reachable.map(|address| address.to_string()).collect(),
+            addresses: reachable.map(|(hosts, (key, at))| hosts.written(key, at)).collect(),
             is_protected: self.cluster.protected_mode,
         }
     }

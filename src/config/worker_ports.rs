@@ -50,8 +50,16 @@ impl Config {
             ends_at((u16::MAX - first.port()).saturating_add(1), "65535 is the last port".to_owned());
             let mut note = |address: SocketAddr, key: &str, of: &str, is_same_machine: bool| {
                 let is_in_the_way = match is_same_machine {
-                    true => address.ip() == first.ip() || address.ip().is_unspecified(),
-                    false => address.ip() == first.ip() && !first.ip().is_loopback(),
+                    true => {
+                        address.ip() == first.ip()
+                            || address.ip().is_unspecified()
+                            || first.ip().is_unspecified()
+                    }
+                    false => {
+                        address.ip() == first.ip()
+                            && !first.ip().is_loopback()
+                            && !first.ip().is_unspecified()
+                    }
                 };
                 if is_in_the_way && first.port() < address.port() {
                     ends_at(address.port() - first.port(), format!("{address} is '{key}' of {of}"));
@@ -59,16 +67,16 @@ impl Config {
             };
             for other in &self.nodes {
                 for (key, address) in other.addresses() {
-                    note(address, key, &other.id.0, other.peer.ip() == node.peer.ip());
+                    note(
+                        address,
+                        key,
+                        &other.id.0,
+                        other.hosts.machine(other.peer) == node.hosts.machine(node.peer),
+                    );
                 }
             }
             if let Some(proxy) = &self.proxy {
-                let all = [
-                    ("listen", Some(proxy.listen)),
-                    ("tls_listen", proxy.tls_listen),
-                    ("metrics", proxy.metrics),
-                ];
-                for (key, address) in all.into_iter().filter_map(|(key, address)| Some((key, address?))) {
+                for (key, address) in proxy.addresses() {
                     note(address, key, "[proxy]", first.ip().is_loopback());
                 }
             }

@@ -1,7 +1,7 @@
 //! [`Config`] -> TOML text, for the processes that `ringfort up` starts: they read what it has taken from the user's file,
 //! whatever is in that file by now.
 
-use super::{ClusterConfig, Config, FileKey, LogConfig, NodeConfig, ProxyConfig, TlsConfig};
+use super::{ClusterConfig, Config, FileKey, Hosts, LogConfig, NodeConfig, ProxyConfig, TlsConfig};
 use ringfort_proxy::server::sockets::Io;
 use ringfort_proxy::tls::AuthClients;
 use ringfort_wire::map::Moving;
@@ -18,11 +18,8 @@ impl Config {
         if let Some(tls) = tls {
             text.tls(tls);
         }
-        if let Some(ProxyConfig { listen, tls_listen, metrics }) = proxy {
-            text.section("[proxy]");
-            text.address("listen", Some(listen));
-            text.address("tls_listen", tls_listen.as_ref());
-            text.address("metrics", metrics.as_ref());
+        if let Some(proxy) = proxy {
+            text.proxy(proxy);
         }
         let LogConfig { level, format } = log;
         text.section("[log]");
@@ -90,6 +87,32 @@ impl Text {
         self.string("auth_clients", auth);
     }
 
+    fn proxy(&mut self, proxy: &ProxyConfig) {
+        let ProxyConfig { listen, tls_listen, metrics, hosts, front } = proxy;
+        self.section("[proxy]");
+        for (key, first, more) in [
+            ("listen", Some(listen), &front.more_listen),
+            ("tls_listen", tls_listen.as_ref(), &front.more_tls_listen),
+        ] {
+            if more.is_empty() {
+                self.address(key, hosts, first);
+            } else {
+                let all: Vec<_> = first.into_iter().chain(more).collect();
+                self.line(&format!("{key} = {}", serde_json::json!(all)));
+            }
+        }
+        self.address("metrics", hosts, metrics.as_ref());
+        for (key, address) in [("announce", &front.face.announce), ("tls_announce", &front.face.tls_announce)]
+        {
+            if let Some(address) = address {
+                self.string(key, address);
+            }
+        }
+        if front.face.refuses_cluster {
+            self.string("cluster", "no");
+        }
+    }
+
     fn node(&mut self, node: &NodeConfig) {
         let NodeConfig {
             id,
@@ -101,22 +124,26 @@ impl Text {
             proxy,
             tls_proxy,
             metrics,
+            hosts,
             weight,
             zone,
         } = node;
         self.section("[[node]]");
         self.string("id", &id.0);
-        self.address("client", Some(client));
-        self.address("tls_client", tls_client.as_ref());
+        self.address("client", hosts, Some(client));
+        self.address("tls_client", hosts, tls_client.as_ref());
         for (key, port) in [("worker_port", worker_port), ("tls_worker_port", tls_worker_port)] {
             if let Some(port) = *port {
                 self.number(key, port.into());
             }
         }
-        self.address("peer", Some(peer));
-        self.address("proxy", proxy.as_ref());
-        self.address("tls_proxy", tls_proxy.as_ref());
-        self.address("metrics", metrics.as_ref());
+        self.address("peer", hosts, Some(peer));
+        self.address("proxy", hosts, proxy.as_ref());
+        self.address("tls_proxy", hosts, tls_proxy.as_ref());
+        self.address("metrics", hosts, metrics.as_ref());
+        if let Some(bind) = hosts.bind {
+            self.string("bind", &bind.to_string());
+        }
         self.number("weight", (*weight).into());
         self.string("zone", zone);
     }
@@ -135,9 +162,9 @@ impl Text {
         self.line(&format!("{key} = {}", serde_json::json!(value)));
     }
 
-    fn address(&mut self, key: &str, value: Option<&SocketAddr>) {
+    fn address(&mut self, key: &str, hosts: &Hosts, value: Option<&SocketAddr>) {
         if let Some(value) = value {
-            self.string(key, &value.to_string());
+            self.string(key, &hosts.written(key, *value));
         }
     }
 

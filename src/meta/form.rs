@@ -136,9 +136,9 @@ pub fn first_map(
         .iter()
         .map(|n| MapNode {
             id: n.id.clone(),
-            client: n.client.to_string(),
-            tls_client: n.tls_client.map(|address| address.to_string()),
-            peer: n.peer.to_string(),
+            client: n.told_client(),
+            tls_client: n.told_tls_client(),
+            peer: n.told_peer(),
             weight: n.weight,
             zone: n.zone.clone(),
             store_id: stores.iter().find(|(id, _)| *id == n.id).map_or(0, |(_, store)| *store),

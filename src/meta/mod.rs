@@ -6,6 +6,7 @@
 //!   leader and its successor, never overwrite each other (compare-and-set);
 //! - a [`MetaWrite`] is worked into whatever map there is when it is applied; doing it again changes nothing.
 
+pub(crate) mod addresses;
 pub mod down;
 pub mod drain;
 pub mod form;
@@ -100,6 +101,9 @@ impl MetaMachine {
                     self.tls_client(&node, address.map(|a| a.to_string()))
                 }
                 Ok(Operation::Write(MetaWrite::WorkerPorts(node, ports))) => self.worker_ports(&node, ports),
+                Ok(Operation::Write(MetaWrite::Addresses(told))) => {
+                    self.map.as_mut().ok_or(NO_MAP).and_then(|map| addresses::set(map, told))
+                }
                 Ok(Operation::Write(MetaWrite::Lead(partition, node))) => self.lead(partition, node),
                 Ok(Operation::Write(MetaWrite::Drain(node, is_drained))) => {
                     self.map.as_mut().ok_or(NO_MAP).and_then(|map| drain::drain(map, &node, is_drained))

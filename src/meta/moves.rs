@@ -335,7 +335,7 @@ fn set_members(map: &mut ClusterMap, wanted: &[Member], replicas: u16) {
     map.nodes = nodes;
 }
 
-fn member_of(node: &MapNode) -> Member {
+pub(super) fn member_of(node: &MapNode) -> Member {
     let MapNode { id, client, peer, weight, zone, .. } = node.clone();
     Member { id, client, peer, weight, zone }
 }

@@ -68,8 +68,8 @@ impl Wanted {
     /// What a config file proposes.
     pub fn of_config(config: &Config) -> Self {
         let member = |n: &crate::config::NodeConfig| Member {
-            client: n.client.to_string(),
-            peer: n.peer.to_string(),
+            client: n.told_client(),
+            peer: n.told_peer(),
             weight: n.weight,
             zone: n.zone.clone(),
         };

@@ -1,6 +1,7 @@
 //! The peer port: greets every link, hands it to its worker, and answers probes and questions for the cluster map.
 
 use super::folder::Folder;
+use super::settle::{LOADING, Unsettled};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
 use crate::failpoint::{self, Point};
@@ -35,9 +36,11 @@ const GREETINGS_RESERVED_MAX: usize = 32;
 /// Least time between two warnings of refused links, µs.
 const WARNING_US: u64 = 5_000_000;
 /// Time for another node to answer a probe.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Wait between two rounds of probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+/// How long an empty node finds no cluster before it takes this for the first start, µs.
+const FIRST_START_US: u64 = 1_000_000;
 /// Time for the meta group to make a change; its asker does not wait longer.
 const META_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest change that is taken: new places of 1024 partitions, whose nodes have the longest ids, take less than half of it.
@@ -68,6 +71,8 @@ pub(super) struct Control {
     pub(super) warned_us: Cell<u64>,
     /// Counts the links that were greeted.
     pub(super) links: Links,
+    /// What `/health/settled` answers.
+    pub(super) unsettled: Unsettled,
     /// The workers' queues, once they run.
     pub(super) inboxes: RefCell<Vec<Arc<Inbox>>>,
 }
@@ -223,7 +228,12 @@ impl Control {
                     });
                 }
                 Kind::MetaWrite if body.len() <= META_WRITE_BYTES_MAX => {
+                    self.overhear(&body);
                     self.meta_write(&body).await?.encode(&mut out)
+                }
+                Kind::LogEnds => {
+                    let ends = serde_json::to_vec(&self.log_ends())?;
+                    frame::put(&mut out, Kind::LogEnds, |o| o.extend_from_slice(&ends));
                 }
                 Kind::MetaReport => {
                     let outcome = self.take_in(&body).await;
@@ -285,7 +295,7 @@ impl Control {
         let mut why = None;
         for node in self.config.nodes.iter().filter(|n| n.id != self.node) {
             let mut answer = Vec::new();
-            let address = node.peer.to_string();
+            let address = node.told_peer();
             let asked =
                 tokio::time::timeout(2 * PROBE_TIMEOUT, self.ask(&address, &question, &mut answer)).await;
             if matches!(asked, Ok(Ok((Kind::MetaReport, _)))) && !answer.is_empty() {
@@ -307,6 +317,23 @@ impl Control {
             to_worker: 0,
             nonce: None,
         }
+    }
+
+    /// Opens a link for questions to a member.
+    pub(super) async fn connect(
+        &self,
+        map: &ClusterMap,
+        node: &NodeId,
+    ) -> std::io::Result<(TcpStream, HelloAck)> {
+        self.shared.directory.connect(map, node, &self.hello(), self.secret.as_ref()).await
+    }
+
+    /// Has the meta group make a change, and takes the map that shows it.
+    pub(super) async fn change_map(&self, map: &ClusterMap, write: &MetaWrite) -> Result<(), String> {
+        let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
+        let map = meta::write_by(directory, map, &self.hello(), secret, write, META_WRITE_TIMEOUT).await?;
+        self.shared.set_map(&map);
+        Ok(())
     }
 
     /// Asks a node one question on a link of its own.
@@ -352,12 +379,13 @@ impl Control {
             }
         };
         let mut refusals = BTreeMap::new();
+        let (started_us, mut may_be_first) = (SystemClock.now().boot_us, true);
         loop {
             let mut answers = Vec::new();
             let mut has_cluster = false;
             let mut level = FEATURE_LEVEL;
             for node in self.config.nodes.iter().filter(|n| n.id != self.node) {
-                let address = node.peer.to_string();
+                let address = node.told_peer();
                 let answer = tokio::time::timeout(PROBE_TIMEOUT, self.probe(&address)).await;
                 let answer = match answer {
                     Ok(Err(error)) if error.downcast_ref().is_some_and(peer::is_refusal) => {
@@ -379,6 +407,14 @@ impl Control {
                     break; // nobody else is needed to know it
                 }
             }
+            // Nodes may be started in the order of the file, each when the one before is ready.
+            may_be_first &= !has_cluster && refusals.is_empty();
+            let earlier = self.config.nodes.iter().take_while(|node| node.id != self.node).count();
+            let awaits_later =
+                answers.iter().position(|(_, answer)| answer.is_none()).is_some_and(|n| earlier <= n);
+            let is_ready =
+                may_be_first && awaits_later && started_us + FIRST_START_US <= SystemClock.now().boot_us;
+            *self.unsettled.lock() = (!is_ready).then(|| LOADING.to_owned());
             let own = Own { id: &self.node, store_id: self.store_id, cluster_id, level };
             match form::step(&self.config, own, &answers)? {
                 Step::Form(map) => {
@@ -411,7 +447,7 @@ impl Control {
     }
 
     /// What a node says of itself, and the newest feature level that it knows.
-    async fn probe(&self, address: &str) -> anyhow::Result<(ProbeAck, u16)> {
+    pub(super) async fn probe(&self, address: &str) -> anyhow::Result<(ProbeAck, u16)> {
         let mut question = Vec::new();
         frame::put(&mut question, Kind::Probe, |_| {});
         let mut answer = Vec::new();
@@ -438,7 +474,7 @@ impl Control {
             let other = others.get(turn % others.len().max(1)).and_then(|id| map.node(id));
             turn += 1;
             let followed = match other {
-                Some(other) => self.follow_from(&other.peer, is_member).await.is_ok(),
+                Some(other) => self.follow_from(&map, &other.id, is_member).await.is_ok(),
                 None => false,
             };
             if !followed {
@@ -449,10 +485,10 @@ impl Control {
 
     /// Takes the maps of a node until it has had no newer one for [`MAP_WAIT`]. A member of the meta group, who has them
     /// anyway, only asks now and then whether it has missed one, [`MEMBER_ASKS`] times on one link.
-    async fn follow_from(&self, address: &str, is_member: bool) -> anyhow::Result<()> {
+    async fn follow_from(&self, map: &ClusterMap, node: &NodeId, is_member: bool) -> anyhow::Result<()> {
         let wait = if is_member { Duration::ZERO } else { MAP_WAIT };
         let mut asks_left = if is_member { MEMBER_ASKS } else { 1 };
-        let connected = peer::connect(address, self.hello(), self.secret.as_ref());
+        let connected = self.connect(map, node);
         let (mut stream, _) = tokio::time::timeout(PROBE_TIMEOUT, connected).await??;
         let (mut question, mut answer) = (Vec::new(), Vec::new());
         while let Some(known) = self.shared.map() {
@@ -531,30 +567,10 @@ impl Control {
                 self.shared.newer_than(map.epoch).await;
                 continue;
             }
-            match meta::write(&map, &self.hello(), self.secret.as_ref(), &write, META_WRITE_TIMEOUT).await {
-                Ok(map) => drop(self.shared.set_map(&map)),
-                Err(error) => tracing::debug!(%error, "the cluster map does not name the workers' ports yet"),
+            if let Err(error) = self.change_map(&map, &write).await {
+                tracing::debug!(%error, "the cluster map does not name the workers' ports yet");
             }
             tokio::time::sleep(MAP_WAIT).await;
-        }
-    }
-
-    /// Has the cluster map name the address for TLS clients that the config file gives this node, as it may have been
-    /// added, changed or taken out since the cluster formed.
-    pub(super) async fn tell_tls_address(self: Rc<Self>) {
-        let wanted = self.config.node(&self.node).and_then(|node| node.tls_client);
-        let write = MetaWrite::TlsClient(self.node.clone(), wanted);
-        let wanted = wanted.map(|address| address.to_string());
-        while let Some(map) = self.shared.map()
-            && map.node(&self.node).is_some_and(|node| node.tls_client != wanted)
-        {
-            match meta::write(&map, &self.hello(), self.secret.as_ref(), &write, META_WRITE_TIMEOUT).await {
-                Ok(map) => drop(self.shared.set_map(&map)),
-                Err(error) => {
-                    tracing::debug!(%error, "the cluster map does not name this node's TLS address yet");
-                    tokio::time::sleep(MAP_WAIT).await;
-                }
-            }
         }
     }
 }

@@ -1,5 +1,6 @@
-//! What the node's metrics port answers: `/metrics`, `/health`, `/health/live`.
+//! What the node's metrics port answers: `/metrics`, `/health`, `/health/live`, `/health/settled`.
 
+use super::settle::{LOADING, Unsettled};
 use crate::clock::{Clock as _, SystemClock};
 use crate::shard::GroupStatus;
 use crate::worker::shared::{NodeState, Shared};
@@ -19,6 +20,7 @@ pub(super) struct Metrics {
     /// The clients of the proxy within this node, once it runs.
     pub(super) proxy: OnceLock<Arc<Clients>>,
     pub(super) started_us: u64,
+    pub(super) unsettled: Unsettled,
 }
 
 impl Metrics {
@@ -28,6 +30,7 @@ impl Metrics {
         match path {
             "/metrics" => Some(Response { status: 200, content_type: CONTENT_TYPE, body: self.text() }),
             "/health" => Some(health(state, self.not_ready().as_deref())),
+            "/health/settled" => Some(health(state, self.not_settled().as_deref())),
             "/health/live" => Some(health(state, self.not_live().as_deref())),
             _ => None,
         }
@@ -36,13 +39,21 @@ impl Metrics {
     /// Why the node should get no clients; `None`: it serves.
     fn not_ready(&self) -> Option<String> {
         match self.shared.state() {
-            NodeState::Loading => Some("it finds its cluster or reads its data".to_owned()),
+            NodeState::Loading => Some(LOADING.to_owned()),
             NodeState::Leaving => Some("it hands its leaderships over, to stop".to_owned()),
             NodeState::Up => {
                 let groups = self.shared.statuses();
                 let orphans = groups.iter().filter(|group| group.leader.is_none()).count();
                 (orphans != 0).then(|| format!("{orphans} of its {} groups have no leader", groups.len()))
             }
+        }
+    }
+
+    /// Why the next node should not be restarted yet; `None`: it may be.
+    fn not_settled(&self) -> Option<String> {
+        match self.shared.state() {
+            NodeState::Leaving => self.not_ready(),
+            NodeState::Loading | NodeState::Up => self.unsettled.lock().clone(),
         }
     }
 

@@ -2,10 +2,12 @@
 //!
 //! The calling thread runs the listeners, the bootstrap and the shutdown; each worker has a thread of its own.
 
+mod addresses;
 mod control;
 mod door;
 mod folder;
 mod metrics;
+mod settle;
 mod waiting;
 
 use crate::clock::{Clock as _, SystemClock};
@@ -79,7 +81,7 @@ type Ended = (u16, anyhow::Result<()>);
 
 async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     let NodeOptions { config, id, data_dir, workers, tls, rebuild } = options;
-    let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.clone();
+    let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
     let secret = config.load_peer_secret()?;
     config.cluster.io.choose();
     config.exposure().declare();
@@ -99,7 +101,12 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     let tls_listeners = door::listen(&node, worker_ports, true).await?;
     let shared = Shared::new(id.clone(), store_id, workers, random()?, node.client.port(), CLIENTS_MAX);
     let shared = Arc::new(shared.with_worker_ports(worker_ports));
+    for node in &config.nodes {
+        shared.directory.note(node.id.clone(), node.told_peer());
+    }
+    let unsettled = settle::Unsettled::new(Some(settle::LOADING.to_owned()).into());
     let metrics = Arc::new(Metrics {
+        unsettled: Arc::clone(&unsettled),
         shared: Arc::clone(&shared),
         proxy: OnceLock::new(),
         started_us: SystemClock.now().boot_us,
@@ -118,6 +125,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         secret,
         warned_us: Cell::new(0),
         links: Links::default(),
+        unsettled,
         inboxes: RefCell::new(Vec::new()),
     });
     spawn_local(Rc::clone(&control).serve(peer_listener));
@@ -151,7 +159,8 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     *control.inboxes.borrow_mut() = inboxes.clone();
     spawn_local(Rc::clone(&control).follow_map());
     spawn_local(Rc::clone(&control).keep_maps(kept));
-    spawn_local(Rc::clone(&control).tell_tls_address());
+    spawn_local(Rc::clone(&control).tell_addresses());
+    spawn_local(Rc::clone(&control).settle());
     spawn_local(Rc::clone(&control).tell_worker_ports());
     let door = Arc::new(door::Door::new(Arc::clone(&shared), inboxes.clone()));
     for listener in listeners {
@@ -168,7 +177,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         _ => None,
     };
     let proxy = node.proxy.map(|listen| {
-        let seeds = control.config.nodes.iter().map(|n| n.peer.to_string()).collect();
+        let seeds = control.config.nodes.iter().map(|n| n.told_peer()).collect();
         let tls = node.tls_proxy.zip(tls).map(|(listen, tls)| TlsOptions { listen, tls });
         let options = ProxyOptions {
             tls,
@@ -176,7 +185,8 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
             secret: control.secret.clone(),
             ..ProxyOptions::new(listen, seeds)
         };
-        ringfort_proxy::server::start(options).context("the node's own proxy")
+        ringfort_proxy::server::start_with(options, control.config.front_within(&node))
+            .context("the node's own proxy")
     });
     let proxy = proxy.transpose()?;
     if let Some(proxy) = &proxy {

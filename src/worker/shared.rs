@@ -5,6 +5,7 @@ use super::worker_of;
 use crate::shard::GroupStatus;
 use parking_lot::{Mutex, RwLock};
 use ringfort_proxy::clients::Clients;
+use ringfort_proxy::server::directory::Directory;
 use ringfort_proxy::session::{Facts, FollowerReads, Host, Keyspace, RingfortQuery, Usage, map_json};
 use ringfort_ring::{NodeId, PartitionId, Slot};
 use ringfort_wire::map::{MapGroup, WorkerPorts};
@@ -86,6 +87,8 @@ pub struct Shared {
     /// Most client connections.
     pub clients_max: u64,
     worker_ports: Option<WorkerPorts>,
+    /// Where nodes are looked for, besides where the map has them.
+    pub(crate) directory: Directory,
     state: AtomicU8,
     map: RwLock<Option<Arc<ClusterMap>>>,
     epoch: AtomicU64,
@@ -163,6 +166,7 @@ impl Shared {
             client_port,
             clients_max,
             worker_ports: None,
+            directory: Directory::default(),
             state: AtomicU8::new(NodeState::Loading as u8),
             map: RwLock::new(None),
             epoch: AtomicU64::new(0),

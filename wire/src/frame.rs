@@ -64,6 +64,9 @@ pub enum Kind {
     Probe = 40,
     /// The answer ([`crate::hello::ProbeAck`]).
     ProbeAck = 41,
+    /// Asks a node where the logs of the groups that it leads end; no body. The answer is of the same kind: a JSON object of
+    /// group numbers and indexes. Only to nodes that know [`crate::level::TRANSACTIONS`].
+    LogEnds = 45,
 }
 
 impl Kind {
@@ -93,6 +96,7 @@ impl Kind {
             34 => Self::MetaReport,
             40 => Self::Probe,
             41 => Self::ProbeAck,
+            45 => Self::LogEnds,
             _ => return None,
         })
     }

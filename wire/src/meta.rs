@@ -30,6 +30,8 @@ pub enum MetaWrite {
     /// Name these ports as those of a node's workers; `None`: they have none of their own. From
     /// [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
     WorkerPorts(NodeId, Option<WorkerPorts>),
+    /// Name these addresses as those of a node. From [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
+    Addresses(Addresses),
     /// The leader of this partition is to be this node, which holds a replica of it.
     Lead(u16, NodeId),
     /// This node is to lead nothing that somebody else can lead; `false`: it leads again as before.
@@ -72,6 +74,21 @@ pub enum MetaWrite {
         #[serde(default)]
         accept_loss: bool,
     },
+}
+
+/// Where a node is reached, each as `HOST:PORT`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Addresses {
+    /// The node.
+    pub node: NodeId,
+    /// Its data folder, as hexadecimal digits.
+    pub store: String,
+    /// By Redis clients.
+    pub client: String,
+    /// By those that use TLS.
+    pub tls_client: Option<String>,
+    /// By nodes and proxies.
+    pub peer: String,
 }
 
 /// Who is to be a member from now on, and where the replicas are to be in the end.

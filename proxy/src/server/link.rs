@@ -154,6 +154,7 @@ async fn connect(worker: &Worker, link: &LinkShell) -> io::Result<(TcpStream, He
     let (stream, ack) =
         timeout(CONNECT_TIMEOUT, peer::connect(&link.peer, hello, worker.shared.options.secret.as_ref()))
             .await??;
+    peer::expect_node(&ack, &link.wanted.node)?;
     peer::expect_level(&ack, level)?;
     let socket = socket2::SockRef::from(&stream);
     socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;

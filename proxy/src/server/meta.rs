@@ -1,5 +1,6 @@
 //! Changes of the cluster map: finding the meta group's leader and asking it.
 
+use super::directory::Directory;
 use super::peer::{self, invalid};
 use core::cell::Cell;
 use core::time::Duration;
@@ -36,9 +37,24 @@ pub async fn write(
     write: &MetaWrite,
     time: Duration,
 ) -> Result<ClusterMap, String> {
+    write_by(&Directory::default(), map, hello, secret, write, time).await
+}
+
+/// As [`write()`], also looking for the nodes where `directory` has them.
+///
+/// # Errors
+/// As [`write()`].
+pub async fn write_by(
+    directory: &Directory,
+    map: &ClusterMap,
+    hello: &Hello,
+    secret: Option<&PeerSecret>,
+    write: &MetaWrite,
+    time: Duration,
+) -> Result<ClusterMap, String> {
     let mut question = Vec::new();
     frame::put(&mut question, Kind::MetaWrite, |out| out.extend_from_slice(&write.to_json()));
-    let asker = Asker { map, hello, secret, question, is_in_doubt: Cell::new(false) };
+    let asker = Asker { directory, map, hello, secret, question, is_in_doubt: Cell::new(false) };
     match timeout(time, asker.ask_all()).await {
         Ok(outcome) => outcome,
         Err(_) if asker.is_in_doubt.get() => Err(IN_DOUBT.to_owned()),
@@ -47,6 +63,7 @@ pub async fn write(
 }
 
 struct Asker<'a> {
+    directory: &'a Directory,
     map: &'a ClusterMap,
     hello: &'a Hello,
     secret: Option<&'a PeerSecret>,
@@ -68,7 +85,7 @@ impl Asker<'_> {
         loop {
             let Some(node) = nodes.front().copied() else { return Err(UNREACHABLE.to_owned()) };
             nodes.rotate_left(1);
-            let answer = timeout(ATTEMPT_TIMEOUT, self.ask(&node.peer)).await;
+            let answer = timeout(ATTEMPT_TIMEOUT, self.ask(node)).await;
             match answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(MetaAnswer::Done(map)) => {
                     return ClusterMap::from_json(&map).map_err(|error| format!("ERR {error}"));
@@ -97,11 +114,8 @@ impl Asker<'_> {
         }
     }
 
-    async fn ask(&self, address: &str) -> io::Result<MetaAnswer> {
-        let (mut stream, ack) = peer::connect(address, self.hello.clone(), self.secret).await?;
-        if ack.cluster_id != self.map.cluster_id {
-            return Err(invalid("the node is not in this cluster"));
-        }
+    async fn ask(&self, node: &MapNode) -> io::Result<MetaAnswer> {
+        let (mut stream, _) = self.directory.connect(self.map, &node.id, self.hello, self.secret).await?;
         let was_in_doubt = self.is_in_doubt.replace(true);
         stream.write_all(&self.question).await?;
         let mut body = Vec::new();

@@ -2,6 +2,7 @@
 
 use super::faults;
 use core::time::Duration;
+use ringfort_ring::NodeId;
 use ringfort_wire::hello::{HANDSHAKE_BYTES_MAX, Hello, HelloAck, Initiator, Responder};
 use ringfort_wire::secret::{NONCE_BYTES, Nonce};
 use ringfort_wire::{FRAME_BYTES_MAX, Kind, PeerSecret, frame, level};
@@ -52,6 +53,15 @@ pub fn expect_level(ack: &HelloAck, level: u16) -> io::Result<()> {
     }
     let why = level::too_old(&format!("node {}", ack.node), ack.feature_level, level);
     Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
+}
+
+/// Whether the node that was meant has answered: its address may have gone to another one.
+pub(super) fn expect_node(ack: &HelloAck, node: &NodeId) -> io::Result<()> {
+    if ack.node == node.0 {
+        Ok(())
+    } else {
+        Err(invalid(format!("node {} answers in place of {node}", ack.node)))
+    }
 }
 
 /// Sets what both ends of a link set: no delay, and questions of the system whether the other end is there while it is

@@ -1,4 +1,4 @@
-//! CLUSTER: the map in the words of Redis Cluster, with the nodes' real addresses.
+//! CLUSTER: the map in the words of Redis Cluster. A node shows all nodes, a proxy only itself.
 
 mod announced;
 
@@ -14,10 +14,12 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
 
+/// `proxy_address` is what this client is told if the host is a proxy.
 pub(super) fn execute(
     spec: &'static CommandSpec,
     args: Args<'_>,
     host: &dyn Host,
+    proxy_address: String,
     is_tls: bool,
     is_readonly: bool,
     out: &mut ReplyWriter<'_>,
@@ -30,10 +32,18 @@ pub(super) fn execute(
     let Some(map) = host.map() else {
         return Err("CLUSTERDOWN Ringfort is starting: no cluster map yet".to_owned());
     };
-    let view = &Announced::new(map, host, is_tls);
+    let view = &match host.my_node() {
+        Some(_) => Announced::new(map, host, is_tls),
+        // Clients are to stay during an election, so only monitors hear of it.
+        None => {
+            Announced::of_proxy(map, proxy_address, is_tls, |p| name != "info" || host.leader_of(p).is_some())
+        }
+    };
     let map = &*view.map;
     match name {
-        "slots" if is_readonly => write_slots(&ranges_of_readers(map, view), is_tls, out),
+        "slots" if is_readonly && host.my_node().is_some() => {
+            write_slots(&ranges_of_readers(map, view), is_tls, out)
+        }
         "slots" => write_slots(&ranges(map, view), is_tls, out),
         "shards" => write_shards(map, view, is_tls, out),
         "info" => text(out, &info(map, view)),
@@ -44,7 +54,7 @@ pub(super) fn execute(
         "count-failure-reports" => node_by_id(view, args.get(2)).map(|_| out.integer(0))?,
         // "myid" and "myshardid": a shard has the id of the node that leads it.
         _ => {
-            let me = view.my_node().ok_or("ERR a proxy has no node id")?;
+            let me = view.my_node().ok_or("ERR this process has no node id")?;
             let master = map.node(me).or(view.whole).filter(|_| name == "myshardid");
             let master = master.and_then(|node| master_of(node, &ranges(map, view), view));
             out.bulk(redis_id(master.map_or(me, |node| &node.id)).as_bytes());
@@ -244,7 +254,8 @@ fn write_shards(map: &ClusterMap, view: &Announced<'_>, is_tls: bool, out: &mut 
         out.array(replicas.nodes.len());
         for (i, node) in replicas.nodes.into_iter().enumerate() {
             let (ip, _) = split_address(node.address(is_tls));
-            let ports = [("port", Some(&node.client)), ("tls-port", node.tls_client.as_ref())];
+            let plain = Some(&node.client).filter(|address| !address.is_empty());
+            let ports = [("port", plain), ("tls-port", node.tls_client.as_ref())];
             let ports = ports.into_iter().filter_map(|(key, address)| Some((key, split_address(address?).1)));
             out.map(6 + ports.clone().count());
             out.bulk(b"id");

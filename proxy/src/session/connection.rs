@@ -297,7 +297,8 @@ impl Connection {
             Command::Command => return command::execute(spec, args, out),
             Command::Config => return config::execute(spec, args, host, self.clients.all(), out),
             Command::Cluster => {
-                return cluster::execute(spec, args, host, self.is_tls, self.is_readonly, out);
+                let proxy = self.clients.all().face().address(&self.record.address.local, self.is_tls);
+                return cluster::execute(spec, args, host, proxy, self.is_tls, self.is_readonly, out);
             }
             Command::Ringfort => return ringfort(spec, args, host, out),
             _ => return Err(format!("ERR '{}' is not a command of a connection", spec.name)),

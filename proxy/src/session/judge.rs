@@ -92,6 +92,9 @@ pub(super) fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, hos
         return Verdict::Transaction(spec);
     }
     if spec.scope == Scope::Connection {
+        if spec.command == Command::Cluster && connection.clients.all().face().refuses_cluster {
+            return Verdict::Fails(spec, "ERR This instance has cluster support disabled".to_owned());
+        }
         return judge_of_connection(mode, spec, args, host);
     }
     if host.map().is_none() {

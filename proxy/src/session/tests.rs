@@ -166,7 +166,6 @@ fn connection_commands_answer_as_redis_does() {
         ("READWRITE", "+OK\r\n"),
         ("RESET", "+RESET\r\n"),
         ("CLUSTER KEYSLOT foo", ":12182\r\n"),
-        ("CLUSTER MYID", "-ERR a proxy has no node id\r\n"),
         (
             "CLUSTER COUNTKEYSINSLOT",
             "-ERR wrong number of arguments for 'cluster|countkeysinslot' command\r\n",
@@ -236,14 +235,14 @@ fn info_has_the_sections_asked_for() {
 
 #[test]
 fn cluster_shows_the_nodes_with_their_own_addresses() {
-    let slots = reply(&proxy(), "CLUSTER SLOTS");
+    let slots = reply(&node(), "CLUSTER SLOTS");
     assert!(
         slots.starts_with("*16\r\n*3\r\n:0\r\n:1023\r\n*4\r\n$9\r\n127.0.0.1\r\n:7001\r\n$40\r\n"),
         "{slots}"
     );
     let shards = reply(&node(), "CLUSTER SHARDS");
     assert!(shards.starts_with("*3\r\n*4\r\n$5\r\nslots\r\n*12\r\n:0\r\n:1023\r\n:3072\r\n"), "{shards}");
-    let info = reply(&proxy(), "CLUSTER INFO");
+    let info = reply(&node(), "CLUSTER INFO");
     for line in
         ["cluster_state:ok", "cluster_known_nodes:3", "cluster_size:3", "cluster_slots_assigned:16384"]
     {
@@ -309,6 +308,20 @@ fn waitaof_counts_disks_only_when_writes_are_on_them() {
     host.map.as_mut().unwrap().fsync = true;
     assert_eq!(reply(&host, "WAITAOF 1 1 0"), "*2\r\n:1\r\n:1\r\n");
     assert_eq!(reply(&node(), "SELECT 1"), "-ERR SELECT is not allowed in cluster mode\r\n");
+}
+
+#[test]
+fn a_proxy_is_one_node_with_all_slots() {
+    let id = &reply(&proxy(), "CLUSTER MYID")[5..45];
+    let line = format!("{id} 127.0.0.1:6@0 myself,master - 0 0 1 connected 0-16383\n");
+    for (has_leaders, state) in [(true, "cluster_state:ok"), (false, "cluster_state:fail")] {
+        let host = Fake { has_leaders, ..proxy() };
+        assert_eq!(reply(&host, "CLUSTER NODES"), format!("${}\r\n{line}\r\n", line.len()));
+        let (slots, _) = talk(Mode::Proxy, &host, b"READONLY\r\nCLUSTER SLOTS\r\n", 64);
+        assert!(slots.starts_with("+OK\r\n*1\r\n*3\r\n:0\r\n:16383\r\n"), "{slots}");
+        assert!(reply(&host, "CLUSTER SHARDS").starts_with("*1\r\n"));
+        assert!(reply(&host, "CLUSTER INFO").contains(state));
+    }
 }
 
 #[test]

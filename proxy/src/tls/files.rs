@@ -4,7 +4,7 @@ use super::pem;
 use core::convert::Infallible;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoClientAuth, WebPkiClientVerifier, danger::ClientCertVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{InconsistentKeys, RootCertStore, ServerConfig};
@@ -89,6 +89,16 @@ impl Tls {
         let loaded = files.stamps();
         let config = files.read()?;
         Ok(Self { files, loaded, current: RwLock::new(Arc::new(config)) })
+    }
+
+    /// Whether the certificate in the file is for the host of this `HOST:PORT`.
+    pub fn covers(&self, address: &str) -> bool {
+        let check = || {
+            let name = ServerName::try_from(address.rsplit_once(':')?.0.trim_matches(['[', ']'])).ok()?;
+            let chain = certificates(&self.files.cert).ok()?;
+            webpki::EndEntityCert::try_from(chain.first()?).ok()?.verify_is_valid_for_subject_name(&name).ok()
+        };
+        check().is_some()
     }
 
     pub(super) fn current(&self) -> Arc<ServerConfig> {

@@ -8,7 +8,7 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
 use std::net::SocketAddr;
 
-use crate::config::{ClusterConfig, Config, Durability, NodeConfig, Place, TlsConfig};
+use crate::config::{ClusterConfig, Config, Durability, Hosts, NodeConfig, Place, TlsConfig};
 
 /// A key that stays as it is, and why.
 pub(super) type Kept = (Place, String);
@@ -60,15 +60,16 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Kept>) {
     file.log.clone_from(&running.log);
     for node in &mut file.nodes {
         let Some(now) = running.node(&node.id) else { continue };
+        let at = if node.hosts == now.hosts { &*node } else { now };
         let new = NodeConfig {
-            client: node.client,
-            peer: node.peer,
+            client: at.client,
+            peer: at.peer,
             weight: node.weight,
             zone: node.zone.clone(),
             ..now.clone()
         };
         if new != *node {
-            let text = "worker ports, proxy, metrics and TLS addresses of a node take effect when \
+            let text = "names, bind, worker ports, proxy, metrics and TLS addresses of a node take effect when \
                         `ringfort up` starts again";
             say(Place::Node(node.id.clone(), "id"), text);
             *node = new;
@@ -133,18 +134,23 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
     let mut running = file.clone();
     // One that comes back is started when its old folder is out of the way.
     running.nodes.retain(|node| map.node(&node.id).is_some() || !map.former_nodes.contains(&node.id));
-    for node in &mut running.nodes {
+    for node in running.nodes.iter_mut().filter(|node| node.hosts == Hosts::default()) {
         let Some((client, peer)) = map.node(&node.id).and_then(addresses) else { continue };
         if (client == node.client || !is_taken(client)) && (peer == node.peer || !is_taken(peer)) {
             (node.client, node.peer) = (client, peer);
         }
     }
     for member in map.nodes.iter().filter(|member| file.node(&member.id).is_none()) {
-        let Some((client, peer)) = addresses(member) else { continue };
+        let mut hosts = Hosts::default();
+        let (Ok(client), Ok(peer)) = (hosts.read("client", &member.client), hosts.read("peer", &member.peer))
+        else {
+            continue;
+        };
         if is_taken(client) || is_taken(peer) {
             continue;
         }
-        let tls_client = member.tls_client.as_ref().and_then(|address| address.parse().ok());
+        let tls_client =
+            member.tls_client.as_ref().and_then(|address| hosts.read("tls_client", address).ok());
         running.nodes.push(NodeConfig {
             id: member.id.clone(),
             client,
@@ -155,6 +161,7 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
             proxy: None,
             tls_proxy: None,
             metrics: None,
+            hosts,
             weight: member.weight,
             zone: member.zone.clone(),
         });
@@ -162,15 +169,6 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
     // Such as a node in place of another one at its addresses: then that one cannot run any more.
     let is_sound = Config::parse(&running.to_toml(), "it").is_ok();
     Start { running: if is_sound { running } else { file.clone() }, file, kept }
-}
-
-/// The members that cannot start where the map has them, if the others are too few to agree on their new addresses.
-pub(super) fn stranded<'a>(running: &Config, map: &'a ClusterMap) -> Option<Vec<&'a MapNode>> {
-    let is_elsewhere =
-        |member: &&MapNode| running.node(&member.id).is_some_and(|node| node.peer.to_string() != member.peer);
-    let elsewhere: Vec<&MapNode> = map.nodes.iter().filter(is_elsewhere).collect();
-    let votes = elsewhere.iter().filter(|member| map.meta.replica_on(&member.id).is_some()).count();
-    (map.meta.seats.len() <= 2 * votes).then_some(elsewhere)
 }
 
 fn addresses(member: &MapNode) -> Option<(SocketAddr, SocketAddr)> {
@@ -286,15 +284,6 @@ mod tests {
     #[test]
     fn the_node_whose_new_place_is_free_moves_first() {
         assert_eq!(todo(&one_port_further(), &with(1..=3), &map_of(1..=3)).readdress.unwrap().id, id(3));
-    }
-
-    #[test]
-    fn most_members_must_start_where_they_were() {
-        let (map, mut running) = (map_of(1..=3), with(1..=3));
-        running.nodes[0].peer.set_port(9101);
-        assert!(stranded(&running, &map).is_none());
-        running.nodes[1].peer.set_port(9102);
-        assert_eq!(stranded(&running, &map).unwrap().len(), 2);
     }
 
     #[test]

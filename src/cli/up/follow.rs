@@ -400,8 +400,8 @@ impl<'a> Follower<'a> {
         let (map, _) = &heard;
         let mut wanted = Wanted::of_map(map);
         if let Some(member) = wanted.nodes.get_mut(&id) {
-            member.client = node.client.to_string();
-            member.peer = node.peer.to_string();
+            member.client = node.told_client();
+            member.peer = node.told_peer();
         }
         // The others can agree without it, unless the meta group is on few nodes.
         let is_told_first = map.meta.replica_on(&id).is_some() && map.meta.seats.len() < 3;

@@ -5,6 +5,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroU16;
 use std::path::Path;
 
+use ringfort_proxy::server::listen_among;
+
 use crate::cli::shift::Shift;
 use crate::config::{Config, NodeConfig, reason};
 
@@ -53,9 +55,11 @@ pub(super) fn check_node_ports(
 /// One cannot be opened for another reason.
 fn taken(ports: impl IntoIterator<Item = Port>, file: &Path) -> anyhow::Result<Vec<Port>> {
     let (mut open, mut taken) = (Vec::new(), Vec::new());
+    let ports: Vec<Port> = ports.into_iter().collect();
+    let all: Vec<SocketAddr> = ports.iter().map(|port| port.address).collect();
     for port in ports {
         let Port { address, key, of } = &port;
-        match TcpListener::bind(address) {
+        match listen_among(*address, &all) {
             Ok(listener) => open.push(listener),
             Err(error) if error.kind() == ErrorKind::AddrInUse => taken.push(port),
             Err(error) if error.kind() == ErrorKind::AddrNotAvailable => anyhow::bail!(
@@ -95,12 +99,9 @@ struct Port {
 fn ports(config: &Config) -> Vec<Port> {
     let mut ports = Vec::new();
     if let Some(proxy) = &config.proxy {
-        let all =
-            [("listen", Some(proxy.listen)), ("tls_listen", proxy.tls_listen), ("metrics", proxy.metrics)];
-        let of = || "[proxy]".to_owned();
-        ports.extend(
-            all.into_iter().filter_map(|(key, address)| Some(Port { address: address?, key, of: of() })),
-        );
+        // Who starts with a name that cannot be looked up says so.
+        let proxy = proxy.looked_up().unwrap_or_else(|_| proxy.clone());
+        ports.extend(proxy.addresses().map(|(key, address)| Port { address, key, of: "[proxy]".to_owned() }));
     }
     ports.extend(config.nodes.iter().flat_map(node_ports));
     ports
@@ -108,7 +109,8 @@ fn ports(config: &Config) -> Vec<Port> {
 
 fn node_ports(node: &NodeConfig) -> impl Iterator<Item = Port> {
     let of = format!("node {}", node.id);
-    node.addresses().map(move |(key, address)| Port { address, key, of: of.clone() })
+    let addresses = node.looked_up().as_ref().unwrap_or(node).addresses();
+    addresses.map(move |(key, address)| Port { address, key, of: of.clone() })
 }
 
 #[cfg(test)]

@@ -105,7 +105,13 @@ impl Banner<'_> {
             );
         }
         if let Some(node) = config.nodes.first() {
-            line("cluster client", format!("redis-cli -c {}", redis_address(node.client)));
+            line(
+                "cluster client",
+                format!(
+                    "redis-cli -c {}",
+                    redis_address(reached_at(node.looked_up().map_or(node.client, |node| node.client)))
+                ),
+            );
         }
         let at = if self.is_default { String::new() } else { format!(" --at {target}") };
         line("look inside", format!("{program} status --watch{at}"));

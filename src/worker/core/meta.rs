@@ -124,6 +124,7 @@ fn checked(body: &[u8]) -> Result<MetaWrite, String> {
             settings::parse_pairs(&args).map(MetaWrite::Set)
         }
         write @ (MetaWrite::TlsClient(..)
+        | MetaWrite::Addresses(_)
         | MetaWrite::WorkerPorts(..)
         | MetaWrite::Lead(..)
         | MetaWrite::Drain(..)) => Ok(write),

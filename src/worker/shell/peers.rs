@@ -54,12 +54,12 @@ impl Shell {
         spawn_local(Rc::clone(self).keep_peer(key, link));
     }
 
-    /// Keeps a link to one worker of a peer, where the map has it, for as long as the peer is a member and this worker lives.
+    /// Keeps a link to one worker of a peer for as long as the peer is a member and this worker lives.
     async fn keep_peer(self: Rc<Self>, key: (NodeId, u16), link: Rc<PeerLink>) {
         let mut wait = RECONNECT.0;
         let mut refusals = Refusals::default();
-        while let Some(address) = self.shared.map().and_then(|map| Some(map.node(&key.0)?.peer.clone())) {
-            let connected = self.connect(&address, Channel::Raft, key.1).await;
+        while self.shared.map().is_some_and(|map| map.node(&key.0).is_some()) {
+            let connected = self.connect(&key.0, Channel::Raft, key.1).await;
             if let Err(error) = &connected
                 && peer::is_refusal(error)
                 && refusals.note(error.to_string(), SystemClock.now().boot_us)
@@ -122,11 +122,13 @@ impl Shell {
     /// Connects to a worker of a node and greets it.
     pub(super) async fn connect(
         &self,
-        address: &str,
+        node: &NodeId,
         channel: Channel,
         to_worker: u16,
     ) -> io::Result<(TcpStream, HelloAck)> {
-        let connected = peer::connect(address, self.hello(channel, to_worker), self.secret.as_ref());
+        let map = self.shared.map().ok_or_else(|| io::Error::other("no cluster map"))?;
+        let hello = self.hello(channel, to_worker);
+        let connected = self.shared.directory.connect(&map, node, &hello, self.secret.as_ref());
         let (stream, ack) = tokio::time::timeout(CONNECT_TIMEOUT, connected).await??;
         peer::expect_level(&ack, self.shared.level())?;
         Ok((stream, ack))

@@ -92,7 +92,7 @@ impl Shell {
         let map = self.shared.map().ok_or_else(|| anyhow::anyhow!("no cluster map"))?;
         let node = map.node(&to).ok_or_else(|| anyhow::anyhow!("the node has left the cluster"))?;
         let workers = self.core.borrow_mut().peer_workers(&to);
-        let (stream, _) = self.connect(&node.peer, Channel::Snapshot, worker_of(group, workers)).await?;
+        let (stream, _) = self.connect(&node.id, Channel::Snapshot, worker_of(group, workers)).await?;
         let mut begin = Vec::new();
         frame::put(&mut begin, Kind::SnapshotBegin, |out| {
             out.extend_from_slice(&group.0.to_le_bytes());

@@ -57,10 +57,12 @@ impl ClusterMap {
     }
 
     /// Where a client is sent for a partition on `node`: to its worker, if that has a port. `None`: no such member.
+    ///
+    /// As in Redis, an IPv6 address has no brackets: clients split at the last colon.
     pub fn client_address(&self, node: &NodeId, partition: PartitionId, is_tls: bool) -> Option<String> {
         let member = self.node(node)?;
         let worker =
             self.worker_ports(node).and_then(|ports| ports.address(member, ports.owner(partition), is_tls));
-        Some(worker.unwrap_or_else(|| member.address(is_tls).to_owned()))
+        Some(worker.as_deref().unwrap_or_else(|| member.address(is_tls)).replace(['[', ']'], ""))
     }
 }

@@ -12,7 +12,7 @@ pub(super) struct Announced<'a> {
     pub(super) map: Cow<'a, ClusterMap>,
     /// By partition.
     leaders: Vec<Option<NodeId>>,
-    /// Whose port the client came to; `None` for a proxy.
+    /// Whose port the client came to.
     me: Option<NodeId>,
     /// That node, if its workers stand in its place in `map`.
     pub(super) whole: Option<&'a MapNode>,
@@ -62,6 +62,24 @@ impl<'a> Announced<'a> {
             me,
             map,
         }
+    }
+
+    /// One node at `address` that has all partitions. Proxies behind one address are the same node.
+    pub(super) fn of_proxy(
+        real: &ClusterMap,
+        address: String,
+        is_tls: bool,
+        is_led: impl Fn(PartitionId) -> bool,
+    ) -> Self {
+        let id = NodeId(format!("proxy/{address}"));
+        let (client, tls_client) = if is_tls { (String::new(), Some(address)) } else { (address, None) };
+        let mut map = real.clone();
+        map.nodes.truncate(1);
+        if let Some(node) = map.nodes.first_mut() {
+            *node = MapNode { id: id.clone(), client, tls_client, peer: String::new(), ..node.clone() };
+        }
+        let leaders = real.partitions.iter().map(|p| is_led(p).then(|| id.clone())).collect();
+        Self { map: Cow::Owned(map), leaders, me: Some(id), whole: None }
     }
 
     /// As [`Host::leader_of`].

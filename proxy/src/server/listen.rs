@@ -1,0 +1,59 @@
+//! A proxy's listening sockets.
+
+use super::ServerError;
+use core::net::SocketAddr;
+use core::task::Poll;
+use socket2::{Domain, Socket, Type};
+use std::io;
+use std::net::TcpListener;
+
+/// Listens on `first` and on `more`; also returns the address that the first has got.
+pub(super) fn listen(
+    first: SocketAddr,
+    more: &[SocketAddr],
+) -> Result<(Vec<TcpListener>, SocketAddr), ServerError> {
+    let all = [&[first], more].concat();
+    let open =
+        |&addr: &SocketAddr| listen_among(addr, &all).map_err(|source| ServerError::Listen { addr, source });
+    let listeners = all.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+    let addr = listeners[0].local_addr().map_err(|source| ServerError::Listen { addr: first, source })?;
+    Ok((listeners, addr))
+}
+
+/// Listens on one of `all`, without blocking. `[::]` leaves IPv4 to another one of them that has its port.
+///
+/// # Errors
+/// The address is taken, or not this machine's.
+pub fn listen_among(addr: SocketAddr, all: &[SocketAddr]) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
+    if addr.is_ipv6() && all.iter().any(|other| other.is_ipv4() && other.port() == addr.port()) {
+        socket.set_only_v6(true)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&addr.into())?;
+    crate::stream::widen_backlog(&socket)?;
+    Ok(socket.into())
+}
+
+/// Serves all listeners side by side until the service of one ends. Dropping it frees their ports.
+pub(super) async fn serve_each<F: Future>(
+    listeners: Vec<TcpListener>,
+    serve: impl Fn(tokio::net::TcpListener) -> F,
+) {
+    let mut services = Vec::new();
+    for listener in listeners {
+        match tokio::net::TcpListener::from_std(listener) {
+            Ok(listener) => services.push(Box::pin(serve(listener))),
+            Err(error) => return tracing::error!(%error, "a listener is of no use"),
+        }
+    }
+    core::future::poll_fn(|context| {
+        // A busy one may use up the task's budget, so each comes first in turn.
+        let first = services.len().min(1);
+        services.rotate_left(first);
+        let mut polls = services.iter_mut().map(|service| service.as_mut().poll(context).map(drop));
+        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    })
+    .await;
+}

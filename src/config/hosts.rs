@@ -1,0 +1,220 @@
+//! Names in addresses. A [`SocketAddr`] of the config says where a process listens; what others are told may differ.
+
+use super::{NodeConfig, ProxyConfig, reason};
+use anyhow::Context as _;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+
+/// Longest host name (RFC 1035, 2.3.4).
+const HOST_BYTES_MAX: usize = 253;
+/// Keys whose address is told to others.
+const TOLD: [&str; 5] = ["client", "tls_client", "peer", "announce", "tls_announce"];
+
+/// The hosts of one section that are not the IP address on which it listens.
+///
+/// Reading a file looks no name up: without `bind`, a name stands as `0.0.0.0` until its process starts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Hosts {
+    pub(super) bind: Option<IpAddr>,
+    by_key: BTreeMap<&'static str, String>,
+}
+
+impl Hosts {
+    pub(super) fn bound_to(bind: Option<IpAddr>) -> Self {
+        Self { bind, by_key: BTreeMap::new() }
+    }
+
+    /// Takes the `HOST:PORT` of a key, and returns where to listen for it. The error follows the key's name.
+    pub(crate) fn read(&mut self, key: &'static str, text: &str) -> Result<SocketAddr, String> {
+        let wrong = |why: &str| format!("is '{}': {why}", super::read::printable(text));
+        let malformed = || wrong("write HOST:PORT, for example 127.0.0.1:7001, [::1]:7001 or cache-1:7001");
+        let (host, port) = text.rsplit_once(':').ok_or_else(malformed)?;
+        let port: u16 = port.parse().map_err(|_| malformed())?;
+        if port == 0 {
+            return Err(wrong("port 0 is no fixed address; use 1 to 65535"));
+        }
+        let is_told = TOLD.contains(&key);
+        let ip = match (text.parse::<SocketAddr>(), self.bind) {
+            (Ok(address), _) if is_told && address.ip().is_unspecified() => {
+                return Err(wrong("others are told this address, so name the one they reach"));
+            }
+            (Ok(address), Some(bind)) if is_told && !address.ip().to_canonical().is_loopback() => bind,
+            (Ok(address), _) => return Ok(address),
+            (Err(_), _) if !is_name(host) => return Err(malformed()),
+            (Err(_), Some(bind)) => bind,
+            (Err(_), None) if is_localhost(host) => Ipv4Addr::LOCALHOST.into(),
+            (Err(_), None) => Ipv4Addr::UNSPECIFIED.into(),
+        };
+        self.by_key.insert(key, host.to_owned());
+        Ok(SocketAddr::new(ip, port))
+    }
+
+    /// The `HOST:PORT` of a key that listens at `address`, if the file gives it another host.
+    pub(crate) fn named(&self, key: &str, address: SocketAddr) -> Option<String> {
+        Some(format!("{}:{}", self.by_key.get(key)?, address.port()))
+    }
+
+    /// The `HOST:PORT` of a key that listens at `address`, as the file has it.
+    pub(crate) fn written(&self, key: &str, address: SocketAddr) -> String {
+        self.named(key, address).unwrap_or_else(|| address.to_string())
+    }
+
+    /// Tells machines apart, as far as a file can: by the host of a node's `peer`.
+    pub(super) fn machine(&self, peer: SocketAddr) -> String {
+        match self.by_key.get("peer") {
+            Some(host) if is_localhost(host) => Ipv4Addr::LOCALHOST.to_string(),
+            Some(host) => host.to_ascii_lowercase(),
+            None => peer.ip().to_string(),
+        }
+    }
+
+    /// Gives each name without `bind` the address that it has on this machine, IPv4 before IPv6.
+    fn look_up<'a>(
+        &self,
+        keys: impl IntoIterator<Item = (&'static str, Option<&'a mut SocketAddr>)>,
+        advice: &str,
+    ) -> anyhow::Result<()> {
+        for (key, address) in keys {
+            let (Some(host), Some(address), None) = (self.by_key.get(key), address, self.bind) else {
+                continue;
+            };
+            if is_localhost(host) {
+                continue;
+            }
+            let found = (host.as_str(), 0).to_socket_addrs();
+            let found =
+                found.map_err(|error| anyhow::anyhow!("{host} ('{key}'): {}; {advice}", reason(&error)))?;
+            let own = found.filter(|found| UdpSocket::bind(found).is_ok()).min_by_key(SocketAddr::is_ipv6);
+            let own =
+                own.with_context(|| format!("{host} ('{key}') is no name of this machine; {advice}"))?;
+            address.set_ip(own.ip());
+        }
+        Ok(())
+    }
+}
+
+impl NodeConfig {
+    /// Where clients are told to find it.
+    pub fn told_client(&self) -> String {
+        self.hosts.written("client", self.client)
+    }
+
+    /// Where TLS clients are told to find it.
+    pub fn told_tls_client(&self) -> Option<String> {
+        Some(self.hosts.written("tls_client", self.tls_client?))
+    }
+
+    /// Where nodes and proxies are told to find it.
+    pub fn told_peer(&self) -> String {
+        self.hosts.written("peer", self.peer)
+    }
+
+    /// The node with the addresses on which it listens, on this machine and now.
+    pub(crate) fn looked_up(&self) -> anyhow::Result<Self> {
+        let mut node = self.clone();
+        let keys = [
+            ("client", Some(&mut node.client)),
+            ("tls_client", node.tls_client.as_mut()),
+            ("peer", Some(&mut node.peer)),
+            ("proxy", node.proxy.as_mut()),
+            ("tls_proxy", node.tls_proxy.as_mut()),
+            ("metrics", node.metrics.as_mut()),
+        ];
+        self.hosts.look_up(keys, "correct the name, or say where to listen with 'bind' in [[node]]")?;
+        Ok(node)
+    }
+}
+
+impl ProxyConfig {
+    /// The proxy with the addresses on which it listens, on this machine and now.
+    pub(crate) fn looked_up(&self) -> anyhow::Result<Self> {
+        let mut proxy = self.clone();
+        let keys = [
+            ("listen", Some(&mut proxy.listen)),
+            ("tls_listen", proxy.tls_listen.as_mut()),
+            ("metrics", proxy.metrics.as_mut()),
+        ];
+        self.hosts.look_up(keys, "correct the name in [proxy], or write an IP address")?;
+        Ok(proxy)
+    }
+}
+
+fn is_localhost(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost")
+}
+
+/// Whether this is a host's name. One that ends in a number is a mistyped IP address.
+fn is_name(host: &str) -> bool {
+    let mut labels = host.strip_suffix('.').unwrap_or(host).rsplit('.');
+    let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    host.len() <= HOST_BYTES_MAX
+        && labels.clone().all(|label| !label.is_empty() && label.bytes().all(is_letter))
+        && labels.next().is_some_and(|last| !last.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    #[test]
+    fn others_are_told_what_is_written_wherever_it_listens() {
+        for (key, text, bind, listens) in [
+            ("client", "[::1]:1", None, "[::1]:1"),
+            ("client", "localhost:1", None, "127.0.0.1:1"),
+            ("client", "cache-1.example.:1", Some("::1"), "[::1]:1"),
+            ("client", "192.0.2.1:1", Some("0.0.0.0"), "0.0.0.0:1"),
+            ("client", "127.0.0.1:1", Some("0.0.0.0"), "127.0.0.1:1"),
+            ("metrics", "192.0.2.1:1", Some("0.0.0.0"), "192.0.2.1:1"),
+        ] {
+            let mut hosts = Hosts::bound_to(bind.map(|ip| ip.parse().unwrap()));
+            let address = hosts.read(key, text).unwrap();
+            assert_eq!([address.to_string(), hosts.written(key, address)], [listens, text]);
+        }
+    }
+
+    #[test]
+    fn what_is_neither_name_nor_ip_is_refused() {
+        for text in [
+            "a",
+            ":1",
+            "a:",
+            "a:65536",
+            "::1:1",
+            "127.0.0.256:1",
+            "127.1:1",
+            "a b:1",
+            "a..b:1",
+            "redis://a:1",
+        ] {
+            assert!(Hosts::default().read("client", text).unwrap_err().contains("write HOST:PORT"), "{text}");
+        }
+    }
+
+    #[test]
+    fn machines_with_names_may_have_the_same_ports() {
+        let mut text =
+            "[cluster]\nname = 'x'\npeer_secret_file = '/s'\n[proxy]\nlisten = ['localhost:1', '[::1]:1']\n\
+                        announce = 'p:1'\ncluster = 'no'\n"
+                .to_owned();
+        for id in ["a", "b", "c"] {
+            text += &format!("[[node]]\nid = '{id}'\nclient = '{id}:2'\npeer = '{id}:3'\nbind = '::'\n");
+        }
+        let config = Config::parse(&text, "x").unwrap();
+        assert_eq!(Config::parse(&config.to_toml(), "x").unwrap(), config);
+        let changed = |from, to| Config::parse(&text.replace(from, to), "x");
+        assert_eq!(changed("bind = '::'", "").unwrap().hash(), config.hash());
+        assert_ne!(changed("b:3", "d:3").unwrap().hash(), config.hash());
+        for (from, to, expected) in [
+            ("b:2", "a:2", "address a:2 (client of b) is taken"),
+            ("'/s'", "''", "address a:2 (client of a) is not loopback"),
+            ("[::1]:1", "127.0.0.1:1", "(listen of [proxy]) is taken"),
+            ("[::1]:1", "p:1", "a list takes IP addresses"),
+            ("'localhost:1', '[::1]:1'", "", "give 1 to 16"),
+            ("'::'", "'0.0.0.0:1'", "without a port"),
+        ] {
+            let error = changed(from, to).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Where the proxies of a file listen, and what they show to cluster-aware clients.
+
+use super::{Config, NodeConfig, ProxyConfig};
+use ringfort_proxy::face::Face;
+use ringfort_proxy::server::Front;
+use std::net::SocketAddr;
+
+impl ProxyConfig {
+    /// Every address on which it listens, with its key.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+        let plain = [&self.listen].into_iter().chain(&self.front.more_listen).map(|at| ("listen", *at));
+        let tls = self.tls_listen.iter().chain(&self.front.more_tls_listen).map(|at| ("tls_listen", *at));
+        plain.chain(tls).chain(self.metrics.map(|at| ("metrics", at)))
+    }
+
+    /// Its front, which announces the names on which it listens unless the file announces something else.
+    pub(crate) fn named_front(&self) -> Front {
+        let mut front = self.front.clone();
+        let Face { announce, tls_announce, .. } = &mut front.face;
+        if announce.is_none() {
+            *announce = self.hosts.named("listen", self.listen);
+            *tls_announce = tls_announce.take().or_else(|| self.hosts.named("tls_listen", self.tls_listen?));
+        }
+        front
+    }
+}
+
+impl Config {
+    /// The front of the proxy within a node.
+    pub(crate) fn front_within(&self, node: &NodeConfig) -> Front {
+        let face = Face {
+            announce: node.proxy.and_then(|at| node.hosts.named("proxy", at)),
+            tls_announce: node.tls_proxy.and_then(|at| node.hosts.named("tls_proxy", at)),
+            refuses_cluster: self.proxy.as_ref().is_some_and(|proxy| proxy.front.face.refuses_cluster),
+        };
+        Front { face, ..Front::default() }
+    }
+
+    /// Who sends cluster-aware TLS clients to which address, as far as the file tells.
+    pub(crate) fn told_by_tls(&self) -> Vec<(String, String)> {
+        let of_proxy = |Front { face, .. }, at: SocketAddr| {
+            let told = face.address(&at.to_string(), true);
+            let is_unknown = told.parse().is_ok_and(|told: SocketAddr| told.ip().is_unspecified());
+            (!face.refuses_cluster && !is_unknown).then_some(told)
+        };
+        let mut all = Vec::new();
+        for node in &self.nodes {
+            let within = node.tls_proxy.and_then(|at| of_proxy(self.front_within(node), at));
+            all.extend(
+                node.told_tls_client().into_iter().chain(within).map(|at| (format!("node {}", node.id), at)),
+            );
+        }
+        if let Some(proxy) = &self.proxy {
+            let listens = proxy.tls_listen.iter().chain(&proxy.front.more_tls_listen);
+            all.extend(
+                listens.filter_map(|at| Some(("the proxy".to_owned(), of_proxy(proxy.named_front(), *at)?))),
+            );
+        }
+        all.dedup();
+        all
+    }
+}

@@ -1,0 +1,94 @@
+//! A node tells where it is.
+
+use super::MALFORMED;
+use super::moves::{aim_of, member_of};
+use ringfort_wire::map::MapNode;
+use ringfort_wire::meta::Addresses;
+use ringfort_wire::{Apply, ClusterMap, MetaWrite, level};
+
+/// Whether the addresses are told by this member, from the data folder that the cluster knows.
+pub(crate) fn are_of(told: &Addresses, node: &MapNode) -> bool {
+    node.id == told.node && format!("{:032x}", node.store_id) == told.store
+}
+
+/// Applies [`MetaWrite::Addresses`].
+pub(super) fn set(map: &mut ClusterMap, told: Addresses) -> Result<(), &'static [u8]> {
+    // Below that level the answer is that of a version which cannot read the change.
+    if map.feature_level < level::TRANSACTIONS {
+        return Err(MALFORMED);
+    }
+    let node = map.nodes.iter_mut().find(|node| are_of(&told, node));
+    let node = node.ok_or(&b"-ERR no such node with this data folder\r\n"[..])?;
+    let new = MapNode { client: told.client, tls_client: told.tls_client, peer: told.peer, ..node.clone() };
+    map.epoch += u64::from(*node != new);
+    *node = new;
+    Ok(())
+}
+
+/// The next change that brings the addresses into the map; `None` if they are there, or cannot be told now.
+pub(crate) fn next_write(map: &ClusterMap, own: &Addresses) -> Option<MetaWrite> {
+    let node = map.nodes.iter().find(|node| are_of(own, node))?;
+    let has_moved = node.client != own.client || node.peer != own.peer;
+    if !has_moved && node.tls_client == own.tls_client {
+        return None;
+    }
+    if level::TRANSACTIONS <= map.feature_level {
+        return Some(MetaWrite::Addresses(own.clone()));
+    }
+    if !has_moved {
+        let address = own.tls_client.as_deref().map(str::parse).transpose().ok()?;
+        return Some(MetaWrite::TlsClient(own.node.clone(), address));
+    }
+    // Older versions take addresses only as `ringfort apply` gives them.
+    let mut nodes: Vec<_> = map.nodes.iter().filter(|node| !node.is_leaving).map(member_of).collect();
+    let member = nodes.iter_mut().find(|member| member.id == own.node).filter(|_| map.change.is_none())?;
+    (member.client, member.peer) = (own.client.clone(), own.peer.clone());
+    Some(MetaWrite::Apply(Box::new(Apply {
+        planned_epoch: map.planned_epoch,
+        nodes,
+        replicas: map.replicas,
+        moving: map.moving,
+        partitions: map.groups.iter().map(aim_of).collect(),
+        meta: aim_of(&map.meta),
+    })))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::form::tests::sample_map;
+    use crate::meta::moves;
+
+    fn moved(map: &ClusterMap) -> Addresses {
+        Addresses {
+            node: map.nodes[0].id.clone(),
+            store: format!("{:032x}", map.nodes[0].store_id),
+            client: "[::1]:1".to_owned(),
+            tls_client: None,
+            peer: "localhost:2".to_owned(),
+        }
+    }
+
+    #[test]
+    fn only_the_known_folder_moves_a_node() {
+        let mut map = sample_map();
+        let own = moved(&map);
+        assert!(set(&mut map, Addresses { store: "f".repeat(32), ..own.clone() }).is_err());
+        for _ in 0..2 {
+            set(&mut map, own.clone()).unwrap();
+            assert_eq!((map.epoch, next_write(&map, &own)), (sample_map().epoch + 1, None));
+        }
+        assert_eq!(map.client_address(&own.node, ringfort_ring::PartitionId(0), false).unwrap(), "::1:1");
+    }
+
+    #[test]
+    fn an_older_cluster_is_told_in_its_own_words() {
+        let mut map = ClusterMap { feature_level: level::FIRST, ..sample_map() };
+        let own = moved(&map);
+        assert_eq!(set(&mut map, own.clone()), Err(MALFORMED));
+        let Some(MetaWrite::Apply(wanted)) = next_write(&map, &own) else { panic!("no apply") };
+        moves::apply(&mut map, &wanted, 1).unwrap();
+        moves::advance(&mut map);
+        assert_eq!((&map.nodes[0].peer, &map.change, &map.groups), (&own.peer, &None, &sample_map().groups));
+    }
+}

@@ -1,0 +1,66 @@
+//! Keeps this node's addresses in the cluster map as its config file has them.
+
+use super::control::{Control, PROBE_TIMEOUT};
+use crate::meta::addresses::{are_of, next_write};
+use ringfort_wire::meta::Addresses;
+use ringfort_wire::{ClusterMap, MetaWrite, level};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Wait between two attempts.
+const PAUSE: Duration = Duration::from_secs(1);
+
+impl Control {
+    /// Tells the meta group whenever the map has this node elsewhere.
+    pub(super) async fn tell_addresses(self: Rc<Self>) {
+        let Some(node) = self.config.node(&self.node) else { return };
+        let own = Addresses {
+            node: self.node.clone(),
+            store: format!("{:032x}", self.store_id),
+            client: node.told_client(),
+            tls_client: node.told_tls_client(),
+            peer: node.told_peer(),
+        };
+        let mut was_right = false;
+        while let Some(map) = self.shared.map() {
+            let write = next_write(&map, &own);
+            was_right |= write.is_none() && map.change.is_none();
+            // Older versions must be given an address before a node of a small cluster restarts there: that is not undone.
+            let Some(write) = write.filter(|_| !was_right || level::TRANSACTIONS <= map.feature_level) else {
+                self.shared.newer_than(map.epoch).await;
+                continue;
+            };
+            if self.has_twin(&map).await {
+                tracing::error!(node = %self.node, "this node also runs at its old address: stop one of the two");
+            } else {
+                match self.change_map(&map, &write).await {
+                    Ok(()) => {
+                        tracing::info!(client = %own.client, peer = %own.peer, "the cluster has this node's addresses")
+                    }
+                    Err(error) => {
+                        tracing::debug!(%error, "the cluster map does not name this node's addresses yet")
+                    }
+                }
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Whether another process, with a copy of this data folder, answers where the map has this node.
+    async fn has_twin(&self, map: &ClusterMap) -> bool {
+        let Some(known) = map.node(&self.node) else { return false };
+        let Ok(Ok((answer, _))) = tokio::time::timeout(PROBE_TIMEOUT, self.probe(&known.peer)).await else {
+            return false;
+        };
+        answer.store_id == self.store_id && answer.config_hash != self.config.hash()
+    }
+
+    /// Notes where a member says it is before the meta group has agreed, which may take that member's vote.
+    pub(super) fn overhear(&self, write: &[u8]) {
+        if let Ok(MetaWrite::Addresses(told)) = MetaWrite::from_json(write)
+            && self.shared.map().is_some_and(|map| map.nodes.iter().any(|node| are_of(&told, node)))
+        {
+            self.shared.directory.note(told.node, told.peer);
+        }
+    }
+}

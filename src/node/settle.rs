@@ -1,0 +1,96 @@
+//! Finds out when every replica of this node has been in sync once: `/health/settled`.
+//!
+//! A follower cannot tell that it lags, since heartbeats name no index beyond its own log. So the leaders are asked where
+//! their logs end. A voter that has applied that much one round later is in sync.
+
+use super::control::Control;
+use crate::shard::GroupStatus;
+use parking_lot::Mutex;
+use ringfort_proxy::server::peer::read_frame;
+use ringfort_ring::NodeId;
+use ringfort_wire::frame::{self, Kind};
+use ringfort_wire::{ClusterMap, level};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt as _;
+
+/// Time in which a replica must reach its leader's end. Workers publish their indexes every 100 ms.
+const ROUND: Duration = Duration::from_millis(300);
+/// Time for a leader to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why the next node must not be restarted yet; `None`: it may be.
+pub(super) type Unsettled = Arc<Mutex<Option<String>>>;
+
+/// The reason until the replicas run.
+pub(super) const LOADING: &str = "it finds its cluster or reads its data";
+
+/// The last index of each group's log.
+type LogEnds = BTreeMap<u16, u64>;
+
+impl Control {
+    /// Ends when all replicas that the map gives this node have been in sync.
+    pub(super) async fn settle(self: Rc<Self>) {
+        let (mut settled, mut ends) = (BTreeSet::new(), LogEnds::new());
+        while let Some(map) = self.shared.map() {
+            let mut statuses = self.shared.statuses();
+            settled.extend(
+                statuses.iter().filter(|status| is_in_sync(status, &ends)).map(|status| status.replica),
+            );
+            let seats =
+                map.all_groups().flat_map(|(_, group)| &group.seats).filter(|seat| seat.node == self.node);
+            let behind = seats.filter(|seat| !settled.contains(&seat.replica)).count();
+            *self.unsettled.lock() =
+                (behind != 0).then(|| format!("{behind} of its replicas have not caught up yet"));
+            if behind == 0 {
+                return;
+            }
+            statuses.retain(|status| !settled.contains(&status.replica));
+            ends.clear();
+            for leader in statuses.iter().filter_map(|status| status.leader.as_ref()).collect::<BTreeSet<_>>()
+            {
+                let asked = tokio::time::timeout(ANSWER_TIMEOUT, self.ask_log_ends(&map, leader)).await;
+                let Ok(Ok(told)) = asked else { continue };
+                let led = statuses.iter().filter(|status| status.leader.as_ref() == Some(leader));
+                ends.extend(led.filter_map(|status| Some((status.id.0, *told.get(&status.id.0)?))));
+            }
+            tokio::time::sleep(ROUND).await;
+        }
+    }
+
+    /// Of the groups that this node leads.
+    pub(super) fn log_ends(&self) -> LogEnds {
+        self.shared
+            .statuses()
+            .iter()
+            .filter(|status| status.is_leader)
+            .map(|status| (status.id.0, status.last))
+            .collect()
+    }
+
+    async fn ask_log_ends(&self, map: &ClusterMap, leader: &NodeId) -> anyhow::Result<LogEnds> {
+        if *leader == self.node {
+            return Ok(self.log_ends());
+        }
+        let (mut stream, ack) = self.connect(map, leader).await?;
+        if ack.feature_level < level::TRANSACTIONS {
+            // It does not know the question: what it has sent so far must do.
+            return Ok(self.shared.statuses().iter().map(|status| (status.id.0, status.last)).collect());
+        }
+        let mut bytes = Vec::new();
+        frame::put(&mut bytes, Kind::LogEnds, |_| {});
+        stream.write_all(&bytes).await?;
+        anyhow::ensure!(
+            read_frame(&mut stream, &mut bytes).await? == Kind::LogEnds,
+            "an answer of another kind"
+        );
+        Ok(serde_json::from_slice(&bytes)?)
+    }
+}
+
+fn is_in_sync(status: &GroupStatus, ends: &LogEnds) -> bool {
+    status.membership.voters.contains(&status.replica)
+        && ends.get(&status.id.0).is_some_and(|end| *end <= status.applied)
+}
