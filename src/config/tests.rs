@@ -78,7 +78,9 @@ fn built_in_file_is_three_nodes_and_a_proxy() {
 fn defaults_of_the_built_in_file_are_the_defaults_of_the_code() {
     let local = Config::parse(LOCAL_TOML, "local.toml").unwrap().cluster;
     let bare = good().cluster;
-    assert_eq!(local, bare);
+    // Files from before that key must go on serving other machines.
+    assert!(local.protected_mode);
+    assert_eq!(ClusterConfig { protected_mode: false, ..local }, bare);
 }
 
 #[test]
