@@ -287,6 +287,12 @@ fn check_config_reads_the_files_of_tls_and_warns_of_one_that_ended() {
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     let warning = text(&output.stderr);
     assert!(warning.contains(cert.path()) && warning.contains("expired"), "{warning}");
+    assert!(text(&output.stdout).contains("sends cluster-aware clients to 127.0.0.1:3"));
+    let named =
+        std::fs::read_to_string(right.path()).expect("the file").replace("127.0.0.1:3", "localhost:3");
+    let named = TempFile::new("tls-named", &named);
+    let output = ringfort(&["check-config", named.path()]);
+    assert!(output.status.success() && !text(&output.stdout).contains("warning"));
     drop(right);
     let swapped = of(key.path(), cert.path());
     let line = format!(

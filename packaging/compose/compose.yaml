@@ -25,33 +25,23 @@ services:
     command: proxy --config /etc/ringfort/cluster.toml
     ports: ["127.0.0.1:6379:6379"]
     volumes: ["secret:/run/ringfort:ro"]
-    networks: { default: { ipv4_address: 172.28.79.10 } }
 
   n1:
     <<: *process
     command: node --config /etc/ringfort/cluster.toml --id n1 --data-dir /var/lib/ringfort
     volumes: ["n1:/var/lib/ringfort", "secret:/run/ringfort:ro"]
-    networks: { default: { ipv4_address: 172.28.79.11 } }
 
   n2:
     <<: *process
     command: node --config /etc/ringfort/cluster.toml --id n2 --data-dir /var/lib/ringfort
     volumes: ["n2:/var/lib/ringfort", "secret:/run/ringfort:ro"]
-    networks: { default: { ipv4_address: 172.28.79.12 } }
 
   n3:
     <<: *process
     command: node --config /etc/ringfort/cluster.toml --id n3 --data-dir /var/lib/ringfort
     volumes: ["n3:/var/lib/ringfort", "secret:/run/ringfort:ro"]
-    networks: { default: { ipv4_address: 172.28.79.13 } }
 
 configs:
   cluster: { file: ./cluster.toml }
 
 volumes: { secret: {}, n1: {}, n2: {}, n3: {} }
-
-networks:
-  default:
-    ipam:
-      # Other containers get addresses of the upper half, never that of a stopped node.
-      config: [{ subnet: 172.28.79.0/24, ip_range: 172.28.79.128/25 }]

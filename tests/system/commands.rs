@@ -186,8 +186,10 @@ fn slots(client: &mut Client) -> Vec<(i64, i64, String)> {
 }
 
 fn maps_name_all_nodes(cluster: &Cluster) {
-    let within = Client::connect(cluster.addresses[0].proxy);
-    for mut client in [cluster.client(), within, cluster.node_client(0), cluster.node_client(2)] {
+    for proxy in [cluster.proxy_address, cluster.addresses[0].proxy] {
+        assert_eq!(slots(&mut Client::connect(proxy)), [(0, 16383, proxy.to_string())]);
+    }
+    for mut client in [cluster.node_client(0), cluster.node_client(2)] {
         let slots = slots(&mut client);
         let mut next = 0;
         for (first, last, _) in &slots {

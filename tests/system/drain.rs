@@ -150,7 +150,7 @@ fn a_node_moves_to_other_addresses() {
         5..7 => Ok(()),
         led => Err(format!("it leads {led}")),
     });
-    let slots = cluster.client().call("CLUSTER SLOTS");
+    let slots = cluster.node_client(0).call("CLUSTER SLOTS");
     let port = |address: std::net::SocketAddr| format!(":{}\r\n", address.port());
     assert!(
         slots.contains(&port(cluster.addresses[1].client)) && !slots.contains(&port(old.client)),

@@ -158,7 +158,9 @@ fn a_cluster_takes_its_data_to_other_ports() {
     assert_eq!(home.call(26379, "SET k v"), "+OK\r\n");
     up.stop();
     let taken = [27101, 27102].map(|port| TcpListener::bind((home.host, port)).expect("a free port"));
-    assert!(ends(&mut home.ringfort("up --port 28379"), 1).contains("needs its old ports"));
+    let mut up = home.start(&mut home.ringfort("up --port 28379"));
+    says(&up, &format!("cluster demo is as {FILE} says"));
+    up.stop();
     drop(taken);
     let mut up = home.start(&mut home.ringfort("up --port 26380"));
     says(&up, &format!("cluster demo is as {FILE} says"));

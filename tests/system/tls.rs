@@ -333,19 +333,16 @@ fn cluster_aware_clients_are_sent_to_ports_of_their_kind() {
         }
     }
     assert!(led > 0 && not_led > 0, "{led} {not_led}");
-    // A proxy tells its own clients the same.
-    let mut proxy = tls.connect(tls.proxy);
-    let mut plain_proxy = tls.cluster.client();
+    // A proxy names its own TLS port.
+    assert!(tls.connect(tls.proxy).call("CLUSTER NODES").contains(&format!(" {}@", tls.proxy)));
     for (tls_address, plain_address) in tls.nodes.iter().zip(&plain) {
         let (tls_port, plain_port) = (tls_address.port(), plain_address.port());
-        for reply in [by_tls.call("CLUSTER SLOTS"), proxy.call("CLUSTER SLOTS")] {
-            assert!(reply.contains(&format!(":{tls_port}\r\n")), "{reply}");
-            assert!(!reply.contains(&format!(":{plain_port}\r\n")), "{reply}");
-        }
-        for reply in [by_plain.call("CLUSTER SLOTS"), plain_proxy.call("CLUSTER SLOTS")] {
-            assert!(!reply.contains(&format!(":{tls_port}\r\n")), "{reply}");
-            assert!(reply.contains(&format!(":{plain_port}\r\n")), "{reply}");
-        }
+        let reply = by_tls.call("CLUSTER SLOTS");
+        assert!(reply.contains(&format!(":{tls_port}\r\n")), "{reply}");
+        assert!(!reply.contains(&format!(":{plain_port}\r\n")), "{reply}");
+        let reply = by_plain.call("CLUSTER SLOTS");
+        assert!(!reply.contains(&format!(":{tls_port}\r\n")), "{reply}");
+        assert!(reply.contains(&format!(":{plain_port}\r\n")), "{reply}");
         assert!(by_tls.call("CLUSTER NODES").contains(&format!(" {tls_address}@")));
         assert!(by_plain.call("CLUSTER NODES").contains(&format!(" {plain_address}@")));
         for reply in [by_tls.call("CLUSTER SHARDS"), by_plain.call("CLUSTER SHARDS")] {
@@ -359,7 +356,7 @@ fn cluster_aware_clients_are_sent_to_ports_of_their_kind() {
 fn tls_may_come_to_a_cluster_that_is_there() {
     let mut tls = TlsCluster::start("");
     let with_tls = fs::read_to_string(tls.cluster.config_path()).expect("the file");
-    let slots = |tls: &TlsCluster| tls.connect(tls.proxy).call("CLUSTER SLOTS");
+    let map = |tls: &TlsCluster| tls.cluster.node_client(0).call("RINGFORT MAP");
     // One node after the other loses its TLS port, and gets it back.
     let without: String = with_tls
         .lines()
@@ -375,8 +372,8 @@ fn tls_may_come_to_a_cluster_that_is_there() {
             tls.cluster.wait_until_joined(n);
         }
         eventually("a map that follows", START, || {
-            let reply = slots(&tls);
-            let told = nodes.iter().filter(|node| reply.contains(&format!(":{}\r\n", node.port()))).count();
+            let reply = map(&tls);
+            let told = nodes.iter().filter(|node| reply.contains(&format!("\"{node}\""))).count();
             if told == if is_told { 3 } else { 0 } { Ok(()) } else { Err(reply) }
         });
     }

@@ -78,7 +78,7 @@ fn workers_with_ports_are_the_nodes_of_a_redis_cluster() {
 
 /// Waits until these are announced everywhere; then each key is on one of them, and the others redirect to it.
 fn assert_masters(cluster: &Cluster, masters: &[SocketAddr]) {
-    for &address in masters.iter().chain([&cluster.proxy_address]) {
+    for &address in masters {
         eventually("announced ports", START, || {
             let mut client = Client::connect(address);
             let nodes = client.call("CLUSTER NODES");
