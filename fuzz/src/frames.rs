@@ -12,9 +12,11 @@ use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::{self, FRAME_BYTES_MAX, Kind, Reader, WireError};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, Initiator, ProbeAck, Responder};
+use ringfort_wire::leads::Leads;
 use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::{CommandBody, Reply, Request, Status};
+use ringfort_wire::tally::Tally;
 use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite, PeerSecret, settings};
 use std::sync::OnceLock;
 
@@ -79,6 +81,8 @@ pub fn body(kind: u8, bytes: &[u8]) {
             }
         }
         16 => read_many(bytes),
+        17 => round_trip(bytes, Leads::decode, |leads, out| leads.encode(out)),
+        18 => round_trip(bytes, Tally::decode, |tally, out| tally.encode(out)),
         10 => {
             round_trip(bytes, Request::decode, |request, out| request.encode(out));
             if let Ok(request) = Request::decode(bytes) {

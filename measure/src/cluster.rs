@@ -258,8 +258,10 @@ impl Proxied {
     fn proxy_hears(&mut self) {
         let mut rest = &self.to_proxy[..];
         while let Some(frame) = frame::next(rest).expect("a node sends whole frames") {
-            let reply = Reply::decode(frame.body).expect("a node sends what proxies understand");
-            self.proxy.link_reply(self.link, &reply, NOW.boot_us);
+            if frame.kind == frame::Kind::Reply {
+                let reply = Reply::decode(frame.body).expect("a node sends what proxies understand");
+                self.proxy.link_reply(self.link, &reply, NOW.boot_us);
+            }
             rest = &rest[frame.consumed..];
         }
         self.to_proxy.clear();

@@ -9,6 +9,7 @@ mod slow_log;
 
 use crate::exposure;
 use crate::face::Face;
+use crate::figures::Shown;
 use crate::server::open_files;
 use crate::stats::{Snapshot, Stats};
 use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -55,6 +56,7 @@ pub struct Clients {
     turned_away: AtomicU64,
     /// The counts when they were last reset.
     base: Mutex<Snapshot>,
+    pub(crate) shown: Shown,
     rate: Mutex<Rate>,
     pause: Pause,
     /// The connections that said MONITOR.
@@ -157,6 +159,7 @@ impl Clients {
             accepted: AtomicU64::new(0),
             turned_away: AtomicU64::new(0),
             base: Mutex::default(),
+            shown: Shown::default(),
             rate: Mutex::default(),
             pause: Pause::default(),
             monitors: Mutex::default(),

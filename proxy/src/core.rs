@@ -18,7 +18,10 @@ use crate::slab::Slab;
 use crate::upstream::{Failure, LinkId, Origin, Outcome, Upstream, WantedLink, is_of_bundle};
 use bytes::Bytes;
 use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_ring::{NodeId, PartitionId};
+use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
+use ringfort_wire::tally::Tally;
 use ringfort_wire::{ClusterMap, MetaWrite, Reply, Status, WireError};
 
 /// Interval at which deadlines and silence are looked at, µs.
@@ -314,6 +317,28 @@ impl Proxy {
         self.set_now(now_us);
         self.upstream.working(link, u16::from_le_bytes(partition));
         Ok(())
+    }
+
+    /// A frame [`Leads`] came on a link.
+    ///
+    /// # Errors
+    /// It is malformed: drop the link.
+    pub fn link_leads(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
+        self.set_now(now_us);
+        Leads::decode(body).map(|leads| self.upstream.hear_leads(link, &leads))
+    }
+
+    /// A frame [`Tally`] came on a link.
+    ///
+    /// # Errors
+    /// It is malformed: drop the link.
+    pub fn link_tally(&mut self, link: LinkId, body: &[u8]) -> Result<(), WireError> {
+        Tally::decode(body).map(|tally| self.upstream.hear_tally(link, tally))
+    }
+
+    /// The node that is known to lead a partition.
+    pub fn leader_of(&self, partition: PartitionId) -> Option<&NodeId> {
+        crate::session::Host::leader_of(&self.upstream, partition)
     }
 
     /// A part of a large reply came on a link. Returns the pieces of the reply when it is whole; where nobody waits for it

@@ -18,6 +18,7 @@ pub mod core;
 pub mod errands;
 pub mod exposure;
 pub mod face;
+pub mod figures;
 pub mod gather;
 pub mod http;
 mod lane;

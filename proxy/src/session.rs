@@ -105,6 +105,10 @@ pub trait Host {
     fn my_node(&self) -> Option<&NodeId>;
     /// What INFO shows.
     fn facts(&self) -> Facts;
+    /// What INFO shows of the data; `None` when that is not known.
+    fn figures(&self) -> Option<crate::figures::Figures> {
+        None
+    }
     /// JSON that answers RINGFORT.
     ///
     /// # Errors

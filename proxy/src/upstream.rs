@@ -1,10 +1,12 @@
 //! The proxy's node side: lanes to the partitions, links to the nodes' workers, and what becomes of replies.
 
 mod bundles;
+mod news;
 mod submit;
 
 pub(crate) use bundles::is_of_bundle;
 
+use crate::figures::Figures;
 use crate::lane::{Call, Lane, What};
 use crate::large_reply::LargeReply;
 use crate::limits::{Holder, Limits, Used};
@@ -206,6 +208,7 @@ pub(crate) struct Upstream {
     deadline_us: u64,
     now_us: u64,
     facts: Facts,
+    news: news::News,
     map: Option<ClusterMap>,
     nodes: Vec<Node>,
     places: Vec<Place>,
@@ -239,6 +242,7 @@ impl Upstream {
             deadline_us,
             now_us: 0,
             facts: Facts::default(),
+            news: news::News::default(),
             map: None,
             nodes: Vec::new(),
             places: Vec::new(),
@@ -380,6 +384,7 @@ impl Upstream {
         *link = Link::default();
         self.flights.remove_if(|flight| flight.link == id);
         self.lose_bundles(id);
+        self.news.lose(id);
         let workers = self.nodes[id.node].links.len();
         for p in 0..self.places.len() as u16 {
             let place = &self.places[usize::from(p)];
@@ -807,7 +812,7 @@ impl Host for Upstream {
     }
 
     fn leader_of(&self, partition: PartitionId) -> Option<&NodeId> {
-        let leader = self.places.get(usize::from(partition.0))?.leader?;
+        let leader = self.known_leader(partition.0.into())?;
         self.nodes.get(leader).map(|node| &node.id)
     }
 
@@ -817,6 +822,10 @@ impl Host for Upstream {
 
     fn facts(&self) -> Facts {
         self.facts.clone()
+    }
+
+    fn figures(&self) -> Option<Figures> {
+        self.news.figures()
     }
 
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String> {

@@ -214,6 +214,7 @@ impl Control {
                     map: self.shared.map().map_or_else(Vec::new, |m| m.to_json()),
                 }
                 .encode(&mut out),
+                Kind::Leads => self.shared.leaders.own_leads().encode(&mut out),
                 Kind::MapGet => {
                     let mut r = frame::Reader::new(&body, "question for the map");
                     let (epoch, wait_ms) = (r.u64()?, r.u32()?.min(MAP_WAIT_MS_MAX));

@@ -5,6 +5,7 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::shard::GroupStatus;
 use crate::worker::shared::{NodeState, Shared};
 use crate::worker::status::{Durations, WorkerStatus};
+use crate::worker::totals::Totals;
 use ringfort_proxy::clients::Clients;
 use ringfort_proxy::http::{Response, health};
 use ringfort_proxy::metrics::{CONTENT_TYPE, Exposition, Kind, write_clients, write_process};
@@ -84,7 +85,7 @@ impl Metrics {
             "Commands, and parts of commands, that proxies asked this node for.",
             shared.clients.totals().proxy_requests,
         );
-        write_groups(&shared.statuses(), &mut out);
+        write_groups(&shared.statuses(), &shared.totals(None), &mut out);
         write_workers(&shared.worker_statuses(), &mut out);
         out.family(
             "ringfort_snapshot_bytes_total",
@@ -119,18 +120,6 @@ const SUMS: &[OfGroups] = &[
         "Logical bytes that the partitions led here may hold; 0 is no limit.",
         |g| led(g, g.limit.quota_bytes),
     ),
-    ("ringfort_evicted_keys_total", Kind::Counter, "Keys that this node evicted as a leader.", |g| {
-        g.evicted_keys
-    }),
-    ("ringfort_elections_won_total", Kind::Counter, "Times that a replica here became the leader.", |g| {
-        g.activity.elections_won
-    }),
-    (
-        "ringfort_leader_changes_total",
-        Kind::Counter,
-        "Times that the leader known to a replica here changed to another node.",
-        |g| g.activity.leader_changes,
-    ),
     (
         "ringfort_unapplied_entries",
         Kind::Gauge,
@@ -155,24 +144,39 @@ fn led(group: &GroupStatus, value: u64) -> u64 {
     if group.is_leader { value } else { 0 }
 }
 
-fn write_groups(groups: &[GroupStatus], out: &mut Exposition) {
+fn write_groups(groups: &[GroupStatus], totals: &Totals, out: &mut Exposition) {
     let partitions = || groups.iter().filter(|group| group.id != GroupId::META);
     for (name, kind, help, value) in SUMS {
         out.single(name, *kind, help, partitions().map(value).sum::<u64>());
+    }
+    for (name, help, count) in [
+        ("ringfort_evicted_keys_total", "Keys that this node evicted as a leader.", totals.events.evicted),
+        (
+            "ringfort_elections_won_total",
+            "Times that a replica here became the leader.",
+            totals.elections_won,
+        ),
+        (
+            "ringfort_leader_changes_total",
+            "Times that the leader known to a replica here changed to another node.",
+            totals.leader_changes,
+        ),
+    ] {
+        out.single(name, Kind::Counter, help, count);
     }
     out.family(
         "ringfort_reads_total",
         Kind::Counter,
         "Reads answered: by a leader under its lease or after a round to a quorum, by a follower.",
     );
-    out.sample(&[("by", "lease")], partitions().map(|g| g.activity.lease_reads).sum::<u64>());
-    out.sample(&[("by", "round")], partitions().map(|g| g.activity.round_reads).sum::<u64>());
-    out.sample(&[("by", "follower")], partitions().map(|g| g.activity.follower_reads).sum::<u64>());
+    out.sample(&[("by", "lease")], totals.lease_reads);
+    out.sample(&[("by", "round")], totals.round_reads);
+    out.sample(&[("by", "follower")], totals.follower_reads);
     out.single(
         "ringfort_read_rounds_total",
         Kind::Counter,
         "Questions on behalf of reads: of a leader to a quorum, of a follower to its leader.",
-        partitions().map(|g| g.activity.read_rounds).sum::<u64>(),
+        totals.read_rounds,
     );
     let lag = partitions().flat_map(|g| &g.followers).map(|follower| follower.behind).max();
     out.single(

@@ -6,6 +6,7 @@ mod addresses;
 mod control;
 mod door;
 mod folder;
+mod leaders;
 mod metrics;
 mod settle;
 mod waiting;
@@ -131,7 +132,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     spawn_local(Rc::clone(&control).serve(peer_listener));
     spawn_local(watch_process(Arc::clone(&shared)));
     let mut stop = Stop::new()?;
-    let mut waiting = Box::pin(waiting::serve(&listeners, &shared));
+    let mut waiting = Box::pin(waiting::serve(&listeners, &tls_listeners, tls.as_deref(), &shared));
     let map = tokio::select! {
         map = control.join_cluster(random()?) => map?,
         never = &mut waiting => match never {},
@@ -139,6 +140,9 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     };
     failpoint::hit(Point::NodeMapKept)?;
     shared.set_map(&map);
+    if control.folder.has_run() {
+        leaders::ask_while_loading(&control, &map);
+    }
     let kept = Arc::new(map.clone());
     let is_suspect =
         !map.fsync && control.folder.has_run() && control.folder.last_stop() == LastStop::Machine;

@@ -1,82 +1,153 @@
-//! Clients of a node that does not serve yet: commands with keys are answered LOADING, as Redis does while it reads its data.
+//! Clients of a node that does not serve yet. A command with keys is redirected if another node is known to lead its partition,
+//! and else answered LOADING, as Redis does while it reads its data.
 
 use super::door::Listener;
 use crate::clock::{Clock as _, SystemClock};
 use crate::worker::shared::{Shared, View};
-use ringfort_proxy::clients::{Address, WorkerClients};
-use ringfort_proxy::session::{Mode, Session};
+use ringfort_proxy::clients::Address;
+use ringfort_proxy::session::{Ask, Mode, Session, Slots};
+use ringfort_proxy::stream::{self, ClientSocket, ClientStream};
+use ringfort_proxy::tls::{self, Tls};
+use ringfort_resp::Scope;
+use std::cell::RefCell;
 use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 /// What a command with keys is answered once the node knows the cluster.
 const LOADING: &str = "LOADING Ringfort is starting: it reads its data";
-/// Bytes asked for in one read.
-const READ_BYTES: usize = 4 << 10;
-/// Most clients that wait at a time; further ones stay in the listener's queue.
+/// Most clients at a time; further ones are told [`LOADING`] and turned away.
 const WAITING_MAX: usize = 1000;
 
 /// Serves clients for as long as it is polled. When it is dropped their connections close; they come back to a node that
 /// serves.
-pub(super) async fn serve(listeners: &[Listener], shared: &Arc<Shared>) -> Infallible {
-    let mut clients = JoinSet::new();
+pub(super) async fn serve(
+    listeners: &[Listener],
+    tls_listeners: &[Listener],
+    tls: Option<&Tls>,
+    shared: &Arc<Shared>,
+) -> Infallible {
+    let clients = RefCell::new(JoinSet::new());
+    let admit = |socket: ClientSocket, address| {
+        let mut clients = clients.borrow_mut();
+        while clients.try_join_next().is_some() {}
+        if clients.len() < WAITING_MAX {
+            clients.spawn_local(answer(socket, address, Arc::clone(shared)));
+        } else {
+            socket.turn_away(format!("-{LOADING}\r\n").as_bytes());
+        }
+    };
+    let plain = listeners.iter().map(|listener| (listener, None));
+    let all = plain.chain(tls_listeners.iter().filter(|_| tls.is_some()).map(|listener| (listener, tls)));
+    let mut ports: Vec<_> =
+        all.map(|(listener, tls)| Box::pin(accept(&listener.socket, tls, &admit))).collect();
+    std::future::poll_fn(|context| {
+        ports.iter_mut().map(|port| port.as_mut().poll(context)).find(Poll::is_ready).unwrap_or(Poll::Pending)
+    })
+    .await
+}
+
+async fn accept(
+    listener: &TcpListener,
+    tls: Option<&Tls>,
+    admit: &impl Fn(ClientSocket, SocketAddr),
+) -> Infallible {
+    if let Some(tls) = tls {
+        return tls::serve(listener, tls, admit).await;
+    }
     loop {
-        let accept = std::future::poll_fn(|context| {
-            let mut polls = listeners.iter().map(|listener| listener.socket.poll_accept(context));
-            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
-        });
-        tokio::select! {
-            accepted = accept, if clients.len() < WAITING_MAX => match accepted {
-                Ok((stream, address)) => {
-                    // Their number is bounded above.
-                    let Some(place) = shared.clients.accept_socket(&stream, u64::MAX) else { continue };
-                    let worker = shared.clients.worker(usize::from(shared.workers));
-                    let address = Address { peer: address.to_string(), ..Address::default() };
-                    let session = Session::new(Mode::Node, place, &address, worker.clone());
-                    clients.spawn_local(answer(stream, session, worker, View::new(Arc::clone(shared))));
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "the client port cannot accept");
-                    tokio::time::sleep(super::ACCEPT_PAUSE).await;
-                }
-            },
-            Some(_) = clients.join_next() => {}
+        match listener.accept().await.and_then(|(stream, address)| Ok((stream.into_std()?, address))) {
+            Ok((stream, address)) => admit(ClientSocket::plain(stream), address),
+            Err(error) => {
+                tracing::warn!(%error, "the client port cannot accept");
+                tokio::time::sleep(super::ACCEPT_PAUSE).await;
+            }
         }
     }
 }
 
 /// Answers one client until it leaves; an error of its socket is its leaving.
-async fn answer(
-    mut stream: TcpStream,
-    mut session: Session,
-    worker: WorkerClients,
-    mut view: View,
-) -> std::io::Result<()> {
-    let mut buffer = [0; READ_BYTES];
+async fn answer(socket: ClientSocket, address: SocketAddr, shared: Arc<Shared>) -> io::Result<()> {
+    // Their number is bounded above.
+    let Some(place) = shared.clients.accept_socket(&socket, u64::MAX) else { return Ok(()) };
+    let (stream, worker) = (ClientStream::new(socket)?, shared.clients.worker(usize::from(shared.workers)));
+    let address = Address { peer: address.to_string(), ..Address::default() };
+    let mut session = Session::new(Mode::Node, place, &address, worker.clone());
+    if stream.is_tls() {
+        session.set_tls();
+    }
+    let mut view = View::new(Arc::clone(&shared));
     loop {
         view.refresh();
         let now = SystemClock.now();
         worker.set_now(now.boot_us);
         worker.set_wall(now.wall_ms.saturating_mul(1000));
-        while let Some(ticket) = session.next(&view).map(|ask| ask.ticket) {
-            session.answer_error(ticket, LOADING);
+        while let Some(ask) = session.next(&view) {
+            let (ticket, moved) = (ask.ticket, moved(&ask, &shared, stream.is_tls()));
+            session.answer_error(ticket, moved.as_deref().unwrap_or(LOADING));
         }
         while !session.output().is_empty() {
-            let sent = stream.write(session.output()).await?;
-            session.sent(sent);
+            stream.ready(false, true).await?;
+            let sent = unless_blocked(stream.try_write(session.output()))?;
+            session.sent(sent.unwrap_or(0));
         }
         if session.is_over() {
             return Ok(());
         }
+        // The thread also runs the node's start, which a client that never pauses must not hold up.
+        tokio::task::yield_now().await;
         if session.wants_next() {
             continue;
         }
-        match stream.read(&mut buffer).await? {
-            0 => return Ok(()),
-            n => session.push_input(&buffer[..n]),
+        stream.ready(true, false).await?;
+        let mut buffer = vec![0; ClientStream::READ_BYTES_MIN];
+        match unless_blocked(stream.try_read(&mut buffer))? {
+            Some(0) => return Ok(()),
+            Some(n) => session.push_input(&buffer[..n]),
+            None => {}
         }
+    }
+}
+
+/// The redirection of a command whose partition another node leads.
+fn moved(ask: &Ask<'_>, shared: &Shared, is_tls: bool) -> Option<String> {
+    let (Slots::One(slot), false) = (ask.slots, ask.spec.scope == Scope::Cursor) else { return None };
+    let map = shared.map()?;
+    let partition = map.partitions.of(slot);
+    let address = map.client_address(shared.leaders.elsewhere(partition, &map)?, partition, is_tls)?;
+    Some(format!("MOVED {} {address}", slot.0))
+}
+
+fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usize>> {
+    result.map(Some).or_else(|error| if stream::is_fatal(&error) { Err(error) } else { Ok(None) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::form::tests::sample_map;
+    use ringfort_ring::slot_of;
+    use ringfort_wire::leads::{Leads, Office};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    #[tokio::test]
+    async fn a_node_that_reads_its_data_redirects_to_the_leaders_that_it_knows() {
+        let (map, slot) = (sample_map(), slot_of(b"a"));
+        let shared = Arc::new(Shared::new(map.nodes[0].id.clone(), 1, 1, 1, 7000, 10));
+        shared.set_map(&map);
+        let offices = vec![(map.partitions.of(slot), Office { incarnation: 1, term: 2 })];
+        shared.leaders.hear(&Leads { node: map.nodes[1].id.clone(), worker: 0, workers: 1, offices });
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        client.write_all(b"GET a\r\nGET b\r\nQUIT\r\n").await.unwrap();
+        let (stream, address) = listener.accept().await.unwrap();
+        answer(ClientSocket::plain(stream.into_std().unwrap()), address, shared).await.unwrap();
+        let mut replies = String::new();
+        client.read_to_string(&mut replies).await.unwrap();
+        assert_eq!(replies, format!("-MOVED {} {}\r\n-{LOADING}\r\n+OK\r\n", slot.0, map.nodes[1].client));
     }
 }

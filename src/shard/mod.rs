@@ -32,6 +32,7 @@ mod rounds;
 mod status;
 #[cfg(test)]
 mod tests;
+mod time;
 mod writes;
 
 use crate::clock::Now;
@@ -237,6 +238,9 @@ pub struct Group {
     machine: Machine,
     /// Time of the last turn.
     now_us: u64,
+    floor: time::Floor,
+    /// Keys that expired by entries which this replica proposed.
+    expired_keys: u64,
     /// Term in which this replica led when it was last looked at; 0 = it did not.
     led_term: u64,
     queue: VecDeque<Batch>,
@@ -302,6 +306,8 @@ impl Group {
             incarnation: start.incarnation,
             seats: start.seats,
             now_us: 0,
+            floor: time::Floor::NONE,
+            expired_keys: 0,
             raft: Raft::new(start.raft, reader)?,
             machine: start.machine,
             led_term: 0,
@@ -691,6 +697,9 @@ impl Group {
     /// Replaces the state by that of an installed snapshot, and returns the former one.
     pub fn install(&mut self, machine: Machine) -> Machine {
         self.snapshot = None;
+        if let Machine::Partition(new) = &machine {
+            new.store().set_lookups(self.lookups());
+        }
         std::mem::replace(&mut self.machine, machine)
     }
 

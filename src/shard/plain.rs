@@ -49,7 +49,9 @@ impl Group {
     ) -> Option<usize> {
         let PlainRead { command, mut args, spot, room } = read;
         let (true, Machine::Partition(machine)) = (self.is_plain(now), &self.machine) else { return None };
-        let (store, now_ms, start) = (machine.store(), now.wall_ms.max(machine.log_time_ms()), reply.len());
+        let (store, now_ms, start) =
+            (machine.store(), self.floor.time_ms(machine.log_time_ms(), now), reply.len());
+        let lookups = store.lookups();
         let is_answered = if command == Command::Get && args.len() == 1 {
             store.get_at(spot, args.next()?, now_ms, self.limits.large_reply_bytes, reply)
         } else {
@@ -60,6 +62,7 @@ impl Group {
         let bytes = reply.len() - start;
         if !is_answered || room < bytes {
             reply.truncate(start);
+            store.set_lookups(lookups);
             return None;
         }
         self.reads.is_used = true;

@@ -387,7 +387,9 @@ impl Group {
         }
         self.reads.is_used = true;
         let is_covered = self.is_covered(now.boot_us);
-        if !is_leader && self.reads.is_behind && !is_covered {
+        // One that has heard of no leader since its start has nobody to ask.
+        let is_new = self.known_leader == 0 && self.raft.leader().is_none();
+        if !is_leader && (self.reads.is_behind || is_new) && !is_covered {
             self.answer_not_leader(s.origin, ports);
             return;
         }
@@ -482,6 +484,7 @@ impl Group {
             }
         }
         let is_followers = !self.raft.is_leader();
+        let (now_ms, lookups) = (self.floor.time_ms(machine.log_time_ms(), now), self.lookups());
         let scratch = &mut executed.bytes;
         let start = scratch.len();
         let (outcome, task) = match read.origin {
@@ -493,12 +496,13 @@ impl Group {
             _ if !is_followers && !machine.is_applied(read.session, read.seq) => {
                 (ReadOutcome::AwaitsWrite, None)
             }
-            _ => machine.read_begin(now.wall_ms, is_followers, self.limits.turn_steps, read.body, scratch),
+            _ => machine.read_begin(now_ms, is_followers, self.limits.turn_steps, read.body, scratch),
         };
         executed.steps += machine.store().take_spent();
         let value = match outcome {
             ReadOutcome::AwaitsWrite => return Attempt::After(read.after_batch),
             ReadOutcome::Expired(keys) => {
+                self.take_back_lookups(lookups);
                 self.queue_deletions(keys);
                 return Attempt::After(self.last_batch);
             }
@@ -513,6 +517,7 @@ impl Group {
         let is_long = task.is_some();
         if let Some(task) = task {
             if !self.has_long_place(read.origin, ports, executed) {
+                self.take_back_lookups(lookups);
                 return Attempt::NoPlace;
             }
             let _place = Rc::clone(executed.long_places.get_or_insert_default());
@@ -525,6 +530,7 @@ impl Group {
         let reply_bytes = reply.1 - reply.0 + value_bytes;
         if room < reply_bytes {
             scratch.truncate(start);
+            self.take_back_lookups(lookups);
             return park(self.id, read, reply_bytes, ports);
         }
         ports.reserve(read.origin, reply_bytes);

@@ -4,8 +4,9 @@ use super::Group;
 use super::membership::Membership;
 use super::raft::Follower;
 use ringfort_ring::NodeId;
-use ringfort_store::MemoryLimit;
+use ringfort_store::{Lookups, MemoryLimit, Store};
 use ringfort_wire::GroupId;
+use ringfort_wire::tally::KeyEvents;
 
 /// Facts about a group for people and tools.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,6 +107,28 @@ impl Group {
                 waiting_reads: self.reads.waiting_len() as u64,
                 ..self.activity
             },
+        }
+    }
+
+    /// What this replica has counted since its start.
+    pub(crate) fn counts(&self) -> (&Activity, KeyEvents) {
+        let Lookups { hits, misses } = self.lookups();
+        (
+            &self.activity,
+            KeyEvents { hits, misses, expired: self.expired_keys, evicted: self.memory.evicted_keys },
+        )
+    }
+
+    #[inline]
+    pub(super) fn lookups(&self) -> Lookups {
+        self.store().map(Store::lookups).unwrap_or_default()
+    }
+
+    /// Takes back the hits and misses since `before`: no client gets those replies from here.
+    #[inline]
+    pub(super) fn take_back_lookups(&self, before: Lookups) {
+        if let Some(store) = self.store() {
+            store.set_lookups(before);
         }
     }
 

@@ -5,7 +5,7 @@
 use super::{EXPIRE_KEYS_MAX, Group, Machine, Origin, Ports, Submission, memory, raft};
 use crate::clock::Now;
 use crate::log::LogEntry;
-use ringfort_store::ExpiredKey;
+use ringfort_store::{ExpiredKey, Store};
 use ringfort_wire::entry::{ENTRY_HEADER_BYTES, Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::level;
 use ringfort_wire::request::Status;
@@ -112,11 +112,12 @@ impl Group {
 
     /// Proposes expired keys, if any, as part of the next entry.
     pub fn expire(&mut self, now: Now) {
+        self.follow_time(now);
         if !self.raft.is_leader() || !self.is_batch_done(self.expire_after_batch) {
             return;
         }
         let Machine::Partition(machine) = &self.machine else { return };
-        let due = machine.store().due(now.wall_ms, EXPIRE_KEYS_MAX);
+        let due = machine.store().due(self.floor.time_ms(machine.log_time_ms(), now), EXPIRE_KEYS_MAX);
         if due.is_empty() {
             return;
         }
@@ -170,10 +171,7 @@ impl Group {
                 Err(batch) => return self.queue.push_front(batch),
             };
             self.queue_bytes -= batch_bytes;
-            let log_time = match &self.machine {
-                Machine::Partition(m) => now.wall_ms.max(m.log_time_ms()),
-                Machine::Meta(_) => now.wall_ms,
-            };
+            let log_time = self.stamp(now);
             self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(now.wall_ms | 1);
             let level = self.seats.level.max(self.machine.level());
             let data = batch.builder.finish_at(level, log_time, self.seed);
@@ -228,6 +226,7 @@ impl Group {
         if entry.kind != raft::ENTRY_NORMAL {
             return self.apply_change(entry).map(|()| true);
         }
+        let (lookups, expired_before) = (self.lookups(), self.store().map_or(0, Store::expired_keys));
         let origins =
             self.inflight.front_mut().filter(|_| is_own).map_or(&mut [][..], |own| &mut own.origins);
         let mut answer = |position: usize, status: Status<'_>| {
@@ -255,6 +254,9 @@ impl Group {
         judge(self.machine.level())?;
         if is_own {
             self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
+            self.expired_keys += self.store().map_or(0, Store::expired_keys) - expired_before;
+        } else {
+            self.take_back_lookups(lookups);
         }
         if is_own
             && !self.is_busy()

@@ -27,6 +27,7 @@ mod links;
 mod long;
 mod members;
 mod meta;
+mod news;
 mod plain;
 mod reads;
 mod rounds;
@@ -59,6 +60,7 @@ use ringfort_proxy::random::Random;
 use ringfort_proxy::session::Host as _;
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::{Kind, Reader, WireError};
+use ringfort_wire::leads::Leads;
 use ringfort_wire::{ClusterMap, GroupId, settings};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -173,6 +175,7 @@ pub struct WorkerCore<D: Disk> {
     asides: BTreeMap<u16, asides::Standby>,
     waits: asides::Waits,
     watch: watch::Watch,
+    news: news::News,
     /// Groups whose next incarnation begins with what is here.
     heirs: VecDeque<u16>,
     ending: Vec<Ending>,
@@ -264,6 +267,7 @@ impl<D: Disk> WorkerCore<D> {
     pub fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16) {
         self.stir();
         self.ports.peer_up(node, workers, level);
+        self.news.is_due = true;
     }
 
     /// A node is not reachable any more.
@@ -275,6 +279,9 @@ impl<D: Disk> WorkerCore<D> {
     pub fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
         self.stir();
         self.ports.forget_peer(node, worker);
+        if worker == 0 {
+            self.shared.leaders.forget(node);
+        }
         for group in self.groups.iter_mut() {
             group.unreachable(node);
         }
@@ -289,6 +296,7 @@ impl<D: Disk> WorkerCore<D> {
         match kind {
             Kind::Raft => self.raft_frame(body),
             Kind::MetaReport => self.meta_report(body),
+            Kind::Leads => Leads::decode(body).map(|leads| self.shared.leaders.hear(&leads)),
             other => Err(WireError::UnknownKind(other as u8)),
         }
     }
@@ -359,6 +367,7 @@ impl<D: Disk> WorkerCore<D> {
         for &id in &touched {
             if let Some(group) = self.groups.get_mut(id) {
                 group.serve_reads(now, &mut self.ports, &mut self.executed);
+                self.news.notice(group);
                 if group.take_snapshot_wanted() && !self.snapshots_wanted.contains(&id) {
                     self.snapshots_wanted.push_back(id);
                 }
@@ -389,6 +398,7 @@ impl<D: Disk> WorkerCore<D> {
             false => 0,
         };
         self.ports.end_turn(now.boot_us + took_us, took_us);
+        self.tell_news(now);
         self.build_snapshot()?;
         self.succeed()
     }
@@ -524,6 +534,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.touch(id);
             }
         }
+        self.tick_news(is_beat, now);
         self.remove_ended()?;
         if self.is_write_failing {
             self.write_log()?;
@@ -657,7 +668,8 @@ impl<D: Disk> WorkerCore<D> {
         self.shared.publish_worker(self.options.worker, status);
     }
 
-    fn publish(&self) {
+    fn publish(&mut self) {
+        self.publish_totals();
         let lens = self.groups.iter().filter_map(|group| Some((group.id(), group.store()?.lens_in(0))));
         self.shared.publish_first_databases(self.options.worker, lens.collect());
         self.shared.publish(self.options.worker, self.groups.iter().map(Group::status).collect());

@@ -2,11 +2,13 @@
 
 pub mod core;
 mod exchange;
+mod leaders;
 mod ports;
 mod replies;
 pub mod shared;
 pub mod shell;
 pub mod status;
+pub(crate) mod totals;
 
 pub use core::{Job, JobDone, SnapshotReceive, SnapshotSend, WorkerCore, WorkerOptions};
 pub use exchange::Batch;

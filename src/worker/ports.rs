@@ -2,6 +2,7 @@
 
 pub use super::exchange::WorkerMessage;
 use super::exchange::{Item, Outbox};
+use super::leaders::Leaders;
 use super::replies::{LargeReply, LinkReplies, ParkedRead};
 use crate::clock::Now;
 use crate::shard::limits::Limits;
@@ -118,6 +119,7 @@ pub(super) struct PortTable {
     pub(super) worker: u16,
     limits: Limits,
     pub(super) map: Option<Arc<ClusterMap>>,
+    leaders: Arc<Leaders>,
     pub(super) links: Slab<Link>,
     pub(super) clients: Slab<Client>,
     gathers: Slab<Gathering>,
@@ -141,11 +143,12 @@ pub(super) struct PortTable {
 }
 
 impl PortTable {
-    pub(super) fn new(worker: u16, limits: Limits) -> Self {
+    pub(super) fn new(worker: u16, limits: Limits, leaders: Arc<Leaders>) -> Self {
         Self {
             worker,
             limits,
             map: None,
+            leaders,
             links: Slab::default(),
             clients: Slab::default(),
             gathers: Slab::default(),
@@ -225,6 +228,17 @@ impl PortTable {
                 peer.level = 0;
             }
             peer.buffers.clear();
+        }
+    }
+
+    /// Sends a frame to one worker of each linked node that knows `level`: the one that heartbeats go to, if it has as many.
+    pub(super) fn send_to_nodes(&mut self, level: u16, frame: &[u8]) {
+        for peer in self.peers.values_mut().filter(|peer| level <= peer.level) {
+            peer.is_urgent = true;
+            let buffer = peer.buffer(self.worker % peer.workers.max(1));
+            if buffer.len() < PEER_BYTES_MAX {
+                buffer.extend_from_slice(frame);
+            }
         }
     }
 
@@ -396,10 +410,9 @@ impl PortTable {
             Status::NotLeader(hint) if !hint.is_empty() => {
                 map.and_then(|m| moved(m, &NodeId(hint.to_owned()))).unwrap_or_else(|| NO_LEADER.to_owned())
             }
-            Status::NotHere(_) => map
-                .and_then(|m| moved(m, m.groups.get(usize::from(m.partitions.of(slot).0))?.wanted_leader()))
+            Status::NotHere(_) | Status::NotLeader(_) => map
+                .and_then(|m| moved(m, self.leaders.elsewhere(m.partitions.of(slot), m)?))
                 .unwrap_or_else(|| NO_LEADER.to_owned()),
-            Status::NotLeader(_) => NO_LEADER.to_owned(),
             Status::Retry | Status::NoSession | Status::Gap(_) => UNKNOWN.to_owned(),
             Status::Busy => BUSY.to_owned(),
             Status::Opened(_) | Status::Done(_) | Status::Refused(_) => "ERR unexpected answer".to_owned(),
@@ -527,7 +540,7 @@ mod tests {
 
     #[test]
     fn a_small_reply_is_sent_by_the_turn_while_a_part_of_a_bulk_reply_waits() {
-        let mut ports = PortTable::new(0, Limits::USUAL);
+        let mut ports = PortTable::new(0, Limits::USUAL, Arc::new(Leaders::new(NodeId("n1".into()))));
         let link = ports.links.insert(Link::default());
         let value = Bytes::from(vec![b'v'; 32 * Limits::USUAL.large_reply_bytes]);
         ports.link_reply_large(link, 1, [Bytes::from_static(b"head"), value, Bytes::from_static(b"\r\n")]);

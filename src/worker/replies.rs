@@ -160,6 +160,11 @@ impl LinkReplies {
         });
     }
 
+    /// Takes small frames that answer no request.
+    pub(super) fn put_frames(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
+        encode(&mut self.small);
+    }
+
     /// Takes a large reply.
     pub(super) fn put_large(&mut self, reply: LargeReply) {
         self.large.push_back(reply);

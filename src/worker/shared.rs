@@ -1,24 +1,23 @@
 //! What the workers of one node share: the cluster map, who leads, counters. Written seldom, read by all.
 
+use super::leaders::Leaders;
 use super::status::WorkerStatus;
+use super::totals::Totals;
 use super::worker_of;
 use crate::shard::GroupStatus;
 use parking_lot::{Mutex, RwLock};
 use ringfort_proxy::clients::Clients;
+use ringfort_proxy::figures::Figures;
 use ringfort_proxy::server::directory::Directory;
 use ringfort_proxy::session::{Facts, FollowerReads, Host, Keyspace, RingfortQuery, Usage, map_json};
 use ringfort_ring::{NodeId, PartitionId, Slot};
-use ringfort_wire::map::{MapGroup, WorkerPorts};
+use ringfort_wire::leads::Office;
+use ringfort_wire::map::WorkerPorts;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, GroupId, level};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::watch;
-
-/// No replica of the partition is here that could know its leader.
-const NOT_HERE: u16 = u16::MAX;
-/// A replica is here, and knows no leader.
-const NOBODY: u16 = u16::MAX - 1;
 
 /// What a node is doing, as RINGFORT NODE tells it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +97,8 @@ pub struct Shared {
     level: AtomicU16,
     /// Epoch of the map in the data folder: the next start knows no older one.
     kept_epoch: AtomicU64,
-    leaders: Vec<AtomicU16>,
+    pub(crate) leaders: Arc<Leaders>,
+    totals: Vec<Mutex<Totals>>,
     statuses: Vec<Mutex<Vec<GroupStatus>>>,
     /// Of each worker's replicas: the keys of database 0, and those of them that expire.
     first_databases: Vec<Mutex<BTreeMap<GroupId, [usize; 2]>>>,
@@ -159,6 +159,7 @@ impl Shared {
         clients_max: u64,
     ) -> Self {
         Self {
+            leaders: Arc::new(Leaders::new(node.clone())),
             node,
             store_id,
             workers,
@@ -173,7 +174,7 @@ impl Shared {
             epochs: watch::Sender::new(0),
             level: AtomicU16::new(0),
             kept_epoch: AtomicU64::new(0),
-            leaders: (0..1024).map(|_| AtomicU16::new(NOT_HERE)).collect(),
+            totals: (0..workers).map(|_| Mutex::default()).collect(),
             statuses: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
             first_databases: (0..workers).map(|_| Mutex::default()).collect(),
             worker_statuses: (0..workers).map(|_| Mutex::default()).collect(),
@@ -231,6 +232,7 @@ impl Shared {
         }
         *current = Some(Arc::new(map.clone()));
         self.clients.follow(map);
+        self.leaders.follow_map(map);
         self.level.store(map.feature_level, Ordering::Release);
         self.epoch.store(map.epoch, Ordering::Release);
         drop(current);
@@ -278,14 +280,11 @@ impl Shared {
     pub fn publish(&self, worker: u16, statuses: Vec<GroupStatus>) {
         let map = self.map();
         for status in &statuses {
-            let Some(PartitionId(p)) = status.id.partition() else { continue };
-            let leader = status.leader.as_ref().and_then(|id| {
-                let nodes = &map.as_ref()?.nodes;
-                nodes.iter().position(|n| n.id == *id)
-            });
-            if let Some(place) = self.leaders.get(usize::from(p)) {
-                place.store(leader.map_or(NOBODY, |i| i as u16), Ordering::Relaxed);
-            }
+            let Some(partition) = status.id.partition() else { continue };
+            let incarnation =
+                map.as_ref().and_then(|map| map.group(status.id)).map_or(0, |group| group.incarnation);
+            let office = Office { incarnation, term: status.term };
+            self.leaders.follow(partition, status.leader.clone().map(|node| (office, node)));
         }
         if let Some(place) = self.statuses.get(usize::from(worker)) {
             *place.lock() = statuses;
@@ -301,6 +300,22 @@ impl Shared {
 
     fn first_database(&self, group: GroupId) -> Option<[usize; 2]> {
         self.first_databases.get(usize::from(worker_of(group, self.workers)))?.lock().get(&group).copied()
+    }
+
+    /// Publishes what a worker's replicas have counted.
+    pub(super) fn publish_totals(&self, worker: u16, totals: Totals) {
+        if let Some(place) = self.totals.get(usize::from(worker)) {
+            *place.lock() = totals;
+        }
+    }
+
+    /// What the replicas of one worker have counted; `None`: of all.
+    pub(crate) fn totals(&self, worker: Option<u16>) -> Totals {
+        let mut sum = Totals::default();
+        for (_, totals) in (0..).zip(&self.totals).filter(|(n, _)| worker.is_none_or(|worker| worker == *n)) {
+            sum.add(&totals.lock());
+        }
+        sum
     }
 
     /// Publishes the digests of a worker's replicas.
@@ -391,13 +406,7 @@ impl Host for View {
     }
 
     fn leader_of(&self, partition: PartitionId) -> Option<&NodeId> {
-        let map = self.map.as_ref()?;
-        let index = self.shared.leaders.get(usize::from(partition.0))?.load(Ordering::Relaxed);
-        if index == NOT_HERE {
-            // The preferred leader is the best guess.
-            return map.groups.get(usize::from(partition.0)).map(MapGroup::wanted_leader);
-        }
-        map.nodes.get(usize::from(index)).map(|n| &n.id)
+        self.shared.leaders.of(partition, self.map.as_ref()?)
     }
 
     fn my_node(&self) -> Option<&NodeId> {
@@ -410,6 +419,7 @@ impl Host for View {
         let worker_port = self.lone_worker().and_then(|worker| self.shared.worker_ports?.port(worker, false));
         let led = || statuses.iter().filter(|s| s.is_leader);
         let lens = || led().filter_map(|s| self.shared.first_database(s.id));
+        let totals = self.shared.totals(self.lone_worker());
         Facts {
             run_id: format!("{:040x}", self.shared.run_id),
             process_id: std::process::id(),
@@ -421,17 +431,26 @@ impl Host for View {
                 keys: lens().map(|[keys, _]| keys as u64).sum(),
                 expires: lens().map(|[_, expires]| expires as u64).sum(),
                 bytes: led().map(|s| s.bytes).sum(),
-                evicted_keys: statuses.iter().map(|s| s.evicted_keys).sum(),
+                evicted_keys: totals.events.evicted,
             }),
             follower_reads: Some(FollowerReads {
-                count: statuses.iter().map(|s| s.activity.follower_reads).sum(),
-                age_ms_max: statuses
-                    .iter()
-                    .map(|s| s.activity.follower_age_us_max.div_ceil(1000))
-                    .max()
-                    .unwrap_or(0),
+                count: totals.follower_reads,
+                age_ms_max: totals.follower_age_us_max.div_ceil(1000),
             }),
         }
+    }
+
+    fn figures(&self) -> Option<Figures> {
+        let (statuses, totals) = (self.shared.statuses(), self.shared.totals(self.lone_worker()));
+        let led = || statuses.iter().filter(|s| s.is_leader && s.id != GroupId::META && self.serves(s.id));
+        Some(Figures {
+            events: totals.events,
+            partitions: led().count() as u64,
+            used_bytes: led().map(|s| s.bytes).sum(),
+            peak_bytes: totals.led_bytes_max,
+            resident_bytes: self.shared.usage.lock().rss_bytes,
+            replica_bytes: statuses.iter().map(|s| s.bytes).sum(),
+        })
     }
 
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String> {

@@ -261,6 +261,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
     ) -> Begun {
         let mut is_use = commands::is_use(command);
+        let lookups = self.lookups();
         loop {
             let mut reader = Reader::new(self, self.database, ctx.log_time_ms, is_use)
                 .with_seed(ctx.seed)
@@ -273,6 +274,7 @@ impl Store {
                 self.expire(gone.name(), gone.expires_at_ms);
             }
             is_use = false;
+            self.set_lookups(lookups);
         }
     }
 }

@@ -14,6 +14,7 @@ use crate::{
     evict::Newcomers,
     large::{Body, Large},
     long::Task,
+    lookups::Counters,
     memory::Usage,
     reclaim::Reclaim,
     record::{Content, EXPIRY_MS_MAX, Name, Record, hash_key, overwrite, set_expiry},
@@ -54,6 +55,7 @@ pub struct Store {
     pub(crate) steps: usize,
     /// See [`Store::take_spent`].
     pub(crate) spent: Cell<usize>,
+    pub(crate) counters: Counters,
     pub(crate) located: Cell<Option<Located>>,
 }
 
@@ -116,6 +118,7 @@ impl Store {
             memory: Vec::new(),
             steps: usize::MAX,
             spent: Cell::new(0),
+            counters: Counters::default(),
             located: Cell::new(None),
         }
     }
@@ -378,6 +381,13 @@ impl Store {
         self.touch_at(place, key, now_ms).map(|at| self.record(place, at))
     }
 
+    /// The same for a write that returns the value: that is a hit or a miss.
+    pub(crate) fn touch_to_read(&mut self, place: Place, key: &[u8], now_ms: u64) -> Option<Record<'_>> {
+        let at = self.touch_at(place, key, now_ms);
+        self.count_lookup(at.is_some());
+        at.map(|at| self.record(place, at))
+    }
+
     /// Where that record stands.
     pub(crate) fn touch_at(&mut self, place: Place, key: &[u8], now_ms: u64) -> Option<At> {
         let tables = self.tables(place.database)?;
@@ -544,6 +554,7 @@ impl Store {
     pub(crate) fn remove_as(&mut self, event: Event, place: Place, key: &[u8]) -> bool {
         let is_removed = self.take_away(place, key);
         if is_removed {
+            self.counters.expired += u64::from(event == Event::Expired);
             self.changes.push(event, place.name(key));
         }
         is_removed
@@ -773,15 +784,20 @@ impl<'a> Reader<'a> {
     /// The record of a key; notes it when it is past its expiry.
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Record<'a>>, CommandError> {
         let name = Name { key, database: self.database };
-        let Some(record) = self.store.find(self.store.locate(name)?, key) else { return Ok(None) };
+        let Some(record) = self.store.find(self.store.locate(name)?, key) else {
+            self.store.count_lookup(false);
+            return Ok(None);
+        };
         match record.expires_at_ms() {
             Some(expires_at_ms) if expires_at_ms <= self.now_ms => {
+                self.store.count_lookup(false);
                 if !self.hides_expired {
                     self.expired.push(ExpiredKey::new(name, expires_at_ms));
                 }
                 Ok(None)
             }
             _ => {
+                self.store.count_lookup(true);
                 if self.is_use {
                     record.set_mark(self.store.usage.used_mark(record.mark(), self.now_ms));
                 }

@@ -76,12 +76,14 @@ impl Store {
     ) -> bool {
         debug_assert_eq!(self.spot(spot.0.name(key)), Some(spot));
         let Some(record) = self.find(spot.0, key) else {
+            self.count_lookup(false);
             reply.null();
             return true;
         };
         match record.string() {
             Ok(value) if value.len() <= bytes_max && !record.is_expired(now_ms) => {
                 record.set_mark(self.usage.used_mark(record.mark(), now_ms));
+                self.count_lookup(true);
                 reply.bulk(value);
                 true
             }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::{Shutdown, SocketAddr};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 
 const MIB: usize = 1 << 20;
 /// Longest that a process may take to notice.
@@ -91,8 +91,10 @@ fn a_proxy_that_dies_with_much_unsent_is_forgotten() {
             .encode(&mut out);
         }
         link.write_all(&out).await.expect("sent");
-        // The first part of the first value is on its way, behind the length of its frame.
-        assert_ne!(link.read_u32_le().await.expect("a frame"), 0);
+        // Until the first value is on its way.
+        while peer::read_frame(&mut link, &mut out).await.expect("a frame") != ringfort_wire::Kind::ReplyPart
+        {
+        }
         link
     });
     let own = link.local_addr().expect("its address");

@@ -29,6 +29,7 @@ mod memory;
 mod metrics;
 mod move_faults;
 mod moves;
+mod news;
 mod operator;
 mod overload;
 mod plan;

@@ -40,6 +40,10 @@ pub enum Kind {
     Working = 15,
     /// Reads of several partitions ([`crate::many`]). Only to nodes that know [`crate::many::LEVEL`].
     ReadMany = 16,
+    /// What a worker leads ([`crate::leads`]), to proxies and nodes. On a control link an empty one asks a node for its own.
+    Leads = 17,
+    /// What a worker holds and has counted ([`crate::tally`]), to proxies.
+    Tally = 18,
     /// Asks for the cluster map if its epoch is above the one in the body (8 bytes); the answer may wait for such a map
     /// for so many milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]).
     MapGet = 20,
@@ -85,6 +89,8 @@ impl Kind {
             14 => Self::RestUnwanted,
             15 => Self::Working,
             16 => Self::ReadMany,
+            17 => Self::Leads,
+            18 => Self::Tally,
             20 => Self::MapGet,
             21 => Self::Map,
             22 => Self::MetaWrite,

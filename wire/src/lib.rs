@@ -13,6 +13,7 @@
 //! - [`request`]: a command for one partition and its answer.
 //! - [`transaction`]: WATCH and EXEC as such commands.
 //! - [`many`]: a read of several partitions in one request.
+//! - [`leads`], [`tally`]: what a worker leads, and what it has counted.
 //! - [`entry`]: what a Raft log entry of a partition holds.
 //! - [`map`]: the cluster map with its epoch.
 //! - [`meta`]: changes that a client asks of the meta group.
@@ -22,12 +23,14 @@
 pub mod entry;
 pub mod frame;
 pub mod hello;
+pub mod leads;
 pub mod many;
 pub mod map;
 pub mod meta;
 pub mod request;
 pub mod secret;
 pub mod settings;
+pub mod tally;
 pub mod transaction;
 
 pub use frame::{FRAME_BYTES_MAX, Kind, WireError};

@@ -24,6 +24,7 @@ pub(super) fn execute(
         "get" => get(args, host, out),
         "resetstat" => {
             clients.reset_stats();
+            clients.shown.reset(host.facts().tcp_port, host.figures().unwrap_or_default().events);
             out.ok();
         }
         "rewrite" => return Err(NO_REWRITE.to_owned()),

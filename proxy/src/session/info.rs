@@ -2,13 +2,18 @@
 
 use super::Host;
 use crate::clients::WorkerClients;
+use crate::figures::Figures;
 use crate::stats::Snapshot;
 use core::fmt::Write as _;
 use ringfort_resp::{ReplyWriter, reply};
 use ringfort_wire::settings;
+use ringfort_wire::tally::KeyEvents;
 
 /// The version of Redis whose behaviour clients may expect.
 pub(super) const REDIS_VERSION: &str = "7.2.4";
+
+/// Less data count as so much in `mem_fragmentation_ratio`: about what an empty Redis uses.
+const RATIO_BYTES_MIN: u64 = 1 << 20;
 
 /// What INFO shows of the process that holds a session.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -112,7 +117,9 @@ pub(super) fn text<'a>(
     host: &dyn Host,
     clients: &WorkerClients,
 ) -> String {
-    let info = Info { host, clients, facts: host.facts(), counted: clients.all().counted() };
+    let facts = host.facts();
+    let figures = host.figures().unwrap_or_else(|| own_figures(&facts, host));
+    let info = Info { host, clients, facts, figures, counted: clients.all().counted() };
     let mut out = String::new();
     for (section, is_wanted) in SECTIONS.into_iter().zip(wanted(asked)) {
         if is_wanted {
@@ -123,6 +130,17 @@ pub(super) fn text<'a>(
         }
     }
     out
+}
+
+/// What stands for the figures of a host that has none, such as a proxy of older nodes.
+fn own_figures(facts: &Facts, host: &dyn Host) -> Figures {
+    let Keyspace { bytes, evicted_keys, .. } = facts.keyspace.unwrap_or_default();
+    Figures {
+        events: KeyEvents { evicted: evicted_keys, ..KeyEvents::default() },
+        partitions: host.map().map_or(0, |map| map.partitions.get().into()),
+        used_bytes: bytes,
+        ..Figures::default()
+    }
 }
 
 /// Writes the reply. `counts`, for the last section: the partitions' answer to `Command::Keyspace` or to DBSIZE, if any.
@@ -179,6 +197,7 @@ struct Info<'a> {
     host: &'a dyn Host,
     clients: &'a WorkerClients,
     facts: Facts,
+    figures: Figures,
     counted: Snapshot,
 }
 
@@ -252,19 +271,24 @@ impl Info<'_> {
 
     fn memory(&self, out: &mut Lines<'_>) {
         let usage = &self.facts.usage;
-        let data_bytes = self.facts.keyspace.map(|keyspace| keyspace.bytes);
+        let Figures { partitions, used_bytes, peak_bytes, resident_bytes, replica_bytes, .. } = self.figures;
         let map = self.host.map();
         let maxmemory = map.map_or(0, |map| map.setting_integer(settings::MAXMEMORY).unsigned_abs());
+        let share = u128::from(maxmemory) * u128::from(partitions)
+            / map.map_or(1, |map| u128::from(map.partitions.get()));
         out.title("Memory");
-        out.bytes("used_memory", data_bytes.unwrap_or(usage.rss_bytes));
+        out.bytes("used_memory", used_bytes);
         out.bytes("used_memory_rss", usage.rss_bytes);
-        out.bytes("used_memory_peak", usage.rss_peak_bytes);
-        out.line("used_memory_dataset", &data_bytes.unwrap_or(0));
-        out.bytes("maxmemory", maxmemory);
+        out.bytes("used_memory_peak", peak_bytes.max(used_bytes));
+        out.line("used_memory_dataset", &used_bytes);
+        out.bytes("maxmemory", share as u64);
         out.line(
             "maxmemory_policy",
             &map.map_or("noeviction", |map| map.setting(settings::MAXMEMORY_POLICY)),
         );
+        let ratio = resident_bytes as f64 / replica_bytes.max(RATIO_BYTES_MIN) as f64;
+        out.line("mem_fragmentation_ratio", &format_args!("{ratio:.2}"));
+        out.line("mem_fragmentation_bytes", &resident_bytes.saturating_sub(replica_bytes));
         out.line("mem_allocator", &"mimalloc");
     }
 
@@ -311,9 +335,13 @@ impl Info<'_> {
             ("total_forks", &0),
             ("total_error_replies", &self.counted.errors.values().sum::<u64>()),
         ]);
-        if let Some(keyspace) = self.facts.keyspace {
-            out.line("evicted_keys", &keyspace.evicted_keys);
-        }
+        let events = self.clients.all().shown.since_reset(self.facts.tcp_port, self.figures.events);
+        out.lines(&[
+            ("expired_keys", &events.expired),
+            ("evicted_keys", &events.evicted),
+            ("keyspace_hits", &events.hits),
+            ("keyspace_misses", &events.misses),
+        ]);
     }
 
     fn replication(&self, out: &mut Lines<'_>) {

@@ -30,13 +30,15 @@ impl Group {
         if room <= machine.value_bytes(body) {
             return PartRead::Declined;
         }
-        let start = out.len();
-        match machine.read_begin(now.wall_ms, false, self.limits.turn_steps, body, out) {
+        let (start, lookups) = (out.len(), self.lookups());
+        let now_ms = self.floor.time_ms(machine.log_time_ms(), now);
+        match machine.read_begin(now_ms, false, self.limits.turn_steps, body, out) {
             (ReadOutcome::Done, None) if out.len() - start <= room => {
                 PartRead::Executed { term: self.raft.term(), applied_index: self.raft.applied_index() }
             }
             _ => {
                 out.truncate(start);
+                self.take_back_lookups(lookups);
                 PartRead::Declined
             }
         }

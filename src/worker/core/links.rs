@@ -30,7 +30,9 @@ impl<D: Disk> WorkerCore<D> {
 
     /// The link of a proxy opened that knows feature levels up to `level`.
     pub fn link_open_at(&mut self, level: u16) -> u64 {
-        self.ports.links.insert(Link { level, ..Link::default() })
+        let link = self.ports.links.insert(Link { level, ..Link::default() });
+        self.news.untold.push(link);
+        link
     }
 
     /// A proxy's link closed. What it asked for goes on; the answers are dropped.

@@ -57,6 +57,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Ends a replica; its log stays.
     pub(super) fn forget_group(&mut self, id: u16) -> Option<Group> {
         let mut group = self.groups.remove(id)?;
+        self.retire(&group);
         group.give_up_long_work(&mut self.ports);
         self.pending.retain(|p| p.group != id);
         self.snapshots_wanted.retain(|&wanted| wanted != id);

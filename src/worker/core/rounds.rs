@@ -42,7 +42,7 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    fn drive(&mut self, id: u16, now: Now) -> anyhow::Result<()> {
+    pub(super) fn drive(&mut self, id: u16, now: Now) -> anyhow::Result<()> {
         let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
         group.propose(now, &mut self.ports);
         let round = group.take_round(&mut self.ports);
@@ -102,7 +102,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Applies what the groups have taken.
-    fn apply_taken(&mut self) -> anyhow::Result<()> {
+    pub(super) fn apply_taken(&mut self) -> anyhow::Result<()> {
         if self.taken.is_empty() {
             return Ok(());
         }

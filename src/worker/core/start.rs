@@ -8,6 +8,7 @@ use super::plain::ShortWay;
 use super::reads::ReadBatch;
 use super::time::Time;
 use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Restore};
+use crate::clock::Now;
 use crate::log::{Disk, HardState, Identity, Log, Mark, Recovered, SnapshotFiles, Standing};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
@@ -41,7 +42,7 @@ impl<D: Disk> WorkerCore<D> {
         let (log, recovered) = Log::open(disk.clone(), options.log)?;
         let snapshots = SnapshotFiles::load(disk)?;
         let log = Rc::new(RefCell::new(log));
-        let mut ports = PortTable::new(options.worker, options.limits);
+        let mut ports = PortTable::new(options.worker, options.limits, Arc::clone(&shared.leaders));
         // A newer map is followed in the first turn.
         ports.map = shared.map().filter(|shared| shared.epoch == map.epoch);
         let mut core = Self {
@@ -65,6 +66,7 @@ impl<D: Disk> WorkerCore<D> {
             asides: BTreeMap::new(),
             waits: Default::default(),
             watch: Default::default(),
+            news: Default::default(),
             heirs: VecDeque::new(),
             ending: Vec::new(),
             is_log_lost,
@@ -108,6 +110,32 @@ impl<D: Disk> WorkerCore<D> {
         core.write_durably()?;
         core.publish();
         Ok(core)
+    }
+
+    /// Applies what the logs of the partitions hold as committed, and writes nothing. Else the first turns do that, for seconds
+    /// in which they answer no client.
+    ///
+    /// # Errors
+    /// An entry cannot be applied: the process must stop.
+    pub fn replay(&mut self, now: Now) -> anyhow::Result<()> {
+        let ids: Vec<GroupId> = self.groups.iter().map(Group::id).filter(|id| *id != GroupId::META).collect();
+        for GroupId(id) in ids {
+            let mut before = None;
+            while let Some(group) = self.groups.get_mut(id) {
+                while group.has_long_work() {
+                    group.go_on(&mut self.ports).map_err(anyhow::Error::msg)?;
+                }
+                let applied = group.raft().applied_index();
+                // An entry that cannot be read waits for a snapshot of the leader.
+                if applied == group.raft().commit_index() || before.replace(applied) == Some(applied) {
+                    break;
+                }
+                self.drive(id, now)?;
+                self.apply_taken()?;
+            }
+        }
+        self.publish();
+        Ok(())
     }
 
     /// Removes what is left of replicas that the map has forgotten; returns the others.

@@ -32,6 +32,7 @@ pub(super) fn set(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut Re
     };
     let kept = if options.is_keepttl { old.and_then(Record::expires_at_ms) } else { None };
     if options.is_get {
+        store.count_lookup(old.is_some());
         write_string(old, reply)?;
     } else if is_allowed {
         reply.ok();
@@ -86,7 +87,7 @@ pub(super) fn getset(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
     let [key, value] = args else { return Err(CommandError::Arity("getset")) };
     check_value_len(value.len())?;
     let place = store.place_for_write(key)?;
-    write_string(store.touch(place, key, now_ms), reply)?;
+    write_string(store.touch_to_read(place, key, now_ms), reply)?;
     store.put(place, Content::new(place.name(key), value, None));
     Ok(())
 }
@@ -95,7 +96,7 @@ pub(super) fn getset(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
 pub(super) fn getdel(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key] = args else { return Err(CommandError::Arity("getdel")) };
     let place = store.place(key)?;
-    write_string(store.touch(place, key, now_ms), reply)?;
+    write_string(store.touch_to_read(place, key, now_ms), reply)?;
     store.remove(place, key);
     Ok(())
 }
@@ -105,7 +106,7 @@ pub(super) fn getex(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
     let [key, options @ ..] = args else { return Err(CommandError::Arity("getex")) };
     let change = parse_getex_options(options)?;
     let place = store.place(key)?;
-    let Some(record) = store.touch(place, key, now_ms) else {
+    let Some(record) = store.touch_to_read(place, key, now_ms) else {
         reply.null();
         return Ok(());
     };

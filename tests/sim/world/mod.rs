@@ -4,6 +4,7 @@ mod clients;
 mod event;
 mod faults;
 mod folders;
+mod leads;
 mod liveness;
 mod members;
 mod network;
@@ -66,6 +67,7 @@ pub(crate) struct World {
     history: History,
     settings: Settings,
     invariants: Invariants,
+    knowledge: leads::Knowledge,
     transfers: BTreeMap<u64, Transfer>,
     next_transfer: u64,
     next_change: u64,
@@ -132,6 +134,7 @@ impl World {
             history: History::default(),
             settings: Settings::default(),
             invariants: Invariants::default(),
+            knowledge: leads::Knowledge::default(),
             transfers: BTreeMap::new(),
             next_transfer: 0,
             next_change: 0,

@@ -159,12 +159,14 @@ impl World {
                         }
                         self.proxies[proxy].core.link_reply(link, &reply, self.now);
                     }
-                    if f.kind == Kind::Working {
-                        self.proxies[proxy]
-                            .core
-                            .link_working(link, f.body, self.now)
-                            .map_err(|e| e.to_string())?;
-                    }
+                    let core = &mut self.proxies[proxy].core;
+                    let taken = match f.kind {
+                        Kind::Working => core.link_working(link, f.body, self.now),
+                        Kind::Leads => core.link_leads(link, f.body, self.now),
+                        Kind::Tally => core.link_tally(link, f.body),
+                        _ => Ok(()),
+                    };
+                    taken.map_err(|e| e.to_string())?;
                     if f.kind == Kind::ReplyPart {
                         let bad = |e| format!("a node sent a bad part of a reply: {e}");
                         let part = ReplyPart::decode(f.body).map_err(bad)?;

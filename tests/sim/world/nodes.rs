@@ -171,6 +171,7 @@ impl World {
             return self.end_process(node, &error);
         }
         self.check(node, worker)?;
+        self.check_leads(node, worker)?;
         if wants_turn {
             self.want_turn(node, worker);
         }

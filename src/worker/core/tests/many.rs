@@ -62,7 +62,11 @@ impl Linked {
         assert_eq!(node.take_touched_links(now), [self.link]);
         let output = node.link_output(self.link).0.to_vec();
         node.link_sent(self.link, output.len(), now);
-        let reply = Reply::decode(frame::next(&output).unwrap().unwrap().body).unwrap();
+        let mut rest = &output[..];
+        while let Some(news) = frame::next(rest).unwrap().filter(|frame| frame.kind != Kind::Reply) {
+            rest = &rest[news.consumed..];
+        }
+        let reply = Reply::decode(frame::next(rest).unwrap().unwrap().body).unwrap();
         let Reply { id: 1, status: Status::Done(answers) } = reply else { panic!("{reply:?}") };
         let applied = node.group(GroupId::of(self.partition)).unwrap().raft().applied_index();
         assert!(many::answers(answers).flatten().all(|answer| answer.applied_index == applied));

@@ -1,0 +1,53 @@
+//! A node that restarts asks the others what they lead, so that it can redirect clients before its workers have links.
+
+use super::control::Control;
+use crate::worker::shared::NodeState;
+use ringfort_proxy::server::peer::read_frame;
+use ringfort_ring::NodeId;
+use ringfort_wire::ClusterMap;
+use ringfort_wire::frame::{self, Kind};
+use ringfort_wire::leads::{self, Leads};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt as _;
+
+/// Wait between two questions to a node.
+const ASK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for its answer.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Asks each other member at once, and again for as long as this node reads its data.
+pub(super) fn ask_while_loading(control: &Rc<Control>, map: &ClusterMap) {
+    for member in map.nodes.iter().filter(|member| member.id != control.node) {
+        tokio::task::spawn_local(keep_asking(Rc::clone(control), member.id.clone()));
+    }
+}
+
+async fn keep_asking(control: Rc<Control>, node: NodeId) {
+    let is_loading = || control.shared.state() == NodeState::Loading;
+    loop {
+        match tokio::time::timeout(ASK_TIMEOUT, ask(&control, &node)).await.ok().flatten() {
+            Some(leads) => control.shared.leaders.hear(&leads),
+            None if is_loading() => control.shared.leaders.forget(&node),
+            None => {}
+        }
+        tokio::time::sleep(ASK_INTERVAL).await;
+        if !is_loading() {
+            return;
+        }
+    }
+}
+
+/// `None`: it does not answer, or is of an older version.
+async fn ask(control: &Control, node: &NodeId) -> Option<Leads> {
+    let map = control.shared.map()?;
+    let (mut stream, ack) = control.connect(&map, node).await.ok()?;
+    if ack.feature_level < leads::LEVEL || ack.cluster_id != map.cluster_id {
+        return None;
+    }
+    let mut bytes = Vec::new();
+    frame::put(&mut bytes, Kind::Leads, |_| {});
+    stream.write_all(&bytes).await.ok()?;
+    let kind = read_frame(&mut stream, &mut bytes).await.ok()?;
+    Leads::decode(&bytes).ok().filter(|_| kind == Kind::Leads)
+}

@@ -1,0 +1,141 @@
+//! What a client of a node's port sees of time, counts and restarts.
+
+use super::*;
+use ringfort_proxy::clients::Address;
+use ringfort_ring::slot_of;
+use ringfort_wire::tally::KeyEvents;
+
+impl Cluster {
+    fn serving() -> Self {
+        let mut cluster = Self::new(&sample_map(), 1_000_000);
+        cluster.run(300_000, |_| false);
+        cluster
+    }
+
+    /// The node with the latest office in the partition of the keys with the tag `k`.
+    fn leader(&self) -> usize {
+        let raft = |n: &usize| self.nodes[*n].group(group()).unwrap().raft();
+        (0..3).filter(|n| raft(n).is_leader()).max_by_key(|n| raft(n).term()).unwrap()
+    }
+
+    /// What node `n` has answered after 20 ms.
+    fn call(&mut self, n: usize, lines: &str) -> String {
+        let now = |of: &Self| Now { wall_ms: of.now_us / 1000 + of.wall_ahead_ms, ..at(of.now_us) };
+        let place = self.nodes[n].shared.clients.accept(10).unwrap();
+        let (client, start) = (self.nodes[n].client_open(place, &Address::default()), now(self));
+        self.nodes[n].client_data(client, format!("{lines}\r\n").as_bytes(), start);
+        for _ in 0..20 {
+            let now = now(self);
+            self.nodes[n].take_touched_clients(now);
+            self.settle(n, now);
+            self.run(1_000, |_| false);
+        }
+        let reply = String::from_utf8_lossy(self.nodes[n].client_output(client).unwrap().0).into_owned();
+        self.nodes[n].client_close(client);
+        reply
+    }
+}
+
+fn group() -> GroupId {
+    GroupId::of(sample_map().partitions.of(slot_of(b"k")))
+}
+
+#[test]
+fn keys_expire_after_a_clock_was_ahead_under_the_next_leader_too() {
+    let mut cluster = Cluster::serving();
+    let old = cluster.leader();
+    cluster.wall_ahead_ms = 7_200_000;
+    assert_eq!(cluster.call(old, "SET k ahead"), "+OK\r\n");
+    cluster.wall_ahead_ms = 0;
+    assert_eq!(cluster.call(old, "SET k v EX 3\r\nSET {k}unread v EX 1"), "+OK\r\n+OK\r\n");
+    cluster.run(1_300_000, |_| false);
+    assert_eq!(cluster.call(old, "TTL k\r\nDBSIZE"), ":2\r\n:1\r\n");
+    assert!(cluster.call(old, "WATCH k\r\nMULTI\r\nTTL k\r\nEXEC").ends_with("*1\r\n:2\r\n"));
+    cluster.run(1_200_000, |n| n == old);
+    let new = cluster.leader();
+    assert_ne!(new, old);
+    assert_eq!(cluster.call(new, "TTL k"), ":1\r\n");
+    cluster.run(1_200_000, |_| false);
+    assert_eq!(cluster.call(new, "GET k"), "$-1\r\n");
+}
+
+#[test]
+fn an_event_is_counted_once_in_the_cluster_and_outlives_its_replica() {
+    let mut cluster = Cluster::serving();
+    let leader = cluster.leader();
+    for lines in [
+        "SET k v EX 100\r\nSET {k}brief v PX 1",
+        "MGET k {k}brief",
+        "GET k\r\nGET {k}none",
+        "WATCH k\r\nMULTI\r\nGET k\r\nEXEC",
+        "MULTI\r\nGET k\r\nSETRANGE k 100000 v\r\nEXEC",
+        "GET k",
+    ] {
+        cluster.call(leader, lines);
+    }
+    cluster.run(200_000, |_| false);
+    let mut events = KeyEvents::default();
+    for node in &mut cluster.nodes {
+        node.publish();
+        let totals = node.shared.totals(None);
+        events.add(totals.events);
+        node.forget_group(group().0).unwrap();
+        node.publish();
+        assert_eq!(node.shared.totals(None), totals);
+    }
+    assert_eq!(events, KeyEvents { hits: 5, misses: 2, expired: 1, evicted: 0 });
+}
+
+#[test]
+fn a_node_without_a_replica_redirects_to_the_leader_that_announced_itself() {
+    let mut cluster = Cluster::serving();
+    let preferred = cluster.leader();
+    cluster.nodes[preferred].leave();
+    cluster.run(100_000, |_| false);
+    let leader = cluster.leader();
+    let third = 3 - preferred - leader;
+    cluster.nodes[third].forget_group(group().0).unwrap();
+    let moved = format!("-MOVED {} {}\r\n", slot_of(b"k").0, sample_map().nodes[leader].client);
+    assert_eq!(cluster.call(third, "GET k"), moved);
+    cluster.run(2_000_000, |_| false);
+    assert_eq!(cluster.call(third, "GET k"), moved);
+}
+
+#[test]
+fn a_proxy_is_told_at_first_and_then_nothing_while_all_is_idle() {
+    let mut cluster = Cluster::serving();
+    let links =
+        [FEATURE_LEVEL, ringfort_wire::leads::LEVEL - 1].map(|level| cluster.nodes[0].link_open_at(level));
+    for expected in [&links[..1], &[]] {
+        cluster.run(1_200_000, |_| false);
+        let now = at(cluster.now_us);
+        cluster.nodes[0].turn(&At(now)).unwrap();
+        assert_eq!(cluster.nodes[0].take_touched_links(now), expected);
+    }
+}
+
+#[test]
+fn a_restarted_worker_has_applied_its_log_before_its_first_turn_and_holds_no_command() {
+    let (map, disk, leader) = (sample_map(), MemDisk::new(), Cluster::serving().leader());
+    let (mut cluster, n) = (Cluster::new(&map, 1_000_000), (leader + 1) % 3);
+    cluster.nodes[n] = start(n as u64 + 1, &map, &disk, false);
+    cluster.run(300_000, |_| false);
+    for _ in 0..2 {
+        cluster.call(leader, "SET k v");
+    }
+    disk.kill();
+    let (mut node, now) = (start(n as u64 + 1, &map, &disk, true), at(cluster.now_us));
+    node.replay(now).unwrap();
+    assert_eq!(node.group(group()).unwrap().store().unwrap().len(), 1);
+    node.shared.leaders.hear(&cluster.nodes[leader].shared.leaders.own_leads());
+    let client = node.client_open(node.shared.clients.accept(1).unwrap(), &Address::default());
+    node.client_data(client, b"SET k v\r\nREADONLY\r\nGET k\r\n", now);
+    while node.wants_turn() {
+        node.turn(&At(now)).unwrap();
+    }
+    let moved = format!("-MOVED {} {}\r\n", slot_of(b"k").0, map.nodes[leader].client);
+    assert_eq!(
+        String::from_utf8_lossy(node.client_output(client).unwrap().0),
+        format!("{moved}+OK\r\n{moved}")
+    );
+}

@@ -1,0 +1,49 @@
+//! What a worker's replicas of partitions have counted since its start, ended replicas included: no count ever falls.
+
+use crate::shard::Group;
+use ringfort_wire::tally::KeyEvents;
+
+/// Sums of [`Activity`](crate::shard::Activity)'s counts, and more.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    pub(crate) events: KeyEvents,
+    pub(crate) elections_won: u64,
+    pub(crate) leader_changes: u64,
+    pub(crate) lease_reads: u64,
+    pub(crate) round_reads: u64,
+    pub(crate) read_rounds: u64,
+    pub(crate) follower_reads: u64,
+    pub(crate) follower_age_us_max: u64,
+    /// The most logical bytes that the worker has led at a time.
+    pub(crate) led_bytes_max: u64,
+}
+
+impl Totals {
+    /// Those of one replica.
+    pub(super) fn of(group: &Group) -> Self {
+        let (activity, events) = group.counts();
+        Self {
+            events,
+            elections_won: activity.elections_won,
+            leader_changes: activity.leader_changes,
+            lease_reads: activity.lease_reads,
+            round_reads: activity.round_reads,
+            read_rounds: activity.read_rounds,
+            follower_reads: activity.follower_reads,
+            follower_age_us_max: activity.follower_age_us_max,
+            led_bytes_max: 0,
+        }
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        self.events.add(other.events);
+        self.elections_won += other.elections_won;
+        self.leader_changes += other.leader_changes;
+        self.lease_reads += other.lease_reads;
+        self.round_reads += other.round_reads;
+        self.read_rounds += other.read_rounds;
+        self.follower_reads += other.follower_reads;
+        self.follower_age_us_max = self.follower_age_us_max.max(other.follower_age_us_max);
+        self.led_bytes_max += other.led_bytes_max;
+    }
+}

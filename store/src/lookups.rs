@@ -1,0 +1,77 @@
+//! Hits, misses and expiries, for INFO. They belong to this replica alone: no digest, snapshot or reply has them.
+
+use core::cell::Cell;
+
+use crate::Store;
+
+/// How often reads found their key, and how often not.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Lookups {
+    /// Found.
+    pub hits: u64,
+    /// Not found.
+    pub misses: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    hits: Cell<u64>,
+    misses: Cell<u64>,
+    pub(crate) expired: u64,
+}
+
+impl Store {
+    /// The lookups so far.
+    #[inline]
+    pub fn lookups(&self) -> Lookups {
+        Lookups { hits: self.counters.hits.get(), misses: self.counters.misses.get() }
+    }
+
+    /// Sets them: back, after a read whose reply nobody gets.
+    #[inline]
+    pub fn set_lookups(&self, lookups: Lookups) {
+        self.counters.hits.set(lookups.hits);
+        self.counters.misses.set(lookups.misses);
+    }
+
+    /// Keys that were removed at their expiry.
+    #[inline]
+    pub fn expired_keys(&self) -> u64 {
+        self.counters.expired
+    }
+
+    #[inline]
+    pub(crate) fn count_lookup(&self, is_hit: bool) {
+        let counter = if is_hit { &self.counters.hits } else { &self.counters.misses };
+        counter.set(counter.get().wrapping_add(1));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::testing::Session;
+
+    #[test]
+    fn each_key_that_is_read_is_one_hit_or_one_miss() {
+        let mut session = Session::new();
+        for (line, hits, misses) in [
+            ("SET k 1", 0, 0),
+            ("INCR k", 0, 0),
+            ("MGET k k none", 2, 1),
+            ("TTL none", 0, 1),
+            ("SET k v GET", 1, 0),
+            ("GETDEL k", 1, 0),
+            ("GETSET k v", 0, 1),
+            ("GETEX k PX 15", 1, 0),
+            ("GET k", 1, 0),
+            ("GET k", 0, 1),
+        ] {
+            session.store.set_lookups(Lookups::default());
+            session.now_ms += 10;
+            session.run(line);
+            assert_eq!(session.store.lookups(), Lookups { hits, misses }, "{line}");
+        }
+        assert_eq!(session.store.expired_keys(), 1);
+    }
+}

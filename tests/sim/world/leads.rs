@@ -1,0 +1,90 @@
+//! The law of leaders: a node or proxy that has been in touch with a partition's latest leader for a second names it, whatever
+//! else is broken, and whatever was lost or came late before.
+
+use super::World;
+use crate::net::{Host, Use};
+use crate::options::SECOND;
+use ringfort::worker::{View, worker_of};
+use ringfort_proxy::session::Host as _;
+use ringfort_ring::PartitionId;
+use ringfort_wire::GroupId;
+use ringfort_wire::leads::{LEVEL, Office};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Time between two looks at who knows what.
+const LOOK_US: u64 = 50_000;
+
+#[derive(Default)]
+pub(super) struct Knowledge {
+    /// The latest office of each partition, and its node.
+    latest: BTreeMap<PartitionId, (Office, usize)>,
+    /// Since when a host could know of an office, by one life of its connection, and does not.
+    wrong_since: BTreeMap<(Host, PartitionId, Office, u64), u64>,
+    looks_at: u64,
+}
+
+impl World {
+    /// After a turn of this worker.
+    pub(super) fn check_leads(&mut self, node: usize, worker: usize) -> Result<(), String> {
+        let groups = self.nodes[node].workers[worker].core.iter().flat_map(|core| core.groups());
+        for group in groups.filter(|group| group.raft().is_leader()) {
+            let Some(partition) = group.id().partition() else { continue };
+            let led = (Office { incarnation: group.incarnation(), term: group.raft().term() }, node);
+            let latest = self.knowledge.latest.entry(partition).or_default();
+            *latest = led.max(*latest);
+        }
+        if self.now < self.knowledge.looks_at {
+            return Ok(());
+        }
+        self.knowledge.looks_at = self.now + LOOK_US;
+        let mut wrong_since = BTreeMap::new();
+        for (&partition, &(office, leader)) in &self.knowledge.latest {
+            for host in 0..self.nodes.len() + self.proxies.len() {
+                let Some(life) = self.is_wrong_by(host, partition, leader) else { continue };
+                let key = (host, partition, office, life);
+                let since = self.knowledge.wrong_since.get(&key).copied().unwrap_or(self.now);
+                if since + SECOND < self.now {
+                    let (host, leader) = (self.host_name(host), self.host_name(leader));
+                    return Err(format!(
+                        "after a second {host} does not know that {leader} leads {partition:?}"
+                    ));
+                }
+                wrong_since.insert(key, since);
+            }
+        }
+        self.knowledge.wrong_since = wrong_since;
+        Ok(())
+    }
+
+    /// The life of the connection by which `host` should know the leader, if it does not.
+    fn is_wrong_by(&self, host: Host, partition: PartitionId, leader: usize) -> Option<u64> {
+        let (group, node) = (GroupId::of(partition), &self.nodes[leader]);
+        let worker = worker_of(group, self.options.workers);
+        let raft = node.workers[usize::from(worker)].core.as_ref()?.group(group)?.raft();
+        let (is_named, level, what) = match host.checked_sub(self.nodes.len()) {
+            Some(proxy) => {
+                self.link_of(proxy, leader, worker)?;
+                let proxy = &self.proxies[proxy];
+                (proxy.core.leader_of(partition) == Some(&node.id), proxy.level, Use::Requests { worker })
+            }
+            None => {
+                let view = View::new(Arc::clone(self.nodes[host].workers[0].core.as_ref()?.shared()));
+                view.map()?.node(&node.id)?;
+                (view.leader_of(partition) == Some(&node.id), self.nodes[host].level, Use::Peers)
+            }
+        };
+        let is_excused = is_named
+            || !(raft.is_leader() && raft.is_own_term_applied())
+            || level.min(node.level) < LEVEL
+            || self.is_blocked(leader, host)
+            || self.now < self.paused_until(host).max(node.paused_until) + LOOK_US
+            || self.late.values().any(|late| late.to == host);
+        if is_excused {
+            return None;
+        }
+        let between = [[host, leader], [leader, host]];
+        let conn = self.conns.iter().find(|conn| conn.what == what && between.contains(&conn.ends))?;
+        conn.is_up.then_some(conn.life)
+    }
+}

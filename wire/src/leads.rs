@@ -1,0 +1,101 @@
+//! A worker announces the partitions that it leads: [`Kind::Leads`].
+//!
+//! | size | field |
+//! | --- | --- |
+//! | 2, 2 | the worker, and its node's number of workers |
+//! | 4 + n | the node |
+//! | 2, 4, 8 each | partition, incarnation, term; by rising partition |
+//!
+//! The list is whole: a partition of that worker which is missing is not led there. So the next frame mends a lost or late one.
+//! It is a hint where to ask; no guarantee rests on it.
+
+use crate::frame::{self, Kind, Reader, WireError};
+use ringfort_ring::{NodeId, PartitionId};
+
+/// The feature level that a process must know to be sent this frame, or a [tally](crate::tally).
+pub const LEVEL: u16 = crate::level::TRANSACTIONS;
+
+/// One leader's time in a partition; a later one is greater.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Office {
+    /// Of the group. Terms start again with each.
+    pub incarnation: u32,
+    /// Raft's term.
+    pub term: u64,
+}
+
+/// What one worker leads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Leads {
+    /// Its node.
+    pub node: NodeId,
+    /// Its number.
+    pub worker: u16,
+    /// How many the node has.
+    pub workers: u16,
+    /// Where it has applied an entry of its own term, by rising partition.
+    pub offices: Vec<(PartitionId, Office)>,
+}
+
+impl Leads {
+    /// Appends the frame.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        frame::put(out, Kind::Leads, |out| {
+            out.extend(self.worker.to_le_bytes());
+            out.extend(self.workers.to_le_bytes());
+            frame::put_bytes(out, self.node.0.as_bytes());
+            for (partition, office) in &self.offices {
+                out.extend(partition.0.to_le_bytes());
+                out.extend(office.incarnation.to_le_bytes());
+                out.extend(office.term.to_le_bytes());
+            }
+        });
+    }
+
+    /// Reads the frame's body.
+    ///
+    /// # Errors
+    /// It is malformed.
+    pub fn decode(body: &[u8]) -> Result<Self, WireError> {
+        let mut r = Reader::new(body, "list of led partitions");
+        let (worker, workers) = (r.u16()?, r.u16()?);
+        let node = str::from_utf8(r.bytes()?).ok().filter(|_| worker < workers).ok_or(r.malformed())?;
+        let mut offices: Vec<(PartitionId, Office)> = Vec::new();
+        while !r.is_empty() {
+            let partition = PartitionId(r.u16()?);
+            if offices.last().is_some_and(|(last, _)| partition <= *last) {
+                return Err(r.malformed());
+            }
+            offices.push((partition, Office { incarnation: r.u32()?, term: r.u64()? }));
+        }
+        Ok(Self { node: NodeId(node.to_owned()), worker, workers, offices })
+    }
+
+    /// Each of the worker's partitions among the first `count`, with its office if it leads there.
+    pub fn partitions(&self, count: u16) -> impl Iterator<Item = (u16, Option<Office>)> {
+        (self.worker..count).step_by(self.workers.max(1).into()).map(|p| {
+            let found = self.offices.binary_search_by_key(&p, |(partition, _)| partition.0);
+            (p, found.ok().map(|at| self.offices[at].1))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leads_come_back_as_they_were_and_impossible_ones_are_refused() {
+        let again = |leads: &Leads| {
+            let mut bytes = Vec::new();
+            leads.encode(&mut bytes);
+            Leads::decode(&bytes[frame::FRAME_HEADER_BYTES..])
+        };
+        let led = (PartitionId(3), Office { incarnation: 2, term: 7 });
+        let leads = Leads { node: NodeId("n1".into()), worker: 1, workers: 2, offices: vec![led] };
+        assert_eq!(again(&leads).as_ref(), Ok(&leads));
+        assert_eq!(leads.partitions(4).collect::<Vec<_>>(), [(1, None), (3, Some(led.1))]);
+        assert!(again(&Leads { workers: 0, ..leads.clone() }).is_err());
+        assert!(again(&Leads { offices: vec![led, led], ..leads }).is_err());
+    }
+}
