@@ -45,7 +45,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("hrandfield", "a negative count down to -1048576"),
     (
         "info",
-        "of the process that is asked, the keys through a proxy those of the cluster; the fields that are known",
+        "of the process that is asked; a proxy shows the cluster's keys, [memory and hits](metrics.md#info)",
     ),
     ("lastsave", "the present time: nothing that was answered waits to be saved"),
     (

@@ -59,7 +59,8 @@ impl Leads {
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "list of led partitions");
         let (worker, workers) = (r.u16()?, r.u16()?);
-        let node = str::from_utf8(r.bytes()?).ok().filter(|_| worker < workers).ok_or(r.malformed())?;
+        let node =
+            str::from_utf8(r.bytes()?).ok().filter(|_| worker < workers).ok_or_else(|| r.malformed())?;
         let mut offices: Vec<(PartitionId, Office)> = Vec::new();
         while !r.is_empty() {
             let partition = PartitionId(r.u16()?);

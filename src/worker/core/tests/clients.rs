@@ -116,7 +116,7 @@ fn a_proxy_is_told_at_first_and_then_nothing_while_all_is_idle() {
 
 #[test]
 fn a_restarted_worker_has_applied_its_log_before_its_first_turn_and_holds_no_command() {
-    let (map, disk, leader) = (sample_map(), MemDisk::new(), Cluster::serving().leader());
+    let (map, mut disk, leader) = (sample_map(), MemDisk::new(), Cluster::serving().leader());
     let (mut cluster, n) = (Cluster::new(&map, 1_000_000), (leader + 1) % 3);
     cluster.nodes[n] = start(n as u64 + 1, &map, &disk, false);
     cluster.run(300_000, |_| false);
