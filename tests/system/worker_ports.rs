@@ -54,7 +54,7 @@ fn workers_with_ports_are_the_nodes_of_a_redis_cluster() {
     }
     let n3 = cluster.addresses[2].client;
     let worker = |n: u16| SocketAddr::new(n3.ip(), FIRST_PORT + n);
-    assert_masters(&cluster, &[worker(0), worker(1), worker(2), worker(3), worker(4), n3]);
+    assert_masters(&[worker(0), worker(1), worker(2), worker(3), worker(4), n3]);
 
     // The node's own port still serves all of it, and is counted by nobody.
     let size = |address| keys(&Client::connect(address).call("KEYS *")).len();
@@ -69,7 +69,7 @@ fn workers_with_ports_are_the_nodes_of_a_redis_cluster() {
     fs::write(&without, cluster.config_text()).unwrap();
     cluster.start_node_from(1, &without);
     cluster.wait_until_serving();
-    assert_masters(&cluster, &[worker(0), worker(1), cluster.addresses[1].client, n3]);
+    assert_masters(&[worker(0), worker(1), cluster.addresses[1].client, n3]);
 
     let left = KEYS - size(worker(1));
     assert_eq!(Client::connect(worker(1)).call("FLUSHALL"), "+OK\r\n");
@@ -77,7 +77,7 @@ fn workers_with_ports_are_the_nodes_of_a_redis_cluster() {
 }
 
 /// Waits until these are announced everywhere; then each key is on one of them, and the others redirect to it.
-fn assert_masters(cluster: &Cluster, masters: &[SocketAddr]) {
+fn assert_masters(masters: &[SocketAddr]) {
     for &address in masters {
         eventually("announced ports", START, || {
             let mut client = Client::connect(address);
