@@ -76,8 +76,10 @@ fn add_info(role: &str, address: SocketAddr, list: &mut List) {
 fn add_http(role: &str, address: SocketAddr, list: &mut List) {
     let paths = PAGE.lines().filter_map(|line| line.strip_prefix("| `/")?.split_once('`'));
     for (path, _) in paths {
-        let (status, _) = ask(address, &format!("GET /{path}")).expect("an answer");
-        assert_eq!(status, 200, "/{path} of a {role}");
+        eventually(&format!("/{path} of a {role}"), START, || match ask(address, &format!("GET /{path}"))? {
+            (200, _) => Ok(()),
+            (_, body) => Err(body),
+        });
         list.add(format!("{role} /{path}"));
     }
     let (_, text) = ask(address, "GET /metrics").expect("an answer");
