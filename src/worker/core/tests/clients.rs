@@ -91,7 +91,8 @@ fn a_node_without_a_replica_redirects_to_the_leader_that_announced_itself() {
     let mut cluster = Cluster::serving();
     let preferred = cluster.leader();
     cluster.nodes[preferred].leave();
-    cluster.run(100_000, |_| false);
+    cluster.settle(preferred, at(cluster.now_us));
+    cluster.run(300_000, |_| false);
     let leader = cluster.leader();
     let third = 3 - preferred - leader;
     cluster.nodes[third].forget_group(group().0).unwrap();
