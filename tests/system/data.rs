@@ -81,6 +81,8 @@ fn open(folder: &Path) {
     assert_contents(&mut cluster.client(), &contents);
     assert_new(&mut cluster.client(), "42");
 
+    // Two nodes serve while the third may still read its data.
+    cluster.wait_until_equal();
     finish_upgrade(&cluster);
     let mut client = cluster.client();
     for n in 0..NEW_KEYS {
