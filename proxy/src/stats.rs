@@ -100,6 +100,7 @@ impl Default for Stats {
 
 impl Stats {
     /// A command was answered `us` µs after it was decoded.
+    #[inline(always)]
     pub fn answered(&self, spec: &CommandSpec, us: u64, is_error: bool) {
         let Some(counts) = self.commands.get(spec.row()) else { return };
         counts.calls.add(1);

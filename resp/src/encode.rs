@@ -247,6 +247,8 @@ impl<'a> ReplyWriter<'a> {
         // Most headers and counters: one copy of known size.
         if n < 10 {
             self.raw(&[kind, b'0' + n as u8, b'\r', b'\n']);
+        } else if n < 100 {
+            self.raw(&[kind, b'0' + n as u8 / 10, b'0' + n as u8 % 10, b'\r', b'\n']);
         } else {
             self.out.push(kind);
             self.decimal(n);

@@ -468,7 +468,22 @@ impl PartitionMachine {
     }
 
     /// Executes a command, or begins to.
+    #[inline(always)]
     fn execute(&mut self, op: &Op<'_>, how: How, reply: &mut Vec<u8>) -> Outcome {
+        let context = ApplyContext { log_time_ms: self.log_time_ms, seed: how.seed };
+        if let (Some(spot), Ok(body)) = (how.spot, CommandBody::decode(op.body))
+            && body.command == Command::Set as u16
+            && let Some(args) = body.two_args()
+            && !self.store.is_full()
+            && self.store.set_at(spot, &context, args)
+        {
+            reply.extend_from_slice(OK);
+            return Outcome::Replied;
+        }
+        self.execute_any(op, how, reply)
+    }
+
+    fn execute_any(&mut self, op: &Op<'_>, how: How, reply: &mut Vec<u8>) -> Outcome {
         let How { seed, steps, spot } = how;
         let context = ApplyContext { log_time_ms: self.log_time_ms, seed };
         let parsed = CommandBody::decode(op.body).and_then(|body| {

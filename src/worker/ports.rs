@@ -170,6 +170,27 @@ impl PortTable {
         Origin::Gather { worker: self.worker, gather: self.gathers.insert(Gathering { gather, parent }) }
     }
 
+    fn reply_anywhere(&mut self, origin: Origin, status: Status<'_>) {
+        let (slot, is_tls, is_scan) = match origin {
+            Origin::None | Origin::Follower { .. } => return,
+            Origin::Link { link, id } => return self.link_reply(link, &Reply { id, status }),
+            Origin::Meta { number } => return self.meta_reply(number, status),
+            Origin::Client { slot, is_tls, is_scan, .. } => (slot, is_tls, is_scan),
+            Origin::Gather { .. } => (Slot(0), false, false),
+        };
+        match status {
+            Status::Done(bytes) | Status::Refused(bytes) => self.reply_bytes(origin, bytes),
+            Status::NotLeader(_) | Status::NotHere(_) if is_scan => {
+                self.reply_bytes(origin, &self.scan_goes_on(slot));
+            }
+            other => {
+                let mut bytes = Vec::new();
+                ReplyWriter::new(&mut bytes, Protocol::Resp2).error(&self.client_text(other, slot, is_tls));
+                self.reply_bytes(origin, &bytes);
+            }
+        }
+    }
+
     /// Takes a whole RESP reply for `origin`, wherever it is.
     pub(super) fn reply_bytes(&mut self, origin: Origin, bytes: &[u8]) {
         match origin {
@@ -256,6 +277,7 @@ impl PortTable {
         self.client_answer(client, ticket, Answer::Copied(bytes));
     }
 
+    #[inline(always)]
     pub(super) fn client_answer(&mut self, client: u64, ticket: Ticket, answer: Answer<'_>) {
         let Some(state) = self.clients.get_mut(client) else { return };
         state.reads.remove(ticket);
@@ -421,24 +443,13 @@ impl PortTable {
 }
 
 impl Ports for PortTable {
+    #[inline]
     fn reply(&mut self, origin: Origin, status: Status<'_>) {
-        let (slot, is_tls, is_scan) = match origin {
-            Origin::None | Origin::Follower { .. } => return,
-            Origin::Link { link, id } => return self.link_reply(link, &Reply { id, status }),
-            Origin::Meta { number } => return self.meta_reply(number, status),
-            Origin::Client { slot, is_tls, is_scan, .. } => (slot, is_tls, is_scan),
-            Origin::Gather { .. } => (Slot(0), false, false),
-        };
-        match status {
-            Status::Done(bytes) | Status::Refused(bytes) => self.reply_bytes(origin, bytes),
-            Status::NotLeader(_) | Status::NotHere(_) if is_scan => {
-                self.reply_bytes(origin, &self.scan_goes_on(slot));
+        match (origin, status) {
+            (Origin::Client { worker, client, ticket, .. }, Status::Done(bytes)) if worker == self.worker => {
+                self.client_reply(client, ticket, bytes);
             }
-            other => {
-                let mut bytes = Vec::new();
-                ReplyWriter::new(&mut bytes, Protocol::Resp2).error(&self.client_text(other, slot, is_tls));
-                self.reply_bytes(origin, &bytes);
-            }
+            _ => self.reply_anywhere(origin, status),
         }
     }
 

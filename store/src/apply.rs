@@ -104,13 +104,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
         self.steps = steps;
-        self.usage.log_time_ms = ctx.log_time_ms;
-        self.stamp = ctx.seed;
-        self.changes.cause = Cause::Command(command);
-        if !self.garbage.is_empty() {
-            let bytes: usize = args.iter().map(|arg| arg.len()).sum();
-            self.garbage.step((1 + args.len()) * RECLAIM_PER_ARG + bytes / RECLAIM_BYTES);
-        }
+        self.prepare(ctx, command, args);
         let begun = if commands::is_read(command) {
             self.apply_read(ctx, command, args, reply)
         } else {
@@ -120,6 +114,18 @@ impl Store {
             error.write(reply);
             None
         })
+    }
+
+    /// What comes before each command of the log.
+    #[inline]
+    pub(crate) fn prepare(&mut self, ctx: &ApplyContext, command: Command, args: &[&[u8]]) {
+        self.usage.log_time_ms = ctx.log_time_ms;
+        self.stamp = ctx.seed;
+        self.changes.cause = Cause::Command(command);
+        if !self.garbage.is_empty() {
+            let bytes: usize = args.iter().map(|arg| arg.len()).sum();
+            self.garbage.step((1 + args.len()) * RECLAIM_PER_ARG + bytes / RECLAIM_BYTES);
+        }
     }
 
     /// Executes a read; never changes anything but the marks of use, which belong to this replica alone.

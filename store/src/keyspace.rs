@@ -277,7 +277,7 @@ impl Store {
     }
 
     /// Has the processor fetch one thing on the way to a key's record. Changes nothing.
-    #[inline]
+    #[inline(always)]
     pub fn prefetch(&self, Spot(place): Spot, reach: Reach) {
         if let Some(tables) = self.tables(place.database)
             && place.table() < tables.slots_len()

@@ -342,7 +342,7 @@ impl SlotTables {
     }
 
     /// Has the processor fetch one thing on the way to a hash; see [`Reach`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn prefetch(&self, slot: usize, hash: u64, reach: Reach) {
         if reach == Reach::Slot {
             return prefetch(&raw const self.slots[slot]);
@@ -618,7 +618,7 @@ impl SlotTables {
     }
 
     /// The first of the cells that may hold a key with this hash that is the wanted one.
-    #[inline]
+    #[inline(always)]
     fn probe(&self, slot: usize, hash: u64, is_wanted: impl Fn(At) -> bool) -> Option<At> {
         let segment = self.slots[slot].segment_of(hash)?;
         let Segment { depth, .. } = self.segments[segment as usize];

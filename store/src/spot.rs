@@ -4,7 +4,10 @@
 
 use ringfort_resp::{Command, ReplyWriter};
 
-use crate::{ApplyContext, Name, ReadContext, Spot, Store, Task, keyspace::Place};
+use crate::{
+    ApplyContext, KEY_BYTES_MAX, Name, ReadContext, Spot, Store, Task, VALUE_BYTES_MAX, keyspace::Place,
+    record::Content,
+};
 
 /// The first argument of the command that is being executed, by its address and length, and its place.
 #[derive(Debug, Clone, Copy)]
@@ -40,6 +43,19 @@ impl Store {
         let task = self.apply_begin(ctx, command, args, steps, reply);
         self.located.set(None);
         task
+    }
+
+    /// Applies a SET without options, whose reply is OK. `false`: it is too large, and nothing has changed.
+    #[inline]
+    pub fn set_at(&mut self, Spot(place): Spot, ctx: &ApplyContext, [key, value]: [&[u8]; 2]) -> bool {
+        debug_assert_eq!(self.spot(place.name(key)), Some(Spot(place)));
+        if KEY_BYTES_MAX < key.len() || VALUE_BYTES_MAX < value.len() {
+            return false;
+        }
+        self.prepare(ctx, Command::Set, &[key, value]);
+        let at = self.touch_at(place, key, ctx.log_time_ms);
+        self.put_at(place, at, Content::new(place.name(key), value, None));
+        true
     }
 
     /// Answers a read in the database of `spot`, which is that of the first argument. `false`: nothing is written, since a key

@@ -338,6 +338,14 @@ impl<'a> CommandBody<'a> {
         Reader::new(self.args, "command arguments").bytes().ok().filter(|_| self.argc > 0)
     }
 
+    /// The arguments, if they are two.
+    #[inline]
+    pub fn two_args(&self) -> Option<[&'a [u8]; 2]> {
+        let mut r = Reader::new(self.args, "command arguments");
+        let args = [r.bytes().ok()?, r.bytes().ok()?];
+        (self.argc == 2 && r.is_empty()).then_some(args)
+    }
+
     /// The arguments.
     ///
     /// # Errors

@@ -287,7 +287,17 @@ impl CommandSpec {
     }
 
     /// Its place in [`rows`](super::rows).
+    #[inline]
     pub fn row(&self) -> usize {
+        // A subcommand has no key where its name stands.
+        match self.keys.first {
+            1 => usize::from(super::FIRST_ROWS[usize::from(super::ROWS[self.command as usize])]),
+            _ => self.searched_row(),
+        }
+    }
+
+    #[inline(never)]
+    fn searched_row(&self) -> usize {
         let listed = match self.command {
             Command::SlotCount | Command::SlotKeys => Command::Cluster,
             Command::Keyspace => Command::Info,

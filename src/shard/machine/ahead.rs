@@ -49,15 +49,20 @@ impl Ahead {
         ops: impl Iterator<Item = Op<'a>>,
     ) -> Option<Spot> {
         if self.spots.get(self.taken).is_none_or(|&(index, position, _)| (index, position) != at) {
-            self.clear();
-            self.add(store, at, ops, |_| ());
-            // One that is alone would only wait for itself.
-            if self.spots.len() > 1 {
-                fetch_records(self.spots.iter().filter_map(|&(.., spot)| Some((store, spot?))));
-            }
+            self.refill(store, at, ops);
         }
         self.taken += 1;
         self.spots.get(self.taken - 1)?.2
+    }
+
+    #[inline(never)]
+    fn refill<'a>(&mut self, store: &Store, at: (u64, usize), ops: impl Iterator<Item = Op<'a>>) {
+        self.clear();
+        self.add(store, at, ops, |_| ());
+        // One that is alone would only wait for itself.
+        if self.spots.len() > 1 {
+            fetch_records(self.spots.iter().filter_map(|&(.., spot)| Some((store, spot?))));
+        }
     }
 }
 

@@ -73,6 +73,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Finds the next commands of some clients from the `first` on, and has their records fetched. Returns of how many.
+    #[inline(never)]
     fn look_ahead(&mut self, first: usize, short: &mut ShortWay) -> usize {
         let mut spots: SmallVec<[(&Store, Spot); 2 * RUN_COMMANDS]> = SmallVec::new();
         for &client in &short.clients[first..] {
@@ -136,6 +137,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Takes commands as long as they go the short way, and returns their number.
+    #[inline(never)]
     fn take_short(&mut self, client: u64, run: &[Found], args: &[Range<usize>], now: Now) -> usize {
         let (level, is_full) = (self.view.map().map_or(0, |map| map.feature_level), self.is_full());
         let Some(state) = self.ports.clients.get_mut(client) else { return 0 };

@@ -5,8 +5,9 @@ use crate::clock::{Clock, Now};
 use crate::failpoint::{self, Point};
 use crate::log::{Disk, LogError};
 use crate::shard::Group;
+use crate::shard::machine::fetch_records;
 use ringfort_proxy::session::Host as _;
-use ringfort_store::{Reach, Spot, Store};
+use ringfort_store::{Spot, Store};
 use ringfort_wire::GroupId;
 use smallvec::SmallVec;
 
@@ -132,9 +133,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         // One that is alone would only wait for itself.
         if spots.len() > 1 {
-            for reach in Reach::AFTER_SLOT {
-                spots.iter().for_each(|(store, spot)| store.prefetch(*spot, reach));
-            }
+            fetch_records(spots.iter().copied());
         }
     }
 

@@ -64,7 +64,7 @@ pub static ALL: &[Setting] = &[
     fixed("auto-aof-rewrite-percentage", "100", LOG),
     fixed("bind", "", FILE),
     fixed("busy-reply-threshold", "5000", NO_PART),
-    fixed("client-output-buffer-limit", "normal 67108864 0 0 slave 0 0 0 pubsub 67108864 0 0", LIMIT),
+    fixed("client-output-buffer-limit", "normal 335544320 0 0 slave 0 0 0 pubsub 67108864 0 0", LIMIT),
     fixed("client-query-buffer-limit", "50331648", LIMIT),
     fixed("cluster-allow-reads-when-down", "no", RAFT),
     fixed("cluster-enabled", "yes", FILE),
