@@ -211,6 +211,14 @@ pub(crate) fn parse(command: &[u8]) -> Option<(CommandBody<'_>, Command, Args<'_
     Some((body, Command::from_u16(body.command)?, body.args().ok()?))
 }
 
+/// Applies a command if it is a SET without options; its reply is then OK.
+#[inline(always)]
+fn apply_plain_set(store: &mut Store, spot: Option<Spot>, context: &ApplyContext, command: &[u8]) -> bool {
+    let (Some(spot), Ok(body)) = (spot, CommandBody::decode(command)) else { return false };
+    body.command == Command::Set as u16
+        && body.two_args().is_some_and(|args| store.set_at(spot, context, args))
+}
+
 /// Each operation draws from its own seed, derived from the one before it.
 fn next_seed(seed: u64) -> u64 {
     seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407)
@@ -471,12 +479,7 @@ impl PartitionMachine {
     #[inline(always)]
     fn execute(&mut self, op: &Op<'_>, how: How, reply: &mut Vec<u8>) -> Outcome {
         let context = ApplyContext { log_time_ms: self.log_time_ms, seed: how.seed };
-        if let (Some(spot), Ok(body)) = (how.spot, CommandBody::decode(op.body))
-            && body.command == Command::Set as u16
-            && let Some(args) = body.two_args()
-            && !self.store.is_full()
-            && self.store.set_at(spot, &context, args)
-        {
+        if !self.store.is_full() && apply_plain_set(&mut self.store, how.spot, &context, op.body) {
             reply.extend_from_slice(OK);
             return Outcome::Replied;
         }

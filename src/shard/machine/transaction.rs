@@ -5,11 +5,12 @@
 //! so they are kept only for a while after a `Track` operation, which the leader logs when a WATCH needs one.
 
 use super::{
-    LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, SLICES_PER_TURN, next_seed, parse,
+    LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, SLICES_PER_TURN, apply_plain_set,
+    fetch_records, next_seed, parse, spot_of,
 };
 use crate::meta::recover::INCARNATION_SHIFT;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ApplyContext, ExpiredKey, Name, REPLY_BYTES_MAX, ReadContext, Store, Task};
+use ringfort_store::{ApplyContext, ExpiredKey, Name, REPLY_BYTES_MAX, ReadContext, Spot, Store, Task};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
@@ -25,6 +26,9 @@ const OVERDRAFT_BYTES: u64 = 256 << 20;
 /// weigh one more.
 const COMMAND_STEPS: usize = 16;
 const REPLY_BYTES_PER_STEP: usize = 64;
+
+/// Commands of a transaction whose records are fetched together.
+const FETCHED_COMMANDS: usize = 8;
 
 const NO_USAGE: &str =
     "ERR OBJECT FREQ and IDLETIME are not known in a transaction that writes; ask outside of it";
@@ -88,9 +92,10 @@ impl PartitionMachine {
             0 => u64::MAX,
             quota => quota.max(self.store.logical_bytes()).saturating_add(OVERDRAFT_BYTES),
         };
+        let mut spots = fetch(&self.store, args[1]).into_iter();
         let mut apply = move |store: &mut Store, command: &[u8], reply: &mut ReplyWriter<'_>| {
             context.seed = next_seed(context.seed);
-            apply_one(store, &context, bytes_max, command, steps, reply)
+            apply_one(store, &context, bytes_max, (command, spots.next().flatten()), steps, reply)
         };
         let at_once = steps.saturating_mul(SLICES_PER_TURN);
         let is_done = run.go_on(args[1], at_once, reply, |command, reply| {
@@ -205,15 +210,27 @@ impl PartitionMachine {
     }
 }
 
+/// Has the processor fetch the records of the first commands, and returns their spots.
+fn fetch(store: &Store, commands: &[u8]) -> [Option<Spot>; FETCHED_COMMANDS] {
+    let mut spots = [None; FETCHED_COMMANDS];
+    spots.iter_mut().zip(Commands(commands)).for_each(|(spot, command)| *spot = spot_of(store, command));
+    fetch_records(spots.iter().map_while(|spot| Some((store, (*spot)?))));
+    spots
+}
+
 fn apply_one(
     store: &mut Store,
     context: &ApplyContext,
     bytes_max: u64,
-    command: &[u8],
+    (command, spot): (&[u8], Option<Spot>),
     steps: usize,
     reply: &mut ReplyWriter<'_>,
 ) -> Option<Task> {
     let is_overdrawn = bytes_max < store.logical_bytes();
+    if !is_overdrawn && apply_plain_set(store, spot, context, command) {
+        reply.ok();
+        return None;
+    }
     match parse(command) {
         None => reply.error(MALFORMED),
         Some((_, command, _)) if is_overdrawn && command.spec().may_need_memory() => {
@@ -224,7 +241,10 @@ fn apply_one(
         }
         Some((body, command, args)) => {
             store.select(body.database());
-            return store.apply_begin(context, command, &args, steps, reply);
+            return match spot {
+                Some(spot) => store.apply_at(spot, context, command, &args, steps, reply),
+                None => store.apply_begin(context, command, &args, steps, reply),
+            };
         }
     }
     None
