@@ -68,7 +68,7 @@ impl Hosts {
         }
     }
 
-    /// Gives each name without `bind` the address that it has on this machine, IPv4 before IPv6.
+    /// Gives each name without `bind` the address that it has on this machine: loopback last, IPv4 before IPv6.
     fn look_up<'a>(
         &self,
         keys: impl IntoIterator<Item = (&'static str, Option<&'a mut SocketAddr>)>,
@@ -84,9 +84,17 @@ impl Hosts {
             let found = (host.as_str(), 0).to_socket_addrs();
             let found =
                 found.map_err(|error| anyhow::anyhow!("{host} ('{key}'): {}; {advice}", reason(&error)))?;
-            let own = found.filter(|found| UdpSocket::bind(found).is_ok()).min_by_key(SocketAddr::is_ipv6);
+            let own = found
+                .filter(|found| UdpSocket::bind(found).is_ok())
+                .min_by_key(|own| (own.ip().is_loopback(), own.is_ipv6()));
             let own =
                 own.with_context(|| format!("{host} ('{key}') is no name of this machine; {advice}"))?;
+            if own.ip().is_loopback() {
+                tracing::warn!(
+                    "{host} ('{key}') is {} here, which other machines cannot reach; {advice}",
+                    own.ip()
+                );
+            }
             address.set_ip(own.ip());
         }
         Ok(())

@@ -33,7 +33,7 @@ impl Control {
             if self.has_twin(&map).await {
                 tracing::error!(node = %self.node, "this node also runs at its old address: stop one of the two");
             } else {
-                match self.change_map(&map, &write).await {
+                match self.tell(&map, write, &own).await {
                     Ok(()) => {
                         tracing::info!(client = %own.client, peer = %own.peer, "the cluster has this node's addresses")
                     }
@@ -44,6 +44,33 @@ impl Control {
             }
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    async fn tell(&self, map: &ClusterMap, write: MetaWrite, own: &Addresses) -> Result<(), String> {
+        if !matches!(write, MetaWrite::Apply(_)) {
+            return self.change_map(map, &write).await;
+        }
+        // It repeats the whole placement, which must not be that of a kept map: any change brings the present one.
+        let tls = map.node(&self.node).and_then(|node| node.tls_client.as_deref()?.parse().ok());
+        self.change_map(map, &MetaWrite::TlsClient(self.node.clone(), tls)).await?;
+        match self.shared.map().and_then(|map| Some((next_write(&map, own)?, map))) {
+            Some((write, map)) => self.change_map(&map, &write).await,
+            None => Err("the cluster is being changed".to_owned()),
+        }
+    }
+
+    /// A copy of a running node would vote under that one's replica ids, so it must not start.
+    pub(super) async fn refuse_twin(&self, map: &ClusterMap, own_peer: &str) -> anyhow::Result<()> {
+        if let Some(known) = map.node(&self.node).filter(|known| known.peer != own_peer)
+            && self.has_twin(map).await
+        {
+            anyhow::bail!(
+                "node '{}' already runs at {} with the same data: stop it first, or start this copy where it cannot reach that cluster",
+                self.node,
+                known.peer
+            );
+        }
+        Ok(())
     }
 
     /// Whether another process, with a copy of this data folder, answers where the map has this node.

@@ -138,6 +138,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         never = &mut waiting => match never {},
         () = stop.asked() => return Ok(()),
     };
+    control.refuse_twin(&map, &node.told_peer()).await?;
     failpoint::hit(Point::NodeMapKept)?;
     shared.set_map(&map);
     if control.folder.has_run() {

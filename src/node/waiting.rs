@@ -90,6 +90,9 @@ async fn answer(socket: ClientSocket, address: SocketAddr, shared: Arc<Shared>) 
             let (ticket, moved) = (ask.ticket, moved(&ask, &shared, stream.is_tls()));
             session.answer_error(ticket, moved.as_deref().unwrap_or(LOADING));
         }
+        if let Some((ticket, _)) = session.take_errand() {
+            session.answer_error(ticket, LOADING);
+        }
         while !session.output().is_empty() {
             stream.ready(false, true).await?;
             let sent = unless_blocked(stream.try_write(session.output()))?;

@@ -138,3 +138,22 @@ fn settled_lets_a_first_start_go_in_order_and_a_restart_wait() {
     wait_for_settled(&cluster, 2, 200, "up");
     assert_eq!(cluster.keys_on(2), Ok(50));
 }
+
+#[test]
+fn a_copy_of_a_running_node_does_not_start() {
+    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let (folder, config) = (cluster.folder.0.join("copy"), cluster.folder.0.join("copy.toml"));
+    cluster.stop_node(0);
+    crate::data::copy(&cluster.node_folder(0), &folder);
+    cluster.start_node(0);
+    wait_for_reply(cluster.addresses[0].client, "SET k v", "+OK");
+    let node = &mut cluster.addresses[0];
+    for (address, from) in
+        [&mut node.client, &mut node.peer, &mut node.metrics].into_iter().zip([25_350, 25_400, 25_450])
+    {
+        *address = free(address.ip(), from).expect("a port");
+    }
+    fs::write(&config, cluster.config_text()).expect("the config file is written");
+    let lines = cluster.node_with(0, &config, &folder).refusal();
+    assert!(lines.iter().any(|line| line.contains("node 'n1' already runs at")), "{lines:?}");
+}
