@@ -700,6 +700,7 @@ impl Group {
         if let Machine::Partition(new) = &machine {
             new.store().set_lookups(self.lookups());
         }
+        self.floor = time::Floor::NONE;
         std::mem::replace(&mut self.machine, machine)
     }
 

@@ -227,6 +227,10 @@ impl Group {
             return self.apply_change(entry).map(|()| true);
         }
         let (lookups, expired_before) = (self.lookups(), self.store().map_or(0, Store::expired_keys));
+        if !is_own && !entry.data.is_empty() {
+            // The leader's time may be behind what this replica has counted on to, and its keys would expire early here.
+            self.floor = super::time::Floor::NONE;
+        }
         let origins =
             self.inflight.front_mut().filter(|_| is_own).map_or(&mut [][..], |own| &mut own.origins);
         let mut answer = |position: usize, status: Status<'_>| {

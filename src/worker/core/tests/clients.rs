@@ -140,3 +140,19 @@ fn a_restarted_worker_has_applied_its_log_before_its_first_turn_and_holds_no_com
         format!("{moved}+OK\r\n{moved}")
     );
 }
+
+#[test]
+fn a_time_that_no_log_has_kept_expires_nothing() {
+    let mut cluster = Cluster::serving();
+    let old = cluster.leader();
+    let ahead = Now { wall_ms: 7_200_000, ..at(cluster.now_us) };
+    let node = &mut cluster.nodes[old];
+    let client = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
+    node.client_data(client, b"SET k lost\r\n", ahead);
+    node.turn(&At(ahead)).unwrap();
+    node.send_raft_output(|_, _, _| {});
+    cluster.run(1_200_000, |n| n == old);
+    assert_eq!(cluster.call(cluster.leader(), "SET k v EX 100"), "+OK\r\n");
+    cluster.run(500_000, |_| false);
+    assert_eq!(cluster.call(old, "READONLY\r\nGET k"), "+OK\r\n$1\r\nv\r\n");
+}
