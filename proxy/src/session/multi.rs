@@ -88,6 +88,8 @@ impl Session {
         let is_about_replies =
             matches!(spec.command, Command::Hello | Command::Monitor) || spec.name == "client|reply";
         let mut queued = match verdict {
+            // Nobody knows yet whether this client needs a password.
+            _ if host.map().is_none() => Err(super::NO_MAP.to_owned()),
             Verdict::Fails(_, error) => {
                 multi.push_own(spec, Step::Failure(error.as_str().into()), error.len())
             }

@@ -13,6 +13,8 @@ const UNREAD_BYTES_MAX: usize = 256 << 20;
 const AHEAD_BYTES: usize = 64 << 10;
 /// How long client and session may wait for each other.
 const DEADLOCK_US: u64 = 3_000_000;
+/// How long a dismissed client may read nothing before its replies make room for others.
+const DISMISSED_US: u64 = 60_000_000;
 
 const NOT_EXECUTED: &str = "ERR too many unread replies, closing the connection: this command and later ones were not \
                             executed; use shorter pipelines";
@@ -28,7 +30,11 @@ pub(super) enum Flow {
         since_us: u64,
         at: (Ticket, usize),
     },
-    Dismissed,
+    /// Since when so much is unsent.
+    Dismissed {
+        since_us: u64,
+        unsent: usize,
+    },
 }
 
 impl Session {
@@ -62,7 +68,10 @@ impl Session {
         let waits_for_client = OUTPUT_PAUSE_BYTES <= unsent && self.unanswered() == 0 && !self.is_paused;
         let here = (self.replies.first_ticket(), unsent);
         match self.flow {
-            Flow::Dismissed => {}
+            Flow::Dismissed { since_us, unsent: then } if then == unsent => {
+                self.is_cut |= since_us + DISMISSED_US <= now_us
+            }
+            Flow::Dismissed { .. } => self.flow = Flow::Dismissed { since_us: now_us, unsent },
             _ if !waits_for_client || self.wants_input() || self.is_input_ended => self.flow = Flow::Moving,
             Flow::Stuck { since_us, at } if at == here => {
                 if since_us + DEADLOCK_US <= now_us {
@@ -84,7 +93,7 @@ impl Session {
             self.replies.drop_all();
             self.connection.clients.all().count_held(&mut self.counted, 0);
         } else if OUTPUT_BYTES_MAX < self.replies.output_bytes() + self.replies.waiting_bytes()
-            && self.flow != Flow::Dismissed
+            && !matches!(self.flow, Flow::Dismissed { .. })
         {
             self.replies.drop_waiting();
             self.dismiss(DROPPED);
@@ -94,7 +103,7 @@ impl Session {
     fn dismiss(&mut self, error: &str) {
         let (client, unsent) = (&self.connection.record.address.peer, self.replies.output_bytes());
         tracing::warn!(%client, unsent, "a client does not read its replies: its connection ends with an error");
-        self.flow = Flow::Dismissed;
+        self.flow = Flow::Dismissed { since_us: self.connection.clients.now_us(), unsent };
         self.close_with(error);
     }
 }

@@ -101,3 +101,9 @@ fn a_database_can_be_selected_before_the_map_is_known() {
     session.push_input(b"SET k v\r\n");
     assert_eq!(session.next(&newest()).unwrap().database(), 1);
 }
+
+#[test]
+fn nothing_is_queued_before_the_password_is_known() {
+    let output = reply(&Fake { map: None, ..proxy() }, "MULTI\r\nPING\r\nEXEC");
+    assert_eq!(output, format!("+OK\r\n-{NO_MAP}\r\n{ABORTED}"));
+}
