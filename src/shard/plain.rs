@@ -5,6 +5,7 @@
 //! state held all that was acknowledged. So that moment lies within the read and explains its reply, however long the thread
 //! sleeps before it sends it.
 
+use super::reads::{BYTES_PER_STEP, ExecutedReads};
 use super::{Group, Machine, Submission};
 use crate::clock::Now;
 use ringfort_resp::{Command, ReplyWriter};
@@ -31,14 +32,15 @@ impl Group {
         self.raft.is_leader() && self.is_covered(now.boot_us)
     }
 
-    /// Whether the writes that a read must see are applied.
+    /// Whether the writes that a read must see are applied, and no read before it may be executed again and see more.
     #[inline]
     pub fn has_applied_before(&self, read: &Submission<'_>) -> bool {
         matches!(&self.machine, Machine::Partition(machine) if machine.is_applied(read.session, read.seq))
+            && !self.reads.has_unfinished
             && (!read.is_after_queued || self.is_batch_done(self.last_batch))
     }
 
-    /// Answers a read that had come when the clock showed `now`, and returns the steps of work that it took. `None`: nothing is
+    /// Answers a read that had come when the clock showed `now`, and counts its work among `executed`. `false`: nothing is
     /// written, and it has to go the way of [`Group::read`].
     #[inline]
     pub fn read_plain<'a>(
@@ -46,27 +48,32 @@ impl Group {
         read: PlainRead<impl ExactSizeIterator<Item = &'a [u8]>>,
         now: Now,
         reply: &mut ReplyWriter<'_>,
-    ) -> Option<usize> {
+        executed: &mut ExecutedReads,
+    ) -> bool {
         let PlainRead { command, mut args, spot, room } = read;
-        let (true, Machine::Partition(machine)) = (self.is_plain(now), &self.machine) else { return None };
+        let (true, Machine::Partition(machine)) = (self.is_plain(now), &self.machine) else { return false };
         let (store, now_ms, start) =
             (machine.store(), self.floor.time_ms(machine.log_time_ms(), now), reply.len());
         let lookups = store.lookups();
-        let is_answered = if command == Command::Get && args.len() == 1 {
-            store.get_at(spot, args.next()?, now_ms, self.limits.large_reply_bytes, reply)
+        let is_answered = if command == Command::Get
+            && args.len() == 1
+            && let Some(key) = args.next()
+        {
+            store.get_at(spot, key, now_ms, self.limits.large_reply_bytes, reply)
         } else {
             let context =
                 ReadContext { now_ms, is_use: true, is_replica: false, steps: self.limits.turn_steps };
             store.read_at(spot, &context, command, &args.collect::<Args<'_>>(), reply)
         };
         let bytes = reply.len() - start;
+        executed.count(store.take_spent() + bytes / BYTES_PER_STEP);
         if !is_answered || room < bytes {
             reply.truncate(start);
             store.set_lookups(lookups);
-            return None;
+            return false;
         }
         self.reads.is_used = true;
         self.activity.lease_reads += 1;
-        Some(store.take_spent() + bytes / super::reads::BYTES_PER_STEP)
+        true
     }
 }

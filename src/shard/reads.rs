@@ -64,6 +64,8 @@ pub(super) struct Reads {
     confirmed: (u64, u64),
     /// Whether a read came since the last round was issued: only then is lease or age renewed.
     pub(super) is_used: bool,
+    /// Whether reads of this turn wait for [`Group::finish_read`].
+    pub(super) has_unfinished: bool,
     /// What followers asked since the last turn: replica, its round.
     asks: Vec<(u64, u64)>,
     /// Age below which a follower answers at once.
@@ -148,7 +150,7 @@ impl ExecutedReads {
     }
 
     /// Counts the work of a read that was answered at once.
-    pub fn count(&mut self, steps: usize) {
+    pub(super) fn count(&mut self, steps: usize) {
         self.steps += steps;
     }
 
@@ -536,6 +538,7 @@ impl Group {
         ports.reserve(read.origin, reply_bytes);
         scratch.extend_from_slice(read.body);
         let command = (reply.1, scratch.len());
+        self.reads.has_unfinished = true;
         executed.reads.push(ExecutedRead {
             group: self.id,
             origin: read.origin,
@@ -667,6 +670,7 @@ impl Group {
         now: Now,
         ports: &mut impl Ports,
     ) -> Option<u64> {
+        self.reads.has_unfinished = false;
         let is_leader = self.raft.is_leader();
         let is_covered = match read.is_followers {
             true => self.reads.is_younger(self.reads.age_max_us, now.boot_us),

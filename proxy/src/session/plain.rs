@@ -110,10 +110,12 @@ impl Session {
         let args =
             Args { buf: &self.input, ranges: &ranges[plain.args.clone()], database: connection.database };
         let is_answered = self.replies.write_raw(|out| {
-            let start = out.len();
+            let (start, capacity) = (out.len(), out.capacity());
             let is_answered = answer(args, &mut ReplyWriter::new(out, connection.protocol()));
             if is_answered {
                 connection.count(plain.spec, us, out[start..].strip_prefix(b"-"));
+            } else {
+                out.shrink_to(capacity);
             }
             is_answered
         });
@@ -166,6 +168,8 @@ const BUSY_SLOTS: usize = 512;
 pub struct UnderWay {
     /// The low bits of those tickets; far fewer are unanswered than these count.
     by_slot: Option<Box<[u16; BUSY_SLOTS]>>,
+    /// What stood there for the slot of the last command.
+    before_last: u16,
     last_write: Option<Ticket>,
 }
 
@@ -177,7 +181,7 @@ impl UnderWay {
         let by_slot = self.by_slot.get_or_insert_with(|| Box::new([low.wrapping_sub(1); BUSY_SLOTS]));
         match ask.slots {
             Slots::One(slot) if ask.spec.scope != Scope::Cursor => {
-                by_slot[usize::from(slot.0) % BUSY_SLOTS] = low
+                self.before_last = core::mem::replace(&mut by_slot[usize::from(slot.0) % BUSY_SLOTS], low);
             }
             _ => by_slot.fill(low),
         }
@@ -189,15 +193,24 @@ impl UnderWay {
     /// Whether one of them may touch a slot.
     #[inline]
     pub fn touches(&self, slot: Slot, session: &Session) -> bool {
-        let (first, waiting) = (session.replies.first_ticket().0 as u16, session.replies.unanswered());
-        let is_waiting = |low: u16| usize::from(low.wrapping_sub(first)) < waiting;
-        waiting != 0
-            && self.by_slot.as_ref().is_some_and(|all| is_waiting(all[usize::from(slot.0) % BUSY_SLOTS]))
+        session.unanswered() != 0
+            && self
+                .by_slot
+                .as_ref()
+                .is_some_and(|all| is_waiting(all[usize::from(slot.0) % BUSY_SLOTS], session))
     }
 
-    /// Whether one of them may be a write.
+    /// Whether the last one has to wait for the writes that its partition has queued: some may be its client's, or an earlier
+    /// read of its slot may wait for them.
     #[inline]
-    pub fn has_writes(&self, session: &Session) -> bool {
+    pub fn is_last_behind(&self, session: &Session) -> bool {
         self.last_write.is_some_and(|ticket| session.replies.first_ticket() <= ticket)
+            || is_waiting(self.before_last, session)
     }
+}
+
+/// Whether a ticket with these low bits waits.
+#[inline]
+fn is_waiting(low: u16, session: &Session) -> bool {
+    usize::from(low.wrapping_sub(session.replies.first_ticket().0 as u16)) < session.unanswered()
 }

@@ -134,7 +134,8 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn submit(&mut self, client: u64, given: Given, now: Now) -> Option<u16> {
         let Given { ticket, spec, protocol, access, place } = given;
         let (state, partitions) = (self.ports.clients.get(client)?, self.view.map()?.partitions);
-        let (is_after_queued, is_tls) = (state.under_way.has_writes(&state.session), state.session.is_tls());
+        let (is_after_queued, is_tls) =
+            (state.under_way.is_last_behind(&state.session), state.session.is_tls());
         let (worker, is_scan) = (self.options.worker, spec.scope == Scope::Cursor);
         let origin = |slot| Origin::Client { worker, client, ticket, slot, is_tls, is_scan };
         let (body, mut crossed_to) = (std::mem::take(&mut self.scratch), None);

@@ -166,7 +166,7 @@ impl<D: Disk> WorkerCore<D> {
                         spot,
                         room: OUTPUT_PAUSE_BYTES,
                     };
-                    group.read_plain(read, now, reply).map(|steps| self.executed.count(steps)).is_some()
+                    group.read_plain(read, now, reply, &mut self.executed)
                 });
                 if !is_answered {
                     return taken;

@@ -137,11 +137,15 @@ impl<D: Disk> WorkerCore<D> {
         }
         self.scratch.clear();
         let plain = PlainRead { command, args: args.iter().copied(), spot: read.spot?, room };
-        self.executed.count(group.read_plain(
+        if !group.read_plain(
             plain,
             now,
             &mut ReplyWriter::new(&mut self.scratch, body.protocol),
-        )?);
+            &mut self.executed,
+        ) {
+            self.scratch.shrink_to(small_bytes);
+            return None;
+        }
         if group.must_renew(now) {
             self.touch(read.group.0);
         }

@@ -140,3 +140,18 @@ fn what_a_client_sent_before_it_left_is_done() {
     trio.settle();
     assert_eq!(trio.ask("GET k"), "$3\r\nnew\r\n");
 }
+
+#[test]
+fn no_read_is_answered_ahead_of_one_that_is_executed_again() {
+    let mut trio = Trio::new();
+    trio.send(&encoded("MGET k k;GET k"));
+    let (node, now) = (&mut trio.nodes[0], trio.clock.now());
+    node.go_short_way(now);
+    node.execute_reads(now);
+    trio.clock.0 += 1_000_000;
+    node.finish_reads(trio.clock.now());
+    let other = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
+    node.client_data(other, &encoded("SET k new"), trio.clock.now());
+    trio.settle();
+    assert_eq!(trio.output(), format!("*2\r\n{}", "$3\r\nnew\r\n".repeat(3)));
+}
