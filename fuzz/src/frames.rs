@@ -206,6 +206,7 @@ fn command(bytes: &[u8]) {
     {
         let mut again = Vec::new();
         CommandBody::encode(&mut again, body.command, body.protocol, args.iter());
+        CommandBody::mark_database(&mut again, body.database());
         if body.is_no_touch {
             CommandBody::mark_no_touch(&mut again);
         }

@@ -55,7 +55,8 @@ fn keys_expire_after_a_clock_was_ahead_under_the_next_leader_too() {
     let new = cluster.leader();
     assert_ne!(new, old);
     assert_eq!(cluster.call(new, "TTL k"), ":1\r\n");
-    cluster.run(1_200_000, |_| false);
+    // The new leader counts from when it applied the last entry, which may be after its election.
+    cluster.run(1_800_000, |_| false);
     assert_eq!(cluster.call(new, "GET k"), "$-1\r\n");
 }
 
