@@ -168,7 +168,11 @@ fn a_snapshot_with_a_flipped_byte_is_refused_and_the_node_seeded_anew() {
     let load = Load::start(&cluster);
     wait_for_snapshots(&cluster, 2);
     cluster.kill(2);
-    let damaged = snapshots(&cluster, 2).pop().expect("a snapshot");
+    // The newest of its group: the kill may have left the one before it, which nobody reads.
+    let damaged = snapshots(&cluster, 2)
+        .into_iter()
+        .max_by_key(|path| (path.as_os_str().len(), path.clone()))
+        .expect("a snapshot");
     flip_a_byte_in_the_middle(&damaged);
     let lines = cluster.node_with(2, &cluster.config_path(), &cluster.node_folder(2)).refusal();
     let name = damaged.file_name().expect("a name").to_string_lossy().into_owned();

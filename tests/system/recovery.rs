@@ -88,6 +88,15 @@ fn incarnations(cluster: &Cluster) -> Vec<u64> {
     groups.map(|group| group["incarnation"].as_u64().expect("a number")).collect()
 }
 
+/// A proxy may hear of a partition's leader before it gets the map.
+#[track_caller]
+fn wait_for_incarnation(cluster: &Cluster, wanted: u64) {
+    eventually("the incarnations", START, || {
+        let all = incarnations(cluster);
+        if all.iter().all(|&i| i == wanted) { Ok(()) } else { Err(format!("{all:?}")) }
+    });
+}
+
 #[test]
 fn a_node_whose_machine_stopped_is_seeded_from_the_others_under_load() {
     let mut cluster = Cluster::start(Options::default());
@@ -127,14 +136,14 @@ fn nodes_whose_machines_all_stopped_start_anew_from_the_longest_logs() {
     fill(&cluster, "after");
     cluster.wait_until_whole();
     cluster.wait_until_equal();
-    assert!(incarnations(&cluster).iter().all(|&i| i == 2));
+    wait_for_incarnation(&cluster, 2);
 
     // Only once: the next start is an ordinary one.
     cluster.kill_all();
     cluster.start_all();
     cluster.wait_until_whole();
     assert_filled(&cluster, "after");
-    assert!(incarnations(&cluster).iter().all(|&i| i == 2));
+    wait_for_incarnation(&cluster, 2);
 
     // Two of three are too many as well, and the third holds everything.
     cluster.kill_all();
@@ -142,7 +151,7 @@ fn nodes_whose_machines_all_stopped_start_anew_from_the_longest_logs() {
     cluster.start_all();
     cluster.wait_until_whole();
     assert_filled(&cluster, "after");
-    assert!(incarnations(&cluster).iter().all(|&i| i == 3));
+    wait_for_incarnation(&cluster, 3);
 }
 
 #[test]
@@ -154,7 +163,7 @@ fn a_single_replica_comes_back_from_itself() {
     cluster.start_all();
     cluster.wait_until_serving();
     assert_filled(&cluster, "before");
-    assert!(incarnations(&cluster).iter().all(|&i| i == 2));
+    wait_for_incarnation(&cluster, 2);
 }
 
 #[test]
