@@ -78,7 +78,7 @@ const NO_MAP: &str = "LOADING Ringfort is starting: no cluster map yet";
 /// Which port the session belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// A proxy: commands of [`Scope::Split`] may have keys in several slots.
+    /// A proxy: commands of [`Scope::Split`](ringfort_resp::Scope::Split) may have keys in several slots.
     Proxy,
     /// A node's client port, as in Redis Cluster: all keys of a command lie in one slot.
     Node,
