@@ -387,6 +387,17 @@ impl Generator {
 
     /// The next command, behind those that make its reply comparable.
     pub(crate) fn step(&mut self) -> Vec<Words> {
+        let mut all = self.step_of_any_type();
+        // Redis measures and counts expired keys until it meets them.
+        let sees_expired =
+            |words: &Words| matches!(&words[0].to_ascii_lowercase()[..], b"dbsize" | b"memory");
+        if let Some(at) = all.iter().position(sees_expired) {
+            all.insert(at, self.touch(&self.tags[self.tag]));
+        }
+        all
+    }
+
+    fn step_of_any_type(&mut self) -> Vec<Words> {
         self.tag = self.random(self.tags.len() as u64) as usize;
         match self.random(6) {
             0 | 1 => return self.collection_step(),
@@ -397,9 +408,7 @@ impl Generator {
         }
         let words = self.command();
         let before = match words[0].to_ascii_lowercase().as_slice() {
-            // Redis measures and counts expired keys until it meets them.
-            b"dbsize" | b"memory" => Some(self.touch(&self.tags[self.tag])),
-            // It also remembers how a value came about.
+            // Redis remembers how a value came about.
             b"object" if 2 < words.len() => {
                 let key = words[2].clone();
                 Some(match self.random(10) {
