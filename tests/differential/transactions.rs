@@ -157,7 +157,9 @@ impl Script<'_> {
             slots(words).is_some_and(|(spec, mut slots)| {
                 // WITHSCORE is an argument too many for Redis 7.0.
                 let is_newer = matches!(spec.name, "zrank" | "zrevrank") && 3 < words.len();
-                !is_newer && spec.name != "object|refcount" && slots.all(|other| other == slot)
+                // Redis Cluster finds keys behind a count such as `1.0`, where we find none.
+                let has_key = slots.next() == Some(slot);
+                has_key && !is_newer && spec.name != "object|refcount" && slots.all(|other| other == slot)
             })
         };
         let step = core::iter::repeat_with(|| self.generator.step()).find(|step| step.iter().all(fits));

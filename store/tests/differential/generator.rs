@@ -379,7 +379,8 @@ impl Generator {
                 b"\r\nbad\r\nly\r\n",
                 b"\xff\xfe",
                 b"EX\0",
-                b"100",
+                // As an expiry it must not come while the test runs.
+                b"100000000",
             ];
             words.push(self.one_of(&odd).to_vec());
         }
