@@ -171,7 +171,7 @@ impl Store {
         expired: &mut Vec<ExpiredKey>,
     ) -> Option<LargeValue> {
         let ctx = ReadContext { now_ms, is_use, is_replica: false, steps: usize::MAX };
-        self.read_begin(&ctx, command, args, reply, expired).0
+        self.read_begin_in(0, &ctx, command, args, reply, expired).0
     }
 
     /// As [`Store::read_large`], for a replica that may not delete: keys past their expiry are absent. One reply is written.
@@ -184,23 +184,11 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
     ) -> Option<LargeValue> {
         let ctx = ReadContext { now_ms, is_use, is_replica: true, steps: usize::MAX };
-        self.read_begin(&ctx, command, args, reply, &mut Vec::new()).0
+        self.read_begin_in(0, &ctx, command, args, reply, &mut Vec::new()).0
     }
 
-    /// As [`Store::read_large`] or [`Store::read_as_replica`], but a read that takes long writes nothing and returns a task.
-    #[inline]
-    pub fn read_begin(
-        &self,
-        ctx: &ReadContext,
-        command: Command,
-        args: &[&[u8]],
-        reply: &mut ReplyWriter<'_>,
-        expired: &mut Vec<ExpiredKey>,
-    ) -> (Option<LargeValue>, Option<Task>) {
-        self.read_begin_in(0, ctx, command, args, reply, expired)
-    }
-
-    /// The same in any database.
+    /// As [`Store::read_large`] or [`Store::read_as_replica`], but in any database, and a read that takes long
+    /// writes nothing and returns a task.
     #[inline]
     pub fn read_begin_in(
         &self,

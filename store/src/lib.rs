@@ -5,7 +5,7 @@
 //!
 //! - [`Store::apply`]: the one door through which commands change the keyspace; called for each committed log entry.
 //! - [`Store::read`]: commands that change nothing.
-//! - [`Store::apply_begin`], [`Store::read_begin`], [`Task`]: the same in several turns, where they take long.
+//! - [`Store::apply_begin`], [`Store::read_begin_in`], [`Task`]: the same in several turns, where they take long.
 //! - [`Store::expire`], [`Store::due`]: removal of keys whose time has come, proposed by the leader.
 //! - [`Store::evict`], [`Store::victims`]: removal of keys to make room, proposed by the leader.
 //! - [`Store::track`], [`Store::has_changed`]: whether a key has changed since a log index, for WATCH.
