@@ -430,7 +430,7 @@ fn bulk(value: Option<&[u8]>) -> Vec<u8> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 250, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
     fn equals_the_model_and_restores_to_the_beginning_of_the_snapshot(ops in ops()) {

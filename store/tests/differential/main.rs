@@ -283,10 +283,9 @@ fn compare(protocol: Protocol) {
             errors += usize::from(b[0] == b'-');
         }
         exchange(&mut ours, &mut redis, &generator.touch("")[1..], batch);
-        // These walk over all slots of all databases.
+        ours.store.check_invariants();
+        assert_eq!(ours.store.digest(), ours.replica.digest(), "replicas are equal");
         if batch % 10 == 9 {
-            ours.store.check_invariants();
-            assert_eq!(ours.store.digest(), ours.replica.digest(), "replicas are equal");
             ours.restore_replica();
         }
     }
