@@ -3,7 +3,7 @@
 mod arguments;
 mod describe;
 mod errors;
-mod missing;
+mod keyword;
 mod refused;
 mod spec;
 mod table;
@@ -163,6 +163,67 @@ pub enum Command {
     Watch = 140,
     // What INFO asks a partition: of each database its keys, and those with an expiry. No client can name it.
     Keyspace = 141,
+    BitCount = 142,
+    BitField = 143,
+    BitFieldRo = 144,
+    BitOp = 145,
+    BitPos = 146,
+    GetBit = 147,
+    SetBit = 148,
+    PfAdd = 149,
+    PfCount = 150,
+    PfMerge = 151,
+    GeoAdd = 152,
+    GeoDist = 153,
+    GeoHash = 154,
+    GeoPos = 155,
+    GeoRadius = 156,
+    GeoRadiusRo = 157,
+    GeoRadiusByMember = 158,
+    GeoRadiusByMemberRo = 159,
+    GeoSearch = 160,
+    GeoSearchStore = 161,
+    XAck = 162,
+    XAdd = 163,
+    XAutoClaim = 164,
+    XClaim = 165,
+    XDel = 166,
+    XGroup = 167,
+    XInfo = 168,
+    XLen = 169,
+    XPending = 170,
+    XRange = 171,
+    XRead = 172,
+    XReadGroup = 173,
+    XRevRange = 174,
+    XSetId = 175,
+    XTrim = 176,
+    BLMove = 177,
+    BLMPop = 178,
+    BLPop = 179,
+    BRPop = 180,
+    BRPopLPush = 181,
+    BZMPop = 182,
+    BZPopMax = 183,
+    BZPopMin = 184,
+    Eval = 185,
+    EvalRo = 186,
+    EvalSha = 187,
+    EvalShaRo = 188,
+    FCall = 189,
+    FCallRo = 190,
+    HExpire = 191,
+    HExpireAt = 192,
+    HExpireTime = 193,
+    HGetDel = 194,
+    HGetEx = 195,
+    HPersist = 196,
+    HPExpire = 197,
+    HPExpireAt = 198,
+    HPExpireTime = 199,
+    HPTtl = 200,
+    HSetEx = 201,
+    HTtl = 202,
     // From here on: answered by the session that holds the connection; never in a log.
     Ping = 1000,
     Echo = 1001,
@@ -193,12 +254,23 @@ pub enum Command {
     Multi = 1031,
     Discard = 1032,
     Unwatch = 1033,
+    Function = 1034,
+    Script = 1035,
+    PSubscribe = 1036,
+    Publish = 1037,
+    PubSub = 1038,
+    PUnsubscribe = 1039,
+    SPublish = 1040,
+    SSubscribe = 1041,
+    Subscribe = 1042,
+    SUnsubscribe = 1043,
+    Unsubscribe = 1044,
 }
 
 /// Finds a command by its name, in any case. Allocates nothing; five or so comparisons of integers.
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     if name.len() > NAME_BYTES_MAX {
-        return None;
+        return SPECS.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name));
     }
     let mut lower = [0; NAME_BYTES_MAX];
     lower[..name.len()].copy_from_slice(name);
@@ -241,12 +313,12 @@ impl Command {
 }
 
 /// A row by its number in `ROWS`.
-fn row_of(row: u8) -> &'static CommandSpec {
+fn row_of(row: u16) -> &'static CommandSpec {
     let row = usize::from(row);
     if row < SPECS.len() { &SPECS[row] } else { &INTERNAL[row - SPECS.len()] }
 }
 
-/// Room for the longest name of the table; a `u128` of it, big-endian, sorts as the names do.
+/// Room for all but two names of the table; a `u128` of it, big-endian, sorts as the names do.
 const NAME_BYTES_MAX: usize = 16;
 
 /// The names of `SPECS` in its order, each padded with NUL to one integer.
@@ -265,9 +337,13 @@ const fn padded(name: &str) -> u128 {
     let name = name.as_bytes();
     let mut padded = [0; NAME_BYTES_MAX];
     let mut i = 0;
-    while i < name.len() {
+    while i < name.len() && i < NAME_BYTES_MAX {
         padded[i] = name[i];
         i += 1;
+    }
+    if NAME_BYTES_MAX < name.len() {
+        // One of these two begins with the other.
+        padded[NAME_BYTES_MAX - 1] = name.len() as u8;
     }
     u128::from_be_bytes(padded)
 }
@@ -276,18 +352,17 @@ const fn padded(name: &str) -> u128 {
 const NUMBERS: usize = 1100;
 
 /// Entry of `ROWS` for a number that no command has.
-const NO_ROW: u8 = u8::MAX;
+const NO_ROW: u16 = u16::MAX;
 
 /// Row by the command's number: of `SPECS`, and from its length on of `INTERNAL`.
-static ROWS: [u8; NUMBERS] = {
-    assert!(SPECS.len() + INTERNAL.len() < NO_ROW as usize, "a row fits a byte");
+static ROWS: [u16; NUMBERS] = {
     let mut rows = [NO_ROW; NUMBERS];
     let mut i = 0;
     while i < SPECS.len() + INTERNAL.len() {
         let spec = if i < SPECS.len() { &SPECS[i] } else { &INTERNAL[i - SPECS.len()] };
         let number = spec.command as usize;
         assert!(rows[number] == NO_ROW, "a command has one row");
-        rows[number] = i as u8;
+        rows[number] = i as u16;
         i += 1;
     }
     rows
@@ -359,17 +434,17 @@ mod tests {
             let rows =
                 if spec.subcommands.is_empty() { core::slice::from_ref(spec) } else { spec.subcommands };
             for row in rows {
-                let has_keys = row.keys != Keys::NONE;
+                let has_keys = row.has_keys();
                 assert_eq!(
-                    row.keys.count != 0 || !row.hidden_keys.is_empty(),
+                    row.keys.count != 0 || !row.hidden_keys.is_empty() || row.keyword.is_some(),
                     row.flags.contains(&"movablekeys"),
                     "{}",
                     row.name
                 );
                 // The keys of EXEC are those of its commands.
-                let has_slot = has_keys || row.command == Command::Exec;
+                let has_slot = (has_keys && !row.flags.contains(&"pubsub")) || row.command == Command::Exec;
                 assert_eq!(has_slot, matches!(row.scope, Scope::Slot | Scope::Split), "{}", row.name);
-                assert_eq!(has_keys, !row.key_flags.is_empty(), "{}", row.name);
+                assert_eq!(row.keys != Keys::NONE, !row.key_flags.is_empty(), "{}", row.name);
                 assert_eq!(row.is_write, row.flags.contains(&"write"), "{}", row.name);
             }
             assert!(spec.subcommands.is_sorted_by_key(|sub| sub.name), "{}", spec.name);

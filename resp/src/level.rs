@@ -16,6 +16,7 @@
 //! | 3 | 0.2.0 | hashes and sets; snapshots that hold them, and databases other than 0 ([`COLLECTIONS`]) |
 //! | 4 | 0.2.0 | lists and sorted sets, SORT, DUMP and RESTORE ([`LISTS`]) |
 //! | 5 | 0.2.0 | MULTI, EXEC and WATCH; SELECT, MOVE, SWAPDB and COPY to another database; ports of workers in the map ([`TRANSACTIONS`]) |
+//! | 6 | 0.2.0 | scripts and functions; everything that waits or pushes; streams, bitmaps, HyperLogLog, geo, expiring fields ([`SCRIPTS`]) |
 //!
 //! Who changes what is replicated adds a row, a constant, and raises [`NEWEST`]; the change itself asks the level that it is
 //! given.
@@ -35,8 +36,11 @@ pub const LISTS: u16 = 4;
 /// From here on there are transactions, and clients reach the databases other than 0.
 pub const TRANSACTIONS: u16 = 5;
 
+/// From here on there are scripts, watches, streams and the rest of Redis's data.
+pub const SCRIPTS: u16 = 6;
+
 /// The newest level that this version knows.
-pub const NEWEST: u16 = TRANSACTIONS;
+pub const NEWEST: u16 = SCRIPTS;
 
 /// What a process is told that does not know the level of its cluster. `who`: the process, as its reader knows it.
 pub fn too_old(who: &str, known: u16, needed: u16) -> String {

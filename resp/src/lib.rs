@@ -18,6 +18,7 @@ pub mod glob;
 pub mod level;
 pub mod reply;
 pub mod scan;
+pub mod timeout;
 
 pub use commands::{Command, CommandSpec, Keys, Scope};
 pub use decode::{CommandDecoder, Limits, ProtocolError, Status};

@@ -122,31 +122,23 @@ const PARTLY: &[(&str, &str)] = &[
     ("zunionstore", "keys of one slot"),
 ];
 
-/// Why commands are not there yet, as long as they are not; the others have the reason of their group.
-const NOT_YET: &[(&str, &str)] = &[
-    ("acl", "there is one user, `default`"),
-    ("pfdebug", "internal to Redis"),
-    ("pfselftest", "internal to Redis"),
-    ("restore-asking", "internal to Redis"),
-];
-
-const GROUPS: &[(&str, &str, &str)] = &[
-    ("string", "Strings", "to come"),
-    ("generic", "Keys", "to come"),
-    ("connection", "Connection", "to come"),
-    ("server", "Server", "to come"),
-    ("cluster", "Cluster", "to come"),
-    ("bitmap", "Bitmaps", "strings come first"),
-    ("hash", "Hashes", "a data type to come"),
-    ("list", "Lists", "commands that wait for an element are to come"),
-    ("set", "Sets", "a data type to come"),
-    ("sorted-set", "Sorted sets", "commands that wait for a member are to come"),
-    ("hyperloglog", "HyperLogLog", "a data type to come"),
-    ("geo", "Geo", "a data type to come"),
-    ("stream", "Streams", "a data type to come"),
-    ("pubsub", "Pub/Sub", "messages between connections are to come"),
-    ("transactions", "Transactions", "to come"),
-    ("scripting", "Scripts and functions", "to come, for keys of one slot"),
+const GROUPS: &[(&str, &str)] = &[
+    ("string", "Strings"),
+    ("generic", "Keys"),
+    ("connection", "Connection"),
+    ("server", "Server"),
+    ("cluster", "Cluster"),
+    ("bitmap", "Bitmaps"),
+    ("hash", "Hashes"),
+    ("list", "Lists"),
+    ("set", "Sets"),
+    ("sorted-set", "Sorted sets"),
+    ("hyperloglog", "HyperLogLog"),
+    ("geo", "Geo"),
+    ("stream", "Streams"),
+    ("pubsub", "Pub/Sub"),
+    ("transactions", "Transactions"),
+    ("scripting", "Scripts and functions"),
 ];
 
 const HEAD: &str = "\
@@ -156,7 +148,7 @@ Every command and subcommand of Redis 7.2, and what Ringfort has beyond.
 This page is written from the table of commands by a test (`resp/tests/docs.rs`); COMMAND DOCS tells the same to clients.
 
 Where nothing else is said, a command behaves as in Redis, for values up to 32 MiB and keys up to 65,535 bytes.
-\"Partly\" says what differs, \"no\" what to do instead, \"not yet\" why.
+\"Partly\" says what differs, \"no\" what to do instead.
 A node's port is Redis Cluster: a command whose keys lie in several slots answers CROSSSLOT, one for another node MOVED.
 A proxy takes DEL, EXISTS, MGET, MSET, TOUCH and UNLINK over any keys.
 One command that stores or takes out a million members (SUNIONSTORE, SPOP, LREM) takes about a second. Its own partition waits meanwhile; the others go on.
@@ -177,16 +169,13 @@ fn reason<'a>(list: &[(&str, &'a str)], name: &str) -> Option<&'a str> {
 }
 
 /// One row: name or syntax, whether it is there, what is to be said.
-fn line(name: &str, group_reason: &str) -> String {
+fn line(name: &str) -> String {
     let container = name.split('|').next().expect("a name");
     let Some(spec) = find(name.as_bytes()) else {
         let shown = name.replace('|', " ").to_ascii_uppercase();
-        let refused = refusal(name).or_else(|| refusal(container));
-        return match (refused, reason(NOT_YET, name).or_else(|| reason(NOT_YET, container))) {
-            (Some(why), _) => format!("| `{shown}` | no | {why} |\n"),
-            (None, Some(why)) => format!("| `{shown}` | not yet | {why} |\n"),
-            (None, None) => format!("| `{shown}` | not yet | {group_reason} |\n"),
-        };
+        let why = refusal(name).or_else(|| refusal(container));
+        let why = why.unwrap_or_else(|| panic!("{name} is neither there nor refused with a reason"));
+        return format!("| `{shown}` | no | {why} |\n");
     };
     let shown = syntax(spec).replace('|', "\\|");
     match reason(PARTLY, name) {
@@ -198,7 +187,7 @@ fn line(name: &str, group_reason: &str) -> String {
 fn page() -> String {
     let redis = redis_commands();
     let mut page = HEAD.to_owned();
-    for (group, title, group_reason) in GROUPS {
+    for (group, title) in GROUPS {
         write!(page, "## {title}\n\n| command | here | |\n| --- | --- | --- |\n")
             .expect("a String takes every write");
         // The rows of subcommands stand for their container.
@@ -206,7 +195,7 @@ fn page() -> String {
         let is_container = |name: &str| {
             redis[group].iter().any(|n| n.strip_prefix(name).is_some_and(|r| r.starts_with('|')))
         };
-        page.extend(names.filter(|name| !is_container(name)).map(|name| line(name, group_reason)));
+        page.extend(names.filter(|name| !is_container(name)).map(|name| line(name)));
         page.push('\n');
     }
     page.push_str("## Beyond Redis 7.2\n\n| command | from |\n| --- | --- |\n");
@@ -215,7 +204,11 @@ fn page() -> String {
         if spec.subcommands.is_empty() { core::slice::from_ref(spec) } else { spec.subcommands }
     }) {
         if !redis.values().flatten().any(|name| *name == spec.name) {
-            let from = if spec.name.starts_with("ringfort") { "Ringfort" } else { "Valkey 9" };
+            let from = match spec.name {
+                "delifeq" => "Valkey 9",
+                name if name.starts_with("ringfort") => "Ringfort",
+                _ => "Redis 8",
+            };
             writeln!(page, "| `{}` | {from} |", syntax(spec).replace('|', "\\|"))
                 .expect("a String takes every write");
         }
@@ -242,9 +235,6 @@ fn what_is_said_is_said_of_something() {
     let redis = redis_commands();
     for (name, _) in PARTLY {
         assert!(find(name.as_bytes()).is_some(), "{name} is not there, so not partly");
-    }
-    for (name, _) in NOT_YET {
-        assert!(redis.values().flatten().any(|known| known == name), "Redis has no {name}");
     }
     for group in redis.keys() {
         assert!(GROUPS.iter().any(|(known, ..)| known == group), "group {group}");

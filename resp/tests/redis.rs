@@ -11,7 +11,25 @@ use ringfort_resp::commands::{self, write_command_docs, write_command_info};
 use ringfort_resp::{CommandSpec, Protocol, ReplyWriter, Value, reply, write_command};
 
 /// Commands and subcommands that redis-server 7.0.15 does not have, besides RINGFORT.
-const OWN: &[&str] = &["client|no-touch", "client|setinfo", "cluster|myshardid", "delifeq", "waitaof"];
+const OWN: &[&str] = &[
+    "client|no-touch",
+    "client|setinfo",
+    "cluster|myshardid",
+    "delifeq",
+    "hexpire",
+    "hexpireat",
+    "hexpiretime",
+    "hgetdel",
+    "hgetex",
+    "hpersist",
+    "hpexpire",
+    "hpexpireat",
+    "hpexpiretime",
+    "hpttl",
+    "hsetex",
+    "httl",
+    "waitaof",
+];
 
 /// Rows whose arguments a line of the table cannot tell (`ip:port`, which is deprecated), so that their DOCS differ.
 const OTHER_ARGUMENTS: &[&str] = &["client|kill"];

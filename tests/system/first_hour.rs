@@ -205,6 +205,5 @@ fn the_one_binary_fills_measures_and_checks() {
     assert!(run("bench --duration 1s --rate 200").contains(&format!("-> {at}")));
     assert!(run("check --duration 1s --rate 200").contains("lost 0, stale 0, duplicated 0"));
     assert!(ends(&mut home.ringfort("bench"), 2).contains("--target"));
-    assert!(home.call(26379, "XLEN k").ends_with("(Ringfort has no streams yet)\r\n"));
     up.stop();
 }

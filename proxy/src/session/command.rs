@@ -3,7 +3,7 @@
 use super::connection::Outcome;
 use super::{Args, NAMES_MAX};
 use ringfort_resp::commands::{self, write_command_docs, write_command_info, write_key_flags};
-use ringfort_resp::{CommandSpec, Glob, Keys, ReplyWriter};
+use ringfort_resp::{CommandSpec, Glob, ReplyWriter};
 
 /// COMMAND itself and its subcommands.
 pub(super) fn execute(spec: &'static CommandSpec, args: Args<'_>, out: &mut ReplyWriter<'_>) -> Outcome {
@@ -73,14 +73,14 @@ fn keys(args: Args<'_>, with_flags: bool, out: &mut ReplyWriter<'_>) -> Outcome 
         _ => container,
     };
     let Some(spec) = spec else { return Err("ERR Invalid command specified".to_owned()) };
-    if spec.keys == Keys::NONE {
+    if !spec.has_keys() || spec.flags.contains(&"pubsub") {
         return Err("ERR The command has no key arguments".to_owned());
     }
     if !spec.is_arity_ok(argc) {
         return Err("ERR Invalid number of arguments specified for command".to_owned());
     }
     let keys: Vec<_> = spec.keys_among(argc, |i| args.get(2 + i)).collect();
-    if keys.is_empty() {
+    if keys.is_empty() && !spec.flags.contains(&"no_mandatory_keys") {
         return Err("ERR Invalid arguments specified for command".to_owned());
     }
     out.array(keys.len());

@@ -73,12 +73,10 @@ pub(super) fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, hos
     };
     let spec = match spec.judge(args.rest()) {
         // Without a destination it is a read, which one replica executes and no log keeps.
-        Ok(spec)
-            if spec.command == Command::Sort && spec.keys_among(args.len(), |i| args.get(i)).count() == 1 =>
-        {
-            Command::SortRo.spec()
-        }
-        Ok(spec) => spec,
+        Ok(spec) => match spec.without_destination() {
+            Some(read) if spec.keys_among(args.len(), |i| args.get(i)).count() == 1 => read.spec(),
+            _ => spec,
+        },
         // Half a pair.
         Err(error) if spec.subcommands.is_empty() && spec.is_arity_ok(args.len()) => {
             return Verdict::Fails(spec, error);

@@ -56,7 +56,8 @@ fn has_one_key(spec: &'static CommandSpec, args: Args<'_>) -> bool {
         _ => false,
     };
     // These are judged by more than their rows.
-    let is_special = matches!(spec.command, Command::Sort | Command::Move | Command::Watch);
+    let is_special =
+        matches!(spec.command, Command::Move | Command::Watch) || spec.without_destination().is_some();
     is_first_alone && !is_special && spec.judge(args.rest()).is_ok()
 }
 

@@ -1,6 +1,6 @@
 //! What COMMAND and HELP tell of the rows of the table, in Redis's forms.
 
-use super::{CommandSpec, Keys, arguments, spec::HiddenKeys};
+use super::{CommandSpec, Keys, arguments, keyword::Keyword, spec::HiddenKeys};
 use crate::ReplyWriter;
 
 /// Writes the element of `COMMAND` and `COMMAND INFO` for one command: Redis 7's ten fields.
@@ -16,7 +16,7 @@ pub fn write_command_info(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
     spec.categories().for_each(|category| out.simple(&format!("@{category}")));
     out.set(spec.tips.len());
     spec.tips.iter().for_each(|tip| out.bulk(tip.as_bytes()));
-    out.set(spec.key_flags.len() + spec.hidden_keys.len());
+    out.set(spec.key_flags.len() + spec.hidden_keys.len() + spec.keyword.map_or(0, |it| it.words().len()));
     match spec.key_flags {
         [only] => write_key_spec(spec, only, spec.keys, out),
         [target, counted] if spec.keys.count != 0 => {
@@ -29,6 +29,9 @@ pub fn write_command_info(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
                 write_key_spec(spec, flags, Keys { first, last, ..spec.keys }, out);
             }
         }
+    }
+    if let Some(keyword) = spec.keyword {
+        write_keyword(keyword, out);
     }
     spec.hidden_keys.iter().for_each(|keys| write_hidden_keys(keys, out));
     out.set(spec.subcommands.len());
@@ -85,9 +88,10 @@ pub fn write_key_flags(spec: &CommandSpec, nth: usize, out: &mut ReplyWriter<'_>
     let flags = spec
         .key_flags
         .get(nth)
-        .or_else(|| spec.hidden_keys.last().map(|keys| &keys.flags))
-        .or_else(|| spec.key_flags.last())
         .copied()
+        .or_else(|| spec.keyword.map(Keyword::flags))
+        .or_else(|| spec.hidden_keys.last().map(|keys| keys.flags))
+        .or_else(|| spec.key_flags.last().copied())
         .unwrap_or_default();
     write_simple_set(flags, out);
 }
@@ -151,7 +155,31 @@ fn write_key_spec(spec: &CommandSpec, flags: &[&str], keys: Keys, out: &mut Repl
     out.map(1);
     out.bulk(b"index");
     out.integer(index);
+    write_find_keys(kind, find, out);
+}
 
+fn write_keyword(keyword: Keyword, out: &mut ReplyWriter<'_>) {
+    let (from, last, limit) = match keyword {
+        Keyword::Streams { from } => (from, -1, 2),
+        Keyword::Store { from } => (from, 0, 0),
+    };
+    for word in keyword.words() {
+        out.map(3);
+        out.bulk(b"flags");
+        write_simple_set(keyword.flags(), out);
+        out.bulk(b"begin_search");
+        out.map(2);
+        write_texts(&[("type", "keyword")], out);
+        out.bulk(b"spec");
+        out.map(2);
+        write_texts(&[("keyword", word)], out);
+        out.bulk(b"startfrom");
+        out.integer(from.into());
+        write_find_keys("range", [("lastkey", last), ("keystep", 1), ("limit", limit)], out);
+    }
+}
+
+fn write_find_keys(kind: &str, find: [(&str, i64); 3], out: &mut ReplyWriter<'_>) {
     out.bulk(b"find_keys");
     out.map(2);
     out.bulk(b"type");

@@ -1,7 +1,6 @@
 //! Redis 7's errors for commands that do not exist or are not complete.
 
 use super::CommandSpec;
-use super::missing::family;
 use super::refused::refused_error;
 
 /// How much of a name, and of all arguments together, an error repeats, bytes (Redis: `%.128s`).
@@ -9,8 +8,7 @@ const ERROR_QUOTE_BYTES_MAX: usize = 128;
 
 /// Redis 7's error for a name that is no command: ``ERR unknown command 'foo', with args beginning with: 'a' 'b' ``.
 ///
-/// What Ringfort refuses on purpose is answered with the reason instead ([`super::refusal`]). What it does not have
-/// yet gets a hint behind Redis's words, which clients look for.
+/// What Ringfort refuses on purpose is answered with the reason instead ([`super::refusal`]).
 ///
 /// `args` are the arguments after the name. Cut as Redis cuts: the name at 128 bytes, arguments until 128 bytes are
 /// quoted, each at its first NUL; CR and LF become spaces. Unlike in Redis, bytes that are not UTF-8 become U+FFFD.
@@ -28,9 +26,8 @@ pub fn unknown_command_error<'a>(name: &[u8], args: impl IntoIterator<Item = &'a
         quoted.extend_from_slice(cut(arg, room));
         quoted.extend_from_slice(b"' ");
     }
-    let hint = family(name).map(|family| format!("(Ringfort has no {family} yet)")).unwrap_or_default();
     format!(
-        "ERR unknown command '{}', with args beginning with: {}{hint}",
+        "ERR unknown command '{}', with args beginning with: {}",
         printable(cut(name, ERROR_QUOTE_BYTES_MAX)),
         printable(&quoted)
     )

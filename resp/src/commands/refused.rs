@@ -1,7 +1,17 @@
-//! Commands of Redis that Ringfort will not have in that form, and what to do instead.
+//! Commands of Redis that Ringfort does not have, and what to do instead.
 
 /// Full name, and why not or what to do instead.
 const REFUSED: &[(&str, &str)] = &[
+    ("acl|cat", USERS),
+    ("acl|deluser", USERS),
+    ("acl|dryrun", USERS),
+    ("acl|genpass", USERS),
+    ("acl|getuser", USERS),
+    ("acl|list", USERS),
+    ("acl|load", USERS),
+    ("acl|log", USERS),
+    ("acl|save", USERS),
+    ("acl|setuser", USERS),
     ("bgrewriteaof", WRITTEN),
     ("bgsave", WRITTEN),
     ("cluster|addslots", PLACEMENT),
@@ -29,9 +39,12 @@ const REFUSED: &[(&str, &str)] = &[
     ("memory|stats", MEMORY),
     ("migrate", PLACEMENT),
     ("module", "there are no modules"),
+    ("pfdebug", SELF_TEST),
+    ("pfselftest", SELF_TEST),
     ("psync", REPLICATION),
     ("replconf", REPLICATION),
     ("replicaof", "each partition has its own replicas, as many as `replicas` in the config file says"),
+    ("restore-asking", "slots do not migrate one by one; use RESTORE"),
     ("save", WRITTEN),
     (
         "shutdown",
@@ -41,6 +54,8 @@ const REFUSED: &[(&str, &str)] = &[
     ("sync", REPLICATION),
 ];
 
+const USERS: &str = "there is one user, `default`, with the password of the setting `requirepass`";
+const SELF_TEST: &str = "it serves the tests of Redis itself";
 const WRITTEN: &str =
     "a write is in the logs of a majority before it is answered, and logs are compacted by themselves";
 const PLACEMENT: &str = "the meta group decides which nodes hold which slots; `ringfort status` shows it";

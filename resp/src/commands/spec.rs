@@ -5,6 +5,7 @@ use core::ops::Range;
 
 use super::Command;
 use super::errors::{unknown_subcommand_error, wrong_arity_error};
+use super::keyword::{Keyword, sort_target};
 use crate::decimal::parse_i64;
 
 /// Who answers a command.
@@ -61,21 +62,6 @@ impl Keys {
     }
 }
 
-/// The index of the destination of SORT, if it has one: what stands behind the last STORE.
-fn sort_target<'a>(argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> Range<usize> {
-    let (mut at, mut target) = (2, 0..0);
-    while at + 1 < argc {
-        // As in Redis, a zero byte ends an option.
-        let option = arg(at).split(|byte| *byte == 0).next().unwrap_or_default();
-        let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
-        if is("store") {
-            target = at + 1..at + 2;
-        }
-        at += 1 + usize::from(is("store") || is("by") || is("get")) + 2 * usize::from(is("limit"));
-    }
-    target
-}
-
 /// What is known of one command, or of one subcommand of a container (CLIENT, CONFIG, OBJECT, ...).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommandSpec {
@@ -89,6 +75,11 @@ pub struct CommandSpec {
     pub scope: Scope,
     /// Whether it may change the keyspace: whether `write` is among the flags.
     pub is_write: bool,
+    /// Whether `blocking` is among the flags.
+    pub is_blocking: bool,
+    /// Whether `noscript` is among the flags.
+    pub is_noscript: bool,
+    is_denyoom: bool,
     /// Redis's command flags, as COMMAND shows them.
     pub flags: &'static [&'static str],
     /// Its key positions.
@@ -108,6 +99,7 @@ pub struct CommandSpec {
     pub(super) key_notes: Option<&'static str>,
     /// Key specifications behind those of `key_flags`.
     pub(super) hidden_keys: &'static [HiddenKeys],
+    pub(super) keyword: Option<Keyword>,
     pub(super) docs: Docs,
 }
 
@@ -142,6 +134,9 @@ pub(super) const fn row(command: Command, name: &'static str, arity: i16, scope:
         arity,
         scope,
         is_write: false,
+        is_blocking: false,
+        is_noscript: false,
+        is_denyoom: false,
         flags: &[],
         keys: Keys::NONE,
         subcommands: &[],
@@ -151,6 +146,7 @@ pub(super) const fn row(command: Command, name: &'static str, arity: i16, scope:
         key_flags: &[],
         key_notes: None,
         hidden_keys: &[],
+        keyword: None,
         docs: Docs {
             summary: "",
             since: "",
@@ -169,6 +165,9 @@ impl CommandSpec {
         let mut i = 0;
         while i < flags.len() {
             self.is_write |= matches!(flags[i].as_bytes(), b"write");
+            self.is_blocking |= matches!(flags[i].as_bytes(), b"blocking");
+            self.is_noscript |= matches!(flags[i].as_bytes(), b"noscript");
+            self.is_denyoom |= matches!(flags[i].as_bytes(), b"denyoom");
             i += 1;
         }
         self
@@ -227,6 +226,11 @@ impl CommandSpec {
         self
     }
 
+    pub(super) const fn keyword(mut self, keyword: Keyword) -> Self {
+        self.keyword = Some(keyword);
+        self
+    }
+
     /// Came with this feature level.
     pub(super) const fn level(mut self, level: u16) -> Self {
         self.feature_level = level;
@@ -277,7 +281,23 @@ impl CommandSpec {
 
     /// Whether it is refused when memory is full.
     pub fn may_need_memory(&self) -> bool {
-        self.flags.contains(&"denyoom")
+        self.is_denyoom
+    }
+
+    /// Whether any of its arguments can be a key.
+    pub fn has_keys(&self) -> bool {
+        self.keys != Keys::NONE || self.keyword.is_some()
+    }
+
+    /// The read that does the same if no destination is named.
+    #[inline]
+    pub fn without_destination(&self) -> Option<Command> {
+        match self.command {
+            Command::Sort => Some(Command::SortRo),
+            Command::GeoRadius => Some(Command::GeoRadiusRo),
+            Command::GeoRadiusByMember => Some(Command::GeoRadiusByMemberRo),
+            _ => None,
+        }
     }
 
     /// Whether `argc` arguments (the name included) fit the arity.
@@ -321,7 +341,7 @@ impl CommandSpec {
         self.keys(argc).chain(match self.command {
             Command::Sort => sort_target(argc, arg),
             _ if self.keys.count != 0 => self.keys.counted(argc, arg),
-            _ => 0..0,
+            _ => self.keyword.map_or(0..0, |keyword| keyword.keys(argc, arg)),
         })
     }
 
@@ -368,7 +388,7 @@ impl CommandSpec {
             let has = |flag| self.flags.contains(&flag);
             self.acl.contains(category)
                 || match *category {
-                    "read" => has("readonly"),
+                    "read" => has("readonly") && !self.acl.contains(&"scripting"),
                     "slow" => !has("fast"),
                     "dangerous" => has("admin"),
                     "write" | "admin" | "fast" | "pubsub" | "blocking" => has(category),

@@ -4,14 +4,22 @@
 //! `scripts/command-row` prints the row of a command as such a server describes it.
 //! What 7.0.15 lacks follows the documentation of the version that brought it.
 
+mod bitmap;
+mod blocking;
 mod cluster;
 mod connection;
+mod fields;
 mod generic;
+mod geo;
 mod hash;
+mod hyperloglog;
 mod list;
+mod pubsub;
+mod scripting;
 mod server;
 mod set;
 mod sorted_set;
+mod stream;
 mod string;
 mod transactions;
 
@@ -19,15 +27,23 @@ use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
 use crate::level::TRANSACTIONS;
 
-const GROUPS: [&[CommandSpec]; 10] = [
+const GROUPS: &[&[CommandSpec]] = &[
+    bitmap::ROWS,
+    blocking::ROWS,
     cluster::ROWS,
     connection::ROWS,
+    fields::ROWS,
     generic::ROWS,
+    geo::ROWS,
     hash::ROWS,
+    hyperloglog::ROWS,
     list::ROWS,
+    pubsub::ROWS,
+    scripting::ROWS,
     server::ROWS,
     set::ROWS,
     sorted_set::ROWS,
+    stream::ROWS,
     string::ROWS,
     transactions::ROWS,
 ];
@@ -52,18 +68,19 @@ const LEN: usize = {
 /// Every command, ordered by name.
 pub(super) static SPECS: [CommandSpec; LEN] = {
     let mut specs = [GROUPS[0][0]; LEN];
+    let mut names = [0; LEN];
     let mut len = 0;
     let mut group = 0;
     while group < GROUPS.len() {
         let mut i = 0;
         while i < GROUPS[group].len() {
             // Insertion sort.
-            let mut at = len;
-            while at > 0 && padded(GROUPS[group][i].name) < padded(specs[at - 1].name) {
-                specs[at] = specs[at - 1];
+            let (name, mut at) = (padded(GROUPS[group][i].name), len);
+            while at > 0 && name < names[at - 1] {
+                (names[at], specs[at]) = (names[at - 1], specs[at - 1]);
                 at -= 1;
             }
-            specs[at] = GROUPS[group][i];
+            (names[at], specs[at]) = (name, GROUPS[group][i]);
             len += 1;
             i += 1;
         }
