@@ -95,6 +95,16 @@ impl<'a> ReplyWriter<'a> {
         self.one_line(b'-', text.as_bytes());
     }
 
+    /// As [`ReplyWriter::simple`], for bytes that need not be UTF-8.
+    pub fn simple_bytes(&mut self, text: &[u8]) {
+        self.one_line(b'+', text);
+    }
+
+    /// As [`ReplyWriter::error`], for bytes that need not be UTF-8.
+    pub fn error_bytes(&mut self, text: &[u8]) {
+        self.one_line(b'-', text);
+    }
+
     /// Redis's answer to bytes that are no command; the connection is closed after it.
     pub fn protocol_error(&mut self, error: &ProtocolError) {
         match error {

@@ -269,31 +269,52 @@ impl Value {
 const ELEMENT_BYTES_MIN: usize = 3;
 
 /// One scalar, or the header of an aggregate with its count of elements or pairs.
-enum Item<'a> {
+#[derive(Debug, Clone, Copy)]
+pub enum Item<'a> {
+    /// A whole value that is no integer.
     Scalar(Scalar<'a>),
+    /// An integer.
     Integer(i64),
+    /// So many elements follow.
     Array(usize),
+    /// So many pairs follow.
     Map(usize),
+    /// So many members follow.
     Set(usize),
+    /// So many elements of a push message follow.
     Push(usize),
+    /// So many pairs follow, and then the element that they tell of.
     Attribute(usize),
 }
 
-enum Scalar<'a> {
+/// A value without elements, where it lies in a reply.
+#[derive(Debug, Clone, Copy)]
+pub enum Scalar<'a> {
+    /// `_`, `$-1` or `*-1`.
     Null,
+    /// A simple string.
     Simple(&'a [u8]),
+    /// An error with its prefix.
     Error(&'a [u8]),
+    /// A bulk string.
     Bulk(&'a [u8]),
+    /// Text with its format.
     Verbatim([u8; 3], &'a [u8]),
+    /// A floating point number.
     Double(f64),
+    /// A truth value.
     Boolean(bool),
+    /// Decimal digits with an optional sign.
     BigNumber(&'a [u8]),
 }
 
 /// Reads the item at `at` with the place of the next one; `None` when it is not complete.
 ///
 /// The one place that judges bytes, so that all readers of this module agree on what a reply is.
-fn item(buf: &[u8], at: usize) -> Result<Option<(Item<'_>, usize)>, ReplyError> {
+///
+/// # Errors
+/// The bytes are no reply.
+pub fn item(buf: &[u8], at: usize) -> Result<Option<(Item<'_>, usize)>, ReplyError> {
     let Some((&kind, rest)) = buf.get(at..).and_then(<[u8]>::split_first) else {
         return Ok(None);
     };
