@@ -1,0 +1,3 @@
+local count = redis.call('INCR', KEYS[1])
+redis.call('EXPIRE', KEYS[1], 600)
+return count
