@@ -224,6 +224,13 @@ pub enum Command {
     HPTtl = 200,
     HSetEx = 201,
     HTtl = 202,
+    // What sessions and leaders ask of a partition about its scripts. No client can name them.
+    ScriptKeep = 230,
+    ScriptCount = 231,
+    ScriptBody = 232,
+    ScriptFlush = 233,
+    ScriptKill = 234,
+    ScriptBudget = 235,
     // From here on: answered by the session that holds the connection; never in a log.
     Ping = 1000,
     Echo = 1001,
@@ -300,6 +307,18 @@ pub fn rows() -> impl Iterator<Item = &'static CommandSpec> {
 }
 
 impl Command {
+    /// Whether it runs Lua: EVAL, EVALSHA, FCALL, or one of their read-only forms.
+    #[inline]
+    pub fn is_script(self) -> bool {
+        (Self::Eval..=Self::FCallRo).contains(&self)
+    }
+
+    /// Whether it asks a partition about its scripts.
+    #[inline]
+    pub fn is_about_scripts(self) -> bool {
+        (Self::ScriptKeep..=Self::ScriptBudget).contains(&self)
+    }
+
     /// The command of a number from a frame or a log; `None` when this version does not know it.
     pub fn from_u16(n: u16) -> Option<Self> {
         let row = *ROWS.get(usize::from(n))?;

@@ -1,7 +1,7 @@
 //! The one form of a whole number that Redis accepts on the wire.
 
 /// Reads a decimal number as Redis's `string2ll` does: no sign `+`, no leading zeros, no `-0`, no blanks.
-pub(crate) fn parse_i64(text: &[u8]) -> Option<i64> {
+pub fn parse_i64(text: &[u8]) -> Option<i64> {
     let (digits, is_negative) = match text {
         [b'-', digits @ ..] => (digits, true),
         digits => (digits, false),

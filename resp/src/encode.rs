@@ -30,6 +30,12 @@ impl<'a> ReplyWriter<'a> {
         Self { out, protocol }
     }
 
+    /// The buffer, for somebody who writes RESP by other means.
+    #[inline]
+    pub fn buffer(&mut self) -> &mut Vec<u8> {
+        self.out
+    }
+
     /// A writer to the same buffer, for one who wants to own it for a while.
     #[inline]
     pub fn reborrow(&mut self) -> ReplyWriter<'_> {

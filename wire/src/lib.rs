@@ -12,6 +12,7 @@
 //! - [`hello`]: the handshake that opens every link, and the frames by which an empty cluster forms.
 //! - [`request`]: a command for one partition and its answer.
 //! - [`transaction`]: WATCH and EXEC as such commands.
+//! - [`script`]: the commands about scripts.
 //! - [`many`]: a read of several partitions in one request.
 //! - [`leads`], [`tally`]: what a worker leads, and what it has counted.
 //! - [`entry`]: what a Raft log entry of a partition holds.
@@ -28,6 +29,7 @@ pub mod many;
 pub mod map;
 pub mod meta;
 pub mod request;
+pub mod script;
 pub mod secret;
 pub mod settings;
 pub mod tally;

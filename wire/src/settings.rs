@@ -35,6 +35,12 @@ pub const ZSET_MAX_LISTPACK_ENTRIES: &str = "zset-max-listpack-entries";
 pub const ZSET_MAX_LISTPACK_VALUE: &str = "zset-max-listpack-value";
 /// Age up to which a follower answers reads of READONLY clients at once, ms; 0: each asks the leader.
 pub const REPLICA_MAX_STALENESS_MS: &str = "replica-max-staleness-ms";
+/// Milliseconds of a script after which its partition answers BUSY; 0 = never.
+pub const BUSY_REPLY_THRESHOLD: &str = "busy-reply-threshold";
+/// Bytes that one run of a script may allocate altogether.
+pub const SCRIPT_BYTES: &str = "script-bytes";
+/// Work that one run of a script may do.
+pub const SCRIPT_UNITS: &str = "script-units";
 /// Password of the user `default`; empty = none.
 pub const REQUIREPASS: &str = "requirepass";
 /// Whether only loopback clients are served while there is no password. Unless it is set, the config file decides.

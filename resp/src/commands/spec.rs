@@ -321,6 +321,7 @@ impl CommandSpec {
         let listed = match self.command {
             Command::SlotCount | Command::SlotKeys => Command::Cluster,
             Command::Keyspace => Command::Info,
+            command if command.is_about_scripts() => Command::Script,
             command => command,
         };
         let container = usize::from(super::ROWS[listed as usize]);

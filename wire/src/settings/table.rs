@@ -45,6 +45,18 @@ const fn later(setting: Setting) -> Setting {
     Setting { level: level::LISTS, ..setting }
 }
 
+/// A setting that came with scripts.
+const fn of_scripts(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
+    Setting { level: level::SCRIPTS, ..own(name, kind, default, doc) }
+}
+
+const BUSY_REPLY: Setting = of_scripts(
+    "busy-reply-threshold",
+    Kind::Integer { min: 0, max: i64::MAX },
+    "5000",
+    "ms of a script after which its partition answers BUSY; 0 = never",
+);
+
 const fn fixed(name: &'static str, default: &'static str, why: &'static str) -> Setting {
     Setting { fixed: Some(why), ..own(name, Kind::Text, default, "") }
 }
@@ -63,7 +75,7 @@ pub static ALL: &[Setting] = &[
     fixed("auto-aof-rewrite-min-size", "67108864", LOG),
     fixed("auto-aof-rewrite-percentage", "100", LOG),
     fixed("bind", "", FILE),
-    fixed("busy-reply-threshold", "5000", NO_PART),
+    BUSY_REPLY,
     fixed("client-output-buffer-limit", "normal 335544320 0 0 slave 0 0 0 pubsub 67108864 0 0", LIMIT),
     fixed("client-query-buffer-limit", "50331648", LIMIT),
     fixed("cluster-allow-reads-when-down", "no", RAFT),
@@ -116,7 +128,7 @@ pub static ALL: &[Setting] = &[
     fixed("list-max-ziplist-size", "-2", TYPES),
     fixed("logfile", "", "logs go to stderr"),
     fixed("loglevel", "notice", "`ringfort log-level` changes it, for each module"),
-    fixed("lua-time-limit", "5000", NO_PART),
+    Setting { name: "lua-time-limit", doc: "older name of 'busy-reply-threshold'", ..BUSY_REPLY },
     own(
         "maxclients",
         Kind::Integer { min: 1, max: 4_294_967_295 },
@@ -160,6 +172,18 @@ pub static ALL: &[Setting] = &[
     fixed("replicaof", "", RAFT),
     own("requirepass", Kind::Text, "", "password of the user default; empty = none"),
     fixed("save", "", LOG),
+    of_scripts(
+        "script-bytes",
+        Kind::Memory,
+        "268435456",
+        "bytes that one run of a script may allocate altogether",
+    ),
+    of_scripts(
+        "script-units",
+        Kind::Integer { min: 1000, max: 10_000_000_000 },
+        "50000000",
+        "work that one run of a script may do",
+    ),
     compact(
         "set-max-intset-entries",
         ENTRIES,

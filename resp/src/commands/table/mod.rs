@@ -25,7 +25,7 @@ mod transactions;
 
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
-use crate::level::TRANSACTIONS;
+use crate::level::{SCRIPTS, TRANSACTIONS};
 
 const GROUPS: &[&[CommandSpec]] = &[
     bitmap::ROWS,
@@ -49,10 +49,16 @@ const GROUPS: &[&[CommandSpec]] = &[
 ];
 
 /// What a partition executes for a command of the connection; no name leads here.
-pub(super) static INTERNAL: [CommandSpec; 3] = [
+pub(super) static INTERNAL: [CommandSpec; 9] = [
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
     row(Command::Keyspace, "info", 1, Scope::AllPartitions).flags(&["stale"]).level(TRANSACTIONS),
+    row(Command::ScriptKeep, "script|load", 3, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
+    row(Command::ScriptCount, "script|exists", -1, Scope::AllPartitions).level(SCRIPTS),
+    row(Command::ScriptBody, "script|exists", 2, Scope::AllPartitions).level(SCRIPTS),
+    row(Command::ScriptFlush, "script|flush", 1, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
+    row(Command::ScriptKill, "script|kill", 2, Scope::AllPartitions).level(SCRIPTS),
+    row(Command::ScriptBudget, "script", 3, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
 ];
 
 const LEN: usize = {

@@ -1,0 +1,52 @@
+//! Scripts as a partition gets them. EVAL and EVALSHA travel as the client sent them: as writes, or as reads if they cannot write.
+//! The other [commands](crate::request::CommandBody) are internal:
+//!
+//! | command | arguments | reply |
+//! | --- | --- | --- |
+//! | `ScriptKeep` | [`LOADED`] or [`EVALUATED`], body | OK |
+//! | `ScriptCount` | SHA1s | 1; then for each whether it is here, loaded, `no-writes`, `no-cluster`, and may send commands |
+//! | `ScriptBody` | SHA1 | the body or nil |
+//! | `ScriptFlush` | | OK |
+//! | `ScriptKill` | `script` or `function` | whether one was killed; whether one runs that cannot be |
+//! | `ScriptBudget` | units (8), bytes (8) | OK |
+//!
+//! "Whether" is 0 or 1 in an array, so that the replies of partitions can be added.
+
+use ringfort_resp::parse_i64;
+use ringfort_ring::{SLOTS, Slot};
+
+/// The body stays until it is flushed.
+pub const LOADED: &[u8] = b"loaded";
+/// The body stays while it is among the last ones of EVAL.
+pub const EVALUATED: &[u8] = b"evaluated";
+
+/// Longest body, bytes: it is compiled in one piece.
+pub const BODY_BYTES_MAX: usize = 1 << 20;
+/// The error for a longer one.
+pub const BODY_TOO_LONG: &str = "ERR a script has at most 1 MiB; pass data as arguments";
+
+/// The error for an unknown SHA1.
+pub const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+
+/// Ends a script without KEYS whose first key is of another partition; the slot follows. It has changed nothing.
+pub const ELSEWHERE: &str = "CROSSSLOT Pass the keys of this script in KEYS: it did not reach slot ";
+
+/// The slot that a reply names by [`ELSEWHERE`].
+pub fn elsewhere(reply: &[u8]) -> Option<Slot> {
+    let digits = reply.strip_prefix(b"-")?.strip_prefix(ELSEWHERE.as_bytes())?.strip_suffix(b"\r\n")?;
+    u16::try_from(parse_i64(digits)?).ok().filter(|slot| *slot < SLOTS).map(Slot)
+}
+
+/// Reads `numkeys`, behind which stand `following` arguments.
+///
+/// # Errors
+/// Redis's text.
+#[inline]
+pub fn count_keys(numkeys: &[u8], following: usize) -> Result<usize, &'static str> {
+    let count = parse_i64(numkeys).ok_or("ERR value is not an integer or out of range")?;
+    match usize::try_from(count) {
+        Ok(count) if count <= following => Ok(count),
+        Ok(_) => Err("ERR Number of keys can't be greater than number of args"),
+        Err(_) => Err("ERR Number of keys can't be negative"),
+    }
+}
