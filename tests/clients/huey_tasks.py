@@ -1,11 +1,11 @@
-"""huey's queues, in databases 0 and 1 of a proxy: MODE PORT PROTOCOL PID-TO-KILL. One line for each step.
-
-Its worker polls (`blocking=False`). Its scheduler, which runs delayed tasks, needs Lua and is left out."""
+"""huey's queues, in databases 0 and 1 of a proxy: MODE PORT PROTOCOL PID-TO-KILL. One line for each step."""
 import sys
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 
 from huey import RedisHuey
 from huey.exceptions import TaskLockedException
-from steps import step, writes_while_killing
+from steps import step, until, writes_while_killing
 
 PORT, PROTOCOL, VICTIM = int(sys.argv[2]), int(sys.argv[3]), int(sys.argv[4])
 
@@ -16,12 +16,17 @@ def double(n: int) -> int:
 
 class App:
     def __init__(self, name: str, database: int) -> None:
-        self.huey = RedisHuey(name, blocking=False, host="127.0.0.1", port=PORT, db=database, protocol=PROTOCOL)
+        self.huey = RedisHuey(name, host="127.0.0.1", port=PORT, db=database, protocol=PROTOCOL)
         self.double = self.huey.task()(double)
 
     def work(self) -> None:
-        while task := self.huey.dequeue():
-            self.huey.execute(task)
+        while self.huey.pending_count():
+            self.work_off(1)
+
+    def work_off(self, count: int) -> None:
+        """Waits for each task, as huey's worker does."""
+        for _ in range(count):
+            self.huey.execute(until("a task", self.huey.dequeue))
 
 
 # So many that the victim leads some of their keys.
@@ -54,15 +59,27 @@ def locks() -> None:
             pass
 
 
-def failover() -> None:
-    def round_trip(i: int) -> None:
-        app = apps[i % len(apps)]
-        result = app.double(i)
+def delays() -> None:
+    """The schedule is read by a script."""
+    for app in apps[:2]:
+        result = app.double.schedule((4,), delay=600)
         app.work()
-        assert result.get() == 2 * i
+        due = result.task.eta + timedelta(seconds=1)
+        assert app.huey.read_schedule() == [] and result.get() is None
+        [task] = app.huey.read_schedule(due)
+        app.huey.execute(task, due)
+        assert result.get() == 8 and app.huey.scheduled_count() == 0
 
-    writes_while_killing(VICTIM, round_trip)
+
+def failover() -> None:
+    results = []
+    with ThreadPoolExecutor(len(apps)) as pool:
+        workers = pool.map(lambda app: app.work_off(900 // len(apps)), apps)
+        writes_while_killing(VICTIM, lambda i: results.append(apps[i % len(apps)].double(i)))
+        list(workers)
+    assert [result.get() for result in results] == [2 * i for i in range(900)]
+    assert not any(app.huey.pending_count() for app in apps)
 
 
-for check in (results, chains_and_revocations, locks, failover):
+for check in (results, chains_and_revocations, locks, delays, failover):
     step(check)

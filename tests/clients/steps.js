@@ -17,6 +17,18 @@ exports.run = async (steps) => {
   }
 };
 
+/** Waits until `isSo` says so. */
+exports.until = async (what, isSo) => {
+  const deadline = Date.now() + OUTAGE_MS;
+  while (!(await isSo())) {
+    if (Date.now() > deadline) throw new Error(`waited in vain for ${what}`);
+    await new Promise((done) => setTimeout(done, 1));
+  }
+};
+
+/** The numbers from 0 to `count` - 1. */
+exports.range = (count) => [...Array(count).keys()];
+
 /** Calls `write` for 0 to 899, each until it succeeds, and kills the victim at 300. Returns how often it failed. */
 exports.writesWhileKilling = async (victim, write) => {
   let [errors, gap, last] = [0, 0, Date.now()];
@@ -27,6 +39,7 @@ exports.writesWhileKilling = async (victim, write) => {
         await write(i);
         break;
       } catch (error) {
+        if (error.code === "ERR_ASSERTION") throw error;
         errors++;
         if (Date.now() - last > OUTAGE_MS) throw error;
       }

@@ -4,6 +4,7 @@ import signal
 import time
 import traceback
 from collections.abc import Callable
+from typing import Any
 
 import redis
 
@@ -18,6 +19,16 @@ def step(check: Callable[..., None], *arguments: object) -> None:
     except Exception as why:  # noqa: BLE001 (whatever it is, it is the result)
         line = traceback.extract_tb(why.__traceback__)[-1].line if isinstance(why, AssertionError) else ""
         print(f"failed {check.__name__}: {type(why).__name__} {why} {line}".rstrip(), flush=True)
+
+
+def until(what: str, find: Callable[[], Any]) -> Any:
+    """Waits until `find` returns something true, and returns that."""
+    deadline = time.monotonic() + OUTAGE
+    while not (found := find()):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"waited in vain for {what}")
+        time.sleep(0.001)
+    return found
 
 
 def writes_while_killing(victim: int, write: Callable[[int], object]) -> int:
