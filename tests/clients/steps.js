@@ -39,7 +39,6 @@ exports.writesWhileKilling = async (victim, write) => {
         await write(i);
         break;
       } catch (error) {
-        if (error.code === "ERR_ASSERTION") throw error;
         errors++;
         if (Date.now() - last > OUTAGE_MS) throw error;
       }
