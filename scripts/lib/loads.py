@@ -4,15 +4,20 @@ import csv
 import functools
 import itertools
 import os
+import re
 import selectors
 import socket
 import subprocess
 import time
+from collections.abc import Iterator
 from typing import Any
 
 from lib.resp import encode
 
 Report = dict[str, Any]
+# A reply: its bytes, or the number of its lines.
+Due = bytes | int
+ERROR = re.compile(rb"-[A-Z]{3}")
 # SETs of one slot in a group, and how many different groups there are.
 GROUP_SETS = 5
 GROUPS = 10_000
@@ -27,10 +32,10 @@ def report(operations: int, rate: float, p99_us: float, cpu_seconds: float) -> R
     }
 
 
-def redis_benchmark(command: list[str], requests: int) -> Report:
-    """`command` runs one test of redis-benchmark."""
+def redis_benchmark(command: list[str], requests: int, *words: str) -> Report:
+    """`command` runs one test of redis-benchmark, or sends `words`."""
     before = sum(os.times()[2:4])
-    done = subprocess.run([*command, "-n", str(requests), "--csv"], capture_output=True, text=True, timeout=600)
+    done = subprocess.run([*command, "-n", str(requests), "--csv", *words], capture_output=True, text=True, timeout=600)
     if done.returncode:
         raise SystemExit(f"redis-benchmark failed: {done.stderr.strip()}")
     [row] = csv.DictReader(line for line in done.stdout.splitlines() if line.startswith('"'))
@@ -55,19 +60,35 @@ def batches_of(is_transaction: bool, pipeline: int, value_bytes: int) -> tuple[l
 def groups_of_sets(port: int, clients: int, is_transaction: bool, pipeline: int, value_bytes: int, seconds: float) -> Report:
     """A closed loop in which an operation is a group of SETs, between MULTI and EXEC or bare."""
     batches, reply = batches_of(is_transaction, pipeline, value_bytes)
-    next_batches, latencies = itertools.cycle(batches), []
+    return closed_loop(port, [itertools.cycle(batches)] * clients, reply, pipeline, seconds)
+
+
+def rest_of(due: Due, received: bytes) -> Due:
+    """What is still to come. Another reply ends the script."""
+    if isinstance(due, bytes) and received and due.startswith(received):
+        return due[len(received) :]
+    if isinstance(due, int) and received and not ERROR.search(received) and (lines := received.count(b"\n")) <= due:
+        return due - lines
+    raise SystemExit(f"the server answered {received[:200]!r}")
+
+
+def closed_loop(port: int, clients: list[Iterator[bytes]], reply: Due, pipeline: int, seconds: float) -> Report:
+    """Each client sends its next batch of `pipeline` operations when it has the `reply` to the last."""
+    batches: dict[socket.socket, Iterator[bytes]] = {}
     # For each connection, when its batch left and what is still to come of the reply.
-    waiting: dict[socket.socket, tuple[float, bytes]] = {}
+    waiting: dict[socket.socket, tuple[float, Due]] = {}
+    latencies = []
 
     def ask(connection: socket.socket) -> None:
         waiting[connection] = time.monotonic(), reply
-        connection.sendall(next(next_batches))
+        connection.sendall(next(batches[connection]))
 
     start, cpu_before = time.monotonic(), time.process_time()
     with selectors.DefaultSelector() as selector:
-        for _ in range(clients):
+        for client in clients:
             connection = socket.create_connection(("127.0.0.1", port))
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            batches[connection] = client
             selector.register(connection, selectors.EVENT_READ, connection)
             ask(connection)
         while waiting:
@@ -75,10 +96,8 @@ def groups_of_sets(port: int, clients: int, is_transaction: bool, pipeline: int,
                 raise SystemExit(f"port {port} did not answer for 30 s")
             for connection in (key.data for key, _ in ready):
                 (sent, rest), received = waiting.pop(connection), connection.recv(1 << 16)
-                if not received or not rest.startswith(received):
-                    raise SystemExit(f"port {port} answered {received[:200]!r}")
-                if len(received) < len(rest):
-                    waiting[connection] = sent, rest[len(received) :]
+                if rest := rest_of(rest, received):
+                    waiting[connection] = sent, rest
                     continue
                 now = time.monotonic()
                 latencies.append(now - sent)
