@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use ringfort_resp::reply::frame_len;
+use ringfort_resp::reply::{Value, frame_len, parse};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -85,6 +85,17 @@ impl Conn {
             Ok(Some((reply, _))) => Ok(reply),
             _ => Err(io::Error::other("a reply changed while it was read")),
         }
+    }
+
+    /// The next reply with all its elements. After a time-out it may be asked for again.
+    pub(crate) async fn value(&mut self, deadline: Instant) -> io::Result<Value> {
+        let parsed = parse(self.frame(deadline).await?).map_err(io::Error::other)?;
+        Ok(parsed.ok_or(io::ErrorKind::UnexpectedEof)?.0)
+    }
+
+    /// The server sees the connection's end; what it still sends can be read.
+    pub(crate) async fn close_for_writing(&mut self) -> io::Result<()> {
+        self.stream.shutdown().await
     }
 
     /// The bytes of the next reply.

@@ -354,6 +354,14 @@ impl History {
         self.complain(format!("{:.3} s: {}: {complaint}", now as f64 / 1e9, self.key(object)));
     }
 
+    /// Takes over the judgement on a key or channel whose history is kept elsewhere.
+    pub(super) fn add_verdict(&mut self, name: &str, tally: Tally, complaints: &[String]) {
+        self.extra.add(tally);
+        for complaint in complaints {
+            self.complain(format!("{name}: {complaint}"));
+        }
+    }
+
     /// Notes that the last read of a key could not be had.
     pub fn set_unread(&mut self, object: ObjectId) {
         self.objects[object.0 as usize].is_unread = true;

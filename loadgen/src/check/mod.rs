@@ -16,6 +16,7 @@
 //!
 //! A server that does not know sets, hashes, lists or sorted sets is checked without them.
 //! [`run_with_transactions`] adds transfers between accounts; `bank.rs` says how they are judged.
+//! [`run_with`] can also add queues, channels and streams with clients that wait; see `delivery/`.
 //!
 //! Three quarters of the keys are written by one client alone, the others by all; every client reads every key, half of
 //! the time one that was written a moment ago. Each client has one batch of up to `pipeline` commands on the way. A list,
@@ -44,6 +45,7 @@ pub mod outage;
 mod bank;
 mod client;
 mod counter;
+mod delivery;
 mod elements;
 mod list;
 mod mixed;
@@ -67,7 +69,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
-use tokio::task::LocalSet;
+use tokio::task::{JoinHandle, LocalSet};
 
 use crate::conn::Conn;
 use crate::nemesis::{self, Nemesis};
@@ -79,6 +81,7 @@ use plan::Plan;
 
 pub use bank::Transactions;
 pub use client::{Failure, classify};
+pub use delivery::{Deliveries, Delivery};
 
 /// Longest that a first connection is tried for.
 const FIRST_CONNECT_MAX: Duration = Duration::from_secs(5);
@@ -285,7 +288,7 @@ pub fn run(options: &Options) -> Result<Report, CheckError> {
 /// # Errors
 /// As of [`run`].
 pub fn run_until(options: &Options, end: impl Future<Output = ()> + Send) -> Result<Report, CheckError> {
-    run_on_thread(options, Scope::Commands, end).map(|(report, _)| report)
+    run_with(options, &Extras::default(), end).map(|findings| findings.report)
 }
 
 /// As [`run_until`], with a transaction in place of every fourth batch. A clean report says something about them only if
@@ -297,26 +300,53 @@ pub fn run_with_transactions(
     options: &Options,
     end: impl Future<Output = ()> + Send,
 ) -> Result<(Report, Transactions), CheckError> {
-    run_on_thread(options, Scope::WithTransactions, end)
+    let findings = run_with(options, &Extras { has_transactions: true, ..Extras::default() }, end)?;
+    Ok((findings.report, findings.transactions.unwrap_or_default()))
 }
 
-/// What the clients send.
-#[derive(Debug, Clone, Copy)]
-enum Scope {
-    Commands,
-    WithTransactions,
+/// What is checked besides single commands.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Extras {
+    /// As in [`run_with_transactions`].
+    pub has_transactions: bool,
+    /// These have clients and a pace of their own, and need targets that serve every key.
+    pub deliveries: Vec<Delivery>,
 }
 
-fn run_on_thread(
+/// A report, and how much of the [`Extras`] it covers.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Findings {
+    /// Counts the violations of the extras too.
+    #[serde(flatten)]
+    pub report: Report,
+    /// If they were asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transactions: Option<Transactions>,
+    /// Those that were asked for.
+    #[serde(skip_serializing_if = "Deliveries::is_empty")]
+    pub deliveries: Deliveries,
+}
+
+/// As [`run_until`], with `extras`.
+///
+/// # Errors
+/// As of [`run`].
+pub fn run_with(
     options: &Options,
-    what: Scope,
+    extras: &Extras,
     end: impl Future<Output = ()> + Send,
-) -> Result<(Report, Transactions), CheckError> {
+) -> Result<Findings, CheckError> {
     options.validate()?;
+    if options.is_cluster && !extras.deliveries.is_empty() {
+        let advice = "deliveries wait for keys of several slots: name a proxy, and leave out --cluster";
+        return Err(CheckError::Usage(advice.to_owned()));
+    }
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("check".to_owned()).spawn_scoped(scope, move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            LocalSet::new().block_on(&runtime.map_err(CheckError::Start)?, drive(options, what, end))
+            LocalSet::new().block_on(&runtime.map_err(CheckError::Start)?, drive(options, extras, end))
         });
         match thread.map_err(CheckError::Start)?.join() {
             Ok(result) => result,
@@ -334,6 +364,7 @@ struct Shared {
     outages: Outages,
     plan: Plan,
     banks: Banks,
+    deliveries: Deliveries,
     /// With `is_cluster`.
     routes: Option<Routes>,
     routes_age: Instant,
@@ -399,9 +430,9 @@ impl Shared {
 
 async fn drive(
     options: &Options,
-    scope: Scope,
+    extras: &Extras,
     end: impl Future<Output = ()>,
-) -> Result<(Report, Transactions), CheckError> {
+) -> Result<Findings, CheckError> {
     let connected = connect_once(options).await;
     // First, for a node that wants a password gives no map either.
     probe::admission(&options.targets).await?;
@@ -412,10 +443,7 @@ async fn drive(
     let left_out = left_out.map(|&(_, name, _)| name.to_owned()).collect();
     let mut history = History::default();
     let plan = Plan::new(&run, options, &[&KINDS, newer.as_slice()].concat(), &mut history);
-    let banks = match scope {
-        Scope::Commands => Banks::default(),
-        Scope::WithTransactions => Banks::new(&run, &mut history),
-    };
+    let banks = if extras.has_transactions { Banks::new(&run, &mut history) } else { Banks::default() };
     let report = Report { run, seed: options.seed, left_out, ..Report::default() };
     let shared = Rc::new(RefCell::new(Shared {
         options: options.clone(),
@@ -424,6 +452,7 @@ async fn drive(
         outages: Outages::new(),
         plan,
         banks,
+        deliveries: Deliveries::default(),
         routes,
         routes_age: Instant::now(),
         batches: 0,
@@ -442,15 +471,8 @@ async fn drive(
         .map(|id| tokio::task::spawn_local(client::run(Rc::clone(&shared), id)))
         .collect();
     let progress = options.progress.then(|| tokio::task::spawn_local(show_progress(Rc::clone(&shared))));
-    let mut all = core::pin::pin!(async {
-        for client in clients {
-            if let Err(error) = client.await
-                && error.is_panic()
-            {
-                std::panic::resume_unwind(error.into_panic());
-            }
-        }
-    });
+    let deliveries = delivery::spawn(&shared, &extras.deliveries);
+    let mut all = core::pin::pin!(join(clients));
     tokio::select! {
         () = &mut all => {}
         () = end => {
@@ -462,6 +484,8 @@ async fn drive(
         progress.abort();
     }
     let seconds = shared.borrow().start.elapsed().as_secs_f64();
+    // Replicas can be compared only when nobody writes.
+    join(deliveries).await;
     if let Some(nemesis) = nemesis {
         let report = nemesis.stop().await;
         shared.borrow_mut().report.nemesis = Some(report);
@@ -470,7 +494,22 @@ async fn drive(
     verify::run(&shared).await;
     let mut shared = shared.borrow_mut();
     shared.report.seconds = seconds;
-    Ok((conclude(&mut shared), shared.banks.answered))
+    Ok(Findings {
+        report: conclude(&mut shared),
+        transactions: extras.has_transactions.then_some(shared.banks.answered),
+        deliveries: std::mem::take(&mut shared.deliveries),
+    })
+}
+
+/// Waits for all tasks, and passes a panic on.
+async fn join(tasks: Vec<JoinHandle<()>>) {
+    for task in tasks {
+        if let Err(error) = task.await
+            && error.is_panic()
+        {
+            std::panic::resume_unwind(error.into_panic());
+        }
+    }
 }
 
 fn conclude(shared: &mut Shared) -> Report {
@@ -488,7 +527,7 @@ fn conclude(shared: &mut Shared) -> Report {
         stale,
         duplicated,
         keys: shared.history.objects().count() as u64,
-        keys_unread: shared.history.unread(),
+        keys_unread: shared.report.keys_unread + shared.history.unread(),
         is_cut_short: shared.history.recorded() >= RECORDED_MAX,
         longest_outage_ms: longest.length as f64 / 1e6,
         longest_outage_at_s: longest.from as f64 / 1e9,

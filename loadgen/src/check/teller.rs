@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::io;
 
-use ringfort_resp::reply::{Value, parse};
+use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep};
 
 use super::bank::{Transaction, Transfer, accounts, balance};
@@ -172,8 +172,7 @@ async fn exchange(
     conn.send(commands, deadline).await?;
     let mut replies = Vec::with_capacity(count);
     for _ in 0..count {
-        let parsed = parse(conn.frame(deadline).await?).map_err(io::Error::other)?;
-        replies.push(parsed.ok_or(io::ErrorKind::UnexpectedEof)?.0);
+        replies.push(conn.value(deadline).await?);
     }
     Ok(replies)
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use crate::check::{self, Options, Report, Transactions};
+use crate::check::{self, Delivery, Extras, Findings, Options, Report, Transactions};
 use crate::nemesis::{self, Kind, Row};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -65,6 +65,10 @@ pub(super) struct Args {
     /// transfers with and without WATCH were committed
     #[arg(long)]
     transactions: bool,
+    /// Also send numbered items to clients that wait: none may be lost, doubled or out of order, and every wait must end. Needs
+    /// a proxy or a single server. Exit with 1 unless each kind delivered something
+    #[arg(long, value_name = "KINDS", value_delimiter = ',')]
+    deliveries: Vec<Delivery>,
     /// Break the cluster of a 'ringfort up' on this machine meanwhile: kill, pause, partition, disk-full, disk-slow (these three
     /// need 'up --faults'), stop, transfer; of all nodes at once: kill-all, pause-all, disk-full-all
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
@@ -89,34 +93,22 @@ pub(super) struct Args {
     quiet: bool,
 }
 
-/// What `--json` writes.
-#[derive(serde::Serialize)]
-struct Findings<'a> {
-    #[serde(flatten)]
-    report: &'a Report,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    transactions: Option<Transactions>,
-}
-
 pub(super) fn main(args: Args) -> ExitCode {
-    let (json, is_strict, has_transactions) = (args.json.clone(), args.strict, args.transactions);
+    let (json, is_strict) = (args.json.clone(), args.strict);
+    let extras = Extras { has_transactions: args.transactions, deliveries: args.deliveries.clone() };
     let options = args.into_options();
     let mut out = std::io::stdout();
     let _ = writeln!(out, "checking {} with seed {}", options.targets.join(", "), options.seed);
-    let result = if has_transactions {
-        check::run_with_transactions(&options, asked_to_end()).map(|(report, counts)| (report, Some(counts)))
-    } else {
-        check::run_until(&options, asked_to_end()).map(|report| (report, None))
-    };
-    let (report, transactions) = match result {
+    let findings = match check::run_with(&options, &extras, asked_to_end()) {
         Ok(found) => found,
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "ringfort-loadgen: {error}");
             return ExitCode::from(2);
         }
     };
+    let Findings { report, transactions, deliveries } = &findings;
     // A closed standard output is no reason to change the exit code.
-    let _ = out.write_all(describe(&report, options.is_cluster).as_bytes());
+    let _ = out.write_all(describe(report, options.is_cluster).as_bytes());
     if let Some(transactions) = transactions {
         let _ = writeln!(out, "{transactions}");
     }
@@ -127,8 +119,12 @@ pub(super) fn main(args: Args) -> ExitCode {
             "PROBLEM not every kind of transaction was committed: see the errors, or run longer"
         );
     }
-    let is_written =
-        json.is_none_or(|path| super::write_json(&path, &Findings { report: &report, transactions }));
+    let _ = write!(out, "{deliveries}");
+    if !deliveries.is_conclusive() {
+        let _ = writeln!(out, "PROBLEM not every kind of delivery took place: see the errors, or run longer");
+    }
+    let is_conclusive = is_conclusive && deliveries.is_conclusive();
+    let is_written = json.is_none_or(|path| super::write_json(&path, &findings));
     let _ = writeln!(out, "{report}");
     let is_good =
         report.is_clean() && !(is_strict && report.failed + report.unknown + report.reads_failed > 0);

@@ -1,0 +1,57 @@
+//! Subscribers.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Way;
+use super::ledger::{Span, Subscription};
+use super::link::Link;
+use super::round::{FOREIGN, Round, Topic, text};
+use crate::rng::Rng;
+
+/// A subscriber leaves after so many messages at most, so that subscriptions also begin amid faults.
+const MESSAGES_MAX: usize = 2000;
+/// How often a subscriber who hears nothing looks whether more is to come.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// Subscribes on a fresh connection, and listens until that ends, or the topic does.
+pub(super) async fn listen(round: &Round, topic: &Topic, link: &mut Link<'_>, rng: &mut Rng) {
+    let line = match (round.way, rng.below(2)) {
+        (Way::ShardChannels, _) => format!("SSUBSCRIBE {}", topic.name),
+        (_, 0) => format!("PSUBSCRIBE {}*", topic.name),
+        _ => format!("SUBSCRIBE {}", topic.name),
+    };
+    link.conn = None;
+    if link.call(&line).await.is_err() {
+        return;
+    }
+    let (begun, wanted, mut items) = (round.now(), 1 + rng.index(MESSAGES_MAX), Vec::new());
+    while items.len() < wanted
+        && is_more_due(topic, &items, Span { begun, ended: round.now() })
+        && let Some(conn) = &mut link.conn
+    {
+        let read = conn.value(Instant::now() + LOOK).await;
+        if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
+            continue;
+        }
+        let Ok(message) = link.take(read) else { break };
+        items.push(match message.elements() {
+            Some([kind, ..]) if text(kind) == Some("sunsubscribe") => break,
+            Some([.., channel, payload]) if text(channel) == Some(&topic.name) => topic.item(payload),
+            _ => FOREIGN,
+        });
+    }
+    let span = Span { begun, ended: round.now() };
+    topic.ledger.borrow_mut().subscriptions.push(Subscription { span, items });
+}
+
+/// Whether the publisher goes on, or its last message may still arrive.
+fn is_more_due(topic: &Topic, items: &[usize], so_far: Span) -> bool {
+    let ledger = topic.ledger.borrow();
+    let is_owed = |(item, sent): (usize, Span)| so_far.begun < sent.begun && !items.contains(&item);
+    topic.closed.get().is_none_or(|closed| {
+        so_far.ended < closed + ledger.patience && ledger.acknowledged().next_back().is_some_and(is_owed)
+    })
+}

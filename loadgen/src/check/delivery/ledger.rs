@@ -1,0 +1,246 @@
+//! What was sent to one topic and received from it, and the judgement on that. Pure: times come in as arguments.
+//!
+//! An item is known by its number. One that was acknowledged precedes all with higher numbers; one with an unknown outcome
+//! may arrive at any later time, or never.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::check::history::{Tally, Time};
+
+/// First come, first served: nobody waits while so many items go by, since a topic has far fewer receivers.
+pub(super) const PASSED_MAX: usize = 64;
+
+/// Later than anything that a client did.
+const AT_LAST: Time = Time::MAX / 2;
+
+/// From a request to its end.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Span {
+    pub(super) begun: Time,
+    pub(super) ended: Time,
+}
+
+/// How a write ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    Done,
+    Refused,
+    Unknown,
+}
+
+/// What one connection received, from the confirmation to its end.
+#[derive(Debug)]
+pub(super) struct Subscription {
+    pub(super) span: Span,
+    pub(super) items: Vec<usize>,
+}
+
+/// A wait that was given up without any reply.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Silence {
+    pub(super) span: Span,
+    pub(super) had_timeout: bool,
+}
+
+/// The history of a topic.
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    /// Longest that a server may take to deliver, or to do what nobody waits for any more.
+    pub(super) patience: Time,
+    /// By number.
+    pub(super) sent: Vec<(Fate, Span)>,
+    /// Items that were popped, moved, or read by a group as new.
+    pub(super) taken: Vec<(usize, Span)>,
+    /// Pops with an unknown outcome: each may have taken one item for good.
+    pub(super) unknown_pops: Vec<Span>,
+    /// Pops that were abandoned: each may have taken one item and put it back.
+    pub(super) abandoned_pops: Vec<Span>,
+    pub(super) silences: Vec<Silence>,
+    pub(super) subscriptions: Vec<Subscription>,
+    /// Pending entries that were delivered again.
+    pub(super) claimed: Vec<(usize, Span)>,
+    /// XACKs, and when they ended.
+    pub(super) acks: Vec<(usize, Fate, Time)>,
+}
+
+/// What the last reads of a topic found.
+#[derive(Debug)]
+pub(super) enum Remains {
+    Queue { left: Vec<usize> },
+    Moves { moved: Vec<usize>, left: Vec<usize> },
+    Channel,
+    Stream { entries: Vec<usize>, pending: Vec<usize> },
+}
+
+/// The judgement on a topic.
+#[derive(Debug, Default)]
+pub(super) struct Verdict {
+    pub(super) tally: Tally,
+    pub(super) excused: usize,
+    pub(super) complaints: Vec<String>,
+}
+
+impl Ledger {
+    pub(super) fn judge(&self, remains: &Remains) -> Verdict {
+        let mut verdict = Verdict::default();
+        match remains {
+            Remains::Queue { left } => self.judge_queue(left, &mut verdict),
+            Remains::Moves { moved, left } => {
+                self.judge_kept(&[moved.as_slice(), left].concat(), moved, &mut verdict);
+            }
+            Remains::Channel => {
+                self.subscriptions.iter().for_each(|one| self.judge_subscription(one, &mut verdict));
+            }
+            Remains::Stream { entries, pending } => {
+                self.judge_kept(entries, entries, &mut verdict);
+                self.judge_acks(entries, pending, &mut verdict);
+            }
+        }
+        for Silence { span, .. } in self.silences.iter().filter(|silence| self.was_owed_a_reply(silence)) {
+            verdict.tally.stale += 1;
+            verdict.complaints.push(format!("a wait from {:.3} s had no end", span.begun as f64 / 1e9));
+        }
+        verdict
+    }
+
+    /// The items that were acknowledged to their sender.
+    pub(super) fn acknowledged(&self) -> impl DoubleEndedIterator<Item = (usize, Span)> {
+        let all = self.sent.iter().enumerate();
+        all.filter_map(|(item, &(fate, span))| (fate == Fate::Done).then_some((item, span)))
+    }
+
+    pub(super) fn delivered(&self) -> usize {
+        self.taken.len() + self.subscriptions.iter().map(|one| one.items.len()).sum::<usize>()
+    }
+
+    fn judge_queue(&self, left: &[usize], verdict: &mut Verdict) {
+        let seen = self.first_sights(self.taken.iter().copied().chain(in_a_row(left, AT_LAST)), verdict);
+        let missing = self.unexcused(self.missing(&seen), &self.unknown_pops, &seen, verdict);
+        verdict.tally.lost += self.complain(&missing, "neither delivered nor there", verdict);
+        let late = self.unexcused(self.overtaken(&seen), &self.abandoned_pops, &seen, verdict);
+        verdict.tally.stale += self.complain(&late, "overtaken", verdict);
+    }
+
+    /// Where a delivery removes nothing, no failure is an excuse. What was delivered must be among `passed`.
+    fn judge_kept(&self, all: &[usize], passed: &[usize], verdict: &mut Verdict) {
+        let kept = self.first_sights(in_a_row(all, 0), verdict);
+        let taken = self.first_sights(self.taken.iter().copied(), verdict);
+        let passed: BTreeSet<_> = passed.iter().collect();
+        let mut gone = self.missing(&kept);
+        gone.extend(taken.keys().filter(|item| !passed.contains(item)));
+        verdict.tally.lost += self.complain(&gone, "not where replies said", verdict);
+        let late = &self.overtaken(&kept) | &self.overtaken(&taken);
+        verdict.tally.stale += self.complain(&late, "overtaken", verdict);
+    }
+
+    fn judge_subscription(&self, Subscription { span, items }: &Subscription, verdict: &mut Verdict) {
+        let seen = self.first_sights(in_a_row(items, 0), verdict);
+        let last = seen.keys().next_back();
+        let mut missed = self.missing(&seen);
+        missed.retain(|item| {
+            let (_, sent) = self.sent[*item];
+            span.begun < sent.begun && (Some(item) < last || sent.ended + self.patience <= span.ended)
+        });
+        verdict.tally.lost += self.complain(&missed, "missed by a subscriber who stayed connected", verdict);
+        verdict.tally.stale += self.complain(&self.overtaken(&seen), "overtaken", verdict);
+    }
+
+    /// `pending` was read after the group had read the whole stream.
+    fn judge_acks(&self, entries: &[usize], pending: &[usize], verdict: &mut Verdict) {
+        let mut dropped: BTreeSet<usize> = entries.iter().copied().collect();
+        let mut acked = BTreeMap::new();
+        for &(item, fate, at) in self.acks.iter().filter(|(_, fate, _)| *fate != Fate::Refused) {
+            dropped.remove(&item);
+            if fate == Fate::Done {
+                acked.entry(item).or_insert(at);
+            }
+        }
+        dropped.retain(|item| !pending.contains(item));
+        verdict.tally.lost += self.complain(&dropped, "no longer pending without an XACK", verdict);
+        let asked = self.taken.iter().chain(&self.claimed).map(|(item, span)| (item, span.begun));
+        let asked = asked.chain(pending.iter().map(|item| (item, AT_LAST)));
+        let again = asked.filter(|(item, begun)| acked.get(item).is_some_and(|at| at < begun));
+        let again = again.map(|(&item, _)| item).collect();
+        verdict.tally.duplicated += self.complain(&again, "delivered after an XACK", verdict);
+    }
+
+    fn was_owed_a_reply(&self, Silence { span, had_timeout }: &Silence) -> bool {
+        // The last items may have come at the end of an outage.
+        let has_passed = |sent: Span| span.begun < sent.begun && sent.ended + self.patience / 5 < span.ended;
+        *had_timeout || self.acknowledged().filter(|&(_, sent)| has_passed(sent)).count() >= PASSED_MAX
+    }
+
+    /// When each item was seen first. Counts what must not have been seen, or not again.
+    fn first_sights(&self, sights: impl Iterator<Item = (usize, Span)>, verdict: &mut Verdict) -> Sights {
+        let mut first = Sights::new();
+        let [mut foreign, mut refused, mut twice] = [const { BTreeSet::new() }; 3];
+        for (item, span) in sights {
+            match self.sent.get(item) {
+                None => foreign.insert(item),
+                Some((Fate::Refused, _)) => refused.insert(item),
+                Some(_) if first.contains_key(&item) => twice.insert(item),
+                Some(_) => first.insert(item, span).is_none(),
+            };
+        }
+        verdict.tally.lost += self.complain(&foreign, "seen that nobody sent", verdict);
+        verdict.tally.duplicated += self.complain(&refused, "seen although refused", verdict);
+        verdict.tally.duplicated += self.complain(&twice, "seen twice", verdict);
+        first
+    }
+
+    fn missing(&self, seen: &Sights) -> BTreeSet<usize> {
+        self.acknowledged().map(|(item, _)| item).filter(|item| !seen.contains_key(item)).collect()
+    }
+
+    /// Acknowledged items that were asked for only after a later one had arrived.
+    fn overtaken(&self, seen: &Sights) -> BTreeSet<usize> {
+        let (mut late, mut earliest) = (BTreeSet::new(), Time::MAX);
+        for (&item, span) in seen.iter().rev() {
+            if earliest < span.begun && self.sent[item].0 == Fate::Done {
+                late.insert(item);
+            }
+            earliest = earliest.min(span.ended);
+        }
+        late
+    }
+
+    /// Takes one of `items` away for each of `pops` that can have met it: one that was sent in time, and not yet overtaken
+    /// for longer than any pop takes.
+    fn unexcused(
+        &self,
+        mut items: BTreeSet<usize>,
+        pops: &[Span],
+        seen: &Sights,
+        verdict: &mut Verdict,
+    ) -> BTreeSet<usize> {
+        for pop in pops {
+            let can_have_met = |item: &usize| {
+                self.sent[*item].1.begun <= pop.ended + self.patience
+                    && seen.range(item..).all(|(_, later)| pop.begun <= later.ended + self.patience)
+            };
+            if let Some(item) = items.iter().copied().find(can_have_met) {
+                items.remove(&item);
+                verdict.excused += 1;
+            }
+        }
+        items
+    }
+
+    /// Puts a violation by `items` into words, if there are any, and returns their number.
+    fn complain(&self, items: &BTreeSet<usize>, what: &str, verdict: &mut Verdict) -> u64 {
+        if let Some(&first) = items.first() {
+            let sent = self.sent.get(first).map(|(_, span)| span.begun as f64 / 1e9);
+            let which = sent.map(|at| format!(", first number {first}, sent at {at:.3} s"));
+            verdict.complaints.push(format!("{} {what}{}", items.len(), which.unwrap_or_default()));
+        }
+        items.len() as u64
+    }
+}
+
+/// By item.
+type Sights = BTreeMap<usize, Span>;
+
+/// As if `items` were seen one after the other.
+fn in_a_row(items: &[usize], from: Time) -> impl Iterator<Item = (usize, Span)> {
+    items.iter().zip(from..).map(|(&item, at)| (item, Span { begun: at, ended: at }))
+}

@@ -1,0 +1,121 @@
+//! A client's connection, which goes on to the next target when it breaks.
+
+use std::cell::RefCell;
+use std::io;
+use std::time::Duration;
+
+use ringfort_resp::reply::Value;
+use tokio::time::{Instant, sleep};
+
+use super::ledger::{Fate, Span};
+use crate::check::Shared;
+use crate::check::client::{CONNECT_MAX, Failure, classify};
+use crate::conn::Conn;
+
+/// Pause after a failure. These clients time no outage, so they need not hurry.
+const BACK_OFF: Duration = Duration::from_millis(50);
+
+/// Why a command has no result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Miss {
+    /// It was not sent, or answered as not done.
+    Refused,
+    /// Any other error, or a connection that broke.
+    Unknown,
+    /// Nothing came in time.
+    Silence,
+}
+
+pub(super) type Answer = Result<Value, Miss>;
+
+pub(super) struct Link<'a> {
+    shared: &'a RefCell<Shared>,
+    /// Modulo the number of targets.
+    pub(super) target: usize,
+    pub(super) conn: Option<Conn>,
+    has_failed: bool,
+}
+
+impl<'a> Link<'a> {
+    pub(super) fn new(shared: &'a RefCell<Shared>, target: usize) -> Self {
+        Self { shared, target, conn: None, has_failed: false }
+    }
+
+    /// Sends a command, whose words have spaces between them.
+    pub(super) async fn call(&mut self, line: &str) -> Answer {
+        self.wait(line, Duration::ZERO).await.0
+    }
+
+    /// As [`Self::call`], for a command that may take `longer` than others.
+    pub(super) async fn wait(&mut self, line: &str, longer: Duration) -> (Answer, Span) {
+        let begun = self.shared.borrow().now();
+        let answer = match self.send(&[line]).await {
+            Ok(()) => self.answer(longer).await,
+            Err(miss) => Err(miss),
+        };
+        (answer, Span { begun, ended: self.shared.borrow().now() })
+    }
+
+    /// Sends commands at once; connects first if need be.
+    pub(super) async fn send(&mut self, lines: &[impl AsRef<str>]) -> Result<(), Miss> {
+        if std::mem::take(&mut self.has_failed) {
+            sleep(BACK_OFF).await;
+        }
+        let conn = match self.conn.take() {
+            Some(conn) => conn,
+            None => self.connect().await.ok_or(Miss::Refused)?,
+        };
+        let mut out = Vec::new();
+        for line in lines {
+            let words: Vec<_> = line.as_ref().split(' ').map(str::as_bytes).collect();
+            crate::encode::command(&mut out, &words);
+        }
+        let deadline = self.deadline();
+        self.conn.insert(conn).send(&out, deadline).await.map_err(|error| self.broke(&error))
+    }
+
+    /// The next reply.
+    pub(super) async fn answer(&mut self, longer: Duration) -> Answer {
+        let deadline = self.deadline() + longer;
+        let read = self.conn.as_mut().ok_or(Miss::Unknown)?.value(deadline).await;
+        self.take(read)
+    }
+
+    /// Counts what went wrong with a read.
+    pub(super) fn take(&mut self, read: io::Result<Value>) -> Answer {
+        let value = read.map_err(|error| self.broke(&error))?;
+        let Some(text) = value.as_error() else { return Ok(value) };
+        self.has_failed = true;
+        self.shared.borrow_mut().count_error(text);
+        Err(if classify(text.as_bytes()) == Failure::NotDone { Miss::Refused } else { Miss::Unknown })
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        Instant::now() + self.shared.borrow().options.timeout
+    }
+
+    async fn connect(&mut self) -> Option<Conn> {
+        let address = {
+            let targets = &self.shared.borrow().options.targets;
+            targets[self.target % targets.len()].clone()
+        };
+        Conn::connect(&address, CONNECT_MAX).await.map_err(|error| self.broke(&error)).ok()
+    }
+
+    fn broke(&mut self, error: &io::Error) -> Miss {
+        *self = Self { has_failed: true, ..Self::new(self.shared, self.target + 1) };
+        let mut shared = self.shared.borrow_mut();
+        shared.report.connections_broken += 1;
+        shared.count_error(&format!("connection: {error}"));
+        if error.kind() == io::ErrorKind::TimedOut { Miss::Silence } else { Miss::Unknown }
+    }
+}
+
+/// What an answer says of a write.
+pub(super) fn fate(answer: &Answer) -> Fate {
+    match answer {
+        Ok(_) => Fate::Done,
+        Err(Miss::Refused) => Fate::Refused,
+        Err(Miss::Unknown | Miss::Silence) => Fate::Unknown,
+    }
+}

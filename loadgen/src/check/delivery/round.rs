@@ -1,0 +1,200 @@
+//! A round: its topics, their senders, and the order in which everybody ends.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use ringfort_resp::reply::Value;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep};
+
+use super::ledger::{Fate, Ledger, Remains, Span, Verdict};
+use super::link::{Link, fate};
+use super::{Way, channels, queues, streams};
+use crate::check::history::Time;
+use crate::check::{Shared, VERIFY_MAX, join};
+use crate::rng::Rng;
+
+/// Long enough for a wait or a subscription to meet several faults.
+const LENGTH: Duration = Duration::from_secs(30);
+const TOPICS: usize = 4;
+const RECEIVERS: usize = 2 * TOPICS;
+/// A sender's longest batch and pause: 50 items a second, so that receivers mostly wait.
+const BATCH_MAX: usize = 4;
+const PAUSE_MS_MAX: u64 = 100;
+/// Of blocking commands. Some run out just as an item comes; 0 never does.
+const TIMEOUTS_MS: [u64; 4] = [20, 100, 1000, 0];
+/// Time between two tries of the last reads.
+const READ_AGAIN: Duration = Duration::from_millis(200);
+/// The number of an item that is not of its topic.
+pub(super) const FOREIGN: usize = usize::MAX;
+
+pub(super) struct Round {
+    pub(super) shared: Rc<RefCell<Shared>>,
+    pub(super) way: Way,
+    pub(super) topics: [Topic; TOPICS],
+    end: Instant,
+    /// Senders go on while somebody may be in a wait that only an item ends.
+    waiters: Cell<usize>,
+}
+
+pub(super) struct Topic {
+    pub(super) name: String,
+    pub(super) ledger: RefCell<Ledger>,
+    /// When its sender ended.
+    pub(super) closed: Cell<Option<Time>>,
+}
+
+/// Runs rounds until the check is over.
+pub(super) async fn run_all(shared: Rc<RefCell<Shared>>, way: Way, name: &'static str) {
+    let mut seeds = Rng::new(shared.borrow().options.seed, u64::from(u32::MAX) + way as u64);
+    for number in 0_u64.. {
+        let round = Rc::new(Round::new(&shared, way, &format!("{name}.{number}")));
+        let mut rng = || Rng::new(seeds.next_u64(), 0);
+        let mut tasks = Vec::new();
+        tasks.extend((0..RECEIVERS).map(|id| spawn_local(Rc::clone(&round).receive(id, rng()))));
+        tasks.extend((0..TOPICS).map(|id| spawn_local(Rc::clone(&round).send(id, rng()))));
+        join(tasks).await;
+        join((0..TOPICS).map(|id| spawn_local(Rc::clone(&round).close(id, name))).collect()).await;
+        if shared.borrow().is_over() {
+            return;
+        }
+    }
+}
+
+pub(super) fn draw_timeout(rng: &mut Rng) -> Duration {
+    Duration::from_millis(TIMEOUTS_MS[rng.index(TIMEOUTS_MS.len())])
+}
+
+impl Round {
+    fn new(shared: &Rc<RefCell<Shared>>, way: Way, name: &str) -> Self {
+        let patience = shared.borrow().options.timeout.as_nanos() as Time;
+        let topics = std::array::from_fn(|n| Topic {
+            name: format!("rfcheck:{}:{{{n}.{name}}}", shared.borrow().report.run),
+            ledger: RefCell::new(Ledger { patience, ..Ledger::default() }),
+            closed: Cell::new(None),
+        });
+        let waiters = Cell::new(RECEIVERS);
+        Self { shared: Rc::clone(shared), way, topics, end: Instant::now() + LENGTH, waiters }
+    }
+
+    pub(super) fn now(&self) -> Time {
+        self.shared.borrow().now()
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.end <= Instant::now() || self.shared.borrow().is_over()
+    }
+
+    async fn receive(self: Rc<Self>, id: usize, mut rng: Rng) {
+        // Who shares a topic begins at different targets.
+        let (topic, mut link) = (&self.topics[id * TOPICS / RECEIVERS], Link::new(&self.shared, id));
+        while !self.is_over() {
+            match self.way {
+                Way::Lists | Way::SortedSets | Way::Moves | Way::HangUps => {
+                    queues::pop(&self, topic, &mut link, &mut rng).await;
+                }
+                Way::Channels | Way::ShardChannels => {
+                    channels::listen(&self, topic, &mut link, &mut rng).await
+                }
+                Way::Streams => streams::consume(&self, topic, &mut link, &mut rng).await,
+            }
+        }
+        self.waiters.set(self.waiters.get() - 1);
+    }
+
+    async fn send(self: Rc<Self>, id: usize, mut rng: Rng) {
+        let (topic, mut link) = (&self.topics[id], Link::new(&self.shared, id));
+        // Subscribers end after their publisher, to hear its last message.
+        let ends_last = !matches!(self.way, Way::Channels | Way::ShardChannels);
+        while !self.is_over() || (ends_last && self.waiters.get() > 0) {
+            sleep(Duration::from_millis(rng.below(PAUSE_MS_MAX))).await;
+            let (first, begun) = (topic.ledger.borrow().sent.len(), self.now());
+            let items = first..=first + rng.index(BATCH_MAX);
+            let lines: Vec<_> = items.map(|item| topic.command(self.way, item)).collect();
+            let sent = link.send(&lines).await;
+            for _ in lines {
+                let fate = fate(&match sent {
+                    Ok(()) => link.answer(Duration::ZERO).await,
+                    Err(miss) => Err(miss),
+                });
+                topic.ledger.borrow_mut().sent.push((fate, Span { begun, ended: self.now() }));
+                let report = &mut self.shared.borrow_mut().report;
+                *match fate {
+                    Fate::Done => &mut report.acknowledged,
+                    Fate::Refused => &mut report.failed,
+                    Fate::Unknown => &mut report.unknown,
+                } += 1;
+            }
+        }
+        topic.closed.set(Some(self.now()));
+    }
+
+    /// Judges a topic, and removes its keys unless they are to be kept.
+    async fn close(self: Rc<Self>, id: usize, way_name: &'static str) {
+        let (topic, mut link) = (&self.topics[id], Link::new(&self.shared, id));
+        let (sent, delivered) = {
+            let ledger = topic.ledger.borrow();
+            (ledger.acknowledged().count(), ledger.delivered())
+        };
+        // A server that lacks the commands would fail the last reads too.
+        let verdict =
+            if sent + delivered == 0 { Some(Verdict::default()) } else { self.judge(topic, &mut link).await };
+        if !self.shared.borrow().options.keep {
+            // What cannot be removed now stays.
+            let _ = link.call(&format!("DEL {} {}", topic.name, queues::destination(topic))).await;
+        }
+        let shared = &mut *self.shared.borrow_mut();
+        shared.report.keys_unread += u64::from(verdict.is_none());
+        let Verdict { tally, excused, complaints } = verdict.unwrap_or_default();
+        shared.history.add_verdict(&topic.name, tally, &complaints);
+        let counts = shared.deliveries.0.entry(way_name).or_default();
+        counts.sent += sent;
+        counts.delivered += delivered;
+        counts.excused += excused;
+    }
+
+    /// Reads what remains, and again while something is missing: it may be on its way back. `None`: no read succeeded.
+    async fn judge(&self, topic: &Topic, link: &mut Link<'_>) -> Option<Verdict> {
+        let (mut verdict, mut deadline) = (None, Instant::now() + VERIFY_MAX);
+        while Instant::now() < deadline {
+            let remains = match self.way {
+                Way::Channels | Way::ShardChannels => {
+                    return Some(topic.ledger.borrow().judge(&Remains::Channel));
+                }
+                Way::Streams => streams::remains(topic, link).await,
+                way => queues::remains(way, topic, link).await,
+            };
+            if let Some(remains) = remains {
+                if verdict.insert(topic.ledger.borrow().judge(&remains)).tally.lost == 0 {
+                    break;
+                }
+                deadline = deadline.min(link.deadline());
+            }
+            sleep(READ_AGAIN).await;
+        }
+        verdict
+    }
+}
+
+impl Topic {
+    fn command(&self, way: Way, item: usize) -> String {
+        let name = &self.name;
+        match way {
+            Way::Lists | Way::Moves | Way::HangUps => format!("RPUSH {name} {name}{item}"),
+            Way::SortedSets => format!("ZADD {name} {item} {name}{item}"),
+            Way::Channels => format!("PUBLISH {name} {name}{item}"),
+            Way::ShardChannels => format!("SPUBLISH {name} {name}{item}"),
+            Way::Streams => format!("XADD {name} * item {name}{item}"),
+        }
+    }
+
+    /// The number of an item, or [`FOREIGN`].
+    pub(super) fn item(&self, value: &Value) -> usize {
+        text(value).and_then(|text| text.strip_prefix(&self.name)?.parse().ok()).unwrap_or(FOREIGN)
+    }
+}
+
+pub(super) fn text(value: &Value) -> Option<&str> {
+    std::str::from_utf8(value.as_bytes()?).ok()
+}

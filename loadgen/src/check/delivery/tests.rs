@@ -1,0 +1,151 @@
+//! Histories that each verdict must accept or refuse.
+
+use super::ledger::{Fate, Ledger, PASSED_MAX, Remains, Silence, Span, Subscription};
+use crate::check::history::{Tally, Time};
+
+const PATIENCE: Time = 1000;
+const CLEAN: Tally = Tally { lost: 0, stale: 0, duplicated: 0 };
+const LOST: Tally = Tally { lost: 1, ..CLEAN };
+const STALE: Tally = Tally { stale: 1, ..CLEAN };
+const DUPLICATED: Tally = Tally { duplicated: 1, ..CLEAN };
+
+/// Steps follow each other with `;` between them. The last says what remains, in two lists with `/` between them.
+///
+/// Items are numbered as they are sent; those of one `take` are taken at the same time. `?` is an unknown outcome, `!` a
+/// refusal. `heard`, `silent` and `overdue` end what `begin` began, and `later` lets all patience run out.
+fn judge(history: &str) -> Tally {
+    let mut ledger = Ledger { patience: PATIENCE, ..Ledger::default() };
+    let (mut now, mut begun, mut remains) = (0, 0, Remains::Channel);
+    let numbers = |text: &str| text.split(' ').filter_map(|word| word.parse().ok()).collect::<Vec<usize>>();
+    for step in history.split("; ") {
+        now += 2;
+        let (span, since) = (Span { begun: now, ended: now + 1 }, Span { begun, ended: now });
+        let (first, second) = step.split_once('/').unwrap_or((step, ""));
+        let (items, others) = (numbers(first), numbers(second));
+        let fate = match step.chars().last() {
+            Some('?') => Fate::Unknown,
+            Some('!') => Fate::Refused,
+            _ => Fate::Done,
+        };
+        match step.split(' ').next().unwrap() {
+            "send" => ledger.sent.push((fate, span)),
+            "take" if fate == Fate::Unknown => ledger.unknown_pops.push(span),
+            "take" => ledger.taken.extend(items.iter().map(|&item| (item, span))),
+            "abandon" => ledger.abandoned_pops.push(span),
+            "claim" => ledger.claimed.push((items[0], span)),
+            "ack" => ledger.acks.push((items[0], fate, now)),
+            "begin" => begun = now,
+            "later" => now += PATIENCE,
+            "heard" => ledger.subscriptions.push(Subscription { span: since, items }),
+            "silent" => ledger.silences.push(Silence { span: since, had_timeout: false }),
+            "overdue" => ledger.silences.push(Silence { span: since, had_timeout: true }),
+            "left" => remains = Remains::Queue { left: items },
+            "moved" => remains = Remains::Moves { moved: items, left: others },
+            "stream" => remains = Remains::Stream { entries: items, pending: others },
+            other => panic!("no step {other}"),
+        }
+    }
+    let verdict = ledger.judge(&remains);
+    assert_eq!(verdict.complaints.is_empty(), verdict.tally == CLEAN, "{history}");
+    verdict.tally
+}
+
+#[track_caller]
+fn assert_verdicts(cases: &[(&str, Tally)]) {
+    for (history, expected) in cases {
+        assert_eq!(judge(history), *expected, "{history}");
+    }
+}
+
+#[test]
+fn a_job_is_delivered_once_or_stays() {
+    assert_verdicts(&[
+        ("send; send; send ?; send !; take 0; left 1", CLEAN),
+        ("send; left", LOST),
+        ("send; abandon; left", LOST),
+        ("take 7; left", LOST),
+        ("send; take 0; take 0; left", DUPLICATED),
+        ("send; abandon; take 0; left 0", DUPLICATED),
+        ("send !; take 0; left", DUPLICATED),
+    ]);
+}
+
+#[test]
+fn an_unknown_pop_excuses_one_job_of_its_time() {
+    assert_verdicts(&[
+        ("send; take ?; left", CLEAN),
+        ("take ?; send; left", CLEAN),
+        ("send; send; later; take ?; left 1", CLEAN),
+        ("send; send; take ?; left", LOST),
+        ("take ?; later; send; left", LOST),
+        ("send; send; take 1; later; take ?; left", LOST),
+    ]);
+}
+
+#[test]
+fn jobs_keep_their_order_unless_put_back() {
+    assert_verdicts(&[
+        ("send; send; take 1 0; left", CLEAN),
+        ("send ?; send; take 1; take 0; left", CLEAN),
+        ("send; send; abandon; take 1; take 0; left", CLEAN),
+        ("send; send; take 1; take 0; left", STALE),
+        ("send; send; take 1; left 0", STALE),
+        ("send; send; left 1 0", STALE),
+        ("send; send; send; abandon; take 2; left 0 1", STALE),
+    ]);
+}
+
+#[test]
+fn a_move_has_no_excuse() {
+    assert_verdicts(&[
+        ("send; send; send; take 0; take ?; moved 0 1 / 2", CLEAN),
+        ("send; take ?; moved /", LOST),
+        ("send; take 0; moved / 0", LOST),
+        ("send; send; abandon; moved 1 / 0", STALE),
+        ("send; moved 0 / 0", DUPLICATED),
+        ("send; take 0; take 0; moved 0 /", DUPLICATED),
+    ]);
+}
+
+#[test]
+fn a_subscriber_hears_everything_or_is_disconnected() {
+    assert_verdicts(&[
+        ("send; begin; send; send ?; send !; send; later; heard 1 4", CLEAN),
+        ("begin; send; send; heard 0; send; begin; send; heard 3", CLEAN),
+        ("begin; send ?; send; heard 1 0", CLEAN),
+        ("begin; send; send; heard 1", LOST),
+        ("begin; send; send; send; heard 0 2", LOST),
+        ("begin; send; send; later; heard 0", LOST),
+        ("begin; send; send; heard 1 0", STALE),
+        ("begin; send ?; heard 0 0", DUPLICATED),
+        ("begin; send !; heard 0", DUPLICATED),
+    ]);
+}
+
+#[test]
+fn an_entry_is_pending_until_acknowledged_and_never_after() {
+    assert_verdicts(&[
+        ("send; send; take 0; claim 0; ack 0; stream 0 1 / 1", CLEAN),
+        ("send; send; take 0 1; ack 0 ?; ack 1 ?; claim 1; stream 0 1 / 1", CLEAN),
+        ("send; stream /", LOST),
+        ("send; stream 0 /", LOST),
+        ("send; take 0; ack 0 !; stream 0 /", LOST),
+        ("send; send; take 1; take 0; stream 0 1 / 0 1", STALE),
+        ("send; stream 0 0 / 0", DUPLICATED),
+        ("send; take 0; take 0; stream 0 / 0", DUPLICATED),
+        ("send; take 0; ack 0; claim 0; ack 0; stream 0 /", DUPLICATED),
+        ("send; take 0; ack 0; stream 0 / 0", DUPLICATED),
+    ]);
+}
+
+#[test]
+fn a_wait_ends_by_its_timeout_or_when_its_turn_comes() {
+    let many = "send; ".repeat(PASSED_MAX);
+    assert_verdicts(&[
+        ("begin; send; later; silent", CLEAN),
+        (&format!("{many}begin; later; silent"), CLEAN),
+        (&format!("begin; later; {many}silent"), CLEAN),
+        (&format!("begin; {many}later; silent"), STALE),
+        ("begin; later; overdue", STALE),
+    ]);
+}

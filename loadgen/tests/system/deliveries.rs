@@ -1,0 +1,57 @@
+//! `check --deliveries` against a server that takes messages and delivers none.
+
+use std::net::TcpListener;
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+
+use crate::server::{Answer, Data, Fault, array, bulk, talk};
+
+/// The exit code of a check, and all that it printed. The server knows no streams.
+fn check(flags: &str) -> (Option<i32>, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let target = listener.local_addr().expect("its address");
+    std::thread::spawn(move || {
+        let data = Arc::new(Mutex::new(Data::default()));
+        for stream in listener.incoming().flatten() {
+            let data = Arc::clone(&data);
+            std::thread::spawn(move || talk(stream, |args| answer(&data, args)));
+        }
+    });
+    let line = format!("check --target {target} --clients 1 --keys 8 --rate 100 --quiet {flags}");
+    let output = Command::new(env!("CARGO_BIN_EXE_ringfort-loadgen")).args(line.split(' ')).output();
+    let output = output.expect("the binary runs");
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+fn answer(data: &Mutex<Data>, args: &[Vec<u8>]) -> Answer {
+    Answer::Reply(match args[0].as_slice() {
+        b"PUBLISH" | b"SPUBLISH" => b":1\r\n".to_vec(),
+        name if name.ends_with(b"SUBSCRIBE") => {
+            array(vec![bulk(&name.to_ascii_lowercase()), bulk(&args[1]), b":1\r\n".to_vec()])
+        }
+        [b'X', ..] => b"-ERR unknown command\r\n".to_vec(),
+        _ => return data.lock().expect("no thread has panicked").execute(args, Fault::None),
+    })
+}
+
+#[test]
+fn messages_that_never_come_are_lost() {
+    let (code, text) = check("--deliveries channels --duration 1s --timeout 1s");
+    assert_eq!(code, Some(1), "{text}");
+    assert!(text.contains("missed by a subscriber who stayed connected"), "{text}");
+    assert!(!text.contains(", lost 0,"), "{text}");
+}
+
+#[test]
+fn a_server_without_the_commands_does_not_pass() {
+    let (code, text) = check("--deliveries streams --duration 100ms");
+    assert_eq!(code, Some(1), "{text}");
+    assert!(text.contains("PROBLEM not every kind of delivery"), "{text}");
+}
+
+#[test]
+fn deliveries_need_a_proxy() {
+    let (code, text) = check("--deliveries queues --cluster");
+    assert_eq!(code, Some(2), "{text}");
+    assert!(text.contains("leave out --cluster"), "{text}");
+}
