@@ -295,11 +295,39 @@ const WORDS: [&str; 46] = [
     "LIMIT",
 ];
 
+/// The same of bitmaps, places and pops, and a damaged HyperLogLog.
+const VALUE_WORDS: [&str; 23] = [
+    "SET",
+    "INCRBY",
+    "OVERFLOW",
+    "SAT",
+    "FAIL",
+    "i64",
+    "u5",
+    "#3",
+    "BIT",
+    "AND",
+    "NOT",
+    "FROMMEMBER",
+    "FROMLONLAT",
+    "BYRADIUS",
+    "BYBOX",
+    "km",
+    "ANY",
+    "STOREDIST",
+    "WITHCOORD",
+    "180",
+    "LEFT",
+    "MIN",
+    "HYLL\x01\0\0\0\0\0\0\0\0\0\u{80}\x7f\u{80}",
+];
+
 /// Layout: kind (1), then what it says.
 fn argument(input: &mut Input<'_>) -> Vec<u8> {
     match input.u8() {
         0..120 => key(input.u8()).to_vec(),
-        120..200 => input.one_of(&WORDS).as_bytes().to_vec(),
+        120..185 => input.one_of(&WORDS).as_bytes().to_vec(),
+        185..200 => input.one_of(&VALUE_WORDS).as_bytes().to_vec(),
         200..220 => input.u8().to_string().into_bytes(),
         // Offsets of megabytes only cost time.
         220..240 => vec![b'a' + input.u8() % 4; usize::from(input.u16() % 2048)],

@@ -167,7 +167,7 @@ const MALFORMED: &str = "ERR malformed command";
 const LEVEL_TOO_LOW: &str = "ERR this command is not supported by the feature level of the cluster";
 
 /// Commands whose arguments do not tell how much they store ([`Store::is_overfull`]).
-const STORING_ANEW: [Command; 10] = [
+const STORING_ANEW: [Command; 14] = [
     Command::Copy,
     Command::SUnionStore,
     Command::SInterStore,
@@ -178,6 +178,10 @@ const STORING_ANEW: [Command; 10] = [
     Command::ZRangeStore,
     Command::Sort,
     Command::Restore,
+    Command::BitOp,
+    Command::GeoSearchStore,
+    Command::GeoRadius,
+    Command::GeoRadiusByMember,
 ];
 
 /// What became of a read.

@@ -231,6 +231,12 @@ impl Arena {
         (mark, self.bytes(object, HEAD_BYTES, usize::from(u16::from_ne_bytes(len))))
     }
 
+    /// The body of a record, to be changed.
+    pub(crate) fn body_mut(&mut self, object: Ref) -> &mut [u8] {
+        let len = self.record(object).1.len();
+        &mut self.bytes_mut(object, HEAD_BYTES + len)[HEAD_BYTES..]
+    }
+
     /// Writes a record: its mark, and a body of the length for which it was allocated.
     pub(crate) fn write(&mut self, object: Ref, mark: u32, body_len: usize, body: impl FnOnce(&mut [u8])) {
         debug_assert!(self.fits(object, body_len), "a record is as long as its place");

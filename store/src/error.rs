@@ -1,9 +1,13 @@
 //! Why a command was refused, in Redis's own words.
 
 use ringfort_rdb::{PayloadError, ReadError};
-use ringfort_resp::{ReplyWriter, ScanError};
+use ringfort_resp::{ReplyWriter, ScanError, timeout::TimeoutError};
 
-use crate::record::WrongType;
+use crate::{
+    commands::{BitError, GeoError},
+    hyperloglog::SketchError,
+    record::WrongType,
+};
 
 /// A command that changed nothing; its text is the reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -164,6 +168,18 @@ pub(crate) enum CommandError {
     /// A weight that is no number.
     #[error("ERR weight value is not a float")]
     Weight,
+    /// The timeout of BLPOP and its kin.
+    #[error("{}", .0.text())]
+    Timeout(TimeoutError),
+    /// The arguments of a command on bits.
+    #[error(transparent)]
+    Bit(#[from] BitError),
+    /// A string that is no HyperLogLog.
+    #[error(transparent)]
+    Sketch(#[from] SketchError),
+    /// The arguments of a geo command.
+    #[error(transparent)]
+    Geo(#[from] GeoError),
     /// SORT by something that is no number.
     #[error("ERR One or more scores can't be converted into double")]
     SortScore,

@@ -5,8 +5,9 @@ use ringfort_resp::{Command, level};
 
 use crate::{
     MADE_BYTES_MAX, Name, Store, VALUE_BYTES_MAX,
-    commands::{CopyOptions, RangeQuery, SortQuery, open_payload},
+    commands::{BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, open_payload, parse_bit_offset},
     element::{Digits, Element},
+    hyperloglog,
     number::parse_i64,
     record::{Kind, LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES, Record},
     score::ENCODED_BYTES_MAX,
@@ -74,6 +75,24 @@ impl Estimator<'_> {
                 let end = if patch.is_empty() { 0 } else { offset.saturating_add(len(patch)) };
                 pair(key, &|old| old.max(end))
             }
+            (Command::SetBit, [key, offset, _]) => parse_bit_offset(offset, 1)
+                .map_or(0, |offset| pair(key, &|old| old.max(offset as u64 / 8 + 1))),
+            (Command::BitField, [key, accesses @ ..]) => {
+                let end = BitAccesses::parse(accesses).ok().and_then(|accesses| accesses.written_len());
+                end.map_or(0, |end| pair(key, &|old| old.max(end as u64)))
+            }
+            (Command::BitOp, [_, target, sources @ ..]) => {
+                let longest =
+                    sources.iter().filter_map(|key| self.record_of(key)?.string().ok()).map(len).max();
+                longest.map_or(0, |longest| pair(target, &|_| longest))
+            }
+            (Command::PfAdd, [key, elements @ ..]) => {
+                pair(key, &|old| hyperloglog::len_max(old as usize, elements) as u64)
+            }
+            (Command::PfMerge, [key, ..]) => pair(key, &|_| hyperloglog::DENSE_BYTES as u64),
+            (Command::GeoSearchStore | Command::GeoRadius | Command::GeoRadiusByMember, _) => {
+                self.found_growth_max(command, args).unwrap_or(0)
+            }
             (Command::MSet | Command::MSetNx, pairs) => {
                 pairs.as_chunks::<2>().0.iter().map(|[key, value]| pair(key, &|_| len(value))).sum()
             }
@@ -107,7 +126,7 @@ impl Estimator<'_> {
             (Command::Incr | Command::IncrBy | Command::Decr | Command::DecrBy, [key, ..]) => {
                 pair(key, &|old| old.max(NUMBER_BYTES_MAX))
             }
-            (Command::ZAdd | Command::ZIncrBy, [key, scored @ ..]) => {
+            (Command::ZAdd | Command::ZIncrBy | Command::GeoAdd, [key, scored @ ..]) => {
                 self.entries_growth_max(key, scored, true)
             }
             (
@@ -159,7 +178,10 @@ impl Estimator<'_> {
             (Command::Restore, [key, _, payload, ..]) => {
                 self.replacing_growth_max(key, restored_bytes(payload))
             }
-            (Command::LMove | Command::RPopLPush, [source, target, ..]) => {
+            (
+                Command::LMove | Command::RPopLPush | Command::BLMove | Command::BRPopLPush,
+                [source, target, ..],
+            ) => {
                 let list = self.record_of(source).and_then(|record| record.list().ok()).unwrap_or_default();
                 let ends = [Some(0), list.len().checked_sub(1)].map(|n| n.and_then(|n| list.nth(n)));
                 let mut digits = [Digits::default(); 2];
@@ -208,6 +230,17 @@ impl Estimator<'_> {
             return 0;
         }
         COLLECTION_BYTES_MAX + members as u64 * ELEMENT_BYTES_MAX
+    }
+
+    /// The growth by a search of places; `None`: it stores nothing.
+    fn found_growth_max(&self, command: Command, args: &[&[u8]]) -> Option<u64> {
+        let source = GeoQuery::source(command, args).ok()?;
+        let set = self.record_of(source)?.sorted_set().ok()?;
+        let (query, target) = GeoQuery::parse(command, args, set).ok()?;
+        Some(self.replacing_growth_max(
+            target?,
+            share(self.scored_bytes_max(source), query.len_max(set), set.len()),
+        ))
     }
 
     /// Most bytes of a sorted set of all that a key holds.
@@ -337,6 +370,11 @@ mod tests {
             "INCRBYFLOAT f 0.1",
             "INCRBYFLOAT f 12345678901234567890123456789",
             "APPEND new x",
+            "SETBIT b 9000 1",
+            "BITFIELD b SET u8 #2000 1 GET u8 #9000",
+            "BITOP OR to k b",
+            "PFADD seen a b c",
+            "PFADD seen d",
         ] {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             let command = ringfort_resp::commands::lookup(words[0]).unwrap().command;
@@ -404,6 +442,12 @@ mod tests {
             "ZDIFFSTORE x 2 z other".into(),
             "ZRANGESTORE w z 3 9".into(),
             "ZRANGESTORE w z 0 -1".into(),
+            format!("GEOADD g{}", (0..128).map(|n| format!(" 1 1 {n}")).collect::<String>()),
+            "GEOADD g 1 1 a".into(),
+            "GEORADIUS g 1 1 1 km STOREDIST near".into(),
+            format!("PFADD seen{}", many(0, 2000)),
+            "PFMERGE merged seen".into(),
+            "BRPOPLPUSH l taken 0".into(),
             "COPY z another-copy".into(),
             "COPY l copy".into(),
             "COPY s another".into(),

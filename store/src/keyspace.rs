@@ -1,5 +1,6 @@
 //! The keyspace: the slots' tables and the counters over them.
 
+mod in_place;
 mod reader;
 
 pub(crate) use reader::Reader;

@@ -17,6 +17,7 @@
 
 mod inputs;
 mod pace;
+mod strings;
 #[cfg(test)]
 mod tests;
 

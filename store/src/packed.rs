@@ -8,8 +8,11 @@ use std::sync::Arc;
 /// Length from which on bytes can be shared.
 pub(crate) const SHARED_BYTES_MIN: usize = 64 << 10;
 
+/// Long bytes keep room for at most one more in so many, so that those which grow byte by byte are seldom copied.
+const SPARE_RATIO: usize = 8;
+
 /// Bytes that can be shared.
-type Shared = Arc<Box<[u8]>>;
+type Shared = Arc<Vec<u8>>;
 
 /// At most `u32::MAX` bytes and 32 bits beside them, in two words.
 ///
@@ -33,11 +36,14 @@ enum Owned {
 
 impl Packed {
     /// Takes bytes of which there are at most `u32::MAX`.
-    pub(crate) fn new(bytes: Box<[u8]>, tag: u32) -> Self {
+    pub(crate) fn new(mut bytes: Vec<u8>, tag: u32) -> Self {
         let len = u32::try_from(bytes.len()).expect("a record is far shorter than 4 GiB");
         let start = match bytes.len() < SHARED_BYTES_MIN {
-            true => NonNull::from(Box::leak(bytes)).cast(),
-            false => Self::start_of(Arc::new(bytes)),
+            true => NonNull::from(Box::leak(bytes.into_boxed_slice())).cast(),
+            false => {
+                bytes.shrink_to(bytes.len() + bytes.len() / SPARE_RATIO);
+                Self::start_of(Arc::new(bytes))
+            }
         };
         Self { start, len, tag: Cell::new(tag) }
     }
@@ -52,8 +58,23 @@ impl Packed {
         // SAFETY: `this` is never used again nor dropped, so what it owns has one owner.
         match unsafe { this.owned() } {
             Owned::Alone(bytes) => bytes.into_vec(),
-            Owned::Shared(bytes) => Arc::unwrap_or_clone(bytes).into_vec(),
+            Owned::Shared(bytes) => Arc::unwrap_or_clone(bytes),
         }
+    }
+
+    /// The bytes, to be changed where they stand; they are copied first if somebody shares them.
+    #[inline]
+    pub(crate) fn make_mut(&mut self) -> &mut [u8] {
+        if !self.is_shared() {
+            // SAFETY: by the type's invariant it owns them alone, and `&mut self` excludes all others.
+            return unsafe { core::slice::from_raw_parts_mut(self.start.as_ptr(), self.len as usize) };
+        }
+        // SAFETY: by the type's invariant; the count goes back into `self` below, and stays there on a panic.
+        let mut bytes = ManuallyDrop::new(unsafe { Arc::from_raw(self.start.as_ptr().cast::<Vec<u8>>()) });
+        Arc::make_mut(&mut bytes);
+        self.start = Self::start_of(ManuallyDrop::into_inner(bytes));
+        // SAFETY: `self` has the only count now, and nobody gets another one while it is borrowed.
+        unsafe { self.start.cast::<Vec<u8>>().as_mut() }
     }
 
     /// The bytes, if they can be shared.
@@ -62,7 +83,7 @@ impl Packed {
             return None;
         }
         // SAFETY: by the type's invariant; `self` keeps its own count.
-        let bytes = ManuallyDrop::new(unsafe { Arc::from_raw(self.start.as_ptr().cast::<Box<[u8]>>()) });
+        let bytes = ManuallyDrop::new(unsafe { Arc::from_raw(self.start.as_ptr().cast::<Vec<u8>>()) });
         Some(Arc::clone(&bytes))
     }
 
@@ -87,12 +108,21 @@ impl Packed {
     unsafe fn owned(&self) -> Owned {
         if self.is_shared() {
             // SAFETY: by the type's invariant; the caller sees to it that nobody else gives the count back.
-            return Owned::Shared(unsafe { Arc::from_raw(self.start.as_ptr().cast::<Box<[u8]>>()) });
+            return Owned::Shared(unsafe { Arc::from_raw(self.start.as_ptr().cast::<Vec<u8>>()) });
         }
         let slice = NonNull::slice_from_raw_parts(self.start, self.len as usize);
         // SAFETY: by the type's invariant this is the box; the caller sees to it that nobody else frees it.
         Owned::Alone(unsafe { Box::from_raw(slice.as_ptr()) })
     }
+}
+
+/// Appends so many zeroes to bytes that are to be packed. Amortised O(`more`) for long ones.
+pub(crate) fn lengthen(bytes: &mut Vec<u8>, more: usize) {
+    let len = bytes.len() + more;
+    if bytes.capacity() < len {
+        bytes.reserve_exact(more + if len < SHARED_BYTES_MIN { 0 } else { len / SPARE_RATIO });
+    }
+    bytes.resize(len, 0);
 }
 
 impl Deref for Packed {
@@ -101,8 +131,8 @@ impl Deref for Packed {
     #[inline]
     fn deref(&self) -> &[u8] {
         if self.is_shared() {
-            // SAFETY: by the type's invariant; the box lives as long as `self` and is not changed meanwhile.
-            return unsafe { self.start.cast::<Box<[u8]>>().as_ref() };
+            // SAFETY: by the type's invariant; the vector lives as long as `self` and is not changed meanwhile.
+            return unsafe { self.start.cast::<Vec<u8>>().as_ref() };
         }
         // SAFETY: by the type's invariant; the bytes live as long as `self` and are not changed meanwhile.
         unsafe { core::slice::from_raw_parts(self.start.as_ptr(), self.len as usize) }
@@ -118,7 +148,7 @@ impl Drop for Packed {
 
 impl Default for Packed {
     fn default() -> Self {
-        Self::new(Box::default(), 0)
+        Self::new(Vec::new(), 0)
     }
 }
 
@@ -144,7 +174,7 @@ mod tests {
         assert_eq!(size_of::<Option<Packed>>(), 16);
         for len in [0, 1, SHARED_BYTES_MIN - 1, SHARED_BYTES_MIN, 100_000] {
             let bytes = vec![7; len];
-            let packed = Packed::new(bytes.clone().into(), 1);
+            let packed = Packed::new(bytes.clone(), 1);
             packed.tag_cell().set(u32::MAX);
             let copy = packed.clone();
             assert_eq!((&*packed, packed.tag()), (&bytes[..], u32::MAX));
@@ -156,8 +186,8 @@ mod tests {
 
     #[test]
     fn what_is_shared_outlives_its_owner_and_does_not_change() {
-        assert!(Packed::new(vec![7; SHARED_BYTES_MIN - 1].into(), 0).share().is_none());
-        let packed = Packed::new(vec![7; SHARED_BYTES_MIN].into(), 0);
+        assert!(Packed::new(vec![7; SHARED_BYTES_MIN - 1], 0).share().is_none());
+        let packed = Packed::new(vec![7; SHARED_BYTES_MIN], 0);
         let (first, second) = (packed.share().unwrap(), packed.share().unwrap());
         assert!(Arc::ptr_eq(&first, &second));
         let mut bytes = packed.into_vec();
@@ -165,7 +195,7 @@ mod tests {
         assert_eq!((first[0], bytes[0]), (7, 8));
         drop(second);
         // Bytes that nobody shares any more keep their place when they are changed.
-        let packed = Packed::new(bytes.into(), 0);
+        let packed = Packed::new(bytes, 0);
         drop(packed.share());
         let start = packed.as_ptr();
         let bytes = packed.into_vec();

@@ -162,7 +162,7 @@ pub(crate) struct Content<'a> {
 /// A value of 64 KiB or more, as a read found it: shared with its record, which is copied before it changes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct LargeValue {
-    record: Arc<Box<[u8]>>,
+    record: Arc<Vec<u8>>,
     start: usize,
 }
 

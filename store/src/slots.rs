@@ -422,7 +422,17 @@ impl SlotTables {
         let mut body = packed.into_vec();
         change(&mut body);
         self.expiries.lower(at.segment, expiry_of(&body).unwrap_or(NEVER));
-        *self.boxed.get_mut(at.item & !BOXED) = Packed::new(body.into_boxed_slice(), mark);
+        *self.boxed.get_mut(at.item & !BOXED) = Packed::new(body, mark);
+    }
+
+    /// The body of a record, whose value is to be changed where it stands.
+    #[inline]
+    pub(crate) fn body_mut(&mut self, at: At) -> &mut [u8] {
+        if at.item & BOXED == 0 {
+            self.arena.body_mut(Ref::from_number(at.item))
+        } else {
+            self.boxed.get_mut(at.item & !BOXED).make_mut()
+        }
     }
 
     /// Keeps a large collection for a record that is to come; returns its number.
@@ -658,7 +668,7 @@ impl SlotTables {
                 object.number()
             }
             None => {
-                let mut body = vec![0; body_len].into_boxed_slice();
+                let mut body = vec![0; body_len];
                 write(&mut body);
                 self.boxed.insert(Packed::new(body, mark)) | BOXED
             }

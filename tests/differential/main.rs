@@ -61,6 +61,8 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("hello, config set, commands on all keys in a transaction", "refused while queueing. Not sent"),
     ("copy with DB 01", "a node refuses the other database, Redis Cluster the leading zero"),
     ("object freq, idletime, help", "depend on time, policy and version. Not sent"),
+    ("pfcount of one key", "Redis writes the count into the value. Sent for a copy"),
+    ("geo distances", "another library's sines: the last decimal may differ. No two members are equally far"),
     ("lrem and lpos with -2^63", "7.2 refuses it, 7.0.15 does not. Not sent"),
     (
         "dbsize, cluster countkeysinslot",

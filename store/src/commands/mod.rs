@@ -1,12 +1,17 @@
 //! Command execution: one file per family. Each function checks its arguments, acts and writes one reply; one that
 //! returns an error has written nothing and changed nothing but for removing expired keys that it touched.
 
+mod bitfield;
+mod bits;
+mod blocking;
 mod dump;
 mod element_scan;
 mod elements;
 mod expire;
 mod float;
+mod geo;
 mod hashes;
+mod hyperloglog;
 mod introspect;
 mod keys;
 mod lcs;
@@ -28,7 +33,10 @@ mod strings;
 
 use ringfort_resp::{Command, ReplyWriter};
 
+pub(crate) use bitfield::Accesses as BitAccesses;
+pub(crate) use bits::{BitError, parse_bit_offset};
 pub(crate) use dump::open_payload;
+pub(crate) use geo::{GeoError, Query as GeoQuery};
 pub(crate) use keys::CopyOptions;
 pub(crate) use sort::Query as SortQuery;
 pub(crate) use sorted_ranges::Query as RangeQuery;
@@ -145,6 +153,23 @@ fn begin(
         Command::ZUnionStore | Command::ZInterStore | Command::ZDiffStore => {
             sorted_algebra::write(store, command, args, reply)
         }
+        Command::BLPop
+        | Command::BRPop
+        | Command::BLMove
+        | Command::BRPopLPush
+        | Command::BLMPop
+        | Command::BZPopMin
+        | Command::BZPopMax
+        | Command::BZMPop => blocking::pop(store, now_ms, command, args, reply),
+        Command::SetBit => bits::setbit(store, args, reply).map(|()| None),
+        Command::BitField => bitfield::bitfield(store, now_ms, args, reply).map(|()| None),
+        Command::BitOp => bits::bitop(store, now_ms, args, reply),
+        Command::PfAdd => hyperloglog::pfadd(store, args, reply),
+        Command::PfMerge => hyperloglog::pfmerge(store, args, reply),
+        Command::GeoAdd => geo::geoadd(store, args, reply),
+        Command::GeoSearchStore | Command::GeoRadius | Command::GeoRadiusByMember => {
+            geo::search_and_store(store, now_ms, command, args, reply)
+        }
         Command::Sort => sort::sort(store, args, reply),
         Command::Restore => dump::restore(store, now_ms, args, reply),
         _ => Err(CommandError::NotServed),
@@ -205,6 +230,16 @@ pub(crate) fn read(
         Command::ZCount | Command::ZLexCount => sorted_ranges::zcount(reader, command, args, reply),
         Command::ZUnion | Command::ZInter | Command::ZDiff | Command::ZInterCard => {
             sorted_algebra::read(reader, command, args, reply)
+        }
+        Command::GetBit => bits::getbit(reader, args, reply),
+        Command::BitCount => bits::bitcount(reader, args, reply),
+        Command::BitPos => bits::bitpos(reader, args, reply),
+        Command::BitFieldRo => bitfield::bitfield_ro(reader, args, reply),
+        Command::PfCount => hyperloglog::pfcount(reader, args, reply),
+        Command::GeoPos | Command::GeoHash => geo::locate(reader, command, args, reply),
+        Command::GeoDist => geo::geodist(reader, args, reply),
+        Command::GeoSearch | Command::GeoRadiusRo | Command::GeoRadiusByMemberRo => {
+            geo::search(reader, command, args, reply)
         }
         Command::SortRo => sort::sort_ro(reader, args, reply),
         Command::Dump => dump::dump(reader, args, reply),

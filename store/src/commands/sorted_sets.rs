@@ -81,7 +81,7 @@ pub(super) fn zrandmember(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut R
 
 /// The options of ZADD.
 #[derive(Debug, Clone, Copy, Default)]
-struct Adding {
+pub(super) struct Adding {
     /// Members that are there keep their scores.
     is_nx: bool,
     /// No member is added.
@@ -98,7 +98,7 @@ struct Adding {
 
 impl Adding {
     /// Reads the options, and returns what stands behind them.
-    fn take<'a, 'b>(&mut self, mut args: &'a [&'b [u8]]) -> &'a [&'b [u8]] {
+    pub(super) fn take<'a, 'b>(&mut self, mut args: &'a [&'b [u8]]) -> &'a [&'b [u8]] {
         while let [option, rest @ ..] = args {
             let flag = match option {
                 option if is_option(option, "nx") => &mut self.is_nx,
@@ -113,6 +113,11 @@ impl Adding {
             args = rest;
         }
         args
+    }
+
+    /// Whether it has both NX and XX.
+    pub(super) fn is_contradictory(self) -> bool {
+        self.is_nx && self.is_xx
     }
 
     /// The score that a member gets; `None`: it stays as it is.
@@ -144,7 +149,7 @@ pub(super) fn zadd(
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let mut adding = Adding { is_incr: command == Command::ZIncrBy, ..Adding::default() };
     let (pairs @ [_, ..], []) = adding.take(args).as_chunks::<2>() else { return Err(CommandError::Syntax) };
-    if adding.is_nx && adding.is_xx {
+    if adding.is_contradictory() {
         return Err(CommandError::XxWithNx);
     }
     if 1 < [adding.is_gt, adding.is_lt, adding.is_nx].into_iter().filter(|is_set| *is_set).count() {
@@ -155,20 +160,32 @@ pub(super) fn zadd(
     }
     let parse = |[score, _]: &[&[u8]; 2]| score::parse(score).ok_or(CommandError::NotFloat);
     let scores = pairs.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+    add(store, key, adding, pairs, scores, reply)
+}
+
+/// Gives each member, which is the last argument of its entry, its score.
+pub(super) fn add<const WIDTH: usize>(
+    store: &mut Store,
+    key: &[u8],
+    adding: Adding,
+    entries: &[[&[u8]; WIDTH]],
+    scores: Vec<f64>,
+    reply: &mut ReplyWriter<'_>,
+) -> Begun {
     let place = store.place_for_write(key)?;
     if adding.is_incr {
         store.changes.cause = Cause::Event(Event::ZIncr);
     }
-    let cost = |_: &SortedSetMut| pairs.len() * 2 * CHANGE;
-    store.edit_in_turns((place, key), pairs.as_flattened(), reply, cost, async move |set, call| {
-        let (pairs, mut added, mut changed, mut last) = (call.args.as_chunks::<2>().0, 0, 0, None);
+    let cost = |_: &SortedSetMut| entries.len() * 2 * CHANGE;
+    store.edit_in_turns((place, key), entries.as_flattened(), reply, cost, async move |set, call| {
+        let (entries, mut added, mut changed, mut last) = (call.args.as_chunks::<WIDTH>().0, 0, 0, None);
         let adds_none = adding.is_xx && set.as_sorted_set().len() == 0;
         if !adding.is_incr && !adds_none {
-            set.expect(pairs.len());
+            set.expect(entries.len());
         }
-        for ([_, member], score) in pairs.iter().zip(&scores) {
+        for (entry, score) in entries.iter().zip(&scores) {
             let mut result = Ok(None);
-            set.update(Element::new(member), |old| {
+            set.update(Element::new(entry[WIDTH - 1]), |old| {
                 result = adding.score(old, *score);
                 let new = result.clone().ok().flatten();
                 added += i64::from(old.is_none() && new.is_some());
@@ -194,13 +211,13 @@ pub(super) fn zrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
 
 /// An end of a sorted set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+pub(super) enum End {
     Min,
     Max,
 }
 
 impl End {
-    fn parse(text: &[u8]) -> Result<Self, CommandError> {
+    pub(super) fn parse(text: &[u8]) -> Result<Self, CommandError> {
         match text {
             text if is_option(text, "min") => Ok(Self::Min),
             text if is_option(text, "max") => Ok(Self::Max),

@@ -170,6 +170,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
         2 => (key.clone(), 1..60).prop_map(|(key, ms)| Op::Line(format!("PEXPIRE {} {ms}", KEYS[key]))),
         16 => lines(),
         14 => sorted_lines(),
+        5 => value_lines(),
         1 => Just(Op::Line("FLUSHALL".into())),
         2 => (1_u64..20).prop_map(|ms| Op::Pass { ms }),
         1 => Just(Op::ExpireDue),
@@ -255,6 +256,25 @@ fn sorted_lines() -> impl Strategy<Value = Op> {
         2 => (keys(), n()).prop_map(|([to, from, _], n)| format!("ZRANGESTORE {to} {from} 1 {n}")),
         1 => (keys(), n()).prop_map(|([key, ..], n)| format!("ZRANDMEMBER {key} {n} WITHSCORES")),
         1 => (keys(), n()).prop_map(|([key, ..], n)| format!("ZSCAN {key} 0 COUNT {n}")),
+    ]
+    .prop_map(Op::Line)
+}
+
+/// Commands of bitmaps, HyperLogLog and places.
+fn value_lines() -> impl Strategy<Value = Op> {
+    let keys = || prop::array::uniform2((0..KEYS_LEN).prop_map(|key| KEYS[key].as_str()));
+    let offset = || prop_oneof![9 => 0..99, 3 => 0..20_000, 1 => 524_000..530_000];
+    let places = |n: usize| (0..n).map(|n| format!(" {} {} member-{n}", n % 3, n % 5)).collect::<String>();
+    prop_oneof![
+        (keys(), offset()).prop_map(|([key, _], offset)| format!("SETBIT {key} {offset} 1")),
+        (keys(), offset()).prop_map(|([key, _], offset)| format!("BITFIELD {key} INCRBY i9 {offset} 99")),
+        keys().prop_map(|[to, from]| format!("BITOP XOR {to} {to} {from}")),
+        (keys(), 0..99_usize).prop_map(move |([key, _], n)| format!("PFADD {key}{}", places(n))),
+        keys().prop_map(|[to, from]| format!("PFMERGE {to} {from}")),
+        (keys(), 1..99_usize).prop_map(move |([key, _], n)| format!("GEOADD {key}{}", places(n))),
+        (keys(), 1..20)
+            .prop_map(|([to, from], n)| format!("GEORADIUS {from} 1 1 inf m COUNT {n} STOREDIST {to}")),
+        keys().prop_map(|[a, b]| format!("BZPOPMAX {a} {b} 0")),
     ]
     .prop_map(Op::Line)
 }

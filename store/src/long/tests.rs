@@ -15,15 +15,17 @@ const STEPS: usize = 20;
 const READS: &str = "SMEMBERS s; SRANDMEMBER s 1500; SRANDMEMBER s -3000; SINTER s t; SUNION s t; SDIFF s t; SINTERCARD 2 s t; \
     HGETALL h; HKEYS h; HVALS h; HRANDFIELD h 900 WITHVALUES; LRANGE l 0 -1; LPOS l none; LPOS l 3 COUNT 0 RANK -1; \
     ZRANGE z 0 -1 REV WITHSCORES; ZRANDMEMBER z -900; ZUNION 2 z s; ZINTER 2 z y WITHSCORES; ZDIFF 2 z y; ZINTERCARD 2 z s; \
-    SORT_RO l; SORT_RO s ALPHA LIMIT 0 1; SORT_RO z BY nosort; DUMP l; DUMP s; DUMP h; DUMP z";
-const LOOKING_READS: &str =
-    "KEYS *7*; SORT_RO s BY {s}*; SORT_RO s BY {s}* ALPHA; SORT_RO s BY nosort GET {s}*";
+    SORT_RO l; SORT_RO s ALPHA LIMIT 0 1; SORT_RO z BY nosort; DUMP l; DUMP s; DUMP h; DUMP z; \
+    GEOSEARCH z FROMMEMBER 1 BYRADIUS 1 km DESC WITHDIST";
+const LOOKING_READS: &str = "KEYS *7*; SORT_RO s BY {s}*; SORT_RO s BY {s}* ALPHA; SORT_RO s BY nosort GET {s}*; \
+    BITCOUNT bits; BITPOS bits 1; PFCOUNT a b c d e f g a b c d e f g a b";
 /// Long writes; `...` stands for many numbers.
 const WRITES: &str = "SADD s ...; SADD new ...; SREM s ...; SPOP s 900; SPOP s 9000; SINTERSTORE s s t; SUNIONSTORE to s t; \
     SDIFFSTORE l s t; HSET h ...; HDEL h ...; LPUSH l ...; RPOP l 1990; LMPOP 2 none l LEFT COUNT 9000; LREM l 0 3; LREM l -1 none; \
     LINSERT l AFTER none x; ZADD z CH ...; ZREM z ...; ZPOPMAX z 900; ZMPOP 1 z MIN COUNT 9000; ZREMRANGEBYRANK z 5 -5; \
     ZRANGESTORE to z 1 -1; ZUNIONSTORE z 4 z y s z WEIGHTS 1 0.1 -3 2; ZINTERSTORE to 2 z y; ZDIFFSTORE to 2 z y; \
-    SORT l DESC STORE l; SORT s BY {s}* GET # GET {s}* STORE to; SORT z";
+    SORT l DESC STORE l; SORT s BY {s}* GET # GET {s}* STORE to; SORT z; BITOP XOR s bits {s}1; PFADD a ...; PFMERGE ...; \
+    GEOSEARCHSTORE s z FROMMEMBER 1 BYBOX 1 1 km STOREDIST";
 
 fn numbers(each: impl Fn(usize) -> String) -> String {
     (0..LEN).map(each).collect::<Vec<_>>().join(" ")
@@ -44,6 +46,7 @@ fn filled() -> Store {
         format!("ZADD z {}", numbers(|n| format!("{} {n}", n % 17))),
         format!("ZADD y {}", numbers(|n| format!("{n}.5 {}", 3 * n))),
         format!("MSET {}", numbers(|n| format!("{{s}}{n} {}", n * 31 % 100))),
+        "SETBIT bits 2000000 1".to_owned(),
         "EXPIRE s 100".to_owned(),
     ] {
         let (command, args) = split(&line);

@@ -57,9 +57,21 @@ fn is_explained(words: &Words, before: &[u8], ours: &[u8], theirs: &[u8], slack_
         }
         // WITHSCORE came with 7.2.
         b"zrank" | b"zrevrank" if words.len() == 4 => true,
-        [b'z', ..] => are_equal_numbers(ours, theirs),
+        [b'z', ..] | [b'b', b'z', ..] => are_equal_numbers(ours, theirs),
+        [b'g', b'e', b'o', ..] => are_distances_near(ours, theirs),
         _ => false,
     }
+}
+
+/// Redis takes sines from the system's library, so the last of the four decimals of a distance may be rounded the other way.
+fn are_distances_near(ours: &[u8], theirs: &[u8]) -> bool {
+    let distance = |line: &str| {
+        let (whole, decimals) = line.split_once('.').filter(|(_, decimals)| decimals.len() == 4)?;
+        format!("{whole}{decimals}").parse::<u64>().ok()
+    };
+    let is_near = |(a, b)| a == b || distance(a).zip(distance(b)).is_some_and(|(a, b)| a.abs_diff(b) == 1);
+    let [a, b] = [ours, theirs].map(String::from_utf8_lossy);
+    ours.len() == theirs.len() && a.lines().zip(b.lines()).all(is_near)
 }
 
 /// Redis 7.0 writes scores with more digits than it takes to read them back, 7.2 does not.

@@ -18,6 +18,8 @@ mod lists;
 mod sort;
 #[path = "sorted_sets.rs"]
 mod sorted_sets;
+#[path = "values.rs"]
+mod values;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -405,6 +407,7 @@ impl Generator {
             2 if self.random(8) == 0 => return self.sort_step(),
             2 if self.random(20) == 0 => return self.dump_step(),
             2 => return self.list_step(),
+            5 if self.random(3) != 0 => return self.value_step(),
             _ => {}
         }
         let words = self.command();

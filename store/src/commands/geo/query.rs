@@ -1,0 +1,196 @@
+//! The arguments of GEOSEARCH, GEOSEARCHSTORE and the GEORADIUS family.
+
+use ringfort_resp::Command;
+
+use super::{
+    GeoError, point_of,
+    text::{parse_box, parse_circle, parse_point},
+};
+use crate::{
+    commands::{is_option, lists::parse},
+    error::CommandError,
+    geo::{Area, Point, Shape},
+    tree::Cut,
+    types::SortedSet,
+};
+
+/// What a search is asked for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Query {
+    pub(super) area: Area,
+    /// Metres of the unit in which distances are told.
+    pub(super) unit_m: f64,
+    pub(super) options: Options,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Options {
+    pub(super) order: Option<Order>,
+    pub(super) count: Option<usize>,
+    /// Whether the first members that are found will do.
+    pub(super) is_any: bool,
+    pub(super) has_distance: bool,
+    pub(super) has_score: bool,
+    pub(super) has_point: bool,
+    pub(super) stores_distance: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    NearestFirst,
+    FarthestFirst,
+}
+
+/// What was read so far.
+#[derive(Default)]
+struct Draft<'a> {
+    member: Option<Point>,
+    point: Option<Point>,
+    circle: Option<(Shape, f64)>,
+    rectangle: Option<(Shape, f64)>,
+    target: Option<&'a [u8]>,
+    options: Options,
+}
+
+type Args<'a, 'b> = &'b [&'a [u8]];
+
+impl Query {
+    /// The key that is searched.
+    pub(crate) fn source<'a>(command: Command, args: &[&'a [u8]]) -> Result<&'a [u8], CommandError> {
+        let key = args.get(usize::from(command == Command::GeoSearchStore));
+        key.copied().ok_or_else(|| CommandError::Arity(command.spec().name))
+    }
+
+    /// Reads all arguments, given what that key holds. Also returns the key for the result, if it is stored.
+    pub(crate) fn parse<'a>(
+        command: Command,
+        args: &[&'a [u8]],
+        set: SortedSet<'_>,
+    ) -> Result<(Self, Option<&'a [u8]>), CommandError> {
+        let mut draft = Draft::default();
+        let mut args = draft.take_head(command, args, set)?;
+        while let [option, rest @ ..] = args {
+            args = draft.take_option(command, option, rest, set)?;
+        }
+        Ok((draft.finish(command)?, draft.target))
+    }
+
+    /// Most members that it finds. O(log n).
+    pub(crate) fn len_max(&self, set: SortedSet<'_>) -> usize {
+        let rank = |score| set.rank(Cut::of_score(score, false));
+        let len: usize = self.area.scores().map(|scores| rank(scores.end) - rank(scores.start)).sum();
+        len.min(self.options.count.unwrap_or(len))
+    }
+}
+
+impl Options {
+    /// How much is told of a member beside its text.
+    pub(super) fn details_len(&self) -> usize {
+        usize::from(self.has_distance) + usize::from(self.has_score) + usize::from(self.has_point)
+    }
+}
+
+impl<'a> Draft<'a> {
+    /// Reads what stands before the options, and returns those.
+    fn take_head<'b>(
+        &mut self,
+        command: Command,
+        args: Args<'a, 'b>,
+        set: SortedSet<'_>,
+    ) -> Result<Args<'a, 'b>, CommandError> {
+        match (command, args) {
+            (Command::GeoSearch, [_, rest @ ..]) => Ok(rest),
+            (Command::GeoSearchStore, [target, _, rest @ ..]) => {
+                self.target = Some(target);
+                Ok(rest)
+            }
+            (
+                Command::GeoRadius | Command::GeoRadiusRo,
+                [_, longitude, latitude, radius, unit, rest @ ..],
+            ) => {
+                self.point = Some(parse_point(longitude, latitude)?);
+                self.circle = Some(parse_circle(radius, unit)?);
+                Ok(rest)
+            }
+            (
+                Command::GeoRadiusByMember | Command::GeoRadiusByMemberRo,
+                [_, member, radius, unit, rest @ ..],
+            ) => {
+                self.member = Some(centre_of(set, member)?);
+                // Without the key Redis does not look at the circle either.
+                self.circle =
+                    Some(if set.len() == 0 { parse_circle(b"0", b"m") } else { parse_circle(radius, unit) }?);
+                Ok(rest)
+            }
+            _ => Err(CommandError::Arity(command.spec().name)),
+        }
+    }
+
+    /// Reads an option, and returns what stands behind its arguments.
+    fn take_option<'b>(
+        &mut self,
+        command: Command,
+        option: &[u8],
+        mut args: Args<'a, 'b>,
+        set: SortedSet<'_>,
+    ) -> Result<Args<'a, 'b>, CommandError> {
+        let is_search = matches!(command, Command::GeoSearch | Command::GeoSearchStore);
+        let takes_target = matches!(command, Command::GeoRadius | Command::GeoRadiusByMember);
+        let (is, options) = (|name| is_option(option, name), &mut self.options);
+        match args {
+            [longitude, latitude, rest @ ..] if is_search && self.member.is_none() && is("fromlonlat") => {
+                (self.point, args) = (Some(parse_point(longitude, latitude)?), rest);
+            }
+            [member, rest @ ..] if is_search && self.point.is_none() && is("frommember") => {
+                (self.member, args) = (Some(centre_of(set, member)?), rest);
+            }
+            [radius, unit, rest @ ..] if is_search && self.rectangle.is_none() && is("byradius") => {
+                (self.circle, args) = (Some(parse_circle(radius, unit)?), rest);
+            }
+            [width, height, unit, rest @ ..] if is_search && self.circle.is_none() && is("bybox") => {
+                (self.rectangle, args) = (Some(parse_box(width, height, unit)?), rest);
+            }
+            [count, rest @ ..] if is("count") => {
+                let count = usize::try_from(parse(count)?).ok().filter(|count| *count != 0);
+                (options.count, args) = (Some(count.ok_or(GeoError::Count)?), rest);
+            }
+            [target, rest @ ..] if takes_target && (is("store") || is("storedist")) => {
+                (self.target, options.stores_distance, args) = (Some(*target), is("storedist"), rest);
+            }
+            _ if command == Command::GeoSearchStore && is("storedist") => options.stores_distance = true,
+            _ if is("asc") => options.order = Some(Order::NearestFirst),
+            _ if is("desc") => options.order = Some(Order::FarthestFirst),
+            _ if is("any") => options.is_any = true,
+            _ if is("withdist") => options.has_distance = true,
+            _ if is("withhash") => options.has_score = true,
+            _ if is("withcoord") => options.has_point = true,
+            _ => return Err(CommandError::Syntax),
+        }
+        Ok(args)
+    }
+
+    fn finish(&self, command: Command) -> Result<Query, GeoError> {
+        let (name, mut options) = (command.spec().name, self.options);
+        if self.target.is_some() && options.details_len() != 0 {
+            let is_search = command == Command::GeoSearchStore;
+            return Err(GeoError::StoredDetails(if is_search {
+                "GEOSEARCHSTORE"
+            } else {
+                "STORE option in GEORADIUS"
+            }));
+        }
+        let centre = self.member.or(self.point).ok_or(GeoError::NoCentre(name))?;
+        let (shape, unit_m) = self.circle.or(self.rectangle).ok_or(GeoError::NoShape(name))?;
+        match (options.count, options.is_any) {
+            (None, true) => return Err(GeoError::AnyWithoutCount),
+            (Some(_), false) => options.order = options.order.or(Some(Order::NearestFirst)),
+            _ => {}
+        }
+        Ok(Query { area: Area::new(centre, shape), unit_m, options })
+    }
+}
+
+/// Where a member is. Without the key nothing is found, wherever that is.
+fn centre_of(set: SortedSet<'_>, member: &[u8]) -> Result<Point, GeoError> {
+    if set.len() == 0 { Ok(Point::default()) } else { point_of(set, member).ok_or(GeoError::NoMember) }
+}

@@ -1,0 +1,64 @@
+//! Long work on strings. To keep them for a task would be to copy them, so it finds them anew in each turn, and nothing is
+//! applied meanwhile.
+
+use ringfort_resp::ReplyWriter;
+
+use super::{Begun, Call, Inputs};
+use crate::{
+    Name, Store,
+    error::CommandError,
+    keyspace::Reader,
+    record::{Record, WrongType},
+};
+
+impl Inputs<'_> {
+    /// Has `look` look at the string of a key. That is neither a hit nor a use.
+    pub(crate) fn string<T>(
+        &self,
+        key: &[u8],
+        look: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> Result<T, WrongType> {
+        self.look(|reader| {
+            let record = reader.store().record_of(Name { key, database: reader.database });
+            record
+                .filter(|record| !record.is_expired(reader.now_ms()))
+                .map(Record::string)
+                .transpose()
+                .map(look)
+        })
+    }
+}
+
+impl Reader<'_> {
+    /// As [`Reader::walk`], for keys that were just [asked for](Reader::get). They are the arguments of the call.
+    pub(crate) fn walk_strings(
+        &mut self,
+        keys: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<(), CommandError> + 'static,
+    ) -> Result<(), CommandError> {
+        self.walk(&[], keys, reply, body)?;
+        self.needs_keyspace();
+        Ok(())
+    }
+}
+
+impl Store {
+    /// As [`Store::compute`], but `body` finds the values by [`Inputs::string`].
+    pub(crate) fn compute_of_strings<T>(
+        &mut self,
+        keys: &[&[u8]],
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError> + 'static,
+        finish: impl FnOnce(&mut Self, T) + 'static,
+    ) -> Begun {
+        for key in keys {
+            let place = self.place(key)?;
+            let at = self.touch_at(place, key, self.usage.log_time_ms);
+            self.count_lookup(at.is_some());
+            at.into_iter().for_each(|at| self.count_use(self.record(place, at)));
+        }
+        self.compute(&[], args, reply, body, finish)
+    }
+}
