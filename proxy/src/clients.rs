@@ -4,6 +4,7 @@
 //! another worker (CLIENT KILL, lines for a monitor) is noted in its record; then its worker is woken, and looks at it.
 
 mod pause;
+mod pushes;
 mod record;
 mod slow_log;
 
@@ -21,6 +22,7 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 
+pub(crate) use pushes::{Cut, Pushes};
 pub use record::Address;
 pub(crate) use record::{Held, Kind, Record};
 pub(crate) use slow_log::SlowEntry;
@@ -59,6 +61,7 @@ pub struct Clients {
     pub(crate) shown: Shown,
     rate: Mutex<Rate>,
     pause: Pause,
+    pushes: Pushes,
     /// The connections that said MONITOR.
     monitors: Mutex<Vec<Arc<Record>>>,
     /// Whether there is one.
@@ -162,6 +165,7 @@ impl Clients {
             shown: Shown::default(),
             rate: Mutex::default(),
             pause: Pause::default(),
+            pushes: Pushes::default(),
             monitors: Mutex::default(),
             is_monitored: AtomicBool::new(false),
             slow_log: Mutex::default(),
@@ -315,6 +319,15 @@ impl Clients {
         if let Some(worker) = self.workers.get(record.worker) {
             worker.note(record.key());
         }
+    }
+
+    pub(crate) fn pushes(&self) -> &Pushes {
+        &self.pushes
+    }
+
+    /// Connections with subscriptions.
+    pub(crate) fn subscribers(&self) -> usize {
+        self.records.lock().values().filter(|record| record.kind() == Kind::Subscriber).count()
     }
 
     /// CLIENT PAUSE and UNPAUSE.

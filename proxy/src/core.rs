@@ -8,9 +8,12 @@
 //!
 //! Equal inputs in equal order give equal outputs: there is no clock and no other source of randomness than the seed.
 
+mod watches;
+
 use crate::clients::{Address, Place, WorkerClients};
 use crate::errands::{self, Errands};
 use crate::gather::{Gather, Join};
+use crate::hub::Hub;
 use crate::lane::LastWrites;
 use crate::limits::Limits;
 use crate::session::{Answer, Ask, Facts, Mode, PIPELINE_MAX, PendingReads, Session, Ticket};
@@ -84,6 +87,7 @@ pub struct Proxy {
     gatherings: Slab<Gathering>,
     errands: Errands,
     upstream: Upstream,
+    hub: Hub,
     touched: Vec<ClientId>,
     /// Clients whose sessions may hold a command.
     to_decode: Vec<u64>,
@@ -101,6 +105,7 @@ impl Proxy {
     pub fn new(seed: u64, deadline_us: u64, shared: WorkerClients) -> Self {
         Self {
             clients: Slab::default(),
+            hub: Hub::new(seed, None, deadline_us, shared.clone()),
             shared,
             gatherings: Slab::default(),
             errands: Errands::default(),
@@ -149,7 +154,9 @@ impl Proxy {
 
     /// A client is gone. What it asked for is done all the same; the replies are dropped, large ones at their first part.
     pub fn client_close(&mut self, id: ClientId) {
-        self.clients.remove(id.0);
+        if self.clients.get_mut(id.0).is_some_and(|client| self.hub.close(id.0, &mut client.session)) {
+            self.clients.remove(id.0);
+        }
     }
 
     /// Bytes of a client came; the next turn decodes them.
@@ -242,7 +249,8 @@ impl Proxy {
     /// it was taken.
     pub fn update_map(&mut self, map: ClusterMap) -> bool {
         let is_taken = self.upstream.update_map(map);
-        if let Some(map) = self.map().filter(|_| is_taken) {
+        if let Some(map) = crate::session::Host::map(&self.upstream).filter(|_| is_taken) {
+            self.hub.follow_map(map);
             self.shared.all().follow(map);
         }
         is_taken
@@ -277,13 +285,18 @@ impl Proxy {
     /// The same of a node that knows feature levels up to `level`, and the frames that they brought.
     pub fn link_up_at(&mut self, link: LinkId, workers: u16, level: u16, now_us: u64) -> bool {
         self.set_now(now_us);
-        self.upstream.link_up(link, workers, level)
+        let is_used = self.upstream.link_up(link, workers, level);
+        if is_used && ringfort_wire::watch::LEVEL <= level {
+            self.hub.link_up(link, self.upstream.node_id(link).clone(), workers);
+        }
+        is_used
     }
 
     /// A link is lost, with its unsent output.
     pub fn link_down(&mut self, link: LinkId, now_us: u64) {
         self.set_now(now_us);
         self.upstream.link_down(link);
+        self.hub.link_down(link);
     }
 
     /// Moves the frames to send on a link to the end of `out`.
@@ -457,6 +470,9 @@ impl Proxy {
                 self.decode(self.to_decode[i]);
             }
             self.to_decode.drain(..count);
+            if self.hub.is_awake() {
+                self.turn_hub(now_us);
+            }
             self.upstream.send(&mut unblocked);
             for id in unblocked.drain(..) {
                 if let Some(client) = self.clients.get_mut(id) {
@@ -514,7 +530,10 @@ impl Proxy {
         let sweep = (self.upstream.calls() > 0).then_some(self.next_sweep_us);
         let pause_end = self.shared.pause_end_us().filter(|_| !self.paused.is_empty());
         let idle_look = (self.clients.len() > 0).then_some(self.next_idle_look_us);
-        [sweep, pause_end, idle_look, self.upstream.next_wakeup_us()].into_iter().flatten().min()
+        [sweep, pause_end, idle_look, self.upstream.next_wakeup_us(), self.hub.next_wakeup_us()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn plan_decode(&mut self, id: u64) {
@@ -548,6 +567,9 @@ impl Proxy {
                 client.is_blocked = true;
                 self.upstream.block(p, id);
             }
+        }
+        if client.session.has_deeds() {
+            self.hub.attend(id);
         }
         if let Some((ticket, write)) = client.session.take_errand()
             && !self.errands.begin(id, ticket, write)
@@ -588,6 +610,9 @@ impl Proxy {
     }
 
     fn answer(&mut self, id: u64, ticket: Ticket, reply: Answer<'_>) {
+        if reply.is_wrapped() {
+            return self.publish_carried(id, ticket, &reply);
+        }
         let Some(client) = self.clients.get_mut(id) else { return };
         client.session.answer_with(ticket, reply);
         client.reads.remove(ticket);

@@ -5,6 +5,7 @@
 //! - [`session`]: one client's connection; a node's own client port uses it too.
 //! - [`core`]: one worker: sessions, and the lanes and links behind them.
 //! - [`clients`], [`stats`]: what the connections of a process share, and what is counted of them.
+//! - [`hub`]: what clients wait for or have subscribed to; a node has one for each worker too.
 //! - [`errands`]: changes for the meta group that clients wait for.
 //! - [`route`], [`gather`]: splitting a command by partition and joining the replies; a node joins likewise.
 //! - `lane`: the requests for one partition, exactly once.
@@ -21,6 +22,7 @@ pub mod face;
 pub mod figures;
 pub mod gather;
 pub mod http;
+pub mod hub;
 mod lane;
 mod large_reply;
 pub mod limits;

@@ -2,7 +2,7 @@
 //!
 //! Names begin with `ringfort_`, say their unit (`_seconds`, `_bytes`), and end with `_total` when they only grow.
 
-use crate::clients::Clients;
+use crate::clients::{Clients, Cut};
 use crate::stats::{CommandSnapshot, Histogram, bucket_end_us};
 use core::fmt::{Display, Write as _};
 
@@ -128,6 +128,7 @@ fn resident_bytes() -> Option<u64> {
 /// What the ports for Redis clients tell; each with the name of its port.
 pub fn write_clients(ports: &[(&str, &Clients)], out: &mut Exposition) {
     use Kind::{Counter, Gauge};
+    write_channels(ports, out);
     let ports: Vec<_> =
         ports.iter().map(|(port, clients)| (*port, clients.open(), clients.totals())).collect();
     out.family("ringfort_clients", Gauge, "Open connections of Redis clients.");
@@ -174,6 +175,29 @@ pub fn write_clients(ports: &[(&str, &Clients)], out: &mut Exposition) {
         "Time from the decoding of a command to its answer; its count is the number of commands.",
     );
     each(out, &|out, labels, counts| out.histogram(labels, &counts.latency, counts.micros));
+}
+
+fn write_channels(ports: &[(&str, &Clients)], out: &mut Exposition) {
+    out.family("ringfort_subscribers", Kind::Gauge, "Connections with subscriptions.");
+    ports.iter().for_each(|(port, clients)| out.sample(&[("port", port)], clients.subscribers()));
+    out.family(
+        "ringfort_messages_delivered_total",
+        Kind::Counter,
+        "Messages that were pushed to subscribers.",
+    );
+    ports.iter().for_each(|(port, clients)| out.sample(&[("port", port)], clients.pushes().delivered()));
+    out.family("ringfort_publications_failed_total", Kind::Counter, "Publications that no leader confirmed.");
+    ports.iter().for_each(|(port, clients)| out.sample(&[("port", port)], clients.pushes().unpublished()));
+    out.family(
+        "ringfort_subscribers_cut_total",
+        Kind::Counter,
+        "Subscribers and monitors that were disconnected.",
+    );
+    for (port, clients) in ports {
+        for (reason, why) in [("slow", Cut::Slow), ("missed", Cut::Missed)] {
+            out.sample(&[("port", port), ("reason", reason)], clients.pushes().cuts(why));
+        }
+    }
 }
 
 #[cfg(test)]

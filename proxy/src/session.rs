@@ -12,12 +12,15 @@
 
 mod ask;
 mod auth;
+mod blocked;
+mod channels;
 mod client;
 mod client_list;
 mod cluster;
 mod command;
 mod config;
 mod connection;
+mod deeds;
 mod info;
 mod judge;
 mod latency;
@@ -26,6 +29,7 @@ mod multi;
 mod output;
 mod pending_reads;
 mod plain;
+mod pushes;
 mod recent_args;
 mod replies;
 mod server;
@@ -52,10 +56,13 @@ use unread::Flow;
 use watched::Watched;
 
 pub use ask::{Args, Ask, Slots, Ticket};
+pub(crate) use channels::{Message, Query};
 pub use cluster::map_json;
+pub(crate) use deeds::Deed;
 pub use info::{Facts, FollowerReads, Keyspace, Usage};
 pub use pending_reads::PendingReads;
 pub use plain::{Plain, UnderWay};
+pub(crate) use pushes::PUSHED_BYTES_MAX;
 pub use replies::Answer;
 
 /// Most unanswered commands of one session (fewer while its replies are large); at the limit it stops decoding and its caller stops reading the socket.
@@ -181,6 +188,10 @@ pub struct Session {
     errand: Option<(Ticket, MetaWrite)>,
     /// A command that what follows depends on, such as an errand or WATCH: until it is answered nothing more is decoded.
     awaited: Option<Ticket>,
+    /// The last of those that could wait without end.
+    blocked: Option<Ticket>,
+    deeds: deeds::Deeds,
+    pushes: pushes::Pushes,
     /// Whether its next command waits for the end of CLIENT PAUSE.
     is_paused: bool,
     /// Whether its next command was given out before and taken back.
@@ -203,7 +214,7 @@ pub struct Session {
     /// What is queued since MULTI.
     multi: Option<Box<Transaction>>,
     watched: Watched,
-    /// Bytes of the transactions that are pending.
+    /// Bytes of the transactions and publications that are pending.
     executing_bytes: usize,
 }
 
@@ -224,6 +235,9 @@ impl Session {
             is_input_ended: false,
             errand: None,
             awaited: None,
+            blocked: None,
+            deeds: Default::default(),
+            pushes: Default::default(),
             is_paused: false,
             is_put_back: false,
             is_silent: false,
@@ -465,6 +479,7 @@ impl Session {
             Verdict::CrossSlot(spec) => self.reject(Some(spec), CROSSSLOT),
             Verdict::Fails(spec, error) => self.refuse(Some(spec), &error),
             Verdict::Error(spec, error) => self.reject(spec, &error),
+            Verdict::Connection(spec) if channels::is_deed(spec) => self.defer(spec, start),
             Verdict::Connection(spec) => self.execute(spec, start, host),
             Verdict::Denied => self.close_with(auth::DENIED),
             Verdict::Http => {
@@ -525,6 +540,7 @@ impl Session {
         self.log_if_all_are_slow(spec, start);
         if spec.command == Command::Reset {
             self.discard();
+            self.reset_subscriptions();
             self.allow(Allowance::Stranger);
         }
         let is_on_again = self.connection.take_reply_on();
@@ -578,8 +594,8 @@ impl Session {
             self.is_cut = true;
         }
         let lines = self.connection.take_lines();
-        if !lines.is_empty() && !self.is_closing {
-            self.buffers = Buffers::Used;
+        if !lines.is_empty() && self.takes_push(lines.len()) {
+            // Behind the replies that wait: MONITOR's own may be among them.
             self.replies.write_raw(|out| out.extend_from_slice(&lines));
             self.count_held();
         }
@@ -600,6 +616,7 @@ impl Session {
     /// read. Afterwards it may be [over](Session::is_over), or [drop input](Session::drops_input).
     pub fn cut_if_idle(&mut self) {
         self.dismiss_if_deadlocked();
+        self.cut_if_slow(0);
         if self.replies.unanswered() == 0 && !self.is_paused && self.connection.is_idle() {
             self.is_cut = true;
         }
@@ -624,6 +641,7 @@ impl Session {
         self.start = 0;
         self.decoder = self.allowance.decoder();
         self.replies.give_back_buffers();
+        self.give_back_deeds();
         self.recent_args.give_back_buffer();
         self.note_held();
         true
@@ -779,8 +797,12 @@ impl Session {
     /// Whether the connection is to be closed now: all is said, or the client holds more
     /// than its share while all clients pass [`CLIENTS_BYTES_MAX`](crate::clients::CLIENTS_BYTES_MAX).
     pub fn is_over(&self) -> bool {
-        let is_last = self.is_closing || (self.is_input_ended && self.is_starved);
-        self.is_cut || (is_last && self.replies.unanswered() == 0 && self.replies.output_bytes() == 0)
+        let has_hung_up = self.has_hung_up();
+        let is_last = self.is_closing || (self.is_input_ended && self.is_starved) || has_hung_up;
+        self.is_cut
+            || (is_last
+                && self.replies.unanswered() == usize::from(has_hung_up)
+                && self.replies.output_bytes() == 0)
     }
 }
 

@@ -337,6 +337,11 @@ impl Upstream {
         wanted
     }
 
+    /// The node of a link that is used.
+    pub(crate) fn node_id(&self, link: LinkId) -> &NodeId {
+        &self.nodes[link.node].id
+    }
+
     fn link_mut(&mut self, id: LinkId) -> Option<&mut Link> {
         self.nodes.get_mut(id.node)?.links.get_mut(usize::from(id.worker))
     }

@@ -251,6 +251,14 @@ impl PartitionMachine {
         &self.store
     }
 
+    pub(super) fn watch_changes(&mut self, classes: u16) {
+        self.store.watch(classes);
+    }
+
+    pub(super) fn take_changes(&mut self) -> Vec<ringfort_store::Change> {
+        self.store.take_changes()
+    }
+
     /// Keys evicted since this replica started.
     pub fn evicted_keys(&self) -> u64 {
         self.evicted_keys

@@ -25,6 +25,7 @@ pub mod long;
 pub mod machine;
 pub mod membership;
 pub mod memory;
+mod office;
 pub mod plain;
 pub mod raft;
 pub mod reads;

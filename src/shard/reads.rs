@@ -56,12 +56,12 @@ const ROUNDS_MAX: usize = 16;
 pub(super) struct Reads {
     waiting: VecDeque<WaitingRead>,
     waiting_bytes: usize,
-    last_round: u64,
+    pub(super) last_round: u64,
     /// The rounds that count for nothing yet, oldest first.
     rounds: VecDeque<Round>,
     /// The last round, of this term when this replica leads, that was confirmed and whose index is applied: number, time of
     /// issue; 0 = none.
-    confirmed: (u64, u64),
+    pub(super) confirmed: (u64, u64),
     /// Whether a read came since the last round was issued: only then is lease or age renewed.
     pub(super) is_used: bool,
     /// Whether reads of this turn wait for [`Group::finish_read`].

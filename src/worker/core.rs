@@ -22,6 +22,7 @@ mod asides;
 mod clients;
 mod disk_watch;
 mod groups;
+mod hub;
 mod jobs;
 mod links;
 mod long;
@@ -35,6 +36,7 @@ mod snapshots;
 mod start;
 mod time;
 mod watch;
+mod watchers;
 
 use disk_watch::DiskWatch;
 use groups::Groups;
@@ -46,6 +48,7 @@ pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
 use super::ports::PortTable;
 use super::shared::{Shared, View};
 use super::status::WorkerStatus;
+use super::watchers::Watchers;
 use crate::clock::{Clock, Now};
 use crate::failpoint::{self, Point};
 use crate::log::{Disk, Log, LogEntry, LogError, LogOptions, Mark, SnapshotFiles, SyncJob};
@@ -176,6 +179,9 @@ pub struct WorkerCore<D: Disk> {
     waits: asides::Waits,
     watch: watch::Watch,
     news: news::News,
+    /// `None` until a hub attaches.
+    watchers: Option<Box<Watchers>>,
+    port: hub::PortHub,
     /// Groups whose next incarnation begins with what is here.
     heirs: VecDeque<u16>,
     ending: Vec<Ending>,
@@ -334,6 +340,8 @@ impl<D: Disk> WorkerCore<D> {
             || !self.short.clients.is_empty()
             || !self.executed.is_empty()
             || !self.ports.workers.is_empty()
+            || self.port.is_due
+            || self.watchers.as_deref().is_some_and(Watchers::owes_answers)
             || self.has_long_work()
             || self.has_background_work()
     }
@@ -354,6 +362,9 @@ impl<D: Disk> WorkerCore<D> {
         let now = clock.now();
         self.ports.now_us = now.boot_us;
         self.clients.set_now(now.boot_us);
+        if self.watchers.is_some() {
+            self.prepare_watchers(now);
+        }
         self.attend_clients(now);
         self.go_short_way(now);
         self.execute_reads(now);
@@ -386,6 +397,12 @@ impl<D: Disk> WorkerCore<D> {
         self.clients.set_now(after.boot_us);
         let had_room = self.executed.has_room();
         self.finish_reads(after);
+        if self.watchers.is_some() {
+            self.serve_watchers(&touched, after);
+        }
+        if self.port.hub.is_awake() || !self.ports.carried.is_empty() {
+            self.turn_hub(after);
+        }
         if !had_room {
             // Reads may wait for nothing but that.
             touched.retain(|&id| self.groups.get(id).is_some_and(Group::has_waiting_reads));

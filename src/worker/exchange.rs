@@ -84,11 +84,22 @@ pub(super) enum Item {
     AskReceipt { worker: u16, client: u64 },
     /// The sender has had a turn with the client's commands: what it could answer at once is in this batch.
     Receipt { client: u64 },
+    /// Its bytes are frames of that worker's hub.
+    Watches { worker: u16 },
+    /// Its bytes are frames of that worker for the receiver's hub.
+    Notes { worker: u16 },
+    /// That worker's hub has taken so many of them.
+    NotesTaken { worker: u16, bytes: usize },
     /// What is rare, or large.
     Message(Box<WorkerMessage>),
 }
 
 impl Batch {
+    /// Whether it is no reason for a worker to end its rest: notes go on for ever, as beats.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.items.iter().all(|(item, _)| matches!(item, Item::Notes { .. } | Item::NotesTaken { .. }))
+    }
+
     /// Takes the items out, each with its bytes.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = (Item, &[u8])> {
         let mut rest = &self.bytes[..];

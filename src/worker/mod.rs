@@ -9,6 +9,7 @@ pub mod shared;
 pub mod shell;
 pub mod status;
 pub(crate) mod totals;
+mod watchers;
 
 pub use core::{Job, JobDone, SnapshotReceive, SnapshotSend, WorkerCore, WorkerOptions};
 pub use exchange::Batch;

@@ -128,6 +128,8 @@ pub(super) struct PortTable {
     pub(super) snapshots: Vec<(NodeId, GroupId, Message)>,
     /// Answers to changes of the cluster map, by their numbers.
     pub(super) meta_answers: Vec<(u64, MetaAnswer)>,
+    /// Replies that carry publications, with their clients, until the hub's turn.
+    pub(super) carried: Vec<(u64, Ticket, Vec<u8>)>,
     /// Messages for the other workers of this node.
     pub(super) workers: Outbox,
     /// Links and clients that have something to send.
@@ -155,6 +157,7 @@ impl PortTable {
             peers: BTreeMap::new(),
             snapshots: Vec::new(),
             meta_answers: Vec::new(),
+            carried: Vec::new(),
             workers: Outbox::default(),
             touched_links: Vec::new(),
             touched_clients: Vec::new(),
@@ -279,6 +282,9 @@ impl PortTable {
 
     #[inline(always)]
     pub(super) fn client_answer(&mut self, client: u64, ticket: Ticket, answer: Answer<'_>) {
+        if answer.is_wrapped() {
+            return self.keep_carried(client, ticket, &answer);
+        }
         let Some(state) = self.clients.get_mut(client) else { return };
         state.reads.remove(ticket);
         state.is_held = false;
@@ -286,6 +292,11 @@ impl PortTable {
         if self.touched_clients.last() != Some(&client) {
             self.touched_clients.push(client);
         }
+    }
+
+    #[cold]
+    fn keep_carried(&mut self, client: u64, ticket: Ticket, answer: &Answer<'_>) {
+        self.carried.push((client, ticket, answer.bytes().into_owned()));
     }
 
     pub(super) fn gather_reply(&mut self, gather: u64, bytes: &[u8]) {

@@ -5,6 +5,7 @@
 
 mod alarm;
 mod clients;
+mod hub;
 mod inbox;
 mod links;
 mod peers;
@@ -96,6 +97,7 @@ pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
         node: options.core.node,
         worker,
         peers: RefCell::new(BTreeMap::new()),
+        hub_links: RefCell::default(),
         pace,
         links: RefCell::new(BTreeMap::new()),
         clients,
@@ -166,6 +168,7 @@ struct Shell {
     peers: RefCell<BTreeMap<(NodeId, u16), Rc<PeerLink>>>,
     links: RefCell<BTreeMap<u64, Rc<Connection>>>,
     clients: Rc<Sockets<WorkerCore<FsDisk>>>,
+    hub_links: RefCell<hub::HubLinks>,
     is_leaving: Cell<bool>,
     /// For replies of megabytes to clients and proxies.
     pace: Rc<BulkPace>,
@@ -191,6 +194,7 @@ impl Shell {
                 alarm.set(next_us, cx)?;
                 alarm_us = next_us;
                 self.follow_peers();
+                self.follow_hub();
             }
             if core.wants_turn() {
                 self.inbox.turns.ask();
@@ -223,6 +227,7 @@ impl Shell {
             };
         }
         self.flush_workers();
+        self.flush_hub();
         let links = self.core.borrow_mut().take_touched_links(now);
         for id in links {
             self.flush_link(id, None, now);

@@ -53,6 +53,10 @@ pub enum Kind {
     MetaWrite = 22,
     /// Its answer ([`crate::MetaAnswer`]).
     MetaAnswer = 23,
+    /// What a hub wants to hear of, or publishes ([`crate::watch::Watch`]). Only to nodes that know [`crate::watch::LEVEL`].
+    Watch = 24,
+    /// What it is told ([`crate::watch::Note`]).
+    Note = 25,
     /// A Raft message of one group.
     Raft = 30,
     /// Announces a snapshot: length and the Raft message that goes with it.
@@ -95,6 +99,8 @@ impl Kind {
             21 => Self::Map,
             22 => Self::MetaWrite,
             23 => Self::MetaAnswer,
+            24 => Self::Watch,
+            25 => Self::Note,
             30 => Self::Raft,
             31 => Self::SnapshotBegin,
             32 => Self::SnapshotChunk,

@@ -15,12 +15,14 @@
 //! - [`script`]: the commands about scripts.
 //! - [`many`]: a read of several partitions in one request.
 //! - [`leads`], [`tally`]: what a worker leads, and what it has counted.
+//! - [`watch`]: what clients want to hear of, and the notes that tell it; [`carried`]: what a script publishes.
 //! - [`entry`]: what a Raft log entry of a partition holds.
 //! - [`map`]: the cluster map with its epoch.
 //! - [`meta`]: changes that a client asks of the meta group.
 //! - [`secret`]: the peer secret and its proofs.
 //! - [`settings`]: the table of the cluster's settings.
 
+pub mod carried;
 pub mod entry;
 pub mod frame;
 pub mod hello;
@@ -34,6 +36,7 @@ pub mod secret;
 pub mod settings;
 pub mod tally;
 pub mod transaction;
+pub mod watch;
 
 pub use frame::{FRAME_BYTES_MAX, Kind, WireError};
 pub use map::ClusterMap;

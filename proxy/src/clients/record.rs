@@ -1,13 +1,12 @@
 //! What the process knows of one connection.
 
+use crate::session::PUSHED_BYTES_MAX;
 use core::fmt::Write as _;
 use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 use ringfort_resp::{CommandSpec, commands};
 use std::os::fd::AsRawFd as _;
 
-/// Lines of MONITOR that wait for the monitor's worker, bytes; a monitor with more is cut.
-const MONITOR_BYTES_MAX: usize = 8 << 20;
 /// The record of a connection that has sent no command.
 const NO_COMMAND: u16 = u16::MAX;
 
@@ -56,9 +55,9 @@ pub(crate) struct Held {
 /// The kinds of connection that CLIENT LIST and CLIENT KILL tell apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Every connection that there is so far.
     Normal,
-    /// None yet: kinds of Redis that no connection has here.
+    Subscriber,
+    /// Kinds of Redis that no connection has here.
     Absent,
 }
 
@@ -67,7 +66,9 @@ impl Kind {
         let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
         if is("normal") {
             Ok(Self::Normal)
-        } else if ["master", "replica", "slave", "pubsub"].into_iter().any(is) {
+        } else if is("pubsub") {
+            Ok(Self::Subscriber)
+        } else if ["master", "replica", "slave"].into_iter().any(is) {
             Ok(Self::Absent)
         } else {
             Err(format!("ERR Unknown client type '{}'", String::from_utf8_lossy(name)))
@@ -91,6 +92,8 @@ pub(crate) struct Record {
     /// Commands since MULTI, or -1, and their bytes.
     queued: AtomicI64,
     queued_bytes: AtomicU64,
+    /// Channels, patterns and shard channels.
+    subscriptions: [AtomicU64; 3],
     pub(crate) is_readonly: AtomicBool,
     pub(crate) is_monitor: AtomicBool,
     pub(crate) is_paused: AtomicBool,
@@ -122,6 +125,7 @@ impl Record {
             database: AtomicU8::new(0),
             queued: AtomicI64::new(-1),
             queued_bytes: AtomicU64::new(0),
+            subscriptions: Default::default(),
             is_readonly: AtomicBool::new(false),
             is_monitor: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
@@ -159,6 +163,18 @@ impl Record {
         self.queued_bytes.store(queued.map_or(0, |(_, bytes)| bytes as u64), Relaxed);
     }
 
+    pub(crate) fn set_subscriptions(&self, counts: [usize; 3]) {
+        self.subscriptions.iter().zip(counts).for_each(|(shown, count)| shown.store(count as u64, Relaxed));
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        if self.subscriptions.iter().any(|count| count.load(Relaxed) != 0) {
+            Kind::Subscriber
+        } else {
+            Kind::Normal
+        }
+    }
+
     /// Bytes went either way.
     pub(crate) fn hold(&self, held: Held, now_us: u64) {
         self.last_us.store(now_us, Relaxed);
@@ -184,7 +200,7 @@ impl Record {
     /// Adds a line for this monitor; whether its worker must be told. One that does not take them is cut.
     pub(crate) fn push_line(&self, line: &[u8]) -> bool {
         let mut lines = self.lines.lock();
-        if lines.len() + line.len() > MONITOR_BYTES_MAX {
+        if lines.len() + line.len() > PUSHED_BYTES_MAX {
             self.is_killed.store(true, Relaxed);
             return true;
         }
@@ -199,6 +215,7 @@ impl Record {
     fn flags(&self) -> String {
         let all = [
             (&self.is_monitor, 'O'),
+            (&AtomicBool::new(self.kind() == Kind::Subscriber), 'P'),
             (&AtomicBool::new(self.queued.load(Relaxed) >= 0), 'x'),
             (&self.is_paused, 'b'),
             (&self.is_readonly, 'r'),
@@ -219,10 +236,12 @@ impl Record {
         let total = queued_bytes + input + free + output + waiting + size_of::<Self>() as u64;
         let spec = commands::rows().nth(usize::from(self.row.load(Relaxed)));
         let names = self.names.lock();
+        let [sub, psub, ssub] = self.subscriptions.each_ref().map(at);
         let Address { peer, local, fd } = &self.address;
         writeln!(
             out,
-            "id={} addr={peer} laddr={local} fd={fd} name={} age={} idle={} flags={} db={database} sub=0 psub=0 ssub=0 multi={queued} \
+            "id={} addr={peer} laddr={local} fd={fd} name={} age={} idle={} flags={} db={database} \
+             sub={sub} psub={psub} ssub={ssub} multi={queued} \
              qbuf={input} qbuf-free={free} argv-mem=0 multi-mem={queued_bytes} rbs={output} rbp={} obl={output} oll=0 \
              omem={waiting} tot-mem={total} events={} cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}",
             self.id,

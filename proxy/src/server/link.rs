@@ -249,6 +249,7 @@ fn take_frames(worker: &Worker, link: &LinkShell, bytes: &[u8]) -> io::Result<us
                 core.link_part(link.wanted.link, &part, now_us).map_err(invalid)?;
             }
             Kind::Leads => core.link_leads(link.wanted.link, frame.body, now_us).map_err(invalid)?,
+            Kind::Note => core.link_note(link.wanted.link, frame.body, now_us).map_err(invalid)?,
             Kind::Tally => core.link_tally(link.wanted.link, frame.body).map_err(invalid)?,
             Kind::Working => core.link_working(link.wanted.link, frame.body, now_us).map_err(invalid)?,
             kind => return Err(invalid(format!("a frame of kind {kind:?} on a link for requests"))),

@@ -16,10 +16,8 @@ impl Connection {
         let records = if args.len() == 2 {
             self.clients.all().records()
         } else if is_of_kind {
-            match Kind::parse(args.get(3))? {
-                Kind::Normal => self.clients.all().records(),
-                Kind::Absent => Vec::new(),
-            }
+            let kind = Kind::parse(args.get(3))?;
+            self.clients.all().records().into_iter().filter(|record| record.kind() == kind).collect()
         } else if is_of_ids && args.len() - 3 > NAMES_MAX {
             return Err(format!("ERR at most {NAMES_MAX} ids at once"));
         } else if is_of_ids {
@@ -139,7 +137,7 @@ impl<'a> KillFilter<'a> {
         id.is_none_or(|id| record.id == id)
             && addr.is_none_or(|addr| record.address.peer.as_bytes() == addr)
             && laddr.is_none_or(|laddr| record.address.local.as_bytes() == laddr)
-            && kind.is_none_or(|kind| kind == Kind::Normal)
+            && kind.is_none_or(|kind| kind == record.kind())
             && max_age_s.is_none_or(|age| record.age_s(now_us) >= age)
             && !(*skips_me && record.id == me)
     }

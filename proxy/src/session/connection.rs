@@ -43,6 +43,8 @@ pub(super) struct Connection {
     pub(super) is_tls: bool,
     /// Whether it said MONITOR.
     pub(super) is_monitor: bool,
+    /// Whether it has any subscription.
+    pub(super) is_subscriber: bool,
     pub(super) is_authenticated: bool,
     /// The command that was looked up last: most are followed by another of the same name.
     last_command: Option<&'static CommandSpec>,
@@ -67,6 +69,7 @@ impl Connection {
             is_readonly: false,
             is_tls: false,
             is_monitor: false,
+            is_subscriber: false,
             is_authenticated: false,
             last_command: None,
             knows_password: false,
@@ -122,17 +125,21 @@ impl Connection {
         self.record.hold(held, self.clients.now_us());
     }
 
-    /// Whether it was silent for longer than the setting `timeout` allows; a monitor may be.
+    /// Whether it was silent for longer than the setting `timeout` allows; a monitor or subscriber may be.
     pub(super) fn is_idle(&self) -> bool {
         let idle_s = self.record.idle_s(self.clients.now_us());
-        !self.is_monitor && self.clients.idle_max_s().is_some_and(|max_s| idle_s > max_s)
+        !self.is_monitor
+            && !self.is_subscriber
+            && self.clients.idle_max_s().is_some_and(|max_s| idle_s > max_s)
     }
 
     /// Whether CLIENT PAUSE holds a command up; CLIENT LIST shows it then. CLIENT UNPAUSE is never held up (in Redis it
     /// is), so that a pause that is too long can be ended.
     pub(super) fn is_paused(&self, spec: &CommandSpec) -> bool {
-        let is_paused = self.clients.all().pause().holds(spec.is_write, self.clients.now_us())
-            && spec.name != "client|unpause";
+        let is_publication = super::channels::is_publication(spec);
+        let is_paused =
+            self.clients.all().pause().holds(is_publication || spec.is_write, self.clients.now_us())
+                && spec.name != "client|unpause";
         if is_paused {
             self.set_paused(true);
         }
@@ -254,6 +261,11 @@ impl Connection {
         let out = &mut ReplyWriter::new(out, self.protocol);
         match spec.command {
             Command::Ping => match args.len() {
+                1 | 2 if self.is_in_subscriber_mode() => {
+                    out.array(2);
+                    out.bulk(b"pong");
+                    out.bulk(args.rest().next().unwrap_or_default());
+                }
                 1 => out.simple("PONG"),
                 2 => out.bulk(args.get(1)),
                 _ => return Err(wrong_arity_error(spec.name)),

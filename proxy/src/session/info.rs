@@ -8,6 +8,7 @@ use core::fmt::Write as _;
 use ringfort_resp::{ReplyWriter, reply};
 use ringfort_wire::settings;
 use ringfort_wire::tally::KeyEvents;
+use ringfort_wire::watch::Topic;
 
 /// The version of Redis whose behaviour clients may expect.
 pub(super) const REDIS_VERSION: &str = "7.2.4";
@@ -265,6 +266,7 @@ impl Info<'_> {
             ("maxclients", &all.max(self.facts.clients_max)),
             ("blocked_clients", &blocked),
             ("tracking_clients", &0),
+            ("pubsub_clients", &all.subscribers()),
             ("clients_in_timeout_table", &0),
         ]);
     }
@@ -318,6 +320,7 @@ impl Info<'_> {
         let totals = self.clients.all().totals();
         let commands = self.counted.calls() + self.counted.proxy_requests;
         let rate = self.clients.all().rate(self.clients.now_us(), totals.calls() + totals.proxy_requests);
+        let pushes = self.clients.all().pushes();
         out.title("Stats");
         out.lines(&[
             ("total_connections_received", &self.counted.connections),
@@ -329,8 +332,9 @@ impl Info<'_> {
             ("sync_full", &0),
             ("sync_partial_ok", &0),
             ("sync_partial_err", &0),
-            ("pubsub_channels", &0),
-            ("pubsub_patterns", &0),
+            ("pubsub_channels", &pushes.names(Topic::Channel)),
+            ("pubsub_patterns", &pushes.names(Topic::Pattern)),
+            ("pubsubshard_channels", &pushes.names(Topic::Shard)),
             ("latest_fork_usec", &0),
             ("total_forks", &0),
             ("total_error_replies", &self.counted.errors.values().sum::<u64>()),

@@ -86,6 +86,9 @@ pub(super) fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, hos
     if let Err(error) = connection.admit(spec, host) {
         return Verdict::Error(Some(spec), error);
     }
+    if let Some(verdict) = connection.judge_channels(spec, args, host) {
+        return verdict;
+    }
     if matches!(spec.command, Command::Multi | Command::Exec | Command::Discard | Command::Unwatch) {
         return Verdict::Transaction(spec);
     }
@@ -192,7 +195,7 @@ fn judge_slot_question(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Ho
     }
 }
 
-fn slots_of(spec: &CommandSpec, args: Args<'_>) -> Slots {
+pub(super) fn slots_of(spec: &CommandSpec, args: Args<'_>) -> Slots {
     let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| slot_of(args.get(i)));
     let Some(first) = keys.next() else { return Slots::None };
     if keys.all(|slot| slot == first) { Slots::One(first) } else { Slots::Many }

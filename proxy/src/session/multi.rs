@@ -1,12 +1,12 @@
 //! MULTI, EXEC, DISCARD and UNWATCH in a session.
 //!
-//! Commands are queued here. EXEC is one [`Ask`] with all those that have keys. The others (PING, SELECT, ...) are executed
+//! Commands are queued here. EXEC is one [`Ask`] with all those that have keys. The others (PING, PUBLISH, ...) are executed
 //! when its answer has come, since a watched key may undo them too; until then the session decodes nothing.
 
 use super::judge::Verdict;
 use super::transaction::{Step, Transaction};
 use super::{
-    Answer, Args, Ask, Due, Host, Pending, Session, Slots, Ticket, connection, monitor, recent_args,
+    Answer, Args, Ask, Due, Host, Pending, Session, Slots, Ticket, channels, connection, monitor, recent_args,
 };
 use core::mem::take;
 use ringfort_resp::{Command, CommandDecoder, CommandSpec, Limits, ReplyWriter, Scope, reply};
@@ -94,6 +94,10 @@ impl Session {
                 multi.push_own(spec, Step::Failure(error.as_str().into()), error.len())
             }
             Verdict::Errand(..) | Verdict::Reply(..) => Err(NOT_ALLOWED.to_owned()),
+            _ if spec.command == Command::SSubscribe => {
+                let error = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client";
+                multi.push_own(spec, Step::Failure(error.into()), error.len())
+            }
             _ if is_about_replies => Err(NOT_ALLOWED.to_owned()),
             _ if matches!(spec.command, Command::SlotCount | Command::SlotKeys) => {
                 Err(NOT_ALLOWED.to_owned())
@@ -203,6 +207,7 @@ impl Session {
         let (mut out, mut decoder, protocol) =
             (Vec::new(), CommandDecoder::new(Limits::default()), self.protocol());
         ReplyWriter::new(&mut out, protocol).array(multi.steps.len());
+        let mut deeds = Vec::new();
         for (spec, step) in &multi.steps {
             match step {
                 // So much ends the session anyway.
@@ -212,13 +217,16 @@ impl Session {
                     ReplyWriter::new(&mut out, protocol).error(error);
                     self.connection.count(spec, 0, Some(error.as_bytes()));
                 }
+                Step::Connection(whole) if channels::is_deed(spec) => {
+                    deeds.push((out.len(), *spec, &whole[..]))
+                }
                 Step::Connection(whole) => {
                     decoder.decode(whole).expect("it was decoded before");
                     self.connection.execute(spec, Args::new(&decoder, whole, 0), host, &mut out);
                 }
             }
         }
-        self.answer(ticket, &out);
+        self.answer_around(ticket, &out, &deeds);
         if self.connection.is_killed() {
             self.close();
         }

@@ -5,6 +5,7 @@ use super::output::Output;
 use super::recent_args::Place;
 use bytes::Bytes;
 use ringfort_resp::{CommandSpec, Protocol, ReplyWriter};
+use ringfort_wire::carried;
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
@@ -45,8 +46,17 @@ impl Answer<'_> {
         }
     }
 
+    /// Whether it [carries](ringfort_wire::carried) publications, which the hub has to take from it.
+    #[inline]
+    pub fn is_wrapped(&self) -> bool {
+        match self {
+            Self::Copied(bytes) => carried::is_wrapped(bytes),
+            Self::Shared(pieces) => pieces.first().is_some_and(|first| carried::is_wrapped(first)),
+        }
+    }
+
     /// All bytes of it.
-    pub(crate) fn bytes(&self) -> Cow<'_, [u8]> {
+    pub fn bytes(&self) -> Cow<'_, [u8]> {
         match self {
             Self::Copied(bytes) => Cow::Borrowed(bytes),
             Self::Shared(pieces) => Cow::Owned(pieces.concat()),
@@ -190,6 +200,22 @@ impl ReplyQueue {
     /// The command of a ticket.
     pub(super) fn asked(&self, ticket: Ticket) -> Option<Asked> {
         self.waiting.get(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)?.asked
+    }
+
+    /// Whether a ticket has its reply.
+    pub(super) fn is_answered(&self, ticket: Ticket) -> bool {
+        let waiting = ticket.0.checked_sub(self.first).and_then(|i| self.waiting.get(i as usize));
+        waiting.is_none_or(|waiting| waiting.reply.is_some())
+    }
+
+    /// Appends to the output, past the replies that wait.
+    #[inline]
+    pub(super) fn push(&mut self, frames: &[u8]) {
+        self.output.write(|out| out.extend_from_slice(frames));
+    }
+
+    pub(super) fn push_shared(&mut self, frames: Bytes) {
+        self.output.share(vec![frames]);
     }
 
     /// Takes back the last [`Self::expect_one`], which nothing followed.

@@ -46,7 +46,9 @@ impl Session {
     /// Whether to read although nothing is decoded now.
     #[inline(never)]
     pub(super) fn reads_ahead(&self) -> bool {
-        self.drops_input() || self.is_backed_up() && self.input.len() - self.start < 2 * AHEAD_BYTES
+        self.drops_input()
+            || self.is_blocked() && !self.has_hung_up()
+            || self.is_backed_up() && self.input.len() - self.start < 2 * AHEAD_BYTES
     }
 
     /// Whether to execute although replies are piling up.

@@ -61,7 +61,10 @@ impl<D: Disk> WorkerCore<D> {
         if let Some(then) = self.ports.clients.get(client).and_then(|state| state.planned_at) {
             self.pump(client, then);
         }
-        self.ports.clients.remove(client);
+        let state = self.ports.clients.get_mut(client);
+        if state.is_some_and(|state| self.port.hub.close(client, &mut state.session)) {
+            self.ports.clients.remove(client);
+        }
     }
 
     /// Takes bytes of a client.
@@ -106,6 +109,10 @@ impl<D: Disk> WorkerCore<D> {
                 && !self.errands.begin(client, ticket, write)
             {
                 state.session.answer_error(ticket, errands::TOO_MANY);
+            }
+            if state.session.has_deeds() {
+                self.port.hub.attend(client);
+                self.port.is_due = true;
             }
             if state.session.is_paused() {
                 self.paused_clients.push(client);
@@ -316,7 +323,9 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Takes a message of another worker of this node.
     pub fn worker_message(&mut self, message: WorkerMessage, now: Now) {
-        self.stir();
+        if !matches!(&message, WorkerMessage::Batch(batch) if batch.is_quiet()) {
+            self.stir();
+        }
         match message {
             WorkerMessage::Batch(batch) => self.worker_batch(batch, now),
             WorkerMessage::Command { origin, group, access, is_after_queued, body } => {
@@ -351,6 +360,11 @@ impl<D: Disk> WorkerCore<D> {
                         state.awaits_receipt = false;
                         self.ports.touched_clients.push(client);
                     }
+                }
+                Item::Watches { worker } => self.take_local_watches(worker, bytes, now),
+                Item::Notes { worker } => self.take_local_notes(worker, bytes, now),
+                Item::NotesTaken { worker, bytes } => {
+                    self.watchers.iter_mut().for_each(|all| all.taken(worker, bytes))
                 }
                 Item::Message(message) => self.worker_message(*message, now),
             }

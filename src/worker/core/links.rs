@@ -6,6 +6,7 @@ use crate::log::Disk;
 use crate::shard::{Origin, Ports as _, Submission};
 use crate::worker::ports::{Link, TOO_MANY_LARGE};
 use crate::worker::replies::{ParkedRead, Unparked};
+use crate::worker::watchers::Holder;
 use ringfort_proxy::session::Host as _;
 use ringfort_resp::Command;
 use ringfort_wire::GroupId;
@@ -38,6 +39,9 @@ impl<D: Disk> WorkerCore<D> {
     /// A proxy's link closed. What it asked for goes on; the answers are dropped.
     pub fn link_close(&mut self, link: u64) {
         self.ports.links.remove(link);
+        if let Some(watchers) = &mut self.watchers {
+            watchers.detach(Holder::Link(link), self.ports.now_us);
+        }
     }
 
     /// Takes bytes of a proxy's link.
@@ -68,6 +72,7 @@ impl<D: Disk> WorkerCore<D> {
                     self.take_credit(link)?;
                     self.queue_many(link, &ReadMany::decode(frame.body)?);
                 }
+                Kind::Watch => self.take_watch(Holder::Link(link), frame.body)?,
                 Kind::PartTaken => self.ports.part_taken(link),
                 Kind::RestUnwanted => {
                     let id =

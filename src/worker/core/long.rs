@@ -38,7 +38,13 @@ impl<D: Disk> WorkerCore<D> {
         for _ in 0..SLICES_MAX {
             let Some(id) = self.long.groups.pop_front() else { break };
             let Some(group) = self.groups.get_mut(id) else { continue };
+            if let Some(watchers) = &mut self.watchers {
+                watchers.before_apply(group, &mut self.ports);
+            }
             let has_finished = group.go_on(&mut self.ports).map_err(anyhow::Error::msg)?;
+            if let Some(watchers) = &mut self.watchers {
+                watchers.after_apply(group);
+            }
             self.long.note(group);
             self.stir();
             let after = clock.now();

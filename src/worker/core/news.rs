@@ -128,6 +128,7 @@ impl<D: Disk> WorkerCore<D> {
         if let Some(partition) = group.id().partition() {
             self.news.past.add(&Totals::of(group));
             self.shared.leaders.end_replica(partition);
+            self.end_office(partition);
             self.news.is_due = true;
         }
     }

@@ -111,7 +111,13 @@ impl<D: Disk> WorkerCore<D> {
         self.fetch_ahead(&taken);
         for id in taken.drain(..) {
             let Some(group) = self.groups.get_mut(id) else { continue };
+            if let Some(watchers) = &mut self.watchers {
+                watchers.before_apply(group, &mut self.ports);
+            }
             group.apply_taken(&mut self.ports).map_err(anyhow::Error::msg)?;
+            if let Some(watchers) = &mut self.watchers {
+                watchers.after_apply(group);
+            }
             self.long.note(group);
             if group.has_work() {
                 self.touch(id);

@@ -67,6 +67,8 @@ impl<D: Disk> WorkerCore<D> {
             waits: Default::default(),
             watch: Default::default(),
             news: Default::default(),
+            watchers: None,
+            port: super::hub::PortHub::new(&options, &shared, map),
             heirs: VecDeque::new(),
             ending: Vec::new(),
             is_log_lost,

@@ -22,11 +22,11 @@ use tokio::task::spawn_local;
 /// Time for a connection to be made and greeted.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without an acknowledgement by the peer's TCP after which a link is given up.
-const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a change that a client asks of the meta group, as a proxy's for any command.
 const ERRAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Waits between two attempts to reach a peer.
-const RECONNECT: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+pub(super) const RECONNECT: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
 /// A raft link towards one worker of a peer.
 #[derive(Debug, Default)]

@@ -1,0 +1,70 @@
+//! What INFO and the metrics tell of a process's subscribers.
+
+use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use parking_lot::Mutex;
+use ringfort_wire::watch::Topic;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Why a subscriber or monitor is disconnected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cut {
+    /// It does not read fast enough.
+    Slow,
+    /// It may have missed a message.
+    Missed,
+}
+
+/// Names, each with the number of workers that have subscribers of it.
+type Names = BTreeMap<Arc<[u8]>, usize>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Pushes {
+    names: [Mutex<Names>; Topic::ALL.len()],
+    delivered: AtomicU64,
+    unpublished: AtomicU64,
+    cuts: [AtomicU64; 2],
+}
+
+impl Pushes {
+    pub(crate) fn add_name(&self, topic: Topic, name: &Arc<[u8]>) {
+        *self.names[topic as usize].lock().entry(Arc::clone(name)).or_default() += 1;
+    }
+
+    pub(crate) fn remove_name(&self, topic: Topic, name: &[u8]) {
+        let mut names = self.names[topic as usize].lock();
+        if let Some((name, workers @ 2..)) = names.remove_entry(name) {
+            names.insert(name, workers - 1);
+        }
+    }
+
+    pub(crate) fn names(&self, topic: Topic) -> usize {
+        self.names[topic as usize].lock().len()
+    }
+
+    pub(crate) fn count_delivered(&self, count: u64) {
+        if count != 0 {
+            self.delivered.fetch_add(count, Relaxed);
+        }
+    }
+
+    pub(crate) fn delivered(&self) -> u64 {
+        self.delivered.load(Relaxed)
+    }
+
+    pub(crate) fn count_unpublished(&self) {
+        self.unpublished.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn unpublished(&self) -> u64 {
+        self.unpublished.load(Relaxed)
+    }
+
+    pub(crate) fn count_cut(&self, why: Cut) {
+        self.cuts[why as usize].fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn cuts(&self, why: Cut) -> u64 {
+        self.cuts[why as usize].load(Relaxed)
+    }
+}

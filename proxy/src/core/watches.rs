@@ -1,0 +1,76 @@
+//! Joins a proxy worker to its [hub](crate::hub), which shares the links of the requests.
+
+use super::{Client, ClientId, Proxy};
+use crate::LinkId;
+use crate::hub::{Audience, Hub};
+use crate::session::{Answer, Session, Ticket};
+use crate::slab::Slab;
+use core::mem::replace;
+use ringfort_wire::WireError;
+
+struct Listeners<'a> {
+    clients: &'a mut Slab<Client>,
+    touched: &'a mut Vec<ClientId>,
+    to_decode: &'a mut Vec<u64>,
+}
+
+impl Audience for Listeners<'_> {
+    #[inline]
+    fn session(&mut self, id: u64) -> Option<&mut Session> {
+        let client = self.clients.get_mut(id)?;
+        if !replace(&mut client.is_touched, true) {
+            self.touched.push(ClientId(id));
+        }
+        Some(&mut client.session)
+    }
+
+    fn answer(&mut self, id: u64, ticket: Ticket, reply: &[u8]) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        client.session.answer(ticket, reply);
+        client.reads.remove(ticket);
+        client.is_held = false;
+        if client.wants_next() && !replace(&mut client.is_to_decode, true) {
+            self.to_decode.push(id);
+        }
+        self.session(id);
+    }
+
+    fn remove(&mut self, id: u64) {
+        self.clients.remove(id);
+    }
+}
+
+impl Proxy {
+    /// A frame [`Note`](ringfort_wire::watch::Note) came on a link.
+    ///
+    /// # Errors
+    /// It is malformed: drop the link.
+    pub fn link_note(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
+        self.set_now(now_us);
+        let (hub, mut listeners) = self.hub();
+        hub.note(link, body, now_us, &mut listeners)
+    }
+
+    #[inline(never)]
+    pub(super) fn turn_hub(&mut self, now_us: u64) {
+        let (hub, mut listeners) = self.hub();
+        hub.turn(now_us, &mut listeners);
+        self.hub.take_output(|link, frames| {
+            if let Some(output) = self.upstream.link_output(link) {
+                output.extend_from_slice(frames);
+            }
+        });
+    }
+
+    #[cold]
+    pub(super) fn publish_carried(&mut self, id: u64, ticket: Ticket, reply: &Answer<'_>) {
+        let now_us = self.shared.now_us();
+        let (hub, mut listeners) = self.hub();
+        hub.publish_carried(id, ticket, &reply.bytes(), now_us, &mut listeners);
+    }
+
+    fn hub(&mut self) -> (&mut Hub, Listeners<'_>) {
+        let Self { hub, clients, touched, to_decode, .. } = self;
+        (hub, Listeners { clients, touched, to_decode })
+    }
+}

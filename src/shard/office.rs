@@ -1,0 +1,51 @@
+//! What those who [watch](ringfort_wire::watch) a leader need of its group.
+
+use super::{Group, Machine};
+use crate::clock::Now;
+use ringfort_store::Change;
+use ringfort_wire::leads::Office;
+
+impl Group {
+    /// Its office, from the election on.
+    pub(crate) fn office(&self) -> Option<Office> {
+        self.raft.is_leader().then(|| Office { incarnation: self.incarnation, term: self.raft.term() })
+    }
+
+    /// The last term before this leader's that has an entry in its log. Whoever has served has one. Where the log does not
+    /// tell any more, it is the highest that it can be.
+    pub(crate) fn previous_term(&self) -> u64 {
+        let term = self.raft.term();
+        let earlier = |index| self.raft.term_at(index).filter(|at| *at < term);
+        let (mut low, mut high) = (self.raft.mark_index(), self.raft.last_index());
+        while low < high {
+            let middle = high - (high - low) / 2;
+            (low, high) = if earlier(middle).is_some() { (middle, high) } else { (low, middle - 1) };
+        }
+        earlier(low).filter(|at| *at != 0).unwrap_or_else(|| term.saturating_sub(1))
+    }
+
+    /// Uses the lease as a read does, and returns the least number of a ReadIndex round that is not issued yet.
+    pub(crate) fn await_round(&mut self) -> u64 {
+        self.reads.is_used = true;
+        self.reads.last_round + 1
+    }
+
+    /// The last round that shows this replica to have led. Under the lease, any that was awaited before `now`.
+    pub(crate) fn proven_round(&self, now: Now) -> u64 {
+        if self.covers_reads(now) { u64::MAX } else { self.reads.confirmed.0 }
+    }
+
+    /// Says which classes of changes its store is to keep.
+    pub(crate) fn watch_changes(&mut self, classes: u16) {
+        if let Machine::Partition(machine) = &mut self.machine {
+            machine.watch_changes(classes);
+        }
+    }
+
+    pub(crate) fn take_changes(&mut self) -> Vec<Change> {
+        match &mut self.machine {
+            Machine::Partition(machine) => machine.take_changes(),
+            Machine::Meta(_) => Vec::new(),
+        }
+    }
+}

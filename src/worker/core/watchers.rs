@@ -1,0 +1,68 @@
+//! Joins a worker's turn to those who [watch](crate::worker::watchers) it. Until the first one comes that costs a branch.
+
+use super::{WorkerCore, touch};
+use crate::clock::Now;
+use crate::log::Disk;
+use crate::worker::watchers::{Holder, Watchers};
+use ringfort_ring::PartitionId;
+use ringfort_wire::watch::Watch;
+use ringfort_wire::{GroupId, WireError};
+
+fn group_of(partition: u16) -> u16 {
+    GroupId::of(PartitionId(partition)).0
+}
+
+impl<D: Disk> WorkerCore<D> {
+    /// Takes the body of a [`Watch`].
+    pub(super) fn take_watch(&mut self, holder: Holder, body: &[u8]) -> Result<(), WireError> {
+        let watch = Watch::decode(body)?;
+        if self.watchers.is_none() {
+            self.watchers = Some(Box::new(Watchers::new(&self.options.limits)));
+            self.notice_offices(0..self.is_dirty.len() as u16);
+        }
+        self.watchers.as_mut().map_or(Ok(()), |watchers| watchers.take(holder, &watch, &mut self.ports))
+    }
+
+    /// At the start of a turn, before any office can end.
+    #[inline(never)]
+    pub(super) fn prepare_watchers(&mut self, now: Now) {
+        let Some(watchers) = &mut self.watchers else { return };
+        watchers.answer_publishers(&mut self.ports);
+        watchers.await_rounds(|partition| {
+            let Some(group) = self.groups.get_mut(group_of(partition)) else { return u64::MAX };
+            let round = group.await_round();
+            if group.must_renew(now) {
+                touch(&mut self.is_dirty, &mut self.dirty, group.id().0);
+            }
+            round
+        });
+    }
+
+    /// After the turn has driven the groups `touched`. `now` was read after all publications had come.
+    #[inline(never)]
+    pub(super) fn serve_watchers(&mut self, touched: &[u16], now: Now) {
+        self.notice_offices(touched.iter().copied());
+        let Some(watchers) = &mut self.watchers else { return };
+        let proven = |partition, office| {
+            let group = self.groups.get(group_of(partition)).filter(|group| group.office() == Some(office));
+            group.map_or(0, |group| group.proven_round(now))
+        };
+        watchers.publish(proven, &mut self.ports);
+        watchers.end_turn(&mut self.ports);
+    }
+
+    /// A replica has ended, perhaps between two turns.
+    pub(super) fn end_office(&mut self, partition: PartitionId) {
+        if let Some(watchers) = &mut self.watchers {
+            watchers.answer_publishers(&mut self.ports);
+            watchers.notice(partition.0, None, &mut self.ports);
+        }
+    }
+
+    fn notice_offices(&mut self, groups: impl Iterator<Item = u16>) {
+        let Some(watchers) = &mut self.watchers else { return };
+        for PartitionId(partition) in groups.filter_map(|id| GroupId(id).partition()) {
+            watchers.notice(partition, self.groups.get(group_of(partition)), &mut self.ports);
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Which hubs have subscribers of which names.
+
+use super::Watchers;
+use crate::worker::ports::PortTable;
+use ringfort_resp::Glob;
+use ringfort_ring::slot_of;
+use ringfort_wire::WireError;
+use ringfort_wire::frame::put_bytes;
+use ringfort_wire::watch::{NAME_BYTES_MAX, NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Most bytes of names in one answer to PUBSUB CHANNELS.
+const LISTED_BYTES_MAX: usize = 16 << 20;
+
+/// A watcher, and its id of a name.
+pub(super) type Subscription = (u64, u64);
+
+#[derive(Debug)]
+struct Subject {
+    /// Of a pattern.
+    glob: Option<Box<Glob>>,
+    /// Each with its number of clients.
+    subscriptions: SmallVec<[(Subscription, u32); 1]>,
+}
+
+impl Subject {
+    fn subscribers(&self) -> u64 {
+        self.subscriptions.iter().map(|(_, clients)| u64::from(*clients)).sum()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Topics([BTreeMap<Rc<[u8]>, Subject>; Topic::ALL.len()]);
+
+impl Topics {
+    pub(super) fn remove(&mut self, topic: Topic, name: &[u8], subscription: Subscription) {
+        let subjects = &mut self.0[topic as usize];
+        if let Some(subject) = subjects.get_mut(name) {
+            subject.subscriptions.retain(|(other, _)| *other != subscription);
+            if subject.subscriptions.is_empty() {
+                subjects.remove(name);
+            }
+        }
+    }
+
+    pub(super) fn count(&self, topic: Topic, name: &[u8]) -> u64 {
+        let subjects = &self.0[topic as usize];
+        if topic == Topic::Pattern {
+            subjects.len() as u64
+        } else {
+            subjects.get(name).map_or(0, Subject::subscribers)
+        }
+    }
+
+    /// Fills `found` with the subscriptions that hear a channel, by watcher, and returns the number of their clients.
+    /// O(patterns), as in Redis.
+    pub(super) fn find(&self, topic: Topic, channel: &[u8], found: &mut Vec<Subscription>) -> u64 {
+        let patterns = self.0[Topic::Pattern as usize].values().take_while(|_| topic == Topic::Channel);
+        let patterns =
+            patterns.filter(|subject| subject.glob.as_ref().is_some_and(|glob| glob.is_match(channel)));
+        let mut subscribers = 0;
+        found.clear();
+        for subject in self.0[topic as usize].get(channel).into_iter().chain(patterns) {
+            subscribers += subject.subscribers();
+            found.extend(subject.subscriptions.iter().map(|(subscription, _)| *subscription));
+        }
+        // Stable: a client gets `message` before `pmessage`.
+        found.sort_by_key(|(watcher, _)| *watcher);
+        subscribers
+    }
+}
+
+impl Watchers {
+    pub(super) fn subscribe(
+        &mut self,
+        watcher: u64,
+        id: u64,
+        topic: Topic,
+        subscribers: u32,
+        name: &[u8],
+    ) -> Result<(), WireError> {
+        let Some(state) = self.hubs.attached.get_mut(watcher) else { return Ok(()) };
+        if let Some((topic, name)) = state.subscriptions.remove(&id) {
+            state.name_bytes -= name.len();
+            self.topics.remove(topic, &name, (watcher, id));
+        }
+        if subscribers == 0 {
+            return Ok(());
+        }
+        if SUBSCRIPTIONS_MAX <= state.subscriptions.len()
+            || NAME_BYTES_MAX.min(NAMES_BYTES_MAX - state.name_bytes) < name.len()
+        {
+            return Err(WireError::Malformed("use of the link's subscriptions"));
+        }
+        let entry = self.topics.0[topic as usize].entry(name.into());
+        state.name_bytes += name.len();
+        state.subscriptions.insert(id, (topic, Rc::clone(entry.key())));
+        let glob = || (topic == Topic::Pattern).then(|| Box::new(Glob::new(name)));
+        let subject = entry.or_insert_with(|| Subject { glob: glob(), subscriptions: SmallVec::new() });
+        subject.subscriptions.push(((watcher, id), subscribers));
+        Ok(())
+    }
+
+    /// How many channels of the partitions that are led here match, and as many of them as an answer holds.
+    pub(super) fn list(&self, topic: Topic, pattern: &[u8], ports: &PortTable) -> (u64, Vec<u8>) {
+        let (glob, mut count, mut names) = (Glob::new(pattern), 0, Vec::new());
+        let is_led = |name: &[u8]| {
+            ports.map.as_ref().is_some_and(|map| self.posts.contains_key(&map.partitions.of(slot_of(name)).0))
+        };
+        for name in self.topics.0[topic as usize].keys() {
+            // Without a pattern Redis lists the empty name too.
+            if (pattern == b"*" || glob.is_match(name)) && is_led(name) {
+                count += 1;
+                if names.len() < LISTED_BYTES_MAX {
+                    put_bytes(&mut names, name);
+                }
+            }
+        }
+        (count, names)
+    }
+}

@@ -1,0 +1,166 @@
+//! Watches: a *hub* tells a node's worker what its clients want to hear of ([`Watch`]), and is sent [`Note`]s.
+//!
+//! Each worker that holds clients has a hub. Nothing of this enters a log; it ends with the link and is set again.
+//!
+//! ```text
+//!  hub     Attach, Subscribe .., Sync                    Publish
+//!  worker                         Synced, Office ..        Message (to hubs), Published      Farewell
+//! ```
+//!
+//! A frame's body is the number of its variant (1) and the fields in their order; bytes stand behind their length (4).
+//! A note that names a partition belongs to the last [`Note::Office`] of that partition on its link.
+
+mod codec;
+
+use crate::frame::{self, Kind, Reader, WireError};
+use crate::leads::Office;
+use codec::{Field, messages};
+
+/// The feature level that a node must know to be sent a [`Watch`].
+pub const LEVEL: u16 = crate::level::SCRIPTS;
+/// Most subscriptions of one hub; a link with more is dropped.
+pub const SUBSCRIPTIONS_MAX: usize = 1_000_000;
+/// Most bytes of their names.
+pub const NAMES_BYTES_MAX: usize = 64 << 20;
+/// Longest of them.
+pub const NAME_BYTES_MAX: usize = 64 << 10;
+
+/// What can be subscribed to. Each kind has its own names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topic {
+    /// SUBSCRIBE.
+    Channel,
+    /// PSUBSCRIBE.
+    Pattern,
+    /// SSUBSCRIBE.
+    Shard,
+    /// CLIENT TRACKING with BCAST.
+    Prefix,
+}
+
+impl Topic {
+    /// All of them, by their numbers.
+    pub const ALL: [Self; 4] = [Self::Channel, Self::Pattern, Self::Shard, Self::Prefix];
+}
+
+/// What a waiter needs of its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Need {
+    /// An element of a list.
+    List,
+    /// A member of a sorted set.
+    SortedSet,
+    /// A later entry of a stream; all who wait get it.
+    Stream,
+    /// An entry that its group has not read.
+    Group,
+}
+
+impl Need {
+    const ALL: [Self; 4] = [Self::List, Self::SortedSet, Self::Stream, Self::Group];
+}
+
+/// Numbers of eight bytes each.
+pub type Numbers<'a> = &'a [[u8; 8]];
+
+messages! {
+    /// What a hub tells a worker. What names an office is dropped unless the worker holds that office.
+    Watch {
+        /// Begins anew, without watches. It ends what this hub has attached under a lower serial, on any link.
+        /// `is_foreign`: the hub is another node's, whose clients hear nothing of keys here.
+        1 Attach { hub: u64, serial: u64, is_foreign: bool }
+        /// Asks for [`Note::Synced`]. The first one ends the attaching.
+        2 Sync { serial: u64 }
+        /// So many clients have subscribed to a name, which notes call `id`; 0 ends it. Followers keep it too.
+        3 Subscribe { id: u64, topic: Topic, subscribers: u32, name: &'a [u8] }
+        /// Comes before a hub's first publication in an office. `receipts`: pairs of a hub and the last number that was
+        /// [acknowledged](Note::Published) as sent to it.
+        4 Resume { partition: u16, office: Office, receipts: Numbers<'a> }
+        /// Numbers rise for each hub and partition, and stay when a publication is sent again.
+        5 Publish { partition: u16, office: Office, number: u64, topic: Topic, channel: &'a [u8], payload: &'a [u8] }
+        /// Asks for the subscribers of a channel; of [`Topic::Pattern`], for the number of patterns.
+        6 Count { question: u64, part: u32, topic: Topic, name: &'a [u8] }
+        /// Asks for the channels that match, in the partitions that the worker leads.
+        7 List { question: u64, topic: Topic, pattern: &'a [u8] }
+        /// A waiter takes the place `id` in the line of a key. `detail`: its group, or the entry behind which it reads.
+        8 Enter { partition: u16, office: Office, id: u64, waited_us: u64, need: Need, database: u8, key: &'a [u8], detail: &'a [u8] }
+        /// It gives an offer back, and keeps its place.
+        9 Pass { partition: u16, id: u64 }
+        /// It leaves the line.
+        10 Leave { partition: u16, id: u64 }
+    }
+}
+
+messages! {
+    /// What a worker tells a hub.
+    Note {
+        /// All that came before this [`Watch::Sync`] is set.
+        1 Synced { serial: u64 }
+        /// The worker leads. No office between `previous_term` and this one has served. `has_told`: this one has, before the
+        /// hub was attached.
+        2 Office { partition: u16, office: Office, previous_term: u64, has_told: bool }
+        /// The last note of an office.
+        3 Farewell { partition: u16 }
+        /// The worker lives; every 200 ms at most.
+        4 Beat {}
+        /// The hub has not kept up and is attached no more.
+        5 Forgot {}
+        /// A publication, for the subscriptions `ids`.
+        6 Message { partition: u16, publisher: u64, number: u64, ids: Numbers<'a>, channel: &'a [u8], payload: &'a [u8] }
+        /// A hub that has not seen this message has missed it.
+        7 Due { partition: u16, publisher: u64, number: u64 }
+        /// A publication was sent to so many subscribers. `hubs`: those that should get it.
+        8 Published { partition: u16, number: u64, subscribers: u64, hubs: Numbers<'a> }
+        /// Answers [`Watch::Count`], or [`Watch::List`] with as many of `count` names (4 + n each) as fit.
+        9 Answer { question: u64, part: u32, count: u64, names: &'a [u8] }
+        /// Answers [`Watch::Enter`]. `detail`: the last entry of a stream.
+        10 Entered { partition: u16, id: u64, is_offered: bool, detail: &'a [u8] }
+        /// The key may have something for this waiter.
+        11 Offer { partition: u16, id: u64 }
+        /// A keyspace event, with its place in the log and within its entry, for the subscriptions `ids`.
+        12 Event { partition: u16, index: u64, position: u32, ids: Numbers<'a>, channel: &'a [u8], payload: &'a [u8] }
+        /// A key has changed that was read with tracking, or that has the prefixes `ids`.
+        13 Changed { partition: u16, ids: Numbers<'a>, key: &'a [u8] }
+        /// Any key of the partition may have changed.
+        14 Flushed { partition: u16 }
+    }
+}
+
+impl Note<'_> {
+    /// The partition, if this note stands between the beginning and the end of an office.
+    pub fn within(&self) -> Option<u16> {
+        match *self {
+            Self::Message { partition, .. }
+            | Self::Due { partition, .. }
+            | Self::Published { partition, .. }
+            | Self::Entered { partition, .. }
+            | Self::Offer { partition, .. }
+            | Self::Event { partition, .. }
+            | Self::Changed { partition, .. }
+            | Self::Flushed { partition } => Some(partition),
+            Self::Synced { .. }
+            | Self::Office { .. }
+            | Self::Farewell { .. }
+            | Self::Beat {}
+            | Self::Forgot {}
+            | Self::Answer { .. } => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_is_read_back_only_when_it_is_whole() {
+        let ids = &[[1; 8], [2; 8]];
+        let note = Note::Message { partition: 3, publisher: 4, number: 5, ids, channel: b"c", payload: b"" };
+        let mut bytes = Vec::new();
+        note.encode(&mut bytes);
+        let body = frame::next(&bytes).unwrap().unwrap().body;
+        assert_eq!(Note::decode(body), Ok(note));
+        assert!((0..body.len()).all(|end| Note::decode(&body[..end]).is_err()));
+        assert!(Note::decode(&[body, &[0]].concat()).is_err());
+    }
+}
