@@ -17,7 +17,8 @@ use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::{CommandBody, Reply, Request, Status};
 use ringfort_wire::tally::Tally;
-use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite, PeerSecret, settings};
+use ringfort_wire::watch::{Note, Watch};
+use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite, PeerSecret, carried, settings};
 use std::sync::OnceLock;
 
 use super::input::{Input, pieces};
@@ -78,6 +79,9 @@ pub fn body(kind: u8, bytes: &[u8]) {
                 let mut again = Vec::new();
                 many::answers(answers).for_each(|answer| many::put_answer(&mut again, answer));
                 assert!(answers.starts_with(&again), "answers to parts are encoded as other bytes");
+                if let Some((list, _)) = carried::split(answers) {
+                    assert!(carried::publications(list).count() <= list.len());
+                }
             }
         }
         16 => read_many(bytes),
@@ -110,6 +114,8 @@ pub fn body(kind: u8, bytes: &[u8]) {
             }
         }
         23 => round_trip(bytes, MetaAnswer::decode, |answer, out| answer.encode(out)),
+        24 => round_trip(bytes, Watch::decode, |watch, out| watch.encode(out)),
+        25 => round_trip(bytes, Note::decode, |note, out| note.encode(out)),
         30 => {
             let mut r = Reader::new(bytes, "Raft frame");
             if r.u16().and_then(|_| r.u32()).is_ok() {
@@ -207,6 +213,9 @@ fn command(bytes: &[u8]) {
         let mut again = Vec::new();
         CommandBody::encode(&mut again, body.command, body.protocol, args.iter());
         CommandBody::mark_database(&mut again, body.database());
+        if CommandBody::is_tracked(bytes) {
+            CommandBody::mark_tracked(&mut again);
+        }
         if body.is_no_touch {
             CommandBody::mark_no_touch(&mut again);
         }

@@ -18,6 +18,8 @@ pub(crate) enum Use {
         /// The node's worker.
         worker: u16,
     },
+    /// The hub of a worker of a node (end `a`) at a worker of another node (end `b`).
+    Hub { hub: u16, worker: u16 },
     /// A client (end `a`) at the client port of a node (end `b`).
     Client {
         /// The node's worker.
@@ -57,6 +59,8 @@ pub(crate) struct Conn {
     pub(crate) streams: [Stream; 2],
     /// Number that the node gave it (requests and clients).
     pub(crate) number: u64,
+    /// Of a hub: its worker, and what that calls the link.
+    pub(crate) hub_link: Option<(u16, ringfort_proxy::LinkId)>,
 }
 
 impl Conn {
@@ -69,6 +73,7 @@ impl Conn {
             life: 0,
             streams: [Stream::default(), Stream::default()],
             number: 0,
+            hub_link: None,
         }
     }
 }

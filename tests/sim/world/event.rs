@@ -81,6 +81,8 @@ pub(super) enum Event {
     },
     /// A client asks the meta group for a change of the settings.
     Setting,
+    /// Publishers and subscribers take a step.
+    Channels,
     /// An operator asks for other members.
     Change,
     /// Proxies ask for a newer map.

@@ -1,9 +1,12 @@
 //! The simulated world: everything happens on one thread, in the order of a queue of events, which is drawn from the seed.
 
+mod channels;
 mod clients;
 mod event;
 mod faults;
 mod folders;
+mod guests;
+mod hubs;
 mod leads;
 mod liveness;
 mod members;
@@ -15,6 +18,7 @@ mod snapshots;
 mod upgrades;
 mod verdict;
 
+pub(crate) use channels::CHANNEL_SEEDS;
 pub(crate) use report::Report;
 
 use crate::client::{Client, Via, Workload, has_collections};
@@ -63,6 +67,8 @@ pub(crate) struct World {
     late: BTreeMap<u64, Late>,
     next_late: u64,
     clients: Vec<Client>,
+    guests: guests::Guests,
+    channels: channels::Channels,
     workload: Workload,
     history: History,
     settings: Settings,
@@ -130,6 +136,8 @@ impl World {
             late: BTreeMap::new(),
             next_late: 0,
             clients: Vec::new(),
+            guests: Default::default(),
+            channels: Default::default(),
             workload: Workload::of(options.seed),
             history: History::default(),
             settings: Settings::default(),
@@ -211,10 +219,15 @@ impl World {
             let after = self.rng.below(self.options.change_us);
             self.after(after, Event::Change);
         }
-        // A proxy learns from the map that other databases may be used.
-        let awaits_level = self.options.is_upgrading && transaction::is_in(self.options.seed);
+        // A proxy learns from the map that channels and other databases may be used.
+        let has_channels = channels::is_in(self.options.seed);
+        let awaits_level =
+            self.options.is_upgrading && (has_channels || transaction::is_in(self.options.seed));
         if self.options.changes_members() || awaits_level {
             self.after(MAP_EVERY_US, Event::ProxyMaps);
+        }
+        if has_channels {
+            self.after(0, Event::Channels);
         }
         if settings::is_in(self.options.seed) {
             self.after(settings::EVERY_US, Event::Setting);
@@ -312,6 +325,7 @@ impl World {
             Event::Ask { .. }
             | Event::Timeout { .. }
             | Event::Setting
+            | Event::Channels
             | Event::Change
             | Event::ProxyMaps
             | Event::Upgrade
@@ -413,6 +427,7 @@ impl World {
                 self.follow_maps_in_proxies();
                 Ok(())
             }
+            Event::Channels => self.use_channels(),
             Event::Upgrade => self.upgrade(),
             Event::Fault => self.fault(),
             Event::Block { from, to } => {

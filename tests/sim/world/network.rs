@@ -123,7 +123,7 @@ impl World {
                 }
                 self.want_turn(to, worker);
             }
-            (Use::Requests { worker }, 1) => {
+            (Use::Requests { worker } | Use::Hub { worker, .. }, 1) => {
                 let state = &mut self.nodes[to];
                 let now = state.clocks.now(self.now);
                 let worker = usize::from(worker);
@@ -163,6 +163,7 @@ impl World {
                     let taken = match f.kind {
                         Kind::Working => core.link_working(link, f.body, self.now),
                         Kind::Leads => core.link_leads(link, f.body, self.now),
+                        Kind::Note => core.link_note(link, f.body, self.now),
                         Kind::Tally => core.link_tally(link, f.body),
                         _ => Ok(()),
                     };
@@ -181,6 +182,7 @@ impl World {
                 }
                 self.want_proxy_turn(proxy, 50);
             }
+            (Use::Hub { .. }, _) => self.tell_hub(conn, Some(&packet.bytes))?,
             (Use::Client { worker }, 1) => {
                 let state = &mut self.nodes[to];
                 let now = state.clocks.now(self.now);
@@ -231,7 +233,9 @@ impl World {
             let c = &mut self.conns[conn];
             let (to, what) = (c.ends[end], c.what);
             let is_there = self.nodes.get(to).is_some_and(|node| node.is_up) && c.knows[end];
-            if !is_there || c.streams[end].packets.is_empty() {
+            // A hub reads a connection to its end before it opens the next.
+            let is_hub = end == 0 && matches!(what, Use::Hub { .. });
+            if !is_there || is_hub || c.streams[end].packets.is_empty() {
                 continue;
             }
             let to_life = self.nodes[to].life;
@@ -279,7 +283,7 @@ impl World {
     fn close(&mut self, conn: usize, node: usize, number: u64) {
         match self.conns[conn].what {
             Use::Peers => {}
-            Use::Requests { worker } => {
+            Use::Requests { worker } | Use::Hub { worker, .. } => {
                 if let Some(core) = &mut self.nodes[node].workers[usize::from(worker)].core {
                     core.link_close(number);
                 }
@@ -310,6 +314,7 @@ impl World {
                 }
             }
             (_, 1) => self.close(conn, to, number),
+            (Use::Hub { .. }, _) => self.tell_hub(conn, None)?,
             (Use::Requests { worker }, _) => {
                 let proxy = to - self.nodes.len();
                 let now = self.now;
@@ -391,6 +396,7 @@ impl World {
                 }
                 self.want_proxy_turn(proxy, 50);
             }
+            Use::Hub { hub, worker } => self.connect_hub(conn, hub, worker),
             Use::Client { worker } => {
                 let core = self.nodes[b].workers[usize::from(worker)].core.as_mut();
                 self.conns[conn].number = core.map_or(0, |core| {

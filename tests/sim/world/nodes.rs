@@ -1,5 +1,6 @@
 //! The nodes: processes that start, take turns and end.
 
+use super::guests::Guest;
 use super::{Event, World, members, upgrades};
 use crate::invariants::Invariants;
 use crate::net::Use;
@@ -277,6 +278,7 @@ impl World {
                 bytes.extend_from_slice(piece);
                 core.client_sent(client, count, now);
             }
+            self.guests.take(Guest::Node { node, worker, life, id: client }, &bytes);
             out.push((true, client, bytes));
         }
         let wants_turn = core.wants_turn();
@@ -304,7 +306,9 @@ impl World {
                     && c.number == number
                     && match c.what {
                         Use::Peers => false,
-                        Use::Requests { worker: w } => !is_client && usize::from(w) == worker,
+                        Use::Requests { worker: w } | Use::Hub { worker: w, .. } => {
+                            !is_client && usize::from(w) == worker
+                        }
                         Use::Client { worker: w } => is_client && usize::from(w) == worker,
                     }
             });
@@ -314,6 +318,7 @@ impl World {
                 self.send(conn, node, 0, bytes);
             }
         }
+        self.flush_hub(node, worker);
         for snapshot in snapshots {
             self.send_snapshot(node, worker, snapshot);
         }

@@ -1,6 +1,7 @@
 //! The proxies: processes that take turns and are replaced.
 
 use super::folders::MAP_EVERY_US;
+use super::guests::Guest;
 use super::{Event, World};
 use crate::client::Via;
 use crate::net::Use;
@@ -121,6 +122,7 @@ impl World {
                 bytes.extend_from_slice(piece);
                 core.client_sent(id, count);
             }
+            self.guests.take(Guest::Proxy { proxy, life: self.proxies[proxy].life, id }, &bytes);
             let client = self.clients.iter().position(|c| c.via == Via::Proxy(proxy) && c.id == Some(id));
             if let Some(client) = client {
                 self.clients[client].input.extend_from_slice(&bytes);

@@ -74,6 +74,9 @@ pub(crate) struct Report {
     pub(crate) parts_declined: u64,
     /// Times that a worker lay down to rest for more than one tick.
     pub(crate) rests: u64,
+    /// Messages that subscribers got, and subscribers that lost their connections.
+    pub(crate) messages: u64,
+    pub(crate) subscribers_cut: u64,
     /// Keys whose history was too hard to judge.
     pub(crate) undecided: u64,
 }
@@ -110,6 +113,8 @@ impl Report {
             ("parts_answered", self.parts_answered),
             ("parts_declined", self.parts_declined),
             ("rests", self.rests),
+            ("messages", self.messages),
+            ("subscribers_cut", self.subscribers_cut),
             ("keys_undecided", self.undecided),
         ];
         let counts = counts.into_iter().map(|(name, count)| (name.to_owned(), count));
@@ -160,6 +165,8 @@ impl Report {
         self.parts_answered += other.parts_answered;
         self.parts_declined += other.parts_declined;
         self.rests += other.rests;
+        self.messages += other.messages;
+        self.subscribers_cut += other.subscribers_cut;
         self.undecided += other.undecided;
     }
 }

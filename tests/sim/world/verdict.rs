@@ -150,6 +150,10 @@ impl World {
                 self.leaders()
             ));
         }
+        if !self.are_channels_alive()? {
+            self.after(100_000, Event::Verdict);
+            return Ok(());
+        }
         // All replicas of a group that stand at one index are equal, and none is far behind.
         for g in 0..=PARTITIONS {
             let mut tops = Vec::new();
