@@ -282,3 +282,6 @@ impl Hub {
         0..self.successions.len() as u16
     }
 }
+
+#[cfg(test)]
+mod tests;

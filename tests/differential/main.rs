@@ -6,6 +6,7 @@
 //! `SEED=n` replays a run as far as its timing does not matter, `COMMANDS=n` makes it longer;
 //! `scripts/differential` runs the release build. Without `redis-server` in the path the tests pass with a note.
 
+mod channels;
 #[path = "../system/client.rs"]
 #[expect(dead_code, reason = "written for the system tests")]
 mod client;
@@ -105,7 +106,9 @@ fn compare(target: Target, seed: u64) {
         println!("skipped: there is no redis-server to compare with");
         return;
     };
+    let address = redis.address;
     let mut run = Run::start(target, number("SEED").unwrap_or(seed), redis);
+    channels::compare(target, &run.cluster, address);
     let commands_len = number("COMMANDS").unwrap_or(COMMANDS_LEN);
     println!("SEED={} COMMANDS={commands_len} {target:?}", run.seed);
     while run.compared < commands_len {

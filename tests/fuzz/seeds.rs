@@ -14,10 +14,12 @@ use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::{self, Kind, put_bytes};
 use ringfort_wire::hello::ProbeAck;
+use ringfort_wire::leads::Office;
 use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::request::{CommandBody, Reply, Request, RequestKind, Status};
 use ringfort_wire::transaction::{Look, Seen, put_command};
-use ringfort_wire::{MetaAnswer, MetaWrite};
+use ringfort_wire::watch::{Note, Topic, Watch};
+use ringfort_wire::{MetaAnswer, MetaWrite, carried};
 
 /// Name and bytes of each seed of a target, by name.
 type Seeds = Vec<(String, Vec<u8>)>;
@@ -397,7 +399,24 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
         ("stream-raft", raft),
         ("stream-replies", replies),
         ("stream-requests", requests),
+        ("stream-watches", watches()),
     ]
+}
+
+fn watches() -> Vec<u8> {
+    let (partition, office, topic) = (3, Office { incarnation: 1, term: 2 }, Topic::Channel);
+    let (ids, channel, payload) = (&[[1; 8], [2; 8]], b"news", b"hello");
+    let (mut out, mut list, mut reply) = (vec![0, 6], Vec::new(), b":0\r\n".to_vec());
+    Watch::Subscribe { id: 1, topic, subscribers: 2, name: channel }.encode(&mut out);
+    Watch::Resume { partition, office, receipts: ids }.encode(&mut out);
+    Watch::Publish { partition, office, number: 4, topic, channel, payload }.encode(&mut out);
+    Note::Office { partition, office, previous_term: 1, has_told: true }.encode(&mut out);
+    Note::Message { partition, publisher: 5, number: 4, ids, channel, payload }.encode(&mut out);
+    Note::Published { partition, number: 4, subscribers: 2, hubs: ids }.encode(&mut out);
+    carried::put(&mut list, false, channel, payload);
+    carried::wrap(&list, &mut reply, 0);
+    Reply { id: 9, status: Status::Done(&reply) }.encode(&mut out);
+    out
 }
 
 fn text() -> Vec<(&'static str, Vec<u8>)> {

@@ -2,6 +2,7 @@
 
 mod clients;
 mod many;
+mod watchers;
 
 use super::*;
 use crate::clock::Clock;

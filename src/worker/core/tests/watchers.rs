@@ -1,0 +1,118 @@
+//! What a leader tells the hubs that watch it.
+
+use super::*;
+use ringfort_wire::frame;
+use ringfort_wire::watch::{Note, Topic, Watch};
+
+const SUBSCRIBE: Watch<'static> =
+    Watch::Subscribe { id: 1, topic: Topic::Channel, subscribers: 3, name: b"c" };
+
+/// The first node, with the links of hub 1, which publishes, and of hub 2, which has subscribed.
+struct Watched {
+    cluster: Cluster,
+    publisher: u64,
+    subscriber: u64,
+}
+
+impl Watched {
+    fn new() -> Self {
+        let mut cluster = Cluster::new(&sample_map(), 1_000_000);
+        cluster.run(200_000, |_| false);
+        let mut watched = Self { cluster, publisher: 0, subscriber: 0 };
+        (watched.publisher, watched.subscriber) = (watched.attach(1, 5), watched.attach(2, 5));
+        watched.send(watched.subscriber, SUBSCRIBE);
+        watched
+    }
+
+    fn attach(&mut self, hub: u64, serial: u64) -> u64 {
+        let link = self.cluster.nodes[0].link_open();
+        self.send(link, Watch::Attach { hub, serial, is_foreign: false });
+        self.send(link, Watch::Sync { serial });
+        link
+    }
+
+    fn send(&mut self, link: u64, watch: Watch<'_>) {
+        let (mut bytes, now) = (Vec::new(), at(self.cluster.now_us));
+        watch.encode(&mut bytes);
+        self.cluster.nodes[0].link_data(link, &bytes, now).unwrap();
+        self.cluster.nodes[0].turn(&At(now)).unwrap();
+    }
+
+    fn publish(&mut self, payload: &[u8]) {
+        let led = self.cluster.nodes[0]
+            .groups()
+            .find_map(|group| Some((group.id().partition()?.0, group.office()?)));
+        let (partition, office) = led.unwrap();
+        self.send(
+            self.publisher,
+            Watch::Publish { partition, office, number: 1, topic: Topic::Channel, channel: b"c", payload },
+        );
+    }
+
+    fn read(&mut self, link: u64) -> String {
+        let node = &mut self.cluster.nodes[0];
+        let (mut words, output, mut start) = (Vec::new(), node.link_output(link).0, 0);
+        while let Some(frame) = frame::next(&output[start..]).unwrap() {
+            start += frame.consumed;
+            words.push(match Note::decode(frame.body).ok().filter(|_| frame.kind == Kind::Note) {
+                Some(Note::Message { .. }) => "message".to_owned(),
+                Some(Note::Published { subscribers, hubs, .. }) => {
+                    format!("{subscribers} at {} hubs", hubs.len())
+                }
+                Some(Note::Office { has_told: true, .. }) => "has told".to_owned(),
+                Some(Note::Forgot {}) => "forgot".to_owned(),
+                _ => continue,
+            });
+        }
+        node.link_sent(link, start, at(self.cluster.now_us));
+        words.join(", ")
+    }
+
+    fn read_both(&mut self) -> [String; 2] {
+        [self.read(self.subscriber), self.read(self.publisher)]
+    }
+
+    fn run(&mut self) {
+        self.cluster.settle(0, at(self.cluster.now_us));
+        self.cluster.run(5_000, |_| false);
+    }
+}
+
+#[test]
+fn a_leader_publishes_when_it_knows_that_it_leads_and_answers_afterwards() {
+    let mut watched = Watched::new();
+    watched.cluster.run(400_000, |_| false);
+    watched.publish(b"without a lease");
+    assert_eq!(watched.read_both(), ["", ""]);
+    watched.run();
+    assert_eq!(watched.read_both(), ["message", "3 at 1 hubs"]);
+    watched.publish(b"with one");
+    assert_eq!(watched.read_both(), ["message", ""]);
+    watched.run();
+    assert_eq!(watched.read_both(), ["", "3 at 1 hubs"]);
+}
+
+#[test]
+fn a_hub_that_is_away_stays_in_the_receipts_and_is_told_when_it_returns() {
+    let mut watched = Watched::new();
+    watched.cluster.nodes[0].link_close(watched.subscriber);
+    watched.publish(b"missed");
+    watched.run();
+    watched.subscriber = watched.attach(2, 7);
+    assert_eq!(watched.read_both(), ["has told", "0 at 1 hubs"]);
+    let late = watched.attach(2, 6);
+    watched.send(late, SUBSCRIBE);
+    watched.publish(b"to nobody");
+    assert_eq!(watched.read_both(), ["", "0 at 0 hubs"]);
+}
+
+#[test]
+fn a_hub_that_does_not_read_is_forgotten_and_holds_no_publisher_up() {
+    let mut watched = Watched::new();
+    for bytes in [32 << 20, 32 << 20, 1, 1] {
+        watched.publish(&vec![0; bytes]);
+        watched.run();
+    }
+    let answers = "3 at 1 hubs, 3 at 1 hubs, 3 at 1 hubs, 0 at 1 hubs";
+    assert_eq!(watched.read_both(), ["message, message, forgot", answers]);
+}
