@@ -127,10 +127,12 @@ messages! {
 }
 
 impl Note<'_> {
-    /// The partition, if this note stands between the beginning and the end of an office.
-    pub fn within(&self) -> Option<u16> {
+    /// The partition to whose office it belongs.
+    pub fn partition(&self) -> Option<u16> {
         match *self {
-            Self::Message { partition, .. }
+            Self::Office { partition, .. }
+            | Self::Farewell { partition }
+            | Self::Message { partition, .. }
             | Self::Due { partition, .. }
             | Self::Published { partition, .. }
             | Self::Entered { partition, .. }
@@ -138,12 +140,7 @@ impl Note<'_> {
             | Self::Event { partition, .. }
             | Self::Changed { partition, .. }
             | Self::Flushed { partition } => Some(partition),
-            Self::Synced { .. }
-            | Self::Office { .. }
-            | Self::Farewell { .. }
-            | Self::Beat {}
-            | Self::Forgot {}
-            | Self::Answer { .. } => None,
+            Self::Synced { .. } | Self::Beat {} | Self::Forgot {} | Self::Answer { .. } => None,
         }
     }
 }

@@ -73,12 +73,7 @@ impl Hub {
 
     /// Takes a note now, keeps it for its office's turn, or drops it because that is past.
     pub(super) fn sort_note(&mut self, link: LinkId, note: &Note<'_>, audience: &mut impl Audience) {
-        let partition = match (*note, note.within()) {
-            (Note::Office { partition, .. } | Note::Farewell { partition }, _) | (_, Some(partition)) => {
-                partition
-            }
-            _ => return,
-        };
+        let Some(partition) = note.partition() else { return };
         let Some(succession) = self.successions.get_mut(usize::from(partition)) else { return };
         match *note {
             Note::Office { office, .. }
