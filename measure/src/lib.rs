@@ -3,5 +3,6 @@
 
 pub mod cluster;
 pub mod requests;
+pub mod scripts;
 
 pub use cluster::{Cluster, Direct, Proxied};

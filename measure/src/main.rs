@@ -6,7 +6,7 @@
 #![expect(clippy::print_stdout, reason = "what is printed is read by the script")]
 
 use ringfort_measure::requests::{KEYS, PIPELINE, Pipelines, Spread, VALUE, key};
-use ringfort_measure::{Direct, Proxied};
+use ringfort_measure::{Direct, Proxied, scripts};
 use ringfort_resp::{Command, CommandDecoder, Limits, Protocol, ReplyWriter, Status, commands};
 use ringfort_ring::{PartitionCount, slot_of};
 use ringfort_store::{ApplyContext, Store};
@@ -26,6 +26,7 @@ fn main() {
     let (clients, pipeline) = (flag("--clients", 1), flag("--pipeline", PIPELINE));
     node(clients, pipeline);
     proxy(clients, pipeline);
+    scripts();
 }
 
 /// The number behind a flag.
@@ -191,5 +192,16 @@ fn proxy(clients: usize, len: usize) {
                 }
             });
         }
+    }
+}
+
+fn scripts() {
+    let sets = scripts::sets();
+    for (name, text) in scripts::SCRIPTS {
+        let (mut partition, runs) = (scripts::Partition::with(text), scripts::runs(text));
+        path(&format!("script, {name}"), || {
+            uncounted(&mut || partition.apply(&sets));
+            partition.apply(&runs);
+        });
     }
 }

@@ -49,3 +49,13 @@ fn of_a_proxy() {
         check("on a proxy", spread, |p, n| client.ask(p, n, |node| opt_out(node)), most);
     }
 }
+
+#[test]
+fn of_an_evalsha_at_its_partition() {
+    use ringfort_measure::scripts::{self, Partition};
+    let text = "return #redis.call('GET', KEYS[1]) + ARGV[1]";
+    let (mut partition, runs) = (Partition::with(text), scripts::runs(text));
+    partition.apply(&scripts::sets()[..8]);
+    partition.apply(&runs[..8]);
+    assert_eq!(measure(|| partition.apply(&runs[..8])).count_total, 0);
+}

@@ -11,6 +11,7 @@ mod slow_log;
 use crate::exposure;
 use crate::face::Face;
 use crate::figures::Shown;
+use crate::scripts::Known;
 use crate::server::open_files;
 use crate::stats::{Snapshot, Stats};
 use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -112,6 +113,7 @@ struct Worker {
     /// Seconds of the host's clock in which it wrote to the slow log last, and how often.
     slow_second: AtomicU64,
     slow_entries: AtomicU32,
+    scripts: Mutex<Known>,
 }
 
 impl core::fmt::Debug for Worker {
@@ -373,6 +375,12 @@ impl Clients {
         self.is_monitored.store(!monitors.is_empty(), Relaxed);
     }
 
+    /// The scripts were flushed.
+    #[cold]
+    pub(crate) fn forget_scripts(&self) {
+        self.workers.iter().for_each(|worker| worker.scripts.lock().clear());
+    }
+
     pub(crate) fn slow_log(&self) -> &Mutex<SlowLog> {
         &self.slow_log
     }
@@ -413,6 +421,11 @@ impl WorkerClients {
     /// The process.
     pub fn all(&self) -> &Arc<Clients> {
         &self.clients
+    }
+
+    /// What this worker knows of scripts.
+    pub(crate) fn scripts(&self) -> parking_lot::MutexGuard<'_, Known> {
+        self.me().scripts.lock()
     }
 
     /// How to wake the worker for a turn, from any thread. Only the first call counts.

@@ -20,6 +20,8 @@ pub enum Join {
     Elements(Vec<(u32, u32)>),
     /// The elements of all arrays, part after part (KEYS).
     Concat,
+    /// The first bulk string, or nil; errors do not count (the body of a script).
+    Found,
     /// Each part is an array of a count of keys and one of the keys; the answer is one of these (RANDOMKEY).
     RandomKey {
         /// A random number: it chooses the part, each as likely as it has keys.
@@ -35,7 +37,8 @@ impl Join {
     pub fn everywhere(command: Command, random: u64, is_part: bool) -> Self {
         match command {
             Command::Keys => Self::Concat,
-            Command::Keyspace => Self::Sums,
+            Command::Keyspace | Command::ScriptCount | Command::ScriptKill => Self::Sums,
+            Command::ScriptBody => Self::Found,
             Command::RandomKey => Self::RandomKey { random, is_part },
             command if command.spec().is_write => Self::AllOk,
             _ => Self::Sum,
@@ -72,6 +75,8 @@ impl Gather {
     /// Takes the reply of part `i`; the joined reply when it was the last.
     pub(crate) fn answer(&mut self, i: usize, reply: &[u8]) -> Option<Vec<u8>> {
         let place @ None = self.replies.get_mut(i)? else { return None };
+        let is_first_bulk = || self.bytes.is_empty() && matches!(reply, [b'$', b'0'..=b'9', ..]);
+        let reply = if matches!(self.join, Join::Found) && !is_first_bulk() { &[] } else { reply };
         let (start, end) = (self.bytes.len(), self.bytes.len() + reply.len());
         *place = Some((start, end));
         self.is_too_large |= PARTS_BYTES_MAX < end;
@@ -120,6 +125,10 @@ impl Gather {
                 is_ok.then(|| writer.ok())
             }
             Join::Elements(order) => elements(order, replies(), writer),
+            Join::Found => {
+                writer.raw(if self.bytes.is_empty() { b"$-1\r\n" } else { &self.bytes });
+                Some(())
+            }
             Join::Concat => concat(replies(), writer),
             Join::RandomKey { random, is_part } => random_key(*random, *is_part, replies(), writer),
         };

@@ -32,6 +32,7 @@ pub mod pace;
 pub mod process;
 pub mod random;
 pub mod route;
+pub mod scripts;
 pub mod server;
 pub mod session;
 pub mod slab;

@@ -32,6 +32,7 @@ mod plain;
 mod pushes;
 mod recent_args;
 mod replies;
+mod script;
 mod server;
 mod slow_log;
 mod strangers;
@@ -116,6 +117,10 @@ pub trait Host {
     fn figures(&self) -> Option<crate::figures::Figures> {
         None
     }
+    /// The number and the bytes of the scripts of the partition that has most.
+    fn scripts(&self) -> [u64; 2] {
+        [0; 2]
+    }
     /// JSON that answers RINGFORT.
     ///
     /// # Errors
@@ -141,12 +146,13 @@ enum Pending {
     /// Its database and keys.
     Watch(u8, Vec<Vec<u8>>),
     Exec(Box<Transaction>),
+    Script(Box<script::Job>),
 }
 
 /// What is to be done before anything more is decoded. It has its ticket, so it waits for no room.
 #[derive(Debug)]
 enum Due {
-    /// An EXEC was taken back.
+    /// An EXEC was taken back, or a script's job has a request.
     Again(Ticket),
     /// The partition has answered its share of an EXEC.
     Finish(Ticket, Box<Transaction>, Vec<u8>),
@@ -156,6 +162,7 @@ enum Due {
 enum Next {
     /// It starts at `last_start`.
     Decoded(&'static CommandSpec, Slots),
+    /// An EXEC or a script's job, which is pending.
     Exec(Ticket),
 }
 
@@ -323,7 +330,7 @@ impl Session {
     pub fn next(&mut self, host: &dyn Host) -> Option<Ask<'_>> {
         let (mut spec, slots) = match self.next_for_host(host) {
             Some(Next::Decoded(spec, slots)) => (spec, slots),
-            Some(Next::Exec(ticket)) => return self.exec_ask(ticket),
+            Some(Next::Exec(ticket)) => return self.exec_ask(ticket).or_else(|| self.job_ask(ticket)),
             None => {
                 self.note_held();
                 return None;
@@ -367,8 +374,8 @@ impl Session {
     /// Takes the command that [`Session::next`] gave out last back, unanswered; the next call gives it out again, under the
     /// same ticket.
     pub fn put_back(&mut self) {
-        let ticket = self.replies.last_ticket();
-        if matches!(self.pending.get(&ticket), Some(Pending::Exec(_))) {
+        let ticket = self.awaited.unwrap_or_else(|| self.replies.last_ticket());
+        if matches!(self.pending.get(&ticket), Some(Pending::Exec(_) | Pending::Script(_))) {
             self.due = Some(Due::Again(ticket));
             return;
         }
@@ -456,9 +463,12 @@ impl Session {
         }
         if let Some(spec) = queued {
             self.queue(spec, verdict, start, host);
-            return None;
+            return self.prepare_queued(spec, start, host);
         }
         match verdict {
+            Verdict::Host(spec, slots) if spec.command.is_script() || spec.command == Command::Script => {
+                return self.script(spec, slots, start, host);
+            }
             Verdict::Host(spec, slots) if spec.command != Command::Watch => {
                 return Some(Next::Decoded(spec, slots));
             }
@@ -694,6 +704,7 @@ impl Session {
             Answer::Copied(reply) => reply.strip_prefix(b"-"),
             Answer::Shared(_) => None,
         };
+        self.notice_flush(error);
         let is_next = self.replies.is_next(ticket);
         let Some(asked) = self.replies.answer(ticket, reply) else { return };
         self.answered(&asked, error, is_next);
@@ -731,6 +742,7 @@ impl Session {
                 self.answer(ticket, reply);
             }
             Pending::Exec(multi) => self.answer_exec(ticket, multi, answer),
+            Pending::Script(job) => self.answer_job(ticket, job, answer),
         }
     }
 

@@ -821,6 +821,10 @@ impl Host for Upstream {
         self.nodes.get(leader).map(|node| &node.id)
     }
 
+    fn scripts(&self) -> [u64; 2] {
+        self.news.scripts()
+    }
+
     fn my_node(&self) -> Option<&NodeId> {
         None
     }

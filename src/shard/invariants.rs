@@ -171,6 +171,14 @@ pub fn whole_transactions(one: u64, other: u64) -> Verdict {
     judge("a transaction is executed whole or not at all", one == other, || format!("{one} beside {other}"))
 }
 
+/// A script that was loaded, or evaluated in the same partition, is never answered NOSCRIPT; one just was.
+///
+/// # Errors
+/// It had been acknowledged.
+pub fn kept_scripts(was_acknowledged: bool) -> Verdict {
+    judge("a script lasts like data", !was_acknowledged, || "NOSCRIPT".to_owned())
+}
+
 /// An EXEC that succeeds finds in the watched keys what was read there after WATCH.
 ///
 /// # Errors

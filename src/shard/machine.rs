@@ -6,6 +6,7 @@
 //! - A session's command is executed at most once, and in the order of its seq (RIFL, Lee et al. 2015).
 
 mod ahead;
+pub(super) mod script;
 mod snapshot;
 mod transaction;
 
@@ -21,6 +22,7 @@ use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::WireError;
 use ringfort_wire::level;
 use ringfort_wire::request::{Args, CommandBody, SESSION_WINDOW, SESSIONS_MAX, Status};
+use script::{Invocation, Scripts};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -51,6 +53,7 @@ pub struct PartitionMachine {
     index: u64,
     /// Log time after which the store's marks go; 0: it has none.
     tracked_until_ms: u64,
+    scripts: Scripts,
     slots: (u16, u16),
     snapshot_head: Option<Vec<u8>>,
     /// Keys evicted since the start; of this replica alone.
@@ -204,7 +207,9 @@ pub enum ReadOutcome {
 /// Where the record of a command's first argument stands, if that is a key of this store.
 pub fn spot_of(store: &Store, command: &[u8]) -> Option<Spot> {
     let body = CommandBody::decode(command).ok()?;
-    let key = body.first_arg().filter(|_| body.command != Command::Exec as u16)?;
+    let key = body
+        .first_arg()
+        .filter(|_| body.command != Command::Exec as u16 && !script::is_script(body.command))?;
     store.spot(Name { key, database: body.database() })
 }
 
@@ -239,6 +244,7 @@ impl PartitionMachine {
             leapt_ms: 0,
             index: 0,
             tracked_until_ms: 0,
+            scripts: Scripts::default(),
             slots: (first, last),
             snapshot_head: None,
             evicted_keys: 0,
@@ -517,6 +523,15 @@ impl PartitionMachine {
                     Some(command) => {
                         let task = match command {
                             Command::Exec => self.exec(context, &args, steps, &mut writer),
+                            _ if command.is_script() => {
+                                let invocation =
+                                    Invocation { command, database: body.database(), args: &args };
+                                self.apply_script(invocation, seed, steps, &mut writer)
+                            }
+                            _ if command.is_about_scripts() => {
+                                self.attend_scripts(command, &args, &mut writer);
+                                None
+                            }
                             _ if let Some(spot) = spot => {
                                 self.store.apply_at(spot, &context, command, &args, steps, &mut writer)
                             }
@@ -635,6 +650,17 @@ impl PartitionMachine {
         let (large, task) = match command {
             Command::Exec => return self.exec_reads(context, &args, reply),
             Command::Watch => return (self.watch(now_ms, body.database(), &args, reply), None),
+            _ if command.is_script() => {
+                return self.read_script(
+                    Invocation { command, database: body.database(), args: &args },
+                    context,
+                    reply,
+                );
+            }
+            _ if command.is_about_scripts() => {
+                self.attend_scripts(command, &args, reply);
+                (None, None)
+            }
             _ => self.store.read_begin_in(body.database(), &context, command, &args, reply, &mut expired),
         };
         let outcome = match large {

@@ -30,6 +30,7 @@ pub mod plain;
 pub mod raft;
 pub mod reads;
 mod rounds;
+pub(crate) mod scripts;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -257,6 +258,7 @@ pub struct Group {
     unpersisted: Unpersisted,
     taken: Taken,
     long: long::Long,
+    scripts: scripts::Oversight,
     /// A snapshot that is being installed: number of its work, its index.
     installing: Option<(u64, u64)>,
     /// Expired keys are proposed again only when this batch is applied.
@@ -323,6 +325,7 @@ impl Group {
             unpersisted: Unpersisted::default(),
             taken: Taken::default(),
             long: long::Long::new(limits.turn_steps),
+            scripts: scripts::Oversight::default(),
             installing: None,
             expire_after_batch: 0,
             memory: Memory::new(seed),
@@ -489,6 +492,7 @@ impl Group {
     pub fn tick(&mut self, ticks: u64, is_beat: bool, ports: &mut impl Ports) -> bool {
         self.raft.tick(ticks, is_beat);
         self.age_long_read(ticks, ports);
+        self.age_script(ticks);
         self.send_heartbeats(ports);
         self.led_ticks = if self.raft.is_leader() { self.led_ticks + ticks } else { 0 };
         self.retry_ticks = self.retry_ticks.saturating_sub(ticks);

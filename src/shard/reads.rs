@@ -387,6 +387,9 @@ impl Group {
             self.answer_not_leader(s.origin, ports);
             return;
         }
+        if self.kills_script(&s, ports) {
+            return;
+        }
         self.reads.is_used = true;
         let is_covered = self.is_covered(now.boot_us);
         // One that has heard of no leader since its start has nobody to ask.
@@ -646,6 +649,10 @@ impl Group {
             if !is_over && has_room && !is_leader && waited_us > FOLLOWER_WAIT_US {
                 self.reads.is_behind = true;
                 self.answer_not_leader(read.origin, ports);
+                is_over = true;
+            }
+            if !is_over && let Some(busy) = self.busy_error() {
+                self.answer_read(read.origin, Status::Refused(busy), ports);
                 is_over = true;
             }
             if !is_over && waited_us > if read.is_long { LONG_WAIT_US } else { READ_WAIT_US } {

@@ -2,6 +2,7 @@
 //! unless a test moves it.
 
 mod long;
+mod scripts;
 
 use super::machine::PartitionMachine;
 use super::membership::Change;

@@ -49,6 +49,10 @@ impl Group {
             ports.reply(s.origin, Status::NotLeader(self.leader_hint()));
             return;
         }
+        if let Some(busy) = self.busy_error().filter(|_| kind == OpKind::Command) {
+            ports.reply(s.origin, Status::Refused(busy));
+            return;
+        }
         if self.queue_bytes + s.body.len() > self.limits.queue_bytes && self.queue_bytes > 0 {
             ports.reply(s.origin, Status::Busy);
             return;
@@ -62,7 +66,7 @@ impl Group {
     /// Whether [`Group::write_with`] may be called.
     #[inline]
     pub fn takes_writes(&self) -> bool {
-        self.raft.is_leader() && self.queue_bytes < self.limits.queue_bytes / 2
+        self.raft.is_leader() && self.queue_bytes < self.limits.queue_bytes / 2 && !self.scripts.is_overdue
     }
 
     /// Queues a command without a session, whose `body_bytes` are encoded straight into the entry.

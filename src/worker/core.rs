@@ -56,6 +56,7 @@ use crate::shard::limits::Limits;
 use crate::shard::membership::Membership;
 use crate::shard::raft::{EntryReader, Message, TICK_MS};
 use crate::shard::reads::ExecutedReads;
+use crate::shard::scripts::ScriptSettings;
 use crate::shard::{Group, memory};
 use ringfort_proxy::clients::WorkerClients;
 use ringfort_proxy::errands::Errands;
@@ -529,6 +530,7 @@ impl<D: Disk> WorkerCore<D> {
         let ids: Vec<u16> = self.groups.iter().map(|group| group.id().0).collect();
         let share = || self.view.cluster_map().map(|map| memory::share(map)).unwrap_or_default();
         let limit = self.ticks.is_multiple_of(EXPIRE_TICKS).then(share);
+        let scripts = limit.and_then(|_| self.view.cluster_map()).map(|map| ScriptSettings::of(map));
         self.watch_disk();
         let is_hampered = self.is_full() || self.disk.is_slow();
         for &id in &ids {
@@ -544,6 +546,7 @@ impl<D: Disk> WorkerCore<D> {
                 group.reclaim();
                 group.expire(now);
                 group.follow_limit(limit);
+                scripts.into_iter().for_each(|scripts| group.follow_script_settings(scripts));
                 group.evict_excess();
                 is_busy |= group.has_proposable();
             }
@@ -689,6 +692,8 @@ impl<D: Disk> WorkerCore<D> {
         self.publish_totals();
         let lens = self.groups.iter().filter_map(|group| Some((group.id(), group.store()?.lens_in(0))));
         self.shared.publish_first_databases(self.options.worker, lens.collect());
+        let scripts = self.groups.iter().filter_map(|group| Some((group.id(), group.script_status()?)));
+        self.shared.publish_scripts(self.options.worker, scripts.collect());
         self.shared.publish(self.options.worker, self.groups.iter().map(Group::status).collect());
     }
 

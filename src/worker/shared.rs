@@ -5,6 +5,7 @@ use super::status::WorkerStatus;
 use super::totals::Totals;
 use super::worker_of;
 use crate::shard::GroupStatus;
+use crate::shard::scripts::ScriptStatus;
 use parking_lot::{Mutex, RwLock};
 use ringfort_proxy::clients::Clients;
 use ringfort_proxy::figures::Figures;
@@ -102,6 +103,7 @@ pub struct Shared {
     statuses: Vec<Mutex<Vec<GroupStatus>>>,
     /// Of each worker's replicas: the keys of database 0, and those of them that expire.
     first_databases: Vec<Mutex<BTreeMap<GroupId, [usize; 2]>>>,
+    scripts: Vec<Mutex<BTreeMap<GroupId, ScriptStatus>>>,
     worker_statuses: Vec<Mutex<WorkerStatus>>,
     /// The clients of the node's own port; one part for each worker, and the last for those of a node that does not serve yet.
     pub clients: Arc<Clients>,
@@ -177,6 +179,7 @@ impl Shared {
             totals: (0..workers).map(|_| Mutex::default()).collect(),
             statuses: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
             first_databases: (0..workers).map(|_| Mutex::default()).collect(),
+            scripts: (0..workers).map(|_| Mutex::default()).collect(),
             worker_statuses: (0..workers).map(|_| Mutex::default()).collect(),
             clients: Clients::new(usize::from(workers) + 1),
             digests_asked: AtomicU64::new(0),
@@ -300,6 +303,18 @@ impl Shared {
 
     fn first_database(&self, group: GroupId) -> Option<[usize; 2]> {
         self.first_databases.get(usize::from(worker_of(group, self.workers)))?.lock().get(&group).copied()
+    }
+
+    /// Publishes what a worker's replicas tell of their scripts.
+    pub(super) fn publish_scripts(&self, worker: u16, scripts: BTreeMap<GroupId, ScriptStatus>) {
+        if let Some(place) = self.scripts.get(usize::from(worker)) {
+            *place.lock() = scripts;
+        }
+    }
+
+    fn scripts(&self, group: GroupId) -> ScriptStatus {
+        let of_worker = self.scripts.get(usize::from(worker_of(group, self.workers)));
+        of_worker.and_then(|scripts| scripts.lock().get(&group).cloned()).unwrap_or_default()
     }
 
     /// Publishes what a worker's replicas have counted.
@@ -453,6 +468,10 @@ impl Host for View {
         })
     }
 
+    fn scripts(&self) -> [u64; 2] {
+        self.shared.statuses().iter().map(|s| self.shared.scripts(s.id).kept).max().unwrap_or_default()
+    }
+
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String> {
         match query {
             RingfortQuery::Map => {
@@ -498,6 +517,7 @@ impl View {
                     "term": s.term, "commit": s.commit, "applied": s.applied, "last": s.last,
                     "keys": s.keys, "bytes": s.bytes, "quota": s.limit.quota_bytes, "policy": s.limit.policy.name(),
                     "evicted_keys": s.evicted_keys,
+                    "scripts": self.shared.scripts(s.id).kept[0], "running_script": self.shared.scripts(s.id).running,
                     "followers": s.followers.iter().map(|f| serde_json::json!({
                         "node": f.node.0, "behind": f.behind, "in_sync": f.in_sync,
                     })).collect::<Vec<_>>(),

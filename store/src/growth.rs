@@ -100,6 +100,10 @@ impl Estimator<'_> {
                 let Ok(options) = CopyOptions::parse(options, self.database, level::NEWEST) else { return 0 };
                 self.sources_growth_max(&[source], Name { key, database: options.database })
             }
+            // A guess: the next entry makes up for what a script adds beyond its arguments.
+            (_, [_, _, rest @ ..]) if command.is_script() => {
+                rest.iter().map(|arg| len(arg) + LOGICAL_OVERHEAD_BYTES).sum()
+            }
             (Command::Move | Command::SwapDb, _) => 0,
             (Command::SUnionStore, [target, sources @ ..]) => self.joined_growth_max(sources, target),
             // The result is a part of the smallest source, or of the first one.

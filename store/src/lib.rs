@@ -49,6 +49,7 @@ mod spot;
 mod tree;
 mod types;
 mod value;
+mod work;
 
 pub use apply::{ApplyContext, ExpiredKey, ReadContext};
 pub use changes::{Change, Event, EventClass};

@@ -116,7 +116,7 @@ impl Link {
         Ok(counted)
     }
 
-    fn compare_reply(&mut self, words: &Words, ours: &[u8], theirs: &[u8]) {
+    pub(crate) fn compare_reply(&mut self, words: &Words, ours: &[u8], theirs: &[u8]) {
         let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
         if theirs == b"+QUEUED\r\n" {
             self.queued.push(words.clone());

@@ -23,6 +23,7 @@ mod link;
 mod process;
 #[path = "../../store/tests/differential/redis.rs"]
 mod redis;
+mod scripts;
 mod transactions;
 #[path = "../system/wait.rs"]
 mod wait;
@@ -167,6 +168,7 @@ impl Run {
                 .into_iter()
                 .for_each(|counted| self.count(counted));
         }
+        scripts::compare(&mut self.links[0])?.into_iter().for_each(|counted| self.count(counted));
         let (link, others) = self.links.split_first_mut().expect("there are connections");
         let tags: Vec<_> = others.iter().flat_map(|link| link.tags()).chain(link.tags()).collect();
         let name = global::compare(link, self.target, &tags)?;

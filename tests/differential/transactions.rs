@@ -140,7 +140,7 @@ impl Script<'_> {
                 0 => self.line(FATAL),
                 1..8 => self.line(HARMLESS),
                 8..14 if !is_read => self.line(WRITES),
-                14..26 if !is_read => self.any_step(),
+                14..26 if !is_read => self.all.extend(step_of_slot(self.generator, self.tag, |_| true)),
                 _ => self.line(READS),
             }
         }
@@ -148,22 +148,6 @@ impl Script<'_> {
         self.line(if is_executed { &["EXEC"] } else { ENDS });
         self.line(READS);
         self.all
-    }
-
-    /// Any command of the generator whose keys have the tag.
-    fn any_step(&mut self) {
-        let slot = slot_of(self.tag.as_bytes()).0;
-        let fits = |words: &Words| {
-            slots(words).is_some_and(|(spec, mut slots)| {
-                // WITHSCORE is an argument too many for Redis 7.0.
-                let is_newer = matches!(spec.name, "zrank" | "zrevrank") && 3 < words.len();
-                // Redis Cluster finds keys behind a count such as `1.0`, where we find none.
-                let has_key = slots.next() == Some(slot);
-                has_key && !is_newer && spec.name != "object|refcount" && slots.all(|other| other == slot)
-            })
-        };
-        let step = core::iter::repeat_with(|| self.generator.step()).find(|step| step.iter().all(fits));
-        self.all.extend(step.into_iter().flatten());
     }
 
     fn line(&mut self, lines: &[&str]) {
@@ -178,4 +162,25 @@ impl Script<'_> {
             self.all.push(words(&format!("HELLO {}", self.protocol)));
         }
     }
+}
+
+/// Any command of the generator whose keys have the tag.
+pub(crate) fn step_of_slot(
+    generator: &mut Generator,
+    tag: &str,
+    is_wanted: fn(&Words) -> bool,
+) -> Vec<Words> {
+    let slot = slot_of(tag.as_bytes()).0;
+    let fits = |words: &Words| {
+        is_wanted(words)
+            && slots(words).is_some_and(|(spec, mut slots)| {
+                // WITHSCORE is an argument too many for Redis 7.0.
+                let is_newer = matches!(spec.name, "zrank" | "zrevrank") && 3 < words.len();
+                // Redis Cluster finds keys behind a count such as `1.0`, where we find none.
+                let has_key = slots.next() == Some(slot);
+                has_key && !is_newer && spec.name != "object|refcount" && slots.all(|other| other == slot)
+            })
+    };
+    let step = core::iter::repeat_with(|| generator.step()).find(|step| step.iter().all(fits));
+    step.unwrap_or_default()
 }

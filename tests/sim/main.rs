@@ -244,6 +244,31 @@ fn upgrades() {
     assert!(report.installs > 0 && report.raises > 0, "no version took the place of another");
 }
 
+/// Nothing else goes wrong, and a script runs to its budget for longer than any election timeout.
+#[test]
+fn an_endless_script_causes_no_election() {
+    use options::SECOND;
+    let options = Options {
+        replicas: 3,
+        fault_every_us: 100_000 * SECOND,
+        faults_us: 12 * SECOND,
+        deadline_us: 20 * SECOND,
+        stall_one_in: 0,
+        lulls_us: None,
+        limits: ringfort::shard::limits::Limits { turn_steps: 1, ..Default::default() },
+        ..Options::of(9)
+    };
+    let mut world = World::new(options, false);
+    world.scripts.endless_at = Some(8 * SECOND);
+    world.run().unwrap();
+    assert!(
+        matches!(world.scripts.endless, Some((SECOND.., 0))),
+        "µs and elections: {:?}",
+        world.scripts.endless
+    );
+    assert!(world.scripts.named_runs > 0, "no EVALSHA succeeded");
+}
+
 #[test]
 fn regressions() {
     run_all(REGRESSIONS);

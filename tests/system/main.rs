@@ -43,6 +43,7 @@ mod recovery;
 mod redis_crate;
 mod restart;
 mod scan;
+mod scripts;
 mod secret;
 mod settings;
 mod snapshot;

@@ -283,6 +283,9 @@ impl Info<'_> {
         out.bytes("used_memory_rss", usage.rss_bytes);
         out.bytes("used_memory_peak", peak_bytes.max(used_bytes));
         out.line("used_memory_dataset", &used_bytes);
+        let [scripts, script_bytes] = self.host.scripts();
+        out.line("number_of_cached_scripts", &scripts);
+        out.bytes("used_memory_scripts", script_bytes);
         out.bytes("maxmemory", share as u64);
         out.line(
             "maxmemory_policy",

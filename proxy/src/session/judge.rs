@@ -1,7 +1,7 @@
 //! Decides who answers a command that is decoded.
 
 use super::connection::{Connection, integer};
-use super::{Args, Host, Mode, NO_MAP, Slots, cluster, config, info, transfer};
+use super::{Args, Host, Mode, NO_MAP, Slots, cluster, config, info, script, transfer};
 use ringfort_resp::commands::unknown_command_error;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
 use ringfort_ring::{SLOTS, Slot, slot_of};
@@ -104,6 +104,9 @@ pub(super) fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, hos
     if connection.is_monitor {
         return Verdict::Error(Some(spec), "ERR Replica can't interact with the keyspace".to_owned());
     }
+    if spec.command.is_script() {
+        return script::judge_run(spec, args);
+    }
     if spec.scope == Scope::Cursor {
         return match ScanArgs::parse(&args.rest().collect::<Vec<_>>()) {
             Ok(scan) => Verdict::Host(spec, Slots::One(scan.cursor.map_or(LAST_SLOT, |at| Slot(at.slot())))),
@@ -149,6 +152,9 @@ fn copy_database(args: Args<'_>) -> Option<i64> {
 
 /// A command of [`Scope::Connection`]: some of them ask the cluster all the same.
 fn judge_of_connection(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
+    if spec.command == Command::Script {
+        return script::judge_script(spec, args, host);
+    }
     if spec.command == Command::Config {
         return match config::change(spec, args, host) {
             Ok(Some(write)) => Verdict::Errand(spec, write),

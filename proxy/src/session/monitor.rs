@@ -6,7 +6,7 @@ use ringfort_resp::{Command, CommandSpec};
 
 /// Whether MONITOR shows a command: not what administrators do.
 pub(super) fn shows(spec: &CommandSpec) -> bool {
-    !spec.flags.contains(&"admin") && !spec.flags.contains(&"skip_monitor")
+    spec.command.is_script() || !spec.flags.contains(&"admin") && !spec.flags.contains(&"skip_monitor")
 }
 
 /// The first argument that nobody must see, and behind it how many of them are shown again: AUTH hides all, HELLO all

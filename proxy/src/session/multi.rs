@@ -98,6 +98,7 @@ impl Session {
                 let error = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client";
                 multi.push_own(spec, Step::Failure(error.into()), error.len())
             }
+            Verdict::Host(..) if spec.command == Command::Script => Err(NOT_ALLOWED.to_owned()),
             _ if is_about_replies => Err(NOT_ALLOWED.to_owned()),
             _ if matches!(spec.command, Command::SlotCount | Command::SlotKeys) => {
                 Err(NOT_ALLOWED.to_owned())
@@ -184,6 +185,7 @@ impl Session {
         let specs = multi.steps.iter().filter(|(_, step)| matches!(step, Step::Partition));
         for (((spec, _), reply), command) in specs.zip(replies).zip(multi.commands()) {
             self.connection.count(spec, us, reply.strip_prefix(b"-"));
+            self.notice_flush(reply.strip_prefix(b"-"));
             if clients.is_slow(us) {
                 self.connection.log_slow(us, || {
                     let mut args =

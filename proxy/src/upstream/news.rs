@@ -2,6 +2,7 @@
 
 use super::{LinkId, Next, Upstream};
 use crate::figures::Figures;
+use crate::scripts::IN_TALLY;
 use ringfort_wire::leads::{self, Leads, Office};
 use ringfort_wire::tally::{KeyEvents, Tally};
 use std::collections::BTreeMap;
@@ -43,6 +44,11 @@ impl News {
             resident_bytes: sum(|tally| tally.resident_bytes),
             replica_bytes: sum(|tally| tally.replica_bytes),
         })
+    }
+
+    pub(super) fn scripts(&self) -> [u64; 2] {
+        let told = || self.tallies.values().flat_map(|tally| &tally.led_bytes);
+        IN_TALLY.map(|id| told().filter(|told| told.0 == id).map(|told| told.1).max().unwrap_or(0))
     }
 
     fn used_bytes(&self) -> u64 {
@@ -94,6 +100,8 @@ impl Upstream {
         for (partition, bytes) in core::mem::take(&mut tally.led_bytes) {
             if let Some(known) = news.bytes.get_mut(usize::from(partition.0)) {
                 *known = bytes;
+            } else if IN_TALLY.contains(&partition) {
+                tally.led_bytes.push((partition, bytes));
             }
         }
         news.peak_bytes = news.peak_bytes.max(news.used_bytes());

@@ -4,7 +4,8 @@ use serde::Serialize;
 
 use super::merge::{NodeState, NodeStatus, PartitionStatus};
 use crate::meta::partitions_named;
-use ringfort_ring::NodeId;
+use crate::shard::scripts::LongScript;
+use ringfort_ring::{NodeId, PartitionId};
 use std::collections::BTreeSet;
 
 /// How well the cluster is.
@@ -74,6 +75,17 @@ pub(super) fn absences(
         Some(format!("the replicas of {} {what}", node.id))
     };
     nodes.iter().filter_map(sentence).collect()
+}
+
+/// Tells of a script that has held its partition for a second or more.
+pub(super) fn long_script(partition: PartitionId, script: &LongScript) -> Option<String> {
+    let (name, seconds) = (&script.name, script.ms / 1000);
+    let end = if script.is_killable {
+        "SCRIPT KILL or FUNCTION KILL ends it"
+    } else {
+        "it ends at its budget (script-units)"
+    };
+    (seconds != 0).then(|| format!("script {name} has held partition {} for {seconds} s: {end}", partition.0))
 }
 
 /// Every problem in a sentence, the worst first.

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use super::health::{self, Health};
 use super::recovery::{self, Recovery, Waiting};
 use crate::meta::moves::{aim_of, received};
+use crate::shard::scripts::LongScript;
 use ringfort_wire::level;
 use ringfort_wire::map::{MapChange, MapGroup, Moving};
 
@@ -95,6 +96,8 @@ struct Group {
     /// Replicas that do not vote yet.
     #[serde(default)]
     learners: Vec<u64>,
+    #[serde(default)]
+    running_script: Option<LongScript>,
 }
 
 /// A follower as its leader sees it.
@@ -333,6 +336,10 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     let replicas = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
     problems.extend(health::absences(&nodes, replicas, &awaited, map.moving.down_after_s));
     problems.extend(recovery::problems(&waiting));
+    let led = up.iter().flat_map(|answer| &answer.groups).filter(|group| group.role == "leader");
+    problems.extend(
+        led.filter_map(|group| health::long_script(group.partition?, group.running_script.as_ref()?)),
+    );
     let (health, summary) = health::judge(&partitions, !problems.is_empty());
     Ok(Status {
         name: map.name.clone(),

@@ -1,6 +1,6 @@
 //! A partition's snapshot: a head with what the machine keeps itself, then the store's keys.
 
-use super::{PartitionMachine, Session, StoredReply};
+use super::{PartitionMachine, Scripts, Session, StoredReply};
 use core::ops::Range;
 use ringfort_store::{MemoryLimit, Restorer, Store};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
@@ -41,6 +41,7 @@ impl PartitionMachine {
     /// Log time and sessions: time (8); from [`level::QUIET_LEAPS`] on what of it is no silence (8); count (4); each session: id,
     /// last, used (8 each), count of replies (4), each a tag (0 OK, 1 skipped, 2 bytes) and for bytes a length (4) and the bytes.
     /// From [`level::TRANSACTIONS`] on: the last index (8), until when there are marks (8), their length (4) and the marks.
+    /// From [`level::SCRIPTS`] on: what [`Scripts::encode`] writes.
     /// Then, if one was ever set, the memory limit.
     pub(super) fn encode_head(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.log_time_ms.to_le_bytes());
@@ -70,6 +71,9 @@ impl PartitionMachine {
             let mut marks = Vec::new();
             self.store.encode_marks(&mut marks);
             put_bytes(out, &marks);
+        }
+        if level::SCRIPTS <= self.level {
+            self.scripts.encode(out);
         }
         if *self.store.limit() != MemoryLimit::default() {
             out.extend_from_slice(&self.store.limit().encode());
@@ -102,6 +106,9 @@ impl PartitionMachine {
         let mut marks = &[][..];
         if level::TRANSACTIONS <= self.level {
             (self.index, self.tracked_until_ms, marks) = (r.u64()?, r.u64()?, r.bytes()?);
+        }
+        if level::SCRIPTS <= self.level {
+            self.scripts = Scripts::decode(&mut r)?;
         }
         if !r.is_empty() {
             let error = r.malformed();

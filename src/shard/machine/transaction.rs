@@ -88,14 +88,15 @@ impl PartitionMachine {
         let mut run = self.begin_exec(args, context.log_time_ms, true, steps, reply)?;
         // The seeds that follow this one are those of the next operations.
         context.seed = context.seed.swap_bytes();
-        let bytes_max = match self.store.limit().quota_bytes {
-            0 => u64::MAX,
-            quota => quota.max(self.store.logical_bytes()).saturating_add(OVERDRAFT_BYTES),
-        };
+        let bytes_max = self.overdrawn_bytes();
+        let scripts = self.scripts_among(args[1], context.log_time_ms, steps);
         let mut spots = fetch(&self.store, args[1]).into_iter();
         let mut apply = move |store: &mut Store, command: &[u8], reply: &mut ReplyWriter<'_>| {
             context.seed = next_seed(context.seed);
-            apply_one(store, &context, bytes_max, (command, spots.next().flatten()), steps, reply)
+            let spot = spots.next().flatten();
+            let script =
+                scripts.as_ref().and_then(|scripts| scripts.apply(store, context.seed, command, reply));
+            script.unwrap_or_else(|| apply_one(store, &context, bytes_max, (command, spot), steps, reply))
         };
         let at_once = steps.saturating_mul(SLICES_PER_TURN);
         let is_done = run.go_on(args[1], at_once, reply, |command, reply| {
@@ -103,6 +104,14 @@ impl PartitionMachine {
         });
         self.store.count_spent(run.spent);
         (!is_done).then(|| run.into_task(args[1], reply, apply))
+    }
+
+    /// Logical bytes beyond which a transaction or script that begins now adds nothing.
+    pub(super) fn overdrawn_bytes(&self) -> u64 {
+        match self.store.limit().quota_bytes {
+            0 => u64::MAX,
+            quota => quota.max(self.store.logical_bytes()).saturating_add(OVERDRAFT_BYTES),
+        }
     }
 
     /// Executes an EXEC that only reads, or begins to. Its task has the partition's writes wait.
@@ -125,16 +134,18 @@ impl PartitionMachine {
             reply.truncate(run.start);
             return (ReadOutcome::Expired(expired), None);
         }
+        let scripts = self.scripts_among(args[1], context.now_ms, context.steps);
+        let read = move |store: &Store, command: &[u8], reply: &mut ReplyWriter<'_>| {
+            let script = scripts.as_ref().and_then(|scripts| scripts.read(store, &context, command, reply));
+            script.unwrap_or_else(|| read_one(store, &context, command, reply))
+        };
         let at_once = context.steps.saturating_mul(SLICES_PER_TURN);
         let is_done = run.go_on(args[1], at_once, reply, |command, reply| {
-            (read_one(&self.store, &context, command, reply), self.store.take_spent())
+            (read(&self.store, command, reply), self.store.take_spent())
         });
         self.store.count_spent(run.spent);
-        let task = (!is_done).then(|| {
-            run.into_task(args[1], reply, move |store, command, reply| {
-                read_one(store, &context, command, reply)
-            })
-        });
+        let task = (!is_done)
+            .then(|| run.into_task(args[1], reply, move |store, command, reply| read(store, command, reply)));
         (ReadOutcome::Done, task)
     }
 
@@ -198,7 +209,13 @@ impl PartitionMachine {
     }
 
     /// Adds those of `keys` that the log must delete before a leader may say that they are gone.
-    fn find_expired(&self, now_ms: u64, database: u8, keys: &[&[u8]], expired: &mut Vec<ExpiredKey>) {
+    pub(super) fn find_expired(
+        &self,
+        now_ms: u64,
+        database: u8,
+        keys: &[&[u8]],
+        expired: &mut Vec<ExpiredKey>,
+    ) {
         if self.store.expires_len() != 0 {
             let context = ReadContext { now_ms, is_use: false, is_replica: false, steps: usize::MAX };
             let mut unseen = Vec::new();
@@ -251,7 +268,7 @@ fn apply_one(
 }
 
 /// Whether OBJECT asks for what each replica knows differently. The replies of a logged command are replicated state.
-fn is_usage(what: &[u8]) -> bool {
+pub(super) fn is_usage(what: &[u8]) -> bool {
     what.eq_ignore_ascii_case(b"freq") || what.eq_ignore_ascii_case(b"idletime")
 }
 

@@ -17,7 +17,7 @@ impl Trio {
     }
 
     /// Lets every replica do all its long work.
-    fn work_off(&mut self) {
+    pub(super) fn work_off(&mut self) {
         self.settle();
         while self.groups.iter().any(Group::has_long_work) {
             for (group, ports) in self.groups.iter_mut().zip(&mut self.ports) {
@@ -27,7 +27,7 @@ impl Trio {
         }
     }
 
-    fn ask(&mut self, id: u64, command: Command, args: &[&[u8]]) {
+    pub(super) fn ask(&mut self, id: u64, command: Command, args: &[&[u8]]) {
         let body = body(command, args);
         self.groups[0].read(Self::submission(id, &body), self.now, &mut self.ports[0], &mut self.executed[0]);
     }

@@ -9,6 +9,7 @@ use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::Group;
 use crate::worker::totals::Totals;
+use ringfort_proxy::scripts::IN_TALLY;
 use ringfort_wire::leads::{self, Leads, Office};
 use ringfort_wire::tally::Tally;
 
@@ -146,6 +147,8 @@ impl<D: Disk> WorkerCore<D> {
         self.news.past.led_bytes_max = totals.led_bytes_max;
         self.shared.publish_totals(self.options.worker, totals);
         let resident_bytes = self.shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
+        let scripts = self.groups.iter().filter_map(|group| Some(group.script_status()?.kept)).max();
+        led_bytes.extend(IN_TALLY.into_iter().zip(scripts.unwrap_or_default()).filter(|told| told.1 != 0));
         let tally = Tally {
             run: self.shared.run_id as u64,
             events: totals.events,

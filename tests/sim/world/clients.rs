@@ -53,6 +53,7 @@ impl World {
             None => self.workload.draw(&mut self.rng, &mut self.clients[client]),
         };
         let bytes = encode(&ask, self.options.is_hot);
+        let (ask, bytes) = self.through_script(client, ask, bytes);
         self.line(|| format!("client {client}: {}", ask.text()));
         match self.clients[client].via {
             Via::Proxy(proxy) => {
@@ -130,8 +131,10 @@ impl World {
             let Some(Pending { ask, invoke }) = c.pending.pop_front() else {
                 return Err(format!("client {client} got a reply that it did not ask for: {replies:?}"));
             };
-            let outcome =
-                self.judge_replies(client, &ask, &replies).map_err(|e| format!("{e} for {ask:?}"))?;
+            let outcome = match self.judge_script(client, invoke, &replies[0])? {
+                Some(outcome) => outcome,
+                None => self.judge_replies(client, &ask, &replies).map_err(|e| format!("{e} for {ask:?}"))?,
+            };
             let error = replies.iter().find_map(Value::as_error);
             self.trace.note(self.now, 11, client as u64, invoke);
             self.line(|| format!("client {client}: {} (of {invoke}) -> {replies:?}", ask.text()));

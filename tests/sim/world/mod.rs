@@ -14,6 +14,7 @@ mod network;
 mod nodes;
 mod proxies;
 mod report;
+mod scripts;
 mod snapshots;
 mod upgrades;
 mod verdict;
@@ -39,8 +40,8 @@ use ringfort::config::Config;
 use ringfort::meta::form::first_map;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{
-    HASH_MAX_LISTPACK_ENTRIES, REPLICA_MAX_STALENESS_MS, SET_MAX_INTSET_ENTRIES, SET_MAX_LISTPACK_ENTRIES,
-    ZSET_MAX_LISTPACK_ENTRIES,
+    HASH_MAX_LISTPACK_ENTRIES, REPLICA_MAX_STALENESS_MS, SCRIPT_UNITS, SET_MAX_INTSET_ENTRIES,
+    SET_MAX_LISTPACK_ENTRIES, ZSET_MAX_LISTPACK_ENTRIES,
 };
 use snapshots::Transfer;
 use std::cmp::Reverse;
@@ -70,6 +71,7 @@ pub(crate) struct World {
     guests: guests::Guests,
     channels: channels::Channels,
     workload: Workload,
+    pub(crate) scripts: scripts::Scripts,
     history: History,
     settings: Settings,
     invariants: Invariants,
@@ -103,6 +105,9 @@ impl World {
         map.feature_level = options.first_level();
         if let Some(ms) = options.read_age_ms {
             map.settings.insert(REPLICA_MAX_STALENESS_MS.to_owned(), ms.to_string());
+        }
+        if scripts::is_in(options.seed) && !options.is_upgrading {
+            map.settings.insert(SCRIPT_UNITS.to_owned(), scripts::UNITS.to_string());
         }
         if has_collections(options.seed) {
             // Compact ones become large soon.
@@ -139,6 +144,7 @@ impl World {
             guests: Default::default(),
             channels: Default::default(),
             workload: Workload::of(options.seed),
+            scripts: scripts::Scripts::default(),
             history: History::default(),
             settings: Settings::default(),
             invariants: Invariants::default(),

@@ -1,0 +1,384 @@
+//! Scripts in a partition; [`ringfort_wire::script`] has the forms of their commands.
+//!
+//! A script that may write is one command of the log, and every replica runs it. One that takes long goes on as a [`Task`].
+//!
+//! # Invariants
+//! - Where a run pauses changes neither its reply nor its units, so replicas need not agree on that.
+//! - A read changes nothing that is replicated.
+
+mod bodies;
+mod calls;
+mod run;
+
+pub(crate) use run::Running;
+
+use super::{MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, next_seed, parse};
+use bodies::{Bodies, Body};
+use calls::{Calls, Keyspace};
+use parking_lot::Mutex;
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_ring::slot_of;
+use ringfort_script::{Engine, Flags, Input, Limits, Pool, Script};
+use ringfort_store::{ExpiredKey, ReadContext, Store, Task};
+use ringfort_wire::frame::{Reader, WireError};
+use ringfort_wire::level;
+use ringfort_wire::script::{LOADED, NO_SCRIPT, count_keys};
+use ringfort_wire::transaction::Commands;
+use run::Run;
+use std::sync::{Arc, Weak};
+
+/// The slot of a transaction without keys: no key has it.
+const NO_SLOT: u16 = u16::MAX;
+
+const NOT_READ_ONLY: &str = "ERR Can not execute a script with write flag using *_ro command.";
+
+/// What one run may take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Budget {
+    pub(crate) units: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Default for Budget {
+    /// That of a partition whose log has set none.
+    fn default() -> Self {
+        Self { units: 50_000_000, bytes: 256 << 20 }
+    }
+}
+
+impl Budget {
+    fn limits(self) -> Limits {
+        Limits { units: self.units, bytes: self.bytes.clamp(64 << 10, 1 << 30) as usize }
+    }
+}
+
+/// What a partition keeps for scripts. Its tasks share it, since they cannot borrow it; nobody ever waits for the lock.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Scripts(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    bodies: Bodies,
+    budget: Budget,
+    /// A hash of the units and bytes of all logged runs: replicas that took different ways differ here even if their keys agree.
+    trace: u64,
+    /// Not replicated: the seed of the last read, and the run that is suspended.
+    read_seed: u64,
+    running: Weak<Running>,
+}
+
+/// What holds for a script from its start to its end.
+#[derive(Debug, Clone, Copy)]
+struct Occasion {
+    now_ms: u64,
+    seed: u64,
+    /// Of a slice.
+    steps: usize,
+    level: u16,
+    /// That of its transaction.
+    slot: Option<u16>,
+    /// Whether memory was full when it, or its transaction, began; and the logical bytes beyond which it adds nothing.
+    is_full: bool,
+    bytes_max: u64,
+}
+
+/// A command that [runs Lua](Command::is_script).
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Invocation<'a> {
+    pub(super) command: Command,
+    pub(super) database: u8,
+    pub(super) args: &'a [&'a [u8]],
+}
+
+/// What the scripts of one EXEC need.
+#[derive(Debug)]
+pub(super) struct InTransaction {
+    scripts: Scripts,
+    occasion: Occasion,
+}
+
+impl PartitionMachine {
+    /// Applies a script, or begins to.
+    #[inline(never)]
+    pub(super) fn apply_script(
+        &mut self,
+        invocation: Invocation<'_>,
+        seed: u64,
+        steps: usize,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Option<Task> {
+        let occasion = Occasion { seed, ..self.occasion(self.log_time_ms, steps) };
+        self.scripts.begin(Keyspace::Logged(&mut self.store), occasion, invocation, reply)
+    }
+
+    /// Executes a script that only reads, or begins to. Its task has the partition's writes wait.
+    #[inline(never)]
+    pub(super) fn read_script(
+        &self,
+        invocation: Invocation<'_>,
+        context: ReadContext,
+        reply: &mut ReplyWriter<'_>,
+    ) -> (ReadOutcome, Option<Task>) {
+        let (start, mut expired) = (reply.len(), Vec::new());
+        let keyspace = Keyspace::Read(&self.store, context, &mut expired);
+        let task =
+            self.scripts.begin(keyspace, self.occasion(context.now_ms, context.steps), invocation, reply);
+        // A task cannot wait for deletions.
+        if task.is_some()
+            && !context.is_replica
+            && let Ok((_, keys, _)) = invocation.split()
+        {
+            self.find_expired(context.now_ms, invocation.database, keys, &mut expired);
+        }
+        if expired.is_empty() {
+            return (ReadOutcome::Done, task);
+        }
+        reply.truncate(start);
+        expired.sort_unstable();
+        expired.dedup();
+        (ReadOutcome::Expired(expired), None)
+    }
+
+    /// Prepares for the scripts among the commands of an EXEC, if there are any.
+    pub(super) fn scripts_among(&self, commands: &[u8], now_ms: u64, steps: usize) -> Option<InTransaction> {
+        Commands(commands)
+            .find(|command| command.first_chunk().is_some_and(|n| is_script(u16::from_le_bytes(*n))))?;
+        let slot = Commands(commands).filter_map(parse).find_map(|(_, command, args)| {
+            let spec = command.spec().judge(args.iter().copied()).ok()?;
+            spec.keys_among(args.len() + 1, |i| args[i - 1]).next().map(|key| slot_of(args[key - 1]).0)
+        });
+        let occasion = Occasion { slot: Some(slot.unwrap_or(NO_SLOT)), ..self.occasion(now_ms, steps) };
+        Some(InTransaction { scripts: self.scripts.clone(), occasion })
+    }
+
+    fn occasion(&self, now_ms: u64, steps: usize) -> Occasion {
+        // A read may come before the first entry of the cluster's level.
+        let level = self.level.max(level::SCRIPTS);
+        Occasion {
+            now_ms,
+            seed: 0,
+            steps,
+            level,
+            slot: None,
+            is_full: self.store.is_full(),
+            bytes_max: self.overdrawn_bytes(),
+        }
+    }
+
+    /// Executes a command [about scripts](Command::is_about_scripts). Those that write come from the log alone.
+    #[cold]
+    pub(super) fn attend_scripts(&self, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
+        let state = &mut *self.scripts.0.lock();
+        match (command, args) {
+            (Command::ScriptKeep, [how, text]) => {
+                let kept = compile(text, &self.store).and_then(|(body, _)| match *how == LOADED {
+                    true => state.bodies.load(body).map_err(Vec::from),
+                    false => {
+                        state.bodies.note_evaluated(body);
+                        Ok(())
+                    }
+                });
+                match kept {
+                    Ok(()) => reply.ok(),
+                    Err(error) => reply.error_bytes(&error),
+                }
+            }
+            (Command::ScriptCount, names) => state.bodies.count(names, reply),
+            (Command::ScriptBody, [name]) => match state.bodies.find(name) {
+                Some((body, _)) => reply.bulk(&body.text),
+                None => reply.null(),
+            },
+            (Command::ScriptFlush, []) => {
+                state.bodies = Bodies::default();
+                reply.ok();
+            }
+            (Command::ScriptBudget, &[units, bytes])
+                if let (Ok(units), Ok(bytes)) = (units.try_into(), bytes.try_into()) =>
+            {
+                state.budget = Budget { units: u64::from_le_bytes(units), bytes: u64::from_le_bytes(bytes) };
+                reply.ok();
+            }
+            _ => reply.error(MALFORMED),
+        }
+    }
+
+    /// What one run may take.
+    pub(crate) fn script_budget(&self) -> Budget {
+        self.scripts.0.lock().budget
+    }
+
+    /// The number of the scripts that are kept, and their bytes.
+    pub(crate) fn scripts_kept(&self) -> [u64; 2] {
+        self.scripts.0.lock().bodies.size()
+    }
+
+    /// The script that is suspended.
+    pub(crate) fn running_script(&self) -> Option<Arc<Running>> {
+        self.scripts.0.lock().running.upgrade()
+    }
+}
+
+/// [`Command::is_script`] of a command's number.
+#[inline]
+pub(super) fn is_script(command: u16) -> bool {
+    (Command::Eval as u16..=Command::FCallRo as u16).contains(&command)
+}
+
+impl InTransaction {
+    /// Applies a command if it is a script, and returns what is left of it.
+    pub(super) fn apply(
+        &self,
+        store: &mut Store,
+        seed: u64,
+        command: &[u8],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Option<Option<Task>> {
+        self.begin(Keyspace::Logged(store), seed, command, reply)
+    }
+
+    /// The same for a read. Expired keys were looked for before the first command.
+    pub(super) fn read(
+        &self,
+        store: &Store,
+        context: &ReadContext,
+        command: &[u8],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Option<Option<Task>> {
+        self.begin(hiding_expired(store, *context, &mut Vec::new()), 0, command, reply)
+    }
+
+    fn begin(
+        &self,
+        keyspace: Keyspace<'_>,
+        seed: u64,
+        command: &[u8],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Option<Option<Task>> {
+        let (body, command, args) = parse(command).filter(|(_, command, _)| command.is_script())?;
+        let invocation = Invocation { command, database: body.database(), args: &args };
+        Some(self.scripts.begin(keyspace, Occasion { seed, ..self.occasion }, invocation, reply))
+    }
+}
+
+/// The keys for a read that cannot wait for deletions; `none` stays empty.
+fn hiding_expired<'a>(store: &'a Store, context: ReadContext, none: &'a mut Vec<ExpiredKey>) -> Keyspace<'a> {
+    Keyspace::Read(store, ReadContext { is_replica: true, ..context }, none)
+}
+
+type Words<'a> = &'a [&'a [u8]];
+
+impl<'a> Invocation<'a> {
+    /// The body or name of the script, KEYS and ARGV.
+    fn split(self) -> Result<(&'a [u8], Words<'a>, Words<'a>), &'static str> {
+        let [script, numkeys, rest @ ..] = self.args else { return Err(MALFORMED) };
+        let (keys, arguments) = rest.split_at(count_keys(numkeys, rest.len())?);
+        Ok((script, keys, arguments))
+    }
+}
+
+impl Scripts {
+    /// Runs a script for as long as a command may take at once, and returns what is left of it.
+    fn begin(
+        &self,
+        mut keyspace: Keyspace<'_>,
+        occasion: Occasion,
+        invocation: Invocation<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Option<Task> {
+        let mut run = self
+            .start(&keyspace, occasion, invocation, reply.protocol())
+            .inspect_err(|error| reply.error_bytes(error))
+            .ok()?;
+        if run.go_on_at_once(&mut keyspace, reply.buffer()) {
+            run.end(self, keyspace.read_context().is_none());
+            return None;
+        }
+        Some(run.into_task(self.clone(), invocation, keyspace.read_context()))
+    }
+
+    #[inline]
+    fn start(
+        &self,
+        keyspace: &Keyspace<'_>,
+        mut occasion: Occasion,
+        invocation: Invocation<'_>,
+        protocol: Protocol,
+    ) -> Result<Run, Vec<u8>> {
+        let (script, keys, arguments) = invocation.split()?;
+        let (state, is_logged) = (&mut *self.0.lock(), keyspace.read_context().is_none());
+        if !is_logged {
+            state.read_seed = next_seed(state.read_seed ^ occasion.now_ms);
+            occasion.seed = state.read_seed;
+        }
+        // The seeds that follow the given one are those of the next operations.
+        occasion.seed = occasion.seed.rotate_left(29);
+        let input = Input { keys, arguments, seed: occasion.seed, is_resp3: protocol == Protocol::Resp3 };
+        let (engine, flags) = state.start(invocation.command, script, &input, keyspace)?;
+        let has = |flag| flags.is_some_and(|flags| flags.has(flag));
+        let is_ro = matches!(invocation.command, Command::EvalRo | Command::EvalShaRo | Command::FCallRo);
+        occasion.is_full &= !has(Flags::ALLOW_OOM);
+        if flags.is_some() && !has(Flags::NO_WRITES) && (is_ro || occasion.is_full) {
+            Pool::local(|pool| pool.give_back(engine));
+            return Err(if is_ro { NOT_READ_ONLY } else { OUT_OF_MEMORY }.into());
+        }
+        occasion.slot = keys.first().map(|key| slot_of(key).0).or(occasion.slot);
+        let may_write = is_logged && !is_ro && !has(Flags::NO_WRITES);
+        Ok(Run::new(engine, Calls::new(occasion, invocation.database, may_write, keyspace.store())))
+    }
+
+    /// Appends what is replicated: the budget's units and bytes and the trace (8 each), then the bodies.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let state = self.0.lock();
+        for number in [state.budget.units, state.budget.bytes, state.trace] {
+            out.extend_from_slice(&number.to_le_bytes());
+        }
+        state.bodies.encode(out);
+    }
+
+    pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let budget = Budget { units: r.u64()?, bytes: r.u64()? };
+        let state = State { budget, trace: r.u64()?, bodies: Bodies::decode(r)?, ..State::default() };
+        Ok(Self(Arc::new(Mutex::new(state))))
+    }
+}
+
+impl State {
+    /// Finds what a command runs. Returns an engine that stands at its start, and the flags that it declares.
+    #[inline]
+    fn start(
+        &mut self,
+        command: Command,
+        script: &[u8],
+        input: &Input<'_>,
+        keyspace: &Keyspace<'_>,
+    ) -> Result<(Box<Engine>, Option<Flags>), Vec<u8>> {
+        let script = match command {
+            Command::EvalSha | Command::EvalShaRo => {
+                self.bodies.find(script).ok_or(NO_SCRIPT)?.0.compiled()?
+            }
+            Command::Eval | Command::EvalRo => {
+                let (body, script) = compile(script, keyspace.store())?;
+                if keyspace.read_context().is_none() {
+                    self.bodies.note_evaluated(body);
+                }
+                script
+            }
+            _ => return Err("ERR Function not found".into()),
+        };
+        let mut engine = Pool::local(Pool::take);
+        engine.start(&script, input, self.budget.limits());
+        Ok((engine, script.flags()))
+    }
+}
+
+/// Compiles a text unless this thread has it. A new one takes about a step for each byte.
+fn compile(text: &[u8], store: &Store) -> Result<(Arc<Body>, Script), Vec<u8>> {
+    let body = Body::of(text)?;
+    if Arc::strong_count(&body) == 1 {
+        store.count_spent(text.len());
+    }
+    body.compiled().map(|script| (body, script))
+}
+
+#[cfg(test)]
+mod tests;

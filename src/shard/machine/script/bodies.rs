@@ -1,0 +1,175 @@
+//! The scripts that a partition keeps. They are replicated state, so the bounds here change only with a feature level.
+
+use ringfort_proxy::scripts::Traits;
+use ringfort_resp::ReplyWriter;
+use ringfort_script::{Pool, Script, Sha};
+use ringfort_wire::frame::{Reader, WireError, put_bytes};
+use ringfort_wire::script::{BODY_BYTES_MAX, BODY_TOO_LONG};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+
+/// Most bytes of loaded scripts: twenty times what a large job queue has. Each counts [`COST_BYTES`] more than its length.
+const LOADED_BYTES_MAX: usize = 8 << 20;
+const COST_BYTES: usize = 256;
+
+/// Most scripts of EVAL, as in Valkey, and their bytes.
+const EVALUATED_MAX: usize = 500;
+const EVALUATED_BYTES_MAX: usize = 2 << 20;
+
+const TOO_MANY: &str =
+    "ERR the loaded scripts have reached 8 MiB; run SCRIPT FLUSH, and pass values as arguments";
+
+/// The digits of a SHA1, in lower case.
+type Name = [u8; 40];
+
+/// A script's text. The partitions of a thread share it.
+#[derive(Debug)]
+pub(super) struct Body {
+    pub(super) text: Box<[u8]>,
+    pub(super) name: Name,
+    sha: Sha,
+    traits: Traits,
+}
+
+/// The bodies that a thread has made, by a fast hash of their text: an EVAL that was seen before needs no SHA1.
+#[derive(Default)]
+struct Made {
+    bodies: BTreeMap<u64, Weak<Body>>,
+    /// Their number at which those that are gone are removed.
+    sweep_at: usize,
+}
+
+thread_local! {
+    static MADE: RefCell<Made> = RefCell::default();
+}
+
+impl Body {
+    pub(super) fn of(text: &[u8]) -> Result<Arc<Self>, &'static str> {
+        if BODY_BYTES_MAX < text.len() {
+            return Err(BODY_TOO_LONG);
+        }
+        let hash = twox_hash::XxHash3_64::oneshot(text);
+        MADE.with_borrow_mut(|made| {
+            if let Some(body) =
+                made.bodies.get(&hash).and_then(Weak::upgrade).filter(|body| *body.text == *text)
+            {
+                return Ok(body);
+            }
+            if made.sweep_at <= made.bodies.len() {
+                made.bodies.retain(|_, body| body.strong_count() != 0);
+                made.sweep_at = 2 * made.bodies.len();
+            }
+            let sha = Sha::of(text);
+            let body = Arc::new(Self { text: text.into(), name: sha.hex(), sha, traits: Traits::of(text) });
+            made.bodies.insert(hash, Arc::downgrade(&body));
+            Ok(body)
+        })
+    }
+
+    #[inline]
+    pub(super) fn compiled(&self) -> Result<Script, Vec<u8>> {
+        Pool::local(|pool| pool.script(&self.sha, &self.text))
+    }
+
+    fn bytes(&self) -> usize {
+        self.text.len() + COST_BYTES
+    }
+}
+
+/// No body is both loaded and evaluated.
+#[derive(Debug, Default)]
+pub(super) struct Bodies {
+    loaded: BTreeMap<Name, Arc<Body>>,
+    loaded_bytes: usize,
+    /// The one that was evaluated last comes first.
+    evaluated: VecDeque<Arc<Body>>,
+    evaluated_bytes: usize,
+}
+
+impl Bodies {
+    /// The body of a name in either case, and whether it is loaded.
+    #[inline]
+    pub(super) fn find(&self, name: &[u8]) -> Option<(&Body, bool)> {
+        let mut name = Name::try_from(name).ok()?;
+        name.make_ascii_lowercase();
+        match self.loaded.get(&name) {
+            Some(body) => Some((body, true)),
+            None => self.evaluated.iter().find(|body| body.name == name).map(|body| (&**body, false)),
+        }
+    }
+
+    /// Keeps a body until it is flushed.
+    ///
+    /// # Errors
+    /// There is no room; it is kept as one of EVAL.
+    pub(super) fn load(&mut self, body: Arc<Body>) -> Result<(), &'static str> {
+        if self.loaded.contains_key(&body.name) {
+            return Ok(());
+        }
+        if LOADED_BYTES_MAX < self.loaded_bytes + body.bytes() {
+            self.note_evaluated(body);
+            return Err(TOO_MANY);
+        }
+        self.forget_evaluated(&body.name);
+        self.loaded_bytes += body.bytes();
+        self.loaded.insert(body.name, body);
+        Ok(())
+    }
+
+    /// Keeps a body until others have pushed it out.
+    pub(super) fn note_evaluated(&mut self, body: Arc<Body>) {
+        if self.loaded.contains_key(&body.name) {
+            return;
+        }
+        self.forget_evaluated(&body.name);
+        self.evaluated_bytes += body.bytes();
+        self.evaluated.push_front(body);
+        while (EVALUATED_MAX < self.evaluated.len() || EVALUATED_BYTES_MAX < self.evaluated_bytes)
+            && let Some(oldest) = self.evaluated.pop_back()
+        {
+            self.evaluated_bytes -= oldest.bytes();
+        }
+    }
+
+    fn forget_evaluated(&mut self, name: &Name) {
+        let place = self.evaluated.iter().position(|body| body.name == *name);
+        if let Some(body) = place.and_then(|place| self.evaluated.remove(place)) {
+            self.evaluated_bytes -= body.bytes();
+        }
+    }
+
+    /// Answers `ScriptCount`.
+    pub(super) fn count(&self, names: &[&[u8]], reply: &mut ReplyWriter<'_>) {
+        reply.array(1 + names.len() * Traits::COUNTS);
+        reply.integer(1);
+        for name in names {
+            let counts = self.find(name).map(|(body, is_loaded)| body.traits.counts(is_loaded));
+            counts.unwrap_or_default().into_iter().for_each(|count| reply.integer(count.into()));
+        }
+    }
+
+    /// Their number and bytes.
+    pub(super) fn size(&self) -> [u64; 2] {
+        [self.loaded.len() + self.evaluated.len(), self.loaded_bytes + self.evaluated_bytes].map(|n| n as u64)
+    }
+
+    /// Appends the loaded ones, then the evaluated ones from the oldest on: their count (4), and of each its length (4) and text.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&(self.loaded.len() as u32).to_le_bytes());
+        self.loaded.values().for_each(|body| put_bytes(out, &body.text));
+        out.extend_from_slice(&(self.evaluated.len() as u32).to_le_bytes());
+        self.evaluated.iter().rev().for_each(|body| put_bytes(out, &body.text));
+    }
+
+    pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let mut bodies = Self::default();
+        for _ in 0..r.u32()? {
+            Body::of(r.bytes()?).and_then(|body| bodies.load(body)).map_err(|_| r.malformed())?;
+        }
+        for _ in 0..r.u32()? {
+            bodies.note_evaluated(Body::of(r.bytes()?).map_err(|_| r.malformed())?);
+        }
+        Ok(bodies)
+    }
+}

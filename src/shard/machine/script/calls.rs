@@ -1,0 +1,332 @@
+//! `redis.call`: which commands a script may send, and their way to the store.
+
+use super::super::transaction::is_usage;
+use super::super::{OUT_OF_MEMORY, STORING_ANEW, next_seed};
+use super::Occasion;
+use ringfort_resp::{
+    Command, CommandSpec, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, commands, parse_i64, reply,
+};
+use ringfort_ring::{SLOTS, slot_of};
+use ringfort_script::{Answered, Host, LogLevel};
+use ringfort_store::{ApplyContext, DATABASES, ExpiredKey, Name, ReadContext, Store, Task};
+
+/// Logical bytes of growth for which a script is charged a unit.
+const GROWN_BYTES_PER_UNIT: u64 = 64;
+
+/// Most lines that one run logs, and the bytes of each.
+const LOG_LINES_MAX: u8 = 100;
+const LOG_BYTES_MAX: usize = 1024;
+
+const UNKNOWN: &str = "ERR Unknown Redis command called from script";
+const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
+const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not hash to the same slot; give them one hash tag, and pass one in KEYS";
+const NO_PARTITION: &str = "CROSSSLOT A script sees only the partition of its keys; pass one in KEYS, or send this command outside of the script";
+const NO_USAGE: &str = "ERR OBJECT FREQ and IDLETIME are not known in a script that may write; use EVAL_RO";
+
+/// The keys, as a script may use them.
+pub(super) enum Keyspace<'a> {
+    Logged(&'a mut Store),
+    /// With the keys that were found past their expiry.
+    Read(&'a Store, ReadContext, &'a mut Vec<ExpiredKey>),
+}
+
+impl Keyspace<'_> {
+    pub(super) fn store(&self) -> &Store {
+        match self {
+            Self::Logged(store) => store,
+            Self::Read(store, ..) => store,
+        }
+    }
+
+    pub(super) fn read_context(&self) -> Option<ReadContext> {
+        match self {
+            Self::Logged(_) => None,
+            Self::Read(_, context, _) => Some(*context),
+        }
+    }
+}
+
+/// Why a command was not answered at once.
+pub(super) enum Wait {
+    /// It takes long.
+    Task(Task),
+    /// It has used the slice up; this is its reply.
+    Turn(Vec<u8>),
+    /// It has the script's first key, whose slot is of another partition. The run ends, whatever `pcall` it stands in.
+    Elsewhere(u16),
+}
+
+/// What the commands of one run have left behind.
+pub(super) struct Calls {
+    /// Its seed is that of the last command, and its slot that of the first key.
+    occasion: Occasion,
+    database: u8,
+    may_write: bool,
+    /// From then on full memory refuses nothing, so that no script stops half way.
+    has_written: bool,
+    /// Logical bytes of the partition before the last command.
+    bytes: u64,
+    logged_lines: u8,
+    pub(super) wait: Option<Wait>,
+}
+
+/// The host of a run for one slice.
+pub(super) struct Slice<'a, 'k> {
+    calls: &'a mut Calls,
+    keyspace: &'a mut Keyspace<'k>,
+    /// Steps that commands may count, and have counted.
+    steps: usize,
+    pub(super) spent: usize,
+    /// Of the last command.
+    units: u64,
+}
+
+/// What is left of a command, or the error that refuses it.
+type Begun = Result<Option<Wait>, &'static str>;
+
+impl Calls {
+    pub(super) fn new(occasion: Occasion, database: u8, may_write: bool, store: &Store) -> Self {
+        Self {
+            occasion,
+            database,
+            may_write,
+            has_written: false,
+            bytes: store.logical_bytes(),
+            logged_lines: 0,
+            wait: None,
+        }
+    }
+
+    /// Of a slice.
+    pub(super) fn steps(&self) -> usize {
+        self.occasion.steps
+    }
+
+    pub(super) fn slice<'a, 'k>(&'a mut self, keyspace: &'a mut Keyspace<'k>, steps: usize) -> Slice<'a, 'k> {
+        Slice { calls: self, keyspace, steps, spent: 0, units: 0 }
+    }
+
+    /// The row of a command. One of a later level is unknown, as it is to a replica of an earlier version.
+    #[inline]
+    fn look_up(&self, words: &[&[u8]]) -> Option<&'static CommandSpec> {
+        let spec = match *words.first()? {
+            b"GET" | b"get" => return Some(Command::Get.spec()),
+            name => commands::lookup(name)?,
+        };
+        let spec = match words.get(1) {
+            Some(name) if !spec.subcommands.is_empty() => spec.subcommand(name)?,
+            _ => spec,
+        };
+        (spec.feature_level <= self.occasion.level).then_some(spec)
+    }
+
+    /// Checks a write.
+    fn admit(&self, spec: &CommandSpec, store: &Store) -> Result<(), &'static str> {
+        let was_full =
+            || self.occasion.is_full || store.is_overfull() && STORING_ANEW.contains(&spec.command);
+        let is_full = || !self.has_written && was_full() || self.occasion.bytes_max < store.logical_bytes();
+        match self.may_write {
+            false => Err(READ_ONLY),
+            true if spec.may_need_memory() && is_full() => Err(OUT_OF_MEMORY),
+            true => Ok(()),
+        }
+    }
+
+    /// Executes a command of a connection. Only those are allowed whose reply is the same on every replica.
+    fn answer_itself(&mut self, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+        match (command, args) {
+            (Command::Ping, []) => reply.simple("PONG"),
+            (Command::Ping | Command::Echo, [text]) => reply.bulk(text),
+            (Command::Ping, _) => return Err("ERR wrong number of arguments for 'ping' command"),
+            (Command::Time, _) => {
+                reply.array(2);
+                for part in [self.occasion.now_ms / 1000, self.occasion.now_ms % 1000 * 1000] {
+                    reply.bulk(part.to_string().as_bytes());
+                }
+            }
+            (Command::Select, [number]) => {
+                let number = parse_i64(number).ok_or("ERR value is not an integer or out of range")?;
+                let database = u8::try_from(number).ok().filter(|database| *database < DATABASES);
+                self.database = database.ok_or("ERR DB index is out of range")?;
+                reply.ok();
+            }
+            (Command::Cluster, [what, key]) if what.eq_ignore_ascii_case(b"keyslot") => {
+                reply.integer(slot_of(key).0.into())
+            }
+            _ => return Err(NOT_ALLOWED),
+        }
+        Ok(None)
+    }
+}
+
+impl Host for Slice<'_, '_> {
+    fn call(&mut self, words: &[&[u8]], is_resp3: bool, reply: &mut Vec<u8>) -> Answered {
+        let writer = &mut ReplyWriter::new(reply, if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
+        let start = writer.len();
+        match self.begin(words, writer) {
+            Ok(None) => {}
+            Ok(wait) => {
+                self.calls.wait = wait;
+                return Answered::Later;
+            }
+            Err(error) => writer.error(error),
+        }
+        self.spent += self.keyspace.store().take_spent();
+        if self.spent <= self.steps {
+            return Answered::Now;
+        }
+        self.calls.wait = Some(Wait::Turn(writer.split_off(start)));
+        Answered::Later
+    }
+
+    fn take_units(&mut self) -> u32 {
+        u32::try_from(std::mem::take(&mut self.units)).unwrap_or(u32::MAX)
+    }
+
+    fn may_call(&mut self, words: &[&[u8]]) -> Option<bool> {
+        self.calls.look_up(words).map(|_| true)
+    }
+
+    fn log(&mut self, level: LogLevel, text: &[u8]) {
+        if self.calls.logged_lines == LOG_LINES_MAX {
+            return;
+        }
+        self.calls.logged_lines += 1;
+        let text = text[..text.len().min(LOG_BYTES_MAX)].escape_ascii();
+        match level {
+            LogLevel::Debug | LogLevel::Verbose => tracing::debug!(%text, "a script says"),
+            LogLevel::Notice => tracing::info!(%text, "a script says"),
+            LogLevel::Warning => tracing::warn!(%text, "a script says"),
+        }
+    }
+}
+
+impl Slice<'_, '_> {
+    #[inline]
+    fn begin(&mut self, words: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+        let (calls, store) = (&mut *self.calls, self.keyspace.store());
+        let spec = calls.look_up(words).ok_or(UNKNOWN)?;
+        let (command, args) = (spec.command, &words[1..]);
+        if !spec.is_arity_ok(words.len()) {
+            return Err(WRONG_ARITY);
+        }
+        if spec.is_noscript {
+            return Err(NOT_ALLOWED);
+        }
+        if spec.is_write {
+            calls.admit(spec, store)?;
+        }
+        match (spec.scope, command) {
+            (Scope::Connection, _) => return calls.answer_itself(command, args, reply),
+            (_, Command::XRead) if has_block(args) => {
+                return Err("ERR xread command is not allowed with BLOCK option from scripts");
+            }
+            (_, Command::XReadGroup) if has_block(args) => {
+                return Err("ERR xreadgroup command is not allowed with BLOCK option from scripts");
+            }
+            (_, Command::Object) if self.keyspace.read_context().is_none() && is_usage(args[0]) => {
+                return Err(NO_USAGE);
+            }
+            (Scope::Slot | Scope::Split, _) => {}
+            (_, Command::Keys | Command::Scan | Command::DbSize) => {
+                calls.occasion.slot.filter(|slot| *slot < SLOTS).ok_or(NO_PARTITION)?;
+            }
+            _ => return Err(NOT_ALLOWED),
+        }
+        for key in spec.keys_among(words.len(), |i| words[i]) {
+            let slot = slot_of(words[key]).0;
+            match calls.occasion.slot {
+                Some(own) if own == slot => {}
+                Some(_) => return Err(OTHER_SLOT),
+                None if (store.first_slot()..=store.last_slot()).contains(&slot) => {
+                    calls.occasion.slot = Some(slot)
+                }
+                None => return Ok(Some(Wait::Elsewhere(slot))),
+            }
+        }
+        // Growth is charged with the next command, since a long one has not ended when it returns.
+        let grown =
+            store.logical_bytes().saturating_sub(std::mem::replace(&mut calls.bytes, store.logical_bytes()));
+        self.units = grown / GROWN_BYTES_PER_UNIT + store.hidden_work(calls.database, command, words);
+        calls.has_written |= spec.is_write;
+        calls.occasion.seed = next_seed(calls.occasion.seed);
+        if command == Command::Scan {
+            self.scan(args, reply);
+            return Ok(None);
+        }
+        Ok(self.execute(spec, args, reply).map(Wait::Task))
+    }
+
+    fn execute(&mut self, spec: &CommandSpec, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Option<Task> {
+        let Calls { occasion: Occasion { now_ms, seed, steps, slot, .. }, database, .. } = *self.calls;
+        let command = spec.command;
+        match self.keyspace {
+            Keyspace::Logged(store) => {
+                let context = ApplyContext { log_time_ms: now_ms, seed };
+                let slot = slot.filter(|_| spec.keys.first == 1);
+                store.select(database);
+                match slot.and_then(|slot| store.spot_in(slot, Name { key: args[0], database })) {
+                    Some(spot)
+                        if command == Command::Get
+                            && store.get_at(spot, args[0], now_ms, usize::MAX, reply) =>
+                    {
+                        None
+                    }
+                    Some(spot) => store.apply_at(spot, &context, command, args, steps, reply),
+                    None => store.apply_begin(&context, command, args, steps, reply),
+                }
+            }
+            Keyspace::Read(store, context, expired) => {
+                let known = expired.len();
+                let mut begun = store.read_begin_in(database, context, command, args, reply, expired);
+                // The script goes on without them, to find the others too.
+                if known < expired.len() {
+                    let hiding = ReadContext { is_replica: true, ..*context };
+                    begun = store.read_begin_in(database, &hiding, command, args, reply, expired);
+                }
+                if let Some(value) = begun.0 {
+                    reply.raw(value.as_ref());
+                    reply.raw(b"\r\n");
+                }
+                begun.1
+            }
+        }
+    }
+
+    /// SCAN, with cursor 0 at both ends of the partition.
+    #[cold]
+    fn scan(&mut self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
+        let store = self.keyspace.store();
+        let [first, end] = [store.first_slot(), store.last_slot() + 1]
+            .map(|slot| Cursor::slot_start(slot).number().to_string());
+        let (mut args, start) = (args.to_vec(), reply.len());
+        if ScanArgs::parse(&args).is_ok_and(|scan| scan.cursor.is_some_and(|cursor| cursor.number() == 0)) {
+            args[0] = first.as_bytes();
+        }
+        let task = self.execute(Command::Scan.spec(), &args, reply);
+        debug_assert!(task.is_none(), "a step of a scan is short");
+        let whole = reply.split_off(start);
+        match reply::array_elements(&whole).as_deref() {
+            Some([cursor, keys]) if cursor.ends_with(format!("\n{end}\r\n").as_bytes()) => {
+                reply.array(2);
+                reply.bulk(b"0");
+                reply.raw(keys);
+            }
+            _ => reply.raw(&whole),
+        }
+    }
+}
+
+/// Whether XREAD or XREADGROUP has the option BLOCK.
+fn has_block(mut args: &[&[u8]]) -> bool {
+    while let [option, rest @ ..] = args {
+        let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
+        if is("block") || is("streams") {
+            return is("block");
+        }
+        args = rest.get(2 * usize::from(is("group")) + usize::from(is("count"))..).unwrap_or_default();
+    }
+    false
+}

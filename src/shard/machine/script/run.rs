@@ -1,0 +1,129 @@
+//! One run of a script, slice by slice.
+
+use super::bodies::Body;
+use super::calls::{Calls, Keyspace, Wait};
+use super::{Invocation, Scripts, hiding_expired, next_seed};
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_script::{Engine, Pool, Step};
+use ringfort_store::{ReadContext, Store, Task};
+use ringfort_wire::script::ELSEWHERE;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+/// Work of up to so many slices is done at once.
+const SLICES_AT_ONCE: usize = 16;
+
+/// What a run weighs towards the end of a turn beside its units, each of which is about a step.
+const RUN_STEPS: usize = 16;
+
+/// A script that needs more turns, as its replica sees it.
+#[derive(Debug)]
+pub(crate) struct Running {
+    /// Its SHA1, or the function's name.
+    pub(crate) name: String,
+    pub(crate) is_function: bool,
+    /// Whether other replicas run it too. They stand at other instructions, so it cannot be killed.
+    pub(crate) is_logged: bool,
+    pub(crate) is_killed: AtomicBool,
+    /// Counted by the replica's ticks.
+    pub(crate) age_ms: AtomicU64,
+}
+
+pub(super) struct Run {
+    engine: Box<Engine>,
+    calls: Calls,
+}
+
+impl Run {
+    pub(super) fn new(engine: Box<Engine>, calls: Calls) -> Self {
+        Self { engine, calls }
+    }
+
+    /// Does the first slices; returns whether the reply is written.
+    #[inline]
+    pub(super) fn go_on_at_once(&mut self, keyspace: &mut Keyspace<'_>, out: &mut Vec<u8>) -> bool {
+        self.go_on(keyspace, self.calls.steps().saturating_mul(SLICES_AT_ONCE), out)
+    }
+
+    fn go_on(&mut self, keyspace: &mut Keyspace<'_>, steps: usize, out: &mut Vec<u8>) -> bool {
+        let (units_before, spent_before) = (self.engine.units_used(), keyspace.store().take_spent());
+        let mut slice = self.calls.slice(keyspace, steps);
+        let step = loop {
+            match self.engine.step(&mut slice, u32::try_from(steps.max(1)).unwrap_or(u32::MAX), out) {
+                Step::Paused if steps == usize::MAX => {}
+                step => break step,
+            }
+        };
+        let spent =
+            spent_before + slice.spent + self.engine.units_used().saturating_sub(units_before) as usize;
+        keyspace.store().count_spent(RUN_STEPS + spent);
+        if let Some(Wait::Elsewhere(slot)) = self.calls.wait {
+            ReplyWriter::new(out, Protocol::Resp2).error(&format!("{ELSEWHERE}{slot}"));
+            return true;
+        }
+        step == Step::Done
+    }
+
+    /// Follows the reply.
+    #[inline]
+    pub(super) fn end(self, scripts: &Scripts, is_logged: bool) {
+        if is_logged {
+            let trace = &mut scripts.0.lock().trace;
+            *trace =
+                next_seed(next_seed(*trace ^ self.engine.units_used()) ^ self.engine.bytes_used() as u64);
+        }
+        Pool::local(|pool| pool.give_back(self.engine));
+    }
+
+    /// Leaves the rest to later turns. `read`: it is no command of the log.
+    #[cold]
+    pub(super) fn into_task(
+        self,
+        scripts: Scripts,
+        invocation: Invocation<'_>,
+        read: Option<ReadContext>,
+    ) -> Task {
+        let running = Arc::new(Running::new(invocation, read.is_none()));
+        let (steps, mut run) = (self.calls.steps(), Some(self));
+        Task::from_slices(steps, move |store| {
+            // Not before: a read that finds no place is dropped, while another one runs.
+            scripts.0.lock().running = Arc::downgrade(&running);
+            let reply = run.as_mut()?.resume(store, read, &running)?;
+            run.take()?.end(&scripts, running.is_logged);
+            Some(reply)
+        })
+    }
+
+    fn resume(&mut self, store: &mut Store, read: Option<ReadContext>, running: &Running) -> Option<Vec<u8>> {
+        let (mut out, mut none) = (Vec::new(), Vec::new());
+        if running.is_killed.load(Relaxed) {
+            self.engine.kill("ERR Script killed by user with SCRIPT KILL...", &mut out);
+            return Some(out);
+        }
+        match &mut self.calls.wait {
+            Some(Wait::Task(task)) => self.engine.answer(&task.go_on(store)?),
+            Some(Wait::Turn(reply)) => self.engine.answer(reply),
+            Some(Wait::Elsewhere(_)) | None => {}
+        }
+        self.calls.wait = None;
+        let mut keyspace = match read {
+            Some(context) => hiding_expired(store, context, &mut none),
+            None => Keyspace::Logged(store),
+        };
+        self.go_on(&mut keyspace, self.calls.steps(), &mut out).then_some(out)
+    }
+}
+
+impl Running {
+    fn new(invocation: Invocation<'_>, is_logged: bool) -> Self {
+        let script = invocation.args.first().copied().unwrap_or_default();
+        let name = match invocation.command {
+            Command::Eval | Command::EvalRo if let Ok(body) = Body::of(script) => {
+                body.name.escape_ascii().to_string()
+            }
+            _ => script.escape_ascii().to_string(),
+        };
+        let is_function = matches!(invocation.command, Command::FCall | Command::FCallRo);
+        Self { name, is_function, is_logged, is_killed: AtomicBool::new(false), age_ms: AtomicU64::new(0) }
+    }
+}

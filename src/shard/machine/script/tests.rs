@@ -1,0 +1,266 @@
+mod replicas;
+
+use super::*;
+use crate::shard::machine::Turns;
+use ringfort_script::Sha;
+use ringfort_store::{MemoryLimit, Policy};
+use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
+use ringfort_wire::request::{CommandBody, Status};
+use ringfort_wire::script::elsewhere;
+use ringfort_wire::transaction::put_command;
+
+/// The partition of `{k}` and `c`, but not of `a`. It works in slices of so many steps.
+struct Partition {
+    machine: PartitionMachine,
+    index: u64,
+    now_ms: u64,
+    steps: usize,
+    turns: usize,
+}
+
+fn command<A: AsRef<[u8]>>(command: Command, args: &[A]) -> Vec<u8> {
+    let mut body = Vec::new();
+    CommandBody::encode(&mut body, command as u16, Protocol::Resp2, args.iter());
+    body
+}
+
+fn eval(script: &str) -> Vec<u8> {
+    command(Command::Eval, &[script, "1", "k"])
+}
+
+fn evalsha(script: &str) -> Vec<u8> {
+    command(Command::EvalSha, &[&Sha::of(script.as_bytes()).to_string().to_uppercase(), "1", "k"])
+}
+
+fn load(script: &str) -> Vec<u8> {
+    command(Command::ScriptKeep, &[LOADED, script.as_bytes()])
+}
+
+fn budget(units: u64, bytes: u64) -> Vec<u8> {
+    command(Command::ScriptBudget, &[units.to_le_bytes(), bytes.to_le_bytes()])
+}
+
+fn exec(all: &[Vec<u8>]) -> Vec<u8> {
+    let mut commands = Vec::new();
+    all.iter().for_each(|command| put_command(&mut commands, |out| out.extend(command)));
+    command(Command::Exec, &[Vec::new(), commands])
+}
+
+fn shown(reply: &[u8]) -> String {
+    String::from_utf8_lossy(reply).trim_end().replace("\r\n", "|")
+}
+
+impl Partition {
+    fn new(steps: usize) -> Self {
+        Self { machine: PartitionMachine::new(7360, 7679), index: 0, now_ms: 1_000_250, steps, turns: 0 }
+    }
+
+    fn log(&mut self, kind: OpKind, body: &[u8]) -> String {
+        let mut builder = EntryBuilder::default();
+        builder.push(&Op { kind, database: 0, session: 0, seq: 0, acked: 0, body });
+        self.index += 1;
+        let (entry, mut turns, mut out) =
+            (builder.finish(self.now_ms, self.index), Turns::new(self.steps), String::new());
+        loop {
+            let answer = |_, status: Status<'_>| match status {
+                Status::Done(reply) => out = shown(reply),
+                other => panic!("{other:?}"),
+            };
+            self.machine.apply_in_turns(&mut turns, self.index, &entry, answer).unwrap();
+            if !turns.is_stopped() {
+                return out;
+            }
+            self.turns += 1;
+            turns.begin();
+        }
+    }
+
+    fn write(&mut self, body: &[u8]) -> String {
+        self.log(OpKind::Command, body)
+    }
+
+    fn read(&mut self, body: &[u8]) -> String {
+        let mut out = Vec::new();
+        match self.machine.read_begin(self.now_ms, false, self.steps, body, &mut out) {
+            (ReadOutcome::Expired(keys), _) => format!("{} expired{}", keys.len(), shown(&out)),
+            (_, Some(mut task)) => {
+                shown(&std::iter::repeat(()).find_map(|()| self.machine.go_on(&mut task)).unwrap())
+            }
+            (_, None) => shown(&out),
+        }
+    }
+
+    fn restore(&mut self) {
+        let (mut bytes, mut restorer) = (Vec::new(), self.machine.restorer());
+        self.machine.snapshot_begin();
+        while !self.machine.snapshot_next(1000, &mut bytes) {}
+        restorer.push(&bytes).unwrap();
+        self.machine = restorer.finish().unwrap();
+    }
+
+    /// Evaluates each line `script -> reply`; of an error its start is given.
+    #[track_caller]
+    fn check(&mut self, lines: &str) {
+        for (script, expected) in lines.lines().map(|line| line.trim().split_once(" -> ").unwrap()) {
+            let reply = self.write(&eval(&script.replace("\\n", "\n")));
+            assert!(
+                reply == expected || expected.starts_with('-') && reply.starts_with(expected),
+                "{script}: {reply}"
+            );
+        }
+    }
+}
+
+#[test]
+fn what_surprises_or_ends_other_servers() {
+    Partition::new(2048).check(
+        "error({}) -> -ERR unknown error
+         error({code=1}) -> -ERR unknown error
+         pcall(string.find, ('a'):rep(30000), ('a?'):rep(30000)) return 1 -> :1
+         redis.call('rpush', '{k}l', 2^53, 1e20, -0.0) return table.concat(redis.call('lrange', '{k}l', 0, -1), ' ') -> $24|9007199254740992 1e+20 0
+         return {3.99, -3.99, 1e30} -> *3|:3|:-3|:-9223372036854775808
+         return {{1, 2, nil, 4}, {a=1}}, 'b' -> *2|*2|:1|:2|*0
+         local t = {} t[1] = t return t -> -ERR
+         redis.call('set', 'k', 'stays') error('no') -> -ERR user_script:1: no script:
+         return redis.call('get', 'k') -> $5|stays
+         return select('#', unpack({}, 1, 7990)) -> :7990
+         return unpack({}, 1, 8000) -> -ERR user_script:1: too many results to unpack
+         foo = 1 -> -ERR user_script:1: Attempt to modify a readonly table
+         return foo -> -ERR user_script:1: Script attempted to access nonexistent global variable 'foo'",
+    );
+}
+
+#[test]
+fn commands_that_a_script_may_send() {
+    Partition::new(1).check(
+        "return {redis.call('ping'), redis.call('echo', 'e'), redis.call('time')} -> *3|+PONG|$1|e|*2|$4|1000|$6|250000
+         redis.call('select', 3) return redis.call('incr', 'k') -> :1
+         return redis.call('incr', 'k') -> :1
+         return redis.call('select', 16) -> -ERR DB index is out of range
+         return {redis.call('dbsize'), redis.call('keys', '*'), redis.call('scan', 0)} -> *3|:1|*1|$1|k|*2|$1|0|*1|$1|k
+         return redis.call('nosuch') -> -ERR Unknown Redis command called from script
+         return redis.call('object') -> -ERR Wrong number of args
+         return redis.call('object', 'idletime', 'k') -> -ERR OBJECT FREQ and IDLETIME are not known
+         return redis.call('eval', 'return 1', 0) -> -ERR This Redis command is not allowed from script
+         return redis.call('flushall') -> -ERR This Redis command is not allowed from script
+         return redis.call('randomkey') -> -ERR This Redis command is not allowed from script
+         return redis.call('info') -> -ERR This Redis command is not allowed from script
+         return redis.call('xread', 'count', 1, 'block', 0, 'streams', 'k', 0) -> -ERR xread command is not allowed with BLOCK
+         #!lua flags=no-writes\\nreturn redis.call('del', 'k') -> -ERR Write commands are not allowed from read-only scripts.
+         return redis.call('mset', '{k}2', 1, 'c', 1) -> -CROSSSLOT Script attempted
+         return redis.call('dbsize') -> :1",
+    );
+}
+
+#[test]
+fn no_command_with_any_number_of_arguments_ends_a_replica() {
+    let mut partition = Partition::new(2048);
+    for spec in ringfort_resp::commands::rows() {
+        let script = format!(
+            "local t = {{'{}'}} for i = 1, 6 do redis.pcall(unpack(t)) t[#t + 1] = 'k' end return 1",
+            spec.name.replace('|', "','")
+        );
+        assert_eq!([partition.write(&eval(&script)), partition.read(&eval(&script))], [":1"; 2], "{script}");
+    }
+}
+
+#[test]
+fn the_first_key_decides_for_a_script_without_keys() {
+    let mut partition = Partition::new(1);
+    let incr = |first, second| {
+        let script = "pcall(redis.call, 'incr', ARGV[1]) return redis.call('incr', ARGV[2])";
+        command(Command::Eval, &[script, "0", first, second])
+    };
+    assert_eq!(
+        elsewhere(format!("{}\r\n", partition.write(&incr("a", "k"))).as_bytes()),
+        Some(slot_of(b"a"))
+    );
+    assert!(partition.write(&incr("c", "k")).starts_with("-CROSSSLOT Script"));
+    assert_eq!(partition.write(&incr("k", "k")), ":2");
+    assert_eq!(partition.write(&exec(&[incr("c", "k"), command(Command::Incr, &["k"])])), "*2|:3|:4");
+    assert!(partition.write(&exec(&[incr("k", "k")])).starts_with("*1|-CROSSSLOT Script"));
+}
+
+#[test]
+fn full_memory_stops_no_script_half_way() {
+    let mut partition = Partition::new(2048);
+    let limit = MemoryLimit { quota_bytes: 100, policy: Policy::NoEviction, ..MemoryLimit::default() };
+    partition.log(OpKind::Limit, &limit.encode());
+    partition.check(
+        "redis.call('setrange', 'k', 1000, 'v') return redis.call('incr', '{k}n') -> :1
+         return redis.call('incr', '{k}n') -> -OOM
+         redis.call('del', '{k}n') return redis.call('incr', '{k}n') -> :1
+         #!lua\\nreturn 1 -> -OOM
+         #!lua flags=no-writes\\nreturn 1 -> :1
+         #!lua flags=allow-oom\\nreturn redis.call('incr', '{k}n') -> :2",
+    );
+}
+
+#[test]
+fn each_command_has_its_own_seed() {
+    Partition::new(2048).check(
+        "for i = 1, 100 do redis.call('sadd', 'k', i) end return 1 -> :1
+         for i = 1, 100 do redis.call('sadd', '{k}drawn', redis.call('srandmember', 'k')) end return 40 < redis.call('scard', '{k}drawn') -> :1",
+    );
+}
+
+#[test]
+fn work_that_no_reply_shows_is_charged() {
+    let mut partition = Partition::new(2048);
+    partition.write(&budget(50_000, 1 << 20));
+    partition.check(
+        "for i = 1, 1000 do redis.call('sadd', 'k', 'member' .. i) end return 1 -> :1
+         for i = 1, 100 do redis.call('sintercard', 1, 'k') end -> -ERR script exceeded its budget
+         for i = 1, 100 do redis.call('setrange', '{k}s', 1e6, 'v') redis.call('del', '{k}s') end -> -ERR script exceeded its budget",
+    );
+}
+
+#[test]
+fn a_read_has_expired_keys_deleted_first_and_changes_nothing() {
+    let mut partition = Partition::new(64);
+    partition.check("for i = 1, 3 do redis.call('set', '{k}' .. i, i, 'px', 5) end return 1 -> :1");
+    let digest = partition.machine.digest();
+    let sum = eval(
+        "local n = 0 for i = 1, 3 do n = n + (redis.call('get', '{k}' .. i) or 0) end for i = 1, 5000 do end return n",
+    );
+    assert_eq!(
+        [partition.read(&sum), partition.read(&exec(&[sum.clone(), sum.clone()]))],
+        [":6", "*2|:6|:6"]
+    );
+    assert!(partition.read(&eval("redis.call('del', 'k')")).starts_with("-ERR Write commands"));
+    assert_eq!(partition.read(&command(Command::EvalRo, &["#!lua\n", "0"])), format!("-{NOT_READ_ONLY}"));
+    partition.now_ms += 5;
+    assert_eq!(partition.read(&sum), "3 expired");
+    assert_eq!(partition.machine.digest(), digest);
+}
+
+#[test]
+fn loaded_bodies_outlast_snapshots_and_any_number_of_evals() {
+    let mut partition = Partition::new(2048);
+    assert_eq!(partition.write(&load("return -1")), "+OK");
+    assert!(partition.write(&load("return return")).starts_with("-ERR Error compiling script"));
+    for n in 0..=500 {
+        partition.write(&eval(&format!("return {n}")));
+    }
+    partition.restore();
+    let unknown = format!("-{NO_SCRIPT}");
+    assert_eq!(
+        [-1, 0, 1].map(|n| partition.write(&evalsha(&format!("return {n}")))),
+        [":-1", &unknown, ":1"]
+    );
+    let large = |n| load(&format!("return {n} --{}", "x".repeat(1_000_000)));
+    assert_eq!((0..9).filter(|n| partition.write(&large(*n)) == "+OK").count(), 8);
+    assert_eq!(partition.write(&evalsha("return -1")), ":-1");
+    partition.write(&command::<&str>(Command::ScriptFlush, &[]));
+    assert_eq!(partition.machine.scripts_kept(), [0, 0]);
+}
+
+#[test]
+fn replicas_that_took_different_ways_differ_though_their_keys_agree() {
+    let [one, other] = ["1", "2"].map(|turns| {
+        let mut partition = Partition::new(2048);
+        partition.write(&command(Command::Eval, &["for i = 1, ARGV[1] + 0 do end", "0", turns]));
+        partition.machine.digest()
+    });
+    assert_ne!(one, other);
+}

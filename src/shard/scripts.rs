@@ -1,0 +1,147 @@
+//! What a replica does about scripts beside running them: it brings their budget into the log, answers BUSY while one takes too
+//! long, and kills one that only reads.
+
+use super::machine::parse;
+use super::machine::script::{Budget, Running};
+use super::raft::TICK_MS;
+use super::{Group, Machine, Origin, Ports, Submission};
+use ringfort_resp::{Command, Protocol};
+use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::request::{CommandBody, Status};
+use ringfort_wire::{ClusterMap, level, settings};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+const BUSY: &[u8] =
+    b"-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.\r\n";
+const BUSY_FUNCTION: &[u8] =
+    b"-BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.\r\n";
+
+/// The cluster's settings for scripts.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ScriptSettings {
+    pub(super) budget: Budget,
+    pub(super) busy_ms: u64,
+}
+
+impl ScriptSettings {
+    pub(crate) fn of(map: &ClusterMap) -> Self {
+        let number = |name| map.setting_integer(name).cast_unsigned();
+        let budget = Budget { units: number(settings::SCRIPT_UNITS), bytes: number(settings::SCRIPT_BYTES) };
+        Self { budget, busy_ms: number(settings::BUSY_REPLY_THRESHOLD) }
+    }
+}
+
+/// What a replica tells of its scripts.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ScriptStatus {
+    /// The number of those that it keeps, and their bytes.
+    pub(crate) kept: [u64; 2],
+    /// The one that is suspended.
+    pub(crate) running: Option<LongScript>,
+}
+
+/// A script that takes long, as `RINGFORT NODE` shows it.
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+pub(crate) struct LongScript {
+    pub(crate) name: String,
+    pub(crate) ms: u64,
+    pub(crate) is_killable: bool,
+}
+
+/// A replica's own state; none of it is replicated.
+#[derive(Debug, Default)]
+pub(super) struct Oversight {
+    /// `busy-reply-threshold`.
+    busy_ms: u64,
+    /// Whether a script had passed that at the last tick.
+    pub(super) is_overdue: bool,
+    /// The budget is not proposed again before this batch is applied.
+    budget_after_batch: u64,
+}
+
+impl Group {
+    /// Takes the settings, and proposes the budget if it is not the one that holds. Level-triggered: call it again and again.
+    pub(crate) fn follow_script_settings(&mut self, settings: ScriptSettings) {
+        let ScriptSettings { budget, busy_ms } = settings;
+        self.scripts.busy_ms = busy_ms;
+        let Machine::Partition(machine) = &self.machine else { return };
+        let may_propose = level::SCRIPTS <= self.seats.level
+            && self.raft.is_leader()
+            && self.is_batch_done(self.scripts.budget_after_batch);
+        if may_propose && machine.script_budget() != budget && self.raft.is_own_term_applied() {
+            let (mut body, args) = (Vec::new(), [budget.units, budget.bytes].map(u64::to_le_bytes));
+            CommandBody::encode(&mut body, Command::ScriptBudget as u16, Protocol::Resp2, args.iter());
+            self.push(
+                Origin::None,
+                &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },
+            );
+            self.scripts.budget_after_batch = self.last_batch;
+        }
+    }
+
+    pub(crate) fn script_status(&self) -> Option<ScriptStatus> {
+        let Machine::Partition(machine) = &self.machine else { return None };
+        let running = self.running_script().map(|running| LongScript {
+            name: running.name.clone(),
+            ms: running.age_ms.load(Relaxed),
+            is_killable: !running.is_logged,
+        });
+        Some(ScriptStatus { kept: machine.scripts_kept(), running })
+    }
+
+    fn running_script(&self) -> Option<Arc<Running>> {
+        match &self.machine {
+            Machine::Partition(machine) if self.has_long_work() => machine.running_script(),
+            _ => None,
+        }
+    }
+
+    /// Time passes for the script that is suspended.
+    pub(super) fn age_script(&mut self, ticks: u64) {
+        let was_overdue = std::mem::take(&mut self.scripts.is_overdue);
+        let Some(running) = self.running_script() else { return };
+        running.age_ms.fetch_add(ticks * TICK_MS, Relaxed);
+        self.scripts.is_overdue = self.is_overdue(&running);
+        if self.scripts.is_overdue && !was_overdue && self.raft.is_leader() {
+            tracing::warn!(group = %self.id, script = running.name, "a script has passed busy-reply-threshold: its partition answers BUSY");
+        }
+    }
+
+    fn is_overdue(&self, running: &Running) -> bool {
+        (1..=running.age_ms.load(Relaxed)).contains(&self.scripts.busy_ms) && !running.is_killed.load(Relaxed)
+    }
+
+    /// The error for a command that would have to wait for a script which takes too long.
+    #[inline]
+    pub(super) fn busy_error(&self) -> Option<&'static [u8]> {
+        if !self.scripts.is_overdue {
+            return None;
+        }
+        let running = self.running_script().filter(|running| self.is_overdue(running))?;
+        Some(if running.is_function { BUSY_FUNCTION } else { BUSY })
+    }
+
+    /// Answers a read if it is `ScriptKill`, which waits for nothing.
+    #[inline]
+    pub(super) fn kills_script(&self, read: &Submission<'_>, ports: &mut impl Ports) -> bool {
+        let is_kill = read.body.starts_with(&(Command::ScriptKill as u16).to_le_bytes());
+        if is_kill {
+            ports.reply(read.origin, Status::Done(self.kill_script(read.body)));
+        }
+        is_kill
+    }
+
+    #[cold]
+    fn kill_script(&self, command: &[u8]) -> &'static [u8] {
+        let is_function = parse(command).is_some_and(|(.., args)| args[..] == [b"function"]);
+        match self.running_script().filter(|running| running.is_function == is_function) {
+            None => b"*2\r\n:0\r\n:0\r\n",
+            Some(running) if running.is_logged => b"*2\r\n:0\r\n:1\r\n",
+            Some(running) => {
+                running.is_killed.store(true, Relaxed);
+                b"*2\r\n:1\r\n:0\r\n"
+            }
+        }
+    }
+}

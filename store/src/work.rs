@@ -1,0 +1,65 @@
+//! What a script is charged for a command whose work shows neither in its arguments nor in its reply.
+//!
+//! The steps that commands count differ between replicas, so this goes by the sizes of keys. It decides where a script ends:
+//! a change needs a feature level.
+
+use ringfort_resp::{Command, ScanArgs};
+
+use crate::{Name, Store, VALUE_BYTES_MAX, record::Record};
+
+/// Logical bytes for one unit: of elements that are searched or sorted; of bytes that are copied; of a search that mostly ends
+/// early.
+const COMBINED: u64 = 8;
+const COPIED: u64 = 64;
+const SEARCHED: u64 = 512;
+
+/// Units for a key that KEYS or SCAN looks at.
+const KEY_UNITS: u64 = 4;
+
+impl Store {
+    /// Returns the units of a command; `words` begin with its name. The same on every replica.
+    #[inline]
+    pub fn hidden_work(&self, database: u8, command: Command, words: &[&[u8]]) -> u64 {
+        use Command as C;
+        let sizes = || {
+            let keys = command.spec().keys_among(words.len(), |i| words[i]);
+            keys.map(|i| self.record_of(Name { key: words[i], database }).map_or(0, Record::logical_bytes))
+        };
+        let sources = || sizes().skip(usize::from(command.spec().is_write));
+        let keys = || self.lens_in(database)[0] as u64;
+        match command {
+            C::SUnion | C::SUnionStore | C::ZUnion | C::ZUnionStore => sources().sum::<u64>() / COMBINED,
+            C::SInter | C::SInterCard | C::SInterStore | C::ZInter | C::ZInterCard | C::ZInterStore => {
+                sources().min().unwrap_or(0) / COMBINED
+            }
+            C::SDiff | C::SDiffStore | C::ZDiff | C::ZDiffStore => sources().next().unwrap_or(0) / COMBINED,
+            // Of the last three: what they replace. What they add is charged as growth.
+            C::Sort | C::SortRo | C::ZRangeStore | C::GeoSearchStore | C::Restore => {
+                sizes().next().unwrap_or(0) / COMBINED
+            }
+            C::Copy | C::BitOp | C::PfCount | C::PfMerge => sizes().sum::<u64>() / COPIED,
+            C::LRem
+            | C::LInsert
+            | C::LPos
+            | C::BitCount
+            | C::BitPos
+            | C::Rename
+            | C::RenameNx
+            | C::Move
+            | C::GeoSearch
+            | C::GeoRadius
+            | C::GeoRadiusRo
+            | C::GeoRadiusByMember
+            | C::GeoRadiusByMemberRo => sizes().next().unwrap_or(0) / SEARCHED,
+            C::Lcs => sizes().fold(1, u64::saturating_mul).min(VALUE_BYTES_MAX as u64) / COMBINED,
+            C::Keys => keys() * KEY_UNITS,
+            C::Scan => ScanArgs::parse(&words[1..]).map_or(0, |scan| scan.count.min(keys()) * KEY_UNITS),
+            C::HScan | C::SScan | C::ZScan => {
+                let count =
+                    ScanArgs::parse(words.get(2..).unwrap_or_default()).map_or(u64::MAX, |scan| scan.count);
+                count.min(sizes().sum::<u64>() / COMBINED)
+            }
+            _ => 0,
+        }
+    }
+}

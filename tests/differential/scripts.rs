@@ -1,0 +1,153 @@
+//! Random scripts over the generator's commands, and SCRIPT.
+
+use crate::generator::{Generator, Words};
+use crate::link::{Counted, Disturbed, Link, slots, words};
+use crate::transactions::step_of_slot;
+use ringfort_resp::reply::array_elements;
+use ringfort_script::Sha;
+
+/// Ways to send the command whose arguments are `@`, and to keep its reply in `r`.
+const CALLS: &[&str] = &[
+    "r[#r + 1] = redis.pcall(@)",
+    "table.insert(r, (redis.pcall(unpack({@}))))",
+    "do local function f(...) return redis.pcall(...) end r[#r + 1] = f(@) end",
+    "r[#r + 1] = select(2, pcall(redis.pcall, @))",
+    "r[#r + 1] = coroutine.wrap(function(...) coroutine.yield(redis.pcall(...)) end)(@)",
+    "string.gsub('x', 'x', function() r[#r + 1] = redis.pcall(@) end)",
+];
+
+/// Expressions whose replies are equal byte for byte; `@` is another one.
+const VALUES: &[&str] = &[
+    "{@, @}",
+    "{@, {@}, @}",
+    "type(@)",
+    "(@ or @)",
+    "not @",
+    "nil",
+    "true",
+    "-3.99",
+    "KEYS",
+    "ARGV[1]",
+    "{ok = 'fine'}",
+    "{double = 1.5}",
+    "{map = {a = @}}",
+    "redis.error_reply('MY error')",
+    "redis.call('incr', KEYS[1])",
+    "redis.call('get', KEYS[1])",
+    "redis.call('del', KEYS[1])",
+    "redis.call('hset', KEYS[1], 'f', 7)",
+    "redis.pcall('hgetall', KEYS[1])",
+    "redis.call('type', KEYS[1])",
+    "redis.call('ping')",
+    "#redis.call('time')",
+    "redis.pcall('multi')",
+    "redis.pcall('nosuch')",
+    "redis.pcall('get')",
+    "(redis.setresp(3))",
+    "(pcall(error))",
+    "undefined",
+];
+
+const SHEBANGS: &[&str] =
+    &["", "", "", "", "", "", "#!lua\n", "#!lua flags=no-writes\n", "#!lua flags=allow-oom,no-cluster\n"];
+
+const MISTAKES: &[&str] = &[
+    "EVAL return x",
+    "EVAL return -1",
+    "EVAL return 2 k",
+    "EVAL return(( 0",
+    "EVAL #!lua 0",
+    "EVAL #!perl\n 0",
+    "EVAL #!lua\tflags=x\n 0",
+    "EVALSHA short 0",
+    "EVALSHA_RO 0123456789012345678901234567890123456789 0",
+    "SCRIPT LOAD ((",
+    "SCRIPT FLUSH x",
+    "SCRIPT KILL",
+    "SCRIPT EXISTS x",
+    "SCRIPT DEBUG x",
+    "SCRIPT DEBUG no",
+    "SCRIPT NOSUCH",
+];
+
+/// Has `link` run a few scripts on the keys of one slot.
+pub(crate) fn compare(link: &mut Link) -> Result<Vec<Counted>, Disturbed> {
+    let tag = link.generator.random(link.tags().len() as u64) as usize;
+    let tag = link.tags().swap_remove(tag);
+    let door = Some(link.door_of(&tag)?);
+    let mut counted = Vec::new();
+    for _ in 0..2 {
+        let steps = (0..=link.generator.random(8))
+            .flat_map(|_| step_of_slot(&mut link.generator, &tag, is_comparable));
+        let commands: Vec<Words> = steps.collect();
+        let script = around(&mut link.generator, &commands, &tag);
+        let (ours, theirs) = link.run(core::slice::from_ref(&script), door)?;
+        let [a, b] = [&ours[0], &theirs[0]].map(|reply| array_elements(reply).unwrap_or_default());
+        link.assert_equal(&script, [a.len(), b.len()] == [commands.len(); 2], &ours[0], &theirs[0]);
+        for ((command, a), b) in commands.iter().zip(a).zip(b) {
+            link.compare_reply(command, a, b);
+        }
+        counted.push(Counted { replies: commands.len() as u64, ..Counted::default() });
+    }
+    let all = life_of_a_script(&mut link.generator, &tag);
+    counted.push(link.compare(&all, door)?);
+    Ok(counted)
+}
+
+/// Times near the end of the integers become other numbers in Lua, and Redis 7.0 lets no script block, nor leaves a set unsorted.
+/// On a node a script reaches the other databases.
+fn is_comparable(words: &Words) -> bool {
+    slots(words).is_some_and(|(spec, _)| {
+        let has = |option: &[u8]| words.iter().any(|word| word.eq_ignore_ascii_case(option));
+        !spec.is_blocking
+            && !has(b"by")
+            && !matches!(spec.name, "pttl" | "pexpiretime" | "expiretime" | "move" | "copy")
+    })
+}
+
+/// An EVAL that returns the replies of commands.
+fn around(generator: &mut Generator, commands: &[Words], key: &str) -> Words {
+    let (mut body, mut last) = ("local r = {}\n".to_owned(), 0);
+    for command in commands {
+        body += &generator
+            .one_of(CALLS)
+            .replace('@', &format!("unpack(ARGV, {}, {})", last + 1, last + command.len()));
+        body += "\n";
+        last += command.len();
+    }
+    ["EVAL", &(body + "return r"), "1", key].map(Vec::from).into_iter().chain(commands.concat()).collect()
+}
+
+/// One script by its text and its name, known or not, also in a transaction.
+fn life_of_a_script(generator: &mut Generator, tag: &str) -> Vec<Words> {
+    let shebang = generator.one_of(SHEBANGS);
+    let body =
+        format!("{shebang}local v = {} return v -- {}", value(generator, 4), generator.random(u64::MAX));
+    let (sha, key) = (Sha::of(body.as_bytes()).to_string(), format!("{tag}watched-key:0"));
+    let mut all = vec![words(generator.one_of(MISTAKES)), words(&format!("DEL {key}"))];
+    if shebang.contains("no-cluster") || generator.random(3) == 0 {
+        all.push(["SCRIPT", "LOAD", &body].map(Vec::from).into());
+    }
+    let is_queued = shebang.is_empty() && generator.random(3) == 0;
+    all.extend(is_queued.then(|| words("MULTI")));
+    for _ in 0..4 {
+        // A body is kept when EVAL_RO is queued, not when it is executed.
+        let name =
+            generator.one_of(&["EVAL", "EVALSHA", "EVALSHA_RO", if is_queued { "EVAL" } else { "EVAL_RO" }]);
+        let script = if name.contains("SHA") { generator.cased(&sha) } else { body.clone().into() };
+        all.push(vec![name.into(), script, "1".into(), key.clone().into(), generator.value()]);
+    }
+    all.extend(is_queued.then(|| words("EXEC")));
+    all.push(words(&format!("SCRIPT EXISTS {sha}")));
+    all
+}
+
+fn value(generator: &mut Generator, depth: u8) -> String {
+    let form = generator.one_of(if 2 < depth { &VALUES[..2] } else { VALUES });
+    let fill = |part: &str| match part.strip_suffix('@') {
+        Some(before) if depth == 0 => format!("{before}1"),
+        Some(before) => format!("{before}{}", value(generator, depth - 1)),
+        None => part.to_owned(),
+    };
+    form.split_inclusive('@').map(fill).collect()
+}

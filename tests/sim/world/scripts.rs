@@ -1,0 +1,127 @@
+//! Scripts of the clients. Some operations are sent through a script that passes its command on, so their histories are judged as
+//! all others. Its text changes every few seconds, so that bodies are loaded and fetched under faults.
+
+use super::World;
+use crate::client::{Via, judge};
+use crate::history::{Ask, Key, Outcome};
+use crate::options::{SECOND, has_memory_limit};
+use ringfort::shard::invariants as laws;
+use ringfort_resp::{Value, commands, write_command};
+use ringfort_script::Sha;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The setting `script-units`.
+pub(crate) const UNITS: u64 = 20_000;
+
+/// Time for which one text is used.
+const TEXT_US: u64 = 4 * SECOND;
+
+/// Whether a seed has scripts: two in thirteen, none of the listed regressions.
+pub(crate) fn is_in(seed: u64) -> bool {
+    matches!(seed % 13, 7 | 9) && !has_memory_limit(seed)
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Sent {
+    /// When it succeeds, this text is kept for this key, or for all.
+    Keeps(u64, Option<Key>),
+    /// By its name; whether it was kept for its key by then.
+    Named(bool),
+    /// After so many elections.
+    Endless(u64),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Scripts {
+    /// By client and time.
+    sent: BTreeMap<(usize, u64), Sent>,
+    kept: BTreeSet<(u64, Option<Key>)>,
+    /// EVALSHAs that succeeded.
+    pub(crate) named_runs: u64,
+    /// When a client is to send an endless script; then how long that took, and the elections meanwhile.
+    pub(crate) endless_at: Option<u64>,
+    pub(crate) endless: Option<(u64, u64)>,
+}
+
+impl World {
+    /// What a client sends for an operation: these bytes, or now and then a script.
+    pub(super) fn through_script(&mut self, client: usize, ask: Ask, bytes: Vec<u8>) -> (Ask, Vec<u8>) {
+        let is_single = matches!(
+            ask,
+            Ask::Get(_) | Ask::GetOwn(..) | Ask::Set(..) | Ask::Incr(_) | Ask::Append(..) | Ask::Mixed(..)
+        );
+        if !is_in(self.options.seed) || self.is_healed || !is_single || !self.rng.one_in(3) {
+            return (ask, bytes);
+        }
+        let (text, key) = (self.now / TEXT_US, ask.key());
+        let body = format!("for i = 1, ARGV[1] + 0 do end return redis.call(unpack(ARGV, 2)) -- {text}");
+        let is_proxy = self.clients[client].via != Via::Nodes;
+        let unjudged = |name| Ask::Churn(name, Key::Churn(0), Vec::new());
+        let (ask, words, sent) = if self
+            .scripts
+            .endless_at
+            .take_if(|at| is_proxy && *at <= self.now)
+            .is_some()
+        {
+            let words = ["EVAL", "while true do end", "1", &key.name(self.options.is_hot)];
+            (
+                unjudged("EVAL"),
+                words.map(str::to_owned).into(),
+                Some(Sent::Endless(self.invariants.elections)),
+            )
+        } else if is_proxy && text % 2 == 0 && self.rng.one_in(10) {
+            (unjudged("SCRIPT"), vec!["SCRIPT".into(), "LOAD".into(), body], Some(Sent::Keeps(text, None)))
+        } else {
+            let (words, sent) = self.wrap(&ask, text, body, is_proxy);
+            (ask, words, sent)
+        };
+        self.scripts.sent.extend(sent.map(|sent| ((client, self.now), sent)));
+        self.line(|| format!("client {client}: by {words:?}"));
+        let mut bytes = Vec::new();
+        write_command(&words, &mut bytes);
+        (ask, bytes)
+    }
+
+    fn wrap(&mut self, ask: &Ask, text: u64, body: String, is_proxy: bool) -> (Vec<String>, Option<Sent>) {
+        let command = ask.commands(self.options.is_hot).remove(0);
+        let is_read = !commands::lookup(command[0].as_bytes()).unwrap().is_write;
+        let key = Some(ask.key()).filter(|_| is_read || !is_proxy || !self.rng.one_in(5));
+        let (name, script, sent) = if self.rng.one_in(3) {
+            ("EVAL", body, (!is_read).then(|| Sent::Keeps(text, Some(ask.key()))))
+        } else {
+            let is_kept = [key, None].iter().any(|key| self.scripts.kept.contains(&(text, *key)));
+            ("EVALSHA", Sha::of(body.as_bytes()).to_string(), Some(Sent::Named(is_kept)))
+        };
+        let mut words =
+            vec![format!("{name}{}", if is_read { "_RO" } else { "" }), script, key.iter().len().to_string()];
+        words.extend(key.map(|key| key.name(self.options.is_hot)));
+        words.push(if self.rng.one_in(8) { 18 * self.options.limits.turn_steps } else { 0 }.to_string());
+        ([words, command].concat(), sent)
+    }
+
+    /// What the reply to a script says; `None`: the same as that of its command.
+    pub(super) fn judge_script(
+        &mut self,
+        client: usize,
+        invoke: u64,
+        reply: &Value,
+    ) -> Result<Option<Outcome>, String> {
+        let error = reply.as_error().unwrap_or_default();
+        match self.scripts.sent.remove(&(client, invoke)) {
+            Some(Sent::Named(is_kept)) if error.starts_with("NOSCRIPT") => {
+                laws::kept_scripts(is_kept).map_err(|v| v.to_string())?;
+                return Ok(Some(Outcome::Failed));
+            }
+            Some(Sent::Endless(before)) if error.contains("exceeded its budget") => {
+                self.scripts.endless = Some((self.now - invoke, self.invariants.elections - before));
+                return Ok(Some(Outcome::Failed));
+            }
+            Some(Sent::Named(_)) if error.is_empty() => self.scripts.named_runs += 1,
+            Some(Sent::Keeps(text, key)) if matches!(judge(reply)?, Outcome::Done(_)) => {
+                self.scripts.kept.insert((text, key));
+            }
+            _ => {}
+        }
+        Ok(None)
+    }
+}
