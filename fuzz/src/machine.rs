@@ -238,11 +238,23 @@ fn command(input: &mut Input<'_>) -> Vec<u8> {
         None => input.u16(), // DBSIZE, FLUSHALL, SCAN, those of connections, and unknown ones
     };
     let count = input.u8() % 12;
-    let args: Vec<Vec<u8>> = (0..count).map(|_| argument(input)).collect();
+    let mut args: Vec<Vec<u8>> = (0..count).map(|_| argument(input)).collect();
+    if count < 6 {
+        args.extend(fields(command, input));
+    }
     let mut body = Vec::new();
     let protocol = if number < 128 { Protocol::Resp2 } else { Protocol::Resp3 };
     CommandBody::encode(&mut body, command, protocol, args.iter());
     body
+}
+
+/// How the arguments of HEXPIRE and its kin end, which chance would seldom find; nothing for other commands.
+fn fields(command: u16, input: &mut Input<'_>) -> Vec<Vec<u8>> {
+    if !(Command::HExpire as u16..=Command::HTtl as u16).contains(&command) {
+        return Vec::new();
+    }
+    let len = if command == Command::HSetEx as u16 { "1" } else { "2" };
+    vec![b"FIELDS".into(), len.into(), argument(input), argument(input)]
 }
 
 /// Words that are options of some command, and numbers at edges.

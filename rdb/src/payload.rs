@@ -11,7 +11,7 @@ use crate::{
     Dialect, PayloadError, ReadError, Value,
     crc::crc64,
     input::Input,
-    read::{ReadCounted, counted, read_value},
+    read::{Counted, read_value},
     write,
 };
 
@@ -80,7 +80,7 @@ pub struct Parts<'a> {
 #[derive(Debug, Clone, Copy)]
 enum Next {
     Type,
-    Entries(ReadCounted, u64),
+    Entries(Counted, u64),
     End,
 }
 
@@ -117,9 +117,13 @@ impl<'a> Parts<'a> {
     pub fn indivisible(&self) -> Option<&'static str> {
         match self.summed.first()? {
             15 | 19 | 21 | 26 | 27 => Some("streams"),
-            22 | 24 => Some("fields that expire"),
             _ => None,
         }
+    }
+
+    /// Whether its type is that of a large hash with fields that expire.
+    pub fn is_expiring_table(&self) -> bool {
+        matches!(self.summed.first(), Some(22 | 24))
     }
 
     /// How many bytes of the value are not read yet.
@@ -132,19 +136,19 @@ impl<'a> Parts<'a> {
             match core::mem::replace(&mut self.next, Next::End) {
                 Next::Type => {
                     let code = input.u8()?;
-                    let Some(read) = counted(code) else {
+                    let Some(form) = Counted::begin(code, self.dialect, input)? else {
                         return read_value(code, self.dialect, input).map(Some);
                     };
-                    self.next = Next::Entries(read, input.collection_len()?);
+                    self.next = Next::Entries(form, input.collection_len()?);
                 }
                 Next::Entries(_, 0) | Next::End => return Ok(None),
-                Next::Entries(read, left) => {
-                    let part = match read(input, 1) {
+                Next::Entries(form, left) => {
+                    let part = match form.read(input, 1) {
                         // Servers pass over a node of a list that has no element.
                         Err(ReadError::Empty) => None,
                         part => Some(part?),
                     };
-                    self.next = Next::Entries(read, left - 1);
+                    self.next = Next::Entries(form, left - 1);
                     if part.is_some() {
                         return Ok(part);
                     }

@@ -10,10 +10,44 @@ use crate::{
 };
 
 /// Reads so many entries of a collection, or nodes of a list.
-pub(crate) type ReadCounted = fn(&mut Input<'_>, u64) -> Result<Value, ReadError>;
+type ReadCounted = fn(&mut Input<'_>, u64) -> Result<Value, ReadError>;
 
 /// How a type is read that is a number and so many entries: the forms of large collections.
-pub(crate) fn counted(code: u8) -> Option<ReadCounted> {
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Counted {
+    Plain(ReadCounted),
+    /// Fields whose expiries count from this time.
+    Since(u64),
+}
+
+impl Counted {
+    /// Reads what stands before the number, if it is such a type.
+    pub(crate) fn begin(
+        code: u8,
+        dialect: Dialect,
+        input: &mut Input<'_>,
+    ) -> Result<Option<Self>, ReadError> {
+        Ok(match (code, dialect) {
+            (22, Dialect::Valkey) => {
+                Some(Self::Plain(|input, len| collections::valkey_hash(input, len).map(Value::Hash)))
+            }
+            // Release candidates of Redis 7.4 had no earliest expiry in front.
+            (22, Dialect::Redis) => Some(Self::Since(1)),
+            (24, Dialect::Redis) => Some(Self::Since(input.u64()?)),
+            _ => counted(code).map(Self::Plain),
+        })
+    }
+
+    /// Reads so many entries.
+    pub(crate) fn read(self, input: &mut Input<'_>, len: u64) -> Result<Value, ReadError> {
+        match self {
+            Self::Plain(read) => read(input, len),
+            Self::Since(earliest) => collections::expiring_hash(input, len, earliest).map(Value::Hash),
+        }
+    }
+}
+
+fn counted(code: u8) -> Option<ReadCounted> {
     use collections::{hash, list, quicklist, set, sorted_set, text_score};
     Some(match code {
         1 => |input, len| list(input, len).map(Value::List),
@@ -31,13 +65,10 @@ pub(crate) fn counted(code: u8) -> Option<ReadCounted> {
 
 /// Reads the value of a type as servers number them.
 pub(crate) fn read_value(code: u8, dialect: Dialect, input: &mut Input<'_>) -> Result<Value, ReadError> {
-    use collections::{
-        expiring_hash, expiring_listpack, packed_hash, packed_list, packed_set, packed_sorted_set,
-        valkey_hash,
-    };
-    if let Some(read) = counted(code) {
+    use collections::{expiring_listpack, packed_hash, packed_list, packed_set, packed_sorted_set};
+    if let Some(form) = Counted::begin(code, dialect, input)? {
         let len = input.collection_len()?;
-        return read(input, len);
+        return form.read(input, len);
     }
     Ok(match (code, dialect) {
         (0, _) => Value::String(input.text()?.into_vec()),
@@ -52,14 +83,7 @@ pub(crate) fn read_value(code: u8, dialect: Dialect, input: &mut Input<'_>) -> R
         (19, _) => Value::Stream(stream::read(input, 2)?),
         (20, _) => Value::Set(packed_set(input, read_listpack)?),
         (21, _) => Value::Stream(stream::read(input, 3)?),
-        (22, Dialect::Valkey) => Value::Hash(valkey_hash(input)?),
-        // Release candidates of Redis 7.4 had no earliest expiry in front.
-        (22, Dialect::Redis) => Value::Hash(expiring_hash(input, 1)?),
         (23, Dialect::Redis) => Value::Hash(expiring_listpack(input)?),
-        (24, Dialect::Redis) => {
-            let earliest = input.u64()?;
-            Value::Hash(expiring_hash(input, earliest)?)
-        }
         (25, Dialect::Redis) => {
             let _earliest = input.u64()?;
             Value::Hash(expiring_listpack(input)?)

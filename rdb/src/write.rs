@@ -22,11 +22,15 @@ pub mod code {
     pub const SORTED_SET: u8 = 5;
     pub(crate) const STREAM: u8 = 21;
     pub(crate) const EXPIRING_HASH_VALKEY: u8 = 22;
-    pub(crate) const EXPIRING_HASH_REDIS: u8 = 24;
+    /// The earliest expiry (8 bytes), a length, then before each field and value a length: 0, or 1 + the time since.
+    pub const EXPIRING_HASH_REDIS: u8 = 24;
 }
 
 /// The version of plain values: that of Redis 5.0 and 6.
 pub const VERSION: u16 = 9;
+
+/// The version of [`code::EXPIRING_HASH_REDIS`]: that of Redis 7.4.
+pub const EXPIRING_HASH_VERSION: u16 = 12;
 
 /// Writes a length.
 pub fn len(len: u64, out: &mut Vec<u8>) {
@@ -81,7 +85,7 @@ pub(crate) fn type_of(value: &Value, dialect: Dialect) -> (u8, u16) {
         Value::List(_) => (code::LIST, VERSION),
         Value::Set(_) => (code::SET, VERSION),
         Value::Hash(hash) if hash.has_expiries() => match dialect {
-            Dialect::Redis => (code::EXPIRING_HASH_REDIS, 12),
+            Dialect::Redis => (code::EXPIRING_HASH_REDIS, EXPIRING_HASH_VERSION),
             Dialect::Valkey => (code::EXPIRING_HASH_VALKEY, 80),
         },
         Value::Hash(_) => (code::HASH, VERSION),

@@ -94,7 +94,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("renamenx", "keys of one slot"),
     (
         "restore",
-        "payloads of up to 32 MiB (listpacks 2 MiB), of Redis up to 8 and Valkey up to 9; no streams, no fields that expire",
+        "payloads of up to 32 MiB (listpacks 2 MiB), of Redis up to 8 and Valkey up to 9; no streams",
     ),
     ("role", "always a master without replicas: roles belong to partitions, see `ringfort status`"),
     ("rpoplpush", "keys of one slot"),
@@ -169,6 +169,16 @@ One command that stores or takes out a million members (SUNIONSTORE, SPOP, LREM)
 
 ";
 
+const FIELDS: &str = "
+### Fields that expire
+
+- A hash with such a field takes a few hundred [bytes more](configuration.md#memory), and its fields have no order.
+- OBJECT ENCODING says `listpackex` while it is small and has an expiry, and `hashtable` otherwise.
+- An expired field is absent at once, also for HLEN. Its memory and the event `hexpired` follow: a partition removes up to 160,000 fields, of up to 2,560 hashes, per second.
+- Until then a read of that hash may take as long as a write.
+- DUMP writes the format of Redis 7.4, which Valkey does not read. RESTORE reads both, and cuts expiries to the year 4199.
+";
+
 fn redis_commands() -> BTreeMap<&'static str, Vec<&'static str>> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for line in include_str!("data/redis_commands.txt").lines().filter(|line| !line.starts_with('#')) {
@@ -227,7 +237,7 @@ fn page() -> String {
                 .expect("a String takes every write");
         }
     }
-    page
+    page + FIELDS
 }
 
 #[test]

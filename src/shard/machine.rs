@@ -292,6 +292,7 @@ impl PartitionMachine {
         self.store.set_level(self.level);
         let passed_ms = entry.log_time_ms.saturating_sub(self.log_time_ms);
         self.log_time_ms += passed_ms;
+        self.store.set_log_time(self.log_time_ms);
         if level::QUIET_LEAPS <= self.level {
             self.leapt_ms += passed_ms.saturating_sub(SILENCE_STEP_MS);
         }
@@ -381,6 +382,7 @@ impl PartitionMachine {
                 OpKind::Expire => {
                     if let Some((at, key)) = op.body.split_first_chunk::<8>() {
                         self.store.expire(Name { key, database: op.database }, u64::from_le_bytes(*at));
+                        turns.spent += self.store.take_spent();
                     }
                 }
                 OpKind::Track => self.track(),

@@ -243,6 +243,7 @@ pub struct Group {
     floor: time::Floor,
     /// Keys that expired by entries which this replica proposed.
     expired_keys: u64,
+    expired_fields: u64,
     /// Term in which this replica led when it was last looked at; 0 = it did not.
     led_term: u64,
     queue: VecDeque<Batch>,
@@ -311,6 +312,7 @@ impl Group {
             now_us: 0,
             floor: time::Floor::NONE,
             expired_keys: 0,
+            expired_fields: 0,
             raft: Raft::new(start.raft, reader)?,
             machine: start.machine,
             led_term: 0,

@@ -95,6 +95,9 @@ struct ReadCommand<'a> {
     since_us: u64,
     /// It waits until this batch is applied (a write of the same client, the deletion of an expired key).
     after_batch: u64,
+    /// When it met something expired. It is executed again at that time, or the log's: at the clock's, a hash whose fields expire
+    /// one after the other would have it wait for ever.
+    time_ms: Option<u64>,
     /// Whether a follower may answer it.
     may_follow: bool,
 }
@@ -107,6 +110,7 @@ struct WaitingRead {
     body: Vec<u8>,
     since_us: u64,
     after_batch: u64,
+    time_ms: Option<u64>,
     may_follow: bool,
     /// ReadIndex round whose confirmation, or that of any later one, allows it; 0 = none yet.
     round: u64,
@@ -199,6 +203,8 @@ enum Attempt {
     Done,
     /// Not before this batch is applied (0 = something else must happen first).
     After(u64),
+    /// The same, since something was expired at this time.
+    Expired(u64, u64),
     /// Not before there is room for its reply of so many bytes.
     NoRoom(usize),
     /// Not before another long read is done.
@@ -323,6 +329,7 @@ impl Reads {
             body: read.body.to_vec(),
             since_us: read.since_us,
             after_batch: read.after_batch,
+            time_ms: read.time_ms,
             may_follow: read.may_follow,
             round: 0,
             reply_bytes: 0,
@@ -340,6 +347,7 @@ impl WaitingRead {
             body: &self.body,
             since_us: self.since_us,
             after_batch: self.after_batch,
+            time_ms: self.time_ms,
             may_follow: self.may_follow,
         }
     }
@@ -405,6 +413,7 @@ impl Group {
             body: s.body,
             since_us: now.boot_us,
             after_batch: if s.is_after_queued { self.last_batch } else { 0 },
+            time_ms: None,
             may_follow,
         };
         let mut is_long = false;
@@ -412,6 +421,7 @@ impl Group {
             match self.execute_read(read, false, now, ports, executed) {
                 Attempt::Done => return,
                 Attempt::After(batch) => read.after_batch = batch,
+                Attempt::Expired(batch, ms) => (read.after_batch, read.time_ms) = (batch, Some(ms)),
                 Attempt::NoRoom(_) => {}
                 Attempt::NoPlace => is_long = true,
             }
@@ -490,6 +500,7 @@ impl Group {
         }
         let is_followers = !self.raft.is_leader();
         let (now_ms, lookups) = (self.floor.time_ms(machine.log_time_ms(), now), self.lookups());
+        let now_ms = read.time_ms.unwrap_or(now_ms);
         let scratch = &mut executed.bytes;
         let start = scratch.len();
         let (outcome, task) = match read.origin {
@@ -509,7 +520,7 @@ impl Group {
             ReadOutcome::Expired(keys) => {
                 self.take_back_lookups(lookups);
                 self.queue_deletions(keys);
-                return Attempt::After(self.last_batch);
+                return Attempt::Expired(self.last_batch, now_ms);
             }
             ReadOutcome::Untracked => {
                 let track = Op { kind: OpKind::Track, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
@@ -641,6 +652,7 @@ impl Group {
                 match self.execute_read(read.command(), is_confirmed, now, ports, executed) {
                     Attempt::Done => is_over = true,
                     Attempt::After(batch) => read.after_batch = batch,
+                    Attempt::Expired(batch, ms) => (read.after_batch, read.time_ms) = (batch, Some(ms)),
                     Attempt::NoRoom(bytes) => (has_room, read.reply_bytes) = (false, bytes),
                     Attempt::NoPlace => (has_room, read.is_long) = (false, true),
                 }
@@ -694,6 +706,7 @@ impl Group {
                     body: &bytes[read.command.0..read.command.1],
                     since_us: read.since_us,
                     after_batch: 0,
+                    time_ms: None,
                     may_follow: read.may_follow,
                 };
                 self.reads.keep(again, read.is_long);

@@ -115,7 +115,13 @@ impl Group {
         let Lookups { hits, misses } = self.lookups();
         (
             &self.activity,
-            KeyEvents { hits, misses, expired: self.expired_keys, evicted: self.memory.evicted_keys },
+            KeyEvents {
+                hits,
+                misses,
+                expired: self.expired_keys,
+                expired_fields: self.expired_fields,
+                evicted: self.memory.evicted_keys,
+            },
         )
     }
 

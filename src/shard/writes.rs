@@ -230,7 +230,8 @@ impl Group {
         if entry.kind != raft::ENTRY_NORMAL {
             return self.apply_change(entry).map(|()| true);
         }
-        let (lookups, expired_before) = (self.lookups(), self.store().map_or(0, Store::expired_keys));
+        let expired = |store: &Store| (store.expired_keys(), store.expired_fields());
+        let (lookups, expired_before) = (self.lookups(), self.store().map_or((0, 0), expired));
         if !is_own && !entry.data.is_empty() {
             // The leader's time may be behind what this replica has counted on to, and its keys would expire early here.
             self.floor = super::time::Floor::NONE;
@@ -262,7 +263,9 @@ impl Group {
         judge(self.machine.level())?;
         if is_own {
             self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
-            self.expired_keys += self.store().map_or(0, Store::expired_keys) - expired_before;
+            let (keys, fields) = self.store().map_or((0, 0), expired);
+            self.expired_keys += keys - expired_before.0;
+            self.expired_fields += fields - expired_before.1;
         } else {
             self.take_back_lookups(lookups);
         }

@@ -3,13 +3,8 @@
 use ringfort_resp::{Command, ReplyWriter};
 
 use crate::{
-    LargeValue, Name, REPLY_BYTES_MAX, Store, Task,
-    changes::Cause,
-    commands,
-    keyspace::Reader,
-    long::Begun,
-    record::Record,
-    types::{Hash, Set},
+    LargeValue, Name, REPLY_BYTES_MAX, Store, Task, changes::Cause, commands, keyspace::Reader, long::Begun,
+    record::Record, types::Set,
 };
 
 /// Parts of what nothing refers to any more that each apply frees for each of its arguments, and one more for so many bytes of
@@ -41,14 +36,14 @@ pub struct ReadContext {
     pub steps: usize,
 }
 
-/// A key whose time has come.
+/// A key whose time has come, or that of some of its fields.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ExpiredKey {
     /// The key.
     pub key: Vec<u8>,
     /// Its database.
     pub database: u8,
-    /// Its expiry, milliseconds since 1970: the condition under which it may be deleted.
+    /// Its expiry, milliseconds since 1970: the condition under which it may be deleted. For fields: a time by which they are due.
     pub expires_at_ms: u64,
 }
 
@@ -222,7 +217,7 @@ impl Store {
         let find = |key: &&[u8]| self.record_of(Name { key, database });
         let bytes = |record: Record<'_>| match command {
             Command::Get | Command::MGet => record.string().ok().map(<[u8]>::len),
-            Command::HGetAll => record.hash().ok().map(Hash::bytes_len),
+            Command::HGetAll => record.hash().ok().map(|hash| hash.at(self.usage.log_time_ms).bytes_len()),
             Command::SMembers => record.set().ok().map(Set::bytes_len),
             _ => None,
         };

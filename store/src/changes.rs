@@ -39,6 +39,12 @@ pub enum Event {
     HIncrBy,
     /// A number was added to a field.
     HIncrByFloat,
+    /// Fields are to expire.
+    HExpire,
+    /// Fields are not to expire any more.
+    HPersist,
+    /// Fields have expired.
+    HExpired,
     /// Members were added.
     SAdd,
     /// Members were removed.
@@ -151,7 +157,7 @@ pub enum EventClass {
 
 impl Event {
     /// Every event with its name and class in Redis.
-    const ALL: [(Self, &'static str, EventClass); 52] = [
+    const ALL: [(Self, &'static str, EventClass); 55] = [
         (Self::Set, "set", EventClass::String),
         (Self::Append, "append", EventClass::String),
         (Self::SetRange, "setrange", EventClass::String),
@@ -161,6 +167,9 @@ impl Event {
         (Self::HDel, "hdel", EventClass::Hash),
         (Self::HIncrBy, "hincrby", EventClass::Hash),
         (Self::HIncrByFloat, "hincrbyfloat", EventClass::Hash),
+        (Self::HExpire, "hexpire", EventClass::Hash),
+        (Self::HPersist, "hpersist", EventClass::Hash),
+        (Self::HExpired, "hexpired", EventClass::Hash),
         (Self::SAdd, "sadd", EventClass::Set),
         (Self::SRem, "srem", EventClass::Set),
         (Self::SPop, "spop", EventClass::Set),
@@ -274,6 +283,8 @@ pub(crate) enum Cause {
     Command(Command),
     /// This.
     Event(Event),
+    /// One and then the other.
+    Both(Event, Event),
 }
 
 /// The changes since they were last taken.
@@ -310,6 +321,10 @@ impl Changes {
             let event = match self.cause {
                 Cause::Command(command) => Event::of(command),
                 Cause::Event(event) => event,
+                Cause::Both(first, second) => {
+                    self.observe(first, name);
+                    second
+                }
             };
             self.observe(event, name);
         }

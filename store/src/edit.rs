@@ -1,7 +1,8 @@
 //! How a command changes a collection: it is taken out of its record, changed, and put back.
 
 use crate::{
-    Store,
+    Event, Store,
+    changes::Cause,
     compact::{Run, RunBuf},
     error::CommandError,
     keyspace::Place,
@@ -26,12 +27,29 @@ impl Store {
         key: &[u8],
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        let at = self.touch_at(place, key, self.usage.log_time_ms);
+        self.edit_with(place, key, true, change)
+    }
+
+    /// The same; `sweeps`: some due fields go first. That happens once for a command, in however many turns it runs.
+    pub(crate) fn edit_with<C: Collection, T>(
+        &mut self,
+        place: Place,
+        key: &[u8],
+        sweeps: bool,
+        change: impl FnOnce(&mut C) -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
+        let now_ms = self.usage.log_time_ms;
+        let at = self.touch_at(place, key, now_ms);
         let record = at.map(|at| self.record(place, at));
         record.map_or(Ok(()), |record| C::check(record.kind()))?;
         record.into_iter().for_each(|record| self.count_use(record));
         match at.filter(|_| record.is_some_and(Record::is_large)) {
-            Some(at) => self.edit_large(place, key, at, change),
+            Some(at) => {
+                if sweeps && record.is_some_and(|record| record.has_due_fields(now_ms)) {
+                    self.sweep(place, key, at, now_ms);
+                }
+                self.edit_large(place, key, at, change)
+            }
             None => self.edit_compact(place, key, at, change),
         }
     }
@@ -56,6 +74,12 @@ impl Store {
         if collection.is_changed() {
             if at.is_some() && collection.is_empty() {
                 self.changes.push_written(place.name(key));
+            } else if let Cause::Both(_, Event::HDel) = self.changes.cause
+                && at.is_none()
+            {
+                // HSETEX with a time that is past: the key came and went.
+                self.changes.push_written(place.name(key));
+                self.changes.push(Event::Del, place.name(key));
             }
             self.put_form(place, at, key, collection.close(), expires_at_ms);
         } else {
@@ -73,9 +97,10 @@ impl Store {
     ) -> Result<T, CommandError> {
         let (thresholds, expires_at_ms) = (*self.thresholds(), self.record(place, at).expires_at_ms());
         let (mut done, mut is_changed, mut is_empty) = (Err(CommandError::WrongType), false, false);
-        let mut compact = None;
+        let (mut compact, now_ms) = (None, self.usage.log_time_ms);
         self.update_large(place, at, |body| {
             let mut collection = C::open(body.kind(), Form::Large(core::mem::take(body)), thresholds);
+            collection.set_time(now_ms);
             done = change(&mut collection);
             (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
             match collection.close() {

@@ -120,6 +120,12 @@ pub(crate) enum CommandError {
     /// A number of elements that is none, or negative.
     #[error("ERR value is out of range, must be positive")]
     NotPositive,
+    /// The arguments of HEXPIRE and its kin.
+    #[error("ERR {0}")]
+    Fields(&'static str),
+    /// An unknown one among them.
+    #[error("ERR unknown argument: {}", .0.escape_ascii())]
+    UnknownArgument(Vec<u8>),
     /// The field to add to is no 64-bit integer.
     #[error("ERR hash value is not an integer")]
     FieldNotInteger,
@@ -264,9 +270,12 @@ impl CommandError {
     pub(crate) fn write(&self, reply: &mut ReplyWriter<'_>) {
         match self {
             // Redis echoes the option's own bytes, which need not be text.
-            Self::UnsupportedOption(option) => {
+            Self::UnsupportedOption(option) | Self::UnknownArgument(option) => {
                 let end = option.iter().rposition(|b| !is_line_break(*b)).map_or(0, |last| last + 1);
-                let mut line = b"-ERR Unsupported option ".to_vec();
+                let mut line = match self {
+                    Self::UnknownArgument(_) => b"-ERR unknown argument: ".to_vec(),
+                    _ => b"-ERR Unsupported option ".to_vec(),
+                };
                 line.extend(option[..end].iter().map(|b| if is_line_break(*b) { b' ' } else { *b }));
                 line.extend_from_slice(b"\r\n");
                 reply.raw(&line);

@@ -7,6 +7,7 @@ use crate::{
     MADE_BYTES_MAX, Name, Store, VALUE_BYTES_MAX,
     commands::{BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, open_payload, parse_bit_offset},
     element::{Digits, Element},
+    fields::{LOGICAL_EXPIRY_BYTES_MAX, LOGICAL_TIMED_BYTES},
     hyperloglog,
     number::parse_i64,
     record::{Kind, LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES, Record},
@@ -122,6 +123,17 @@ impl Estimator<'_> {
                 let len = sum_len_max(old.map_or(&[], |old| old.text(&mut digits)), by);
                 self.elements_growth_max(key, &[field, &vec![b'0'; len]])
             }
+            (
+                Command::HExpire
+                | Command::HPExpire
+                | Command::HExpireAt
+                | Command::HPExpireAt
+                | Command::HGetEx,
+                [key, words @ ..],
+            ) => self.record_of(key).map_or(0, |_| self.expiries_growth_max(key, words)),
+            (Command::HSetEx, [key, words @ ..]) => {
+                self.elements_growth_max(key, words) + self.expiries_growth_max(key, words)
+            }
             (Command::IncrByFloat, [key, by]) => {
                 let old = self.record_of(key).and_then(|record| record.string().ok());
                 let len = sum_len_max(old.unwrap_or_default(), by) as u64;
@@ -175,7 +187,9 @@ impl Estimator<'_> {
             }
             // It will be refused.
             (Command::Restore, [key, _, _])
-                if self.record_of(key).is_some_and(|old| old.expires_at_ms().is_none()) =>
+                if self
+                    .record_of(key)
+                    .is_some_and(|old| old.expires_at_ms().or_else(|| old.field_expiry()).is_none()) =>
             {
                 0
             }
@@ -223,6 +237,15 @@ impl Estimator<'_> {
         }
         let new_bytes = stored + LOGICAL_EXPIRY_BYTES + target.key.len() as u64;
         new_bytes.saturating_sub(self.store.record_of(target).map_or(0, Record::logical_bytes))
+    }
+
+    /// The same where the fields among these words get an expiry, which makes their hash large.
+    fn expiries_growth_max(&self, key: &[u8], words: &[&[u8]]) -> u64 {
+        let compact =
+            self.record_of(key).and_then(|record| record.hash().ok()).filter(|hash| !hash.is_large());
+        let grown = compact.map_or(0, |hash| COLLECTION_BYTES_MAX + hash.len() as u64 * ELEMENT_BYTES_MAX);
+        let added: u64 = words.iter().map(|field| field.len() as u64 + LOGICAL_EXPIRY_BYTES_MAX).sum();
+        LOGICAL_TIMED_BYTES + grown + added
     }
 
     /// What more it costs when the members of compact sets come into a large one.
@@ -317,7 +340,7 @@ fn share(bytes: u64, count: usize, len: usize) -> u64 {
 fn restored_bytes(payload: &[u8]) -> u64 {
     let Ok(mut parts) = open_payload(payload) else { return 0 };
     let cost = |text: &[u8]| Element::new(text).encoded_len();
-    let mut bytes = 0;
+    let (mut bytes, mut trees) = (0, LOGICAL_TIMED_BYTES);
     while bytes < SAMPLE_BYTES
         && let Some(part) = parts.next()
     {
@@ -327,7 +350,12 @@ fn restored_bytes(payload: &[u8]) -> u64 {
             Ok(Value::Set(set)) => set.iter().map(|member| cost(member) as u64 + ELEMENT_BYTES_MAX).sum(),
             Ok(Value::Hash(hash)) => hash
                 .iter()
-                .map(|(field, value, _)| (cost(field) + cost(value)) as u64 + ELEMENT_BYTES_MAX)
+                .map(|(field, value, expiry)| {
+                    let timed = expiry.map_or(0, |_| {
+                        core::mem::take(&mut trees) + field.len() as u64 + LOGICAL_EXPIRY_BYTES_MAX
+                    });
+                    (cost(field) + cost(value)) as u64 + ELEMENT_BYTES_MAX + timed
+                })
                 .sum(),
             Ok(Value::SortedSet(set)) => {
                 set.iter().map(|(member, _)| scored_entry_bytes(1, cost(member))).sum()

@@ -239,7 +239,8 @@ impl Store {
         digests.fold(0, u64::wrapping_add)
     }
 
-    /// Removes a key when its expiry is exactly `expires_at_ms`; returns whether it did.
+    /// Removes a key when its expiry is exactly `expires_at_ms`, or else some of its fields that are due by then; returns
+    /// whether it did.
     ///
     /// The condition lets a SET, EXPIRE or PERSIST that was committed in between win.
     pub fn expire<'a>(&mut self, name: impl Into<Name<'a>>, expires_at_ms: u64) -> bool {
@@ -247,16 +248,21 @@ impl Store {
         let Ok(place) = self.locate(name) else { return false };
         let is_same = self.find(place, name.key).is_some_and(|r| r.expires_at_ms() == Some(expires_at_ms));
         is_same && self.remove_as(Event::Expired, place, name.key)
+            || self.find_at(place, name.key).is_some_and(|at| self.sweep(place, name.key, at, expires_at_ms))
     }
 
     /// Up to `max` keys that are due at `now_ms`, the longest overdue first, for the leader to propose. O(1) when
-    /// nothing is due.
+    /// nothing is due. Behind them stand hashes with due fields, one with many several times; they get half of the places at least.
     pub fn due(&self, now_ms: u64, max: usize) -> Vec<ExpiredKey> {
+        let hashes: Vec<_> = self.due_hashes(now_ms).take(max).collect();
         if self.totals.expires == 0 {
-            return Vec::new();
+            return hashes;
         }
-        let due = self.databases.soonest(now_ms, max).into_iter();
-        due.map(|(expires_at_ms, key)| ExpiredKey::new(key.name(), expires_at_ms)).collect()
+        let due = self.databases.soonest(now_ms, max - hashes.len().min(max / 2)).into_iter();
+        due.map(|(expires_at_ms, key)| ExpiredKey::new(key.name(), expires_at_ms))
+            .chain(hashes)
+            .take(max)
+            .collect()
     }
 
     /// Does up to `max` small steps to give memory back, of flushed tables and of pages with few records; returns whether
@@ -397,7 +403,7 @@ impl Store {
         let tables = self.tables(place.database)?;
         let at = tables.find(place.table(), place.hash, key)?;
         if tables.record(at).is_expired(now_ms) {
-            self.remove_as(Event::Expired, place, key);
+            self.remove_expired(place, key, at, now_ms);
             return None;
         }
         Some(at)
@@ -461,10 +467,13 @@ impl Store {
     ) {
         let database = self.databases.open(place.database);
         database.recount(&mut self.totals, Totals::NONE, Totals::of_bytes(large.logical_bytes()));
-        let kind = large.body.kind();
+        let (kind, is_timed) = (large.body.kind(), large.timed_hash().is_some());
         let number = database.tables.insert_large(large).to_le_bytes();
         let name = place.name(key);
         self.put_at(place, at, Content { name, kind, is_large: true, value: &number, expires_at_ms });
+        if is_timed && let Some(at) = self.find_at(place, key) {
+            self.databases.open(place.database).tables.note_fields(at, false);
+        }
     }
 
     /// Has `change` change a large collection where it stands, as a new version of it unless it says that nothing changed.
@@ -473,12 +482,15 @@ impl Store {
         self.before_write(place);
         let database = self.databases.open(place.database);
         let Some(large) = database.tables.large_mut(at) else { return };
-        let old_bytes = large.logical_bytes();
+        let (old_bytes, was_timed) = (large.logical_bytes(), large.timed_hash().is_some());
         if !change(&mut large.body) {
             return;
         }
         large.stamp = self.stamp;
         let new_bytes = large.logical_bytes();
+        if was_timed || large.timed_hash().is_some() {
+            database.tables.note_fields(at, was_timed);
+        }
         database.recount(&mut self.totals, Totals::of_bytes(old_bytes), Totals::of_bytes(new_bytes));
         self.count_use(self.record(place, at));
     }

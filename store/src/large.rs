@@ -6,6 +6,7 @@ use twox_hash::XxHash3_64;
 
 use crate::{
     element::Element,
+    fields::{Dated, LargeHash},
     record::{Kind, Name, digest_seed},
     scored::Scored,
     slots::Slab,
@@ -47,7 +48,7 @@ pub(crate) struct Large {
 #[derive(Debug)]
 pub(crate) enum Body {
     Set(Members),
-    Hash(Fields),
+    Hash(LargeHash),
     List(Items),
     SortedSet(Scored),
 }
@@ -63,7 +64,15 @@ impl Large {
     pub(crate) fn logical_bytes(&self) -> u64 {
         let Sum { len, bytes } = self.body.sum();
         let bytes = if matches!(self.body, Body::SortedSet(_)) { 2 * bytes } else { bytes };
+        let bytes = bytes + self.timed_hash().map_or(0, LargeHash::order_bytes);
         LOGICAL_BYTES + bytes + len * self.body.logical_entry_bytes()
+    }
+
+    /// A hash with fields that expire, if it is one.
+    #[inline]
+    pub(crate) fn timed_hash(&self) -> Option<&LargeHash> {
+        let Body::Hash(hash) = &self.body else { return None };
+        hash.first_expiry().map(|_| hash)
     }
 
     /// Its record's part of the digest. O(bytes).
@@ -118,7 +127,9 @@ impl Body {
             Self::Set(members) => {
                 write(members.iter_at(from).map(|item| [Some(item.element), None]), bytes_max, out)
             }
-            Self::Hash(fields) => {
+            Self::Hash(hash) if hash.lasting().sum().len <= from => hash.write_timed(from, bytes_max, out),
+            Self::Hash(hash) => {
+                let fields = hash.lasting();
                 write(fields.iter_at(from).map(|item| [Some(item.element), Some(item.value)]), bytes_max, out)
             }
             Self::List(items) => write(items.iter_at(from).map(|item| [Some(item), None]), bytes_max, out),
@@ -206,6 +217,7 @@ impl fmt::Debug for Digest {
 pub(crate) struct Leftovers {
     sets: Remains<ByHash<()>>,
     hashes: Remains<ByHash<Text>>,
+    timed: Remains<ByHash<Dated>>,
     lists: Remains<ByPlace>,
     sorted_sets: Remains<ByScore>,
     is_empty: bool,
@@ -222,7 +234,7 @@ impl Leftovers {
         self.is_empty = false;
         match body {
             Body::Set(members) => self.sets.push(members),
-            Body::Hash(fields) => self.hashes.push(fields),
+            Body::Hash(hash) => hash.free(&mut self.hashes, &mut self.timed, &mut self.sorted_sets),
             Body::List(items) => self.lists.push(items),
             Body::SortedSet(scored) => {
                 let (order, scores) = scored.into_trees();
@@ -234,8 +246,11 @@ impl Leftovers {
 
     /// Frees a leaf; returns whether any are left.
     pub(crate) fn step(&mut self) -> bool {
-        self.is_empty =
-            !self.sets.step() && !self.hashes.step() && !self.lists.step() && !self.sorted_sets.step();
+        self.is_empty = !self.sets.step()
+            && !self.hashes.step()
+            && !self.timed.step()
+            && !self.lists.step()
+            && !self.sorted_sets.step();
         !self.is_empty
     }
 }

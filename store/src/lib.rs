@@ -27,6 +27,7 @@ mod error;
 mod evict;
 mod expiry;
 mod extended;
+mod fields;
 mod geo;
 mod growth;
 mod hyperloglog;

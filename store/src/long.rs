@@ -207,10 +207,12 @@ impl Store {
     ) -> Task {
         let value = self.find(place, key).map(Record::value).unwrap_or_default();
         let (mut copy, key) = (value.open::<C>(*self.thresholds()), key.to_vec());
+        copy.set_time(self.usage.log_time_ms);
         Task::new(args, protocol, self.steps, async move |store, call| {
             change(&mut copy, call).await?;
-            let old =
-                store.borrow_mut().edit(place, &key, |old: &mut C| Ok(core::mem::replace(old, copy)))?;
+            let old = store
+                .borrow_mut()
+                .edit_with(place, &key, false, |old: &mut C| Ok(core::mem::replace(old, copy)))?;
             call.garbage.extend(old.into_large());
             Ok(())
         })

@@ -18,6 +18,7 @@ pub(crate) struct Counters {
     hits: Cell<u64>,
     misses: Cell<u64>,
     pub(crate) expired: u64,
+    pub(crate) expired_fields: u64,
 }
 
 impl Store {

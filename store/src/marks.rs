@@ -71,12 +71,15 @@ impl Store {
         let name = name.into();
         let Some(marks) = self.changes.marks() else { return true };
         let Some(turnover) = marks.turnovers.get(usize::from(name.database)) else { return true };
-        let turned = match (existed, self.record_of(name)) {
+        let record = self.record_of(name);
+        let turned = match (existed, record) {
             (true, _) => turnover.went,
             (false, Some(_)) => turnover.came,
             (false, None) => turnover.came_and_went,
         };
-        index < marks.last_change(name).max(turned) || existed != self.exists_at(name, now_ms)
+        index < marks.last_change(name).max(turned)
+            || existed != self.exists_at(name, now_ms)
+            || record.is_some_and(|record| record.has_due_fields(now_ms))
     }
 
     /// Appends the marks, 41 KiB at most; nothing when there are none.

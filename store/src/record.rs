@@ -9,6 +9,7 @@ use crate::{
     KEY_BYTES_MAX, VALUE_BYTES_MAX,
     compact::Run,
     element::Malformed,
+    fields::{LargeHash, is_due},
     large::{Large, Larges},
     packed::{Packed, SHARED_BYTES_MIN},
     types::{Hash, List, Set, SortedSet, integer},
@@ -438,9 +439,31 @@ impl<'a> Record<'a> {
         if self.body[0] & FLAG_EXPIRY == 0 { None } else { Header::of(self.body).expires_at_ms }
     }
 
-    /// Whether its time has come at `now_ms`.
+    /// Whether its time has come at `now_ms`, or that of all its fields.
+    #[inline]
     pub(crate) fn is_expired(self, now_ms: u64) -> bool {
-        self.expires_at_ms().is_some_and(|at| at <= now_ms)
+        self.body[0] & (FLAG_EXPIRY | FLAG_LARGE) != 0
+            && (is_due(self.expires_at_ms(), now_ms)
+                || self.timed_hash().is_some_and(|hash| hash.is_over(now_ms)))
+    }
+
+    /// A hash with fields that expire, if it is one.
+    #[inline]
+    pub(crate) fn timed_hash(self) -> Option<&'a LargeHash> {
+        const LARGE_HASH: u8 = FLAG_LARGE | (Kind::Hash as u8) << KIND_SHIFT;
+        if self.body[0] & (FLAG_LARGE | KIND_BITS) == LARGE_HASH { self.large()?.timed_hash() } else { None }
+    }
+
+    /// When its first field expires.
+    #[inline]
+    pub(crate) fn field_expiry(self) -> Option<u64> {
+        self.timed_hash()?.first_expiry()
+    }
+
+    /// Whether the time of a field has come at `now_ms`.
+    #[inline]
+    pub(crate) fn has_due_fields(self, now_ms: u64) -> bool {
+        is_due(self.field_expiry(), now_ms)
     }
 
     /// Its deterministic size, bytes: the same on every replica, whatever its layout in memory.

@@ -63,6 +63,8 @@ const TIDY_PAGES: usize = 64;
 const TIDY_EMPTY: usize = 64;
 /// Cells that one step of a walk passes.
 const WALK_CELLS: usize = 1024;
+/// Segments that one search for due fields looks at.
+const DUE_SEGMENTS_MAX: usize = 512;
 /// Cells that are tried in search of a random record before the segments are walked.
 const DRAWS_MAX: usize = 64;
 
@@ -73,7 +75,7 @@ const DRAWS_MAX: usize = 64;
 ///   from the first to the one before it overflows.
 /// - A segment stands in `2^(D - d)` entries of its slot's directory, side by side: those that begin with its `d` bits.
 /// - The number of keys of a segment and of a slot are the sums over their cells.
-/// - No key of a segment expires before the segment's bound in `expiries`.
+/// - No key of a segment expires before the segment's bound in `expiries`, and no field before that in `field_expiries`.
 #[derive(Debug)]
 pub(crate) struct SlotTables {
     slots: Vec<Slot>,
@@ -85,6 +87,9 @@ pub(crate) struct SlotTables {
     long_runs: Slab<Box<[Bucket]>>,
     hash: fn(&[u8]) -> u64,
     expiries: Bounds,
+    field_expiries: Bounds,
+    /// Number of the hashes with fields that expire.
+    timed_len: usize,
     tidying: Option<Tidying>,
     /// Empty lists, for references on their way from one run to another.
     moving: [Vec<Cell>; 2],
@@ -150,6 +155,8 @@ impl SlotTables {
             long_runs: Slab::default(),
             hash,
             expiries: Bounds::default(),
+            field_expiries: Bounds::default(),
+            timed_len: 0,
             tidying: None,
             moving: Default::default(),
         }
@@ -234,6 +241,29 @@ impl SlotTables {
         }
         found.sort_unstable_by_key(Expiring::order);
         found
+    }
+
+    /// Number of the hashes with fields that expire.
+    pub(crate) fn timed_len(&self) -> usize {
+        self.timed_len
+    }
+
+    /// A hash has come or changed that has fields that expire, or had some.
+    pub(crate) fn note_fields(&mut self, at: At, was_timed: bool) {
+        let first = self.record(at).field_expiry();
+        self.timed_len = self.timed_len + usize::from(first.is_some()) - usize::from(was_timed);
+        self.field_expiries.lower(at.segment, first.unwrap_or(NEVER));
+    }
+
+    /// Hashes with fields that are due, segment by segment, the longest overdue first.
+    pub(crate) fn with_due_fields(&self, now_ms: u64) -> impl Iterator<Item = Record<'_>> {
+        let due = self.field_expiries.in_order().take_while(move |(bound, _)| *bound <= now_ms);
+        due.take(DUE_SEGMENTS_MAX).flat_map(move |(_, id)| {
+            self.prefetch_segment(id);
+            let least = self.records_of_segment(id).filter_map(Record::field_expiry).min();
+            self.field_expiries.set(id, least.unwrap_or(NEVER));
+            self.records_of_segment(id).filter(move |record| record.has_due_fields(now_ms))
+        })
     }
 
     /// A random one of the keys that expire in the first segment behind number `after` that has any, or in the first of all;
@@ -449,7 +479,9 @@ impl SlotTables {
     /// Takes the large collection away from a record that is about to go.
     pub(crate) fn take_large(&mut self, at: At) -> Option<Large> {
         let number = self.record(at).large_number()?;
-        self.larges.take(number).map(|large| *large)
+        let large = self.larges.take(number)?;
+        self.timed_len -= usize::from(large.timed_hash().is_some());
+        Some(*large)
     }
 
     /// Takes one of the large collections of tables that nobody uses any more.
@@ -530,6 +562,9 @@ impl SlotTables {
     pub(crate) fn check_invariants(&self) {
         self.arena.check_invariants();
         self.expiries.check_invariants();
+        self.field_expiries.check_invariants();
+        let timed = self.larges.items.iter().flatten().filter_map(|large| large.timed_hash());
+        assert_eq!(timed.count(), self.timed_len, "hashes with fields that expire are counted");
         assert!(
             self.tidying.is_some() || !self.arena.has_sparse_pages(),
             "tidying empties the pages that it chose"
@@ -603,6 +638,11 @@ impl SlotTables {
                 assert!(
                     expires_at_ms.is_none_or(|at| self.expiries.get(id) <= at),
                     "no key expires before its bound"
+                );
+                let first = self.item(cell.item).field_expiry();
+                assert!(
+                    first.is_none_or(|at| self.field_expiries.get(id) <= at),
+                    "no field expires before its bound"
                 );
                 let hash = self.hash_of(self.item(cell.item));
                 assert_eq!(
@@ -732,6 +772,7 @@ impl SlotTables {
     fn free_segment(&mut self, id: u32) {
         self.segments[id as usize] = Segment::UNUSED;
         self.expiries.set(id, NEVER);
+        self.field_expiries.set(id, NEVER);
         self.free_segments.push(id);
     }
 
@@ -835,6 +876,7 @@ impl SlotTables {
         self.free_run(&old);
         self.end_moving(moving);
         self.expiries.lower(other, self.expiries.get(id));
+        self.field_expiries.lower(other, self.field_expiries.get(id));
         let slot = &mut self.slots[slot];
         slot.only = None;
         let directory = slot
@@ -887,6 +929,7 @@ impl SlotTables {
         self.free_run(&segment);
         self.free_run(&other_segment);
         self.expiries.lower(id, self.expiries.get(other));
+        self.field_expiries.lower(id, self.field_expiries.get(other));
         self.free_segment(other);
         if let Some(Tidying::Moving(_)) = self.tidying {
             self.tidy_segment(id);

@@ -121,6 +121,9 @@ pub(crate) trait Collection: Sized {
     /// The one of a record of such a kind.
     fn open(kind: Kind, form: Form, thresholds: Thresholds) -> Self;
 
+    /// Tells one that was opened the log time, for elements that expire.
+    fn set_time(&mut self, _now_ms: u64) {}
+
     /// Whether it is another one than it was.
     fn is_changed(&self) -> bool;
 

@@ -195,7 +195,8 @@ impl Run {
     /// A command that is new to the table needs a row in the generator, or a reason.
     fn assert_all_commands_were_sent(&self) {
         for spec in commands::all().iter().filter(|spec| spec.scope != Scope::Connection) {
-            let is_explained = EXPLAINED.iter().any(|(names, _)| *names == spec.name);
+            let is_explained = EXPLAINED.iter().any(|(names, _)| *names == spec.name)
+                || !generator::fields::is_of_this_run(spec.name);
             assert!(is_explained || self.names.contains(spec.name), "{} was never sent", spec.name);
         }
     }

@@ -1,9 +1,13 @@
 //! What a worker holds and has counted, for a proxy's INFO: [`Kind::Tally`].
 //!
 //! The body is the fields of [`Tally`] in their order: 8 bytes for each number, 2 for each partition.
+//! Expired fields come last, as if of partition 65535, and only if there are any: all proxies know that form then.
 
 use crate::frame::{self, Kind, Reader, WireError};
 use ringfort_ring::PartitionId;
+
+/// No partition: the number behind it is that of expired fields.
+const FIELDS: PartitionId = PartitionId(u16::MAX);
 
 /// What happened to keys. Each event is counted by one replica: the one that answered, or that led.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -14,6 +18,8 @@ pub struct KeyEvents {
     pub misses: u64,
     /// Keys deleted at their expiry.
     pub expired: u64,
+    /// Fields of hashes deleted at theirs.
+    pub expired_fields: u64,
     /// Keys deleted to make room.
     pub evicted: u64,
 }
@@ -26,6 +32,7 @@ impl KeyEvents {
             hits: combine(self.hits, other.hits),
             misses: combine(self.misses, other.misses),
             expired: combine(self.expired, other.expired),
+            expired_fields: combine(self.expired_fields, other.expired_fields),
             evicted: combine(self.evicted, other.evicted),
         }
     }
@@ -54,13 +61,14 @@ pub struct Tally {
 impl Tally {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let KeyEvents { hits, misses, expired, evicted } = self.events;
+        let KeyEvents { hits, misses, expired, expired_fields, evicted } = self.events;
+        let fields = (expired_fields != 0).then_some((FIELDS, expired_fields));
         frame::put(out, Kind::Tally, |out| {
             for number in [self.run, hits, misses, expired, evicted, self.resident_bytes, self.replica_bytes]
             {
                 out.extend(number.to_le_bytes());
             }
-            for (partition, bytes) in &self.led_bytes {
+            for (partition, bytes) in self.led_bytes.iter().chain(&fields) {
                 out.extend(partition.0.to_le_bytes());
                 out.extend(bytes.to_le_bytes());
             }
@@ -74,11 +82,30 @@ impl Tally {
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "tally");
         let run = r.u64()?;
-        let events = KeyEvents { hits: r.u64()?, misses: r.u64()?, expired: r.u64()?, evicted: r.u64()? };
+        let (hits, misses, expired, evicted) = (r.u64()?, r.u64()?, r.u64()?, r.u64()?);
         let (resident_bytes, replica_bytes, mut led_bytes) = (r.u64()?, r.u64()?, Vec::new());
         while !r.is_empty() {
             led_bytes.push((PartitionId(r.u16()?), r.u64()?));
         }
+        let expired_fields =
+            led_bytes.pop_if(|last| matches!(*last, (FIELDS, 1..))).map_or(0, |(_, count)| count);
+        let events = KeyEvents { hits, misses, expired, expired_fields, evicted };
         Ok(Self { run, events, resident_bytes, replica_bytes, led_bytes })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expired_fields_take_room_only_when_there_are_any() {
+        for (expired_fields, body_bytes) in [(0, 66), (5, 76)] {
+            let events = KeyEvents { expired_fields, ..KeyEvents::default() };
+            let tally = Tally { run: 1, events, led_bytes: vec![(PartitionId(3), 9)], ..Tally::default() };
+            let mut frame = Vec::new();
+            tally.encode(&mut frame);
+            assert_eq!(Tally::decode(&frame[frame.len() - body_bytes..]).unwrap(), tally);
+        }
     }
 }

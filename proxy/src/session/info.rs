@@ -6,6 +6,7 @@ use crate::figures::Figures;
 use crate::stats::Snapshot;
 use core::fmt::Write as _;
 use ringfort_resp::{ReplyWriter, reply};
+use ringfort_wire::request::DATABASES;
 use ringfort_wire::settings;
 use ringfort_wire::tally::KeyEvents;
 use ringfort_wire::watch::Topic;
@@ -147,17 +148,18 @@ fn own_figures(facts: &Facts, host: &dyn Host) -> Figures {
 /// Writes the reply. `counts`, for the last section: the partitions' answer to `Command::Keyspace` or to DBSIZE, if any.
 pub(super) fn write(mut text: String, counts: &[u8], out: &mut ReplyWriter<'_>) {
     let counts = reply::array_elements(counts).unwrap_or_else(|| vec![counts]);
-    for (database, pair) in counts.chunks(2).enumerate() {
-        let count = |i: usize| pair.get(i).and_then(|n| reply::integer(n)).map_or(0, i64::unsigned_abs);
-        if count(0) != 0 {
-            write_keyspace(database, count(0), count(1), &mut Lines(&mut text));
-        }
+    let count = |i: usize| counts.get(i).and_then(|n| reply::integer(n)).map_or(0, i64::unsigned_abs);
+    let databases = usize::from(DATABASES);
+    for database in (0..databases).filter(|database| count(2 * database) != 0) {
+        let counts = [2 * database, 2 * database + 1, 2 * databases + database].map(count);
+        write_keyspace(database, counts, &mut Lines(&mut text));
     }
     super::connection::text(out, &text);
 }
 
-fn write_keyspace(database: usize, keys: u64, expires: u64, out: &mut Lines<'_>) {
-    out.line(&format!("db{database}"), &format_args!("keys={keys},expires={expires},avg_ttl=0"));
+fn write_keyspace(database: usize, [keys, expires, hashes]: [u64; 3], out: &mut Lines<'_>) {
+    let timed = if hashes == 0 { String::new() } else { format!(",subexpiry={hashes}") };
+    out.line(&format!("db{database}"), &format_args!("keys={keys},expires={expires},avg_ttl=0{timed}"));
 }
 
 /// Text in lines `name:value`.
@@ -223,7 +225,7 @@ impl Info<'_> {
             _ => {
                 out.title("Keyspace");
                 if let Some(Keyspace { keys: keys @ 1.., expires, .. }) = self.facts.keyspace {
-                    write_keyspace(0, keys, expires, out);
+                    write_keyspace(0, [keys, expires, 0], out);
                 }
             }
         }
@@ -345,6 +347,7 @@ impl Info<'_> {
         let events = self.clients.all().shown.since_reset(self.facts.tcp_port, self.figures.events);
         out.lines(&[
             ("expired_keys", &events.expired),
+            ("expired_subkeys", &events.expired_fields),
             ("evicted_keys", &events.evicted),
             ("keyspace_hits", &events.hits),
             ("keyspace_misses", &events.misses),

@@ -116,9 +116,9 @@ fn expiry(at: u64) -> Result<Option<u64>, ReadError> {
 }
 
 /// Redis: before each field stands when it expires, 0 for never, else 1 + the time since `earliest`.
-pub(super) fn expiring_hash(input: &mut Input<'_>, earliest: u64) -> Result<Hash, ReadError> {
+pub(super) fn expiring_hash(input: &mut Input<'_>, len: u64, earliest: u64) -> Result<Hash, ReadError> {
     let mut hash = Hash::default();
-    for _ in 0..input.collection_len()? {
+    for _ in 0..len {
         let expires_ms = match input.len()? {
             0 => None,
             after => expiry(earliest.saturating_add(after - 1))?,
@@ -143,9 +143,9 @@ pub(super) fn expiring_listpack(input: &mut Input<'_>) -> Result<Hash, ReadError
 }
 
 /// Valkey: behind each value stands when the field expires, -1 for never.
-pub(super) fn valkey_hash(input: &mut Input<'_>) -> Result<Hash, ReadError> {
+pub(super) fn valkey_hash(input: &mut Input<'_>, len: u64) -> Result<Hash, ReadError> {
     let mut hash = Hash::default();
-    for _ in 0..input.collection_len()? {
+    for _ in 0..len {
         let (field, value) = (input.text()?, input.text()?);
         let expires_ms = match input.u64()? {
             u64::MAX => None,

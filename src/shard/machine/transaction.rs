@@ -216,7 +216,7 @@ impl PartitionMachine {
         keys: &[&[u8]],
         expired: &mut Vec<ExpiredKey>,
     ) {
-        if self.store.expires_len() != 0 {
+        if self.store.has_expiries() {
             let context = ReadContext { now_ms, is_use: false, is_replica: false, steps: usize::MAX };
             let mut unseen = Vec::new();
             let unseen = &mut ReplyWriter::new(&mut unseen, Protocol::Resp2);

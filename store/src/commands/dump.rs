@@ -5,7 +5,7 @@ use ringfort_rdb::{
     payload::{Checksum, Parts},
     write::{self, code},
 };
-use ringfort_resp::ReplyWriter;
+use ringfort_resp::{ReplyWriter, level};
 
 use super::{
     Done, is_option,
@@ -15,6 +15,7 @@ use crate::{
     MADE_BYTES_MAX, REPLY_BYTES_MAX, Store, Thresholds, VALUE_BYTES_MAX,
     element::{Digits, Element},
     error::CommandError,
+    fields::{FIELD_EXPIRY_MS_MAX, Field},
     keyspace::{Place, Reader},
     large::Body,
     long::{BYTES_PER_STEP, Begun, CHANGE, Call, Inputs, Pace},
@@ -29,17 +30,24 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// Most bytes of one part of a payload when it is no longer compressed: a field and its value.
 const PART_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
+const NO_EXPIRING_FIELDS: CommandError = CommandError::NotRestored("fields that expire");
 const DUPLICATE: CommandError = CommandError::Payload(PayloadError::Value(ReadError::Duplicate));
 
-/// `DUMP key`: a payload that every Redis since 5.0 and every Valkey restores; nil without the key.
+/// `DUMP key`: a payload that every Redis since 5.0 and every Valkey restores; nil without the key. Fields that expire take
+/// Redis 7.4.
 pub(super) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key] = args else { return Err(CommandError::Arity("dump")) };
     reader.walk(&[key], &[], reply, async |inputs, call| {
-        let Some(mut payload) = serialize(inputs.first(), &mut call.pace).await? else {
+        let Some(mut payload) = serialize(inputs.first(), inputs.now_ms, &mut call.pace).await? else {
             call.reply.null();
             return Ok(());
         };
-        payload.extend_from_slice(&write::VERSION.to_le_bytes());
+        let version = if payload[0] == code::EXPIRING_HASH_REDIS {
+            write::EXPIRING_HASH_VERSION
+        } else {
+            write::VERSION
+        };
+        payload.extend_from_slice(&version.to_le_bytes());
         let checksum = checksum(&payload, &mut call.pace).await;
         payload.extend_from_slice(&checksum.to_bytes());
         call.reply.bulk(&payload);
@@ -48,7 +56,7 @@ pub(super) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
 }
 
 /// The type and the content of a value.
-async fn serialize(value: Value<'_>, pace: &mut Pace) -> Result<Option<Vec<u8>>, CommandError> {
+async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Option<Vec<u8>>, CommandError> {
     fn text(element: Element<'_>, out: &mut Vec<u8>) {
         write::text(element.text(&mut Digits::default()), out);
     }
@@ -62,14 +70,29 @@ async fn serialize(value: Value<'_>, pace: &mut Pace) -> Result<Option<Vec<u8>>,
             Ok(out)
         }
         Value::Stored(Kind::List, _) | Value::Large(Body::List(_)) => {
-            serialize_all(code::LIST, len, value.list()?.iter_at(0), text, pace).await
+            serialize_all(&[code::LIST], len, value.list()?.iter_at(0), text, pace).await
         }
         Value::Stored(Kind::Set | Kind::Integers, _) | Value::Large(Body::Set(_)) => {
-            serialize_all(code::SET, len, value.set()?.iter(), text, pace).await
+            serialize_all(&[code::SET], len, value.set()?.iter(), text, pace).await
+        }
+        Value::Large(Body::Hash(hash)) if hash.first_expiry().is_some() => {
+            let first = hash.by_time(hash.lasting().sum().len, now_ms).find_map(|(.., expiry)| expiry);
+            let entry = |(field, value, expiry): Field<'_>, out: &mut Vec<u8>| {
+                if let Some(first) = first {
+                    write::len(expiry.map_or(0, |at| 1 + at - first), out);
+                }
+                text(field, out);
+                text(value, out);
+            };
+            let head = first.map_or_else(
+                || vec![code::HASH],
+                |first| [&[code::EXPIRING_HASH_REDIS][..], &first.to_le_bytes()].concat(),
+            );
+            serialize_all(&head, value.hash()?.at(now_ms).len(), hash.iter(now_ms), entry, pace).await
         }
         Value::Stored(Kind::Hash, _) | Value::Large(Body::Hash(_)) => {
             let elements = value.hash()?.iter().flat_map(<[_; 2]>::from);
-            serialize_all(code::HASH, len, elements, text, pace).await
+            serialize_all(&[code::HASH], len, elements, text, pace).await
         }
         Value::Stored(Kind::SortedSet, _) | Value::Large(Body::SortedSet(_)) => {
             let entry = |(member, score), out: &mut Vec<u8>| {
@@ -77,20 +100,21 @@ async fn serialize(value: Value<'_>, pace: &mut Pace) -> Result<Option<Vec<u8>>,
                 write::score(score, out);
             };
             // The greatest first, as Redis writes them: whoever reads them puts each in front.
-            serialize_all(code::SORTED_SET, len, value.sorted_set()?.range(0..len, true), entry, pace).await
+            serialize_all(&[code::SORTED_SET], len, value.sorted_set()?.range(0..len, true), entry, pace)
+                .await
         }
     };
     out.map(Some)
 }
 
 async fn serialize_all<T>(
-    code: u8,
+    head: &[u8],
     len: usize,
     parts: impl Iterator<Item = T>,
     write_part: impl Fn(T, &mut Vec<u8>),
     pace: &mut Pace,
 ) -> Result<Vec<u8>, CommandError> {
-    let mut out = vec![code];
+    let mut out = head.to_vec();
     write::len(len as u64, &mut out);
     for part in parts {
         let before = out.len();
@@ -182,8 +206,15 @@ async fn deserialize(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored
     let payload = call.args.first().copied().unwrap_or_default();
     call.pace.expect(payload.len() / BYTES_PER_STEP).await;
     let mut parts = open_payload(payload)?;
+    let has_timed = level::SCRIPTS <= inputs.look(|reader| reader.store().level);
+    if !has_timed && parts.is_expiring_table() {
+        return Err(NO_EXPIRING_FIELDS);
+    }
     parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
     let first = parts.next().unwrap_or_else(|| Err(ReadError::Empty.into()))?;
+    if !has_timed && matches!(&first, rdb::Value::Hash(hash) if hash.has_expiries()) {
+        return Err(NO_EXPIRING_FIELDS);
+    }
     let (mut value, mut bytes) = (Restored::new(&first, inputs.thresholds())?, 0);
     for part in [Ok(first)].into_iter().chain(parts) {
         let added = async { value.add(part?, &mut bytes, &mut call.pace).await }.await;
@@ -212,9 +243,6 @@ impl Restored {
             rdb::Value::String(_) => Self::String(Vec::new()),
             rdb::Value::List(_) => Self::List(ListMut::building()),
             rdb::Value::Set(_) => Self::Set(Collection::new(thresholds, Vec::new())),
-            rdb::Value::Hash(hash) if hash.has_expiries() => {
-                return Err(CommandError::NotRestored("fields that expire"));
-            }
             rdb::Value::Hash(_) => Self::Hash(Collection::new(thresholds, Vec::new())),
             rdb::Value::SortedSet(_) => Self::SortedSet(Collection::new(thresholds, Vec::new())),
             rdb::Value::Stream(_) => return Err(CommandError::NotRestored("streams")),
@@ -249,10 +277,13 @@ impl Restored {
                 }
             }
             (Self::Hash(hash), rdb::Value::Hash(fields)) => {
-                for (field, value, _) in fields.iter() {
+                for (field, value, expiry) in fields.iter() {
                     count(field, CHANGE)?.await;
-                    count(value, 1)?.await;
-                    hash.insert(Element::new(field), Element::new(value)).then_some(()).ok_or(DUPLICATE)?;
+                    count(value, expiry.map_or(1, |_| 2 * CHANGE))?.await;
+                    let expiry = expiry.map(|at| at.min(FIELD_EXPIRY_MS_MAX));
+                    hash.insert_with_expiry(Element::new(field), Element::new(value), expiry)
+                        .then_some(())
+                        .ok_or(DUPLICATE)?;
                 }
             }
             (Self::SortedSet(set), rdb::Value::SortedSet(entries)) => {
@@ -322,11 +353,12 @@ mod tests {
         session.run("SET k old");
         let mut expiring = Hash::default();
         expiring.push(b"f", b"v", Some(START_MS + 1));
+        expiring.push(b"f", b"v", None);
         let far_apart = (0..1000).chain([0]).map(|n| n.to_string()).collect();
         for (value, error) in [
             (Value::Set(far_apart), "-ERR Bad data format"),
             (Value::List(Default::default()), "-ERR Bad data format"),
-            (Value::Hash(expiring), "-ERR Bad data format: Ringfort has no fields that expire yet"),
+            (Value::Hash(expiring), "-ERR Bad data format"),
         ] {
             let mut payload = dump(&value, Dialect::Redis);
             assert_eq!(restore(&mut session, "0", &payload, "REPLACE"), error);

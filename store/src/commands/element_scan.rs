@@ -14,6 +14,7 @@ use super::{
 use crate::{
     element::{Digits, Element},
     error::CommandError,
+    fields::is_due,
     keyspace::Reader,
     score,
 };
@@ -33,6 +34,8 @@ enum Behind<'a> {
     Value(Element<'a>),
     /// The score of a member, which is a string here.
     Score(f64),
+    /// The field has expired: it counts as work, and is left out.
+    Due,
 }
 
 /// `HSCAN key cursor [MATCH pattern] [COUNT count]`, `SSCAN` and `ZSCAN` with the same arguments: the next cursor, and some elements.
@@ -52,7 +55,14 @@ pub(super) fn scan(
         return Ok(());
     }
     let Some(record) = record else { return write(0, &[], reply) };
-    if command == Command::HScan {
+    if let (Command::HScan, Some(hash)) = (command, record.timed_hash()) {
+        let args = args?;
+        let entries = hash.by_hash(start(&args)).map(|(field, value, expiry)| {
+            (field, if is_due(expiry, reader.now_ms()) { Behind::Due } else { Behind::Value(value) })
+        });
+        // One that could be compact comes at once, as in Redis.
+        write_batch(&args, !record.hash()?.is_within(reader.store().thresholds()), entries, reply)
+    } else if command == Command::HScan {
         let hash = record.hash()?;
         let args = args?;
         let entries = hash.iter_from(start(&args)).map(|(field, value)| (field, Behind::Value(value)));
@@ -92,7 +102,7 @@ fn write_batch<'a>(
     for (element, value) in entries {
         let behind = (element.hash() >> POSITION_SHIFT) + 1;
         let value_bytes = match value {
-            Behind::Nothing => 0,
+            Behind::Nothing | Behind::Due => 0,
             Behind::Value(value) => value.encoded_len(),
             Behind::Score(_) => score::ENCODED_BYTES_MAX,
         };
@@ -103,7 +113,9 @@ fn write_batch<'a>(
         }
         next = behind;
         left = left.saturating_sub(1);
-        if glob.as_ref().is_none_or(|glob| glob.is_match(element.text(&mut Digits::default()))) {
+        if !matches!(value, Behind::Due)
+            && glob.as_ref().is_none_or(|glob| glob.is_match(element.text(&mut Digits::default())))
+        {
             bytes += entry_bytes;
             found.push((element, value));
         }
@@ -121,7 +133,7 @@ fn write(next: u64, found: &[Entry<'_>], reply: &mut ReplyWriter<'_>) -> Done {
     write_all(reply, head, found.iter(), |(element, behind), reply| {
         write_element(*element, reply);
         match behind {
-            Behind::Nothing => {}
+            Behind::Nothing | Behind::Due => {}
             Behind::Value(value) => write_element(*value, reply),
             Behind::Score(score) => reply.bulk(DoubleText::new(*score).as_bytes()),
         }

@@ -61,7 +61,7 @@ pub(super) fn read_all(
 ) -> Done {
     let [key] = args else { return Err(CommandError::Arity(command.spec().name)) };
     reader.walk(&[key], &[], reply, async move |inputs, call| {
-        let hash = inputs.first().hash()?;
+        let hash = inputs.first().hash()?.at(inputs.now_ms);
         if command == Command::HGetAll {
             check_reply_len(hash.bytes_len())?;
             call.reply.map(hash.len());
@@ -79,7 +79,7 @@ pub(super) fn hrandfield(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
     let [key, options @ ..] = args else { return Err(CommandError::Arity("hrandfield")) };
     let (draw, random) = (Draw::parse(options, "withvalues")?, reader.random());
     reader.walk(&[key], &[], reply, async move |inputs, call| {
-        let hash = inputs.first().hash()?;
+        let hash = inputs.first().hash()?.at(inputs.now_ms);
         draw.write(random, hash.len(), |n| hash.nth(n), hash.iter(), write_element, call).await
     })
 }
@@ -137,7 +137,7 @@ pub(super) fn hincrby(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter
         let value = hash.as_hash().get(field).map_or(Some(0), integer);
         let value = value.ok_or(CommandError::FieldNotInteger)?;
         let sum = value.checked_add(increment).ok_or(CommandError::Overflow)?;
-        hash.insert(field, Element::new(sum.to_string().as_bytes()));
+        hash.update(field, Element::new(sum.to_string().as_bytes()));
         Ok(sum)
     })?;
     reply.integer(sum);
@@ -158,7 +158,7 @@ pub(super) fn hincrbyfloat(store: &mut Store, args: &[&[u8]], reply: &mut ReplyW
         let value = value.as_ref().map_or(&b"0"[..], |value| value.text(&mut digits));
         let value = Number::parse(value).ok_or(CommandError::FieldNotFloat)?;
         let sum = add(value, increment).ok_or(CommandError::NotFinite)?.to_string();
-        hash.insert(field, Element::new(sum.as_bytes()));
+        hash.update(field, Element::new(sum.as_bytes()));
         Ok(sum)
     })?;
     reply.bulk(sum.as_bytes());
@@ -166,8 +166,8 @@ pub(super) fn hincrbyfloat(store: &mut Store, args: &[&[u8]], reply: &mut ReplyW
 }
 
 /// The hash of a key; an empty one if there is none.
-fn find<'a>(reader: &mut Reader<'a>, key: &[u8]) -> Result<Hash<'a>, CommandError> {
-    Ok(reader.get(key)?.map(Record::hash).transpose()?.unwrap_or_default())
+pub(super) fn find<'a>(reader: &mut Reader<'a>, key: &[u8]) -> Result<Hash<'a>, CommandError> {
+    Ok(reader.get(key)?.map(Record::hash).transpose()?.unwrap_or_default().at(reader.now_ms()))
 }
 
 fn write_pair((field, value): (Element<'_>, Element<'_>), reply: &mut ReplyWriter<'_>) {

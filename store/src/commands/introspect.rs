@@ -51,7 +51,8 @@ pub(super) fn object(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
         }
         reply.integer(idle_seconds(record.mark(), reader.now_ms()).into());
     } else if spec.name == "object|encoding" {
-        reply.bulk(encoding(record).as_bytes());
+        let is_small = record.timed_hash().is_some() && record.hash()?.is_within(reader.store().thresholds());
+        reply.bulk(if is_small { "listpackex" } else { encoding(record) }.as_bytes());
     } else {
         let integer = record.string().ok().and_then(parse_i64);
         let is_shared = integer.is_some_and(|n| (0..SHARED_INTEGERS).contains(&n));

@@ -8,6 +8,7 @@ mod dump;
 mod element_scan;
 mod elements;
 mod expire;
+mod field_expiry;
 mod float;
 mod geo;
 mod hashes;
@@ -129,6 +130,14 @@ fn begin(
     match command {
         Command::HSet | Command::HMSet => hashes::hset(store, command, args, reply),
         Command::HDel => hashes::hdel(store, args, reply),
+        Command::HExpire
+        | Command::HPExpire
+        | Command::HExpireAt
+        | Command::HPExpireAt
+        | Command::HPersist
+        | Command::HGetEx
+        | Command::HGetDel
+        | Command::HSetEx => field_expiry::write(store, command, args, reply),
         Command::SAdd => sets::sadd(store, args, reply),
         Command::SRem => sets::srem(store, args, reply),
         Command::SPop => sets::spop(store, ctx.seed, args, reply),
@@ -209,6 +218,9 @@ pub(crate) fn read(
         }
         Command::HGetAll | Command::HKeys | Command::HVals => hashes::read_all(reader, command, args, reply),
         Command::HRandField => hashes::hrandfield(reader, args, reply),
+        Command::HTtl | Command::HPTtl | Command::HExpireTime | Command::HPExpireTime => {
+            field_expiry::read(reader, command, args, reply)
+        }
         Command::SIsMember | Command::SMIsMember | Command::SCard => sets::read(reader, command, args, reply),
         Command::SMembers => sets::smembers(reader, args, reply),
         Command::SRandMember => sets::srandmember(reader, args, reply),

@@ -14,10 +14,16 @@ pub(super) fn dbsize(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     Ok(())
 }
 
-/// For INFO: of each database the number of its keys, and of those with an expiry.
+/// For INFO: of each database the number of its keys, and of those with an expiry. If any hash has fields that expire, the
+/// numbers of such hashes follow: all proxies know that form then.
 pub(super) fn keyspace(reader: &mut Reader<'_>, reply: &mut ReplyWriter<'_>) -> Done {
-    reply.array(2 * usize::from(DATABASES));
-    for len in (0..DATABASES).flat_map(|database| reader.store().lens_in(database)) {
+    let timed_len =
+        |database| reader.store().databases().get(database).map_or(0, |keys| keys.tables.timed_len());
+    let timed = 0..if (0..DATABASES).any(|database| timed_len(database) != 0) { DATABASES } else { 0 };
+    reply.array(2 * usize::from(DATABASES) + timed.len());
+    for len in
+        (0..DATABASES).flat_map(|database| reader.store().lens_in(database)).chain(timed.map(timed_len))
+    {
         reply.integer(len as i64);
     }
     Ok(())

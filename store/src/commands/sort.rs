@@ -88,7 +88,7 @@ impl<'a> Pattern<'a> {
                 .look(|reader| {
                     let key = [before, element.text(&mut Digits::default()), behind].concat();
                     let found = reader.get(&key).ok().flatten().and_then(|record| match field {
-                        Some(field) => record.hash().ok()?.get(Element::new(field)),
+                        Some(field) => record.hash().ok()?.at(inputs.now_ms).get(Element::new(field)),
                         None => record.string().ok().map(Element::new),
                     });
                     take(found, SEARCH + (key.len() + field.map_or(0, <[u8]>::len)) / BYTES_PER_STEP)

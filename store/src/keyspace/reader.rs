@@ -91,7 +91,17 @@ impl<'a> Reader<'a> {
         self.now_ms
     }
 
-    /// The record of a key; notes it when it is past its expiry.
+    /// Whether a hash with due fields is not to be shown: it has no others, or it is noted since the log's time must catch up first.
+    #[cold]
+    fn is_withheld(&mut self, name: Name<'_>, record: Record<'_>) -> bool {
+        let is_noted = !self.hides_expired && self.store.usage.log_time_ms < self.now_ms;
+        if is_noted {
+            self.expired.push(ExpiredKey::new(name, self.now_ms));
+        }
+        is_noted || record.is_expired(self.now_ms)
+    }
+
+    /// The record of a key; notes it when it is past its expiry, or a field of it is.
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Record<'a>>, CommandError> {
         let name = Name { key, database: self.database };
         let Some(record) = self.store.find(self.store.locate(name)?, key) else {
@@ -104,6 +114,10 @@ impl<'a> Reader<'a> {
                 if !self.hides_expired {
                     self.expired.push(ExpiredKey::new(name, expires_at_ms));
                 }
+                Ok(None)
+            }
+            _ if record.has_due_fields(self.now_ms) && self.is_withheld(name, record) => {
+                self.store.count_lookup(false);
                 Ok(None)
             }
             _ => {

@@ -23,7 +23,7 @@ pub(crate) struct Inputs<'a> {
     pub(crate) values: &'a [Value<'a>],
     keyspace: Keyspace<'a>,
     database: u8,
-    now_ms: u64,
+    pub(crate) now_ms: u64,
 }
 
 #[derive(Clone, Copy)]

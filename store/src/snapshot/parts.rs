@@ -6,6 +6,7 @@
 //! | 4 | p | whole entries in canonical order (lists, sorted sets: their own): an [`Element`] each, or two (hashes, sorted sets) |
 //!
 //! A part has at most [`PART_BYTES_MAX`], unless it is one entry. Where parts end follows from the entries alone.
+//! [Fields that expire](crate::fields) have entries of their own.
 
 use core::fmt;
 
@@ -13,16 +14,17 @@ use crate::{
     VALUE_BYTES_MAX,
     databases::Named,
     element::{Element, Malformed, check},
+    fields::{HashBuilder, TIMED_HEAD_BYTES},
     large::{Body, Digest, Large},
     record::{Kind, Name, digest_seed},
     scored::ScoredBuilder,
-    tree::{Appender, Builder, Text},
+    tree::{Appender, Builder},
 };
 
 /// Most bytes of a part with more than one entry.
 const PART_BYTES_MAX: usize = 64 << 10;
-/// Most bytes of one entry: two elements with their lengths.
-const ENTRY_BYTES_MAX: usize = 2 * (VALUE_BYTES_MAX + 5);
+/// Most bytes of one entry: two elements with their lengths, and an expiry.
+const ENTRY_BYTES_MAX: usize = 2 * (VALUE_BYTES_MAX + 5) + TIMED_HEAD_BYTES;
 /// Bytes of a part's length.
 pub(crate) const PART_HEAD_BYTES: usize = 4;
 
@@ -77,7 +79,7 @@ pub(crate) struct PartsReader {
 
 enum Entries {
     Set(Builder<()>),
-    Hash(Builder<Text>),
+    Hash(HashBuilder),
     List(Appender),
     SortedSet(ScoredBuilder),
 }
@@ -107,7 +109,7 @@ impl PartsReader {
     ) -> Result<Self, Malformed> {
         let entries = match kind {
             Kind::Set => Entries::Set(Builder::default()),
-            Kind::Hash => Entries::Hash(Builder::default()),
+            Kind::Hash => Entries::Hash(HashBuilder::default()),
             Kind::List => Entries::List(Appender::default()),
             Kind::SortedSet => Entries::SortedSet(ScoredBuilder::default()),
             Kind::String | Kind::Integers => return Err(Malformed),
@@ -135,7 +137,10 @@ impl PartsReader {
         while !rest.is_empty() {
             let is_in_order = match &mut self.entries {
                 Entries::Set(members) => members.push(take_element(&mut rest)?, ()),
-                Entries::Hash(fields) => fields.push(take_element(&mut rest)?, take_element(&mut rest)?),
+                Entries::Hash(fields) => {
+                    fields.push(&mut rest)?;
+                    Ok(())
+                }
                 Entries::List(items) => {
                     items.push(take_element(&mut rest)?);
                     Ok(())

@@ -2,8 +2,9 @@
 
 use super::{Collection, Form, Thresholds, has_bytes, has_room, is_longer, tree_of};
 use crate::{
-    compact::{Elements, Run, RunBuf},
-    element::Element,
+    compact::{ENTRIES_MAX, Elements, Run, RunBuf},
+    element::{Digits, Element},
+    fields::{Field, LargeHash, is_due},
     large::{Body, Fields},
     record::{Kind, WrongType},
     tree::{self, Text},
@@ -20,18 +21,22 @@ pub(crate) struct Hash<'a>(View<'a>);
 enum View<'a> {
     Compact(Run<'a>),
     Large(&'a Fields),
+    /// One with fields that expire, and the time at which it is seen.
+    Timed(&'a LargeHash, u64),
 }
 
 /// The fields of a hash and their values.
 pub(crate) enum HashIter<'a> {
     Compact(Elements<'a>),
     Large(tree::Iter<'a, Text>),
+    Timed(Box<dyn Iterator<Item = Field<'a>> + 'a>),
 }
 
 /// A hash that is changed.
 #[derive(Debug)]
 pub(crate) struct HashMut {
-    form: Form<Fields>,
+    form: Form<LargeHash>,
+    now_ms: u64,
     thresholds: Thresholds,
     is_changed: bool,
 }
@@ -49,9 +54,15 @@ impl<'a> Hash<'a> {
         Self(View::Compact(run))
     }
 
-    /// A large one.
-    pub(crate) fn large(fields: &'a Fields) -> Self {
-        Self(View::Large(fields))
+    /// A large one, with its due fields until it is seen [at](Hash::at) a time.
+    pub(crate) fn large(hash: &'a LargeHash) -> Self {
+        Self(if hash.first_expiry().is_some() { View::Timed(hash, 0) } else { View::Large(hash.lasting()) })
+    }
+
+    /// The same without the fields that are due at this time.
+    #[inline]
+    pub(crate) fn at(self, now_ms: u64) -> Self {
+        if let View::Timed(hash, _) = self.0 { Self(View::Timed(hash, now_ms)) } else { self }
     }
 
     /// Number of its fields.
@@ -59,14 +70,19 @@ impl<'a> Hash<'a> {
         match self.0 {
             View::Compact(run) => run.len(),
             View::Large(fields) => fields.sum().len as usize,
+            View::Timed(hash, now_ms) => (hash.sum().len - hash.due_len(now_ms)) as usize,
         }
     }
 
-    /// Number of bytes of its fields and values, as they are encoded.
+    /// Number of bytes of its fields and values, as they are encoded; fewer while some are due.
     pub(crate) fn bytes_len(self) -> usize {
         match self.0 {
             View::Compact(run) => run.bytes_len(),
             View::Large(fields) => fields.sum().bytes as usize,
+            View::Timed(hash, now_ms) if is_due(hash.first_expiry(), now_ms) => {
+                hash.lasting().sum().bytes as usize
+            }
+            View::Timed(hash, _) => hash.sum().bytes as usize,
         }
     }
 
@@ -75,6 +91,15 @@ impl<'a> Hash<'a> {
         match self.0 {
             View::Compact(run) => run.find(field, WIDTH).map(|at| run.element(run.behind(at, 1))),
             View::Large(fields) => fields.get(field),
+            View::Timed(hash, now_ms) => hash.get(field, now_ms).map(|(value, _)| value),
+        }
+    }
+
+    /// The same, and when it expires.
+    pub(crate) fn get_with_expiry(self, field: Element<'_>) -> Option<(Element<'a>, Option<u64>)> {
+        match self.0 {
+            View::Timed(hash, now_ms) => hash.get(field, now_ms),
+            View::Compact(_) | View::Large(_) => Some((self.get(field)?, None)),
         }
     }
 
@@ -83,6 +108,9 @@ impl<'a> Hash<'a> {
         match self.0 {
             View::Compact(_) => self.iter().nth(n),
             View::Large(fields) => fields.nth(n as u64).map(|item| (item.element, item.value)),
+            View::Timed(hash, now_ms) => {
+                hash.by_time(n as u64, now_ms).next().map(|(field, value, _)| (field, value))
+            }
         }
     }
 
@@ -91,17 +119,25 @@ impl<'a> Hash<'a> {
         self.iter_from(0)
     }
 
-    /// Those from a hash on (see [`Element::hash`]), for a cursor; all if the hash is compact, which has no such order.
+    /// Those from a hash on (see [`Element::hash`]), for a cursor; all if the hash is compact, which has no such order, or has
+    /// fields that expire ([`LargeHash::by_hash`]).
     pub(crate) fn iter_from(self, hash: u64) -> HashIter<'a> {
         match self.0 {
             View::Compact(run) => HashIter::Compact(run.elements()),
             View::Large(fields) => HashIter::Large(fields.iter_from(hash)),
+            View::Timed(timed, now_ms) => HashIter::Timed(timed.iter(now_ms)),
         }
     }
 
     /// Whether it is large.
     pub(crate) fn is_large(self) -> bool {
-        matches!(self.0, View::Large(_))
+        !matches!(self.0, View::Compact(_))
+    }
+
+    /// Whether its fields are few and short enough for the compact form.
+    pub(crate) fn is_within(self, thresholds: &Thresholds) -> bool {
+        self.len() <= (thresholds.hash_entries as usize).min(ENTRIES_MAX)
+            && !self.iter().flat_map(<[_; 2]>::from).any(|text| is_longer(text, thresholds.hash_value_bytes))
     }
 }
 
@@ -112,6 +148,7 @@ impl<'a> Iterator for HashIter<'a> {
         match self {
             Self::Compact(elements) => Some((elements.next()?, elements.next()?)),
             Self::Large(items) => items.next().map(|item| (item.element, item.value)),
+            Self::Timed(fields) => fields.next().map(|(field, value, _)| (field, value)),
         }
     }
 }
@@ -121,7 +158,7 @@ impl HashMut {
     pub(crate) fn as_hash(&self) -> Hash<'_> {
         match &self.form {
             Form::Compact(run) => Hash::compact(run.as_run()),
-            Form::Large(fields) => Hash::large(fields),
+            Form::Large(fields) => Hash::large(fields).at(self.now_ms),
         }
     }
 
@@ -132,7 +169,7 @@ impl HashMut {
         }
     }
 
-    /// Sets a field; returns whether it is new.
+    /// Sets a field, without an expiry; returns whether it is new.
     pub(crate) fn insert(&mut self, field: Element<'_>, value: Element<'_>) -> bool {
         self.is_changed = true;
         if let Form::Compact(run) = &mut self.form {
@@ -150,7 +187,36 @@ impl HashMut {
                 _ => {}
             }
         }
-        self.make_large().insert(field, value)
+        let now_ms = self.now_ms;
+        self.make_large().insert(field, value, now_ms)
+    }
+
+    /// The same with an expiry, if any.
+    pub(crate) fn insert_with_expiry(
+        &mut self,
+        field: Element<'_>,
+        value: Element<'_>,
+        expiry: Option<u64>,
+    ) -> bool {
+        let (Some(at_ms), now_ms) = (expiry, self.now_ms) else { return self.insert(field, value) };
+        self.is_changed = true;
+        self.make_large().insert_timed(field, (at_ms, value), now_ms)
+    }
+
+    /// The same with the expiry that it has.
+    pub(crate) fn update(&mut self, field: Element<'_>, value: Element<'_>) -> bool {
+        let View::Timed(hash, now_ms) = self.as_hash().0 else { return self.insert(field, value) };
+        self.insert_with_expiry(field, value, hash.get(field, now_ms).and_then(|(_, expiry)| expiry))
+    }
+
+    /// Changes when a field expires, if it is there.
+    pub(crate) fn set_expiry(&mut self, field: Element<'_>, expiry: Option<u64>) {
+        let Some((value, old)) = self.as_hash().get_with_expiry(field) else { return };
+        if old != expiry {
+            let text = value.text(&mut Digits::default()).to_vec();
+            self.insert_with_expiry(field, Element::new(&text), expiry);
+        }
+        self.is_changed = true;
     }
 
     /// Removes a field; returns whether it was there.
@@ -160,16 +226,16 @@ impl HashMut {
                 let at = run.as_run().find(field, WIDTH);
                 at.map(|at| run.remove(at, WIDTH)).is_some()
             }
-            Form::Large(fields) => fields.remove(field),
+            Form::Large(fields) => fields.remove(field, self.now_ms),
         };
         self.is_changed |= is_removed;
         is_removed
     }
 
     /// Its tree; it is large from now on.
-    fn make_large(&mut self) -> &mut Fields {
+    fn make_large(&mut self) -> &mut LargeHash {
         if let Form::Compact(run) = &self.form {
-            self.form = Form::Large(tree_of::<Text>(Hash::compact(run.as_run()).iter()));
+            self.form = Form::Large(tree_of::<Text>(Hash::compact(run.as_run()).iter()).into());
             self.is_changed = true;
         }
         match &mut self.form {
@@ -181,7 +247,7 @@ impl HashMut {
 
 impl Collection for HashMut {
     fn new(thresholds: Thresholds, memory: Vec<u8>) -> Self {
-        Self { form: Form::Compact(RunBuf::new(memory)), thresholds, is_changed: false }
+        Self { form: Form::Compact(RunBuf::new(memory)), now_ms: 0, thresholds, is_changed: false }
     }
 
     fn check(kind: Kind) -> Result<(), WrongType> {
@@ -193,7 +259,11 @@ impl Collection for HashMut {
             Body::Hash(fields) => fields,
             Body::Set(_) | Body::List(_) | Body::SortedSet(_) => unreachable!("the kind was checked"),
         });
-        Self { form, thresholds, is_changed: false }
+        Self { form, now_ms: 0, thresholds, is_changed: false }
+    }
+
+    fn set_time(&mut self, now_ms: u64) {
+        self.now_ms = now_ms;
     }
 
     fn is_changed(&self) -> bool {

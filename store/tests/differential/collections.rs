@@ -53,7 +53,7 @@ impl Generator {
         (start..start + len).map(|n| format!("{prefix}{}", 1 + n % below).into_bytes()).collect()
     }
 
-    fn pairs(&mut self) -> Words {
+    pub(super) fn pairs(&mut self) -> Words {
         let fields = self.elements(&[400, 511, 512, 513, 600]);
         fields.into_iter().flat_map(|field| [field, self.field_value()]).collect()
     }

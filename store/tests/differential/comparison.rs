@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ringfort_resp::{Value, reply};
 
-use super::Words;
+use super::{Words, fields::IS_FIELDS_RUN};
 
 /// Compares the replies of a connection, one after the other: some are judged by the one before.
 #[derive(Debug, Default)]
@@ -26,6 +26,12 @@ fn is_explained(words: &Words, before: &[u8], ours: &[u8], theirs: &[u8], slack_
         b"ttl" | b"expiretime" | b"pttl" | b"pexpiretime" | b"memory" => {
             are_numbers_near(words, ours, theirs, slack_s)
         }
+        b"httl" | b"hexpiretime" => are_times_near(ours, theirs, slack_s + 1),
+        b"hpttl" | b"hpexpiretime" => are_times_near(ours, theirs, slack_s * 1000),
+        // Redis remembers that fields had an expiry, and orders them by it.
+        b"object" if *IS_FIELDS_RUN => before == b"+hash\r\n" && theirs != b"$8\r\nlistpack\r\n",
+        b"hgetall" if before == b"$10\r\nlistpackex\r\n" => sorted(ours, 2) == sorted(theirs, 2),
+        b"hscan" if before == b"$10\r\nlistpackex\r\n" => is_same_scan(words, ours, theirs),
         b"object" => match before {
             // Redis has `listpack` for sets since 7.2.
             b"+set\r\n" => (ours, theirs) == (b"$8\r\nlistpack\r\n", b"$9\r\nhashtable\r\n"),
@@ -117,6 +123,16 @@ fn are_numbers_near(words: &Words, ours: &[u8], theirs: &[u8], slack_s: i64) -> 
     }
 }
 
+/// The same for the times of fields.
+fn are_times_near(ours: &[u8], theirs: &[u8], slack: i64) -> bool {
+    let times =
+        |reply| reply::array_elements(reply)?.into_iter().map(reply::integer).collect::<Option<Vec<_>>>();
+    let is_near = |(a, b): (i64, i64)| a == b || 0 < a.min(b) && (a - b).abs() <= slack;
+    times(ours)
+        .zip(times(theirs))
+        .is_some_and(|(a, b)| a.len() == b.len() && a.into_iter().zip(b).all(is_near))
+}
+
 fn parsed(reply: &[u8]) -> Option<Value> {
     reply::parse(reply).ok()?.map(|(value, _)| value)
 }
@@ -181,7 +197,9 @@ fn content(payload: &[u8]) -> BTreeSet<String> {
     use ringfort_rdb::Value;
     match ringfort_rdb::restore(payload, usize::MAX).expect("a payload") {
         Value::Set(set) => set.iter().map(|member| format!("{member:?}")).collect(),
-        Value::Hash(hash) => hash.iter().map(|entry| format!("{entry:?}")).collect(),
+        Value::Hash(hash) => {
+            hash.iter().map(|(field, value, at)| format!("{field:?} {value:?} {}", at.is_some())).collect()
+        }
         Value::SortedSet(set) => {
             set.iter().map(|(member, score)| format!("{member:?} {}", score + 0.0)).collect()
         }

@@ -1,6 +1,6 @@
 //! Commands that go from one database to another.
 
-use super::{Generator, Words};
+use super::{Generator, Words, fields::IS_FIELDS_RUN};
 
 impl Generator {
     /// SELECT, MOVE, COPY to a database, or for somebody who is alone SWAPDB.
@@ -16,10 +16,15 @@ impl Generator {
             "MOVE" => words.extend([key, self.any_database()]),
             _ => {
                 words.extend([key.clone(), key, self.cased("DB"), self.any_database()]);
-                self.copy_options(&mut words);
+                if !*IS_FIELDS_RUN {
+                    self.copy_options(&mut words);
+                }
             }
         }
-        self.miscount(&mut words);
+        // Redis 8 has other words for what is no database.
+        if !*IS_FIELDS_RUN {
+            self.miscount(&mut words);
+        }
         words
     }
 
@@ -31,7 +36,7 @@ impl Generator {
     /// The same, or now and then what may be none.
     pub(crate) fn any_database(&mut self) -> Vec<u8> {
         match self.random(16) {
-            0 => self.number(),
+            0 if !*IS_FIELDS_RUN => self.number(),
             1 => b"16".to_vec(),
             _ => self.database().to_string().into_bytes(),
         }

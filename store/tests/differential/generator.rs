@@ -12,6 +12,8 @@ mod collections;
 mod comparison;
 #[path = "databases.rs"]
 mod databases;
+#[path = "fields.rs"]
+pub(crate) mod fields;
 #[path = "lists.rs"]
 mod lists;
 #[path = "sort.rs"]
@@ -402,6 +404,9 @@ impl Generator {
 
     fn step_of_any_type(&mut self) -> Vec<Words> {
         self.tag = self.random(self.tags.len() as u64) as usize;
+        if *fields::IS_FIELDS_RUN {
+            return self.field_step();
+        }
         match self.random(6) {
             0 | 1 => return self.collection_step(),
             2 if self.random(8) == 0 => return self.sort_step(),

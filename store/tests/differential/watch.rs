@@ -7,7 +7,7 @@ use ringfort_store::Name;
 
 use crate::{
     BATCH_LEN, Ours, Reference,
-    generator::{Generator, Words, shown},
+    generator::{Generator, Words, fields::is_of_this_run, shown},
     number,
 };
 
@@ -57,7 +57,11 @@ fn watched_keys_change_when_they_do_in_redis() {
         }
     }
     for spec in commands::all().iter().filter(|spec| spec.is_write && !NOT_SENT.contains(&spec.name)) {
-        assert!(markers.contains(spec.name.as_bytes()), "{} never changed a watched key", spec.name);
+        assert!(
+            !is_of_this_run(spec.name) || markers.contains(spec.name.as_bytes()),
+            "{} never changed a watched key",
+            spec.name
+        );
     }
 }
 

@@ -124,6 +124,21 @@ fn expiry_is_a_change_only_after_the_watch() {
 }
 
 #[test]
+fn so_is_the_expiry_of_a_field() {
+    let mut p = Partition::new(usize::MAX);
+    p.write(&exec(b"", &["HSET h a 1 b 2 c 3", "HPEXPIRE h 10 FIELDS 1 a", "HPEXPIRE h 30 FIELDS 1 b"]));
+    p.watch("other");
+    p.now_ms += 20;
+    let look = p.watch("h");
+    assert_eq!(p.write(&exec(&look, &[])), "*0\r\n");
+    p.now_ms += 20;
+    assert_eq!(p.read(&exec(&look, &[])), NIL);
+    assert_eq!(p.read(&exec(b"", &["HLEN h"])), "*1\r\n:1\r\n");
+    assert_eq!(p.machine.store.expired_fields(), 2, "what was seen gone cannot come back");
+    assert_eq!(p.write(&exec(&look, &[])), NIL);
+}
+
+#[test]
 fn a_watch_fails_when_its_marks_or_its_log_are_gone() {
     let mut p = Partition::new(usize::MAX);
     let old = p.watch("k");

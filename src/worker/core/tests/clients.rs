@@ -84,7 +84,7 @@ fn an_event_is_counted_once_in_the_cluster_and_outlives_its_replica() {
         node.publish();
         assert_eq!(node.shared.totals(None), totals);
     }
-    assert_eq!(events, KeyEvents { hits: 5, misses: 2, expired: 1, evicted: 0 });
+    assert_eq!(events, KeyEvents { hits: 5, misses: 2, expired: 1, expired_fields: 0, evicted: 0 });
 }
 
 #[test]

@@ -1,0 +1,183 @@
+//! Fields that expire: HEXPIRE and HTTL with their kin, HPERSIST, HGETEX, HSETEX, and HGETDEL.
+
+mod args;
+
+use ringfort_resp::{Command, ReplyWriter};
+
+use super::{
+    Done,
+    elements::{check_reply_len, write_all, write_optional},
+    hashes::find,
+};
+use crate::{
+    Event, Store,
+    changes::Cause,
+    element::Element,
+    error::CommandError,
+    keyspace::Reader,
+    long::{BYTES_PER_STEP, Begun, CHANGE, Call, SEARCH},
+    record::Record,
+    types::HashMut,
+};
+use args::{Condition, Expiry, Query, parse_fields};
+
+/// What is answered for a field.
+const NO_FIELD: i64 = -2;
+const NO_EXPIRY: i64 = -1;
+const UNCHANGED: i64 = 0;
+const CHANGED: i64 = 1;
+const DELETED: i64 = 2;
+
+/// Steps to change the expiry of a short field.
+const FIELD_STEPS: usize = 4 * CHANGE;
+
+/// Fields whose values are weighed to tell whether a command takes long; with more it does anyway.
+const WEIGHED_MAX: usize = 1024;
+
+/// Most that a value is longer in a reply than encoded.
+const REPLY_OVERHEAD_BYTES: usize = 20;
+
+/// `HTTL key FIELDS numfields field [field ...]`, `HPTTL`, `HEXPIRETIME`, `HPEXPIRETIME`. Seconds are rounded up.
+pub(super) fn read(
+    reader: &mut Reader<'_>,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Done {
+    let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
+    let (hash, fields) = (find(reader, key)?, parse_fields(args)?);
+    if !reader.expired.is_empty() {
+        return Ok(());
+    }
+    let base_ms = if matches!(command, Command::HTtl | Command::HPTtl) { reader.now_ms() } else { 0 };
+    let unit_ms = if matches!(command, Command::HTtl | Command::HExpireTime) { 1000 } else { 1 };
+    let times = fields.iter().map(|field| match hash.get_with_expiry(Element::new(field)) {
+        None => NO_FIELD,
+        Some((_, None)) => NO_EXPIRY,
+        Some((_, Some(at_ms))) => (at_ms - base_ms).div_ceil(unit_ms) as i64,
+    });
+    write_all(reply, |reply| reply.array(fields.len()), times, |time, reply| reply.integer(time))
+}
+
+/// Executes any of the others.
+pub(super) fn write(
+    store: &mut Store,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Begun {
+    let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
+    let (now_ms, is_set) = (store.usage.log_time_ms, command == Command::HSetEx);
+    let place = if is_set { store.place_for_write(key)? } else { store.place(key)? };
+    let query = Query::parse(command, args, now_ms);
+    if query.is_err() && !is_set {
+        store.touch(place, key, now_ms).map(Record::hash).transpose()?;
+    }
+    let Query { fields, expiry, condition } = query?;
+    store.changes.cause = match (expiry, is_set) {
+        (Expiry::At(_), true) => Cause::Both(Event::HSet, Event::HExpire),
+        (Expiry::Past(_), true) => Cause::Both(Event::HSet, Event::HDel),
+        (Expiry::Keep | Expiry::Never, true) => Cause::Event(Event::HSet),
+        (Expiry::At(_), false) => Cause::Event(Event::HExpire),
+        (Expiry::Past(_), false) => Cause::Event(Event::HDel),
+        (Expiry::Keep | Expiry::Never, false) => Cause::Event(Event::HPersist),
+    };
+    let cost = |hash: &HashMut| {
+        let weighed = fields.iter().take(if is_set { 0 } else { WEIGHED_MAX });
+        fields.len() * FIELD_STEPS
+            + weighed.map(|field| value_len(hash, field)).sum::<usize>() / BYTES_PER_STEP
+    };
+    store.edit_in_turns((place, key), fields, reply, cost, async move |hash, call| {
+        match command {
+            Command::HSetEx => set(hash, expiry, condition, call).await,
+            Command::HGetEx | Command::HGetDel => get(hash, expiry, call).await?,
+            _ => {
+                call.reply.array(call.args.len());
+                for field in call.args {
+                    let (outcome, steps) = change(hash, Element::new(field), expiry, condition);
+                    call.reply.integer(outcome);
+                    call.pace.spend(steps).await;
+                }
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Sets all fields or none, and replies which.
+async fn set(hash: &mut HashMut, expiry: Expiry, condition: Option<Condition>, call: &mut Call<'_>) {
+    let pairs = call.args.as_chunks::<2>().0;
+    if let Some(condition) = condition {
+        for [field, _] in pairs {
+            if hash.as_hash().get(Element::new(field)).is_some() != (condition == Condition::Any) {
+                return call.reply.integer(0);
+            }
+            call.pace.spend(SEARCH).await;
+        }
+    }
+    hash.expect(pairs.len());
+    for pair in pairs {
+        let [field, value] = pair.map(Element::new);
+        match expiry {
+            Expiry::Keep => hash.update(field, value),
+            Expiry::At(at_ms) => hash.insert_with_expiry(field, value, Some(at_ms)),
+            Expiry::Never | Expiry::Past(_) => hash.insert(field, value),
+        };
+        if let Expiry::Past(_) = expiry {
+            hash.remove(field);
+        }
+        call.pace.spend_on(FIELD_STEPS, value).await;
+    }
+    call.reply.integer(1);
+}
+
+/// Replies the values and changes the fields, unless the reply may be too long.
+async fn get(hash: &mut HashMut, expiry: Expiry, call: &mut Call<'_>) -> Done {
+    let mut bytes = 0;
+    for field in call.args {
+        bytes += REPLY_OVERHEAD_BYTES + value_len(hash, field);
+        check_reply_len(bytes)?;
+        call.pace.spend(SEARCH).await;
+    }
+    call.reply.array(call.args.len());
+    for field in call.args {
+        let field = Element::new(field);
+        write_optional(hash.as_hash().get(field), &mut call.reply);
+        call.pace.spend(change(hash, field, expiry, None).1).await;
+    }
+    Ok(())
+}
+
+/// Changes the expiry of a field; returns what is answered for it, and the steps of the work.
+fn change(
+    hash: &mut HashMut,
+    field: Element<'_>,
+    expiry: Expiry,
+    condition: Option<Condition>,
+) -> (i64, usize) {
+    let Some((value, old)) = hash.as_hash().get_with_expiry(field) else { return (NO_FIELD, SEARCH) };
+    let steps = FIELD_STEPS + value.encoded_len() / BYTES_PER_STEP;
+    let allows = |new: u64| match condition {
+        None => true,
+        Some(Condition::None) => old.is_none(),
+        Some(Condition::Any) => old.is_some(),
+        Some(Condition::Earlier) => old.is_some_and(|old| old < new),
+        Some(Condition::Later) => old.is_none_or(|old| new < old),
+    };
+    let new = match expiry {
+        Expiry::Never if old.is_none() => return (NO_EXPIRY, steps),
+        Expiry::Never => None,
+        Expiry::At(at_ms) if allows(at_ms) => Some(at_ms),
+        Expiry::Past(at_ms) if allows(at_ms) => {
+            hash.remove(field);
+            return (DELETED, steps);
+        }
+        Expiry::Keep | Expiry::At(_) | Expiry::Past(_) => return (UNCHANGED, steps),
+    };
+    hash.set_expiry(field, new);
+    (CHANGED, steps)
+}
+
+fn value_len(hash: &HashMut, field: &[u8]) -> usize {
+    hash.as_hash().get(Element::new(field)).map_or(0, |value| value.encoded_len())
+}
