@@ -170,6 +170,9 @@ fn a_node_counts_database_0_and_a_proxy_each() {
     }
     let info = client.call("INFO keyspace");
     assert!(info.contains("db0:keys=1,expires=1,avg_ttl=0\r\ndb5:keys=2,expires=0,"), "{info}");
+    assert_eq!(client.call("SELECT 5"), "+OK\r\n");
+    assert_eq!(client.call("HSETEX h EX 1000 FIELDS 1 f v"), ":1\r\n");
+    assert!(client.call("INFO keyspace").contains("db5:keys=3,expires=0,avg_ttl=0,subexpiry=1\r\n"));
     eventually("the count of the leader", START, || {
         let all = [0, 1, 2].map(|n| cluster.node_client(n).call("INFO keyspace")).concat();
         if all.contains("db0:keys=1,expires=1,") { Ok(()) } else { Err(all) }
