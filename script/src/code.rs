@@ -61,7 +61,7 @@ pub(crate) enum Op {
     Concat { to: Reg, first: Reg, count: u8 },
 
     Jump { to: u32 },
-    // A jump back: costs a unit.
+    // A jump that costs a unit: back in a loop, or to the next operation in a long row of them.
     Again { to: u32 },
     // The following jump if their outcome is `wanted`.
     Test { at: Reg, wanted: bool, to: u32 },
@@ -155,6 +155,7 @@ pub(crate) struct Proto {
     pub(crate) captures: Vec<Capture>,
     /// Where a line's operations begin, and the line.
     lines: Vec<(u32, u32)>,
+    /// In the order of their operations.
     names: Vec<Name>,
     name_texts: Vec<u8>,
     /// What its error texts begin with.
@@ -201,7 +202,9 @@ impl Proto {
 
     /// How the script calls what the operation `at` found in `register`.
     pub(crate) fn name(&self, at: usize, register: Reg) -> Option<(NameKind, &[u8])> {
-        let name = self.names.iter().find(|name| name.at as usize == at && name.register == register)?;
+        let from = &self.names[self.names.partition_point(|name| (name.at as usize) < at)..];
+        let name =
+            from.iter().take_while(|name| name.at as usize == at).find(|name| name.register == register)?;
         let text = self.name_texts.get(name.start as usize..(name.start + name.len) as usize)?;
         Some((name.kind, text))
     }

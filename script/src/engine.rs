@@ -2,20 +2,27 @@
 
 mod functions;
 mod load;
+mod plain;
+mod step;
 
 use std::sync::Arc;
 
+use ringfort_resp::{Protocol, ReplyWriter};
+
 use crate::{
+    border,
     code::Proto,
     error::Failure,
-    heap::Mark,
-    host::{Answered, Host},
+    heap::{Mark, cut},
     library,
-    machine::{Machine, Stop},
-    reply::{self, Writer},
+    machine::Machine,
+    reply::{self, Reader, Writer},
     shebang::Flags,
     value::{Function, TableId, Value},
 };
+
+/// Most units of any run, so that no count overflows.
+const UNITS_MAX: u64 = 1 << 56;
 
 /// A compiled script. Any engine can run it.
 #[derive(Debug, Clone)]
@@ -33,6 +40,11 @@ impl Script {
         self.flags
     }
 
+    /// The function that is the whole text.
+    fn main(&self) -> Function {
+        Function { proto: self.protos.len() as u32 - 1, captured: 0 }
+    }
+
     /// What it takes to keep it, roughly.
     pub(crate) fn bytes(&self) -> usize {
         self.texts.len() + self.protos.iter().map(|proto| proto.bytes()).sum::<usize>()
@@ -44,7 +56,7 @@ impl Script {
 pub struct Limits {
     /// Calls, turns of loops and the like.
     pub units: u64,
-    /// Bytes of all that it makes, the garbage too.
+    /// Bytes of all that it makes, the garbage too. More than 2 GiB count as that.
     pub bytes: usize,
 }
 
@@ -80,6 +92,28 @@ struct Globals {
     loading: TableId,
 }
 
+/// What an engine does next.
+///
+/// ```text
+/// Idle -start-> Running -> Writing -> Ending -> Ended -forget-> Idle      an error leads to Ending from anywhere
+///                |   ^
+///          Waiting -> Reading
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Idle,
+    Running,
+    /// The host has a command.
+    Waiting,
+    /// Its reply becomes a value.
+    Reading,
+    /// The result becomes a reply.
+    Writing,
+    /// That reply is whole, and the run's tables are being freed.
+    Ending,
+    Ended,
+}
+
 /// Runs one script after the other; none sees anything of those before it.
 #[derive(Debug)]
 pub struct Engine {
@@ -87,186 +121,178 @@ pub struct Engine {
     /// Where the libraries end and a run begins.
     mark: Mark,
     globals: Globals,
-    script: Option<Script>,
-    /// Units that are left to the run.
-    units: u64,
-    units_max: u64,
-    /// What ended the run between two steps.
-    failure: Option<Failure>,
-    is_resp3: bool,
-    /// The reply of a command.
+    /// The code of an idle engine.
+    no_code: Arc<Vec<Arc<Proto>>>,
+    phase: Phase,
+    /// How errors call the script.
+    name: Option<Arc<str>>,
+    budget: u64,
+    /// Units of the run beyond those that the machine has for its slice.
+    reserve: i64,
+    /// The client's.
+    protocol: Protocol,
+    /// The reply of a command, and at the end that of the script.
     reply: Vec<u8>,
+    reader: Reader,
+    writer: Writer,
     is_open: bool,
 }
 
 impl Engine {
     /// Begins a run; one that was under way is forgotten.
     pub fn start(&mut self, script: &Script, input: &Input<'_>, limits: Limits) {
-        self.begin(script, limits);
-        self.machine.core.heap.globals = self.globals.scripts;
-        self.machine.core.random = library::math::seeded(input.seed as i64);
-        self.is_resp3 = input.is_resp3;
-        self.machine.start(Function { proto: script.protos.len() as u32 - 1, captured: 0 }, &[]);
-        // The first two tables of a run are those that `KEYS` and `ARGV` stand for.
-        self.failure = self.give(input.keys).and_then(|_| self.give(input.arguments)).err();
-    }
-
-    /// Forgets the last run and takes a script's code.
-    fn begin(&mut self, script: &Script, limits: Limits) {
-        let core = &mut self.machine.core;
-        core.reset(self.mark, limits.bytes);
-        core.heap.texts.load(&script.texts);
-        self.machine.protos.clone_from(&script.protos);
-        self.units = limits.units;
-        self.units_max = limits.units;
-        self.script = Some(script.clone());
-        self.failure = None;
-    }
-
-    /// A table of texts.
-    fn give(&mut self, texts: &[&[u8]]) -> Result<TableId, Failure> {
-        let heap = &mut self.machine.core.heap;
-        let table = heap.new_table(texts.len(), 0)?;
-        for (i, text) in texts.iter().enumerate() {
-            let text = heap.texts.add(text)?;
-            heap.set(table, Value::Number((i + 1) as f64), text)?;
-        }
-        Ok(table)
-    }
-
-    /// Goes on for so many units. At its end the run writes one reply to `out`.
-    pub fn step(&mut self, host: &mut dyn Host, units: u32, out: &mut Vec<u8>) -> Step {
-        let slice = i64::from(units).min(i64::try_from(self.units).unwrap_or(i64::MAX));
-        self.machine.core.heap.texts.set_units(slice);
-        let stop = loop {
-            if let Some(failure) = self.failure.take() {
-                break Stop::Failed(failure);
+        self.guarded(|engine| {
+            engine.begin(script, engine.globals.scripts, limits);
+            // The first two tables of a run are those that `KEYS` and `ARGV` stand for.
+            if let Err(failure) = engine.take_input(input) {
+                engine.fail(&failure);
             }
-            let stop = self.machine.run();
-            let core = &mut self.machine.core;
-            for (level, text) in core.logged.drain(..) {
-                host.log(level, &text);
-            }
-            if !matches!(stop, Stop::Command) {
-                break stop;
-            }
-            self.reply.clear();
-            self.failure = match core.send(host, &mut self.reply) {
-                Ok(Answered::Now) => self.take_reply().err(),
-                Ok(Answered::Later) => {
-                    self.count(slice);
-                    return Step::Waiting;
-                }
-                Err(failure) => Some(failure),
-            };
-        };
-        self.count(slice);
-        match stop {
-            Stop::Done => self.write_result(out),
-            Stop::Failed(failure) => self.write_error(&failure, out),
-            _ if self.units == 0 => self.write_budget_error(out),
-            _ => return Step::Paused,
-        }
-        Step::Done
-    }
-
-    fn count(&mut self, slice: i64) {
-        let used = u64::try_from(slice - self.machine.core.heap.texts.units()).unwrap_or(0);
-        self.units = self.units.saturating_sub(used);
+        });
     }
 
     /// Gives the run the reply that it waits for.
     pub fn answer(&mut self, reply: &[u8]) {
-        self.reply.clear();
-        self.reply.extend_from_slice(reply);
-        self.failure = self.take_reply().err();
-    }
-
-    /// Units that are left to the run.
-    pub fn units_left(&self) -> u64 {
-        self.units
+        if self.phase == Phase::Waiting {
+            reply.clone_into(&mut self.reply);
+            self.phase = Phase::Reading;
+        }
     }
 
     /// Takes units from the run between two steps, for work of the host. Every replica must count the same.
     pub fn charge(&mut self, units: u64) {
-        self.units = self.units.saturating_sub(units);
-    }
-
-    /// Units that the run has taken.
-    pub fn units_used(&self) -> u64 {
-        self.units_max - self.units
+        self.reserve = (self.reserve - units.min(UNITS_MAX) as i64).max(-(UNITS_MAX as i64));
     }
 
     /// Ends the run with an error, to which the script's name and line are added.
     pub fn kill(&mut self, error: &str, out: &mut Vec<u8>) {
-        self.write_error_text(error.as_bytes(), out);
+        self.guarded(|engine| engine.end_here(error.as_bytes()));
+        out.extend_from_slice(&self.reply);
+        self.phase = Phase::Ended;
     }
 
-    pub(crate) fn forget(&mut self) {
-        self.machine.core.reset(self.mark, 0);
+    /// Returns the units that are left to the run.
+    pub fn units_left(&self) -> u64 {
+        u64::try_from(self.balance()).unwrap_or(0)
     }
 
-    /// Bytes that the run has taken.
+    /// Returns the units that the run has taken, at most its budget.
+    pub fn units_used(&self) -> u64 {
+        self.budget - self.units_left()
+    }
+
+    /// Returns the bytes that the run has taken.
     pub fn bytes_used(&self) -> usize {
         self.machine.core.heap.texts.used()
     }
 
-    fn take_reply(&mut self) -> Result<(), Failure> {
-        let core = &mut self.machine.core;
-        let Some((back, is_protected)) = core.waiting.take() else { return Ok(()) };
-        core.work(self.reply.len());
-        let value = reply::read(&self.reply, &mut core.heap)?;
-        core.results.clear();
-        core.results.push(value);
-        if self.reply.first() == Some(&b'-') && !is_protected {
-            return self.machine.catch(Failure::Thrown(value));
-        }
-        core.deliver(back);
-        Ok(())
-    }
-
-    fn writer<'a>(&'a self, out: &'a mut Vec<u8>) -> Writer<'a> {
-        let core = &self.machine.core;
-        Writer { heap: &core.heap, out, is_resp3: self.is_resp3, has_bools: core.is_resp3 }
-    }
-
-    fn write_result(&self, out: &mut Vec<u8>) {
-        let start = out.len();
-        let result = self.machine.core.results.first().copied().unwrap_or(Value::Nil);
-        if !self.writer(out).value(&result, 0) {
-            out.truncate(start);
-            self.writer(out).line(b'-', b"ERR reply nested too deep");
+    /// Drops all of the last run but its counts.
+    pub(crate) fn forget(&mut self) {
+        if self.phase != Phase::Idle {
+            self.machine.core.reset(self.mark);
+            self.machine.protos.clone_from(&self.no_code);
+            cut(&mut self.reply, 0);
+            (self.phase, self.name) = (Phase::Idle, None);
         }
     }
 
+    /// Does something within the border. After a panic this is a new engine whose run ends with an error, and has taken
+    /// all its units and no bytes.
+    #[inline]
+    fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        let done = border::guard(|| work(self));
+        if done.is_none() {
+            self.replace();
+        }
+        done
+    }
+
+    #[cold]
+    fn replace(&mut self) {
+        *self = Self { budget: self.budget, ..Self::build(self.is_open) };
+        self.end(border::FAULT.as_bytes());
+    }
+
+    /// Forgets the last run and calls a script's text.
+    fn begin(&mut self, script: &Script, globals: TableId, limits: Limits) {
+        self.budget = limits.units.min(UNITS_MAX);
+        self.reserve = self.budget as i64;
+        self.forget();
+        let heap = &mut self.machine.core.heap;
+        heap.globals = globals;
+        heap.texts.limit(limits.bytes);
+        heap.texts.load(&script.texts);
+        self.machine.protos.clone_from(&script.protos);
+        self.machine.start(script.main(), &[]);
+        (self.phase, self.name) = (Phase::Running, Some(script.name.clone()));
+    }
+
+    /// Returns the tables of keys and of arguments.
+    fn take_input(&mut self, input: &Input<'_>) -> Result<[Value; 2], Failure> {
+        self.machine.core.random = library::math::seeded(input.seed as i64);
+        self.protocol = if input.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+        Ok([self.give(input.keys)?, self.give(input.arguments)?])
+    }
+
+    /// A table of texts.
+    fn give(&mut self, texts: &[&[u8]]) -> Result<Value, Failure> {
+        let heap = &mut self.machine.core.heap;
+        let table = heap.new_table(texts.len(), 0)?;
+        for (i, text) in texts.iter().enumerate() {
+            let text = heap.texts.add(text)?;
+            if let Some(item) = heap.table_mut(table).item_mut(i + 1) {
+                *item = text;
+            }
+        }
+        Ok(Value::Table(table))
+    }
+
+    /// Units that are left; below 0 the budget is exceeded.
+    fn balance(&self) -> i64 {
+        self.reserve + self.machine.core.heap.texts.units()
+    }
+
+    /// Gives the machine a slice. It never reaches beyond the budget, so the machine pauses at the first point behind that,
+    /// wherever it paused before.
+    fn allow(&mut self, units: u32) {
+        let balance = self.balance();
+        let slice = balance.min(i64::from(units));
+        self.machine.core.heap.texts.set_units(slice);
+        self.reserve = balance - slice;
+    }
+}
+
+/// Errors.
+impl Engine {
     /// The text of an error, with its code.
     fn error_text(&self, failure: &Failure) -> Vec<u8> {
         let core = &self.machine.core;
         let text = match failure {
-            Failure::Thrown(Value::Table(table)) => {
-                core.text_of(&core.heap.get(*table, &Value::short("err")))
+            _ if core.heap.texts.is_overdrawn() => {
+                Some("ERR script exceeded its budget for one operation".into())
             }
-            Failure::Thrown(Value::Bool(value)) => Some(format!("ERR {value}").into_bytes()),
-            Failure::Thrown(error) => core.text_of(error).map(|text| [b"ERR ", &text[..]].concat()),
-            _ => Some(b"ERR script exceeded its memory".to_vec()),
+            Failure::Thrown(Value::Table(table)) => core.text_of(&core.heap.field(*table, "err")),
+            Failure::Thrown(Value::Nil) => Some("ERR nil".into()),
+            Failure::Thrown(Value::Bool(value)) => Some(format!("ERR {value}").into()),
+            Failure::Thrown(error) => core.text_of(error).map(|text| [b"ERR ", reply::line(&text)].concat()),
+            _ => Some("ERR script exceeded its memory".into()),
         };
-        text.unwrap_or_else(|| b"ERR unknown error".to_vec())
+        text.unwrap_or_else(|| "ERR unknown error".into())
     }
 
-    fn write_error(&self, failure: &Failure, out: &mut Vec<u8>) {
-        self.write_error_text(&self.error_text(failure), out);
+    fn fail(&mut self, failure: &Failure) {
+        self.end_here(&self.error_text(failure));
     }
 
-    fn write_budget_error(&self, out: &mut Vec<u8>) {
-        self.write_error_text(b"ERR script exceeded its budget", out);
+    /// Ends the run with an error that tells what the script is called and where it stands.
+    fn end_here(&mut self, error: &[u8]) {
+        let name = self.name.as_deref().unwrap_or_default().as_bytes();
+        self.end(&[reply::line(error), b" script: ", name, &self.machine.source_place()].concat());
     }
 
-    /// Adds what the script is called and where it stands.
-    fn write_error_text(&self, text: &[u8], out: &mut Vec<u8>) {
-        let name = self.script.as_ref().map_or("", |script| &script.name);
-        let place = self.machine.source_place();
-        let text = [text, b" script: ", name.as_bytes(), &place].concat();
-        self.writer(out).line(b'-', &text);
+    fn end(&mut self, error: &[u8]) {
+        self.reply.clear();
+        ReplyWriter::new(&mut self.reply, self.protocol).error_bytes(reply::line(error));
+        self.phase = Phase::Ending;
     }
 }
 

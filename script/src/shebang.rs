@@ -100,6 +100,11 @@ pub fn library_name(source: &[u8]) -> Result<&[u8], Vec<u8>> {
     Ok(name)
 }
 
+/// The text behind a shebang, with the same numbers of lines.
+pub(crate) fn body(source: &[u8]) -> &[u8] {
+    if source.starts_with(b"#!") { &source[memchr::memchr(b'\n', source).unwrap_or(0)..] } else { source }
+}
+
 /// Whether a library or function may be called so.
 pub(crate) fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')

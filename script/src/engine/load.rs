@@ -2,57 +2,20 @@
 
 use std::sync::Arc;
 
-use super::{Engine, Globals, Script, inputs};
+use ringfort_resp::Protocol;
+
+use super::{Engine, Globals, Phase, Script, inputs, plain};
 use crate::{
+    border,
     compiler::{self, Base, Chunk, Known},
     error::Failure,
-    heap::{Heap, Mark},
-    library::{self, Answer, Functions},
-    machine::{Machine, Stop},
-    table,
-    value::{Function, Short, TableId, Value},
+    heap::Mark,
+    library,
+    machine::Machine,
+    reply::{self, Reader, Writer},
+    shebang::{self, Flags},
+    value::{TableId, Value},
 };
-
-/// Scripts cannot change the libraries, so the compiler looks into them.
-struct Sealed<'a> {
-    heap: &'a Heap,
-    /// What a chunk itself sees, and what functions in it see.
-    outermost: TableId,
-    inner: TableId,
-}
-
-impl Known for Sealed<'_> {
-    fn global(&self, name: &[u8], is_outermost: bool) -> Option<Value> {
-        self.field(if is_outermost { self.outermost } else { self.inner }, name)
-    }
-
-    fn field(&self, table: TableId, name: &[u8]) -> Option<Value> {
-        let table = self.heap.tables.get(table.0 as usize).filter(|table| table.is_readonly)?;
-        let value = table.get_short(&Short::new(name)?, table::hash_text(name));
-        // Longer texts are no constants of a chunk.
-        (!matches!(value, Value::Nil | Value::Long(_))).then_some(value)
-    }
-}
-
-/// Globals can change, so nothing is known.
-struct Open;
-
-impl Known for Open {
-    fn global(&self, _: &[u8], _: bool) -> Option<Value> {
-        None
-    }
-
-    fn field(&self, _: TableId, _: &[u8]) -> Option<Value> {
-        None
-    }
-}
-
-/// What only plain Lua has.
-const OPEN_FUNCTIONS: Functions = &[("\0write", |core, arguments| {
-    let text = arguments.text(core, 1)?;
-    core.printed.extend_from_slice(core.heap.texts.bytes(&text));
-    Answer::none(core)
-})];
 
 impl Default for Engine {
     fn default() -> Self {
@@ -66,27 +29,25 @@ impl Engine {
         Self::build(false)
     }
 
-    /// An engine for plain Lua: globals can be written. For tests of the language.
-    #[doc(hidden)]
-    pub fn open() -> Self {
-        Self::build(true)
-    }
-
-    fn build(is_open: bool) -> Self {
+    pub(super) fn build(is_open: bool) -> Self {
         let mut engine = Self {
             machine: Machine::new(1 << 30),
             mark: Mark::default(),
             globals: Globals { scripts: TableId(0), functions: TableId(0), loading: TableId(0) },
-            script: None,
-            units: 0,
-            units_max: 0,
-            failure: None,
-            is_resp3: false,
+            no_code: Arc::default(),
+            phase: Phase::Idle,
+            name: None,
+            budget: 0,
+            reserve: 0,
+            protocol: Protocol::Resp2,
+            reader: Reader::default(),
+            writer: Writer::default(),
             reply: Vec::new(),
             is_open,
         };
         let installed = engine.install();
         debug_assert!(installed.is_ok(), "the libraries fit");
+        engine.machine.core.heap.texts.limit(0);
         engine
     }
 
@@ -121,7 +82,7 @@ impl Engine {
         core.heap.set(json, Value::short("_VERSION"), Value::short("2.1.0"))?;
         self.install_redis()?;
         if self.is_open {
-            self.machine.core.install(globals, OPEN_FUNCTIONS)?;
+            self.machine.core.install(globals, plain::FUNCTIONS)?;
         }
         let heap = &mut self.machine.core.heap;
         // The names of inputs take places of their own; those are the same ones whatever the mark is.
@@ -162,7 +123,7 @@ impl Engine {
         let scripts = core.heap.globals;
         let (functions, loading) = (core.heap.new_table(0, 0)?, core.heap.new_table(0, 1)?);
         let names = inputs(Mark::default()).map(|(name, _)| Value::short(name));
-        let pairs: Vec<_> = core.heap.table(scripts).pairs().collect();
+        let pairs: Vec<_> = core.heap.pairs(scripts).collect();
         for (key, value) in pairs.into_iter().filter(|(key, _)| !names.iter().any(|name| name.is_same(key))) {
             core.heap.set(functions, key, value)?;
         }
@@ -189,74 +150,53 @@ impl Engine {
         heap.set(redis, Value::short("REDIS_VERSION"), Value::short(library::redis::VERSION))
     }
 
-    /// Compiles a script. `name` is how errors call it: its SHA1.
+    /// Compiles a script, with its shebang if it has one. `name` is how errors call it: its SHA1.
     ///
     /// # Errors
-    /// The text is no Lua: where and why.
+    /// The shebang is wrong, or the text is no Lua or longer than 1 MiB: the error for the client.
     pub fn compile(&self, source: &[u8], name: &str) -> Result<Script, Vec<u8>> {
-        let globals = self.globals.scripts;
-        let known = Sealed { heap: &self.machine.core.heap, outermost: globals, inner: globals };
-        if self.is_open {
-            self.compile_chunk(source, name, &[b"@", name.as_bytes()].concat(), &Open)
-        } else {
-            let flags = crate::Flags::of(source)?;
-            self.compile_chunk(source, name, b"@user_script", &known)
-                .map(|script| Script { flags, ..script })
-                .map_err(|error| [b"ERR Error compiling script (new function): ", &error[..]].concat())
-        }
+        const ERROR: &str = "ERR Error compiling script (new function): ";
+        let flags = Flags::of(source)?;
+        let script = self.compile_chunk(source, name, b"@user_script", Some(self.globals.scripts), ERROR)?;
+        Ok(Script { flags, ..script })
     }
 
-    /// Compiles a library of functions.
+    /// Compiles a library of functions, with its shebang.
     ///
     /// # Errors
-    /// The text is no Lua: where and why.
+    /// As [`Engine::compile`].
     pub fn compile_library(&self, source: &[u8]) -> Result<Script, Vec<u8>> {
-        let Globals { functions, loading, .. } = self.globals;
-        let known = Sealed { heap: &self.machine.core.heap, outermost: loading, inner: functions };
-        crate::library_name(source)?;
-        self.compile_chunk(source, "", b"@user_function", &known)
-            .map_err(|error| [b"ERR Error compiling function: ", &error[..]].concat())
+        shebang::library_name(source)?;
+        // No global is known: the same function sees others while the library is loaded than later.
+        self.compile_chunk(source, "", b"@user_function", None, "ERR Error compiling function: ")
     }
 
-    fn compile_chunk(
+    pub(super) fn compile_chunk(
         &self,
         source: &[u8],
         name: &str,
         chunk_name: &[u8],
-        known: &dyn Known,
+        globals: Option<TableId>,
+        error_prefix: &str,
     ) -> Result<Script, Vec<u8>> {
+        let heap = &self.machine.core.heap;
         let base = Base { protos: 0, texts: self.mark.texts() as u32 };
-        match compiler::compile(source, chunk_name, base, known) {
+        // Looking into the libraries takes units, which a suspended run must not pay.
+        let units = heap.texts.units();
+        heap.texts.set_units(0);
+        let compiled = border::guard(|| {
+            compiler::compile(shebang::body(source), chunk_name, base, Known { heap, globals })
+        });
+        heap.texts.set_units(units);
+        match compiled.ok_or(border::FAULT)? {
             Ok(Chunk { protos, texts }) => {
                 Ok(Script { protos: Arc::new(protos), texts: texts.into(), name: name.into(), flags: None })
             }
-            Err(error) => Err(error.text(&compiler::shown_name(chunk_name))),
+            Err(error) => {
+                let error = error.text(&compiler::shown_name(chunk_name));
+                Err(reply::line(&[error_prefix.as_bytes(), &error].concat()).to_vec())
+            }
         }
-    }
-
-    /// Runs a script to its end, some units at a time: what it printed, and its error if it failed.
-    #[doc(hidden)]
-    pub fn run_open(&mut self, script: &Script, slice: i64) -> (Vec<u8>, Result<(), Vec<u8>>) {
-        self.machine.core.heap.texts.load(&script.texts);
-        self.machine.protos.clone_from(&script.protos);
-        self.machine.start(Function { proto: script.protos.len() as u32 - 1, captured: 0 }, &[]);
-        let stop = loop {
-            self.machine.core.heap.texts.set_units(slice);
-            match self.machine.run() {
-                Stop::Paused => {}
-                stop => break stop,
-            }
-        };
-        let core = &mut self.machine.core;
-        let done = match stop {
-            Stop::Failed(Failure::Thrown(error)) => {
-                let text = core.text_of(&error).unwrap_or_else(|| error.type_name().as_bytes().to_vec());
-                Err(text)
-            }
-            Stop::Failed(_) => Err(b"not enough memory".to_vec()),
-            _ => Ok(()),
-        };
-        (core::mem::take(&mut core.printed), done)
     }
 }
 
@@ -264,14 +204,13 @@ impl Machine {
     /// Compiles a chunk while a script runs; leaves the function in `results`, or nil and what is wrong.
     pub(crate) fn load(&mut self, text: &[u8], name: &[u8]) -> Result<(), Failure> {
         let heap = &self.core.heap;
+        heap.texts.afford(64 + 2 * text.len() + name.len() / 16)?;
         let base = Base { protos: self.protos.len() as u32, texts: heap.texts.shared_len() as u32 };
-        let sealed = Sealed { heap, outermost: heap.globals, inner: heap.globals };
-        let known: &dyn Known = if heap.table(heap.globals).is_readonly { &sealed } else { &Open };
-        let compiled = compiler::compile(text, name, base, known);
+        let compiled = compiler::compile(text, name, base, Known { heap, globals: Some(heap.globals) });
         self.core.results.clear();
         match compiled {
             Ok(chunk) => {
-                self.core.heap.texts.take(text.len() * 16)?;
+                self.core.heap.texts.take(256 + text.len() * 16 + name.len())?;
                 self.core.heap.texts.load(&chunk.texts);
                 Arc::make_mut(&mut self.protos).extend(chunk.protos);
                 let function = self.core.heap.new_function(self.protos.len() as u32 - 1, 0)?;

@@ -24,6 +24,12 @@ pub struct Registered {
 }
 
 fn register(core: &mut Core, arguments: Arguments) -> Result<Answer, Failure> {
+    if !core.is_loading {
+        return Err(redis::failure(
+            core,
+            "ERR redis.register_function can only be called on FUNCTION LOAD command",
+        ));
+    }
     let (registered, callback) = match (arguments.count, arguments.get(core, 1)) {
         (1, Value::Table(table)) => named(core, table).map_err(|text| redis::failure(core, text))?,
         (1, _) => {
@@ -50,6 +56,10 @@ fn register(core: &mut Core, arguments: Arguments) -> Result<Answer, Failure> {
         },
         _ => return Err(redis::failure(core, "ERR wrong number of arguments to redis.register_function")),
     };
+    core.heap
+        .texts
+        .take(128 + registered.name.len() + registered.description.as_ref().map_or(0, Vec::len))?;
+    core.heap.texts.afford(8 + core.registered.len() * (8 + registered.name.len()) / 256)?;
     if !shebang::is_name(&registered.name) {
         return Err(redis::failure(core, shebang::WRONG_NAME));
     }
@@ -63,7 +73,7 @@ fn register(core: &mut Core, arguments: Arguments) -> Result<Answer, Failure> {
 /// Reads `{function_name = ..., callback = ..., flags = ..., description = ...}`.
 fn named(core: &Core, table: TableId) -> Result<(Registered, Value), &'static str> {
     let (mut name, mut callback, mut flags, mut description) = (None, None, Flags::default(), None);
-    for (key, value) in core.heap.table(table).pairs() {
+    for (key, value) in core.heap.pairs(table) {
         match core.heap.texts.bytes(&key) {
             b"function_name" => {
                 name =
@@ -96,8 +106,9 @@ fn read_flags(core: &Core, value: &Value) -> Result<Flags, &'static str> {
             "ERR flags argument to redis.register_function must be a table representing function flags",
         );
     };
-    let mut items =
-        (1..).map(|index| core.heap.table(flags).get_item(index)).take_while(|item| !item.is_nil());
+    let len = core.heap.list_len(flags);
+    core.heap.texts.spend(len as i64);
+    let mut items = (1..=len).map(|index| core.heap.item(flags, index));
     items.try_fold(Flags::default(), |flags, flag| {
         flags.with(core.heap.texts.bytes(&flag)).ok_or("ERR unknown flag given")
     })

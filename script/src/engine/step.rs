@@ -1,0 +1,137 @@
+//! One slice of a run: the machine within the border, and the host outside it.
+
+use ringfort_resp::ReplyWriter;
+
+use super::{Engine, Phase, Step};
+use crate::{
+    error::Failure,
+    host::{Answered, Host},
+    library::redis::Request,
+    machine::Stop,
+    value::Value,
+};
+
+/// Commands of up to so many words need no memory of their own.
+const FEW_WORDS: usize = 8;
+
+impl Engine {
+    /// Goes on for about so many units. The last step of a run writes one reply to `out`; no other step touches it.
+    pub fn step(&mut self, host: &mut dyn Host, units: u32, out: &mut Vec<u8>) -> Step {
+        match self.phase {
+            Phase::Idle | Phase::Ended => return Step::Done,
+            Phase::Waiting => return Step::Waiting,
+            _ => self.allow(units),
+        }
+        loop {
+            self.guarded(Self::advance);
+            let core = &mut self.machine.core;
+            if !core.logged.is_empty() {
+                core.logged.drain(..).for_each(|(level, text)| host.log(level, &text));
+            }
+            match self.phase {
+                Phase::Waiting => match self.ask(host) {
+                    Answered::Now => self.phase = Phase::Reading,
+                    Answered::Later => return Step::Waiting,
+                },
+                Phase::Ending if core.heap.shed(self.mark) => {
+                    out.extend_from_slice(&self.reply);
+                    self.phase = Phase::Ended;
+                    return Step::Done;
+                }
+                _ => return Step::Paused,
+            }
+        }
+    }
+
+    /// Goes on until the slice is used up, the host is needed, or the reply is whole.
+    fn advance(&mut self) {
+        loop {
+            let phase = self.phase;
+            let done = match phase {
+                Phase::Running => self.run(),
+                Phase::Reading => self.read(),
+                Phase::Writing => {
+                    self.write();
+                    Ok(())
+                }
+                Phase::Idle | Phase::Waiting | Phase::Ending | Phase::Ended => return,
+            };
+            match done {
+                Err(failure) => self.fail(&failure),
+                Ok(()) if self.machine.core.heap.texts.is_overdrawn() => self.fail(&Failure::Limit),
+                Ok(()) if self.balance() < 0 => self.end_here(b"ERR script exceeded its budget"),
+                Ok(()) if self.phase == phase => return,
+                Ok(()) => {}
+            }
+        }
+    }
+
+    fn run(&mut self) -> Result<(), Failure> {
+        self.reply.clear();
+        match self.machine.run() {
+            Stop::Paused => {}
+            Stop::Failed(failure) => return Err(failure),
+            Stop::Command => {
+                self.reader.begin();
+                self.phase = Phase::Waiting;
+            }
+            Stop::Done => {
+                self.writer.begin(self.machine.core.results.first().copied().unwrap_or(Value::Nil));
+                self.phase = Phase::Writing;
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&mut self) -> Result<(), Failure> {
+        let core = &mut self.machine.core;
+        let Some(value) = self.reader.go_on(&self.reply, &mut core.heap).transpose() else { return Ok(()) };
+        self.phase = Phase::Running;
+        let Some((back, request)) = core.waiting.take() else { return Ok(()) };
+        let is_thrown = self.reply.first() == Some(&b'-') && request != Request::ProtectedCall;
+        match value {
+            Err(failure) => self.machine.catch(failure),
+            Ok(error) if is_thrown => self.machine.catch(Failure::Thrown(error)),
+            Ok(value) => {
+                core.results.clear();
+                core.results.push(value);
+                core.deliver(back);
+                Ok(())
+            }
+        }
+    }
+
+    fn write(&mut self) {
+        match self.writer.go_on(&self.machine.core, &mut ReplyWriter::new(&mut self.reply, self.protocol)) {
+            Ok(false) => {}
+            Ok(true) => self.phase = Phase::Ending,
+            Err(error) => self.end(error.as_bytes()),
+        }
+    }
+
+    /// Hands the command in `results` to the host.
+    fn ask(&mut self, host: &mut dyn Host) -> Answered {
+        let core = &self.machine.core;
+        let words = core.results.iter().map(|word| core.heap.texts.bytes(word));
+        let (mut few, many): ([&[u8]; FEW_WORDS], Vec<_>);
+        let command = if words.len() <= FEW_WORDS {
+            few = [&[]; FEW_WORDS];
+            few.iter_mut().zip(words).for_each(|(place, word)| *place = word);
+            &few[..core.results.len()]
+        } else {
+            many = words.collect();
+            &many[..]
+        };
+        if let Some((_, Request::Permission)) = core.waiting {
+            self.reply.extend_from_slice(match host.may_call(command) {
+                Some(true) => b"#t\r\n",
+                Some(false) => b"#f\r\n",
+                None => b"-ERR Invalid command passed to redis.acl_check_cmd()\r\n",
+            });
+            return Answered::Now;
+        }
+        let answered = host.call(command, core.is_resp3, &mut self.reply);
+        core.heap.texts.spend(i64::from(host.take_units()));
+        answered
+    }
+}

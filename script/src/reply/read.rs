@@ -1,0 +1,93 @@
+//! The reply of a command -> a value.
+
+use ringfort_resp::reply::{self, Item, Scalar};
+
+use crate::{
+    error::Failure,
+    heap::Heap,
+    nest::{Level, Shape},
+    value::Value,
+};
+
+/// A reply that is being read.
+#[derive(Debug, Default)]
+pub(crate) struct Reader {
+    at: usize,
+    levels: Vec<Level>,
+}
+
+const MALFORMED: Failure = Failure::Inner("malformed reply of a command");
+
+impl Reader {
+    pub(crate) fn begin(&mut self) {
+        self.at = 0;
+        self.levels.clear();
+    }
+
+    /// The value of the whole reply, or `None` when the units are used up. An error is a table with `err`.
+    pub(crate) fn go_on(&mut self, reply: &[u8], heap: &mut Heap) -> Result<Option<Value>, Failure> {
+        loop {
+            let value = match self.levels.pop_if(|level| level.is_full()) {
+                Some(Level { table, shape, .. }) => Some(Value::Table(match shape {
+                    Shape::List => table,
+                    Shape::Map => heap.wrap("map", Value::Table(table))?,
+                    Shape::Set => heap.wrap("set", Value::Table(table))?,
+                })),
+                None => self.item(reply, heap)?,
+            };
+            if let Some(value) = value {
+                let Some(level) = self.levels.last_mut() else { return Ok(Some(value)) };
+                level.put(value, heap)?;
+            }
+            if !heap.texts.spend(2) {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Reads a value, or opens a table.
+    fn item(&mut self, reply: &[u8], heap: &mut Heap) -> Result<Option<Value>, Failure> {
+        let Ok(Some((item, next))) = reply::item(reply, self.at) else { return Err(MALFORMED) };
+        let start = core::mem::replace(&mut self.at, next);
+        let (shape, len) = match item {
+            Item::Integer(number) => return Ok(Some(Value::Number(number as f64))),
+            // Only the null of RESP3 is nil.
+            Item::Scalar(Scalar::Null) if reply[start] == b'_' => return Ok(Some(Value::Nil)),
+            Item::Scalar(scalar) => return value(scalar, heap).map(Some),
+            Item::Array(len) | Item::Push(len) => (Shape::List, len),
+            Item::Map(len) => (Shape::Map, len),
+            Item::Set(len) => (Shape::Set, len),
+            Item::Attribute(_) => return Err(MALFORMED),
+        };
+        if len > reply.len() - next || self.levels.len() > reply::DEPTH_MAX {
+            return Err(MALFORMED);
+        }
+        // Pairs get no room beforehand, so that they come in the order that they have in Redis.
+        let table = heap.new_table(if shape == Shape::List { len } else { 0 }, 0)?;
+        self.levels.push(Level::new(table, shape, len));
+        Ok(None)
+    }
+}
+
+fn value(scalar: Scalar<'_>, heap: &mut Heap) -> Result<Value, Failure> {
+    let mut wrap_text = |name, text| heap.texts.add(text).and_then(|text| heap.wrap(name, text));
+    Ok(Value::Table(match scalar {
+        Scalar::Null => return Ok(Value::Bool(false)),
+        Scalar::Boolean(value) => return Ok(Value::Bool(value)),
+        Scalar::Bulk(text) => return heap.texts.add(text),
+        Scalar::Simple(text) => wrap_text("ok", text)?,
+        Scalar::BigNumber(digits) => wrap_text("big_number", digits)?,
+        Scalar::Double(number) => heap.wrap("double", Value::Number(number))?,
+        Scalar::Error(text) => {
+            let error = wrap_text("err", text)?;
+            heap.set_field(error, "ignore_error_stats_update", Value::Bool(true))?;
+            error
+        }
+        Scalar::Verbatim(format, text) => {
+            let parts = wrap_text("string", text)?;
+            let format = heap.texts.add(&format)?;
+            heap.set_field(parts, "format", format)?;
+            heap.wrap("verbatim_string", Value::Table(parts))?
+        }
+    }))
+}

@@ -1,0 +1,132 @@
+//! A script's result -> a reply that `ringfort_resp::reply` takes, whatever the script returns.
+
+use ringfort_resp::{ReplyWriter, reply};
+
+use crate::{
+    heap::Heap,
+    machine::Core,
+    nest::{self, Level, Shape},
+    number,
+    value::{TableId, Value},
+};
+
+/// Most tables inside each other. The reply may become part of others, such as that of EXEC.
+const DEPTH_MAX: usize = reply::DEPTH_MAX - 2;
+
+/// Longest reply. A few tables that hold each other twice make one of any length.
+const REPLY_BYTES_MAX: usize = 48 << 20;
+
+/// A result that is being written.
+#[derive(Debug, Default)]
+pub(crate) struct Writer {
+    result: Option<Value>,
+    levels: Vec<Level>,
+}
+
+/// What of a text fits into a status or an error. As in Redis it ends at a zero.
+pub(crate) fn line(text: &[u8]) -> &[u8] {
+    let text = &text[..text.len().min(reply::LINE_BYTES_MAX)];
+    &text[..memchr::memchr(0, text).unwrap_or(text.len())]
+}
+
+/// A text without the line ends at its end.
+pub(crate) fn without_line_ends(mut text: &[u8]) -> &[u8] {
+    while let [rest @ .., b'\r' | b'\n'] = text {
+        text = rest;
+    }
+    text
+}
+
+impl Writer {
+    pub(crate) fn begin(&mut self, result: Value) {
+        self.result = Some(result);
+        self.levels.clear();
+    }
+
+    /// Writes until the units are used up; whether that was all. An error takes the place of the whole reply.
+    pub(crate) fn go_on(&mut self, core: &Core, out: &mut ReplyWriter<'_>) -> Result<bool, &'static str> {
+        let heap = &core.heap;
+        while let Some(value) = self.result.take().or_else(|| nest::next(&mut self.levels, heap)) {
+            let start = out.len();
+            match value {
+                Value::Short(_) | Value::Long(_) => out.bulk(heap.texts.bytes(&value)),
+                Value::Number(number) => out.integer(number::to_integer(number)),
+                Value::Bool(value) if core.is_resp3 => out.boolean(value),
+                Value::Bool(true) => out.integer(1),
+                Value::Table(table) => self.levels.extend(head(table, heap, out)),
+                _ => out.null(),
+            }
+            if self.levels.len() > DEPTH_MAX {
+                return Err("ERR reply nested too deep");
+            }
+            if out.len() > REPLY_BYTES_MAX {
+                return Err("ERR reply of the script is longer than 48 MiB");
+            }
+            heap.texts.work(out.len() - start);
+            if !heap.texts.spend(1) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Writes what a table stands for, or the head of its elements.
+fn head(table: TableId, heap: &Heap, out: &mut ReplyWriter<'_>) -> Option<Level> {
+    if !heap.table(table).is_array() {
+        heap.texts.spend(4);
+        if scalar(table, heap, out) {
+            return None;
+        }
+        for (name, shape) in [("map", Shape::Map), ("set", Shape::Set)] {
+            if let Value::Table(pairs) = heap.field(table, name) {
+                let len = heap.pairs(pairs).count();
+                if shape == Shape::Map {
+                    out.map(len)
+                } else {
+                    out.set(len)
+                }
+                return Some(Level::new(pairs, shape, len));
+            }
+        }
+    }
+    let len = heap.list_len(table);
+    out.array(len);
+    Some(Level::new(table, Shape::List, len))
+}
+
+/// Writes a table that stands for a single value; whether it is one.
+fn scalar(table: TableId, heap: &Heap, out: &mut ReplyWriter<'_>) -> bool {
+    let texts = &heap.texts;
+    let text = |table, name| Some(heap.field(table, name)).filter(Value::is_text);
+    if let Some(error) = text(table, "err") {
+        let error = line(texts.bytes(&error));
+        texts.scan(error.len());
+        out.error_bytes(without_line_ends(error));
+    } else if let Some(status) = text(table, "ok") {
+        out.simple_bytes(line(texts.bytes(&status)));
+    } else if let Value::Number(number) = heap.field(table, "double") {
+        texts.spend(number::FRACTION_UNITS);
+        out.double(number);
+    } else if let Some(number) = text(table, "big_number") {
+        big_number(texts.bytes(&number), out);
+    } else if let Value::Table(parts) = heap.field(table, "verbatim_string")
+        && let (Some(format), Some(text)) = (text(parts, "format"), text(parts, "string"))
+    {
+        let format = [0, 1, 2].map(|i| texts.bytes(&format).get(i).copied().unwrap_or(b' '));
+        out.verbatim(&format, texts.bytes(&text));
+    } else {
+        return false;
+    }
+    true
+}
+
+/// What is no number goes as a bulk string: no decoder would take it as one.
+fn big_number(text: &[u8], out: &mut ReplyWriter<'_>) {
+    let ([b'-' | b'+', digits @ ..] | digits) = text;
+    if text.len() <= reply::LINE_BYTES_MAX && !digits.is_empty() && digits.iter().all(u8::is_ascii_digit) {
+        out.big_number(&String::from_utf8_lossy(text));
+    } else {
+        out.bulk(text);
+    }
+}
