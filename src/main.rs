@@ -11,5 +11,6 @@ use ringfort::cli::{Cli, run};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    ringfort_script::abort_on_other_panics();
     run(Cli::parse())
 }
