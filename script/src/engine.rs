@@ -158,11 +158,6 @@ impl Engine {
         }
     }
 
-    /// Takes units from the run between two steps, for work of the host. Every replica must count the same.
-    pub fn charge(&mut self, units: u64) {
-        self.reserve = (self.reserve - units.min(UNITS_MAX) as i64).max(-(UNITS_MAX as i64));
-    }
-
     /// Ends the run with an error, to which the script's name and line are added.
     pub fn kill(&mut self, error: &str, out: &mut Vec<u8>) {
         self.guarded(|engine| engine.end_here(error.as_bytes()));

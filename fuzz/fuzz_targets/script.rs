@@ -1,0 +1,7 @@
+#![no_main]
+
+// `cargo test -p ringfort-script` runs the same without a fuzzer.
+#[path = "../src/script.rs"]
+mod script;
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| script::run(data));

@@ -1,0 +1,89 @@
+//! Lua: source text, libraries of functions, patterns, formats, `struct`, `cmsgpack`, `cjson`, and replies of commands.
+//!
+//! The first byte chooses among them and the second one the budget. The rest is the text, or up to three lines for `ARGV`.
+//!
+//! - The engine does not panic, not even within its border.
+//! - Every run ends with exactly one reply that the decoder takes.
+//! - Reply, units and bytes are the same on a fresh engine that never pauses, and on one that has run all inputs before,
+//!   pauses wherever it can, and gets each reply later.
+
+use ringfort_resp::reply::frame_len;
+use ringfort_script::{Answered, Engine, Host, Input, Limits, Pool, Step};
+
+const DRIVERS: [&str; 6] = [
+    "local p, s, r = unpack(ARGV) for _ in s:gmatch(p) do end return {{s:find(p)}, {s:gsub(p, r)}, {s:gsub(p, type)}}",
+    "return ARGV[1]:format(ARGV[2], ARGV[3], -1.5, 2^63, 0/0)",
+    "local f = ARGV[1] return {{pcall(struct.size, f)}, struct.pack(f, struct.unpack(f, ARGV[2]))}",
+    "local s = table.concat(ARGV, '\\n') return {{cmsgpack.unpack_one(s)}, cmsgpack.pack(cmsgpack.unpack(s))}",
+    "local t = cjson.decode(table.concat(ARGV, '\\n')) return {t, cjson.encode(t)}",
+    "return redis.pcall(table.concat(ARGV, '\\n'))",
+];
+
+/// The reply, the units and the bytes of a run.
+type Outcome = (Vec<u8>, u64, usize);
+
+/// Takes the name of a command for its reply.
+#[derive(Default)]
+struct Mirror;
+
+impl Host for Mirror {
+    fn call(&mut self, command: &[&[u8]], _: bool, reply: &mut Vec<u8>) -> Answered {
+        reply.extend_from_slice(command[0]);
+        Answered::Now
+    }
+}
+
+/// Keeps the reply of another host for later.
+#[derive(Default)]
+struct Late<H>(H, Vec<u8>);
+
+impl<H: Host> Host for Late<H> {
+    fn call(&mut self, command: &[&[u8]], is_resp3: bool, _: &mut Vec<u8>) -> Answered {
+        self.1.clear();
+        self.0.call(command, is_resp3, &mut self.1);
+        Answered::Later
+    }
+
+    fn may_call(&mut self, command: &[&[u8]]) -> Option<bool> {
+        self.0.may_call(command)
+    }
+}
+
+pub(crate) fn run(data: &[u8]) {
+    let [kind, budget, text @ ..] = data else { return };
+    let arguments: Vec<_> = text.splitn(3, |byte| *byte == b'\n').collect();
+    let input = Input { keys: &[b"key"], arguments: &arguments, seed: 1, is_resp3: budget % 2 == 0 };
+    let source = DRIVERS.get(usize::from(kind % 8)).map_or(text, |driver| driver.as_bytes());
+    agreed::<Mirror>(source, &input, Limits { units: u64::from(*budget).pow(2), bytes: 1 << 20 });
+}
+
+/// Checks the laws for a script, or for the function `f` of a library; `None` if it does not even begin.
+pub(crate) fn agreed<H: Host + Default>(source: &[u8], input: &Input<'_>, limits: Limits) -> Option<Outcome> {
+    let shown = || format!("{} with {input:?}, {limits:?}", source.escape_ascii());
+    let check = |error: &[u8]| assert!(!error.starts_with(b"ERR internal error"), "{}", shown());
+    let start = |engine: &mut Engine| {
+        if source.starts_with(b"#!lua name=") {
+            engine.start_function(&engine.compile_library(source)?, b"f", input, limits)
+        } else {
+            engine.compile(source, "SHA").map(|script| engine.start(&script, input, limits))
+        }
+    };
+    let (mut aged, mut late, mut reply) = (Pool::local(Pool::take), Late::<H>::default(), Vec::new());
+    let begun = start(&mut aged).inspect_err(|error| check(error));
+    while begun.is_ok() && reply.is_empty() {
+        if aged.step(&mut late, 0, &mut reply) == Step::Waiting {
+            aged.answer(&late.1);
+        }
+    }
+    let outcome = (reply, aged.units_used(), aged.bytes_used());
+    Pool::local(|pool| pool.give_back(aged));
+    begun.ok()?;
+
+    let (mut fresh, mut host, mut reply) = (Engine::new(), H::default(), Vec::new());
+    assert_eq!(start(&mut fresh), Ok(()));
+    while fresh.step(&mut host, u32::MAX, &mut reply) != Step::Done {}
+    check(&reply[1..]);
+    assert_eq!(frame_len(&reply), Ok(Some(reply.len())), "{}", shown());
+    assert_eq!((reply, fresh.units_used(), fresh.bytes_used()), outcome, "{}", shown());
+    Some(outcome)
+}

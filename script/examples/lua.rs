@@ -1,0 +1,21 @@
+//! Runs a file as `lua5.1` does, for `scripts/lua-check`: `lua FILE [UNITS OF A SLICE]`. Its counts go to stderr.
+
+use std::{
+    io::{self, Write},
+    process::ExitCode,
+};
+
+use ringfort_script::Engine;
+
+fn main() -> io::Result<ExitCode> {
+    let mut arguments = std::env::args().skip(1);
+    let path = arguments.next().unwrap_or_default();
+    let slice = arguments.next().and_then(|units| units.parse().ok()).unwrap_or(u32::MAX);
+    let mut engine = Engine::open();
+    let (printed, done) = engine.run_open(&std::fs::read(&path)?, &path, slice);
+    io::stdout().write_all(&printed)?;
+    writeln!(io::stderr(), "{} units, {} bytes", engine.units_used(), engine.bytes_used())?;
+    let Err(error) = done else { return Ok(ExitCode::SUCCESS) };
+    io::stderr().write_all(&error)?;
+    Ok(ExitCode::FAILURE)
+}

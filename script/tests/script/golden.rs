@@ -1,0 +1,144 @@
+//! Programs whose output, and scripts whose reply, the real ones gave: `lua5.1` and redis-server.
+
+use std::{fs, path::Path};
+
+use ringfort_script::{Engine, Input, Limits, Sha};
+
+use crate::{INPUT, LIMITS, finish, map::Map, target};
+
+/// A file of the golden ones.
+fn golden(name: &str) -> Vec<u8> {
+    fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)).expect("a golden file")
+}
+
+/// What a program prints when it stops after so many units, again and again.
+fn printed(name: &str, slice: u32) -> String {
+    let (printed, done) =
+        Engine::open().run_open(&golden(&format!("lua/{name}.lua")), &format!("{name}.lua"), slice);
+    assert_eq!(done, Ok(()), "{name}");
+    String::from_utf8_lossy(&printed).into_owned()
+}
+
+#[test]
+fn programs_print_what_lua_prints_wherever_they_stop() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/lua");
+    let mut count = 0;
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path.extension().is_none_or(|extension| extension != "lua") {
+            continue;
+        }
+        let name = path.file_stem().unwrap().to_string_lossy().into_owned();
+        // The sign of a NaN is the processor's there, and always the same here.
+        let expected = String::from_utf8_lossy(&golden(&format!("lua/{name}.out"))).replace("-nan", "nan");
+        for slice in [u32::MAX, 0, 17] {
+            let printed = printed(&name, slice).replace("-nan", "nan");
+            let differs = printed.lines().zip(expected.lines()).find(|(own, real)| own != real);
+            assert_eq!(differs, None, "{name} in slices of {slice}");
+            assert_eq!(printed.len(), expected.len(), "{name} in slices of {slice}");
+        }
+        count += 1;
+    }
+    assert!(count >= 10);
+}
+
+fn reply(engine: &mut Engine, map: &mut Map, source: &str, is_resp3: bool) -> String {
+    match engine.compile(source.as_bytes(), "SHA") {
+        Ok(script) => {
+            engine.start(&script, &Input { is_resp3, ..INPUT }, LIMITS);
+            escaped(&finish(engine, map))
+        }
+        Err(error) => escaped(&[b"-", &error[..], b"\r\n"].concat()),
+    }
+}
+
+/// Scripts and replies.
+fn scripts() -> Vec<(String, String)> {
+    let text = String::from_utf8(golden("redis.txt")).expect("text");
+    let lines: Vec<_> = text.lines().collect();
+    lines.chunks(2).map(|pair| (pair[0].to_owned(), pair[1].trim_start().to_owned())).collect()
+}
+
+fn escaped(reply: &[u8]) -> String {
+    let escape = |byte: &u8| match byte {
+        b' '..=b'~' if *byte != b'\\' => char::from(*byte).to_string(),
+        byte => format!("\\x{byte:02x}"),
+    };
+    reply.iter().map(escape).collect()
+}
+
+#[test]
+fn scripts_reply_what_redis_replies() {
+    let (mut engine, mut map) = (Engine::new(), Map::default());
+    for (source, expected) in scripts() {
+        assert_eq!(reply(&mut engine, &mut map, &source, false), expected, "{source}");
+    }
+}
+
+/// Each script is followed by the replies of Redis 7.2 in RESP2 and RESP3.
+#[test]
+fn replies_are_those_of_redis_in_both_protocols() {
+    let (mut engine, mut map) = (Engine::new(), Map::default());
+    let text = crate::text(&golden("protocols.txt"));
+    for lines in text.lines().collect::<Vec<_>>().chunks(3) {
+        let replies = [false, true].map(|is_resp3| reply(&mut engine, &mut map, lines[0], is_resp3));
+        assert_eq!(replies, [lines[1].trim_start(), lines[2].trim_start()], "{}", lines[0]);
+    }
+}
+
+#[test]
+fn every_replica_ends_at_the_same_place_whatever_the_budget() {
+    for (source, _) in scripts() {
+        let run = |units, bytes| target::agreed::<Map>(source.as_bytes(), &INPUT, Limits { units, bytes });
+        let Some((_, units, bytes)) = run(20_000, 1 << 20) else { continue };
+        for budget in [units / 3, units / 2, units * 3 / 4, units - 1, units] {
+            run(budget, 1 << 20);
+        }
+        run(units, bytes.min(1 << 20) * 3 / 4);
+    }
+}
+
+/// Replicas of two releases, or on two kinds of processors, must count alike.
+#[test]
+fn units_and_bytes_change_only_with_a_feature_level() {
+    let (mut engine, mut map, mut counts) = (Engine::new(), Map::default(), String::new());
+    let mut count = |engine: &Engine| counts += &format!("{} {}\n", engine.units_used(), engine.bytes_used());
+    for (source, _) in scripts() {
+        reply(&mut engine, &mut map, &source, false);
+        count(&engine);
+    }
+    for name in ["basics", "captures", "errors", "order", "random_0", "random_1", "random_2"] {
+        let mut engine = Engine::open();
+        assert_eq!(engine.run_open(&golden(&format!("lua/{name}.lua")), name, 1000).1, Ok(()));
+        count(&engine);
+    }
+    assert_eq!(Sha::of(counts.as_bytes()).to_string(), "06b217f7c3c7c0c5bb61cd7daf95c76bf41f9964");
+}
+
+#[test]
+fn functions_reply_what_redis_replies() {
+    let text = String::from_utf8(golden("functions.txt")).unwrap();
+    let lines: Vec<_> = text.lines().collect();
+    let (mut engine, mut map) = (Engine::new(), Map::default());
+    for lines in lines.chunks(3) {
+        let (body, loaded, expected) = (lines[0], lines[1].trim_start(), lines[2].trim_start());
+        let source = format!("#!lua name=lib\n{body}");
+        let library = engine
+            .compile_library(source.as_bytes())
+            .and_then(|library| engine.functions(&library, LIMITS).map(|_| library));
+        let library = match library {
+            Ok(library) => library,
+            Err(error) => {
+                assert_eq!(format!("-{}\\x0d\\x0a", escaped(&error)), loaded, "{body}");
+                continue;
+            }
+        };
+        assert_eq!(loaded, "loaded", "{body}");
+        let mut reply = Vec::new();
+        match engine.start_function(&library, b"f", &INPUT, LIMITS) {
+            Ok(()) => reply = finish(&mut engine, &mut map),
+            Err(_) => assert_eq!(expected, "", "{body}"),
+        }
+        assert_eq!(escaped(&reply), expected, "{body}");
+    }
+}

@@ -1,0 +1,159 @@
+//! Broken programs: whatever the text, compiling and running it ends without a panic, and twice in the same way.
+//!
+//! `MUTATIONS=1000000 SEED=5 cargo test --release -p ringfort-script mutations` for a long run.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use ringfort_script::Limits;
+
+use crate::{INPUT, change::Change, map::Map, target};
+
+const LIMITS: Limits = Limits { units: 20_000, bytes: 4 << 20 };
+
+/// A small generator of random numbers.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, end: usize) -> usize {
+        self.0 ^= self.0 << 13;
+        self.0 ^= self.0 >> 7;
+        self.0 ^= self.0 << 17;
+        (self.0 % end.max(1) as u64) as usize
+    }
+}
+
+/// Words, numbers, texts and signs of a program, blanks among them.
+fn tokens(source: &str) -> Vec<&str> {
+    let mut tokens = Vec::new();
+    let mut rest = source;
+    while let Some(first) = rest.chars().next() {
+        let same = |c: char| (c.is_alphanumeric() || c == '_') == (first.is_alphanumeric() || first == '_');
+        let is_word = first.is_alphanumeric() || first == '_';
+        let len = if is_word { rest.find(|c| !same(c)).unwrap_or(rest.len()) } else { first.len_utf8() };
+        let (token, after) = rest.split_at(len);
+        tokens.push(token);
+        rest = after;
+    }
+    tokens
+}
+
+/// Single statements, functions and scripts to break.
+fn corpus() -> Vec<String> {
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    let mut corpus = Vec::new();
+    for path in files(&golden.join("lua")) {
+        if path.extension().is_some_and(|extension| extension == "lua") {
+            let text = String::from_utf8_lossy(&fs::read(path).expect("golden files")).into_owned();
+            corpus.extend(text.split("count = 0\n").map(str::to_owned).filter(|part| part.len() < 4000));
+            corpus.extend(text.lines().map(str::to_owned));
+        }
+    }
+    let scripts = fs::read_to_string(golden.join("redis.txt")).expect("golden files");
+    corpus.extend(scripts.lines().step_by(2).map(str::to_owned));
+    corpus
+}
+
+const SPICE: [&str; 40] = [
+    "0",
+    "-1",
+    "1e308",
+    "2^53",
+    "-2^63",
+    "0/0",
+    "1/0",
+    "nil",
+    "...",
+    "{}",
+    "''",
+    "setmetatable",
+    "coroutine.wrap",
+    "coroutine.yield",
+    "pcall",
+    "unpack",
+    "string.rep",
+    "table.sort",
+    "string.gsub",
+    "'%'",
+    "'('",
+    "'[a'",
+    "'%f'",
+    "select",
+    "__index",
+    "__newindex",
+    "__lt",
+    "__concat",
+    "__call",
+    "__eq",
+    "next",
+    "-2147483648",
+    "4294967296",
+    "struct.pack",
+    "struct.unpack",
+    "cmsgpack.unpack",
+    "cjson.decode",
+    "string.format",
+    "'%99.99f'",
+    "error",
+];
+
+fn mutated(corpus: &[String], random: &mut Random) -> String {
+    let source = &corpus[random.below(corpus.len())];
+    let mut tokens = tokens(source);
+    let other = &corpus[random.below(corpus.len())];
+    let others = self::tokens(other);
+    for _ in 0..=random.below(4) {
+        let (a, b) = (random.below(tokens.len()), random.below(tokens.len()));
+        match random.below(7) {
+            0 if !tokens.is_empty() => drop(tokens.remove(a)),
+            1 if !tokens.is_empty() => tokens.swap(a, b),
+            2 if !tokens.is_empty() => tokens.insert(a, tokens[b]),
+            3 if !tokens.is_empty() => tokens[a] = SPICE[random.below(SPICE.len())],
+            4 if !others.is_empty() && !tokens.is_empty() => tokens[a] = others[random.below(others.len())],
+            5 if !others.is_empty() => {
+                let start = random.below(others.len());
+                let end = (start + random.below(12)).min(others.len());
+                tokens.splice(a..a, others[start..end].iter().copied());
+            }
+            _ => tokens.insert(a, SPICE[random.below(SPICE.len())]),
+        }
+    }
+    tokens.concat()
+}
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten();
+    let mut files: Vec<_> = entries.map(|entry| entry.expect("the folder is readable").path()).collect();
+    files.sort();
+    files
+}
+
+fn number(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+}
+
+#[test]
+fn no_text_is_too_odd() {
+    let corpus = corpus();
+    let mut random = Random(number("SEED", 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut ran = 0;
+    for _ in 0..number("MUTATIONS", 5000) {
+        let source = mutated(&corpus, &mut random);
+        ran += usize::from(target::agreed::<Map>(source.as_bytes(), &INPUT, LIMITS).is_some());
+    }
+    assert!(ran > 100, "most do not even compile: {ran}");
+}
+
+#[test]
+fn the_fuzz_target_holds() {
+    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz");
+    let files = ["seeds/script", "corpus/script"].map(|folder| files(&fuzz.join(folder))).concat();
+    let inputs: Vec<_> = files.iter().map(|file| fs::read(file).unwrap()).collect();
+    inputs.iter().for_each(|input| target::run(input));
+    let mut change = Change::new(number("SEED", 1));
+    for _ in 0..number("MUTATIONS", 1500) {
+        target::run(&change.one(&inputs));
+    }
+}
