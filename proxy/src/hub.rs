@@ -48,6 +48,9 @@ struct Caller {
 
 impl Caller {
     fn answer(self, reply: &[u8], audience: &mut impl Audience) {
+        if let Some(session) = audience.session(self.client) {
+            session.end_deed(self.ticket);
+        }
         audience.answer(self.client, self.ticket, reply);
         if let Some(session) = audience.session(self.client) {
             session.deed_done();

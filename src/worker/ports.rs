@@ -66,6 +66,8 @@ pub(super) struct Client {
     pub(super) is_held: bool,
     /// Whether its output waits for the turn of another worker, so that a pipeline's replies leave with one write.
     pub(super) awaits_receipt: bool,
+    /// Whether the hub has put it among the touched clients: once is enough for any number of messages.
+    pub(super) is_pushed: bool,
     /// This worker, if the client came to its own port.
     pub(super) port_of: Option<u16>,
 }

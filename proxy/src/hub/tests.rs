@@ -154,6 +154,16 @@ fn a_subscription_is_confirmed_when_the_leader_has_it() {
 }
 
 #[test]
+fn names_that_wait_for_a_leader_count_among_what_clients_hold() {
+    let mut bench = Bench::new();
+    let client = bench.open(&format!("SUBSCRIBE {{c}}{}", "x".repeat(50_000)));
+    assert!(50_000 < bench.clients.held());
+    bench.serve(0);
+    bench.read(client);
+    assert_eq!(bench.clients.held(), 0);
+}
+
+#[test]
 fn a_new_leader_neither_overtakes_nor_repeats() {
     let mut bench = Bench::new();
     let due = Note::Due { partition: P, publisher: 5, number: 1 };

@@ -193,6 +193,11 @@ async fn serve(worker: &Worker, link: &LinkShell, mut read: OwnedReadHalf) -> io
                 Err(error) => return error,
             },
             result = poll_fn(|cx| poll_flush(cx, link)), if has_output => if let Err(error) = result {
+                // The last notes of a node that died may be unread, and without them subscribers would be cut.
+                let rest = async {
+                    while poll_fn(|cx| poll_read(cx, worker, link, &mut read, &mut input)).await.is_ok() {}
+                };
+                let _ = timeout(RECONNECT_PAUSE, rest).await;
                 return error;
             },
             () = link.wake.notified() => {}

@@ -27,6 +27,8 @@ pub(super) struct Deeds {
     queue: VecDeque<(Ticket, Deed)>,
     /// The commands before this ticket are answered, or are publications that have begun.
     passed: u64,
+    /// Memory of the names in deeds, which counts among what the session executes until all are answered.
+    name_bytes: usize,
     /// Whether RESET has ended the subscriptions, and the hub does not know yet.
     is_reset: bool,
 }
@@ -50,6 +52,14 @@ impl Session {
     pub(super) fn add_deed(&mut self, ticket: Ticket, deed: Deed) {
         if let Deed::Publish(message) = &deed {
             self.executing_bytes += message.held_bytes();
+        }
+        if let Deed::Subscribe(_, names)
+        | Deed::Unsubscribe(_, names)
+        | Deed::Ask(Query::Subscribers(_, names)) = &deed
+        {
+            let bytes: usize = names.iter().map(|name| size_of_val(name) + name.len()).sum();
+            self.deeds.name_bytes += bytes;
+            self.executing_bytes += bytes;
         }
         if !matches!(deed, Deed::Publish(_)) || PUBLISHING_BYTES_MAX <= self.executing_bytes {
             self.awaited = Some(ticket);
@@ -100,6 +110,13 @@ impl Session {
             return None;
         }
         queue.pop_front()
+    }
+
+    /// The hub is about to answer a command.
+    pub(crate) fn end_deed(&mut self, ticket: Ticket) {
+        if self.awaited == Some(ticket) {
+            self.executing_bytes -= core::mem::take(&mut self.deeds.name_bytes);
+        }
     }
 
     /// The hub is done with a message of this client.

@@ -1022,7 +1022,7 @@ fn a_monitor_sees_what_all_clients_ask() {
     // One that does not take its lines is cut.
     pair.say(0, "MONITOR");
     let long = format!("*2\r\n$4\r\nECHO\r\n$1048576\r\n{}", "x".repeat(1 << 20));
-    (0..9).for_each(|_| drop(pair.say(1, &long)));
+    (0..PUSHED_BYTES_MAX >> 20).for_each(|_| drop(pair.say(1, &long)));
     pair.go_on(0);
     assert!(pair.sessions[0].is_over() && !pair.sessions[1].is_over());
     let Pair { clients, sessions, .. } = pair;

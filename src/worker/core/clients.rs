@@ -41,6 +41,7 @@ impl<D: Disk> WorkerCore<D> {
             reads: PendingReads::default(),
             is_held: false,
             awaits_receipt: false,
+            is_pushed: false,
             port_of: is_own_port.then_some(worker),
         });
         if let Some(state) = self.ports.clients.get_mut(client) {
@@ -316,8 +317,13 @@ impl<D: Disk> WorkerCore<D> {
                 self.plan(client, now);
             }
         }
-        self.ports.touched_clients.clear();
-        touched.retain(|&client| self.ports.clients.get(client).is_none_or(|c| !c.awaits_receipt));
+        self.ports.touched_clients.retain(|client| touched.binary_search(client).is_err());
+        touched.retain(|&client| {
+            self.ports.clients.get_mut(client).is_none_or(|state| {
+                state.is_pushed = false;
+                !state.awaits_receipt
+            })
+        });
         touched
     }
 

@@ -50,11 +50,11 @@ impl PortHub {
 impl Audience for PortTable {
     #[inline]
     fn session(&mut self, client: u64) -> Option<&mut Session> {
-        let session = &mut self.clients.get_mut(client)?.session;
-        if self.touched_clients.last() != Some(&client) {
+        let state = self.clients.get_mut(client)?;
+        if !std::mem::replace(&mut state.is_pushed, true) {
             self.touched_clients.push(client);
         }
-        Some(session)
+        Some(&mut state.session)
     }
 
     fn answer(&mut self, client: u64, ticket: Ticket, reply: &[u8]) {
