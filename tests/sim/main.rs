@@ -251,7 +251,8 @@ fn an_endless_script_causes_no_election() {
     let options = Options {
         replicas: 3,
         fault_every_us: 100_000 * SECOND,
-        faults_us: 12 * SECOND,
+        faults_us: 3 * SECOND,
+        think_us: 200_000,
         deadline_us: 20 * SECOND,
         stall_one_in: 0,
         lulls_us: None,
@@ -259,7 +260,7 @@ fn an_endless_script_causes_no_election() {
         ..Options::of(9)
     };
     let mut world = World::new(options, false);
-    world.scripts.endless_at = Some(8 * SECOND);
+    world.scripts.endless_at = Some(2 * SECOND);
     world.run().unwrap();
     assert!(
         matches!(world.scripts.endless, Some((SECOND.., 0))),

@@ -68,8 +68,16 @@ fn a_script_runs_everywhere_after_a_failover_and_a_restart() {
     );
     assert_eq!(follower.call("READONLY"), OK);
     wait_for(&mut follower, &format!("EVALSHA_RO {get} 1 c"), ":3\r\n");
+    let mut listener = cluster.client();
+    listener.call("SUBSCRIBE news");
     for client in [&mut client, &mut node] {
-        wait_for(client, "INFO memory", "number_of_cached_scripts:4\r\n");
+        let publish = "EVAL redis.call('publish','news',ARGV[1])return(redis.call('exists','c'))";
+        assert_eq!(
+            pipeline(client, &format!("{publish} 0 one; MULTI; {publish} 1 c two; EXEC")),
+            ":1 +OK +QUEUED *1 :1"
+        );
+        assert!(listener.reply().ends_with("one\r\n") && listener.reply().ends_with("two\r\n"));
+        wait_for(client, "INFO memory", "number_of_cached_scripts:5\r\n");
     }
 
     assert_eq!(

@@ -11,6 +11,7 @@ use super::{
 use crate::meta::recover::INCARNATION_SHIFT;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ApplyContext, ExpiredKey, Name, REPLY_BYTES_MAX, ReadContext, Spot, Store, Task};
+use ringfort_wire::carried;
 use ringfort_wire::frame::Reader;
 use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
@@ -306,6 +307,8 @@ struct Run {
     steps: usize,
     spent: usize,
     is_too_large: bool,
+    /// What its scripts have published.
+    published: Vec<u8>,
 }
 
 impl Run {
@@ -321,7 +324,7 @@ impl Run {
         let mut left = Commands(&commands[self.begun_bytes..]);
         self.spent = 0;
         while self.running.is_none() {
-            self.is_too_large |= REPLY_BYTES_MAX < reply.len() - self.start;
+            self.is_too_large |= REPLY_BYTES_MAX < reply.len() - self.start + self.published.len();
             if self.is_too_large {
                 reply.truncate(self.start);
             }
@@ -329,6 +332,7 @@ impl Run {
                 if self.is_too_large {
                     reply.error(REPLIES_TOO_LARGE);
                 }
+                carried::wrap(&self.published, reply.buffer(), self.start);
                 return true;
             };
             if steps < self.spent {
@@ -336,10 +340,25 @@ impl Run {
             }
             let before = reply.len();
             let (task, spent) = execute(command, reply);
+            self.take_published(reply.buffer(), before);
             self.spent += COMMAND_STEPS + spent + (reply.len() - before) / REPLY_BYTES_PER_STEP;
             (self.running, self.begun_bytes) = (task, commands.len() - left.0.len());
         }
         false
+    }
+
+    /// Takes what the reply at `start` [carries](carried) out of it: that goes in front of the whole.
+    #[inline]
+    fn take_published(&mut self, out: &mut Vec<u8>, start: usize) {
+        if let Some((list, reply)) = carried::split(&out[start..]) {
+            // Messages that would leave no room for a reply are lost, and the client gets an error.
+            match self.published.len() + list.len() <= REPLY_BYTES_MAX / 2 {
+                true => self.published.extend_from_slice(list),
+                false => self.is_too_large = true,
+            }
+            let end = out.len() - reply.len();
+            out.drain(start..end);
+        }
     }
 
     /// Leaves the rest to later turns, and takes back what is written of the reply.
@@ -354,7 +373,9 @@ impl Run {
         let (mut out, protocol) = (reply.split_off(std::mem::take(&mut self.start)), reply.protocol());
         Task::from_slices(self.steps, move |store| {
             if let Some(task) = &mut self.running {
+                let before = out.len();
                 out.append(&mut task.go_on(store)?);
+                self.take_published(&mut out, before);
                 self.running = None;
             }
             store.take_spent();

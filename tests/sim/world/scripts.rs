@@ -11,7 +11,7 @@ use ringfort_script::Sha;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The setting `script-units`.
-pub(crate) const UNITS: u64 = 20_000;
+pub(crate) const UNITS: u64 = 120_000;
 
 /// Time for which one text is used.
 const TEXT_US: u64 = 4 * SECOND;

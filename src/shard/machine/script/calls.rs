@@ -9,9 +9,14 @@ use ringfort_resp::{
 use ringfort_ring::{SLOTS, slot_of};
 use ringfort_script::{Answered, Host, LogLevel};
 use ringfort_store::{ApplyContext, DATABASES, ExpiredKey, Name, ReadContext, Store, Task};
+use ringfort_wire::carried;
 
 /// Logical bytes of growth for which a script is charged a unit.
 const GROWN_BYTES_PER_UNIT: u64 = 64;
+
+/// Most bytes that one run publishes; each message counts [`MESSAGE_BYTES`] more than its channel and payload.
+const PUBLISHED_BYTES_MAX: usize = 8 << 20;
+const MESSAGE_BYTES: usize = 128;
 
 /// Most lines that one run logs, and the bytes of each.
 const LOG_LINES_MAX: u8 = 100;
@@ -23,6 +28,7 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not hash to the same slot; give them one hash tag, and pass one in KEYS";
 const NO_PARTITION: &str = "CROSSSLOT A script sees only the partition of its keys; pass one in KEYS, or send this command outside of the script";
+const TOO_MANY_MESSAGES: &str = "ERR a script publishes at most 8 MiB; split it into several";
 const NO_USAGE: &str = "ERR OBJECT FREQ and IDLETIME are not known in a script that may write; use EVAL_RO";
 
 /// The keys, as a script may use them.
@@ -69,6 +75,9 @@ pub(super) struct Calls {
     /// Logical bytes of the partition before the last command.
     bytes: u64,
     logged_lines: u8,
+    /// What travels in front of the reply, and what it counts as.
+    pub(super) published: Vec<u8>,
+    published_bytes: usize,
     pub(super) wait: Option<Wait>,
 }
 
@@ -95,6 +104,8 @@ impl Calls {
             has_written: false,
             bytes: store.logical_bytes(),
             logged_lines: 0,
+            published: Vec::new(),
+            published_bytes: 0,
             wait: None,
         }
     }
@@ -151,6 +162,17 @@ impl Calls {
                 let database = u8::try_from(number).ok().filter(|database| *database < DATABASES);
                 self.database = database.ok_or("ERR DB index is out of range")?;
                 reply.ok();
+            }
+            (Command::Publish | Command::SPublish, _) if !self.may_write => return Err(READ_ONLY),
+            (Command::Publish | Command::SPublish, [channel, payload]) => {
+                let bytes = self.published_bytes + MESSAGE_BYTES + channel.len() + payload.len();
+                if PUBLISHED_BYTES_MAX < bytes {
+                    return Err(TOO_MANY_MESSAGES);
+                }
+                self.published_bytes = bytes;
+                carried::put(&mut self.published, command == Command::SPublish, channel, payload);
+                // No replica knows the subscribers.
+                reply.integer(0);
             }
             (Command::Cluster, [what, key]) if what.eq_ignore_ascii_case(b"keyslot") => {
                 reply.integer(slot_of(key).0.into())

@@ -6,6 +6,7 @@ use super::{Invocation, Scripts, hiding_expired, next_seed};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_script::{Engine, Pool, Step};
 use ringfort_store::{ReadContext, Store, Task};
+use ringfort_wire::carried;
 use ringfort_wire::script::ELSEWHERE;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -47,7 +48,7 @@ impl Run {
 
     fn go_on(&mut self, keyspace: &mut Keyspace<'_>, steps: usize, out: &mut Vec<u8>) -> bool {
         let (units_before, spent_before) = (self.engine.units_used(), keyspace.store().take_spent());
-        let mut slice = self.calls.slice(keyspace, steps);
+        let (mut slice, start) = (self.calls.slice(keyspace, steps), out.len());
         let step = loop {
             match self.engine.step(&mut slice, u32::try_from(steps.max(1)).unwrap_or(u32::MAX), out) {
                 Step::Paused if steps == usize::MAX => {}
@@ -60,6 +61,9 @@ impl Run {
         if let Some(Wait::Elsewhere(slot)) = self.calls.wait {
             ReplyWriter::new(out, Protocol::Resp2).error(&format!("{ELSEWHERE}{slot}"));
             return true;
+        }
+        if step == Step::Done {
+            carried::wrap(&self.calls.published, out, start);
         }
         step == Step::Done
     }

@@ -4,6 +4,7 @@ use super::*;
 use crate::shard::machine::Turns;
 use ringfort_script::Sha;
 use ringfort_store::{MemoryLimit, Policy};
+use ringfort_wire::carried;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::script::elsewhere;
@@ -138,6 +139,7 @@ fn commands_that_a_script_may_send() {
          return redis.call('incr', 'k') -> :1
          return redis.call('select', 16) -> -ERR DB index is out of range
          return {redis.call('dbsize'), redis.call('keys', '*'), redis.call('scan', 0)} -> *3|:1|*1|$1|k|*2|$1|0|*1|$1|k
+         return redis.call('blpop', '{k}l', 0) -> $-1
          return redis.call('nosuch') -> -ERR Unknown Redis command called from script
          return redis.call('object') -> -ERR Wrong number of args
          return redis.call('object', 'idletime', 'k') -> -ERR OBJECT FREQ and IDLETIME are not known
@@ -194,6 +196,23 @@ fn full_memory_stops_no_script_half_way() {
          #!lua flags=no-writes\\nreturn 1 -> :1
          #!lua flags=allow-oom\\nreturn redis.call('incr', '{k}n') -> :2",
     );
+}
+
+#[test]
+fn what_scripts_publish_stands_in_front_of_the_whole_reply() {
+    let publish =
+        eval("local n = redis.call('incr', 'k') for i = 1, 99 do end redis.call('publish', 'c', n) return n");
+    for steps in [1, 2048] {
+        let mut partition = Partition::new(steps);
+        let whole =
+            partition.write(&exec(&[publish.clone(), command(Command::Incr, &["k"]), publish.clone()]));
+        let (list, reply) = carried::split(whole.as_bytes()).unwrap();
+        assert_eq!(reply, b"*3|:1|:2|:3");
+        assert!(carried::publications(list).eq([(false, &b"c"[..], &b"1"[..]), (false, b"c", b"3")]));
+        assert!(partition.read(&eval("redis.call('spublish', 'c', 1)")).starts_with("-ERR Write commands"));
+    }
+    Partition::new(2048)
+        .check("redis.call('publish', 'c', ('x'):rep(1024):rep(8192)) -> -ERR a script publishes at most");
 }
 
 #[test]
