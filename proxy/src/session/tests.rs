@@ -1,5 +1,6 @@
 mod guards;
 mod multi;
+mod scripts;
 
 use super::*;
 use crate::clients::{Address, Clients};

@@ -1,0 +1,61 @@
+use super::*;
+
+const ABSENT: &str = "*6\r\n:1\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n";
+const READ_ONLY: &str = "*6\r\n:1\r\n:1\r\n:1\r\n:1\r\n:0\r\n:1\r\n";
+
+/// Sends commands that are parted by `;`, with `#` for a SHA1. Each step names all that is asked then, and answers it. Returns
+/// the output.
+#[track_caller]
+fn run(session: &mut Session, commands: &str, steps: &[(&str, &str)]) -> String {
+    let host = proxy();
+    session.push_input(format!("{commands};").replace(';', "\r\n").replace('#', &"a".repeat(40)).as_bytes());
+    for (expected, answer) in steps {
+        let (mut asked, mut tickets) = (Vec::new(), Vec::new());
+        while session.next(&host).is_some() {
+            session.put_back();
+            let Ask { spec, slots, ticket, .. } = session.next(&host).unwrap();
+            let marks = [(spec.is_write, "!"), (slots == Slots::None, "*")]
+                .map(|(is, mark)| if is { mark } else { "" });
+            asked.push(format!("{:?}{}", spec.command, marks.concat()));
+            tickets.push(ticket);
+        }
+        assert_eq!(asked.join(" "), *expected);
+        tickets.into_iter().for_each(|ticket| session.answer(ticket, answer.as_bytes()));
+    }
+    assert!(session.next(&host).is_none());
+    let output = String::from_utf8(session.output().to_vec()).unwrap();
+    session.sent(output.len());
+    output.replace("\r\n", " ")
+}
+
+#[test]
+fn nothing_overtakes_a_script_whose_body_is_fetched() {
+    let steps = [
+        ("ScriptCount", ABSENT),
+        ("ScriptBody*", "$8\r\nreturn 1\r\n"),
+        ("ScriptKeep!*", "-CLUSTERDOWN of another partition\r\n"),
+        ("EvalSha!", ":1\r\n"),
+        ("Incr! EvalSha! Get", ":2\r\n"),
+    ];
+    assert_eq!(
+        run(&mut session(Mode::Proxy), "EVALSHA # 1 k;INCR k;EVALSHA # 1 k;GET k", &steps),
+        ":1 :2 :2 :2 "
+    );
+}
+
+#[test]
+fn a_flush_by_another_process_is_noticed() {
+    let (session, line) = (&mut session(Mode::Proxy), "EVALSHA # 1 k");
+    assert_eq!(run(session, line, &[("ScriptCount", READ_ONLY), ("EvalSha", ":1\r\n")]), ":1 ");
+    run(session, line, &[("EvalSha", "-NOSCRIPT\r\n")]);
+    assert!(
+        run(session, line, &[("ScriptCount", ABSENT), ("ScriptBody*", "$-1\r\n")]).starts_with("-NOSCRIPT ")
+    );
+}
+
+#[test]
+fn a_script_without_keys_is_followed_a_few_times() {
+    let elsewhere = &format!("-{}7\r\n", ringfort_wire::script::ELSEWHERE)[..];
+    let steps = ["Eval!* Eval!*", "Eval!", "Eval!", "Eval!", "Get"].map(|asked| (asked, elsewhere));
+    run(&mut session(Mode::Proxy), "EVAL return 0;EVAL redis.call() 0;GET k", &steps);
+}
