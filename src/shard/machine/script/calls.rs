@@ -234,7 +234,8 @@ impl Slice<'_, '_> {
         if !spec.is_arity_ok(words.len()) {
             return Err(WRONG_ARITY);
         }
-        if spec.is_noscript {
+        // The table has the flags of Redis 7.0, which lets no script send a blocking pop.
+        if spec.is_noscript && !spec.is_blocking {
             return Err(NOT_ALLOWED);
         }
         if spec.is_write {

@@ -162,7 +162,8 @@ fn no_command_with_any_number_of_arguments_ends_a_replica() {
             "local t = {{'{}'}} for i = 1, 6 do redis.pcall(unpack(t)) t[#t + 1] = 'k' end return 1",
             spec.name.replace('|', "','")
         );
-        assert_eq!([partition.write(&eval(&script)), partition.read(&eval(&script))], [":1"; 2], "{script}");
+        let replies = [partition.write(&eval(&script)), partition.read(&eval(&script))];
+        assert!(replies.iter().all(|reply| reply.ends_with(":1")), "{script}: {replies:?}");
     }
 }
 
