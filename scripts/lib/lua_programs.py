@@ -4,6 +4,7 @@ import random
 import re
 
 HEAD = """
+collectgarbage('stop') -- A key that comes back after a collection gets another place.
 local function plain(v)
   local kind = type(v)
   return (kind == 'table' or kind == 'function') and kind or tostring(v)
@@ -35,7 +36,8 @@ LEAVES = {
     "b": ["true", "false", "$b"],
     "t": ["$t", "$t", "{}"],
     "a": ["nil", "@n", "@s", "@b", "@t"],
-    "k": ["@i", "@s", "0.5", "true"],
+    # Of longer keys lua5.1 hashes only some bytes; Redis hashes all, and so do we.
+    "k": ["@i", "(@s):sub(1, 31)", "0.5", "true"],
     "p": ["'%a+'", "'(%w)(%d?)'", "'^.-%s'", "'%b()'", "'()[^a-e]*'", "'%f[%w].'", "'(.).*%1'", "''", "'[%d ]$'"],
 }
 BRANCHES = {

@@ -9,8 +9,8 @@ use crate::{error::Failure, number};
 /// What a value counts, wherever it is kept.
 pub(crate) const VALUE_BYTES: usize = 16;
 
-/// Most units of work that cannot pause: enough to read the longest text byte by byte, and far less than an election
-/// timeout. A run that wants more is *overdrawn*: it fails where it would pause next, and sends no command before.
+/// Most units of work that cannot pause: enough to read the longest text byte by byte, and about a tenth of a
+/// second. A run that wants more is *overdrawn*: it fails where it would pause next, and sends no command before.
 const STRIDE_UNITS_MAX: usize = 2_500_000;
 
 /// Most arguments or results of one call.

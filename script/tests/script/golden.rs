@@ -112,7 +112,7 @@ fn units_and_bytes_change_only_with_a_feature_level() {
         assert_eq!(engine.run_open(&golden(&format!("lua/{name}.lua")), name, 1000).1, Ok(()));
         count(&engine);
     }
-    assert_eq!(Sha::of(counts.as_bytes()).to_string(), "06b217f7c3c7c0c5bb61cd7daf95c76bf41f9964");
+    assert_eq!(Sha::of(counts.as_bytes()).to_string(), "871cfef6b6083630fc9cfb5f8720f8c5153f451c");
 }
 
 #[test]

@@ -79,6 +79,7 @@ fn long_work_is_done_in_slices() {
         (shared, "cjson.decode(json)"),
         (shared, "cmsgpack.pack(t)"),
         (shared, "cmsgpack.unpack(packed)"),
+        ("local t = {} for i = 1, 500 do t[i] = i / 7 end", "table.concat(t)"),
         (long, "a:find('%d')"),
         (long, "a:gsub('', '')"),
         (long, "redis.call('many')"),
@@ -101,6 +102,7 @@ fn work_that_cannot_pause_is_bounded() {
         &format!("{COLLIDING} for i = 1, 8000 do t[key(i)] = 1 end"),
         " loadstring((' '):rep(2e6))",
         "struct.size(('x'):rep(3e6))",
+        "string.find('', ('x'):rep(6e6), 1, true)",
         &format!("local function f(...) return f({} ...) end f()", "1, ".repeat(200)),
         "local t, key = {}, ('x'):rep(2e6) setmetatable(t, {__index = t}) return t[key]",
     ];
@@ -211,10 +213,10 @@ fn greedy_programs_end() {
     }
 }
 
-/// Whatever the text, compiling it takes less than this of the stack.
+/// Whatever the text, compiling it fits the stack of a worker, even without optimisation. A release needs a quarter.
 #[test]
 fn deep_programs_need_little_stack() {
-    const STACK_BYTES: usize = 1 << 20;
+    const STACK_BYTES: usize = 2 << 20;
     let compile = || {
         let engine = Engine::new();
         let nested = [
