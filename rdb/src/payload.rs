@@ -7,6 +7,10 @@
 //! | 2 | version of the server that wrote it |
 //! | 8 | CRC-64/REDIS of all before |
 
+mod stream;
+
+pub use stream::StreamPieces;
+
 use crate::{
     Dialect, PayloadError, ReadError, Value,
     crc::crc64,

@@ -1,6 +1,7 @@
 //! Reading one value of any type.
 
 mod collections;
+pub(crate) mod pieces;
 mod stream;
 
 use crate::{

@@ -1,5 +1,7 @@
 //! Streams: entries, and the groups that read them.
 
+use core::fmt;
+
 use crate::texts::{Texts, TextsIter};
 
 /// The ID of an entry, `ms-seq`.
@@ -12,14 +14,69 @@ pub struct StreamId {
 }
 
 impl StreamId {
-    pub(crate) fn from_be_bytes(bytes: [u8; 16]) -> Self {
-        let both = u128::from_be_bytes(bytes);
+    /// 0-0, which no entry has.
+    pub const MIN: Self = Self { ms: 0, seq: 0 };
+    /// The greatest one.
+    pub const MAX: Self = Self { ms: u64::MAX, seq: u64::MAX };
+
+    /// The ID of what [`StreamId::to_be_bytes`] returns.
+    pub fn from_be_bytes(bytes: [u8; 16]) -> Self {
+        Self::from_number(u128::from_be_bytes(bytes))
+    }
+
+    /// Bytes that have the order of the IDs.
+    pub fn to_be_bytes(self) -> [u8; 16] {
+        self.to_number().to_be_bytes()
+    }
+
+    /// The least ID that is greater.
+    #[inline]
+    pub fn successor(self) -> Option<Self> {
+        self.to_number().checked_add(1).map(Self::from_number)
+    }
+
+    /// The greatest ID that is less.
+    pub fn predecessor(self) -> Option<Self> {
+        self.to_number().checked_sub(1).map(Self::from_number)
+    }
+
+    fn from_number(both: u128) -> Self {
         Self { ms: (both >> 64) as u64, seq: both as u64 }
     }
 
-    pub(crate) fn to_be_bytes(self) -> [u8; 16] {
-        (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
+    fn to_number(self) -> u128 {
+        u128::from(self.ms) << 64 | u128::from(self.seq)
     }
+}
+
+impl fmt::Display for StreamId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.ms, self.seq)
+    }
+}
+
+/// What a stream is read in, in this order. Entries are checked; whether the pieces of groups fit together is not.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Piece {
+    /// The next entries.
+    Entries(StreamEntries),
+    /// What stands behind the last entry.
+    Counters {
+        /// [`Stream::last_id`].
+        last_id: StreamId,
+        /// [`Stream::max_deleted_id`].
+        max_deleted_id: StreamId,
+        /// [`Stream::entries_added`].
+        entries_added: u64,
+    },
+    /// A group, still without pending entries and consumers.
+    Group(StreamGroup),
+    /// A pending entry of the last group, whose consumer is `usize::MAX` until one names it.
+    Pending(StreamPending),
+    /// A consumer of the last group.
+    Consumer(StreamConsumer),
+    /// A pending entry is the last consumer's.
+    Owned(StreamId),
 }
 
 /// A stream. It may be without entries.

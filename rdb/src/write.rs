@@ -6,7 +6,7 @@
 
 use crate::{Dialect, Hash, Value, crc::crc64, number::parse_i64};
 
-mod stream;
+pub mod stream;
 
 /// The numbers of the types that are written.
 pub mod code {
@@ -20,6 +20,7 @@ pub mod code {
     pub const HASH: u8 = 4;
     /// A length, then members and scores in turns.
     pub const SORTED_SET: u8 = 5;
+    pub(crate) const STREAM_OF_7_0: u8 = 19;
     pub(crate) const STREAM: u8 = 21;
     pub(crate) const EXPIRING_HASH_VALKEY: u8 = 22;
     /// The earliest expiry (8 bytes), a length, then before each field and value a length: 0, or 1 + the time since.
@@ -29,8 +30,16 @@ pub mod code {
 /// The version of plain values: that of Redis 5.0 and 6.
 pub const VERSION: u16 = 9;
 
-/// The version of [`code::EXPIRING_HASH_REDIS`]: that of Redis 7.4.
-pub const EXPIRING_HASH_VERSION: u16 = 12;
+/// The version since which servers read a type that is written here.
+pub fn version_of(code: u8) -> u16 {
+    match code {
+        code::STREAM_OF_7_0 => 10,
+        code::STREAM => 11,
+        code::EXPIRING_HASH_REDIS => 12,
+        code::EXPIRING_HASH_VALKEY => 80,
+        _ => VERSION,
+    }
+}
 
 /// Writes a length.
 pub fn len(len: u64, out: &mut Vec<u8>) {
@@ -85,7 +94,7 @@ pub(crate) fn type_of(value: &Value, dialect: Dialect) -> (u8, u16) {
         Value::List(_) => (code::LIST, VERSION),
         Value::Set(_) => (code::SET, VERSION),
         Value::Hash(hash) if hash.has_expiries() => match dialect {
-            Dialect::Redis => (code::EXPIRING_HASH_REDIS, EXPIRING_HASH_VERSION),
+            Dialect::Redis => (code::EXPIRING_HASH_REDIS, version_of(code::EXPIRING_HASH_REDIS)),
             Dialect::Valkey => (code::EXPIRING_HASH_VALKEY, 80),
         },
         Value::Hash(_) => (code::HASH, VERSION),

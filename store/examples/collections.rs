@@ -1,10 +1,11 @@
-//! What hashes, sets, lists and sorted sets cost: memory, and the longest step of what is done with a whole large one.
+//! What hashes, sets, lists, sorted sets and streams cost: memory, and the longest step of what is done with a whole large one.
 //!
 //! ```text
 //! cargo run --release -p ringfort-store --example collections -- hashes 1000000     so many small hashes of 5 fields
 //! cargo run --release -p ringfort-store --example collections -- set 10000000       one set of so many members
 //! cargo run --release -p ringfort-store --example collections -- list 1000000       one list of so many elements
 //! cargo run --release -p ringfort-store --example collections -- zset 1000000       one sorted set of so many members
+//! cargo run --release -p ringfort-store --example collections -- stream 1000000     one stream of so many entries
 //! ```
 //!
 //! The second one is snapshotted, copied, deleted and expired in the slices that a node's worker takes, while members come and
@@ -190,6 +191,28 @@ fn sorted_set(count: usize) {
     println!("after that: {:.1} bytes a member", (rss() - empty) as f64 / count as f64);
 }
 
+/// A stream whose entries have two fields, ten in a millisecond.
+fn stream(count: usize) {
+    let line = |words: &str| words.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    let id = |n: usize| format!("{}-{}", CONTEXT.log_time_ms + n as u64 / 10, n % 10);
+    let fields = |n: usize| format!("sensor {} temperature {}.{}", n % 5000, 10 + n % 30, n % 10);
+    let mut store = Store::new(0, 16383);
+    let empty = rss();
+    for words in (0..count).map(|n| format!("stream {} {}", id(n), fields(n))) {
+        apply(&mut store, Command::XAdd, &words.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    }
+    println!("a stream of {count}: {:.1} bytes an entry", (rss() - empty) as f64 / count as f64);
+    let few = 100_000.min(count / 4);
+    time(&mut store, Command::XAdd, few, |n| line(&format!("stream * {}", fields(n))));
+    time(&mut store, Command::XRange, few, |n| line(&format!("stream {} + COUNT 100", id(n * 7919 % count))));
+    time(&mut store, Command::XGroup, 1, |_| line("CREATE stream group 0"));
+    time(&mut store, Command::XReadGroup, few, |_| line("GROUP group consumer COUNT 1 STREAMS stream >"));
+    time(&mut store, Command::XAck, few, |n| line(&format!("stream group {}", id(n))));
+    time(&mut store, Command::XTrim, 1, |_| line("stream MAXLEN 1000"));
+    slices(&mut store, "  its memory", |store| !store.reclaim(SLICE.1));
+    time(&mut store, Command::XAdd, few, |n| line(&format!("stream MAXLEN ~ 1000 * {}", fields(n))));
+}
+
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match &args[..] {
@@ -197,6 +220,7 @@ fn main() {
         [what, count] if what == "set" => set(count.parse().expect("a number")),
         [what, count] if what == "list" => list(count.parse().expect("a number")),
         [what, count] if what == "zset" => sorted_set(count.parse().expect("a number")),
-        _ => panic!("hashes COUNT, set COUNT, list COUNT or zset COUNT"),
+        [what, count] if what == "stream" => stream(count.parse().expect("a number")),
+        _ => panic!("hashes COUNT, set COUNT, list COUNT, zset COUNT or stream COUNT"),
     }
 }

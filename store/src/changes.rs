@@ -105,6 +105,24 @@ pub enum Event {
     SetBit,
     /// A HyperLogLog was added to.
     PfAdd,
+    /// An entry was appended to a stream.
+    XAdd,
+    /// The first entries of a stream were removed.
+    XTrim,
+    /// Entries were removed by their IDs.
+    XDel,
+    /// The last ID of a stream was set.
+    XSetId,
+    /// A consumer group was made.
+    XGroupCreate,
+    /// A group was moved to another ID.
+    XGroupSetId,
+    /// A group was removed.
+    XGroupDestroy,
+    /// A consumer was made.
+    XGroupCreateConsumer,
+    /// A consumer was removed.
+    XGroupDelConsumer,
     /// What SORT made was stored.
     SortStore,
     /// The key was made of a payload.
@@ -153,11 +171,13 @@ pub enum EventClass {
     List = 1 << 6,
     /// Sorted sets (`z`).
     SortedSet = 1 << 7,
+    /// Streams (`t`).
+    Stream = 1 << 8,
 }
 
 impl Event {
     /// Every event with its name and class in Redis.
-    const ALL: [(Self, &'static str, EventClass); 55] = [
+    const ALL: [(Self, &'static str, EventClass); 64] = [
         (Self::Set, "set", EventClass::String),
         (Self::Append, "append", EventClass::String),
         (Self::SetRange, "setrange", EventClass::String),
@@ -200,6 +220,15 @@ impl Event {
         (Self::GeoRadiusStore, "georadiusstore", EventClass::SortedSet),
         (Self::SetBit, "setbit", EventClass::String),
         (Self::PfAdd, "pfadd", EventClass::String),
+        (Self::XAdd, "xadd", EventClass::Stream),
+        (Self::XTrim, "xtrim", EventClass::Stream),
+        (Self::XDel, "xdel", EventClass::Stream),
+        (Self::XSetId, "xsetid", EventClass::Stream),
+        (Self::XGroupCreate, "xgroup-create", EventClass::Stream),
+        (Self::XGroupSetId, "xgroup-setid", EventClass::Stream),
+        (Self::XGroupDestroy, "xgroup-destroy", EventClass::Stream),
+        (Self::XGroupCreateConsumer, "xgroup-createconsumer", EventClass::Stream),
+        (Self::XGroupDelConsumer, "xgroup-delconsumer", EventClass::Stream),
         (Self::SortStore, "sortstore", EventClass::List),
         (Self::Restore, "restore", EventClass::Generic),
         (Self::Del, "del", EventClass::Generic),
@@ -335,6 +364,15 @@ impl Changes {
     pub(crate) fn push(&mut self, event: Event, name: Name<'_>) {
         if self.is_observed {
             self.observe(event, name);
+        }
+    }
+
+    /// Something happened to a stream that was there. As in Redis, WATCH sees only what changes its entries.
+    pub(crate) fn push_of_stream(&mut self, event: Event, name: Name<'_>) {
+        if matches!(event, Event::XAdd | Event::XTrim | Event::XDel) {
+            self.push(event, name);
+        } else {
+            self.push_wanted(event, name);
         }
     }
 

@@ -153,10 +153,14 @@ impl Store {
     /// Keeps the memory of a compact collection for the next one.
     fn keep(&mut self, form: Form) {
         if let Form::Compact(run) = form {
-            let memory = run.into_memory();
-            if memory.capacity() <= MEMORY_KEPT_BYTES {
-                self.memory = memory;
-            }
+            self.keep_memory(run.into_memory());
+        }
+    }
+
+    /// Gives back what was taken of `memory`, unless it has grown large.
+    pub(crate) fn keep_memory(&mut self, memory: Vec<u8>) {
+        if memory.capacity() <= MEMORY_KEPT_BYTES {
+            self.memory = memory;
         }
     }
 }

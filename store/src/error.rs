@@ -4,7 +4,7 @@ use ringfort_rdb::{PayloadError, ReadError};
 use ringfort_resp::{ReplyWriter, ScanError, timeout::TimeoutError};
 
 use crate::{
-    commands::{BitError, GeoError},
+    commands::{BitError, GeoError, streams::StreamError},
     hyperloglog::SketchError,
     record::WrongType,
 };
@@ -224,6 +224,12 @@ pub(crate) enum CommandError {
     /// The arguments of SCAN, or a pattern.
     #[error(transparent)]
     Scan(#[from] ScanError),
+    /// What only streams meet.
+    #[error(transparent)]
+    Stream(#[from] StreamError),
+    /// A whole text that repeats arguments, which need not be text.
+    #[error("{}", .0.escape_ascii())]
+    Quoting(Box<[u8]>),
     /// No slot.
     #[error("ERR Invalid slot")]
     Slot,
@@ -280,6 +286,7 @@ impl CommandError {
                 line.extend_from_slice(b"\r\n");
                 reply.raw(&line);
             }
+            Self::Quoting(text) => reply.error_bytes(text),
             other => reply.error(&other.to_string()),
         }
     }

@@ -5,7 +5,10 @@ use ringfort_resp::{Command, level};
 
 use crate::{
     MADE_BYTES_MAX, Name, Store, VALUE_BYTES_MAX,
-    commands::{BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, open_payload, parse_bit_offset},
+    commands::{
+        BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, open_payload, open_stream,
+        parse_bit_offset, streams,
+    },
     element::{Digits, Element},
     fields::{LOGICAL_EXPIRY_BYTES_MAX, LOGICAL_TIMED_BYTES},
     hyperloglog,
@@ -30,9 +33,9 @@ const SCORED_BYTES_MAX: u64 = 24;
 /// Entries of a range that are walked over to tell its size.
 const WALKED_MAX: usize = 1000;
 /// Bytes of the entries of a payload that are read to tell its size.
-const SAMPLE_BYTES: u64 = 128 << 10;
+pub(crate) const SAMPLE_BYTES: u64 = 128 << 10;
 /// Most that a collection costs beside its record and elements.
-const COLLECTION_BYTES_MAX: u64 = 128;
+pub(crate) const COLLECTION_BYTES_MAX: u64 = 128;
 
 impl Store {
     /// Most logical bytes by which a command makes the keyspace grow, as far as its arguments and the present keys tell.
@@ -105,6 +108,18 @@ impl Estimator<'_> {
             (_, [_, _, rest @ ..]) if command.is_script() => {
                 rest.iter().map(|arg| len(arg) + LOGICAL_OVERHEAD_BYTES).sum()
             }
+            (
+                Command::XAdd
+                | Command::XTrim
+                | Command::XDel
+                | Command::XSetId
+                | Command::XGroup
+                | Command::XReadGroup
+                | Command::XAck
+                | Command::XClaim
+                | Command::XAutoClaim,
+                _,
+            ) => streams::growth_max(self.store, self.database, command, args),
             (Command::Move | Command::SwapDb, _) => 0,
             (Command::SUnionStore, [target, sources @ ..]) => self.joined_growth_max(sources, target),
             // The result is a part of the smallest source, or of the first one.
@@ -194,7 +209,8 @@ impl Estimator<'_> {
                 0
             }
             (Command::Restore, [key, _, payload, ..]) => {
-                self.replacing_growth_max(key, restored_bytes(payload))
+                let stream = open_stream(payload).map(|(_, pieces)| streams::restored_bytes(pieces));
+                self.replacing_growth_max(key, stream.unwrap_or_else(|| restored_bytes(payload)))
             }
             (
                 Command::LMove | Command::RPopLPush | Command::BLMove | Command::BRPopLPush,

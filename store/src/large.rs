@@ -10,7 +10,8 @@ use crate::{
     record::{Kind, Name, digest_seed},
     scored::Scored,
     slots::Slab,
-    tree::{ByHash, ByPlace, ByScore, Remains, Sum, Text, Tree},
+    stream::{LOGICAL_ENTRY_BYTES, Stream},
+    tree::{ByHash, ById, ByKey, ByPlace, ByScore, Remains, Sum, Text, Tree},
 };
 
 /// Deterministic cost of a large collection beside its record and elements, bytes; with the number in the record it is 128.
@@ -51,6 +52,7 @@ pub(crate) enum Body {
     Hash(LargeHash),
     List(Items),
     SortedSet(Scored),
+    Stream(Box<Stream>),
 }
 
 impl Default for Body {
@@ -62,6 +64,9 @@ impl Default for Body {
 impl Large {
     /// Its deterministic size, bytes, beside that of its record.
     pub(crate) fn logical_bytes(&self) -> u64 {
+        if let Body::Stream(stream) = &self.body {
+            return LOGICAL_BYTES + stream.logical_bytes();
+        }
         let Sum { len, bytes } = self.body.sum();
         let bytes = if matches!(self.body, Body::SortedSet(_)) { 2 * bytes } else { bytes };
         let bytes = bytes + self.timed_hash().map_or(0, LargeHash::order_bytes);
@@ -97,6 +102,7 @@ impl Body {
             Self::Hash(_) => Kind::Hash,
             Self::List(_) => Kind::List,
             Self::SortedSet(_) => Kind::SortedSet,
+            Self::Stream(_) => Kind::Stream,
         }
     }
 
@@ -107,6 +113,7 @@ impl Body {
             Self::Hash(fields) => fields.sum(),
             Self::List(items) => items.sum(),
             Self::SortedSet(scored) => scored.sum(),
+            Self::Stream(stream) => stream.sum(),
         }
     }
 
@@ -117,6 +124,7 @@ impl Body {
             Self::Hash(fields) => Self::Hash(fields.share()),
             Self::List(items) => Self::List(items.share()),
             Self::SortedSet(scored) => Self::SortedSet(scored.share()),
+            Self::Stream(stream) => stream.share().into_body(),
         }
     }
 
@@ -138,6 +146,7 @@ impl Body {
                 let next = || elements.next().map(|member| [Some(member), elements.next()]);
                 write(core::iter::from_fn(next), bytes_max, out)
             }
+            Self::Stream(stream) => stream.write_items(from, bytes_max, out),
         }
     }
 
@@ -152,6 +161,7 @@ impl Body {
             Self::Hash(fields) => fields.check_invariants(),
             Self::List(items) => items.check_invariants(),
             Self::SortedSet(scored) => scored.check_invariants(),
+            Self::Stream(stream) => stream.check_invariants(),
         }
     }
 
@@ -161,6 +171,7 @@ impl Body {
             Self::Hash(_) => LOGICAL_FIELD_BYTES,
             Self::List(_) => LOGICAL_ITEM_BYTES,
             Self::SortedSet(_) => LOGICAL_SCORED_BYTES,
+            Self::Stream(_) => LOGICAL_ENTRY_BYTES,
         }
     }
 }
@@ -220,6 +231,8 @@ pub(crate) struct Leftovers {
     timed: Remains<ByHash<Dated>>,
     lists: Remains<ByPlace>,
     sorted_sets: Remains<ByScore>,
+    streams: Remains<ById>,
+    groups: Remains<ByKey>,
     is_empty: bool,
 }
 
@@ -241,6 +254,10 @@ impl Leftovers {
                 self.sorted_sets.push(order);
                 self.hashes.push(scores);
             }
+            Body::Stream(stream) => {
+                self.streams.push(stream.entries);
+                self.groups.push(stream.groups.into_tree());
+            }
         }
     }
 
@@ -250,7 +267,9 @@ impl Leftovers {
             && !self.hashes.step()
             && !self.timed.step()
             && !self.lists.step()
-            && !self.sorted_sets.step();
+            && !self.sorted_sets.step()
+            && !self.streams.step()
+            && !self.groups.step();
         !self.is_empty
     }
 }

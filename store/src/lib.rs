@@ -11,7 +11,7 @@
 //! - [`Store::track`], [`Store::has_changed`]: whether a key has changed since a log index, for WATCH.
 //! - [`Store::snapshot_begin`], [`Restorer`]: the state as bytes, slot by slot, while writes go on.
 //!
-//! What is deliberately absent: types other than strings, hashes, sets, lists and sorted sets.
+//! What is deliberately absent: types other than strings, hashes, sets, lists, sorted sets and streams.
 
 mod apply;
 mod arena;
@@ -47,13 +47,16 @@ mod scored;
 mod slots;
 mod snapshot;
 mod spot;
+mod stream;
 mod tree;
 mod types;
 mod value;
+mod varint;
 mod work;
 
 pub use apply::{ApplyContext, ExpiredKey, ReadContext};
 pub use changes::{Change, Event, EventClass};
+pub use commands::streams::parse_stream_id;
 pub use evict::{Evictor, Victim};
 pub use keyspace::{Reach, Spot, Store};
 pub use long::Task;
@@ -62,6 +65,7 @@ pub use memory::{MemoryLimit, Policy};
 pub use record::{DATABASES, LargeValue, Name};
 pub use restore::{RestoreError, Restorer};
 pub use snapshot::snapshot_bytes;
+pub use stream::{GroupState, StreamId};
 pub use types::Thresholds;
 
 /// Longest key that a write accepts, bytes. Longer ones are refused, so that a record's header stays small and an index

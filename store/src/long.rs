@@ -10,6 +10,7 @@
 //! | reads values | [`Reader::walk`](crate::keyspace::Reader::walk) | sees them as they were, whatever is written meanwhile |
 //! | makes a value of others | [`Store::compute`] | stores it in its last turn |
 //! | changes a collection | [`Store::edit_in_turns`] | changes a copy, which takes the original's place in its last turn |
+//! | changes streams | [`Store::edit_streams_in_turns`] | does the same with each |
 //!
 //! # Invariants
 //! - Between two turns the store holds nothing half done.
@@ -17,6 +18,7 @@
 
 mod inputs;
 mod pace;
+mod streams;
 mod strings;
 #[cfg(test)]
 mod tests;

@@ -63,7 +63,7 @@ pub struct Name<'a> {
     pub database: u8,
 }
 
-/// What a record holds. The numbers are part of the formats of records and snapshots; 5 is kept for streams.
+/// What a record holds. The numbers are part of the formats of records and snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
@@ -72,6 +72,8 @@ pub(crate) enum Kind {
     Set = 2,
     SortedSet = 3,
     Hash = 4,
+    /// Always large.
+    Stream = 5,
     /// A set whose members are integers, in ascending order.
     Integers = 6,
 }
@@ -79,7 +81,7 @@ pub(crate) enum Kind {
 impl Kind {
     /// The kind of a number.
     pub(crate) fn from_bits(bits: u8) -> Option<Self> {
-        [Self::String, Self::List, Self::Set, Self::SortedSet, Self::Hash, Self::Integers]
+        [Self::String, Self::List, Self::Set, Self::SortedSet, Self::Hash, Self::Stream, Self::Integers]
             .into_iter()
             .find(|kind| *kind as u8 == bits)
     }
@@ -94,6 +96,7 @@ impl Kind {
             Self::List | Self::Set => Run::check(value, 1).map(drop),
             Self::Hash => Run::check(value, 2).map(drop),
             Self::SortedSet => SortedSet::check(value),
+            Self::Stream => Err(Malformed),
             Self::Integers => {
                 let numbers: Option<Vec<i64>> = Run::check(value, 1)?.elements().map(integer).collect();
                 let is_in_order = numbers.is_some_and(|numbers| numbers.is_sorted_by(|a, b| a < b));
@@ -110,6 +113,7 @@ impl Kind {
             Self::Set | Self::Integers => "set",
             Self::Hash => "hash",
             Self::SortedSet => "zset",
+            Self::Stream => "stream",
         }
     }
 }
@@ -137,7 +141,7 @@ pub(crate) struct WrongType;
 ///
 /// # Invariants
 /// The body has exactly this form, the key is at most [`KEY_BYTES_MAX`] and the value at most [`VALUE_BYTES_MAX`] long. A
-/// collection has at least one element.
+/// collection has at least one element, unless it is a stream.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Record<'a> {
     mark: &'a Cell<u32>,

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! - [`Tree::share`] takes the whole content in no time; afterwards a change copies the nodes on its way, and no others.
-//! - What an entry is and where it stands is up to an [`Order`]. There are three: [`ByHash`], for sets and hashes,
-//!   [`ByPlace`], for lists, and [`ByScore`], for sorted sets.
+//! - What an entry is and where it stands is up to an [`Order`]. There are five: [`ByHash`], for sets and hashes,
+//!   [`ByPlace`], for lists, [`ByScore`], for sorted sets, and [`ById`] and [`ByKey`], for streams and their groups.
 //! - Number and bytes of the entries are kept in the inner nodes, so the n-th entry is found as fast as any.
 //! - Nothing that can be observed depends on where leaves begin, hence not on the history either.
 //! - A tree that is no longer needed is taken apart by [`Remains`], a leaf at a time. Dropped in place, a large one would
@@ -18,12 +18,15 @@
 
 mod build;
 mod by_hash;
+mod by_id;
+mod by_key;
 mod by_place;
 mod by_score;
 mod free;
 mod leaf;
 mod node;
 mod row;
+mod split;
 #[cfg(test)]
 mod tests;
 mod walk;
@@ -31,6 +34,8 @@ mod walk;
 use core::fmt;
 
 pub(crate) use by_hash::{Builder, ByHash, Iter, OutOfOrder, Text, Value};
+pub(crate) use by_id::ById;
+pub(crate) use by_key::{ByKey, Row};
 pub(crate) use by_place::ByPlace;
 pub(crate) use by_score::{ByScore, Cut, place_of};
 pub(crate) use free::Remains;

@@ -98,7 +98,7 @@ impl Thresholds {
                 (self.set_integers, elements.len(), u32::MAX)
             }
             Kind::SortedSet => (self.sorted_set_entries, elements.len() / 2, self.sorted_set_value_bytes),
-            Kind::Set | Kind::Integers | Kind::String | Kind::List => {
+            Kind::Set | Kind::Integers | Kind::String | Kind::List | Kind::Stream => {
                 (self.set_entries, elements.len(), self.set_value_bytes)
             }
         };

@@ -5,6 +5,7 @@ use crate::{
     compact::{Run, RunBuf},
     large::Body,
     record::{Kind, WrongType},
+    stream::Stream,
     types::{Collection, Form, Hash, List, Set, SortedSet},
 };
 
@@ -67,6 +68,16 @@ impl<'a> Value<'a> {
             Self::Missing => Ok(SortedSet::default()),
             Self::Stored(Kind::SortedSet, bytes) => Ok(SortedSet::compact(Run::new(bytes))),
             Self::Large(Body::SortedSet(scored)) => Ok(SortedSet::large(scored)),
+            _ => Err(WrongType),
+        }
+    }
+
+    /// A stream, if it is one. One that is missing is not the same as an empty one.
+    #[inline]
+    pub(crate) fn stream(self) -> Result<Option<&'a Stream>, WrongType> {
+        match self {
+            Self::Missing => Ok(None),
+            Self::Large(Body::Stream(stream)) => Ok(Some(stream)),
             _ => Err(WrongType),
         }
     }

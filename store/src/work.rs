@@ -51,6 +51,11 @@ impl Store {
             | C::GeoRadiusRo
             | C::GeoRadiusByMember
             | C::GeoRadiusByMemberRo => sizes().next().unwrap_or(0) / SEARCHED,
+            // They pass over pending entries that are not idle.
+            C::XPending | C::XAutoClaim => {
+                let stream = words.get(1).and_then(|key| self.stream_at(Name { key, database }, 0));
+                stream.map_or(0, |stream| stream.groups.logical_bytes()) / SEARCHED
+            }
             C::Lcs => sizes().fold(1, u64::saturating_mul).min(VALUE_BYTES_MAX as u64) / COMBINED,
             C::Keys => keys() * KEY_UNITS,
             C::Scan => ScanArgs::parse(&words[1..]).map_or(0, |scan| scan.count.min(keys()) * KEY_UNITS),

@@ -65,6 +65,13 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("object freq, idletime, help", "depend on time, policy and version. Not sent"),
     ("pfcount of one key", "Redis writes the count into the value. Sent for a copy"),
     ("geo distances", "another library's sines: the last decimal may differ. No two members are equally far"),
+    ("xinfo, xpending", "two clocks; no radix tree; 7.2 has active times, and other entries-read and lag"),
+    ("xsetid", "7.2 refuses an ID below a deleted one, 7.0.15 does not: sent for new streams"),
+    (
+        "xreadgroup, xclaim, xautoclaim",
+        "7.2 makes a consumer that gets nothing, 7.0.15 does not: it is made before",
+    ),
+    ("xadd and xtrim with ~", "Redis trims by its nodes: sent where short entries were only appended"),
     ("lrem and lpos with -2^63", "7.2 refuses it, 7.0.15 does not. Not sent"),
     (
         "dbsize, cluster countkeysinslot",

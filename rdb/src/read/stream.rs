@@ -7,10 +7,17 @@
 //! | entries, deleted entries, number of fields, fields, 0 | block |
 //! | flags, ms and seq less those of the block, then values, when the fields are the block's; else their number, fields and values in turns; then how many elements these were | each entry |
 
-use super::collections::check_distinct;
+use super::{
+    collections::check_distinct,
+    pieces::{Cursor, stream_id},
+};
 use crate::{
-    ReadError, Stream, StreamConsumer, StreamGroup, StreamId, StreamPending, Texts, input::Input,
-    number::parse_i64, packed::read_listpack, stream::StreamEntries, texts::TextsIter,
+    ReadError, Stream, StreamId, Texts,
+    input::Input,
+    number::parse_i64,
+    packed::read_listpack,
+    stream::{Piece, StreamEntries},
+    texts::TextsIter,
 };
 
 const BLOCK: ReadError = ReadError::Damaged("a block of a stream");
@@ -19,53 +26,57 @@ const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
 pub(super) fn read(input: &mut Input<'_>, format: u8) -> Result<Box<Stream>, ReadError> {
-    let mut entries = StreamEntries::default();
-    for _ in 0..input.len()? {
-        let id = input.text()?.with(|id| id.try_into().map(StreamId::from_be_bytes)).map_err(|_| BLOCK)?;
-        let mut texts = Texts::default();
-        input.text()?.with(|bytes| read_listpack(bytes, &mut texts))?;
-        block(input, id, &mut texts.iter(), &mut entries)?;
+    let (mut stream, mut cursor) = (Box::<Stream>::default(), Cursor::new(format));
+    while let Some(piece) = cursor.read(input)? {
+        add(&mut stream, piece).ok_or(PENDING)?;
     }
-    if input.len()? != entries.len() as u64 {
-        return Err(ReadError::Damaged("the length of a stream"));
+    for group in &stream.groups {
+        check_distinct(group.consumers.iter().map(|consumer| &consumer.name[..]))?;
+        if group.pending.iter().any(|pending| pending.consumer == usize::MAX) {
+            return Err(PENDING);
+        }
     }
-    let last_id = stream_id(input)?;
-    if entries.last_id().is_some_and(|id| last_id < id) {
-        return Err(ReadError::Damaged("the last ID of a stream"));
-    }
-    let (mut max_deleted_id, mut entries_added) = (StreamId::default(), entries.len() as u64);
-    if 2 <= format {
-        let _first_id = stream_id(input)?;
-        max_deleted_id = stream_id(input)?;
-        entries_added = input.len()?;
-    }
-    let mut groups = Vec::new();
-    for _ in 0..input.len()? {
-        groups.push(group(input, format)?);
-    }
-    check_distinct(groups.iter().map(|group| &group.name[..]))?;
-    if 4 <= format {
-        skip_idempotence(input)?;
-    }
-    Ok(Box::new(Stream { entries, last_id, max_deleted_id, entries_added, groups }))
+    check_distinct(stream.groups.iter().map(|group| &group.name[..]))?;
+    Ok(stream)
 }
 
-fn stream_id(input: &mut Input<'_>) -> Result<StreamId, ReadError> {
-    Ok(StreamId { ms: input.len()?, seq: input.len()? })
+/// `None`: a pending entry is out of order, unknown, or of two consumers.
+fn add(stream: &mut Stream, piece: Piece) -> Option<()> {
+    match piece {
+        Piece::Entries(entries) if stream.entries.is_empty() => stream.entries = entries,
+        Piece::Entries(entries) => entries.iter().for_each(|(id, texts)| stream.entries.push(id, texts)),
+        Piece::Counters { last_id, max_deleted_id, entries_added } => {
+            (stream.last_id, stream.max_deleted_id, stream.entries_added) =
+                (last_id, max_deleted_id, entries_added);
+        }
+        Piece::Group(group) => stream.groups.push(group),
+        Piece::Pending(pending) => {
+            let all = &mut stream.groups.last_mut()?.pending;
+            all.last().is_none_or(|last| last.id < pending.id).then(|| all.push(pending))?;
+        }
+        Piece::Consumer(consumer) => stream.groups.last_mut()?.consumers.push(consumer),
+        Piece::Owned(id) => {
+            let group = stream.groups.last_mut()?;
+            let at = group.pending.binary_search_by_key(&id, |pending| pending.id).ok()?;
+            group.pending.get_mut(at).filter(|it| it.consumer == usize::MAX)?.consumer =
+                group.consumers.len() - 1;
+        }
+    }
+    Some(())
 }
 
-fn block(
-    input: &mut Input<'_>,
-    base: StreamId,
-    texts: &mut TextsIter<'_>,
-    entries: &mut StreamEntries,
-) -> Result<(), ReadError> {
+/// The entries of the next block, whose IDs must be above `after`.
+pub(super) fn read_block(input: &mut Input<'_>, after: StreamId) -> Result<StreamEntries, ReadError> {
     fn int(texts: &mut TextsIter<'_>) -> Result<i64, ReadError> {
         texts.next().and_then(parse_i64).ok_or(BLOCK)
     }
     fn count(texts: &mut TextsIter<'_>) -> Result<usize, ReadError> {
         int(texts)?.try_into().map_err(|_| BLOCK)
     }
+    let base = input.text()?.with(|id| id.try_into().map(StreamId::from_be_bytes)).map_err(|_| BLOCK)?;
+    let (mut all, mut entries) = (Texts::default(), StreamEntries::default());
+    input.text()?.with(|bytes| read_listpack(bytes, &mut all))?;
+    let texts = &mut all.iter();
     let (valid, deleted, fields_len) = (count(texts)?, count(texts)?, count(texts)?);
     let fields = texts.clone();
     let mut fields_bytes = 0;
@@ -100,7 +111,7 @@ fn block(
             continue;
         }
         valid_seen += 1;
-        if id == StreamId::default() || entries.last_id().is_some_and(|last| id <= last) {
+        if id <= entries.last_id().unwrap_or(after) {
             return Err(ReadError::Damaged("the order of a stream"));
         }
         if has_same_fields {
@@ -111,56 +122,11 @@ fn block(
             entries.push(id, pairs);
         }
     }
-    if (valid, deleted) == (valid_seen, deleted_seen) { Ok(()) } else { Err(BLOCK) }
-}
-
-/// A time that may be unknown or never have been: -1.
-fn time(input: &mut Input<'_>) -> Result<Option<u64>, ReadError> {
-    input.u64().map(|at| (at != u64::MAX).then_some(at))
-}
-
-fn group(input: &mut Input<'_>, format: u8) -> Result<StreamGroup, ReadError> {
-    let name = input.text()?.into_vec();
-    let last_delivered_id = stream_id(input)?;
-    let entries_read = if 2 <= format { Some(input.len()?).filter(|read| *read != u64::MAX) } else { None };
-    let mut pending: Vec<StreamPending> = Vec::new();
-    for _ in 0..input.len()? {
-        let id = StreamId::from_be_bytes(input.array()?);
-        if pending.last().is_some_and(|last| id <= last.id) {
-            return Err(PENDING);
-        }
-        let (delivered_ms, deliveries) = (input.u64()?, input.len()?);
-        // Nobody's, until a consumer names it below.
-        pending.push(StreamPending { id, consumer: usize::MAX, delivered_ms, deliveries });
-    }
-    let mut consumers: Vec<StreamConsumer> = Vec::new();
-    for consumer in 0..input.len()? as usize {
-        let name = input.text()?.into_vec();
-        let seen_ms = time(input)?;
-        let active_ms = if 3 <= format { time(input)? } else { seen_ms };
-        consumers.push(StreamConsumer { name, seen_ms: seen_ms.unwrap_or(0), active_ms });
-        for _ in 0..input.len()? {
-            let id = StreamId::from_be_bytes(input.array()?);
-            let at = pending.binary_search_by_key(&id, |pending| pending.id).map_err(|_| PENDING)?;
-            if pending[at].consumer != usize::MAX {
-                return Err(PENDING);
-            }
-            pending[at].consumer = consumer;
-        }
-    }
-    check_distinct(consumers.iter().map(|consumer| &consumer.name[..]))?;
-    // Entries that were given back and are nobody's: no other format has them, and dropping them would lose them.
-    if format == 5 && input.len()? != 0 {
-        return Err(ReadError::Unsupported(27));
-    }
-    if pending.iter().any(|pending| pending.consumer == usize::MAX) {
-        return Err(PENDING);
-    }
-    Ok(StreamGroup { name, last_delivered_id, entries_read, pending, consumers })
+    if (valid, deleted) == (valid_seen, deleted_seen) { Ok(entries) } else { Err(BLOCK) }
 }
 
 /// Skips what Redis remembers for a while, so that an entry which a producer sends again is not added again.
-fn skip_idempotence(input: &mut Input<'_>) -> Result<(), ReadError> {
+pub(super) fn skip_idempotence(input: &mut Input<'_>) -> Result<(), ReadError> {
     let (_duration, _ids_max) = (input.len()?, input.len()?);
     for _ in 0..input.len()? {
         let _producer = input.text()?;

@@ -1,27 +1,72 @@
-//! Streams as Redis 7.2 writes them; [`read`](crate::read) has the form of the blocks.
+//! Streams as Redis 7.2 writes them. Each list stands behind its [`len`]:
+//!
+//! - a stream is a list of [`blocks`], its [`counters`], and a list of groups;
+//! - a [`group`] is followed by a list of [`pending`] entries and a list of consumers;
+//! - a [`consumer`] is followed by a list of the [IDs](StreamId::to_be_bytes) of its pending entries.
 
 use super::{len, text};
-use crate::{Stream, StreamGroup, StreamId, Texts, packed::write_listpack, texts::TextsIter};
+use crate::{Stream, StreamEntries, StreamGroup, StreamId, Texts, packed::write_listpack, texts::TextsIter};
 
 /// Entries of a block, as many as servers put into one.
 const BLOCK_LEN: usize = 100;
 /// Bytes of texts that end a block before that.
 const BLOCK_BYTES: usize = 4096;
 
-pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
-    let blocks = blocks(stream);
-    len(blocks.len() as u64, out);
-    for (id, entries) in blocks {
+/// The number of the oldest type that has this form: that of Redis 7.0 differs in consumers alone.
+pub fn code(has_consumers: bool) -> u8 {
+    if has_consumers { super::code::STREAM } else { super::code::STREAM_OF_7_0 }
+}
+
+/// Writes some entries; returns how many blocks they are.
+pub fn blocks(entries: &StreamEntries, out: &mut Vec<u8>) -> u64 {
+    let blocks = divide(entries);
+    for (id, entries) in &blocks {
         text(&id.to_be_bytes(), out);
-        text(&write_listpack(&block(id, &entries)), out);
+        text(&write_listpack(&block(*id, entries)), out);
     }
-    len(stream.entries.len() as u64, out);
-    stream_id(stream.last_id, out);
-    stream_id(stream.entries.iter().next().map_or_else(StreamId::default, |(id, _)| id), out);
-    stream_id(stream.max_deleted_id, out);
-    len(stream.entries_added, out);
+    blocks.len() as u64
+}
+
+/// Writes the number of entries; the last, the first and the greatest deleted ID; and how many entries were ever added.
+pub fn counters(entries: u64, ids: [StreamId; 3], entries_added: u64, out: &mut Vec<u8>) {
+    len(entries, out);
+    ids.into_iter().for_each(|id| stream_id(id, out));
+    len(entries_added, out);
+}
+
+/// Begins a group.
+pub fn group(name: &[u8], last_delivered_id: StreamId, entries_read: Option<u64>, out: &mut Vec<u8>) {
+    text(name, out);
+    stream_id(last_delivered_id, out);
+    len(entries_read.unwrap_or(u64::MAX), out);
+}
+
+/// Writes a pending entry of a group.
+pub fn pending(id: StreamId, delivered_ms: u64, deliveries: u64, out: &mut Vec<u8>) {
+    out.extend_from_slice(&id.to_be_bytes());
+    out.extend_from_slice(&delivered_ms.to_le_bytes());
+    len(deliveries, out);
+}
+
+/// Begins a consumer.
+pub fn consumer(name: &[u8], seen_ms: u64, active_ms: Option<u64>, out: &mut Vec<u8>) {
+    text(name, out);
+    out.extend_from_slice(&seen_ms.to_le_bytes());
+    out.extend_from_slice(&active_ms.unwrap_or(u64::MAX).to_le_bytes());
+}
+
+pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
+    len(divide(&stream.entries).len() as u64, out);
+    blocks(&stream.entries, out);
+    let first_id = stream.entries.iter().next().map_or(StreamId::MIN, |(id, _)| id);
+    counters(
+        stream.entries.len() as u64,
+        [stream.last_id, first_id, stream.max_deleted_id],
+        stream.entries_added,
+        out,
+    );
     len(stream.groups.len() as u64, out);
-    stream.groups.iter().for_each(|of| group(of, out));
+    stream.groups.iter().for_each(|of| whole_group(of, out));
 }
 
 fn stream_id(id: StreamId, out: &mut Vec<u8>) {
@@ -32,10 +77,10 @@ fn stream_id(id: StreamId, out: &mut Vec<u8>) {
 type Entry<'a> = (StreamId, TextsIter<'a>);
 
 /// The entries in blocks, each with its first ID.
-fn blocks(stream: &Stream) -> Vec<(StreamId, Vec<Entry<'_>>)> {
+fn divide(all: &StreamEntries) -> Vec<(StreamId, Vec<Entry<'_>>)> {
     let mut blocks: Vec<(StreamId, Vec<Entry<'_>>)> = Vec::new();
     let mut bytes = 0;
-    for (id, texts) in stream.entries.iter() {
+    for (id, texts) in all.iter() {
         let entry_bytes: usize = texts.clone().map(<[u8]>::len).sum();
         match blocks.last_mut() {
             Some((_, entries)) if entries.len() < BLOCK_LEN && bytes + entry_bytes <= BLOCK_BYTES => {
@@ -80,23 +125,15 @@ fn block(base: StreamId, entries: &[Entry<'_>]) -> Texts {
     out
 }
 
-fn group(group: &StreamGroup, out: &mut Vec<u8>) {
-    text(&group.name, out);
-    stream_id(group.last_delivered_id, out);
-    len(group.entries_read.unwrap_or(u64::MAX), out);
-    len(group.pending.len() as u64, out);
-    for pending in &group.pending {
-        out.extend_from_slice(&pending.id.to_be_bytes());
-        out.extend_from_slice(&pending.delivered_ms.to_le_bytes());
-        len(pending.deliveries, out);
-    }
-    len(group.consumers.len() as u64, out);
-    let mut of_each = vec![Vec::new(); group.consumers.len()];
-    group.pending.iter().for_each(|pending| of_each[pending.consumer].push(pending.id));
-    for (consumer, pending) in group.consumers.iter().zip(of_each) {
-        text(&consumer.name, out);
-        out.extend_from_slice(&consumer.seen_ms.to_le_bytes());
-        out.extend_from_slice(&consumer.active_ms.unwrap_or(u64::MAX).to_le_bytes());
+fn whole_group(of: &StreamGroup, out: &mut Vec<u8>) {
+    group(&of.name, of.last_delivered_id, of.entries_read, out);
+    len(of.pending.len() as u64, out);
+    of.pending.iter().for_each(|it| pending(it.id, it.delivered_ms, it.deliveries, out));
+    len(of.consumers.len() as u64, out);
+    let mut of_each = vec![Vec::new(); of.consumers.len()];
+    of.pending.iter().for_each(|pending| of_each[pending.consumer].push(pending.id));
+    for (it, pending) in of.consumers.iter().zip(of_each) {
+        consumer(&it.name, it.seen_ms, it.active_ms, out);
         len(pending.len() as u64, out);
         pending.iter().for_each(|id| out.extend_from_slice(&id.to_be_bytes()));
     }

@@ -2,7 +2,7 @@
 
 use ringfort_rdb::{
     self as rdb, PayloadError, ReadError,
-    payload::{Checksum, Parts},
+    payload::{Checksum, Parts, StreamPieces},
     write::{self, code},
 };
 use ringfort_resp::{ReplyWriter, level};
@@ -10,6 +10,7 @@ use ringfort_resp::{ReplyWriter, level};
 use super::{
     Done, is_option,
     lists::{End, parse},
+    streams,
 };
 use crate::{
     MADE_BYTES_MAX, REPLY_BYTES_MAX, Store, Thresholds, VALUE_BYTES_MAX,
@@ -20,6 +21,7 @@ use crate::{
     large::Body,
     long::{BYTES_PER_STEP, Begun, CHANGE, Call, Inputs, Pace},
     record::{Content, EXPIRY_MS_MAX, Kind},
+    stream::Stream,
     types::{Collection, Form, HashMut, ListMut, SetMut, SortedSetMut},
     value::Value,
 };
@@ -42,12 +44,7 @@ pub(super) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
             call.reply.null();
             return Ok(());
         };
-        let version = if payload[0] == code::EXPIRING_HASH_REDIS {
-            write::EXPIRING_HASH_VERSION
-        } else {
-            write::VERSION
-        };
-        payload.extend_from_slice(&version.to_le_bytes());
+        payload.extend_from_slice(&write::version_of(payload[0]).to_le_bytes());
         let checksum = checksum(&payload, &mut call.pace).await;
         payload.extend_from_slice(&checksum.to_bytes());
         call.reply.bulk(&payload);
@@ -63,7 +60,8 @@ async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Opt
     let (len, bytes) = value.size();
     pace.expect(len + bytes / BYTES_PER_STEP).await;
     let out = match value {
-        Value::Missing => return Ok(None),
+        Value::Missing | Value::Stored(Kind::Stream, _) => return Ok(None),
+        Value::Large(Body::Stream(stream)) => streams::serialize(stream, pace).await,
         Value::Stored(Kind::String, string) => {
             let mut out = vec![code::STRING];
             write::text(string, &mut out);
@@ -201,10 +199,24 @@ pub(crate) fn open_payload(payload: &[u8]) -> Result<Parts<'_>, CommandError> {
     parts.indivisible().map_or(Ok(parts), |what| Err(CommandError::NotRestored(what)))
 }
 
+/// Begins to read a payload, if it is that of a stream.
+pub(crate) fn open_stream(payload: &[u8]) -> Option<(Parts<'_>, StreamPieces<'_>)> {
+    let parts = Parts::new(payload, PART_BYTES_MAX).ok()?;
+    parts.stream().map(|pieces| (parts, pieces))
+}
+
 /// The value of the payload that is the only argument.
 async fn deserialize(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored, CommandError> {
     let payload = call.args.first().copied().unwrap_or_default();
     call.pace.expect(payload.len() / BYTES_PER_STEP).await;
+    if let Some((parts, pieces)) = open_stream(payload)
+        && level::SCRIPTS <= inputs.look(|reader| reader.store().level)
+    {
+        parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
+        let stream = streams::deserialize(pieces, call).await?;
+        call.reply.ok();
+        return Ok(Restored::Stream(stream));
+    }
     let mut parts = open_payload(payload)?;
     let has_timed = level::SCRIPTS <= inputs.look(|reader| reader.store().level);
     if !has_timed && parts.is_expiring_table() {
@@ -234,6 +246,7 @@ enum Restored {
     Set(SetMut),
     Hash(HashMut),
     SortedSet(SortedSetMut),
+    Stream(Stream),
 }
 
 impl Restored {
@@ -307,6 +320,7 @@ impl Restored {
             Self::Set(set) => Ok(set.close()),
             Self::Hash(hash) => Ok(hash.close()),
             Self::SortedSet(set) => Ok(set.close()),
+            Self::Stream(stream) => Ok((Kind::Stream, Form::Large(stream.into_body()))),
         }
     }
 

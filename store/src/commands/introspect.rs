@@ -72,6 +72,7 @@ fn encoding(record: Record<'_>) -> &'static str {
         (Kind::SortedSet, _) if record.is_large() => "skiplist",
         (Kind::Set | Kind::Hash | Kind::List | Kind::SortedSet, _) => "listpack",
         (Kind::Integers, _) => "intset",
+        (Kind::Stream, _) => "stream",
     }
 }
 

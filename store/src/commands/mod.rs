@@ -30,13 +30,14 @@ mod sort;
 mod sorted_algebra;
 mod sorted_ranges;
 mod sorted_sets;
+pub(crate) mod streams;
 mod strings;
 
 use ringfort_resp::{Command, ReplyWriter};
 
 pub(crate) use bitfield::Accesses as BitAccesses;
 pub(crate) use bits::{BitError, parse_bit_offset};
-pub(crate) use dump::open_payload;
+pub(crate) use dump::{open_payload, open_stream};
 pub(crate) use geo::{GeoError, Query as GeoQuery};
 pub(crate) use keys::CopyOptions;
 pub(crate) use sort::Query as SortQuery;
@@ -48,7 +49,8 @@ type Done = Result<(), CommandError>;
 
 /// Whether the command is served by [`read`].
 pub(crate) fn is_read(command: Command) -> bool {
-    !command.spec().is_write
+    // Of XGROUP only the subcommands say that they write.
+    !command.spec().is_write && command != Command::XGroup
 }
 
 /// Whether a read of a key counts as a use of it, for eviction. As in Redis, questions about a key do not.
@@ -179,6 +181,15 @@ fn begin(
         Command::GeoSearchStore | Command::GeoRadius | Command::GeoRadiusByMember => {
             geo::search_and_store(store, now_ms, command, args, reply)
         }
+        Command::XAdd
+        | Command::XTrim
+        | Command::XDel
+        | Command::XSetId
+        | Command::XGroup
+        | Command::XReadGroup
+        | Command::XAck
+        | Command::XClaim
+        | Command::XAutoClaim => streams::write(store, command, args, reply),
         Command::Sort => sort::sort(store, args, reply),
         Command::Restore => dump::restore(store, now_ms, args, reply),
         _ => Err(CommandError::NotServed),
@@ -253,6 +264,12 @@ pub(crate) fn read(
         Command::GeoSearch | Command::GeoRadiusRo | Command::GeoRadiusByMemberRo => {
             geo::search(reader, command, args, reply)
         }
+        Command::XLen
+        | Command::XRange
+        | Command::XRevRange
+        | Command::XRead
+        | Command::XPending
+        | Command::XInfo => streams::read(reader, command, args, reply),
         Command::SortRo => sort::sort_ro(reader, args, reply),
         Command::Dump => dump::dump(reader, args, reply),
         Command::HScan | Command::SScan | Command::ZScan => element_scan::scan(reader, command, args, reply),

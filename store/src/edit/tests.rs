@@ -135,6 +135,8 @@ enum Op {
     },
     /// A command of the table.
     Line(String),
+    /// Several.
+    Lines(Vec<String>),
     Pass {
         ms: u64,
     },
@@ -171,6 +173,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
         16 => lines(),
         14 => sorted_lines(),
         5 => value_lines(),
+        10 => stream_lines(),
         1 => Just(Op::Line("FLUSHALL".into())),
         2 => (1_u64..20).prop_map(|ms| Op::Pass { ms }),
         1 => Just(Op::ExpireDue),
@@ -279,6 +282,24 @@ fn value_lines() -> impl Strategy<Value = Op> {
     .prop_map(Op::Line)
 }
 
+/// Commands of streams, some at a time, so that there are entries and a group. `#` is a number, `?` a value.
+fn stream_lines() -> impl Strategy<Value = Op> {
+    const LINES: &str = "XADD @ MAXLEN ~ # * other ?,XADD @ * f ? g #,XTRIM @ MAXLEN ~ #,XTRIM @ MINID 1-#,XDEL @ 1-# 1-1# 1-2,\
+        XSETID @ 2-# ENTRIESADDED 9#,XREADGROUP GROUP g c# COUNT # STREAMS @ >,XREADGROUP GROUP g c STREAMS @ @ > 0,\
+        XACK @ g 1-# 1-1,XCLAIM @ g c# 3 1-# 1-3 FORCE,XAUTOCLAIM @ g ? 0 1-# COUNT 9,XGROUP SETID @ g 1-#,\
+        XGROUP CREATE @ ? $ MKSTREAM,XGROUP DELCONSUMER @ g c,XGROUP DESTROY @ g,XPENDING @ g - + #,XINFO STREAM @ FULL";
+    let line = (prop::sample::select(LINES.split(',').collect::<Vec<_>>()), 0..20_usize);
+    let (added, bytes) = (prop::sample::select(vec![0, 0, 3, 30]), prop::sample::select(vec![1, 300, 3000]));
+    (0..2_usize, added, bytes, prop::collection::vec(line, 1..5)).prop_map(|(key, added, bytes, lines)| {
+        let anew = ["DEL @", "XGROUP CREATE @ g 0 MKSTREAM"].into_iter().filter(|_| added == 30);
+        let all = anew.chain(vec!["XADD @ 1-* f ?"; added]).map(|line| (line, 0)).chain(lines);
+        let fill = |(line, n): (&str, usize)| {
+            line.replace('@', &KEYS[key]).replace('#', &n.to_string()).replace('?', &"v".repeat(bytes))
+        };
+        Op::Lines(all.map(fill).collect())
+    })
+}
+
 /// A replica: what it is called in a failure, and its state.
 struct Replica {
     name: &'static str,
@@ -373,6 +394,9 @@ impl Replica {
                 rest.into_iter().for_each(|part| store.garbage.push_large(part));
                 (key, reply)
             }
+            Op::Lines(lines) => {
+                return lines.iter().map(|line| self.apply(ctx, &Op::Line(line.clone()))).collect();
+            }
             Op::Line(line) => {
                 let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
                 let command = ringfort_resp::commands::lookup(words[0]).unwrap().command;
@@ -446,7 +470,7 @@ impl Replica {
     fn logged_reads(&mut self, ctx: &ApplyContext) -> Vec<String> {
         const READS: &str = "MEMORY USAGE @,OBJECT ENCODING @,OBJECT REFCOUNT @,DUMP @,HSCAN @ 0 COUNT 3,\
             SSCAN @ 0 COUNT 3,ZSCAN @ 0 COUNT 3,HRANDFIELD @ 3,SRANDMEMBER @ -3,ZRANDMEMBER @ 9,SUNION @ @,\
-            SORT_RO @ BY nosort";
+            SORT_RO @ BY nosort,XINFO STREAM @ FULL COUNT 0";
         let lines = KEYS.iter().flat_map(|key| READS.split(',').map(|line| line.replace('@', key)));
         let read = |line: String| {
             let (words, mut out) = (line.split(' ').map(str::as_bytes).collect::<Vec<_>>(), Vec::new());

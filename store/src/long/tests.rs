@@ -16,6 +16,7 @@ const READS: &str = "SMEMBERS s; SRANDMEMBER s 1500; SRANDMEMBER s -3000; SINTER
     HGETALL h; HKEYS h; HVALS h; HRANDFIELD h 900 WITHVALUES; LRANGE l 0 -1; LPOS l none; LPOS l 3 COUNT 0 RANK -1; \
     ZRANGE z 0 -1 REV WITHSCORES; ZRANDMEMBER z -900; ZUNION 2 z s; ZINTER 2 z y WITHSCORES; ZDIFF 2 z y; ZINTERCARD 2 z s; \
     SORT_RO l; SORT_RO s ALPHA LIMIT 0 1; SORT_RO z BY nosort; DUMP l; DUMP s; DUMP h; DUMP z; \
+    XRANGE x - +; XREVRANGE x + -; XREAD STREAMS x x 0 9; XPENDING x g - + 900; XINFO STREAM x FULL COUNT 0; DUMP x; \
     GEOSEARCH z FROMMEMBER 1 BYRADIUS 1 km DESC WITHDIST";
 const LOOKING_READS: &str = "KEYS *7*; SORT_RO s BY {s}*; SORT_RO s BY {s}* ALPHA; SORT_RO s BY nosort GET {s}*; \
     BITCOUNT bits; BITPOS bits 1; PFCOUNT a b c d e f g a b c d e f g a b";
@@ -25,7 +26,9 @@ const WRITES: &str = "SADD s ...; SADD new ...; SREM s ...; SPOP s 900; SPOP s 9
     LINSERT l AFTER none x; ZADD z CH ...; ZREM z ...; ZPOPMAX z 900; ZMPOP 1 z MIN COUNT 9000; ZREMRANGEBYRANK z 5 -5; \
     ZRANGESTORE to z 1 -1; ZUNIONSTORE z 4 z y s z WEIGHTS 1 0.1 -3 2; ZINTERSTORE to 2 z y; ZDIFFSTORE to 2 z y; \
     SORT l DESC STORE l; SORT s BY {s}* GET # GET {s}* STORE to; SORT z; BITOP XOR s bits {s}1; PFADD a ...; PFMERGE ...; \
-    GEOSEARCHSTORE s z FROMMEMBER 1 BYBOX 1 1 km STOREDIST";
+    GEOSEARCHSTORE s z FROMMEMBER 1 BYBOX 1 1 km STOREDIST; XDEL x ...; XACK x g ...; \
+    XREADGROUP GROUP g b STREAMS x x > 0; XCLAIM x g b 0 ... FORCE; XAUTOCLAIM x g b 0 -; XGROUP DESTROY x g; \
+    XGROUP DELCONSUMER x g a";
 
 fn numbers(each: impl Fn(usize) -> String) -> String {
     (0..LEN).map(each).collect::<Vec<_>>().join(" ")
@@ -38,6 +41,8 @@ fn split(line: &str) -> (Command, Vec<&[u8]>) {
 
 fn filled() -> Store {
     let mut store = Session::new().store;
+    let entries = (0..LEN / 10).map(|n| format!("XADD x {} field value", LEN / 2 - 20 + n));
+    let groups = ["XGROUP CREATE x g 0", "XREADGROUP GROUP g a COUNT 60 STREAMS x >"].map(String::from);
     for line in [
         format!("SADD s {}", numbers(|n| n.to_string())),
         format!("SADD t {}", numbers(|n| (2 * n).to_string())),
@@ -48,7 +53,11 @@ fn filled() -> Store {
         format!("MSET {}", numbers(|n| format!("{{s}}{n} {}", n * 31 % 100))),
         "SETBIT bits 2000000 1".to_owned(),
         "EXPIRE s 100".to_owned(),
-    ] {
+    ]
+    .into_iter()
+    .chain(entries)
+    .chain(groups)
+    {
         let (command, args) = split(&line);
         apply(&mut store, command, &args);
     }
@@ -112,7 +121,7 @@ fn read(store: &Store, line: &str, steps: usize) -> (Vec<u8>, Option<Task>) {
 
 #[test]
 fn what_is_dumped_is_restored_in_turns() {
-    for key in ["l", "s", "h", "z"] {
+    for key in ["l", "s", "h", "z", "x"] {
         let (dumped, _) = read(&filled(), &format!("DUMP {key}"), usize::MAX);
         let (payload, _) = reply::parse(&dumped).unwrap().unwrap();
         let store = compare(Command::Restore, &[b"to", b"0", payload.as_bytes().unwrap()]);
@@ -126,7 +135,7 @@ fn a_long_read_sees_the_moment_at_which_it_began() {
         let (mut store, (expected, _)) = (filled(), read(&filled(), line, usize::MAX));
         let (_, task) = read(&store, line, STEPS);
         assert!(task.as_ref().is_some_and(|task| !task.needs_keyspace()), "{line}");
-        for write in ["SPOP s 900", "LSET l 5 x", "ZADD z -1 7", "HDEL h 1", "FLUSHALL"] {
+        for write in ["SPOP s 900", "LSET l 5 x", "ZADD z -1 7", "HDEL h 1", "XDEL x 1100", "FLUSHALL"] {
             let (command, args) = split(write);
             apply(&mut store, command, &args);
         }

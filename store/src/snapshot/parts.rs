@@ -5,6 +5,7 @@
 //! | 0 | 4 | length p, little endian; 0 ends the collection |
 //! | 4 | p | whole entries in canonical order (lists, sorted sets: their own): an [`Element`] each, or two (hashes, sorted sets) |
 //!
+//! The entries of a stream are the items of its image (`stream/image.rs`).
 //! A part has at most [`PART_BYTES_MAX`], unless it is one entry. Where parts end follows from the entries alone.
 //! [Fields that expire](crate::fields) have entries of their own.
 
@@ -18,6 +19,7 @@ use crate::{
     large::{Body, Digest, Large},
     record::{Kind, Name, digest_seed},
     scored::ScoredBuilder,
+    stream::ImageReader,
     tree::{Appender, Builder},
 };
 
@@ -82,6 +84,7 @@ enum Entries {
     Hash(HashBuilder),
     List(Appender),
     SortedSet(ScoredBuilder),
+    Stream(Box<ImageReader>),
 }
 
 impl fmt::Debug for Entries {
@@ -112,6 +115,7 @@ impl PartsReader {
             Kind::Hash => Entries::Hash(HashBuilder::default()),
             Kind::List => Entries::List(Appender::default()),
             Kind::SortedSet => Entries::SortedSet(ScoredBuilder::default()),
+            Kind::Stream => Entries::Stream(Box::default()),
             Kind::String | Kind::Integers => return Err(Malformed),
         };
         let digest = Digest::new(digest_seed(name, kind, expires_at_ms), stamp);
@@ -149,6 +153,10 @@ impl PartsReader {
                     entries.push_checked(take_element(&mut rest)?, take_element(&mut rest)?)?;
                     Ok(())
                 }
+                Entries::Stream(items) => {
+                    items.take(&mut rest)?;
+                    Ok(())
+                }
             };
             is_in_order.map_err(|_| Malformed)?;
             entries += 1;
@@ -180,6 +188,7 @@ impl PartsReader {
             Entries::Hash(fields) => Body::Hash(fields.finish()),
             Entries::List(items) => Body::List(items.finish()),
             Entries::SortedSet(entries) => Body::SortedSet(entries.finish()),
+            Entries::Stream(items) => items.finish()?.into_body(),
         };
         if body.sum().len == 0 {
             return Err(Malformed);

@@ -2,7 +2,6 @@
 
 mod build;
 mod iter;
-mod split;
 
 use core::ops::Range;
 
@@ -50,6 +49,18 @@ impl<O: InRow> Tree<O> {
         let (path, place) = self.find(n);
         see(Element::read(&self.leaf(&path).content()[place.start..]).0);
         self.remove_at(&path, place);
+    }
+
+    /// Keeps the first n entries, and returns the others.
+    pub(crate) fn split_off(&mut self, n: u64) -> Self {
+        self.split_off_by(n, |leaf, n| {
+            let content = leaf.content();
+            let (at, end) = (behind::<O>(content, n), content.len());
+            let rest =
+                Child { sum: sum_of::<O>(&content[at..]), node: Node::Leaf(leaf_of(&[&content[at..]])) };
+            leaf.splice(at..end, 0);
+            rest
+        })
     }
 
     /// Removes the entry in a place of the leaf at the end of a path.
@@ -133,7 +144,7 @@ fn siblings<O: InRow>(before: &Leaf, leaves: Vec<(Sum, Leaf)>) -> Siblings<O> {
 }
 
 /// A leaf of these entries.
-fn leaf_of(parts: &[&[u8]]) -> Leaf {
+pub(super) fn leaf_of(parts: &[&[u8]]) -> Leaf {
     Leaf::new(parts.iter().map(|part| part.len()).sum(), |mut content| {
         for part in parts {
             let (here, rest) = content.split_at_mut(part.len());

@@ -257,7 +257,9 @@ impl Collection for HashMut {
     fn open(_: Kind, form: Form, thresholds: Thresholds) -> Self {
         let form = form.map(|body| match body {
             Body::Hash(fields) => fields,
-            Body::Set(_) | Body::List(_) | Body::SortedSet(_) => unreachable!("the kind was checked"),
+            Body::Set(_) | Body::List(_) | Body::SortedSet(_) | Body::Stream(_) => {
+                unreachable!("the kind was checked")
+            }
         });
         Self { form, now_ms: 0, thresholds, is_changed: false }
     }

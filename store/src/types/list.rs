@@ -273,7 +273,9 @@ impl Collection for ListMut {
     fn open(_: Kind, form: Form, _: Thresholds) -> Self {
         let form = form.map(|body| match body {
             Body::List(items) => items,
-            Body::Set(_) | Body::Hash(_) | Body::SortedSet(_) => unreachable!("the kind was checked"),
+            Body::Set(_) | Body::Hash(_) | Body::SortedSet(_) | Body::Stream(_) => {
+                unreachable!("the kind was checked")
+            }
         });
         Self { form, is_changed: false }
     }

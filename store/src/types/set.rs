@@ -265,7 +265,9 @@ impl Collection for SetMut {
     fn open(kind: Kind, form: Form, thresholds: Thresholds) -> Self {
         let form = form.map(|body| match body {
             Body::Set(members) => members,
-            Body::Hash(_) | Body::List(_) | Body::SortedSet(_) => unreachable!("the kind was checked"),
+            Body::Hash(_) | Body::List(_) | Body::SortedSet(_) | Body::Stream(_) => {
+                unreachable!("the kind was checked")
+            }
         });
         Self { kind, form, thresholds, is_changed: false }
     }

@@ -327,7 +327,9 @@ impl Collection for SortedSetMut {
     fn open(_: Kind, form: Form, thresholds: Thresholds) -> Self {
         let form = form.map(|body| match body {
             Body::SortedSet(scored) => scored,
-            Body::Set(_) | Body::Hash(_) | Body::List(_) => unreachable!("the kind was checked"),
+            Body::Set(_) | Body::Hash(_) | Body::List(_) | Body::Stream(_) => {
+                unreachable!("the kind was checked")
+            }
         });
         Self { form, thresholds, is_changed: false }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ringfort_resp::{Value, reply};
 
-use super::{Words, fields::IS_FIELDS_RUN};
+use super::{Words, fields::IS_FIELDS_RUN, streams};
 
 /// Compares the replies of a connection, one after the other: some are judged by the one before.
 #[derive(Debug, Default)]
@@ -65,6 +65,9 @@ fn is_explained(words: &Words, before: &[u8], ours: &[u8], theirs: &[u8], slack_
         b"zrank" | b"zrevrank" if words.len() == 4 => true,
         [b'z', ..] | [b'b', b'z', ..] => are_equal_numbers(ours, theirs),
         [b'g', b'e', b'o', ..] => are_distances_near(ours, theirs),
+        name @ [b'x', ..] => {
+            parsed(ours).zip(parsed(theirs)).is_some_and(|(a, b)| streams::is_equal(name, &a, &b))
+        }
         _ => false,
     }
 }
@@ -203,6 +206,7 @@ fn content(payload: &[u8]) -> BTreeSet<String> {
         Value::SortedSet(set) => {
             set.iter().map(|(member, score)| format!("{member:?} {}", score + 0.0)).collect()
         }
+        Value::Stream(stream) => [streams::content(*stream)].into(),
         ordered => [format!("{ordered:?}")].into(),
     }
 }

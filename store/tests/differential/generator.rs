@@ -20,6 +20,8 @@ mod lists;
 mod sort;
 #[path = "sorted_sets.rs"]
 mod sorted_sets;
+#[path = "streams.rs"]
+pub(crate) mod streams;
 #[path = "values.rs"]
 mod values;
 
@@ -413,6 +415,7 @@ impl Generator {
             2 if self.random(20) == 0 => return self.dump_step(),
             2 => return self.list_step(),
             5 if self.random(3) != 0 => return self.value_step(),
+            3 if self.random(4) == 0 => return self.stream_step(),
             _ => {}
         }
         let words = self.command();
@@ -432,7 +435,8 @@ impl Generator {
 
     /// Meets every key of a tag.
     pub(crate) fn touch(&self, tag: &str) -> Words {
-        let collections = ["hash-", "set-", "list-", "zset-", "lex-"].map(|kind| (kind, COLLECTIONS_LEN));
+        let collections =
+            ["hash-", "set-", "list-", "zset-", "lex-", "stream-"].map(|kind| (kind, COLLECTIONS_LEN));
         let kinds = [("", KEYS_LEN)].into_iter().chain(collections);
         let of_kind = |(kind, len)| (0..len).map(move |n| format!("{tag}{kind}key:{n}").into_bytes());
         std::iter::once(b"EXISTS".to_vec()).chain(kinds.flat_map(of_kind)).collect()

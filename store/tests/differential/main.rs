@@ -130,6 +130,7 @@ impl Ours {
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, self.protocol);
         let judged = spec.judge(args.iter().copied());
+        let is_write = spec.is_write || spec.subcommands.iter().any(|spec| spec.is_write);
         if let (true, Err(error)) = (spec.subcommands.is_empty(), judged) {
             reply.error(&error);
         } else if spec.command == Command::Select {
@@ -137,7 +138,7 @@ impl Ours {
             self.store.select(self.database);
             self.replica.select(self.database);
             reply.ok();
-        } else if spec.is_write || is_applied {
+        } else if is_write || is_applied {
             self.applied += 1;
             let ctx = ApplyContext { log_time_ms: self.now_ms, seed: self.applied };
             self.store.apply(&ctx, spec.command, &args, &mut reply);
@@ -214,6 +215,10 @@ fn exchange(ours: &mut Ours, redis: &mut Reference, keys: &[Vec<u8>], round: usi
     let [Some(of_ours), Some(of_redis)] = dumped.each_ref().map(Value::as_bytes) else {
         return assert_eq!(dumped[0], dumped[1]);
     };
+    // Consumers are written as 7.2 does.
+    let is_too_new =
+        *generator::streams::IS_BEFORE_7_2 && of_ours[0] == ringfort_rdb::write::stream::code(true);
+    let of_ours = if is_too_new { of_redis } else { of_ours };
     let options = OPTIONS[round % OPTIONS.len()];
     let (ttl, options) = options.split_at(options.find(' ').unwrap_or(options.len()));
     for line in [

@@ -15,6 +15,9 @@ const COMMANDS_LEN: u64 = 30_000;
 /// Writes that the generator does not make.
 const NOT_SENT: [&str; 2] = ["delifeq", "restore"];
 
+/// Writes that WATCH does not see: they leave the entries of a stream as they are.
+const NOT_SEEN: [&str; 5] = ["xack", "xautoclaim", "xclaim", "xreadgroup", "xsetid"];
+
 /// A command, and the key that is watched over it.
 struct Case {
     words: Words,
@@ -57,9 +60,10 @@ fn watched_keys_change_when_they_do_in_redis() {
         }
     }
     for spec in commands::all().iter().filter(|spec| spec.is_write && !NOT_SENT.contains(&spec.name)) {
+        let has_changed = markers.contains(spec.name.as_bytes());
         assert!(
-            !is_of_this_run(spec.name) || markers.contains(spec.name.as_bytes()),
-            "{} never changed a watched key",
+            !is_of_this_run(spec.name) || has_changed != NOT_SEEN.contains(&spec.name),
+            "whether {} ever changed a watched key",
             spec.name
         );
     }

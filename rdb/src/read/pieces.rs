@@ -1,0 +1,124 @@
+//! A stream read [piece](Piece) by piece.
+
+use super::stream::{read_block, skip_idempotence};
+use crate::{ReadError, StreamConsumer, StreamGroup, StreamId, StreamPending, input::Input, stream::Piece};
+
+/// How far a stream has been read.
+#[derive(Debug)]
+pub(crate) struct Cursor {
+    format: u8,
+    next: Next,
+    /// Number and last ID of the entries so far.
+    len: u64,
+    last_id: StreamId,
+    groups_left: u64,
+    consumers_left: u64,
+}
+
+/// What comes next, and how many of them.
+#[derive(Debug, Clone, Copy)]
+enum Next {
+    Start,
+    Blocks(u64),
+    Pending(u64),
+    Owned(u64),
+    Group,
+    End,
+}
+
+impl Cursor {
+    pub(crate) fn new(format: u8) -> Self {
+        Self { format, next: Next::Start, len: 0, last_id: StreamId::MIN, groups_left: 0, consumers_left: 0 }
+    }
+
+    /// The next piece. Nothing follows an error.
+    pub(crate) fn read(&mut self, input: &mut Input<'_>) -> Result<Option<Piece>, ReadError> {
+        loop {
+            let (piece, next) = match core::mem::replace(&mut self.next, Next::End) {
+                Next::Start => (None, Next::Blocks(input.len()?)),
+                Next::Blocks(0) => (Some(self.counters(input)?), Next::Group),
+                Next::Blocks(left) => (Some(self.entries(input)?), Next::Blocks(left - 1)),
+                Next::Group if self.groups_left != 0 => {
+                    (Some(self.group(input)?), Next::Pending(input.len()?))
+                }
+                Next::Group if 4 <= self.format => return skip_idempotence(input).map(|()| None),
+                Next::Group | Next::End => return Ok(None),
+                Next::Pending(0) => {
+                    self.consumers_left = input.len()?;
+                    (None, Next::Owned(0))
+                }
+                Next::Pending(left) => (Some(pending(input)?), Next::Pending(left - 1)),
+                Next::Owned(0) if self.consumers_left != 0 => {
+                    (Some(self.consumer(input)?), Next::Owned(input.len()?))
+                }
+                // Entries that were given back and are nobody's: no other format has them, and dropping them would lose them.
+                Next::Owned(0) if self.format == 5 && input.len()? != 0 => {
+                    return Err(ReadError::Unsupported(27));
+                }
+                Next::Owned(0) => (None, Next::Group),
+                Next::Owned(left) => {
+                    (Some(Piece::Owned(StreamId::from_be_bytes(input.array()?))), Next::Owned(left - 1))
+                }
+            };
+            self.next = next;
+            if piece.is_some() {
+                return Ok(piece);
+            }
+        }
+    }
+
+    fn entries(&mut self, input: &mut Input<'_>) -> Result<Piece, ReadError> {
+        let entries = read_block(input, self.last_id)?;
+        self.len += entries.len() as u64;
+        self.last_id = entries.last_id().unwrap_or(self.last_id);
+        Ok(Piece::Entries(entries))
+    }
+
+    fn counters(&mut self, input: &mut Input<'_>) -> Result<Piece, ReadError> {
+        if input.len()? != self.len {
+            return Err(ReadError::Damaged("the length of a stream"));
+        }
+        let last_id = stream_id(input)?;
+        if last_id < self.last_id {
+            return Err(ReadError::Damaged("the last ID of a stream"));
+        }
+        let (mut max_deleted_id, mut entries_added) = (StreamId::MIN, self.len);
+        if 2 <= self.format {
+            let _first_id = stream_id(input)?;
+            max_deleted_id = stream_id(input)?;
+            entries_added = input.len()?;
+        }
+        self.groups_left = input.len()?;
+        Ok(Piece::Counters { last_id, max_deleted_id, entries_added })
+    }
+
+    fn group(&mut self, input: &mut Input<'_>) -> Result<Piece, ReadError> {
+        self.groups_left -= 1;
+        let (name, last_delivered_id) = (input.text()?.into_vec(), stream_id(input)?);
+        let entries_read =
+            if 2 <= self.format { Some(input.len()?).filter(|read| *read != u64::MAX) } else { None };
+        Ok(Piece::Group(StreamGroup { name, last_delivered_id, entries_read, ..StreamGroup::default() }))
+    }
+
+    fn consumer(&mut self, input: &mut Input<'_>) -> Result<Piece, ReadError> {
+        self.consumers_left -= 1;
+        let (name, seen_ms) = (input.text()?.into_vec(), time(input)?);
+        let active_ms = if 3 <= self.format { time(input)? } else { seen_ms };
+        Ok(Piece::Consumer(StreamConsumer { name, seen_ms: seen_ms.unwrap_or(0), active_ms }))
+    }
+}
+
+fn pending(input: &mut Input<'_>) -> Result<Piece, ReadError> {
+    let (id, delivered_ms, deliveries) =
+        (StreamId::from_be_bytes(input.array()?), input.u64()?, input.len()?);
+    Ok(Piece::Pending(StreamPending { id, consumer: usize::MAX, delivered_ms, deliveries }))
+}
+
+pub(super) fn stream_id(input: &mut Input<'_>) -> Result<StreamId, ReadError> {
+    Ok(StreamId { ms: input.len()?, seq: input.len()? })
+}
+
+/// A time that may be unknown or never have been: -1.
+fn time(input: &mut Input<'_>) -> Result<Option<u64>, ReadError> {
+    input.u64().map(|at| (at != u64::MAX).then_some(at))
+}

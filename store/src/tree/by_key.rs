@@ -1,0 +1,129 @@
+//! An ordered map from bytes to bytes. A row is a key and a value, each encoded as the text of an element, digits or not.
+
+use core::ops::Range;
+use std::sync::Arc;
+
+use super::{
+    InRow, Inner, Leaf, Order, Path, Sum, Tree,
+    row::{self, joined_bytes_max},
+};
+use crate::element::Element;
+
+/// By the bytes of a key.
+pub(crate) enum ByKey {}
+
+/// A key and its value.
+pub(crate) type Row<'a> = (&'a [u8], &'a [u8]);
+
+/// The rows of a leaf that are still to come.
+#[derive(Clone)]
+struct Rows<'a>(&'a [u8]);
+
+impl Order for ByKey {
+    type Bound = Option<Arc<[u8]>>;
+
+    const JOINED_BYTES_MAX: u64 = joined_bytes_max::<Self>();
+
+    fn join(left: &Leaf, right: &Leaf) -> Leaf {
+        row::join(left, right)
+    }
+
+    fn check(leaf: &Leaf, from: Option<&Self::Bound>, to: Option<&Self::Bound>) -> Sum {
+        let keys = Rows(leaf.content()).map(|(key, _)| Some(key));
+        assert!(keys.clone().is_sorted_by(|a, b| a < b), "keys rise");
+        for key in keys {
+            assert!(from.is_none_or(|from| from.as_deref() <= key), "a row stands below its leaf's bound");
+            assert!(to.is_none_or(|to| key < to.as_deref()), "a row stands above its leaf's bound");
+        }
+        row::check::<Self>(leaf)
+    }
+}
+
+impl InRow for ByKey {
+    const WIDTH: usize = 2;
+    /// With the counts in front of it, 1 KiB: a leaf is searched row by row.
+    const LEAF_BYTES_MAX: usize = 1024 - 18;
+
+    fn bound(left: &[u8], right: &[u8]) -> Self::Bound {
+        let (before, key) = (Rows(left).last().unwrap_or_default().0, Rows(right).next()?.0);
+        let common = before.iter().zip(key).take_while(|(a, b)| a == b).count();
+        Some(key[..key.len().min(common + 1)].into())
+    }
+}
+
+impl Tree<ByKey> {
+    /// The value of a key.
+    pub(crate) fn value_of(&self, key: &[u8]) -> Option<&[u8]> {
+        self.find_key(key).2
+    }
+
+    /// Sets the value of a key, or removes the key. Returns what `see` makes of the value that it had.
+    pub(crate) fn swap<T>(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        see: impl FnOnce(&[u8]) -> T,
+    ) -> Option<T> {
+        let (path, place, old) = self.find_key(key);
+        let (is_same, seen) = (old == value, old.map(see));
+        match value {
+            _ if is_same => {}
+            Some(value) => self.put(&path, place, &[Element::Text(key), Element::Text(value)], false),
+            None => self.remove_at(&path, place),
+        }
+        seen
+    }
+
+    /// How many keys are `is_before`, which holds of all bytes up to some place in their order.
+    pub(crate) fn rank(&self, is_before: impl Fn(&[u8]) -> bool) -> u64 {
+        let mut before = 0;
+        let (_, leaf) = self.seek(|inner| {
+            let at = inner.bounds().partition_point(|bound| bound.as_deref().is_none_or(&is_before));
+            before += inner.children()[..at].iter().map(|child| child.sum.len).sum::<u64>();
+            at
+        });
+        before + Rows(leaf.content()).take_while(|(key, _)| is_before(key)).count() as u64
+    }
+
+    /// The rows from the n-th on, counted from 0.
+    pub(crate) fn rows_at(&self, mut n: u64) -> impl Iterator<Item = Row<'_>> {
+        let leaves = self.leaves(|inner| inner.child_of_nth(&mut n));
+        leaves.flat_map(|leaf| Rows(leaf.content())).skip(n as usize)
+    }
+
+    /// The leaf of a key, the place in it that its row has or would have, and its value.
+    fn find_key(&self, key: &[u8]) -> (Path, Range<usize>, Option<&[u8]>) {
+        let child =
+            |inner: &Inner<ByKey>| inner.bounds().partition_point(|bound| bound.as_deref() <= Some(key));
+        let (path, leaf) = self.seek(child);
+        let (len, mut rows) = (leaf.content().len(), Rows(leaf.content()));
+        loop {
+            let start = len - rows.0.len();
+            match rows.next() {
+                Some((here, _)) if here < key => {}
+                Some((here, value)) if here == key => return (path, start..len - rows.0.len(), Some(value)),
+                _ => return (path, start..start, None),
+            }
+        }
+    }
+}
+
+impl<'a> Rows<'a> {
+    #[inline]
+    fn text(&mut self) -> &'a [u8] {
+        let (Element::Text(text), len) = Element::read(self.0) else {
+            unreachable!("only texts are written")
+        };
+        self.0 = &self.0[len..];
+        text
+    }
+}
+
+impl<'a> Iterator for Rows<'a> {
+    type Item = Row<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Row<'a>> {
+        (!self.0.is_empty()).then(|| (self.text(), self.text()))
+    }
+}
