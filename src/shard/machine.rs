@@ -220,6 +220,13 @@ pub(crate) fn parse(command: &[u8]) -> Option<(CommandBody<'_>, Command, Args<'_
     Some((body, Command::from_u16(body.command)?, body.args().ok()?))
 }
 
+/// Whether a command is one that a full partition refuses. For XGROUP that depends on the subcommand.
+fn may_need_memory(command: Command, body: &CommandBody<'_>) -> bool {
+    let subcommand = || command.spec().subcommand(body.args().ok()?.first()?);
+    command.spec().may_need_memory()
+        || command == Command::XGroup && subcommand().is_some_and(|spec| spec.may_need_memory())
+}
+
 /// Applies a command if it is a SET without options; its reply is then OK.
 #[inline(always)]
 fn apply_plain_set(store: &mut Store, spot: Option<Spot>, context: &ApplyContext, command: &[u8]) -> bool {
@@ -519,7 +526,7 @@ impl PartitionMachine {
                 let mut writer = ReplyWriter::new(reply, body.protocol);
                 let known = Command::from_u16(body.command);
                 match known.filter(|command| command.spec().feature_level <= self.level) {
-                    Some(command) if self.is_out_of_memory(command) => {
+                    Some(command) if self.is_out_of_memory(command, &body) => {
                         writer.error(OUT_OF_MEMORY);
                     }
                     Some(command) => {
@@ -555,9 +562,9 @@ impl PartitionMachine {
     }
 
     /// Whether a command is refused since it may need memory.
-    fn is_out_of_memory(&self, command: Command) -> bool {
+    fn is_out_of_memory(&self, command: Command, body: &CommandBody<'_>) -> bool {
         let stores_anew = || level::COLLECTIONS <= self.level && STORING_ANEW.contains(&command);
-        self.store.is_full() && command.spec().may_need_memory() || self.store.is_overfull() && stores_anew()
+        self.store.is_full() && may_need_memory(command, body) || self.store.is_overfull() && stores_anew()
     }
 
     fn open_session(&mut self, id: u64) {

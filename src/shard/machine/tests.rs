@@ -199,10 +199,10 @@ fn a_full_partition_refuses_what_may_need_memory() {
     let ok = format!("{:?}", Status::Done(OK));
     assert_eq!(run(&mut machine, "SET a 12345"), ok, "38 bytes");
     assert_eq!(run(&mut machine, "SET b 12345"), ok, "the limit was not passed before it");
-    for line in ["SET a 1", "APPEND a 1", "INCR n", "MSET x 1", "COPY a c"] {
+    for line in ["SET a 1", "APPEND a 1", "INCR n", "MSET x 1", "COPY a c", "XGROUP CREATE s g 0 MKSTREAM"] {
         assert_eq!(run(&mut machine, line), oom, "{line}");
     }
-    for line in ["GET a", "EXPIRE a 10", "PERSIST a", "DEL a"] {
+    for line in ["GET a", "EXPIRE a 10", "PERSIST a", "XGROUP DESTROY s g", "DEL a"] {
         assert_ne!(run(&mut machine, line), oom, "{line}");
     }
     assert_eq!(run(&mut machine, "SET a 1"), ok, "there is room again");

@@ -185,7 +185,7 @@ impl PartitionMachine {
             let command = Command::from_u16(body.command).ok_or(LEVEL_TOO_LOW)?;
             match is_logged {
                 true if self.level < command.spec().feature_level => return Err(LEVEL_TOO_LOW),
-                true if self.is_out_of_memory(command) => return Err(OUT_OF_MEMORY),
+                true if self.is_out_of_memory(command, &body) => return Err(OUT_OF_MEMORY),
                 false if command.spec().is_write => return Err(MALFORMED),
                 _ => count += 1,
             }
@@ -251,7 +251,7 @@ fn apply_one(
     }
     match parse(command) {
         None => reply.error(MALFORMED),
-        Some((_, command, _)) if is_overdrawn && command.spec().may_need_memory() => {
+        Some((body, command, _)) if is_overdrawn && super::may_need_memory(command, &body) => {
             reply.error(OUT_OF_MEMORY)
         }
         Some((_, Command::Object, args)) if args.first().is_some_and(|what| is_usage(what)) => {
