@@ -258,7 +258,7 @@ fn fields(command: u16, input: &mut Input<'_>) -> Vec<Vec<u8>> {
 }
 
 /// Words that are options of some command, and numbers at edges.
-const WORDS: [&str; 46] = [
+const WORDS: [&str; 61] = [
     "EX",
     "PX",
     "EXAT",
@@ -305,6 +305,21 @@ const WORDS: [&str; 46] = [
     "",
     "WITHVALUES",
     "LIMIT",
+    "STREAMS",
+    "GROUP",
+    ">",
+    "$",
+    "-",
+    "+",
+    "~",
+    "1-*",
+    "MAXLEN",
+    "MINID",
+    "CREATE",
+    "MKSTREAM",
+    "STREAM",
+    "FULL",
+    "FORCE",
 ];
 
 /// The same of bitmaps, places and pops, and a damaged HyperLogLog.

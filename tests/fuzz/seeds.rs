@@ -223,12 +223,27 @@ fn exec_entry() -> Vec<u8> {
     builder.finish_at(ringfort_wire::level::TRANSACTIONS, 1, 2)
 }
 
+/// An entry that takes a stream and its group through their commands.
+fn stream_entry() -> Vec<u8> {
+    const LINES: &str = "XGROUP CREATE @ g 0 MKSTREAM,XADD @ 1-* f v,XADD @ MAXLEN ~ 9 * f 77 g w,\
+        XREADGROUP GROUP g a COUNT 5 STREAMS @ @ > 0,XCLAIM @ g b 0 1-0 IDLE 5 FORCE,XPENDING @ g - + 9,XDEL @ 1-0,\
+        XAUTOCLAIM @ g c 0 (0 COUNT 2,XACK @ g 1-0,XINFO STREAM @ FULL,XREVRANGE @ + -,XREAD STREAMS @ 0,DUMP @,\
+        XTRIM @ MINID 2,XSETID @ 9-9 ENTRIESADDED 7,XGROUP DELCONSUMER @ g a";
+    let mut builder = EntryBuilder::default();
+    for line in LINES.split(',') {
+        let body = &command_of(&line.replace('@', "{24}1"));
+        builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
+    }
+    builder.finish_at(ringfort_resp::level::SCRIPTS, 7, 2)
+}
+
 fn machine() -> Vec<(&'static str, Vec<u8>)> {
     let mut meta = EntryBuilder::default();
     let write = MetaWrite::Set([("timeout".to_owned(), "7".to_owned())].into()).to_json();
     meta.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &write });
     vec![
         ("entry", with(&[0xff], &entry())),
+        ("entry-stream", with(&[0xff], &stream_entry())),
         ("entry-exec", with(&[0xff], &exec_entry())),
         ("transactions", with(&[0], &transactions())),
         ("meta", with(&[0xff], &meta.finish_at(1, 1, 2))),

@@ -109,6 +109,8 @@ const CHURNS: u64 = 3;
 /// Behind them, a sorted set and a list that are made of them.
 const BOARD: Key = Key::Churn(CHURNS);
 const QUEUE: Key = Key::Churn(CHURNS + 1);
+/// And two streams, each with the ID that XADD asks for. Those of the second one can be guessed.
+const STREAMS: [(Key, &str); 2] = [(Key::Churn(CHURNS + 2), "*"), (Key::Churn(CHURNS + 3), "1-*")];
 /// Members that may be in them, and in small ones.
 const MEMBERS: u64 = 60;
 const SMALL_MEMBERS: u64 = 10;
@@ -129,7 +131,26 @@ impl Workload {
         (0..fields).map(Key::Field).chain((0..tallies).map(Key::Tally))
     }
 
+    fn draw_stream(rng: &mut Rng) -> Ask {
+        let ((key, id), n) = (STREAMS[rng.below(2) as usize], rng.below(12));
+        let (head, tail) = match rng.below(20) {
+            0..7 => ("XADD", format!("MAXLEN ~ 9 {id} field {}", "v".repeat(1 + n as usize * 90))),
+            7..10 => ("XGROUP CREATE", "group 0 MKSTREAM".to_owned()),
+            10..13 => ("XREADGROUP GROUP group first COUNT 3 STREAMS", ">".to_owned()),
+            13 => ("XREADGROUP GROUP group second STREAMS", "0".to_owned()),
+            14 | 15 => ("XAUTOCLAIM", format!("group second {} -", n * 50)),
+            16 => ("XACK", format!("group 1-{n} 1-{}", n + 1)),
+            17 => ("XDEL", format!("1-{n}")),
+            18 => ("XRANGE", "- +".to_owned()),
+            _ => ("XGROUP DELCONSUMER", "group second".to_owned()),
+        };
+        Ask::Churn(head, key, tail.split(' ').map(|word| Word::Text(word.to_owned())).collect())
+    }
+
     fn draw_collection(&mut self, rng: &mut Rng) -> Ask {
+        if !self.is_small && rng.one_in(5) {
+            return Self::draw_stream(rng);
+        }
         let churn = |rng: &mut Rng| Key::Churn(rng.below(CHURNS));
         let key = churn(rng);
         // Some are integers, some long: sets of all forms.
@@ -299,6 +320,9 @@ pub(crate) fn judge(reply: &Value) -> Result<Outcome, String> {
             .any(|e| error.starts_with(e));
         return match () {
             () if is_failed || error.contains("feature level of the cluster") => Ok(Outcome::Failed),
+            () if ["NOGROUP", "BUSYGROUP", "ERR The XGROUP"].iter().any(|e| error.starts_with(e)) => {
+                Ok(Outcome::Failed)
+            }
             // The proxy asks for no reply that it has had, and its session executes in order, without a gap.
             () if error.contains("no longer kept") => Err(format!(
                 "exactly once (design 6): a write's reply was forgotten before its client had it: {error:?}"

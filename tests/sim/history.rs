@@ -83,7 +83,7 @@ pub(crate) enum Ask {
     MSet(Vec<(Key, u64)>),
     /// Any command on a mixed key.
     Mixed(Key, Op),
-    /// Any command on collections, the first of which is this one: its name and what follows the key.
+    /// Any command on collections, the first of which is this one: what stands before the key and what follows it.
     Churn(&'static str, Key, Vec<Word>),
     /// A transaction, or what comes before one.
     Pair(Pair, Step),
@@ -152,7 +152,7 @@ impl Ask {
                 args.extend(words.iter().map(|word| String::from_utf8_lossy(word).into_owned()));
             }
             Self::Churn(command, key, words) => {
-                args.extend([(*command).to_owned(), key.name(is_hot)]);
+                args.extend(command.split(' ').map(str::to_owned).chain([key.name(is_hot)]));
                 args.extend(words.iter().map(|word| match word {
                     Word::Pattern(key) => format!("{}:*", key.name(is_hot)),
                     Word::Key(key) => key.name(is_hot),
