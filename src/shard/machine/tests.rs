@@ -199,13 +199,26 @@ fn a_full_partition_refuses_what_may_need_memory() {
     let ok = format!("{:?}", Status::Done(OK));
     assert_eq!(run(&mut machine, "SET a 12345"), ok, "38 bytes");
     assert_eq!(run(&mut machine, "SET b 12345"), ok, "the limit was not passed before it");
-    for line in ["SET a 1", "APPEND a 1", "INCR n", "MSET x 1", "COPY a c", "XGROUP CREATE s g 0 MKSTREAM"] {
+    for line in ["SET a 1", "APPEND a 1", "INCR n", "MSET x 1", "COPY a c"] {
         assert_eq!(run(&mut machine, line), oom, "{line}");
     }
-    for line in ["GET a", "EXPIRE a 10", "PERSIST a", "XGROUP DESTROY s g", "DEL a"] {
+    for line in ["GET a", "EXPIRE a 10", "PERSIST a", "DEL a"] {
         assert_ne!(run(&mut machine, line), oom, "{line}");
     }
     assert_eq!(run(&mut machine, "SET a 1"), ok, "there is room again");
+}
+
+#[test]
+fn of_xgroup_only_what_creates_may_need_memory() {
+    for (line, expected) in [("XGROUP create s g 0", true), ("XGROUP DESTROY s g", false), ("XGROUP", false)]
+    {
+        let bytes = command(line);
+        assert_eq!(
+            may_need_memory(Command::XGroup, &CommandBody::decode(&bytes).unwrap()),
+            expected,
+            "{line}"
+        );
+    }
 }
 
 #[test]
