@@ -5,7 +5,7 @@
 
 use ringfort_resp::{Command, ScanArgs};
 
-use crate::{Name, Store, VALUE_BYTES_MAX, record::Record};
+use crate::{Name, Store, VALUE_BYTES_MAX, element::Element, record::Record};
 
 /// Logical bytes for one unit: of elements that are searched or sorted; of bytes that are copied; of a search that mostly ends
 /// early.
@@ -57,6 +57,12 @@ impl Store {
                 stream.map_or(0, |stream| stream.groups.logical_bytes()) / SEARCHED
             }
             C::Lcs => sizes().fold(1, u64::saturating_mul).min(VALUE_BYTES_MAX as u64) / COMBINED,
+            // A value is copied when its expiry changes.
+            C::HExpire | C::HPExpire | C::HExpireAt | C::HPExpireAt | C::HPersist => {
+                let hash = words.get(1).and_then(|key| self.record_of(Name { key, database })?.hash().ok());
+                let values = words.iter().skip(4).filter_map(|field| hash?.get(Element::new(field)));
+                values.map(|value| value.encoded_len() as u64).sum::<u64>() / COPIED
+            }
             C::Keys => keys() * KEY_UNITS,
             C::Scan => ScanArgs::parse(&words[1..]).map_or(0, |scan| scan.count.min(keys()) * KEY_UNITS),
             C::HScan | C::SScan | C::ZScan => {

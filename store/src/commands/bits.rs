@@ -297,6 +297,15 @@ mod tests {
     }
 
     #[test]
+    fn the_zeroes_before_a_bit_count_as_work() {
+        let mut session = Session::of_tag();
+        for (offset, steps) in [(512_000, 1000), (1_024_000, 1000), (7, 0)] {
+            session.run(&format!("SETBIT t {offset} 1"));
+            assert_eq!(session.store.take_spent(), steps);
+        }
+    }
+
+    #[test]
     fn a_snapshot_lacks_the_bits_that_were_set_behind_its_beginning() {
         let (mut session, mut bytes) = (Session::of_tag(), Vec::new());
         session.run("SETBIT {t} 0 1");

@@ -268,3 +268,17 @@ fn malformed_entries_of_a_snapshot_are_refused() {
         assert!(builder.push(&mut first).is_ok() && builder.push(&mut second).is_err());
     }
 }
+
+#[test]
+fn a_script_pays_for_the_values_whose_expiry_it_changes() {
+    let mut session = Session::of_tag();
+    session.run(&format!("HSET t short v long {}", "v".repeat(6400)));
+    for (line, units) in [
+        ("HEXPIRE t 9 FIELDS 1 long", 100),
+        ("HPERSIST t FIELDS 1 long", 100),
+        ("HEXPIRE t 9 FIELDS 1 short", 0),
+    ] {
+        let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        assert_eq!(session.store.hidden_work(0, lookup(words[0]).unwrap().command, &words), units, "{line}");
+    }
+}
