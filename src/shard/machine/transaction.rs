@@ -127,7 +127,10 @@ impl PartitionMachine {
         };
         let mut expired = Vec::new();
         for (body, command, args) in Commands(args[1]).filter(|_| !context.is_replica).filter_map(parse) {
-            for key in command.spec().keys_among(args.len() + 1, |i| args[i - 1]) {
+            let subcommand = args.first().and_then(|name| command.spec().subcommand(name));
+            for key in
+                subcommand.unwrap_or_else(|| command.spec()).keys_among(args.len() + 1, |i| args[i - 1])
+            {
                 self.find_expired(context.now_ms, body.database(), &args[key - 1..key], &mut expired);
             }
         }

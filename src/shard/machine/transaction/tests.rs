@@ -139,6 +139,17 @@ fn so_is_the_expiry_of_a_field() {
 }
 
 #[test]
+fn a_key_that_a_subcommand_saw_gone_cannot_come_back() {
+    for line in ["XINFO STREAM k", "OBJECT ENCODING k", "MEMORY USAGE k"] {
+        let mut p = Partition::new(usize::MAX);
+        p.write(&command("SET k v PX 10"));
+        p.now_ms += 20;
+        p.read(&exec(b"", &[line]));
+        assert_eq!(p.machine.store.len(), 0, "{line}");
+    }
+}
+
+#[test]
 fn a_watch_fails_when_its_marks_or_its_log_are_gone() {
     let mut p = Partition::new(usize::MAX);
     let old = p.watch("k");
