@@ -20,6 +20,7 @@ use ringfort_wire::settings::{
 };
 use ringfort_wire::transaction::Commands;
 use ringfort_wire::{ClusterMap, level};
+use std::collections::BTreeMap;
 
 /// Most keys that one entry evicts, beside as many again for each of its writes.
 const VICTIMS_MAX: usize = 256;
@@ -171,7 +172,7 @@ impl Group {
             self.memory.await_index = self.raft.last_index();
             return Err(batch);
         };
-        let growth = batch.builder.ops().flatten().map(|op| growth_max(store, &op)).sum();
+        let growth = growth_max(store, batch.builder.ops().flatten());
         let mut change = Change { growth: Some(growth), ..Change::default() };
         let freed: u64 = self.inflight.iter().map(|i| i.change.freed).sum();
         let expected = (store.logical_bytes() + grown).saturating_sub(freed) + growth;
@@ -220,16 +221,29 @@ fn evicting(machine: &PartitionMachine) -> Option<u64> {
     (limit.quota_bytes != 0 && limit.policy.evicts()).then_some(limit.quota_bytes)
 }
 
-/// Logical bytes by which an operation grows the keyspace at most.
-fn growth_max(store: &Store, op: &Op<'_>) -> u64 {
-    let of_one = |command| {
-        parse(command).map_or(0, |(body, command, args)| store.growth_max_in(body.database(), command, &args))
-    };
-    match parse(op.body).filter(|_| op.kind == OpKind::Command) {
-        Some((_, Command::Exec, args)) => {
-            args.last().map_or(0, |commands| Commands(commands).map(of_one).sum())
+/// Logical bytes by which some operations grow the keyspace at most.
+fn growth_max<'a>(store: &Store, ops: impl Iterator<Item = Op<'a>>) -> u64 {
+    let (mut sum, mut bitmaps) = (0, BTreeMap::new());
+    let mut add = |database: u8, command: Command, args: &[&'a [u8]]| {
+        let growth = store.growth_max_in(database, command, args);
+        if let (Command::SetBit | Command::BitField, [key, ..]) = (command, args) {
+            // Each would pay for the same megabytes of zeroes before its bit.
+            let most = bitmaps.entry((database, *key)).or_insert(0);
+            sum += growth.saturating_sub(*most);
+            *most = growth.max(*most);
+        } else {
+            sum += growth;
         }
-        Some((body, command, args)) => store.growth_max_in(body.database(), command, &args),
-        None => 0,
+    };
+    for op in ops.filter(|op| op.kind == OpKind::Command) {
+        match parse(op.body) {
+            Some((_, Command::Exec, args)) => {
+                let commands = Commands(args.last().copied().unwrap_or_default()).filter_map(parse);
+                commands.for_each(|(body, command, args)| add(body.database(), command, &args));
+            }
+            Some((body, command, args)) => add(body.database(), command, &args),
+            None => {}
+        }
     }
+    sum
 }

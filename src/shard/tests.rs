@@ -593,6 +593,22 @@ fn writes_of_many_keys_do_not_outrun_eviction() {
 }
 
 #[test]
+fn many_bits_of_a_new_bitmap_need_its_room_once() {
+    let mut trio = Trio::new();
+    trio.groups.iter_mut().for_each(|group| group.seats.level = ringfort_wire::FEATURE_LEVEL);
+    let limit = MemoryLimit { quota_bytes: 100_000, policy: Policy::AllKeysLru, ..MemoryLimit::default() };
+    trio.groups[0].follow_limit(&limit);
+    trio.write(1, 1, &[b"kept", b"v"], Command::Set);
+    trio.settle();
+    for offset in 80_000..80_020 {
+        trio.write(1, 1, &[b"bits", offset.to_string().as_bytes(), b"1"], Command::SetBit);
+    }
+    trio.settle();
+    assert!(10_000 < bytes(&trio)[0]);
+    assert_eq!(trio.groups[0].evicted_keys(), 0);
+}
+
+#[test]
 fn writes_that_were_queued_before_the_limit_count_as_well() {
     let mut trio = Trio::new();
     let limit = MemoryLimit { quota_bytes: 10_000, policy: Policy::AllKeysLru, ..MemoryLimit::default() };
