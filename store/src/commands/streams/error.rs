@@ -62,6 +62,8 @@ pub(crate) enum StreamError {
     NoAckInRead,
     #[error("ERR Missing GROUP option for XREADGROUP")]
     MissingGroup,
+    #[error("ERR the names of group and consumer are too long for so many streams: read fewer at a time")]
+    NamesTooLong,
     #[error(
         "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
          specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set."

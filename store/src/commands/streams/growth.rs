@@ -55,7 +55,8 @@ pub(crate) fn growth_max(store: &Store, database: u8, command: Command, args: &[
 /// Most bytes of the stream of a payload, and of an expiry. Of a long one the first pieces stand for the rest.
 pub(crate) fn restored_bytes(mut pieces: StreamPieces<'_>) -> u64 {
     let (all, mut bytes) = (pieces.bytes_left() as u64, 0);
-    while bytes < SAMPLE_BYTES
+    // Deleted entries come to nothing, but take their time.
+    while bytes.max(all - pieces.bytes_left() as u64) < SAMPLE_BYTES
         && let Some(piece) = pieces.next()
     {
         bytes += match piece {

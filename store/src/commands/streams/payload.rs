@@ -20,6 +20,8 @@ use crate::{
 /// Most entries that are written in one piece, and the bytes that end it before.
 const BATCH_LEN: usize = 100;
 const BATCH_BYTES: u64 = 16 << 10;
+/// Bytes of a payload that are read in a step. They may be compressed, and all of deleted entries.
+const READ_BYTES_PER_STEP: usize = 8;
 /// The consumer of a pending entry until one names it.
 const NOBODY: u64 = 0;
 
@@ -124,9 +126,9 @@ struct Builder {
 }
 
 impl Builder {
-    async fn add_all(&mut self, pieces: StreamPieces<'_>, pace: &mut Pace) -> Done {
-        let mut memory = Vec::new();
-        for piece in pieces {
+    async fn add_all(&mut self, mut pieces: StreamPieces<'_>, pace: &mut Pace) -> Done {
+        let (mut memory, mut left) = (Vec::new(), pieces.bytes_left());
+        while let Some(piece) = pieces.next() {
             match piece? {
                 Piece::Entries(entries) => {
                     for (id, texts) in entries.iter() {
@@ -140,7 +142,8 @@ impl Builder {
             if (MADE_BYTES_MAX as u64) < self.stream.logical_bytes() {
                 return Err(CommandError::RestoreTooLarge);
             }
-            pace.spend(2 * CHANGE).await;
+            pace.spend(2 * CHANGE + (left - pieces.bytes_left()) / READ_BYTES_PER_STEP).await;
+            left = pieces.bytes_left();
         }
         if self.unowned == 0 && self.stream.is_consistent() { Ok(()) } else { Err(INCONSISTENT) }
     }

@@ -12,7 +12,7 @@ use super::{
     replies::{entry_steps, write_id},
 };
 use crate::{
-    Store,
+    Store, VALUE_BYTES_MAX,
     commands::{Done, c_str, is_option},
     error::CommandError,
     keyspace::Reader,
@@ -23,6 +23,8 @@ use crate::{
 
 /// Steps in which an entry becomes pending.
 const DELIVERY: usize = 2 * CHANGE;
+/// Most bytes of the names of group and consumer, times the streams: each has them copied and compared. Any names do for one.
+const NAMES_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 /// The arguments.
 #[derive(Debug, Default)]
@@ -61,7 +63,11 @@ impl<'a> Query<'a> {
                     has_group.then_some(rest).ok_or(StreamError::NoAckInRead)?
                 }
                 [name, streams @ ..] if is_option(name, "streams") && !streams.is_empty() => {
+                    let names_bytes: usize = query.names.iter().flatten().map(|name| name.len()).sum();
                     return match streams.len() % 2 {
+                        0 if NAMES_BYTES_MAX < streams.len() / 2 * names_bytes => {
+                            Err(StreamError::NamesTooLong.into())
+                        }
                         0 => Ok(Self { streams, ..query }),
                         _ if has_group => Err(StreamError::UnbalancedGroupRead.into()),
                         _ => Err(StreamError::UnbalancedRead.into()),
@@ -126,11 +132,13 @@ pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
     let query = Query::parse(Command::XReadGroup, args, now_ms)?;
     let Query { count, is_noack, .. } = query;
     let (names, (keys, ids)) = (query.names.ok_or(StreamError::MissingGroup)?, query.keys_and_ids());
-    let (mut histories, mut cost) = (Vec::with_capacity(keys.len()), 0_usize);
+    let (mut histories, mut cost, mut longest) = (Vec::with_capacity(keys.len()), 0_usize, 0);
     for (key, id) in keys.iter().zip(ids) {
         let (history, steps) = check(store, key, names[0], id, count)?;
         histories.push(history);
-        cost = cost.saturating_add(steps);
+        // Of a key that is named twice, what was just delivered is pending too.
+        longest = steps.max(longest);
+        cost = cost.saturating_add(if history.is_some() { longest } else { steps });
     }
     let (mut next, mut served) = (0, 0);
     store.edit_streams_in_turns(keys, &[&names, keys].concat(), reply, cost, async move |stream, call| {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use ringfort_rdb::{self as rdb, Dialect, StreamConsumer, StreamGroup, StreamPending};
-use ringfort_resp::{Command, level};
+use ringfort_resp::{Command, Protocol, ReplyWriter, level};
 
 use crate::{
-    GroupState, StreamId,
+    ApplyContext, GroupState, StreamId,
     commands::testing::{START_MS, Session, apply},
     record::hash_key,
     stream::{Entry, ImageReader, Stream},
@@ -289,4 +289,34 @@ fn entries_in_many_leaves_are_those_of_a_model() {
             }
         }
     }
+}
+
+#[test]
+fn a_key_that_is_named_many_times_makes_no_long_step() {
+    let mut session = filled(100, b"v");
+    let line = |name: &str| format!("GROUP g {name} STREAMS{} >{}", " t".repeat(100), " 0".repeat(99));
+    assert!(
+        session.run(&format!("XREADGROUP {}", line(&"a".repeat(1 << 20)))).ends_with("read fewer at a time")
+    );
+    let (line, ctx, mut out) = (line("a"), ApplyContext { log_time_ms: START_MS, seed: 1 }, Vec::new());
+    let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+    let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
+    assert!(session.store.apply_begin(&ctx, Command::XReadGroup, &args, 1000, reply).is_some());
+}
+
+#[test]
+fn deleted_entries_of_a_payload_count_as_work() {
+    let (mut entries, mut block) = (rdb::StreamEntries::default(), Vec::new());
+    entries.push(id(1), ["f", "v".repeat(10_000).as_str()]);
+    rdb::write::stream::blocks(&entries, &mut block);
+    // Around the name stand the numbers of valid and of deleted entries, and the flags of the first.
+    let name = block.iter().position(|byte| *byte == b'f').unwrap();
+    (block[name - 7], block[name - 5], block[name + 4]) = (0, 1, 3);
+    // It ends behind its blocks.
+    let mut payload = [vec![rdb::write::stream::code(false), 30], block.repeat(30)].concat();
+    rdb::write::seal(10, &mut payload);
+    let (mut session, args) = (Session::of_tag(), [&b"t"[..], b"0", &payload]);
+    assert_ne!(session.store.growth_max(Command::Restore, &args), 0, "the estimate does not get to the end");
+    assert_eq!(session.run_args(Command::Restore, &args), b"-ERR Bad data format\r\n");
+    assert!(payload.len() / 10 < session.store.take_spent());
 }
