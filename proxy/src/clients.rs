@@ -3,6 +3,7 @@
 //! Each connection has a record here, which its session writes and CLIENT LIST reads. What concerns a connection of
 //! another worker (CLIENT KILL, lines for a monitor) is noted in its record; then its worker is woken, and looks at it.
 
+mod blocking;
 mod pause;
 mod pushes;
 mod record;
@@ -23,6 +24,7 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 
+pub(crate) use blocking::{Blocking, Unblock};
 pub(crate) use pushes::{Cut, Pushes};
 pub use record::Address;
 pub(crate) use record::{Held, Kind, Record};
@@ -309,6 +311,14 @@ impl Clients {
     /// The connection of an id.
     pub(crate) fn record(&self, id: u64) -> Option<Arc<Record>> {
         self.records.lock().get(&id).cloned()
+    }
+
+    /// Ends the blocking command of a connection; returns whether it has one.
+    pub(crate) fn unblock(&self, id: u64, how: Unblock) -> bool {
+        self.record(id)
+            .filter(|record| record.blocking.unblock(how))
+            .inspect(|record| self.note(record))
+            .is_some()
     }
 
     /// Ends a connection.

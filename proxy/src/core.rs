@@ -13,7 +13,7 @@ mod watches;
 use crate::clients::{Address, Place, WorkerClients};
 use crate::errands::{self, Errands};
 use crate::gather::{Gather, Join};
-use crate::hub::Hub;
+use crate::hub::{HUB_CLIENT, Hub};
 use crate::lane::LastWrites;
 use crate::limits::Limits;
 use crate::session::{Answer, Ask, Facts, Mode, PIPELINE_MAX, PendingReads, Session, Ticket};
@@ -366,7 +366,7 @@ impl Proxy {
         now_us: u64,
     ) -> Result<Option<Vec<Bytes>>, WireError> {
         let has_client = |origin| match origin {
-            Origin::Whole { client, .. } => self.clients.get(client).is_some(),
+            Origin::Whole { client, .. } => client == HUB_CLIENT || self.clients.get(client).is_some(),
             Origin::Part { gather, .. } => {
                 self.gatherings.get(gather).is_some_and(|g| self.clients.get(g.client).is_some())
             }
@@ -492,6 +492,7 @@ impl Proxy {
         for id in self.shared.take_noted() {
             if let Some(client) = self.clients.get_mut(id) {
                 client.session.attend();
+                self.hub.stir_waiter(id);
                 self.touch(id);
             }
         }
@@ -613,7 +614,7 @@ impl Proxy {
         if reply.is_wrapped() {
             return self.publish_carried(id, ticket, &reply);
         }
-        let Some(client) = self.clients.get_mut(id) else { return };
+        let Some(client) = self.clients.get_mut(id) else { return self.answer_hub(id, ticket, &reply) };
         client.session.answer_with(ticket, reply);
         client.reads.remove(ticket);
         client.is_held = false;

@@ -15,6 +15,9 @@ mod publications;
 mod questions;
 mod subjects;
 mod subscriptions;
+mod waits;
+
+pub use waits::{HUB_CLIENT, Order};
 
 use crate::LinkId;
 use crate::clients::WorkerClients;
@@ -82,6 +85,7 @@ pub struct Hub {
     /// By partition.
     successions: Vec<offices::Succession>,
     subjects: subjects::Subjects,
+    waits: waits::Waits,
     changes: Vec<subscriptions::Change>,
     publications: publications::Publications,
     deliveries: deliveries::Deliveries,
@@ -109,6 +113,7 @@ impl Hub {
             links: Default::default(),
             successions: Vec::new(),
             subjects: Default::default(),
+            waits: Default::default(),
             changes: Vec::new(),
             publications: Default::default(),
             deliveries: Default::default(),
@@ -138,7 +143,7 @@ impl Hub {
 
     /// The latest time for the next turn.
     pub fn next_wakeup_us(&self) -> Option<u64> {
-        self.is_awake.then_some(self.next_sweep_us)
+        self.is_awake.then(|| self.next_sweep_us.min(self.waits.next_timer_us()))
     }
 
     /// Has the next turn look at a session that [has deeds](Session::has_deeds).
@@ -150,6 +155,7 @@ impl Hub {
     /// A client is gone. `false`: its session still has something to publish, and stays until [`Audience::remove`].
     pub fn close(&mut self, client: u64, session: &mut Session) -> bool {
         self.leave_all(client);
+        self.stir_waiter(client);
         let lingers = session.abandon();
         if lingers {
             self.is_awake = true;
@@ -195,6 +201,9 @@ impl Hub {
             {
                 self.cut_subscribers(partition, |_| true, audience);
             }
+            Note::Entered { id, .. } | Note::Offer { id, .. } | Note::Held { id, .. } => {
+                self.waits.take_note(id, note, self.now_us)
+            }
             Note::Published { partition, number, subscribers, hubs } => {
                 self.published(partition, number, subscribers, hubs, audience);
             }
@@ -204,6 +213,7 @@ impl Hub {
 
     /// The hub follows an office from now on, perhaps the same one on a new link.
     fn office_begun(&mut self, partition: u16, audience: &mut impl Audience) {
+        self.waits.office_changed(partition);
         self.resume_publications(partition);
         self.end_moved_shard_channels(partition, audience);
         self.is_stirred = true;
@@ -211,6 +221,7 @@ impl Hub {
 
     /// The office that was followed tells no more: it has ended, or its link has.
     fn office_ended(&mut self, partition: u16) {
+        self.waits.office_changed(partition);
         self.questions.ask_again(partition);
         self.is_stirred = true;
     }
@@ -227,6 +238,7 @@ impl Hub {
             self.settle_changes(audience);
             self.settle_questions(audience);
         }
+        self.serve_waiters(audience);
         self.lingering.retain(|&client| {
             let lingers = audience.session(client).is_some_and(Session::abandon);
             if !lingers {
@@ -257,6 +269,7 @@ impl Hub {
 
     fn begin(&mut self, caller: Caller, deed: Deed, audience: &mut impl Audience) {
         match deed {
+            Deed::Wait(wait) => self.wait(caller, *wait, audience),
             Deed::Publish(message) => self.publish(caller, message, audience),
             Deed::Subscribe(topic, names) => self.subscribe(caller, topic, &names, audience),
             Deed::Unsubscribe(topic, names) => self.unsubscribe(caller, topic, names, audience),

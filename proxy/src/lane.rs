@@ -44,6 +44,9 @@ const PROBE_FAILURES: u32 = 2;
 /// forgets it.
 const SESSION_RENEW_US: u64 = 300_000_000;
 
+/// The deadline of a write that is never given up.
+pub(crate) const NO_DEADLINE: u64 = u64::MAX;
+
 /// A command and where its reply goes.
 #[derive(Debug)]
 pub(crate) struct Call<O> {
@@ -556,6 +559,7 @@ impl<O> Lane<O> {
         let mut expired = Expired { not_executed: Vec::new(), unknown: Vec::new(), has_skips: false };
         for write in &mut self.sent {
             match &write.state {
+                WriteState::Open { call, .. } if call.deadline_us == NO_DEADLINE => continue,
                 WriteState::Open { call, .. } if now_us < call.deadline_us => break,
                 WriteState::Open { .. } => {}
                 WriteState::Skipped | WriteState::Answered => continue,
@@ -567,9 +571,16 @@ impl<O> Lane<O> {
             }
             expired.has_skips = true;
         }
-        while let Some((_, call)) = pop_if(&mut self.waiting, |(_, call)| call.deadline_us <= now_us) {
-            self.queued_bytes -= call.body.len();
-            expired.not_executed.push(call);
+        let mut patient = 0;
+        while let Some((_, call)) = self.waiting.get(patient) {
+            if call.deadline_us == NO_DEADLINE {
+                patient += 1;
+            } else if call.deadline_us <= now_us {
+                self.queued_bytes -= call.body.len();
+                expired.not_executed.extend(self.waiting.remove(patient).map(|(_, call)| call));
+            } else {
+                break;
+            }
         }
         for queue in [&mut self.reads, &mut self.reads_after] {
             while let Some(read) = pop_if(queue, |read| read.call.deadline_us <= now_us) {

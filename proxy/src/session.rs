@@ -39,6 +39,7 @@ mod strangers;
 mod transaction;
 mod transfer;
 mod unread;
+mod wait;
 mod watched;
 
 use crate::clients::{Address, HELD_STEP, Held, Place, WorkerClients};
@@ -65,6 +66,7 @@ pub use pending_reads::PendingReads;
 pub use plain::{Plain, UnderWay};
 pub(crate) use pushes::PUSHED_BYTES_MAX;
 pub use replies::Answer;
+pub(crate) use wait::{Goal, Timeout, Wait};
 
 /// Most unanswered commands of one session (fewer while its replies are large); at the limit it stops decoding and its caller stops reading the socket.
 pub const PIPELINE_MAX: usize = 1024;
@@ -440,6 +442,7 @@ impl Session {
     fn dispatch_by_verdict(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
         let verdict = judge(self.mode, args, &mut self.connection, host);
+        let verdict = self.allow_slots(verdict);
         let queued =
             self.multi.as_ref().and_then(|_| verdict.accepted()).filter(|spec| multi::is_queued(spec));
         if !core::mem::take(&mut self.is_put_back) {
@@ -469,6 +472,9 @@ impl Session {
             Verdict::Host(spec, slots) if spec.command.is_script() || spec.command == Command::Script => {
                 return self.script(spec, slots, start, host);
             }
+            Verdict::Host(spec, slots) if spec.is_blocking => {
+                return self.wait_for_keys(spec, slots, start, host);
+            }
             Verdict::Host(spec, slots) if spec.command != Command::Watch => {
                 return Some(Next::Decoded(spec, slots));
             }
@@ -490,6 +496,9 @@ impl Session {
             Verdict::Fails(spec, error) => self.refuse(Some(spec), &error),
             Verdict::Error(spec, error) => self.reject(spec, &error),
             Verdict::Connection(spec) if channels::is_deed(spec) => self.defer(spec, start),
+            Verdict::Connection(spec) if spec.command == Command::Wait => {
+                self.wait_for_followers(spec, start, host)
+            }
             Verdict::Connection(spec) => self.execute(spec, start, host),
             Verdict::Denied => self.close_with(auth::DENIED),
             Verdict::Http => {
@@ -636,7 +645,7 @@ impl Session {
     /// idle connections stay small; one that is used keeps them from one command to the next. Returns whether it did.
     pub fn give_back_buffers(&mut self) -> bool {
         let holds_something = self.start < self.input.len()
-            || self.replies.unanswered() > 0
+            || self.replies.unanswered() > usize::from(self.is_blocked())
             || self.replies.output_bytes() > 0
             || self.is_paused;
         match self.buffers {

@@ -12,6 +12,8 @@ use tokio::net::TcpStream;
 
 /// How long a client may be silent before the system asks whether it still exists (Redis: `tcp-keepalive`).
 const KEEPALIVE: Duration = Duration::from_secs(300);
+/// The same of a client that has used a blocking command. It gets as long again to answer.
+const WAITER_KEEPALIVE: Duration = Duration::from_secs(30);
 /// How long a TLS connection that ends may take to send its last encrypted bytes.
 pub const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a client may take to close its side after the last reply.
@@ -114,6 +116,16 @@ impl ClientStream {
         let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
         socket2::SockRef::from(&tcp).set_tcp_keepalive(&keepalive)?;
         Ok(Self { tcp, tls: socket.tls.map(|tls| Box::new(RefCell::new(*tls))) })
+    }
+
+    /// Has the system ask sooner: a waiter that has vanished without a word would take an element with it.
+    #[cold]
+    pub(crate) fn watch_closely(&self) -> io::Result<()> {
+        let keepalive = socket2::TcpKeepalive::new()
+            .with_time(WAITER_KEEPALIVE)
+            .with_interval(WAITER_KEEPALIVE / 3)
+            .with_retries(3);
+        socket2::SockRef::from(&self.tcp).set_tcp_keepalive(&keepalive)
     }
 
     /// Whether it came by TLS.

@@ -231,6 +231,8 @@ pub enum Command {
     ScriptFlush = 233,
     ScriptKill = 234,
     ScriptBudget = 235,
+    // `lpush`, `rpush` or `zadd` and its arguments: returns what a blocking pop took for a client that is gone.
+    PutBack = 245,
     // From here on: answered by the session that holds the connection; never in a log.
     Ping = 1000,
     Echo = 1001,

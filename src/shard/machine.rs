@@ -6,6 +6,7 @@
 //! - A session's command is executed at most once, and in the order of its seq (RIFL, Lee et al. 2015).
 
 mod ahead;
+mod put_back;
 pub(super) mod script;
 mod snapshot;
 mod transaction;
@@ -541,6 +542,7 @@ impl PartitionMachine {
                                 self.attend_scripts(command, &args, &mut writer);
                                 None
                             }
+                            Command::PutBack => self.put_back(context, &args, steps, &mut writer),
                             _ if let Some(spot) = spot => {
                                 self.store.apply_at(spot, &context, command, &args, steps, &mut writer)
                             }

@@ -2,7 +2,7 @@
 
 use super::{Group, Machine};
 use crate::clock::Now;
-use ringfort_store::Change;
+use ringfort_store::{Change, Store};
 use ringfort_wire::leads::Office;
 
 impl Group {
@@ -22,6 +22,13 @@ impl Group {
             (low, high) = if earlier(middle).is_some() { (middle, high) } else { (low, middle - 1) };
         }
         earlier(low).filter(|at| *at != 0).unwrap_or_else(|| term.saturating_sub(1))
+    }
+
+    /// A leader's keys and their time, once it has applied what its predecessors left, and no entry in part.
+    pub(crate) fn settled_store(&self, now: Now) -> Option<(&Store, u64)> {
+        let Machine::Partition(machine) = &self.machine else { return None };
+        (self.raft.is_leader() && self.raft.is_own_term_applied() && !self.is_busy())
+            .then(|| (machine.store(), self.floor.time_ms(machine.log_time_ms(), now)))
     }
 
     /// Uses the lease as a read does, and returns the least number of a ReadIndex round that is not issued yet.

@@ -10,6 +10,7 @@ use crate::shard::raft::Message;
 use crate::shard::{Origin, Ports, Submission};
 use bytes::Bytes;
 use ringfort_proxy::gather::Gather;
+use ringfort_proxy::hub::HUB_CLIENT;
 use ringfort_proxy::session::{Answer, PendingReads, Session, Ticket, UnderWay};
 use ringfort_proxy::slab::Slab;
 use ringfort_resp::{Cursor, Protocol, ReplyWriter};
@@ -132,6 +133,8 @@ pub(super) struct PortTable {
     pub(super) meta_answers: Vec<(u64, MetaAnswer)>,
     /// Replies that carry publications, with their clients, until the hub's turn.
     pub(super) carried: Vec<(u64, Ticket, Vec<u8>)>,
+    /// Replies to the orders of the hub, until its turn.
+    pub(super) ordered: Vec<(Ticket, Vec<u8>)>,
     /// Messages for the other workers of this node.
     pub(super) workers: Outbox,
     /// Links and clients that have something to send.
@@ -160,6 +163,7 @@ impl PortTable {
             snapshots: Vec::new(),
             meta_answers: Vec::new(),
             carried: Vec::new(),
+            ordered: Vec::new(),
             workers: Outbox::default(),
             touched_links: Vec::new(),
             touched_clients: Vec::new(),
@@ -287,7 +291,9 @@ impl PortTable {
         if answer.is_wrapped() {
             return self.keep_carried(client, ticket, &answer);
         }
-        let Some(state) = self.clients.get_mut(client) else { return };
+        let Some(state) = self.clients.get_mut(client) else {
+            return self.keep_ordered(client, ticket, &answer);
+        };
         state.reads.remove(ticket);
         state.is_held = false;
         state.session.answer_with(ticket, answer);
@@ -299,6 +305,13 @@ impl PortTable {
     #[cold]
     fn keep_carried(&mut self, client: u64, ticket: Ticket, answer: &Answer<'_>) {
         self.carried.push((client, ticket, answer.bytes().into_owned()));
+    }
+
+    #[cold]
+    fn keep_ordered(&mut self, client: u64, ticket: Ticket, answer: &Answer<'_>) {
+        if client == HUB_CLIENT {
+            self.ordered.push((ticket, answer.bytes().into_owned()));
+        }
     }
 
     pub(super) fn gather_reply(&mut self, gather: u64, bytes: &[u8]) {
@@ -488,7 +501,9 @@ impl Ports for PortTable {
                 let room = self.links.get(link).map_or(usize::MAX, |link| link.replies.room(&self.limits));
                 room.min(self.large_room())
             }
-            Origin::Client { worker, client, ticket, .. } if worker == self.worker => {
+            Origin::Client { worker, client, ticket, .. }
+                if worker == self.worker && client != HUB_CLIENT =>
+            {
                 let client = self.clients.get(client);
                 // One that is gone needs no reply.
                 let room = client.map_or(self.limits.large_reply_bytes, |c| c.session.reply_room(ticket));

@@ -2,6 +2,7 @@
 //!
 //! Subscriptions belong to the worker, whether it leads or not. What ends with an office belongs to its [`Post`].
 
+mod lines;
 mod posts;
 mod publications;
 mod topics;
@@ -119,6 +120,7 @@ pub(super) struct Watchers {
     hubs: Hubs,
     /// Hubs that went with subscriptions, and until when they count as missing all that is published.
     departed: BTreeMap<u64, u64>,
+    lines: lines::Lines,
     topics: topics::Topics,
     /// By partition.
     posts: BTreeMap<u16, Post>,
@@ -166,7 +168,10 @@ impl Watchers {
                 let (count, names) = self.list(topic, pattern, ports);
                 self.hubs.tell(watcher, &Note::Answer { question, part: 0, count, names: &names }, ports);
             }
-            Watch::Attach { .. } | Watch::Enter { .. } | Watch::Pass { .. } | Watch::Leave { .. } => {}
+            Watch::Enter { .. } | Watch::Pass { .. } | Watch::Leave { .. } => {
+                self.take_place(watcher, watch, ports.now_us)?
+            }
+            Watch::Attach { .. } => {}
         }
         Ok(())
     }
@@ -206,6 +211,7 @@ impl Watchers {
     pub(super) fn detach(&mut self, holder: Holder, now_us: u64) {
         let Some(key) = self.hubs.by_holder.remove(&holder) else { return };
         let Some(watcher) = self.hubs.attached.remove(key) else { return };
+        self.lines.remove_watcher(key);
         if !watcher.subscriptions.is_empty() {
             self.departed.insert(watcher.hub, now_us + DEPARTED_US);
         }

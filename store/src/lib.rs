@@ -48,6 +48,7 @@ mod slots;
 mod snapshot;
 mod spot;
 mod stream;
+mod supply;
 mod tree;
 mod types;
 mod value;
@@ -66,6 +67,7 @@ pub use record::{DATABASES, LargeValue, Name};
 pub use restore::{RestoreError, Restorer};
 pub use snapshot::snapshot_bytes;
 pub use stream::{GroupState, StreamId};
+pub use supply::Supply;
 pub use types::Thresholds;
 
 /// Longest key that a write accepts, bytes. Longer ones are refused, so that a record's header stays small and an index

@@ -24,6 +24,10 @@ pub const SUBSCRIPTIONS_MAX: usize = 1_000_000;
 pub const NAMES_BYTES_MAX: usize = 64 << 20;
 /// Longest of them.
 pub const NAME_BYTES_MAX: usize = 64 << 10;
+/// Most bytes of one hub's places in lines.
+pub const PLACES_BYTES_MAX: usize = 256 << 20;
+/// What a place counts beside its key and group.
+pub const PLACE_BYTES: usize = 256;
 
 /// What can be subscribed to. Each kind has its own names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,10 +58,12 @@ pub enum Need {
     Stream,
     /// An entry that its group has not read.
     Group,
+    /// No key: followers that hold what is applied now.
+    Followers,
 }
 
 impl Need {
-    const ALL: [Self; 4] = [Self::List, Self::SortedSet, Self::Stream, Self::Group];
+    const ALL: [Self; 5] = [Self::List, Self::SortedSet, Self::Stream, Self::Group, Self::Followers];
 }
 
 /// Numbers of eight bytes each.
@@ -82,8 +88,12 @@ messages! {
         6 Count { question: u64, part: u32, topic: Topic, name: &'a [u8] }
         /// Asks for the channels that match, in the partitions that the worker leads.
         7 List { question: u64, topic: Topic, pattern: &'a [u8] }
-        /// A waiter takes the place `id` in the line of a key. `detail`: its group, or the entry behind which it reads.
-        8 Enter { partition: u16, office: Office, id: u64, waited_us: u64, need: Need, database: u8, key: &'a [u8], detail: &'a [u8] }
+        /// A waiter takes the place `id` in the line of a key. `is_first`: no leader has answered for it yet.
+        /// `after`: the ID that its command names for the stream.
+        8 Enter {
+            partition: u16, office: Office, id: u64, waited_us: u64, is_first: bool,
+            need: Need, database: u8, key: &'a [u8], group: &'a [u8], after: &'a [u8]
+        }
         /// It gives an offer back, and keeps its place.
         9 Pass { partition: u16, id: u64 }
         /// It leaves the line.
@@ -113,8 +123,10 @@ messages! {
         8 Published { partition: u16, number: u64, subscribers: u64, hubs: Numbers<'a> }
         /// Answers [`Watch::Count`], or [`Watch::List`] with as many of `count` names (4 + n each) as fit.
         9 Answer { question: u64, part: u32, count: u64, names: &'a [u8] }
-        /// Answers [`Watch::Enter`]. `detail`: the last entry of a stream.
-        10 Entered { partition: u16, id: u64, is_offered: bool, detail: &'a [u8] }
+        /// Answers [`Watch::Enter`]. `is_faulty`: a claim would get an error. `after`: the ID behind which it reads.
+        10 Entered { partition: u16, id: u64, is_offered: bool, is_faulty: bool, after: &'a [u8] }
+        /// So many followers hold what a place of [`Need::Followers`] asks about.
+        30 Held { partition: u16, id: u64, followers: u16 }
         /// The key may have something for this waiter.
         11 Offer { partition: u16, id: u64 }
         /// A keyspace event, with its place in the log and within its entry, for the subscriptions `ids`.
@@ -135,6 +147,7 @@ impl Note<'_> {
             | Self::Message { partition, .. }
             | Self::Due { partition, .. }
             | Self::Published { partition, .. }
+            | Self::Held { partition, .. }
             | Self::Entered { partition, .. }
             | Self::Offer { partition, .. }
             | Self::Event { partition, .. }

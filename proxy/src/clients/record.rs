@@ -97,6 +97,7 @@ pub(crate) struct Record {
     pub(crate) is_readonly: AtomicBool,
     pub(crate) is_monitor: AtomicBool,
     pub(crate) is_paused: AtomicBool,
+    pub(crate) blocking: super::Blocking,
     pub(crate) is_no_evict: AtomicBool,
     pub(crate) is_no_touch: AtomicBool,
     pub(crate) is_resp3: AtomicBool,
@@ -129,6 +130,7 @@ impl Record {
             is_readonly: AtomicBool::new(false),
             is_monitor: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
+            blocking: Default::default(),
             is_no_evict: AtomicBool::new(false),
             is_no_touch: AtomicBool::new(false),
             is_resp3: AtomicBool::new(false),
@@ -165,6 +167,10 @@ impl Record {
 
     pub(crate) fn set_subscriptions(&self, counts: [usize; 3]) {
         self.subscriptions.iter().zip(counts).for_each(|(shown, count)| shown.store(count as u64, Relaxed));
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_paused.load(Relaxed) || self.blocking.is_blocked()
     }
 
     pub(crate) fn kind(&self) -> Kind {
@@ -217,7 +223,7 @@ impl Record {
             (&self.is_monitor, 'O'),
             (&AtomicBool::new(self.kind() == Kind::Subscriber), 'P'),
             (&AtomicBool::new(self.queued.load(Relaxed) >= 0), 'x'),
-            (&self.is_paused, 'b'),
+            (&AtomicBool::new(self.is_blocked()), 'b'),
             (&self.is_readonly, 'r'),
             (&self.is_no_evict, 'e'),
             (&self.is_no_touch, 'T'),

@@ -2,7 +2,7 @@
 
 use super::{Client, ClientId, Proxy};
 use crate::LinkId;
-use crate::hub::{Audience, Hub};
+use crate::hub::{Audience, HUB_CLIENT, Hub};
 use crate::session::{Answer, Session, Ticket};
 use crate::slab::Slab;
 use core::mem::replace;
@@ -55,6 +55,7 @@ impl Proxy {
     pub(super) fn turn_hub(&mut self, now_us: u64) {
         let (hub, mut listeners) = self.hub();
         hub.turn(now_us, &mut listeners);
+        self.hub.take_orders().into_iter().for_each(|order| self.upstream.submit_order(order));
         self.hub.take_output(|link, frames| {
             if let Some(output) = self.upstream.link_output(link) {
                 output.extend_from_slice(frames);
@@ -67,6 +68,24 @@ impl Proxy {
         let now_us = self.shared.now_us();
         let (hub, mut listeners) = self.hub();
         hub.publish_carried(id, ticket, &reply.bytes(), now_us, &mut listeners);
+    }
+
+    /// Takes a reply for which there is no client.
+    #[cold]
+    pub(super) fn answer_hub(&mut self, id: u64, ticket: Ticket, reply: &Answer<'_>) {
+        if id == HUB_CLIENT {
+            self.hub.order_done(ticket, reply.bytes().into_owned());
+        }
+    }
+
+    /// Whether a pop of a blocking command is under way, or its element on the way back.
+    pub fn has_claims(&self) -> bool {
+        self.hub.has_claims()
+    }
+
+    /// Whether the client is in a blocking command.
+    pub fn client_is_waiting(&self, id: ClientId) -> bool {
+        self.clients.get(id.0).is_some_and(|client| client.session.is_blocked())
     }
 
     fn hub(&mut self) -> (&mut Hub, Listeners<'_>) {

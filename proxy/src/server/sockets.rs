@@ -62,6 +62,10 @@ pub trait Sessions: 'static {
     fn sent(&mut self, client: u64, count: usize, now: Self::Now);
     /// Whether its connection is to be closed.
     fn is_over(&mut self, client: u64) -> bool;
+    /// Whether it is in a blocking command.
+    fn is_waiting(&self, _client: u64) -> bool {
+        false
+    }
     /// Its connection is closed.
     fn close(&mut self, client: u64);
     /// Whether the core has something to do in a turn.

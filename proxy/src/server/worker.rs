@@ -140,7 +140,7 @@ impl Worker {
         if is_late && clients > 0 {
             tracing::warn!(clients, "these clients did not get or take all their replies in time");
         }
-        is_late || clients == 0
+        is_late || clients == 0 && !self.core.borrow().has_claims()
     }
 
     fn take_map(&self, map: &mut watch::Receiver<Option<Arc<ClusterMap>>>) {

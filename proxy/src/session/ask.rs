@@ -7,7 +7,7 @@ use ringfort_wire::request::CommandBody;
 
 /// Number of a command of one session that waits for its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub(super) u64);
+pub struct Ticket(pub(crate) u64);
 
 /// The slots of a command's keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

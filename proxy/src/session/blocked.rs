@@ -3,6 +3,7 @@
 //! So it reads on. To watch the socket would not do: the end of a connection waits behind the bytes that were sent before it.
 
 use super::{Session, Ticket};
+use crate::clients::Blocking;
 
 /// Input behind a command that blocks at which the client is cut.
 const BEHIND_BYTES_MAX: usize = 64 << 20;
@@ -21,7 +22,26 @@ impl Session {
 
     /// Whether nobody waits for its answer any more. The session is over when the replies before it are sent.
     pub fn has_hung_up(&self) -> bool {
-        self.is_blocked() && (self.is_input_ended || BEHIND_BYTES_MAX < self.input.len() - self.start)
+        self.is_blocked()
+            && (self.is_input_ended || self.is_closing || BEHIND_BYTES_MAX < self.input.len() - self.start)
+    }
+
+    /// Whether a reply would reach nobody.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.is_cut || self.has_hung_up()
+    }
+
+    pub(crate) fn blocking(&self) -> &Blocking {
+        &self.connection.record.blocking
+    }
+
+    /// Comes before the answer. The time waited counts neither as latency nor as idleness.
+    pub(crate) fn end_wait(&mut self) {
+        self.blocking().end();
+        if let Some(asked) = self.replies.oldest().filter(|_| self.is_blocked()) {
+            self.connection.asked(asked.spec);
+            self.replies.restart_oldest(self.connection.clients.now_us());
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::connection::{Connection, Outcome, integer, plain_text, text};
 use super::{Args, Silence};
+use crate::clients::{Clients, Unblock};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 
@@ -42,7 +43,7 @@ impl Connection {
             "kill" => return self.kill(args, out),
             "pause" => return self.pause(args, out),
             "reply" => return self.reply(args.get(2), out),
-            "unblock" => return unblock(args, out),
+            "unblock" => return unblock(args, self.clients.all(), out),
             name => return tracking(name, args, out),
         }
         out.ok();
@@ -89,16 +90,16 @@ fn on_or_off(word: &[u8]) -> Result<bool, String> {
     }
 }
 
-/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`: no command blocks, so nobody is freed.
-fn unblock(args: Args<'_>, out: &mut ReplyWriter<'_>) -> Outcome {
-    let reason = args.iter().nth(3);
-    let is_known =
-        |reason: &[u8]| reason.eq_ignore_ascii_case(b"timeout") || reason.eq_ignore_ascii_case(b"error");
-    if !reason.is_none_or(is_known) || args.len() > 4 {
-        return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".to_owned());
-    }
-    integer(args.get(2)).ok_or("ERR value is not an integer or out of range")?;
-    out.integer(0);
+/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`
+fn unblock(args: Args<'_>, clients: &Clients, out: &mut ReplyWriter<'_>) -> Outcome {
+    let how = match args.len() {
+        3 => Unblock::Timeout,
+        4 if args.get(3).eq_ignore_ascii_case(b"timeout") => Unblock::Timeout,
+        4 if args.get(3).eq_ignore_ascii_case(b"error") => Unblock::Error,
+        _ => return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".to_owned()),
+    };
+    let id = integer(args.get(2)).ok_or("ERR value is not an integer or out of range")?;
+    out.integer(clients.unblock(id.cast_unsigned(), how).into());
     Ok(())
 }
 

@@ -16,6 +16,7 @@ const PUBLISHING_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(crate) enum Deed {
+    Wait(Box<super::Wait>),
     Publish(Message),
     Subscribe(Topic, Vec<Vec<u8>>),
     Unsubscribe(Topic, Vec<Vec<u8>>),

@@ -258,9 +258,8 @@ impl Info<'_> {
     }
 
     fn clients(&self, out: &mut Lines<'_>) {
-        use core::sync::atomic::Ordering::Relaxed;
         let all = self.clients.all();
-        let blocked = all.records().iter().filter(|record| record.is_paused.load(Relaxed)).count();
+        let blocked = all.records().iter().filter(|record| record.is_blocked()).count();
         out.title("Clients");
         out.lines(&[
             ("connected_clients", &all.open()),

@@ -165,6 +165,13 @@ impl ReplyQueue {
         self.waiting.front()?.asked
     }
 
+    /// The time that the oldest command has taken so far does not count.
+    pub(super) fn restart_oldest(&mut self, now_us: u64) {
+        if let Some(Waiting { asked: Some(asked), .. }) = self.waiting.front_mut() {
+            asked.at_us = now_us;
+        }
+    }
+
     /// Bytes of replies that wait for the replies before them.
     pub(super) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
@@ -324,11 +331,11 @@ impl ReplyQueue {
         self.output = Output::default();
     }
 
-    /// Gives the memory of the buffers back, which are empty.
+    /// Gives the memory of the buffers back, which hold a blocking command at most.
     pub(super) fn give_back_buffers(&mut self) {
-        debug_assert!(self.output_bytes() == 0 && self.waiting.is_empty(), "the buffers are used");
+        debug_assert!(self.output_bytes() == 0 && self.waiting.len() <= 1, "the buffers are used");
         self.output = Output::default();
-        self.waiting = VecDeque::new();
+        self.waiting.shrink_to_fit();
         self.spares = Vec::new();
     }
 

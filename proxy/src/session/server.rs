@@ -42,8 +42,7 @@ fn followers(host: &dyn Host) -> i64 {
     host.map().map_or(0, |map| i64::from(map.replicas / 2))
 }
 
-/// What WAIT and WAITAOF say of the time after which they would give up; they need not wait, for the replies to the
-/// writes before them go out first.
+/// What WAIT and WAITAOF say of the time after which they would give up.
 fn timeout(arg: &[u8]) -> Outcome {
     match integer(arg) {
         None => Err("ERR timeout is not an integer or out of range".to_owned()),

@@ -3,7 +3,8 @@
 use super::{Origin, Upstream, bundles};
 use crate::core::Gathering;
 use crate::gather::Join;
-use crate::lane::{Call, LastWrites};
+use crate::hub::{HUB_CLIENT, Order};
+use crate::lane::{Call, LastWrites, NO_DEADLINE};
 use crate::route::{self, Key, Route, encode_part, encode_random, encode_whole, put_keys, route};
 use crate::session::Ask;
 use crate::slab::Slab;
@@ -39,6 +40,22 @@ impl Upstream {
                 self.submit_parts(gather, ask, &keys, last_writes)
             }
         }
+    }
+
+    /// Puts a command of the hub into its lane, full or not: the hub bounds them.
+    pub(crate) fn submit_order(&mut self, order: Order) {
+        let Some(p) = self.map.as_ref().map(|map| map.partitions.of(order.slot).0) else { return };
+        let origin = Origin::Whole { client: HUB_CLIENT, ticket: order.ticket };
+        let deadline_us = if order.is_patient { NO_DEADLINE } else { self.now_us + self.deadline_us };
+        let (call, lane) =
+            (Call { origin, deadline_us, body: order.body }, &mut self.places[usize::from(p)].lane);
+        if order.is_write {
+            lane.push_write(call);
+        } else {
+            lane.push_read(call, 0);
+        }
+        self.calls += 1;
+        self.make_ready(p);
     }
 
     fn submit_to_all(&mut self, gather: u64, ask: &Ask<'_>, last_writes: &mut LastWrites) -> Option<u16> {

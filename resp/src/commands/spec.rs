@@ -319,6 +319,7 @@ impl CommandSpec {
     #[inline(never)]
     fn searched_row(&self) -> usize {
         let listed = match self.command {
+            Command::PutBack => Command::LPush,
             Command::SlotCount | Command::SlotKeys => Command::Cluster,
             Command::Keyspace => Command::Info,
             command if command.is_about_scripts() => Command::Script,

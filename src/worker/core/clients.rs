@@ -197,6 +197,7 @@ impl<D: Disk> WorkerCore<D> {
         for client in self.clients.take_noted() {
             if let Some(state) = self.ports.clients.get_mut(client) {
                 state.session.attend();
+                self.port.hub.stir_waiter(client);
                 self.ports.touched_clients.push(client);
             }
         }
@@ -228,7 +229,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Executes a command of a client of this node on the worker that owns the partition.
-    fn execute(
+    pub(super) fn execute(
         &mut self,
         origin: Origin,
         group: GroupId,
@@ -297,6 +298,11 @@ impl<D: Disk> WorkerCore<D> {
         if state.wants_next() {
             self.plan(client, now);
         }
+    }
+
+    /// Whether the client is in a blocking command.
+    pub fn client_is_waiting(&self, client: u64) -> bool {
+        self.ports.clients.get(client).is_some_and(|state| state.session.is_blocked())
     }
 
     /// Whether the client's socket should be read.

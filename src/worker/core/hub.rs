@@ -6,16 +6,17 @@
 use super::{WorkerCore, WorkerOptions};
 use crate::clock::Now;
 use crate::log::Disk;
+use crate::shard::{Access, Origin};
 use crate::worker::exchange::Item;
 use crate::worker::ports::PortTable;
 use crate::worker::shared::Shared;
 use crate::worker::watchers::Holder;
 use ringfort_proxy::LinkId;
-use ringfort_proxy::hub::{Audience, Hub};
+use ringfort_proxy::hub::{Audience, HUB_CLIENT, Hub, Order};
 use ringfort_proxy::random::Random;
 use ringfort_proxy::session::{Host as _, Session, Ticket};
 use ringfort_ring::NodeId;
-use ringfort_wire::{ClusterMap, Kind, WireError, frame};
+use ringfort_wire::{ClusterMap, GroupId, Kind, WireError, frame};
 
 /// How long a command may take, µs; as in a proxy by default.
 const DEADLINE_US: u64 = 5_000_000;
@@ -120,11 +121,27 @@ impl<D: Disk> WorkerCore<D> {
         for (client, ticket, reply) in std::mem::take(&mut ports.carried) {
             hub.publish_carried(client, ticket, &reply, now.boot_us, ports);
         }
+        for (ticket, reply) in std::mem::take(&mut ports.ordered) {
+            hub.order_done(ticket, reply);
+        }
         hub.turn(now.boot_us, ports);
         hub.take_output(|link, frames| match link.node {
             HOME => ports.workers.put(link.worker, Item::Watches { worker: ports.worker }, frames),
             _ => output.push((link, frames.to_vec())),
         });
+        for order in hub.take_orders() {
+            self.execute_order(&order, now);
+        }
+        self.port.is_due |= !self.ports.ordered.is_empty();
+    }
+
+    fn execute_order(&mut self, order: &Order, now: Now) {
+        let Order { ticket, slot, is_tls, .. } = *order;
+        let Some(group) = self.view.map().map(|map| GroupId::of(map.partitions.of(slot))) else { return };
+        let worker = self.options.worker;
+        let origin = Origin::Client { worker, client: HUB_CLIENT, ticket, slot, is_tls, is_scan: false };
+        let access = if order.is_write { Access::Write } else { Access::Read };
+        self.execute(origin, group, access, false, &order.body, now);
     }
 
     /// Takes frames of the hub of a worker of this node.

@@ -13,6 +13,11 @@ fn group_of(partition: u16) -> u16 {
 }
 
 impl<D: Disk> WorkerCore<D> {
+    /// Whether anybody stands in a line of a partition that is led here.
+    pub fn has_lines(&self) -> bool {
+        self.watchers.as_deref().is_some_and(Watchers::has_lines)
+    }
+
     /// Takes the body of a [`Watch`].
     pub(super) fn take_watch(&mut self, holder: Holder, body: &[u8]) -> Result<(), WireError> {
         let watch = Watch::decode(body)?;
@@ -36,6 +41,13 @@ impl<D: Disk> WorkerCore<D> {
             }
             round
         });
+        for partition in watchers.receiving() {
+            let Some(group) = self.groups.get_mut(group_of(partition)) else { continue };
+            watchers.receive(partition, group, now);
+            if group.must_renew(now) {
+                touch(&mut self.is_dirty, &mut self.dirty, group.id().0);
+            }
+        }
     }
 
     /// After the turn has driven the groups `touched`. `now` was read after all publications had come.
@@ -48,6 +60,7 @@ impl<D: Disk> WorkerCore<D> {
             group.map_or(0, |group| group.proven_round(now))
         };
         watchers.publish(proven, &mut self.ports);
+        watchers.serve_lines(|partition| self.groups.get(group_of(partition)), now, &mut self.ports);
         watchers.end_turn(&mut self.ports);
     }
 

@@ -70,6 +70,10 @@ impl Sessions for WorkerCore<FsDisk> {
         self.client_output(client).is_none_or(|(_, is_over)| is_over)
     }
 
+    fn is_waiting(&self, client: u64) -> bool {
+        self.client_is_waiting(client)
+    }
+
     fn close(&mut self, client: u64) {
         self.client_close(client);
     }

@@ -34,6 +34,7 @@ impl Watchers {
             return;
         }
         if self.posts.remove(&partition).is_some() {
+            self.lines.end_office(partition);
             self.hubs.tell_all(&Note::Farewell { partition }, ports);
         }
         if let Some((group, office)) = group.zip(office) {
@@ -54,15 +55,18 @@ impl Watchers {
     pub(in crate::worker) fn before_apply(&mut self, group: &mut Group, ports: &mut PortTable) {
         let Some(partition) = group.id().partition() else { return };
         self.notice(partition.0, Some(group), ports);
-        group.watch_changes(self.posts.get(&partition.0).map_or(0, |post| post.wanted_changes));
+        group.watch_changes(
+            self.posts.get(&partition.0).map_or(0, |post| post.wanted_changes)
+                | self.lines.wanted_changes(partition.0),
+        );
     }
 
     /// Comes after it: the one place that takes the store's changes.
     #[inline(never)]
     pub(in crate::worker) fn after_apply(&mut self, group: &mut Group) {
         let changes = group.take_changes();
-        if let Some(post) = group.id().partition().and_then(|partition| self.posts.get_mut(&partition.0)) {
-            post.has_told |= !changes.is_empty();
+        if let Some(partition) = group.id().partition() {
+            self.lines.take_changes(partition.0, &changes);
         }
     }
 }

@@ -26,6 +26,8 @@ pub(super) struct Client {
     /// Whether what it still sends is thrown away. A client that writes all before it reads must get to its reading.
     drops_input: Cell<bool>,
     has_task: Cell<bool>,
+    /// Whether it has ever been in a blocking command.
+    has_waited: Cell<bool>,
     /// Has the task look again at what it waits for.
     changed: Notify,
 }
@@ -41,6 +43,7 @@ impl Client {
             is_ending: Cell::new(false),
             drops_input: Cell::new(false),
             has_task: Cell::new(false),
+            has_waited: Cell::new(false),
             changed: Notify::new(),
         };
         // TLS may have bytes left of its handshake, in both directions, that the socket does not show.
@@ -129,6 +132,12 @@ impl Client {
     /// Restores the invariants after anything has changed.
     pub(super) fn settle<S: Sessions>(self: &Rc<Self>, core: &mut S, sockets: &Rc<Sockets<S>>) {
         self.unpark(core);
+        if !self.has_waited.get() && core.is_waiting(self.id) {
+            self.has_waited.set(true);
+            if let Err(error) = self.stream.watch_closely() {
+                self.failed(&error);
+            }
+        }
         if self.has_task.get() {
             self.changed.notify_one();
         } else if self.has_output(core) || self.is_over(core) {

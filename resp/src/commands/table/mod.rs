@@ -49,7 +49,8 @@ const GROUPS: &[&[CommandSpec]] = &[
 ];
 
 /// What a partition executes for a command of the connection; no name leads here.
-pub(super) static INTERNAL: [CommandSpec; 9] = [
+pub(super) static INTERNAL: [CommandSpec; 10] = [
+    row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
     row(Command::Keyspace, "info", 1, Scope::AllPartitions).flags(&["stale"]).level(TRANSACTIONS),

@@ -1,0 +1,78 @@
+//! What a waiter wants of its key, and how much of it there is.
+
+use ringfort_store::{GroupState, Name, Store, StreamId, Supply, parse_stream_id};
+use ringfort_wire::watch::Need;
+use std::rc::Rc;
+
+const FOR_ALL: usize = usize::MAX;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Want {
+    List,
+    SortedSet,
+    /// `$`, until the leader has looked.
+    NewEntries,
+    EntriesAfter(StreamId),
+    Group(Rc<[u8]>),
+    /// Its ID is none; the claim will say so.
+    Nonsense,
+    /// Those that hold this index.
+    Followers(u64),
+}
+
+impl Want {
+    pub(super) fn of(need: Need, group: &[u8], after: &[u8]) -> Self {
+        // As in Redis, a zero byte ends a word.
+        let word = after.split(|byte| *byte == 0).next().unwrap_or_default();
+        match need {
+            Need::List => Self::List,
+            Need::SortedSet => Self::SortedSet,
+            Need::Followers => Self::Followers(0),
+            Need::Stream if word == b"$" => Self::NewEntries,
+            Need::Stream => parse_stream_id(after).map_or(Self::Nonsense, Self::EntriesAfter),
+            Need::Group if word == b">" || parse_stream_id(after).is_some() => Self::Group(group.into()),
+            Need::Group => Self::Nonsense,
+        }
+    }
+
+    pub(super) fn after_last(store: &Store, name: Name<'_>, now_ms: u64) -> Self {
+        Self::EntriesAfter(store.stream_last_id(name, now_ms).unwrap_or(StreamId::MIN))
+    }
+
+    pub(super) fn group(&self) -> Option<&[u8]> {
+        if let Self::Group(name) = self { Some(name) } else { None }
+    }
+
+    /// The ID behind which it reads, as a command names it; empty if it has none.
+    pub(super) fn after(&self) -> Vec<u8> {
+        if let Self::EntriesAfter(id) = self { id.to_string().into_bytes() } else { Vec::new() }
+    }
+
+    /// Whether a claim would be answered with an error.
+    pub(super) fn is_faulty(&self, store: &Store, name: Name<'_>, now_ms: u64) -> bool {
+        match (self, store.supply(name, now_ms)) {
+            (Self::Nonsense, _) => true,
+            (Self::Group(group), _) => store.group_state(name, group, now_ms) == GroupState::Gone,
+            (_, Supply::Nothing)
+            | (Self::List, Supply::List(_))
+            | (Self::SortedSet, Supply::SortedSet(_)) => false,
+            (Self::EntriesAfter(_), _) => store.stream_last_id(name, now_ms).is_none(),
+            _ => true,
+        }
+    }
+
+    /// For how many waiters a claim is worth it.
+    pub(super) fn supply(&self, store: &Store, name: Name<'_>, now_ms: u64) -> usize {
+        match (self, store.supply(name, now_ms)) {
+            (Self::List, Supply::List(len)) | (Self::SortedSet, Supply::SortedSet(len)) => len,
+            (Self::EntriesAfter(id), _) if store.stream_len_after(name, *id, now_ms) != 0 => FOR_ALL,
+            (Self::Group(group), _) => match store.group_state(name, group, now_ms) {
+                GroupState::Gone => FOR_ALL,
+                GroupState::CaughtUp => 0,
+                GroupState::Behind(len) => len as usize,
+            },
+            (Self::Nonsense, _) => FOR_ALL,
+            _ => 0,
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The laws of blocking commands, through proxies and nodes' ports: lists that are popped, one that is moved, and a group.
+//!
+//! - No job is delivered twice, or from another queue.
+//! - An acknowledged job is delivered, but for one for each unknown outcome and each claim of a process that died.
+//!   Hanging up on a proxy loses none.
+//! - Where nothing is put back, a job does not come after one that was pushed later.
+//! - No nil comes before its time.
+//! - After the last fault, those who wait without a timeout empty every queue. When they have gone, so have the lines.
+
+use super::guests::Guest;
+use super::{Event, World};
+use crate::options::{SECOND, has_memory_limit};
+use ringfort_resp::reply::Value;
+
+/// Seeds with queues are this one of each so many.
+pub(crate) const QUEUE_SEEDS: (u64, u64) = (8, 13);
+const QUEUES: usize = 5;
+const MOVED: usize = 3;
+const STREAM: usize = 4;
+/// The queue of each worker that never gives up; 0 stands for all lists that are popped.
+const STEADY: [usize; 5] = [0, MOVED, MOVED, STREAM, STREAM];
+/// The others pop with timeouts, hang up, and stop at the heal.
+const WORKERS: usize = STEADY.len() + 3;
+/// Time after the heal within which all must be done.
+const DONE_US: u64 = 30 * SECOND;
+
+pub(super) fn is_in(seed: u64) -> bool {
+    seed % (1 << 31) % QUEUE_SEEDS.1 == QUEUE_SEEDS.0 && !has_memory_limit(seed)
+}
+
+/// Queues that are waited for together count their losses together.
+fn family(queue: usize) -> usize {
+    if queue < MOVED { 0 } else { queue }
+}
+
+struct Job {
+    queue: usize,
+    sent_us: u64,
+    is_acknowledged: bool,
+    delivered_us: Option<u64>,
+}
+
+#[derive(Clone, Copy)]
+struct Call {
+    guest: Guest,
+    sent_us: u64,
+    timeout_us: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Queues {
+    /// By their numbers; one is pushed at a time.
+    jobs: Vec<Job>,
+    pusher: Option<Guest>,
+    has_group: bool,
+    calls: [Option<Call>; WORKERS],
+    /// By family, how many jobs may be lost.
+    excused: [usize; QUEUES],
+    /// Whether a job was delivered that was pushed after the heal.
+    is_drained: [bool; QUEUES],
+    is_done: bool,
+}
+
+impl Queues {
+    /// A proxy has died with so many commands under way, and pops among them.
+    pub(super) fn lose_claims(&mut self, commands: usize) {
+        self.excused[0] += commands.max(WORKERS);
+    }
+
+    /// The jobs of a family that lacks more than are excused.
+    fn lost(&self) -> Option<Vec<usize>> {
+        (0..QUEUES).find_map(|of| {
+            let is_missing = |job: &Job| family(job.queue) == of && job.is_acknowledged && job.delivered_us.is_none();
+            let missing: Vec<_> = (0..self.jobs.len()).filter(|n| is_missing(&self.jobs[*n])).collect();
+            (self.excused[of] < missing.len()).then_some(missing)
+        })
+    }
+}
+
+/// The last word of a reply.
+fn number_in(reply: &Value) -> Option<usize> {
+    match reply.elements() {
+        Some(elements) => number_in(elements.last()?),
+        None => str::from_utf8(reply.as_bytes()?).ok()?.parse().ok(),
+    }
+}
+
+impl World {
+    /// Everybody who has an answer asks again.
+    pub(super) fn use_queues(&mut self) -> Result<(), String> {
+        let after = self.rng.spread(200, 100_000);
+        self.after(after, Event::Queues);
+        for w in 0..WORKERS {
+            self.queues.calls[w] = match self.queues.calls[w] {
+                Some(call) if self.is_guest_paused(call.guest) => Some(call),
+                Some(call) => self.work(w, call)?,
+                None if self.has_stopped(w) => None,
+                None => self.open_guest().map(|guest| self.ask_for_job(w, guest)),
+            };
+        }
+        self.queues.is_done |= self.queues.is_drained == [true; QUEUES] && self.queues.lost().is_none();
+        self.push_job()
+    }
+
+    fn has_stopped(&self, w: usize) -> bool {
+        self.queues.is_done || self.is_healed && STEADY.len() <= w
+    }
+
+    fn push_job(&mut self) -> Result<(), String> {
+        if let Some(guest) = self.queues.pusher {
+            if self.is_guest_paused(guest) {
+                return Ok(());
+            }
+            match (self.guests.read(guest)?, self.queues.jobs.last_mut()) {
+                (Some(reply), Some(job)) => job.is_acknowledged = reply.as_error().is_none(),
+                (Some(reply), None) => {
+                    self.queues.has_group = reply.as_error().is_none_or(|error| error.starts_with("BUSYGROUP"));
+                }
+                (None, _) => {
+                    if !self.is_guest_over(guest) {
+                        return Ok(());
+                    }
+                }
+            }
+            self.close_guest(guest);
+        }
+        let (queue, number) = (self.rng.index(QUEUES), self.queues.jobs.len());
+        self.queues.pusher = if self.queues.is_drained[queue] { None } else { self.open_guest() };
+        let Some(guest) = self.queues.pusher else { return Ok(()) };
+        if !self.queues.has_group {
+            self.send_as(guest, &format!("XGROUP CREATE q{STREAM} g 0 MKSTREAM"));
+            return Ok(());
+        }
+        self.queues.jobs.push(Job { queue, sent_us: self.now, is_acknowledged: false, delivered_us: None });
+        match queue {
+            STREAM => self.send_as(guest, &format!("XADD q{queue} * job {number}")),
+            _ => self.send_as(guest, &format!("RPUSH q{queue} {number}")),
+        }
+        Ok(())
+    }
+
+    fn ask_for_job(&mut self, w: usize, guest: Guest) -> Call {
+        let timeout_ms = if w < STEADY.len() { 0 } else { self.rng.spread(1, 2000) };
+        let line = match STEADY.get(w) {
+            Some(&MOVED) => format!("BLMOVE q{MOVED} {{q{MOVED}}}taken LEFT RIGHT 0"),
+            Some(&STREAM) => format!("XREADGROUP GROUP g w{w} COUNT 1 BLOCK 0 STREAMS q{STREAM} >"),
+            Some(_) => "BLPOP q0 q1 q2 0".to_owned(),
+            None => {
+                let keys: Vec<_> = (0..=self.rng.index(4)).map(|_| format!("q{}", self.rng.index(MOVED))).collect();
+                format!("BLPOP {} {timeout_ms}e-3", keys.join(" "))
+            }
+        };
+        self.send_as(guest, &line);
+        Call { guest, sent_us: self.now, timeout_us: timeout_ms * 1000 }
+    }
+
+    fn work(&mut self, w: usize, call: Call) -> Result<Option<Call>, String> {
+        let (guest, of) = (call.guest, STEADY.get(w).copied().unwrap_or(0));
+        let reply = self.guests.read(guest)?;
+        if let Some(reply) = &reply {
+            self.line(|| format!("{guest:?} <- {reply:?}"));
+        }
+        let is_put_back = of == 0 && matches!(guest, Guest::Proxy { .. });
+        match &reply {
+            None if self.is_guest_over(guest) => self.queues.excused[of] += usize::from(!is_put_back),
+            None if self.queues.is_done || is_put_back && STEADY.len() <= w && self.rng.one_in(8) => {}
+            None => return Ok(Some(call)),
+            Some(Value::Error(error)) => self.queues.excused[of] += usize::from(error.contains("outcome unknown")),
+            // A node's clock may be fast.
+            Some(Value::Null) if call.timeout_us == 0 || self.now < call.sent_us + call.timeout_us * 9 / 10 => {
+                return Err(format!("queues: {guest:?} gets nil before its time"));
+            }
+            Some(Value::Null) => {}
+            Some(reply) => {
+                self.deliver_job(number_in(reply).ok_or("queues: a reply without a job")?, of, call)?;
+                if !self.has_stopped(w) {
+                    return Ok(Some(self.ask_for_job(w, guest)));
+                }
+            }
+        }
+        self.close_guest(guest);
+        Ok(None)
+    }
+
+    fn deliver_job(&mut self, number: usize, of: usize, call: Call) -> Result<(), String> {
+        let broken = |law: &str| Err(format!("queues: {:?} gets job {number} {law}", call.guest));
+        let Some([job, later @ ..]) = self.queues.jobs.get_mut(number..) else { return broken("unpushed") };
+        let has_passed = |other: &Job| other.queue == of && other.delivered_us.is_some_and(|us| us <= call.sent_us);
+        if job.delivered_us.replace(self.now).is_some() {
+            return broken("a second time");
+        } else if family(job.queue) != of {
+            return broken("of another queue");
+        } else if of != 0 && job.is_acknowledged && later.iter().any(has_passed) {
+            return broken("after one that was pushed later");
+        }
+        self.queues.is_drained[job.queue] |= self.is_healed && self.healed_at + SECOND < job.sent_us;
+        self.report.jobs += 1;
+        Ok(())
+    }
+
+    /// Whether all jobs are delivered and all lines gone; an error when it is too late for that.
+    pub(super) fn are_queues_done(&self) -> Result<bool, String> {
+        let mut cores = self.nodes.iter().flat_map(|node| &node.workers).filter_map(|worker| worker.core.as_ref());
+        let has_lines = cores.any(|core| core.has_lines());
+        let is_done = !is_in(self.options.seed) || self.queues.is_done && !has_lines;
+        if is_done || self.now < self.healed_at + DONE_US {
+            return Ok(is_done);
+        }
+        let (drained, lost) = (self.queues.is_drained, self.queues.lost());
+        Err(format!("queues: drained {drained:?}, lost {lost:?}, lines left: {has_lines}"))
+    }
+}
