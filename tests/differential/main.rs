@@ -27,6 +27,7 @@ mod scripts;
 mod transactions;
 #[path = "../system/wait.rs"]
 mod wait;
+mod waits;
 
 use client::Client;
 use cluster::{Cluster, Options, START};
@@ -116,6 +117,7 @@ fn compare(target: Target, seed: u64) {
     };
     let address = redis.address;
     let mut run = Run::start(target, number("SEED").unwrap_or(seed), redis);
+    waits::compare(target, &run.cluster, address);
     channels::compare(target, &run.cluster, address);
     let commands_len = number("COMMANDS").unwrap_or(COMMANDS_LEN);
     println!("SEED={} COMMANDS={commands_len} {target:?}", run.seed);

@@ -86,7 +86,11 @@ pub(crate) fn compare(target: Target, cluster: &Cluster, redis: SocketAddr) {
         Target::Proxy => ([(); 3].map(|()| cluster.client()), "", STEPS_OF_PROXY),
         Target::Nodes => {
             cluster.wait_for_preferred_leaders();
-            ([(); 3].map(|()| cluster.node_client(cluster.leader_of("a"))), "{a}", &[(0, "BLPOP a b 0", 1)][..])
+            (
+                [(); 3].map(|()| cluster.node_client(cluster.leader_of("a"))),
+                "{a}",
+                &[(0, "BLPOP a b 0", 1)][..],
+            )
         }
     };
     let mut servers = [ours, [(); 3].map(|()| Client::connect(redis))].map(|mut clients| {
@@ -103,9 +107,13 @@ pub(crate) fn compare(target: Target, cluster: &Cluster, redis: SocketAddr) {
                     listed.contains("flags=b").then(Vec::new).ok_or(listed)
                 });
             }
-            let replies = (0..count).map(|_| clients[who].try_reply().unwrap_or_else(|error| panic!("{commands}: {error}")));
+            let replies = (0..count)
+                .map(|_| clients[who].try_reply().unwrap_or_else(|error| panic!("{commands}: {error}")));
             // HELLO names the server.
-            replies.skip(commands.starts_with("HELLO").into()).map(|reply| reply.escape_ascii().to_string()).collect()
+            replies
+                .skip(commands.starts_with("HELLO").into())
+                .map(|reply| reply.escape_ascii().to_string())
+                .collect()
         });
         assert_eq!(ours, theirs, "{commands}");
     }

@@ -170,6 +170,16 @@ fn lost_folders() {
     assert!(report.wipes > 0, "no data folder was lost");
 }
 
+/// Only these seeds have blocking commands; see `world/queues.rs`.
+#[test]
+fn queues() {
+    let (which, every) = world::QUEUE_SEEDS;
+    let first = variable("FIRST").unwrap_or_else(|| SEEDS.div_ceil(every));
+    let seeds = first..first + variable("SEEDS").unwrap_or(2);
+    let report = run_all(&seeds.map(|n| every * n + which).collect::<Vec<_>>());
+    assert!(report.jobs > 0, "no waiter got anything");
+}
+
 /// Only these seeds have publishers and subscribers; see `world/channels.rs`.
 #[test]
 fn channels() {

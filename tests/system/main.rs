@@ -53,4 +53,5 @@ mod tls;
 mod transactions;
 mod upgrade;
 mod wait;
+mod waits;
 mod worker_ports;

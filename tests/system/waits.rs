@@ -25,7 +25,10 @@ fn waiters_keep_their_order_through_a_hand_over_and_a_kill() {
     let waiters = [1, 2, 3].map(|n| block(cluster.client(), "BLPOP urgent jobs 0", &mut client, n));
     let mut reader = block(cluster.client(), "XREAD BLOCK 0 STREAMS {jobs}log $", &mut client, 4);
 
-    assert_eq!(moved_to(&cluster.node_client(heir).call("BLPOP jobs 0")), Some(cluster.addresses[first].client));
+    assert_eq!(
+        moved_to(&cluster.node_client(heir).call("BLPOP jobs 0")),
+        Some(cluster.addresses[first].client)
+    );
     let mut direct = block(cluster.node_client(first), "BLPOP jobs 0", &mut cluster.node_client(first), 1);
     let partition = ringfort_ring::slot_of(b"jobs").0 / (ringfort_ring::SLOTS / cluster.options.partitions);
     assert_eq!(client.call(&format!("RINGFORT TRANSFER {partition} n{}", heir + 1)), "+OK\r\n");
@@ -43,9 +46,12 @@ fn waiters_keep_their_order_through_a_hand_over_and_a_kill() {
     let slow = client.call("SLOWLOG GET -1");
     assert!(!slow.to_uppercase().contains("BLPOP"), "{slow}");
 
-    for (end, error) in [("XGROUP DESTROY s g", "-NOGROUP"), ("FLUSHALL", "-NOGROUP"), ("SET s v", "-WRONGTYPE")] {
+    for (end, error) in
+        [("XGROUP DESTROY s g", "-NOGROUP"), ("FLUSHALL", "-NOGROUP"), ("SET s v", "-WRONGTYPE")]
+    {
         assert_eq!(client.call("XGROUP CREATE s g 0 MKSTREAM"), "+OK\r\n");
-        let mut consumer = block(cluster.client(), "XREADGROUP GROUP g c BLOCK 0 STREAMS s >", &mut client, 1);
+        let mut consumer =
+            block(cluster.client(), "XREADGROUP GROUP g c BLOCK 0 STREAMS s >", &mut client, 1);
         client.call(end);
         assert!(consumer.reply().starts_with(error), "{end}");
     }

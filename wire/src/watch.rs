@@ -126,7 +126,7 @@ messages! {
         /// Answers [`Watch::Enter`]. `is_faulty`: a claim would get an error. `after`: the ID behind which it reads.
         10 Entered { partition: u16, id: u64, is_offered: bool, is_faulty: bool, after: &'a [u8] }
         /// So many followers hold what a place of [`Need::Followers`] asks about.
-        30 Held { partition: u16, id: u64, followers: u16 }
+        20 Held { partition: u16, id: u64, followers: u16 }
         /// The key may have something for this waiter.
         11 Offer { partition: u16, id: u64 }
         /// A keyspace event, with its place in the log and within its entry, for the subscriptions `ids`.

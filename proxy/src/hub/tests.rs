@@ -1,5 +1,7 @@
 //! A proxy's hub before three nodes whose notes the tests write.
 
+mod waits;
+
 use crate::clients::{Address, Clients};
 use crate::{ClientId, LinkId, Proxy, testing};
 use ringfort_wire::leads::Office;

@@ -222,6 +222,19 @@ fn of_xgroup_only_what_creates_may_need_memory() {
 }
 
 #[test]
+fn a_full_partition_takes_back_what_was_popped() {
+    let mut machine = PartitionMachine::new(0, 16383);
+    let limit = MemoryLimit { quota_bytes: 1, ..MemoryLimit::default() }.encode();
+    apply(&mut machine, 1, &entry_of(&[(OpKind::Command, &command("SET a 1")), (OpKind::Limit, &limit)]));
+    assert!(machine.store().is_full());
+    for (index, line) in (2..).zip(["lpush l x", "rpush r x", "zadd z NX 1.5e0 m"]) {
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        let reply = apply(&mut machine, index, &entry(level::SCRIPTS, (Command::PutBack, &args), 0, 0, 0));
+        assert_eq!(reply, format!("{:?}", Status::Done(b":1\r\n")), "{line}");
+    }
+}
+
+#[test]
 fn nothing_is_stored_anew_far_beyond_the_limit() {
     let mut machine = PartitionMachine::new(0, 16383);
     let limit = MemoryLimit { quota_bytes: 40, policy: Policy::AllKeysLru, ..MemoryLimit::default() };

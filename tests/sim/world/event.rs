@@ -85,6 +85,8 @@ pub(super) enum Event {
     Channels,
     /// An operator asks for other members.
     Change,
+    /// Those who push jobs and wait for them take a step.
+    Queues,
     /// Proxies ask for a newer map.
     ProxyMaps,
     /// An operator installs another version somewhere.

@@ -13,6 +13,7 @@ mod members;
 mod network;
 mod nodes;
 mod proxies;
+mod queues;
 mod report;
 mod scripts;
 mod snapshots;
@@ -20,6 +21,7 @@ mod upgrades;
 mod verdict;
 
 pub(crate) use channels::CHANNEL_SEEDS;
+pub(crate) use queues::QUEUE_SEEDS;
 pub(crate) use report::Report;
 
 use crate::client::{Client, Via, Workload, has_collections};
@@ -68,6 +70,7 @@ pub(crate) struct World {
     late: BTreeMap<u64, Late>,
     next_late: u64,
     clients: Vec<Client>,
+    queues: queues::Queues,
     guests: guests::Guests,
     channels: channels::Channels,
     workload: Workload,
@@ -141,6 +144,7 @@ impl World {
             late: BTreeMap::new(),
             next_late: 0,
             clients: Vec::new(),
+            queues: Default::default(),
             guests: Default::default(),
             channels: Default::default(),
             workload: Workload::of(options.seed),
@@ -229,7 +233,11 @@ impl World {
         let has_channels = channels::is_in(self.options.seed);
         let awaits_level =
             self.options.is_upgrading && (has_channels || transaction::is_in(self.options.seed));
-        if self.options.changes_members() || awaits_level {
+        let has_queues = queues::is_in(self.options.seed);
+        if has_queues {
+            self.after(0, Event::Queues);
+        }
+        if self.options.changes_members() || awaits_level || self.options.is_upgrading && has_queues {
             self.after(MAP_EVERY_US, Event::ProxyMaps);
         }
         if has_channels {
@@ -330,6 +338,7 @@ impl World {
             Event::Block { from, .. } | Event::Unblock { from, .. } => Some(from),
             Event::Ask { .. }
             | Event::Timeout { .. }
+            | Event::Queues
             | Event::Setting
             | Event::Channels
             | Event::Change
@@ -435,6 +444,7 @@ impl World {
             }
             Event::Channels => self.use_channels(),
             Event::Upgrade => self.upgrade(),
+            Event::Queues => self.use_queues(),
             Event::Fault => self.fault(),
             Event::Block { from, to } => {
                 let names = (self.host_name(from), self.host_name(to));

@@ -147,6 +147,9 @@ impl World {
         self.line(|| format!("proxy {p} is replaced"));
         let core = self.new_proxy(seed);
         let proxy = &mut self.proxies[p];
+        if proxy.core.has_claims() {
+            self.queues.lose_claims(proxy.core.unanswered());
+        }
         proxy.core = core;
         proxy.life += 1;
         proxy.next_turn = u64::MAX;

@@ -70,7 +70,8 @@ impl Queues {
     /// The jobs of a family that lacks more than are excused.
     fn lost(&self) -> Option<Vec<usize>> {
         (0..QUEUES).find_map(|of| {
-            let is_missing = |job: &Job| family(job.queue) == of && job.is_acknowledged && job.delivered_us.is_none();
+            let is_missing =
+                |job: &Job| family(job.queue) == of && job.is_acknowledged && job.delivered_us.is_none();
             let missing: Vec<_> = (0..self.jobs.len()).filter(|n| is_missing(&self.jobs[*n])).collect();
             (self.excused[of] < missing.len()).then_some(missing)
         })
@@ -114,7 +115,8 @@ impl World {
             match (self.guests.read(guest)?, self.queues.jobs.last_mut()) {
                 (Some(reply), Some(job)) => job.is_acknowledged = reply.as_error().is_none(),
                 (Some(reply), None) => {
-                    self.queues.has_group = reply.as_error().is_none_or(|error| error.starts_with("BUSYGROUP"));
+                    self.queues.has_group =
+                        reply.as_error().is_none_or(|error| error.starts_with("BUSYGROUP"));
                 }
                 (None, _) => {
                     if !self.is_guest_over(guest) {
@@ -146,7 +148,8 @@ impl World {
             Some(&STREAM) => format!("XREADGROUP GROUP g w{w} COUNT 1 BLOCK 0 STREAMS q{STREAM} >"),
             Some(_) => "BLPOP q0 q1 q2 0".to_owned(),
             None => {
-                let keys: Vec<_> = (0..=self.rng.index(4)).map(|_| format!("q{}", self.rng.index(MOVED))).collect();
+                let keys: Vec<_> =
+                    (0..=self.rng.index(4)).map(|_| format!("q{}", self.rng.index(MOVED))).collect();
                 format!("BLPOP {} {timeout_ms}e-3", keys.join(" "))
             }
         };
@@ -165,9 +168,13 @@ impl World {
             None if self.is_guest_over(guest) => self.queues.excused[of] += usize::from(!is_put_back),
             None if self.queues.is_done || is_put_back && STEADY.len() <= w && self.rng.one_in(8) => {}
             None => return Ok(Some(call)),
-            Some(Value::Error(error)) => self.queues.excused[of] += usize::from(error.contains("outcome unknown")),
+            Some(Value::Error(error)) => {
+                self.queues.excused[of] += usize::from(error.contains("outcome unknown"))
+            }
             // A node's clock may be fast.
-            Some(Value::Null) if call.timeout_us == 0 || self.now < call.sent_us + call.timeout_us * 9 / 10 => {
+            Some(Value::Null)
+                if call.timeout_us == 0 || self.now < call.sent_us + call.timeout_us * 9 / 10 =>
+            {
                 return Err(format!("queues: {guest:?} gets nil before its time"));
             }
             Some(Value::Null) => {}
@@ -185,7 +192,8 @@ impl World {
     fn deliver_job(&mut self, number: usize, of: usize, call: Call) -> Result<(), String> {
         let broken = |law: &str| Err(format!("queues: {:?} gets job {number} {law}", call.guest));
         let Some([job, later @ ..]) = self.queues.jobs.get_mut(number..) else { return broken("unpushed") };
-        let has_passed = |other: &Job| other.queue == of && other.delivered_us.is_some_and(|us| us <= call.sent_us);
+        let has_passed =
+            |other: &Job| other.queue == of && other.delivered_us.is_some_and(|us| us <= call.sent_us);
         if job.delivered_us.replace(self.now).is_some() {
             return broken("a second time");
         } else if family(job.queue) != of {
@@ -200,7 +208,8 @@ impl World {
 
     /// Whether all jobs are delivered and all lines gone; an error when it is too late for that.
     pub(super) fn are_queues_done(&self) -> Result<bool, String> {
-        let mut cores = self.nodes.iter().flat_map(|node| &node.workers).filter_map(|worker| worker.core.as_ref());
+        let mut cores =
+            self.nodes.iter().flat_map(|node| &node.workers).filter_map(|worker| worker.core.as_ref());
         let has_lines = cores.any(|core| core.has_lines());
         let is_done = !is_in(self.options.seed) || self.queues.is_done && !has_lines;
         if is_done || self.now < self.healed_at + DONE_US {

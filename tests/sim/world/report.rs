@@ -74,6 +74,8 @@ pub(crate) struct Report {
     pub(crate) parts_declined: u64,
     /// Times that a worker lay down to rest for more than one tick.
     pub(crate) rests: u64,
+    /// Jobs that blocking commands got.
+    pub(crate) jobs: u64,
     /// Messages that subscribers got, and subscribers that lost their connections.
     pub(crate) messages: u64,
     pub(crate) subscribers_cut: u64,
@@ -113,6 +115,7 @@ impl Report {
             ("parts_answered", self.parts_answered),
             ("parts_declined", self.parts_declined),
             ("rests", self.rests),
+            ("jobs", self.jobs),
             ("messages", self.messages),
             ("subscribers_cut", self.subscribers_cut),
             ("keys_undecided", self.undecided),
@@ -165,6 +168,7 @@ impl Report {
         self.parts_answered += other.parts_answered;
         self.parts_declined += other.parts_declined;
         self.rests += other.rests;
+        self.jobs += other.jobs;
         self.messages += other.messages;
         self.subscribers_cut += other.subscribers_cut;
         self.undecided += other.undecided;

@@ -150,7 +150,7 @@ impl World {
                 self.leaders()
             ));
         }
-        if !self.are_channels_alive()? {
+        if !self.are_channels_alive()? || !self.are_queues_done()? {
             self.after(100_000, Event::Verdict);
             return Ok(());
         }

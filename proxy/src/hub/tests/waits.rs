@@ -25,7 +25,9 @@ impl Bench {
     /// What a node was told of places.
     fn places(&mut self, node: usize) -> Vec<String> {
         let word = |body: &Vec<u8>| match Watch::decode(body).unwrap() {
-            Watch::Enter { waited_us, after, .. } => Some(format!("enter {waited_us} {}", after.escape_ascii())),
+            Watch::Enter { waited_us, after, .. } => {
+                Some(format!("enter {waited_us} {}", after.escape_ascii()))
+            }
             Watch::Pass { .. } => Some("pass".to_owned()),
             Watch::Leave { .. } => Some("leave".to_owned()),
             _ => None,
@@ -138,5 +140,8 @@ fn nobody_waits_below_the_level() {
     let map = bench.proxy.map().unwrap().clone();
     bench.proxy.update_map(ClusterMap { epoch: map.epoch + 1, feature_level: 5, ..map });
     let client = bench.open("BLPOP a b 0\nWAIT 2 0");
-    assert_eq!(bench.read(client), "-ERR this command is not supported by the feature level of the cluster :1");
+    assert_eq!(
+        bench.read(client),
+        "-ERR this command is not supported by the feature level of the cluster :1"
+    );
 }

@@ -1,5 +1,7 @@
 //! What a leader tells the hubs that watch it.
 
+mod lines;
+
 use super::*;
 use ringfort_wire::frame;
 use ringfort_wire::watch::{Note, Topic, Watch};
@@ -55,6 +57,8 @@ impl Watched {
         while let Some(frame) = frame::next(&output[start..]).unwrap() {
             start += frame.consumed;
             words.push(match Note::decode(frame.body).ok().filter(|_| frame.kind == Kind::Note) {
+                Some(Note::Entered { id, is_offered: false, .. }) => format!("{id} waits"),
+                Some(Note::Offer { id, .. }) => format!("offer {id}"),
                 Some(Note::Message { .. }) => "message".to_owned(),
                 Some(Note::Published { subscribers, hubs, .. }) => {
                     format!("{subscribers} at {} hubs", hubs.len())

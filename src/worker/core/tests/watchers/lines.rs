@@ -20,7 +20,21 @@ impl Watched {
     fn enter(&mut self, link: u64, id: u64) {
         let (key, partition, office) = self.led();
         let (waited_us, need, key) = ((10 - id) * 1_000_000, Need::List, key.as_bytes());
-        self.send(link, Watch::Enter { partition, office, id, waited_us, is_first: true, need, database: 0, key, group: b"", after: b"" });
+        self.send(
+            link,
+            Watch::Enter {
+                partition,
+                office,
+                id,
+                waited_us,
+                is_first: true,
+                need,
+                database: 0,
+                key,
+                group: b"",
+                after: b"",
+            },
+        );
     }
 
     fn push_one(&mut self) {
@@ -57,6 +71,7 @@ fn an_offer_that_nobody_uses_goes_to_another_hub() {
     watched.push_one();
     assert_eq!(watched.offers(), "offer 1");
     watched.cluster.run(120_000, |_| false);
+    watched.cluster.nodes[0].turn(&At(at(watched.cluster.now_us))).unwrap();
     assert_eq!(watched.offers(), "offer 3");
     watched.send(lively, Watch::Pass { partition, id: 3 });
     assert_eq!(watched.offers(), "offer 3");
