@@ -9,6 +9,7 @@
 //! | `NAME=crash` | SIGKILL for the own process when it comes to the step |
 //! | `NAME=eio`, `NAME=enospc`, `NAME=eacces` | the step fails with that error, as often as it is come to |
 //! | `limit.NAME=N` | another value of a constant ([`limit`]); read at the start only |
+//! | `limit.fatal_command=N` | a panic when the command of that number is applied |
 //! | `limit.journal=1` | all that changes the data folder is noted in `FILE.journal` ([`note`]) |
 //!
 //! Beside the control file, `FILE.heard` is what a running process has taken of it last, so that a test can wait for it;

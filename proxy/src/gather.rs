@@ -38,7 +38,7 @@ impl Join {
         match command {
             Command::Keys => Self::Concat,
             Command::Keyspace | Command::ScriptCount | Command::ScriptKill => Self::Sums,
-            Command::ScriptBody => Self::Found,
+            Command::ScriptBody | Command::FunctionStats => Self::Found,
             Command::RandomKey => Self::RandomKey { random, is_part },
             command if command.spec().is_write => Self::AllOk,
             _ => Self::Sum,

@@ -20,6 +20,7 @@ pub mod errands;
 pub mod exposure;
 pub mod face;
 pub mod figures;
+pub mod functions;
 pub mod gather;
 pub mod http;
 pub mod hub;

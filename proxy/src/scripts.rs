@@ -30,7 +30,10 @@ impl Traits {
 
     /// Reads its first line only. A wrong one is for the partition to refuse.
     pub(crate) fn of_shebang(body: &[u8]) -> Self {
-        let flags = Flags::of(body).ok().flatten().unwrap_or_default();
+        Self::of_flags(Flags::of(body).ok().flatten().unwrap_or_default())
+    }
+
+    pub(crate) fn of_flags(flags: Flags) -> Self {
         Self {
             is_read_only: flags.has(Flags::NO_WRITES),
             is_no_cluster: flags.has(Flags::NO_CLUSTER),

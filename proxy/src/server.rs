@@ -11,6 +11,7 @@
 mod client;
 mod control;
 pub mod directory;
+pub mod errand;
 pub mod faults;
 mod link;
 mod listen;

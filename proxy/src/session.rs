@@ -21,6 +21,7 @@ mod command;
 mod config;
 mod connection;
 mod deeds;
+mod function;
 mod info;
 mod judge;
 mod latency;
@@ -149,6 +150,8 @@ enum Pending {
     Watch(u8, Vec<Vec<u8>>),
     Exec(Box<Transaction>),
     Script(Box<script::Job>),
+    /// A FUNCTION LOAD of this library.
+    Load(ringfort_wire::functions::Text),
 }
 
 /// What is to be done before anything more is decoded. It has its ticket, so it waits for no room.
@@ -443,6 +446,11 @@ impl Session {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
         let verdict = judge(self.mode, args, &mut self.connection, host);
         let verdict = self.allow_slots(verdict);
+        if matches!(verdict, Verdict::Errand(_, MetaWrite::Functions(_))) && self.replies.unanswered() != 0 {
+            // An FCALL before it would run what it loads.
+            (self.start, self.awaited) = (start, Some(self.replies.last_unanswered()));
+            return None;
+        }
         let queued =
             self.multi.as_ref().and_then(|_| verdict.accepted()).filter(|spec| multi::is_queued(spec));
         if !core::mem::take(&mut self.is_put_back) {
@@ -469,7 +477,10 @@ impl Session {
             return self.prepare_queued(spec, start, host);
         }
         match verdict {
-            Verdict::Host(spec, slots) if spec.command.is_script() || spec.command == Command::Script => {
+            Verdict::Host(spec, slots)
+                if spec.command.is_script()
+                    || matches!(spec.command, Command::Script | Command::Function) =>
+            {
                 return self.script(spec, slots, start, host);
             }
             Verdict::Host(spec, slots) if spec.is_blocking => {
@@ -488,6 +499,7 @@ impl Session {
             Verdict::Transaction(spec) => return self.transact(spec, start, host).map(Next::Exec),
             Verdict::Errand(spec, write) => {
                 let ticket = self.expect(spec, start);
+                self.note_load(ticket, spec, &write);
                 self.errand = Some((ticket, write));
                 self.awaited = Some(ticket);
             }
@@ -752,6 +764,7 @@ impl Session {
             }
             Pending::Exec(multi) => self.answer_exec(ticket, multi, answer),
             Pending::Script(job) => self.answer_job(ticket, job, answer),
+            Pending::Load(name) => self.answer_load(ticket, &name, answer),
         }
     }
 

@@ -4,6 +4,7 @@
 //!
 //! - [`value`]: the values.
 //! - [`payload`]: the payloads of DUMP and RESTORE.
+//! - [`functions`]: those of FUNCTION DUMP and FUNCTION RESTORE.
 //! - [`mod@file`]: RDB files, from bytes that come in pieces.
 //! - [`mod@write`]: the parts of values, for those who have none in one piece.
 //!
@@ -14,6 +15,7 @@ mod crc;
 mod dialect;
 mod error;
 pub mod file;
+pub mod functions;
 mod input;
 mod lzf;
 mod number;

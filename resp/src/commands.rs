@@ -231,6 +231,8 @@ pub enum Command {
     ScriptFlush = 233,
     ScriptKill = 234,
     ScriptBudget = 235,
+    FunctionKeep = 240,
+    FunctionStats = 241,
     // `lpush`, `rpush` or `zadd` and its arguments: returns what a blocking pop took for a client that is gone.
     PutBack = 245,
     // From here on: answered by the session that holds the connection; never in a log.
@@ -315,10 +317,16 @@ impl Command {
         (Self::Eval..=Self::FCallRo).contains(&self)
     }
 
+    /// Whether it is FCALL or FCALL_RO.
+    #[inline]
+    pub fn is_function_call(self) -> bool {
+        matches!(self, Self::FCall | Self::FCallRo)
+    }
+
     /// Whether it asks a partition about its scripts.
     #[inline]
     pub fn is_about_scripts(self) -> bool {
-        (Self::ScriptKeep..=Self::ScriptBudget).contains(&self)
+        (Self::ScriptKeep..=Self::FunctionStats).contains(&self)
     }
 
     /// The command of a number from a frame or a log; `None` when this version does not know it.

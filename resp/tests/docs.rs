@@ -51,6 +51,13 @@ const PARTLY: &[(&str, &str)] = &[
     ("eval_ro", "as EVAL"),
     ("evalsha", "as EVAL"),
     ("evalsha_ro", "as EVAL"),
+    (
+        "fcall",
+        "as EVAL; a library's variables keep nothing between calls; see [functions](scripts.md#functions)",
+    ),
+    ("fcall_ro", "as FCALL"),
+    ("function|kill", "as SCRIPT KILL"),
+    ("function|load", "up to 1 MiB each and 4 MiB in all; not inside MULTI"),
     ("exec", "the keys of all its commands lie in one slot"),
     ("flushall", "partition by partition, not one step"),
     ("flushdb", "as FLUSHALL"),

@@ -38,7 +38,7 @@ mod table;
 mod text;
 mod value;
 
-pub use border::abort_on_other_panics;
+pub use border::{abort_on_other_panics, before_abort};
 pub use engine::{Engine, Input, Limits, Script, Step};
 pub use host::{Answered, Host, LogLevel};
 pub use library::functions::Registered;

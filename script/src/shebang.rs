@@ -52,6 +52,16 @@ impl Flags {
         Ok(Some(flags))
     }
 
+    /// Reads what [`Flags::bits`] gave.
+    pub fn from_bits(bits: u8) -> Self {
+        Self(bits)
+    }
+
+    /// Returns them as logs and snapshots keep them.
+    pub fn bits(self) -> u8 {
+        self.0
+    }
+
     /// Whether a flag is among them.
     pub fn has(self, flag: Self) -> bool {
         self.0 & flag.0 != 0

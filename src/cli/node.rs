@@ -1,5 +1,6 @@
 //! `ringfort node`: one cache node.
 
+use std::io::Write as _;
 use std::num::NonZeroU8;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -67,5 +68,12 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     }
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name).join(&id.0));
     let workers = args.workers.map_or_else(process::default_workers, |workers| workers.get().into());
+    let flags = format!("--config {} --data-dir {}", args.config.display(), data_dir.display());
+    ringfort_script::before_abort(move || {
+        if let Some(advice) = crate::shard::skip::advice(&flags) {
+            // Not through the log: the process ends before another thread could write it.
+            let _ = writeln!(std::io::stderr(), "error: {advice}");
+        }
+    });
     run_node(NodeOptions { config, id, data_dir, workers, tls: tls.map(Arc::new), rebuild: args.rebuild })
 }

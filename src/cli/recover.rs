@@ -1,5 +1,7 @@
 //! `ringfort recover`: starts partitions anew that have lost their majority for good.
 
+mod skip;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use super::output::out;
 use super::process::pause;
 use super::status::{NodeState, PartitionStatus, Status, look};
 use crate::clock::{Clock as _, SystemClock};
+use crate::shard::skip::Place;
 
 /// How long a group must have been without a leader: an election takes far less, and its group needs nobody's help.
 const LEADERLESS_US: u64 = 5_000_000;
@@ -30,12 +33,16 @@ const POLL: Duration = Duration::from_secs(1);
 /// can be started.
 ///
 /// The meta group must have a majority; it is asked at its peer ports, with the secret of the file.
+///
+/// --skip is for a log entry that stops every replica; the last words of such a node give the command. It needs no running
+/// node: run it for the folder of each node of the partition, then restart them. It is refused while a majority is well.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   ringfort recover
   ringfort recover --config prod.toml --accept-loss
-  ringfort recover --config prod.toml --partition 12 --accept-loss")]
+  ringfort recover --config prod.toml --partition 12 --accept-loss
+  ringfort recover --data-dir data/demo/n1 --partition 12 --skip 4711:0")]
 pub(super) struct Args {
     /// The file that describes the cluster [default: configs/local.toml, else data/demo/local.toml]
     #[arg(long, value_name = "FILE")]
@@ -46,10 +53,19 @@ pub(super) struct Args {
     /// Start them anew, and accept that writes are lost
     #[arg(long)]
     accept_loss: bool,
+    /// Leave out this log entry of the partition, or only this operation of it
+    #[arg(long, value_name = "INDEX[:N]", requires_all = ["partition", "data_dir"], conflicts_with = "accept_loss")]
+    skip: Option<Place>,
+    /// With --skip: the data folder of one node
+    #[arg(long, value_name = "DIR", requires = "skip")]
+    data_dir: Option<PathBuf>,
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let target = Target { config: args.config, at: None };
+    if let (Some(place), Some(partition), Some(folder)) = (args.skip, args.partition, &args.data_dir) {
+        return skip::run(&target, folder, partition, place);
+    }
     let (status, lost) = leaderless(&target, args.partition)?;
     let lost: Vec<&PartitionStatus> = status.partitions.iter().filter(|p| lost.contains(&p.id.0)).collect();
     if lost.is_empty() {

@@ -10,6 +10,7 @@ pub(crate) mod addresses;
 pub mod down;
 pub mod drain;
 pub mod form;
+pub(crate) mod functions;
 pub mod moves;
 pub mod plan;
 pub mod recover;
@@ -119,6 +120,9 @@ impl MetaMachine {
                 Ok(Operation::Write(MetaWrite::Down(wanted))) => {
                     let map = self.map.as_mut().ok_or(NO_MAP);
                     map.and_then(|map| moves::down(map, &wanted, entry.log_time_ms))
+                }
+                Ok(Operation::Write(MetaWrite::Functions(change))) => {
+                    self.map.as_mut().ok_or(NO_MAP).and_then(|map| functions::change(map, &change))
                 }
                 Ok(Operation::Write(MetaWrite::Here(_))) => Ok(()),
                 Ok(Operation::Write(MetaWrite::Level(level))) => self.raise(level),
@@ -245,7 +249,7 @@ impl MetaMachine {
         self.pending_snapshot = Some(self.encode());
     }
 
-    /// Appends the whole snapshot; it is small.
+    /// Appends the whole snapshot; it has a few megabytes at most.
     pub fn snapshot_next(&mut self, out: &mut Vec<u8>) -> bool {
         out.extend_from_slice(&self.pending_snapshot.take().unwrap_or_default());
         true

@@ -43,8 +43,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 const FIRST_START_US: u64 = 1_000_000;
 /// Time for the meta group to make a change; its asker does not wait longer.
 const META_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Largest change that is taken: new places of 1024 partitions, whose nodes have the longest ids, take less than half of it.
-const META_WRITE_BYTES_MAX: usize = 1 << 20;
+/// Largest change that is taken: a FUNCTION RESTORE takes less, as JSON.
+const META_WRITE_BYTES_MAX: usize = 3 * ringfort_wire::functions::LIBRARIES_BYTES_MAX;
 /// How long another node may hold a question for a newer map; also the wait after it did not answer.
 const MAP_WAIT: Duration = Duration::from_secs(1);
 /// Questions that a member of the meta group asks of one node before it turns to another one.
@@ -224,7 +224,7 @@ impl Control {
                     let newer = self.shared.map().filter(|m| m.epoch > epoch);
                     frame::put(&mut out, Kind::Map, |o| {
                         if let Some(map) = newer {
-                            o.extend_from_slice(&map.to_json());
+                            o.extend_from_slice(&map.to_json_after(epoch));
                         }
                     });
                 }
@@ -507,7 +507,7 @@ impl Control {
                 tokio::time::sleep(MAP_WAIT).await;
                 continue;
             }
-            let map = ClusterMap::from_json(&answer).map_err(anyhow::Error::msg)?;
+            let map = ClusterMap::from_json_after(&answer, Some(&known)).map_err(anyhow::Error::msg)?;
             anyhow::ensure!(map.cluster_id == known.cluster_id, "the node is of another cluster now");
             self.shared.set_map(&map);
         }

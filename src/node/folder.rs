@@ -6,6 +6,7 @@
 //! | `node.json` | [`Identity`]: written once, and when the number of workers changes |
 //! | `cluster.json` | the last cluster map seen |
 //! | `boot` | boot id of the machine at the last start, nothing if it has none; with the word `clean` after a planned stop |
+//! | `skips.json` | see [`super::skips`] |
 //! | `logs-G/worker-W/` | log and snapshots of worker W; G is the generation in `node.json` |
 
 use crate::failpoint::{self, Point};

@@ -9,6 +9,7 @@ mod folder;
 mod leaders;
 mod metrics;
 mod settle;
+pub(crate) mod skips;
 mod waiting;
 
 use crate::clock::{Clock as _, SystemClock};
@@ -100,7 +101,8 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     let listeners = door::listen(&node, worker_ports, false).await?;
     let peer_listener = bind(node.peer, "peer").await?;
     let tls_listeners = door::listen(&node, worker_ports, true).await?;
-    let shared = Shared::new(id.clone(), store_id, workers, random()?, node.client.port(), CLIENTS_MAX);
+    let mut shared = Shared::new(id.clone(), store_id, workers, random()?, node.client.port(), CLIENTS_MAX);
+    shared.skips = skips::read(&data_dir)?;
     let shared = Arc::new(shared.with_worker_ports(worker_ports));
     for node in &config.nodes {
         shared.directory.note(node.id.clone(), node.told_peer());

@@ -179,6 +179,14 @@ pub fn kept_scripts(was_acknowledged: bool) -> Verdict {
     judge("a script lasts like data", !was_acknowledged, || "NOSCRIPT".to_owned())
 }
 
+/// Neither a late copy of a change nor a partition that lags brings replaced code back.
+///
+/// # Errors
+/// Older code was seen.
+pub fn current_functions(is_current: bool) -> Verdict {
+    judge("replaced functions stay replaced", is_current, || "older code".to_owned())
+}
+
 /// An EXEC that succeeds finds in the watched keys what was read there after WATCH.
 ///
 /// # Errors

@@ -350,6 +350,7 @@ impl PartitionMachine {
             return Ok(()); // a new leader's first entry
         }
         if let Some(Stopped { position, running: Some((task, session, seq)), .. }) = &mut turns.stopped {
+            super::skip::reach(*position - 1);
             let Some(reply) = self.go_on(task) else { return Ok(()) };
             answer(*position - 1, Status::Done(&reply));
             self.remember(
@@ -379,6 +380,7 @@ impl PartitionMachine {
                 turns.stopped = Some(Stopped { position, seed, running: None });
                 return Ok(());
             }
+            super::skip::reach(position);
             let spot = turns.ahead.get_mut().take(&self.store, (index, position), from_here);
             seed = next_seed(seed);
             match op.kind {
@@ -523,6 +525,11 @@ impl PartitionMachine {
         });
         match parsed {
             Ok((body, args)) => {
+                debug_assert_ne!(
+                    crate::failpoint::limit("fatal_command", u64::MAX),
+                    u64::from(body.command),
+                    "a failpoint"
+                );
                 self.store.select(body.database());
                 let mut writer = ReplyWriter::new(reply, body.protocol);
                 let known = Command::from_u16(body.command);

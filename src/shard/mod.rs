@@ -17,6 +17,7 @@
 //! - A reply is given at most once for each [`Origin`], and for a write only after its entry is applied.
 //! - A read that is answered saw the state of a moment, after it came, at which nobody else could lead.
 
+pub(crate) mod functions;
 mod handover;
 pub mod invariants;
 pub mod lease;
@@ -31,6 +32,7 @@ pub mod raft;
 pub mod reads;
 mod rounds;
 pub(crate) mod scripts;
+pub(crate) mod skip;
 mod status;
 #[cfg(test)]
 mod tests;

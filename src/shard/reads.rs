@@ -395,7 +395,7 @@ impl Group {
             self.answer_not_leader(s.origin, ports);
             return;
         }
-        if self.kills_script(&s, ports) {
+        if self.oversees_script(&s, ports) {
             return;
         }
         self.reads.is_used = true;

@@ -5,7 +5,7 @@ use super::machine::parse;
 use super::machine::script::{Budget, Running};
 use super::raft::TICK_MS;
 use super::{Group, Machine, Origin, Ports, Submission};
-use ringfort_resp::{Command, Protocol};
+use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::{ClusterMap, level, settings};
@@ -58,6 +58,8 @@ pub(super) struct Oversight {
     pub(super) is_overdue: bool,
     /// The budget is not proposed again before this batch is applied.
     budget_after_batch: u64,
+    /// The version of the functions that was queued last, and its batch.
+    pub(super) proposed_functions: (u64, u64),
 }
 
 impl Group {
@@ -122,14 +124,36 @@ impl Group {
         Some(if running.is_function { BUSY_FUNCTION } else { BUSY })
     }
 
-    /// Answers a read if it is `ScriptKill`, which waits for nothing.
+    /// Answers a read if it is `ScriptKill` or `FunctionStats`, which wait for nothing.
     #[inline]
-    pub(super) fn kills_script(&self, read: &Submission<'_>, ports: &mut impl Ports) -> bool {
-        let is_kill = read.body.starts_with(&(Command::ScriptKill as u16).to_le_bytes());
-        if is_kill {
+    pub(super) fn oversees_script(&self, read: &Submission<'_>, ports: &mut impl Ports) -> bool {
+        let is = |command: Command| read.body.starts_with(&(command as u16).to_le_bytes());
+        if is(Command::ScriptKill) {
             ports.reply(read.origin, Status::Done(self.kill_script(read.body)));
+        } else if is(Command::FunctionStats) {
+            ports.reply(
+                read.origin,
+                Status::Done(self.running_function(read.body).as_deref().unwrap_or(b"$-1\r\n")),
+            );
+        } else {
+            return false;
         }
-        is_kill
+        true
+    }
+
+    #[cold]
+    fn running_function(&self, command: &[u8]) -> Option<Vec<u8>> {
+        let running = self.running_script().filter(|running| running.is_function)?;
+        let (mut told, mut reply) = (Vec::new(), Vec::new());
+        let out = &mut ReplyWriter::new(&mut told, parse(command)?.0.protocol);
+        out.map(3);
+        ["name", &running.name, "command"].iter().for_each(|word| out.bulk(word.as_bytes()));
+        out.array(running.command.len());
+        running.command.iter().for_each(|word| out.bulk(word));
+        out.bulk(b"duration_ms");
+        out.integer(running.age_ms.load(Relaxed).cast_signed());
+        ReplyWriter::new(&mut reply, Protocol::Resp2).bulk(&told);
+        Some(reply)
     }
 
     #[cold]

@@ -2,6 +2,7 @@
 //! unless a test moves it.
 
 mod fields;
+mod functions;
 mod long;
 mod scripts;
 

@@ -253,10 +253,10 @@ impl Group {
         judge(Entry::level_of(&entry.data))?;
         let evicted_before = self.machine.evicted_keys();
         match &mut self.machine {
-            Machine::Partition(m) => {
+            Machine::Partition(m) => super::skip::applying(id, entry.index, || {
                 m.apply_in_turns(&mut self.long.turns, entry.index, &entry.data, &mut answer)
-            }
-            Machine::Meta(m) => m.apply(&entry.data, &mut answer),
+            }),
+            Machine::Meta(m) => m.apply(&entry.data, &mut answer).map_err(|e| e.to_string()),
         }
         .map_err(|e| cannot(&e))?;
         // That of the meta group rises by an operation.

@@ -219,6 +219,7 @@ pub struct WorkerCore<D: Disk> {
     short: plain::ShortWay,
     executed: ExecutedReads,
     errands: Errands,
+    libraries_allowance: crate::shard::functions::Allowance,
     random: Random,
     /// The last question for digests that was answered.
     digests_round: u64,
@@ -525,6 +526,7 @@ impl<D: Disk> WorkerCore<D> {
     /// The log cannot be maintained: the process must stop.
     pub fn tick(&mut self, ticks: u64, now: Now) -> anyhow::Result<()> {
         self.ticks += ticks;
+        self.libraries_allowance = Default::default();
         let is_beat = self.is_beat();
         self.unpark_all(now);
         let ids: Vec<u16> = self.groups.iter().map(|group| group.id().0).collect();

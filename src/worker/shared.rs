@@ -89,6 +89,8 @@ pub struct Shared {
     worker_ports: Option<WorkerPorts>,
     /// Where nodes are looked for, besides where the map has them.
     pub(crate) directory: Directory,
+    /// What `ringfort recover --skip` had noted at the start.
+    pub(crate) skips: Vec<crate::shard::skip::Skip>,
     state: AtomicU8,
     map: RwLock<Option<Arc<ClusterMap>>>,
     epoch: AtomicU64,
@@ -170,6 +172,7 @@ impl Shared {
             clients_max,
             worker_ports: None,
             directory: Directory::default(),
+            skips: Vec::new(),
             state: AtomicU8::new(NodeState::Loading as u8),
             map: RwLock::new(None),
             epoch: AtomicU64::new(0),

@@ -14,6 +14,7 @@ mod client;
 #[expect(dead_code, reason = "written for the system tests")]
 mod cluster;
 mod connection;
+mod functions;
 #[path = "../../store/tests/differential/generator.rs"]
 mod generator;
 mod global;

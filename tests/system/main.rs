@@ -23,6 +23,7 @@ mod failpoints;
 mod faults;
 mod first_hour;
 mod follow;
+mod functions;
 mod guards;
 mod limits;
 mod long;
@@ -46,6 +47,8 @@ mod scan;
 mod scripts;
 mod secret;
 mod settings;
+#[cfg(debug_assertions)]
+mod skip;
 mod snapshot;
 mod sockets;
 mod stop;

@@ -18,13 +18,13 @@ fn sha(script: &str) -> Sha {
 }
 
 /// Sends commands, separated by `;`, at once, and returns their replies with blanks for line ends.
-fn pipeline(client: &mut Client, lines: &str) -> String {
+pub(crate) fn pipeline(client: &mut Client, lines: &str) -> String {
     client.send(&lines.split(';').flat_map(encode_line).collect::<Vec<_>>()).expect("sent");
     lines.split(';').map(|_| client.reply()).collect::<String>().trim_end().replace("\r\n", " ")
 }
 
 #[track_caller]
-fn wait_for(client: &mut Client, line: &str, part: &str) {
+pub(crate) fn wait_for(client: &mut Client, line: &str, part: &str) {
     eventually(&format!("{part} in {line}"), START, || {
         let reply = client.call(line);
         if reply.contains(part) { Ok(()) } else { Err(reply) }

@@ -12,7 +12,7 @@
 //! - [`hello`]: the handshake that opens every link, and the frames by which an empty cluster forms.
 //! - [`request`]: a command for one partition and its answer.
 //! - [`transaction`]: WATCH and EXEC as such commands.
-//! - [`script`]: the commands about scripts.
+//! - [`script`]: the commands about scripts; [`functions`]: libraries of functions.
 //! - [`many`]: a read of several partitions in one request.
 //! - [`leads`], [`tally`]: what a worker leads, and what it has counted.
 //! - [`watch`]: what clients want to hear of, and the notes that tell it; [`carried`]: what a script publishes.
@@ -25,6 +25,7 @@
 pub mod carried;
 pub mod entry;
 pub mod frame;
+pub mod functions;
 pub mod hello;
 pub mod leads;
 pub mod many;

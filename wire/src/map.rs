@@ -1,5 +1,6 @@
 //! The cluster map: who is a member, where each partition's replicas are, at which epoch.
 
+mod functions;
 mod worker_ports;
 
 pub use worker_ports::WorkerPorts;
@@ -177,6 +178,9 @@ pub struct MapGroup {
     /// Of the meta group only: what nodes have told it of their workers' ports ([`ClusterMap::worker_ports`]).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     worker_ports: Vec<worker_ports::NodePorts>,
+    /// Of the meta group only: [`ClusterMap::functions`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    functions: Option<Box<crate::functions::Functions>>,
 }
 
 /// A replica that stands aside, and where its log ends.
@@ -324,6 +328,7 @@ impl MapGroup {
             recovery: None,
             loss_accepted_ms: None,
             worker_ports: Vec::new(),
+            functions: None,
         }
     }
 

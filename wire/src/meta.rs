@@ -74,6 +74,8 @@ pub enum MetaWrite {
         #[serde(default)]
         accept_loss: bool,
     },
+    /// Change the libraries of functions; a receipt in the map tells the outcome. From [`level::SCRIPTS`](crate::level::SCRIPTS) on.
+    Functions(Box<crate::functions::Change>),
 }
 
 /// Where a node is reached, each as `HOST:PORT`.

@@ -72,7 +72,8 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         timeout(MAP_TIMEOUT, peer::connect(address, hello, shared.options.secret.as_ref())).await??;
     let mut body = Vec::new();
     loop {
-        let epoch = shared.maps.borrow().as_ref().map_or(0, |map| map.epoch);
+        let known = shared.maps.borrow().clone();
+        let epoch = known.as_ref().map_or(0, |map| map.epoch);
         let wait_ms = if epoch == 0 { 0 } else { MAP_WAIT_MS };
         let mut out = Vec::new();
         frame::put_map_get(&mut out, epoch, wait_ms);
@@ -88,7 +89,10 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
             return Err(io::Error::other("the node did not answer with a map"));
         }
         if !body.is_empty() {
-            take_map(ClusterMap::from_json(&body).map_err(io::Error::other)?, &shared.maps)?;
+            take_map(
+                ClusterMap::from_json_after(&body, known.as_deref()).map_err(io::Error::other)?,
+                &shared.maps,
+            )?;
         } else if epoch == 0 {
             return Err(io::Error::other("the node is in no cluster yet"));
         }

@@ -3,7 +3,7 @@
 use super::link::{self, LinkShell};
 use super::sockets::Sockets;
 use super::turns::Turns;
-use super::{Accepted, STOP_GRACE, Shared, control, meta, random, wall_us};
+use super::{Accepted, STOP_GRACE, Shared, control, errand, random, wall_us};
 use crate::session::Facts;
 use crate::{LinkId, Proxy};
 use core::cell::{Cell, RefCell};
@@ -152,20 +152,17 @@ impl Worker {
 
     /// Has the meta group make a change that a client asks for, and answers the client.
     async fn run_errand(self: Rc<Self>, errand: u64, write: MetaWrite) {
-        let map = self.core.borrow().map().cloned();
-        let outcome = match map {
-            Some(map) => {
-                let hello = link::hello(Channel::Control, map.cluster_id, self.number, 0);
-                let options = &self.shared.options;
-                meta::write(&map, &hello, options.secret.as_ref(), &write, options.deadline).await
-            }
-            None => Err("LOADING Ringfort is starting: no cluster map yet".to_owned()),
-        };
+        let cluster_id = self.core.borrow().map().map_or(0, |map| map.cluster_id);
+        let (hello, options) =
+            (link::hello(Channel::Control, cluster_id, self.number, 0), &self.shared.options);
+        let known = || self.core.borrow().map().cloned();
         // The map that shows the change comes before the answer.
-        let outcome = outcome.and_then(|map| {
+        let take = |map: ClusterMap| {
             self.core.borrow_mut().update_map(map.clone());
             control::take_map(map, &self.shared.maps).map_err(|error| format!("ERR {error}"))
-        });
+        };
+        let outcome =
+            errand::run(write, (&hello, options.secret.as_ref()), options.deadline, known, take).await;
         self.core.borrow_mut().errand_done(errand, &outcome);
         self.turns.ask();
     }

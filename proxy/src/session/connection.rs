@@ -307,6 +307,7 @@ impl Connection {
             }
             Command::Client => return self.client(spec, args, out),
             Command::Command => return command::execute(spec, args, out),
+            Command::Function => return super::function::execute(spec, args, host, out),
             Command::Config => return config::execute(spec, args, host, self.clients.all(), out),
             Command::Cluster => {
                 let proxy = self.clients.all().face().address(&self.record.address.local, self.is_tls);

@@ -286,6 +286,9 @@ impl Info<'_> {
         out.line("used_memory_dataset", &used_bytes);
         let [scripts, script_bytes] = self.host.scripts();
         out.line("number_of_cached_scripts", &scripts);
+        let [libraries, functions] = super::function::counts(self.host);
+        out.line("number_of_functions", &functions);
+        out.line("number_of_libraries", &libraries);
         out.bytes("used_memory_scripts", script_bytes);
         out.bytes("maxmemory", share as u64);
         out.line(

@@ -1,7 +1,7 @@
 //! Decides who answers a command that is decoded.
 
 use super::connection::{Connection, integer};
-use super::{Args, Host, Mode, NO_MAP, Slots, cluster, config, info, script, transfer};
+use super::{Args, Host, Mode, NO_MAP, Slots, cluster, config, function, info, script, transfer};
 use ringfort_resp::commands::unknown_command_error;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
 use ringfort_ring::{SLOTS, Slot, slot_of};
@@ -104,6 +104,9 @@ pub(super) fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, hos
     if connection.is_monitor {
         return Verdict::Error(Some(spec), "ERR Replica can't interact with the keyspace".to_owned());
     }
+    if spec.command.is_function_call() {
+        return function::judge_call(spec, args, host);
+    }
     if spec.command.is_script() {
         return script::judge_run(spec, args);
     }
@@ -154,6 +157,9 @@ fn copy_database(args: Args<'_>) -> Option<i64> {
 fn judge_of_connection(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
     if spec.command == Command::Script {
         return script::judge_script(spec, args, host);
+    }
+    if spec.command == Command::Function {
+        return function::judge(mode, spec, args, host);
     }
     if spec.command == Command::Config {
         return match config::change(spec, args, host) {

@@ -4,6 +4,7 @@
 //! when its answer has come, since a watched key may undo them too; until then the session decodes nothing.
 
 use super::judge::Verdict;
+use super::script::Request;
 use super::transaction::{Step, Transaction};
 use super::{
     Answer, Args, Ask, Due, Host, Pending, Session, Slots, Ticket, channels, connection, monitor, recent_args,
@@ -98,7 +99,9 @@ impl Session {
                 let error = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client";
                 multi.push_own(spec, Step::Failure(error.into()), error.len())
             }
-            Verdict::Host(..) if spec.command == Command::Script => Err(NOT_ALLOWED.to_owned()),
+            Verdict::Host(..) if matches!(spec.command, Command::Script | Command::Function) => {
+                Err(NOT_ALLOWED.to_owned())
+            }
             _ if is_about_replies => Err(NOT_ALLOWED.to_owned()),
             _ if matches!(spec.command, Command::SlotCount | Command::SlotKeys) => {
                 Err(NOT_ALLOWED.to_owned())
@@ -113,6 +116,9 @@ impl Session {
                 "CROSSSLOT {} is about all slots, and a transaction about one; send it outside of MULTI",
                 spec.name.to_ascii_uppercase()
             )),
+            Verdict::Host(_, slots) if spec.command.is_function_call() => {
+                multi.push(spec, slots, protocol, Request::call(spec, slots, args, host).args())
+            }
             Verdict::Host(_, slots) => multi.push(spec, slots, protocol, args),
             _ => multi.push(spec, Slots::Many, protocol, args),
         };
@@ -190,6 +196,7 @@ impl Session {
                 self.connection.log_slow(us, || {
                     let mut args =
                         CommandBody::decode(command).and_then(|body| body.args()).unwrap_or_default();
+                    args.truncate(args.len().saturating_sub(spec.command.is_function_call().into()));
                     args.insert(0, spec.command.spec().name.as_bytes());
                     recent_args::as_shown(args.into_iter())
                 });

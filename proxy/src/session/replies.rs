@@ -199,6 +199,11 @@ impl ReplyQueue {
         Ticket((self.first + self.waiting.len() as u64).wrapping_sub(1))
     }
 
+    /// The newest command without its answer, if there is one.
+    pub(super) fn last_unanswered(&self) -> Ticket {
+        Ticket(self.first + self.waiting.iter().rposition(|place| place.reply.is_none()).unwrap_or(0) as u64)
+    }
+
     /// The first ticket whose reply is not in the output.
     pub(super) fn first_ticket(&self) -> Ticket {
         Ticket(self.first)

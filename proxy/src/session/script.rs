@@ -1,18 +1,18 @@
-//! EVAL, EVALSHA and SCRIPT in a session.
+//! EVAL, EVALSHA, FCALL and SCRIPT in a session.
 //!
 //! A script that has its keys, and whose partition has its body, goes there like any command. Everything else is a [`Job`]: several
 //! requests under one ticket. The session decodes nothing meanwhile, so no command of a pipeline overtakes a script.
 
 mod job;
 
-pub(super) use job::Job;
+pub(super) use job::{Job, Request};
 
 use super::judge::{Verdict, slots_of};
 use super::{Answer, Args, Ask, Due, Host, Mode, NAMES_MAX, Next, Pending, Session, Slots, Ticket};
 use crate::scripts::{Fact, Traits};
-use job::{Progress, Request};
+use job::Progress;
 use ringfort_resp::{Command, CommandSpec};
-use ringfort_script::Sha;
+use ringfort_script::{Flags, Sha};
 use ringfort_wire::script::{BODY_BYTES_MAX, BODY_TOO_LONG, NO_SCRIPT, count_keys};
 use std::sync::LazyLock;
 
@@ -75,7 +75,7 @@ fn row_for(
 }
 
 impl Session {
-    /// Takes a script or SCRIPT, which starts at `start`.
+    /// Takes a script, SCRIPT, or FUNCTION KILL or STATS, which starts at `start`.
     pub(super) fn script(
         &mut self,
         spec: &'static CommandSpec,
@@ -84,12 +84,26 @@ impl Session {
         host: &dyn Host,
     ) -> Option<Next> {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
-        if spec.command == Command::Script {
-            return Some(self.begin_job(Box::new(Job::of_script(spec, args)), spec, start));
+        if !spec.command.is_script() {
+            let job = match spec.short_name() {
+                "stats" => Job::stats(self.protocol(), super::function::counts(host)),
+                _ => Job::of_script(spec, args),
+            };
+            return Some(self.begin_job(Box::new(job), spec, start));
         }
         let job = match self.prepare(spec, slots, args, host) {
             Err(job) => job.before(Request::copy(spec, slots, args)),
             Ok(traits) => match row_for(spec, traits, self.mode) {
+                Ok(spec) if spec.command.is_function_call() => {
+                    let next = self.begin_job(
+                        Box::new(Job::run(Request::call(spec, slots, args, host))),
+                        spec,
+                        start,
+                    );
+                    // With keys it is one request, which nothing can overtake.
+                    self.awaited.take_if(|_| slots != Slots::None);
+                    return Some(next);
+                }
                 Ok(spec) if slots == Slots::None && traits.may_call => {
                     Job::run(Request::copy(spec, slots, args))
                 }
@@ -148,7 +162,10 @@ impl Session {
                     .map(|_| traits)
                     .ok_or_else(|| Box::new(Job::keep(script, slots, fact, traits)))
             }
-            _ => Ok(Traits { may_call: true, ..Traits::default() }),
+            _ => {
+                let function = host.map().and_then(|map| map.functions().find(script));
+                Ok(Traits::of_flags(Flags::from_bits(function.map_or(0, |function| function.flags))))
+            }
         }
     }
 

@@ -1172,3 +1172,18 @@ fn buffers_of_a_session_that_rests_are_given_back() {
     session.sent(session.output().len());
     assert!(session.give_back_buffers());
 }
+
+#[test]
+fn a_change_of_the_functions_waits_for_all_commands_before_it() {
+    let (mut session, host) = (session(Mode::Proxy), proxy());
+    session.push_input(b"GET a\r\nGET b\r\nPING\r\nFUNCTION LOAD \"#!lua name=lib\\n\"\r\n");
+    let [a, b] = [(); 2].map(|()| session.next(&host).unwrap().ticket);
+    for ticket in [b, a] {
+        assert!(session.next(&host).is_none() && session.take_errand().is_none());
+        session.answer(ticket, b"+OK\r\n");
+    }
+    assert!(session.next(&host).is_none());
+    let (ticket, _) = session.take_errand().unwrap();
+    session.answer(ticket, b"+OK\r\n");
+    assert_eq!(session.output(), b"+OK\r\n+OK\r\n+PONG\r\n$3\r\nlib\r\n");
+}

@@ -322,6 +322,7 @@ impl CommandSpec {
             Command::PutBack => Command::LPush,
             Command::SlotCount | Command::SlotKeys => Command::Cluster,
             Command::Keyspace => Command::Info,
+            Command::FunctionKeep | Command::FunctionStats => Command::Function,
             command if command.is_about_scripts() => Command::Script,
             command => command,
         };

@@ -8,6 +8,7 @@
 
 mod bodies;
 mod calls;
+pub(crate) mod libraries;
 mod run;
 
 pub(crate) use run::Running;
@@ -15,6 +16,7 @@ pub(crate) use run::Running;
 use super::{MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, next_seed, parse};
 use bodies::{Bodies, Body};
 use calls::{Calls, Keyspace};
+use libraries::Libraries;
 use parking_lot::Mutex;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::slot_of;
@@ -30,6 +32,7 @@ use std::sync::{Arc, Weak};
 /// The slot of a transaction without keys: no key has it.
 const NO_SLOT: u16 = u16::MAX;
 
+const OUTDATED: &str = "TRYAGAIN The functions have just changed; the command was not executed";
 const NOT_READ_ONLY: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
 /// What one run may take.
@@ -59,6 +62,7 @@ pub(super) struct Scripts(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     bodies: Bodies,
+    libraries: Libraries,
     budget: Budget,
     /// A hash of the units and bytes of all logged runs: replicas that took different ways differ here even if their keys agree.
     trace: u64,
@@ -183,6 +187,10 @@ impl PartitionMachine {
                     Err(error) => reply.error_bytes(&error),
                 }
             }
+            (Command::FunctionKeep, [libraries]) => {
+                state.libraries.keep(libraries);
+                reply.ok();
+            }
             (Command::ScriptCount, names) => state.bodies.count(names, reply),
             (Command::ScriptBody, [name]) => match state.bodies.find(name) {
                 Some((body, _)) => reply.bulk(&body.text),
@@ -205,6 +213,11 @@ impl PartitionMachine {
     /// What one run may take.
     pub(crate) fn script_budget(&self) -> Budget {
         self.scripts.0.lock().budget
+    }
+
+    /// That of the libraries which it keeps.
+    pub(crate) fn functions_version(&self) -> u64 {
+        self.scripts.0.lock().libraries.version
     }
 
     /// The number of the scripts that are kept, and their bytes.
@@ -268,9 +281,14 @@ fn hiding_expired<'a>(store: &'a Store, context: ReadContext, none: &'a mut Vec<
 type Words<'a> = &'a [&'a [u8]];
 
 impl<'a> Invocation<'a> {
+    /// The client's arguments: behind those of an FCALL stands a version.
+    fn as_sent(self) -> Words<'a> {
+        &self.args[..self.args.len().saturating_sub(self.command.is_function_call().into())]
+    }
+
     /// The body or name of the script, KEYS and ARGV.
     fn split(self) -> Result<(&'a [u8], Words<'a>, Words<'a>), &'static str> {
-        let [script, numkeys, rest @ ..] = self.args else { return Err(MALFORMED) };
+        let [script, numkeys, rest @ ..] = self.as_sent() else { return Err(MALFORMED) };
         let (keys, arguments) = rest.split_at(count_keys(numkeys, rest.len())?);
         Ok((script, keys, arguments))
     }
@@ -313,7 +331,7 @@ impl Scripts {
         // The seeds that follow the given one are those of the next operations.
         occasion.seed = occasion.seed.rotate_left(29);
         let input = Input { keys, arguments, seed: occasion.seed, is_resp3: protocol == Protocol::Resp3 };
-        let (engine, flags) = state.start(invocation.command, script, &input, keyspace)?;
+        let (engine, flags) = state.start(invocation, script, &input, keyspace)?;
         let has = |flag| flags.is_some_and(|flags| flags.has(flag));
         let is_ro = matches!(invocation.command, Command::EvalRo | Command::EvalShaRo | Command::FCallRo);
         occasion.is_full &= !has(Flags::ALLOW_OOM);
@@ -326,18 +344,25 @@ impl Scripts {
         Ok(Run::new(engine, Calls::new(occasion, invocation.database, may_write, keyspace.store())))
     }
 
-    /// Appends what is replicated: the budget's units and bytes and the trace (8 each), then the bodies.
+    /// Appends what is replicated: the budget's units and bytes and the trace (8 each), then the bodies and the libraries.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let state = self.0.lock();
         for number in [state.budget.units, state.budget.bytes, state.trace] {
             out.extend_from_slice(&number.to_le_bytes());
         }
         state.bodies.encode(out);
+        state.libraries.encode(out);
     }
 
     pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
         let budget = Budget { units: r.u64()?, bytes: r.u64()? };
-        let state = State { budget, trace: r.u64()?, bodies: Bodies::decode(r)?, ..State::default() };
+        let state = State {
+            budget,
+            trace: r.u64()?,
+            bodies: Bodies::decode(r)?,
+            libraries: Libraries::default().decode_next(r)?,
+            ..State::default()
+        };
         Ok(Self(Arc::new(Mutex::new(state))))
     }
 }
@@ -347,12 +372,12 @@ impl State {
     #[inline]
     fn start(
         &mut self,
-        command: Command,
+        invocation: Invocation<'_>,
         script: &[u8],
         input: &Input<'_>,
         keyspace: &Keyspace<'_>,
     ) -> Result<(Box<Engine>, Option<Flags>), Vec<u8>> {
-        let script = match command {
+        let script = match invocation.command {
             Command::EvalSha | Command::EvalShaRo => {
                 self.bodies.find(script).ok_or(NO_SCRIPT)?.0.compiled()?
             }
@@ -363,11 +388,35 @@ impl State {
                 }
                 script
             }
-            _ => return Err("ERR Function not found".into()),
+            _ => return self.start_function(invocation, script, input, keyspace),
         };
         let mut engine = Pool::local(Pool::take);
         engine.start(&script, input, self.budget.limits());
         Ok((engine, script.flags()))
+    }
+
+    #[inline(never)]
+    fn start_function(
+        &self,
+        invocation: Invocation<'_>,
+        name: &[u8],
+        input: &Input<'_>,
+        keyspace: &Keyspace<'_>,
+    ) -> Result<(Box<Engine>, Option<Flags>), Vec<u8>> {
+        let known = invocation.args.last().and_then(|version| version.first_chunk()).ok_or(MALFORMED)?;
+        // What its leader had queued for it was lost with the office.
+        if self.libraries.version < u64::from_le_bytes(*known) {
+            return Err(OUTDATED.into());
+        }
+        let (engine, flags) = self.libraries.start(name, input, self.budget.limits(), keyspace.store())?;
+        // It was sent as a read for a flag that it has no more.
+        if invocation.command == Command::FCall
+            && keyspace.read_context().is_some()
+            && !flags.has(Flags::NO_WRITES)
+        {
+            return Err(OUTDATED.into());
+        }
+        Ok((engine, Some(flags)))
     }
 }
 

@@ -13,9 +13,9 @@ use super::start::{machine_index, new_machine};
 use super::{HOUSEKEEPING_TICKS, WorkerCore, no_room, snapshots::Restore};
 use crate::log::{Disk, HardState, Identity, LogError, Mark, Recovered, SnapshotHeader, Standing};
 use crate::meta::recover;
-use crate::shard::Machine;
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
+use crate::shard::{Machine, skip};
 use ringfort_wire::meta::ASIDES_MAX;
 use ringfort_wire::{Aside, ClusterMap, GroupId, MetaWrite};
 
@@ -62,6 +62,21 @@ impl<D: Disk> WorkerCore<D> {
                     "the machine stopped unplanned: up to a second of acknowledged writes may be missing here, so this replica \
                      stands aside until the others, or the meta group, say how its group goes on"
                 );
+            }
+        }
+        Ok(())
+    }
+
+    /// The same for the replicas that are to [skip] something: they must not apply their logs, and count for no majority.
+    pub(super) fn hold_back_skipping(&mut self, recovered: &mut [Recovered]) -> Result<(), LogError> {
+        for r in recovered
+            .iter_mut()
+            .filter(|r| r.group != GroupId::META.0 && r.identity.standing == Standing::Active)
+        {
+            if self.shared.skips.iter().any(|skip| skip.replica == r.identity.replica) {
+                r.identity.standing = Standing::Suspect;
+                self.log.borrow_mut().stage_identity(r.group, &r.identity)?;
+                tracing::warn!(group = %GroupId(r.group), "this replica stands aside, as `ringfort recover --skip` has asked");
             }
         }
         Ok(())
@@ -271,7 +286,14 @@ impl<D: Disk> WorkerCore<D> {
                             next = entry.index + 1;
                             // Who took part does not matter any more.
                             if entry.kind == ENTRY_NORMAL {
-                                machine.apply(entry.index, &entry.data, |_, _| ()).map_err(|error| {
+                                let data = skip::without(
+                                    &self.shared.skips,
+                                    old.identity.replica,
+                                    entry.index,
+                                    &entry.data,
+                                );
+                                let apply = || machine.apply(entry.index, &data, |_, _| ());
+                                skip::applying(id, entry.index, apply).map_err(|error| {
                                     anyhow::anyhow!(
                                         "group {id}: entry {} cannot be applied: {error}",
                                         entry.index

@@ -3,6 +3,7 @@
 use super::WorkerCore;
 use crate::clock::Now;
 use crate::log::Disk;
+use crate::shard::functions::may_call;
 use crate::shard::{Origin, Ports as _, Submission};
 use crate::worker::ports::{Link, TOO_MANY_LARGE};
 use crate::worker::replies::{ParkedRead, Unparked};
@@ -126,10 +127,16 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn submit_read(
         &mut self,
         id: GroupId,
-        submission: Submission<'_>,
+        mut submission: Submission<'_>,
         is_replicas: bool,
         now: Now,
     ) {
+        if may_call(submission.body) {
+            let Some(is_queued) = self.provide_functions(id, submission.origin, submission.body) else {
+                return;
+            };
+            submission.is_after_queued |= is_queued;
+        }
         let Some(group) = self.groups.get_mut(id.0) else {
             self.ports.reply(submission.origin, Status::NotHere(self.shared.epoch()));
             return;
@@ -149,6 +156,12 @@ impl<D: Disk> WorkerCore<D> {
         let level = self.view.map().map_or(0, |map| map.feature_level);
         // The meta group's operations are no commands of clients.
         let is_command = kind == OpKind::Command && id != GroupId::META;
+        if may_call(submission.body)
+            && !self.is_full()
+            && self.provide_functions(id, submission.origin, submission.body).is_none()
+        {
+            return;
+        }
         let is_full = self.is_full();
         match self.groups.get_mut(id.0) {
             Some(group) if group.raft().is_leader() && is_command && level < level_of(submission.body) => {
@@ -161,6 +174,18 @@ impl<D: Disk> WorkerCore<D> {
             None => self.ports.reply(submission.origin, Status::NotHere(self.shared.epoch())),
         }
         self.touch(id.0);
+    }
+
+    /// Returns whether the functions that a command needs are among its group's queued writes; `None`: it is answered.
+    #[inline(never)]
+    fn provide_functions(&mut self, id: GroupId, origin: Origin, command: &[u8]) -> Option<bool> {
+        // Another worker may have sent it, with a map that came a moment ago.
+        self.view.refresh();
+        let (Some(group), Some(map)) = (self.groups.get_mut(id.0), self.view.map()) else {
+            return Some(false);
+        };
+        let provided = group.provide_functions(command, map.functions(), &mut self.libraries_allowance);
+        provided.map_err(|status| self.ports.reply(origin, status)).ok()
     }
 
     /// Bytes to be sent on a link, and whether they are of a large reply. Call [`WorkerCore::link_sent`] with what was

@@ -69,9 +69,10 @@ impl<D: Disk> WorkerCore<D> {
         if !answers.is_empty() {
             self.follow_meta();
         }
+        let shown = std::cell::LazyCell::new(|| self.shared.map().map_or_else(Vec::new, |map| map.to_json()));
         for (_, answer) in &mut answers {
             if let MetaAnswer::Done(json) = answer {
-                *json = self.shared.map().map_or_else(Vec::new, |map| map.to_json());
+                json.clone_from(&shown);
             }
         }
         answers
@@ -126,6 +127,7 @@ fn checked(body: &[u8]) -> Result<MetaWrite, String> {
         write @ (MetaWrite::TlsClient(..)
         | MetaWrite::Addresses(_)
         | MetaWrite::WorkerPorts(..)
+        | MetaWrite::Functions(_)
         | MetaWrite::Lead(..)
         | MetaWrite::Drain(..)) => Ok(write),
         // An operator's word; what the others need, they find out themselves.

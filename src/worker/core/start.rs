@@ -94,12 +94,14 @@ impl<D: Disk> WorkerCore<D> {
             short: ShortWay::default(),
             executed: ExecutedReads::default(),
             errands: Errands::default(),
+            libraries_allowance: Default::default(),
             random: Random::new(options.seed),
             digests_round: 0,
             options,
             shared,
         };
         let mut recovered = core.clear_left(map, recovered)?;
+        core.hold_back_skipping(&mut recovered)?;
         if core.options.is_suspect {
             core.suspect(&mut recovered)?;
         }

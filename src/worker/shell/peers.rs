@@ -5,7 +5,7 @@ use super::refusals::Refusals;
 use super::{READ_BYTES, Shell};
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
-use ringfort_proxy::server::{meta, peer};
+use ringfort_proxy::server::{errand, peer};
 use ringfort_proxy::stream;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
@@ -149,17 +149,13 @@ impl Shell {
 
     /// Has the meta group make a change that a client of this worker asks for, and answers the client.
     pub(super) async fn run_errand(self: Rc<Self>, errand: u64, write: MetaWrite) {
-        let outcome = match self.shared.map() {
-            Some(map) => {
-                let hello = self.hello(Channel::Control, 0);
-                meta::write(&map, &hello, self.secret.as_ref(), &write, ERRAND_TIMEOUT).await
-            }
-            None => Err("LOADING the cluster has not formed yet".to_owned()),
-        };
+        let (hello, known) = (self.hello(Channel::Control, 0), || self.shared.map().as_deref().cloned());
         // The map that shows the change comes before the answer.
-        let outcome = outcome.map(|map| {
+        let take = |map| {
             self.shared.set_map(&map);
-        });
+            Ok(())
+        };
+        let outcome = errand::run(write, (&hello, self.secret.as_ref()), ERRAND_TIMEOUT, known, take).await;
         self.core.borrow_mut().errand_done(errand, &outcome);
         self.inbox.turns.ask();
     }

@@ -5,6 +5,7 @@ mod clients;
 mod event;
 mod faults;
 mod folders;
+mod functions;
 mod guests;
 mod hubs;
 mod leads;
@@ -75,6 +76,7 @@ pub(crate) struct World {
     channels: channels::Channels,
     workload: Workload,
     pub(crate) scripts: scripts::Scripts,
+    pub(crate) functions: functions::Functions,
     history: History,
     settings: Settings,
     invariants: Invariants,
@@ -149,6 +151,7 @@ impl World {
             channels: Default::default(),
             workload: Workload::of(options.seed),
             scripts: scripts::Scripts::default(),
+            functions: Default::default(),
             history: History::default(),
             settings: Settings::default(),
             invariants: Invariants::default(),

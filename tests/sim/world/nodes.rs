@@ -238,12 +238,14 @@ impl World {
         let snapshots = core.take_snapshot_sends();
         let jobs = core.take_jobs();
         let mail = core.take_worker_output();
+        let mut of_functions = Vec::new();
         for (number, answer) in core.take_meta_answers() {
             self.trace.note(self.now, 6, number, u64::from(matches!(answer, MetaAnswer::Done(_))));
             match number {
                 upgrades::LEVELS => {
                     self.report.raises += u64::from(matches!(answer, MetaAnswer::Done(_)));
                 }
+                super::functions::FUNCTIONS => of_functions.push(answer),
                 members::CHANGES.. => {
                     self.report.changes += u64::from(matches!(answer, MetaAnswer::Done(_)));
                 }
@@ -288,6 +290,7 @@ impl World {
         if starts_job {
             self.plan_job(node, worker);
         }
+        of_functions.iter().try_for_each(|answer| self.library_changed(answer))?;
         for (to, message) in mail {
             self.nodes[node].workers[usize::from(to)].mail.push_back(message);
             let after = self.rng.below(100);

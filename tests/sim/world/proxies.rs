@@ -43,7 +43,7 @@ impl World {
     }
 
     /// A proxy takes a map. Nodes that it names for the first time are connected anew, now that their links are known.
-    fn update_proxy(&mut self, p: usize, map: ClusterMap) {
+    pub(super) fn update_proxy(&mut self, p: usize, map: ClusterMap) {
         let named: Vec<usize> = map.nodes.iter().map(|node| self.node_number(&node.id.0)).collect();
         if !self.proxies[p].core.update_map(map) {
             return;

@@ -69,6 +69,8 @@ impl World {
                 words.map(str::to_owned).into(),
                 Some(Sent::Endless(self.invariants.elections)),
             )
+        } else if let Some(words) = self.through_function(client, &ask) {
+            (ask, words, None)
         } else if is_proxy && text % 2 == 0 && self.rng.one_in(10) {
             (unjudged("SCRIPT"), vec!["SCRIPT".into(), "LOAD".into(), body], Some(Sent::Keeps(text, None)))
         } else {
@@ -107,6 +109,7 @@ impl World {
         reply: &Value,
     ) -> Result<Option<Outcome>, String> {
         let error = reply.as_error().unwrap_or_default();
+        laws::current_functions(error != super::functions::OUTDATED).map_err(|v| v.to_string())?;
         match self.scripts.sent.remove(&(client, invoke)) {
             Some(Sent::Named(is_kept)) if error.starts_with("NOSCRIPT") => {
                 laws::kept_scripts(is_kept).map_err(|v| v.to_string())?;

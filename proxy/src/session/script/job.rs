@@ -6,7 +6,7 @@
 //!  SCRIPT LOAD:                   Check --not loaded in all--> Load
 //! ```
 
-use super::super::{Args, Mode, Slots};
+use super::super::{Args, Host, Mode, Slots, function};
 use super::row_for;
 use crate::clients::WorkerClients;
 use crate::scripts::{Fact, Traits};
@@ -23,7 +23,7 @@ const UNKILLABLE: &str = "UNKILLABLE Sorry the script may write, so every replic
 
 /// A command that owns its arguments.
 #[derive(Debug)]
-pub(super) struct Request {
+pub(in crate::session) struct Request {
     pub(super) spec: &'static CommandSpec,
     pub(super) slots: Slots,
     database: u8,
@@ -46,7 +46,21 @@ impl Request {
         Self { spec, database: args.database, ..Self::new(spec.command, slots, args.rest()) }
     }
 
-    pub(super) fn args(&self) -> Args<'_> {
+    /// The client's FCALL, with the version of the functions that this process knows.
+    pub(in crate::session) fn call(
+        spec: &'static CommandSpec,
+        slots: Slots,
+        args: Args<'_>,
+        host: &dyn Host,
+    ) -> Self {
+        let mut call = Self::copy(spec, slots, args);
+        let (start, version) = (call.bytes.len(), host.map().map_or(0, |map| map.functions().version));
+        call.bytes.extend_from_slice(&version.to_le_bytes());
+        call.ranges.push(start..call.bytes.len());
+        call
+    }
+
+    pub(in crate::session) fn args(&self) -> Args<'_> {
         Args { buf: &self.bytes, ranges: &self.ranges, database: self.database }
     }
 }
@@ -66,6 +80,8 @@ enum Stage {
     Exists(usize),
     Flush,
     Kill,
+    /// With the numbers of libraries and functions.
+    Stats(Protocol, [usize; 2]),
 }
 
 /// What follows from an answer.
@@ -110,6 +126,11 @@ impl Job {
                 Request::new(Command::ScriptKill, all, [spec.command.spec().name.as_bytes()]),
             ),
         }
+    }
+
+    /// That of FUNCTION STATS.
+    pub(super) fn stats(protocol: Protocol, counts: [usize; 2]) -> Self {
+        Self::new(Stage::Stats(protocol, counts), Request::new(Command::FunctionStats, Slots::None, []))
     }
 
     /// Makes sure that a script is loaded where it will run.
@@ -186,6 +207,9 @@ impl Job {
                 (0..names).for_each(|i| {
                     reply.integer(counts.get(1 + i * Traits::COUNTS).map_or(0, |count| count.signum()))
                 });
+            }),
+            Stage::Stats(protocol, counts) => answers(|reply| {
+                function::write_stats(bulk(answer), counts, &mut ReplyWriter::new(reply.buffer(), protocol));
             }),
             Stage::Flush => {
                 clients.all().forget_scripts();

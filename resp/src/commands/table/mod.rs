@@ -49,7 +49,7 @@ const GROUPS: &[&[CommandSpec]] = &[
 ];
 
 /// What a partition executes for a command of the connection; no name leads here.
-pub(super) static INTERNAL: [CommandSpec; 10] = [
+pub(super) static INTERNAL: [CommandSpec; 12] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
@@ -60,6 +60,8 @@ pub(super) static INTERNAL: [CommandSpec; 10] = [
     row(Command::ScriptFlush, "script|flush", 1, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
     row(Command::ScriptKill, "script|kill", 2, Scope::AllPartitions).level(SCRIPTS),
     row(Command::ScriptBudget, "script", 3, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
+    row(Command::FunctionKeep, "function|load", 2, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
+    row(Command::FunctionStats, "function|stats", 1, Scope::AllPartitions).level(SCRIPTS),
 ];
 
 const LEN: usize = {

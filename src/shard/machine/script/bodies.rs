@@ -72,6 +72,10 @@ impl Body {
         Pool::local(|pool| pool.script(&self.sha, &self.text))
     }
 
+    pub(super) fn compiled_library(&self) -> Result<Script, Vec<u8>> {
+        Pool::local(|pool| pool.library(&self.sha, &self.text))
+    }
+
     fn bytes(&self) -> usize {
         self.text.len() + COST_BYTES
     }

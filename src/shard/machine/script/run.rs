@@ -17,12 +17,18 @@ const SLICES_AT_ONCE: usize = 16;
 /// What a run weighs towards the end of a turn beside its units, each of which is about a step.
 const RUN_STEPS: usize = 16;
 
+/// Most words of a command that FUNCTION STATS shows, and bytes of each: as in the slow log.
+const SHOWN_WORDS: usize = 32;
+const SHOWN_BYTES: usize = 128;
+
 /// A script that needs more turns, as its replica sees it.
 #[derive(Debug)]
 pub(crate) struct Running {
     /// Its SHA1, or the function's name.
     pub(crate) name: String,
     pub(crate) is_function: bool,
+    /// The beginning of its command.
+    pub(crate) command: Vec<Vec<u8>>,
     /// Whether other replicas run it too. They stand at other instructions, so it cannot be killed.
     pub(crate) is_logged: bool,
     pub(crate) is_killed: AtomicBool,
@@ -127,7 +133,19 @@ impl Running {
             }
             _ => script.escape_ascii().to_string(),
         };
-        let is_function = matches!(invocation.command, Command::FCall | Command::FCallRo);
-        Self { name, is_function, is_logged, is_killed: AtomicBool::new(false), age_ms: AtomicU64::new(0) }
+        let is_function = invocation.command.is_function_call();
+        let words = [invocation.command.spec().name.as_bytes()]
+            .into_iter()
+            .chain(invocation.as_sent().iter().copied());
+        let command =
+            words.take(SHOWN_WORDS).map(|word| word[..word.len().min(SHOWN_BYTES)].to_vec()).collect();
+        Self {
+            name,
+            is_function,
+            command,
+            is_logged,
+            is_killed: AtomicBool::new(false),
+            age_ms: AtomicU64::new(0),
+        }
     }
 }

@@ -1,0 +1,53 @@
+//! `ringfort recover --skip`. It works on a data folder, because all nodes may be dead, and the meta group with them.
+
+use std::path::Path;
+
+use anyhow::Context as _;
+
+use crate::cli::client::Locked;
+use crate::cli::find::Target;
+use crate::cli::output::out;
+use crate::cli::status::{NodeState, look};
+use crate::node::{kept_map, skips};
+use crate::shard::skip::Place;
+
+pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: Place) -> anyhow::Result<()> {
+    let shown = folder.display();
+    let map = kept_map(folder).with_context(|| {
+        format!("{shown}/cluster.json cannot be read: give --data-dir the folder of one node")
+    })?;
+    let (config, file) = target.file()?;
+    anyhow::ensure!(
+        config.cluster.name == map.name,
+        "{shown} is of cluster '{}', and {file} is not: correct --config",
+        map.name
+    );
+    let group = map
+        .groups
+        .get(usize::from(partition))
+        .with_context(|| format!("there is no partition {partition}"))?;
+    anyhow::ensure!(
+        !is_well(target, partition)?,
+        "a majority of partition {partition} is well, so nothing is skipped: start a node that alone stops at an entry once with \
+         --rebuild"
+    );
+    let node = skips::note(folder, group, place).with_context(|| format!("the data folder {shown}"))?;
+    let nodes: Vec<&str> = group.nodes().into_iter().map(|node| node.0.as_str()).collect();
+    out(&format!("noted for the next start of {node}: partition {partition} skips {place}"));
+    out(&format!("do this for each of {}, then restart them", nodes.join(", ")));
+    Ok(())
+}
+
+/// Whether the partition has a leader, and most of its nodes run.
+fn is_well(target: &Target, partition: u16) -> anyhow::Result<bool> {
+    let status = match look(target) {
+        Ok(status) => status,
+        Err(error) if error.is::<Locked>() => return Err(error),
+        Err(_) => return Ok(false),
+    };
+    Ok(status.partitions.iter().any(|p| {
+        let up =
+            status.nodes.iter().filter(|node| node.state == NodeState::Up && p.replicas.contains(&node.id));
+        p.id.0 == partition && p.leader.is_some() && p.replicas.len() < 2 * up.count()
+    }))
+}

@@ -1,0 +1,174 @@
+//! Changes of the libraries of functions. Each is made whole or not at all, and once however often it is sent.
+
+use ringfort_wire::functions::{
+    Action, Change, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library, Receipt, TOO_LARGE,
+};
+use ringfort_wire::{ClusterMap, level};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Receipts that the map keeps. A change is sent again for a few seconds, mostly while no other one can be made.
+const RECEIPTS_MAX: usize = 128;
+
+/// Makes a change or refuses it, and leaves a receipt that says which.
+///
+/// # Errors
+/// It may have had a receipt that is gone.
+pub(super) fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'static [u8]> {
+    if map.feature_level < level::SCRIPTS {
+        return Err(super::MALFORMED);
+    }
+    if map.functions().receipt(change.id).is_some() {
+        return Ok(());
+    }
+    if change.known_epoch < map.functions().forgotten_epoch {
+        return Err(
+            b"-TRYAGAIN too many changes of the functions were made at once; nothing was changed\r\n",
+        );
+    }
+    map.epoch += 1;
+    let (epoch, functions) = (map.epoch, map.functions_mut());
+    let outcome = changed(&functions.libraries, change, epoch).map(|libraries| {
+        if libraries != functions.libraries {
+            (functions.version, functions.libraries) = (epoch, libraries);
+        }
+    });
+    functions.receipts.push_back(Receipt { id: change.id, epoch, error: outcome.err() });
+    if RECEIPTS_MAX < functions.receipts.len()
+        && let Some(oldest) = functions.receipts.pop_front()
+    {
+        functions.forgotten_epoch = oldest.epoch;
+    }
+    Ok(())
+}
+
+/// The libraries after a change, or Redis's error. One whose code stays keeps its version, so that no partition logs it again.
+fn changed(present: &[Library], change: &Change, version: u64) -> Result<Vec<Library>, String> {
+    let mut staying: BTreeMap<_, _> = present.iter().map(|library| (&library.name, library)).collect();
+    let mut new = BTreeMap::new();
+    for library @ Library { name, .. } in &change.libraries {
+        let old = staying.remove(name);
+        let same = old.filter(|old| old.code == library.code);
+        let is_taken = old.is_some() && !(change.may_repeat && same.is_some());
+        let kept = same.cloned().unwrap_or_else(|| Library { version, ..library.clone() });
+        if new.insert(name, kept).is_some() || is_taken && change.action == Action::Load {
+            return Err(format!("ERR Library '{name}' already exists"));
+        }
+        if is_taken && change.action == Action::Append {
+            return Err(format!("ERR Library {name} already exists"));
+        }
+    }
+    if let Action::Delete(name) = &change.action
+        && staying.remove(name).is_none()
+        && !change.may_repeat
+    {
+        return Err("ERR Library not found".to_owned());
+    }
+    let staying = staying.into_values().filter(|_| change.action != Action::Flush).cloned();
+    let mut libraries: Vec<Library> = staying.chain(new.into_values()).collect();
+    check(&libraries)?;
+    libraries.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(libraries)
+}
+
+fn check(libraries: &[Library]) -> Result<(), String> {
+    let mut names = BTreeSet::new();
+    for function in libraries.iter().flat_map(|library| &library.functions) {
+        if !names.insert(function.name.to_ascii_lowercase()) {
+            return Err(format!("ERR Function {} already exists", function.name));
+        }
+    }
+    if FUNCTIONS_MAX < names.len()
+        || LIBRARIES_BYTES_MAX < libraries.iter().map(Library::bytes).sum::<usize>()
+    {
+        return Err(TOO_LARGE.to_owned());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::meta::MetaMachine;
+    use crate::meta::form::tests::sample_map;
+    use ringfort_proxy::functions::{examine, named};
+
+    /// With the function `name`, which only reads, and `name_w`, which may write.
+    pub(crate) fn library(name: &str, body: &str) -> Library {
+        let code = format!(
+            "#!lua name={name}\nlocal function f(keys) {body} end redis.register_function('{name}_w', f) \
+             redis.register_function{{function_name = '{name}', callback = f, flags = {{'no-writes'}}}}"
+        );
+        let mut library = named(code.as_bytes()).unwrap();
+        examine(core::slice::from_mut(&mut library)).unwrap();
+        library
+    }
+
+    /// Returns the change and its error.
+    pub(crate) fn make(
+        map: &mut ClusterMap,
+        action: Action,
+        libraries: &[Library],
+    ) -> (Change, Option<String>) {
+        let made = Change {
+            id: map.epoch,
+            known_epoch: map.epoch,
+            may_repeat: false,
+            action,
+            libraries: libraries.into(),
+        };
+        change(map, &made).unwrap();
+        let error = map.functions().receipt(made.id).unwrap().error.clone();
+        (made, error)
+    }
+
+    #[test]
+    fn a_change_that_is_sent_again_is_not_made_again() {
+        let (mut map, a) = (sample_map(), [library("a", "")]);
+        let delete = || Action::Delete(a[0].name.clone());
+        let (load, _) = make(&mut map, Action::Load, &a);
+        let (refused, error) = make(&mut map, Action::Load, &a);
+        assert_eq!(error.unwrap(), "ERR Library 'a' already exists");
+        let (deleted, _) = make(&mut map, delete(), &[]);
+        let before = map.clone();
+        let mut map = MetaMachine::restore(&map.to_json()).unwrap().map.unwrap();
+        for again in [&load, &refused, &deleted] {
+            change(&mut map, again).unwrap();
+            assert_eq!(map, before);
+        }
+        for _ in 2..RECEIPTS_MAX {
+            make(&mut map, delete(), &[]);
+        }
+        assert!(change(&mut map, &load).is_err(), "its receipt is gone");
+        assert_eq!((map.functions().libraries.len(), map.functions().receipts.len()), (0, RECEIPTS_MAX));
+    }
+
+    #[test]
+    fn what_passes_the_bounds_or_the_level_changes_nothing() {
+        let mut map = sample_map();
+        let large = Library { code: vec![1; LIBRARIES_BYTES_MAX / 6][..].into(), ..library("b", "") };
+        let (made, error) = make(&mut map, Action::Append, &[library("a", ""), large]);
+        assert_eq!((error.as_deref(), map.functions().libraries.len()), (Some(TOO_LARGE), 0));
+        let mut old = ClusterMap { feature_level: level::TRANSACTIONS, ..sample_map() };
+        assert!(change(&mut old, &made).is_err());
+        assert_eq!(old, old.without_functions());
+    }
+
+    #[test]
+    fn who_follows_the_map_gets_the_code_only_when_it_has_changed() {
+        let mut maps = vec![sample_map()];
+        let a = [Library { code: b"marker \xff\0\xc3\xa4"[..].into(), ..library("a", "") }];
+        for (libraries, is_sent) in [(&a[..], true), (&a, false), (&[], false), (&a, true)] {
+            let mut map = maps.last().unwrap().clone();
+            make(&mut map, Action::Flush, libraries);
+            assert_eq!(
+                String::from_utf8(map.to_json_after(map.epoch - 1)).unwrap().contains("marker"),
+                is_sent
+            );
+            for known in maps.iter().map(Some).chain([None]) {
+                let json = map.to_json_after(known.map_or(0, |known| known.epoch));
+                assert_eq!(ClusterMap::from_json_after(&json, known).unwrap(), map);
+            }
+            maps.push(map);
+        }
+    }
+}

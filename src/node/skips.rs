@@ -1,0 +1,59 @@
+//! The file `skips.json` of a data folder: `ringfort recover --skip` writes it, and the node reads it at its start.
+
+use crate::meta::recover::INCARNATION_SHIFT;
+use crate::shard::skip::{Place, Skip};
+use anyhow::Context as _;
+use ringfort_ring::NodeId;
+use ringfort_wire::map::MapGroup;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+const FILE: &str = "skips.json";
+
+/// Most notes of a folder; the oldest go.
+const SKIPS_MAX: usize = 1024;
+
+pub(super) fn read(folder: &Path) -> anyhow::Result<Vec<Skip>> {
+    let read = match fs::read(folder.join(FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+    };
+    read.with_context(|| {
+        format!("{}/{FILE} cannot be read: remove it, and repeat `ringfort recover --skip`", folder.display())
+    })
+}
+
+/// Notes that the folder's replica of a group is to skip something. Returns its node.
+///
+/// # Errors
+/// It has no replica with that entry, or cannot be written.
+pub(crate) fn note(folder: &Path, group: &MapGroup, place: Place) -> anyhow::Result<NodeId> {
+    let node = serde_json::from_slice::<super::folder::Identity>(&fs::read(folder.join("node.json"))?)?.node;
+    // The one whose log goes on has no seat any more while it applies that.
+    let heir =
+        group.recovery.iter().filter(|recovery| recovery.is_awaited).flat_map(|recovery| &recovery.from);
+    let is_present = (place.index >> INCARNATION_SHIFT) + 1 == u64::from(group.incarnation);
+    let mut seats: Vec<_> = if is_present { group.peers().collect() } else { heir.collect() };
+    seats.retain(|seat| seat.node == node);
+    anyhow::ensure!(!seats.is_empty(), "node {node} has no replica with that entry, so it needs no --skip");
+    let mut skips = read(folder)?;
+    for skip in seats.iter().map(|seat| Skip { replica: seat.replica, place }) {
+        skips.retain(|other| *other != skip);
+        skips.push(skip);
+    }
+    write(folder, &skips[skips.len().saturating_sub(SKIPS_MAX)..])?;
+    Ok(node)
+}
+
+fn write(folder: &Path, skips: &[Skip]) -> io::Result<()> {
+    let temporary = folder.join(format!("{FILE}.{}.tmp", std::process::id()));
+    let mut file = File::create_new(&temporary)?;
+    // The node may run as another user than its operator.
+    file.set_permissions(Permissions::from_mode(0o644))?;
+    file.write_all(&serde_json::to_vec_pretty(skips)?)?;
+    file.sync_all()?;
+    fs::rename(temporary, folder.join(FILE))?;
+    File::open(folder)?.sync_all()
+}

@@ -1,0 +1,81 @@
+//! How libraries come from the map into a partition: its leader logs them in front of the first FCALL that needs a newer version.
+
+use super::machine::parse;
+use super::machine::script::libraries::encode_after;
+use super::{Group, Machine, Origin};
+use ringfort_resp::{Command, Protocol};
+use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::functions::Functions;
+use ringfort_wire::request::{CommandBody, Status};
+use ringfort_wire::transaction::Commands;
+
+/// Bytes of libraries that a worker may still log before its next tick. All its partitions may need megabytes in one turn, and
+/// heartbeats would wait for that.
+#[derive(Debug)]
+pub(crate) struct Allowance(pub(crate) usize);
+
+impl Default for Allowance {
+    fn default() -> Self {
+        Self(8 << 20)
+    }
+}
+
+/// Whether an encoded command is FCALL, FCALL_RO or EXEC.
+#[inline]
+pub(crate) fn may_call(command: &[u8]) -> bool {
+    let callers = [Command::FCall as u16, Command::FCallRo as u16, Command::Exec as u16];
+    command.first_chunk().is_some_and(|number| callers.contains(&u16::from_le_bytes(*number)))
+}
+
+/// The version that an encoded command needs; `None`: it calls no function.
+fn needed_version(command: &[u8]) -> Option<u64> {
+    let of_call = |call| {
+        let (.., args) = parse(call).filter(|(_, command, _)| command.is_function_call())?;
+        Some(u64::from_le_bytes((*args.last()?).try_into().ok()?))
+    };
+    match parse(command)? {
+        (_, Command::Exec, args) => {
+            Commands(args.last()?).filter(|call| may_call(call)).filter_map(of_call).max()
+        }
+        _ => of_call(command),
+    }
+}
+
+impl Group {
+    /// Sees to it that a command finds the functions which its sender knows. Returns whether they are among the queued writes.
+    ///
+    /// # Errors
+    /// The command's answer: it cannot be executed here now.
+    pub(crate) fn provide_functions(
+        &mut self,
+        command: &[u8],
+        functions: &Functions,
+        allowance: &mut Allowance,
+    ) -> Result<bool, Status<'_>> {
+        let (Some(needed), Machine::Partition(machine)) = (needed_version(command), &self.machine) else {
+            return Ok(false);
+        };
+        let (kept, (proposed, batch)) = (machine.functions_version(), self.scripts.proposed_functions);
+        if needed <= kept {
+            return Ok(false);
+        }
+        if !self.raft.is_leader() {
+            return Err(Status::NotLeader(self.leader_hint()));
+        }
+        if needed <= proposed && !self.is_batch_done(batch) {
+            return Ok(true);
+        }
+        if functions.version < needed || allowance.0 == 0 || self.limits.queue_bytes < self.queue_bytes {
+            return Err(Status::Busy);
+        }
+        let (mut body, args) = (Vec::new(), [encode_after(functions, kept)]);
+        CommandBody::encode(&mut body, Command::FunctionKeep as u16, Protocol::Resp2, args.iter());
+        self.push(
+            Origin::None,
+            &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },
+        );
+        self.scripts.proposed_functions = (functions.version, self.last_batch);
+        allowance.0 = allowance.0.saturating_sub(body.len());
+        Ok(true)
+    }
+}

@@ -1,0 +1,108 @@
+//! A partition's copy of one version of the cluster's libraries. Replicas have different maps, so only this copy is run.
+//!
+//! In a snapshot and in `FunctionKeep`: version (8), count (4), and of each library its name, its code, the count of its functions
+//! (4), and of each of those its name and flags (1). Texts follow their length (4). An empty code stands for the one that is kept.
+
+use super::bodies::Body;
+use ringfort_script::{Engine, Flags, Input, Limits, Pool};
+use ringfort_store::Store;
+use ringfort_wire::frame::{Reader, WireError, put_bytes};
+use ringfort_wire::functions::{Function, Functions, NOT_FOUND, Text};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub(super) struct Libraries {
+    pub(super) version: u64,
+    by_name: BTreeMap<Text, (Arc<Body>, Vec<Function>)>,
+}
+
+/// The argument of `FunctionKeep` for a partition that has the version `kept` or a later one.
+pub(crate) fn encode_after(functions: &Functions, kept: u64) -> Vec<u8> {
+    let mut out = Vec::new();
+    let libraries = functions.libraries.iter().map(|library| {
+        (&library.name, if kept < library.version { &*library.code } else { &[] }, &library.functions)
+    });
+    encode(functions.version, libraries, &mut out);
+    out
+}
+
+fn encode<'a>(
+    version: u64,
+    libraries: impl ExactSizeIterator<Item = (&'a Text, &'a [u8], &'a Vec<Function>)>,
+    out: &mut Vec<u8>,
+) {
+    out.extend_from_slice(&version.to_le_bytes());
+    out.extend_from_slice(&(libraries.len() as u32).to_le_bytes());
+    for (name, code, functions) in libraries {
+        put_bytes(out, name);
+        put_bytes(out, code);
+        out.extend_from_slice(&(functions.len() as u32).to_le_bytes());
+        for function in functions {
+            put_bytes(out, &function.name);
+            out.push(function.flags);
+        }
+    }
+}
+
+impl Libraries {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        encode(
+            self.version,
+            self.by_name.iter().map(|(name, (body, functions))| (name, &*body.text, functions)),
+            out,
+        );
+    }
+
+    /// Reads the version that follows this one.
+    pub(super) fn decode_next(&self, r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let mut next = Self { version: r.u64()?, ..Self::default() };
+        for _ in 0..r.u32()? {
+            let name = Text::from(r.bytes()?);
+            let body = match r.bytes()? {
+                [] => self.by_name.get(&name).map(|(body, _)| Arc::clone(body)),
+                code => Body::of(code).ok(),
+            };
+            let mut functions = Vec::new();
+            for _ in 0..r.u32()? {
+                functions.push(Function { name: r.bytes()?.into(), flags: r.u8()?, description: None });
+            }
+            next.by_name.insert(name, (body.ok_or_else(|| r.malformed())?, functions));
+        }
+        Ok(next)
+    }
+
+    /// Applies `FunctionKeep`. The version never goes back: a new leader may have an older map than the last one had.
+    pub(super) fn keep(&mut self, bytes: &[u8]) {
+        if let Ok(next) = self.decode_next(&mut Reader::new(bytes, "libraries"))
+            && self.version < next.version
+        {
+            *self = next;
+        }
+    }
+
+    /// Returns an engine that stands at the start of a function, and its flags.
+    pub(super) fn start(
+        &self,
+        name: &[u8],
+        input: &Input<'_>,
+        limits: Limits,
+        store: &Store,
+    ) -> Result<(Box<Engine>, Flags), Vec<u8>> {
+        let found = self.by_name.values().find_map(|(body, functions)| {
+            Some((body, functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))?))
+        });
+        let (body, function) = found.ok_or(NOT_FOUND)?;
+        let (library, mut engine) = (body.compiled_library()?, Pool::local(Pool::take));
+        let started = engine.start_function(&library, name, input, limits);
+        // The library's own code has run, without a pause.
+        store.count_spent(engine.units_used() as usize);
+        match started {
+            Ok(()) => Ok((engine, Flags::from_bits(function.flags))),
+            Err(error) => {
+                Pool::local(|pool| pool.give_back(engine));
+                Err(error)
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Getting past an operation of the log that stops every replica.
+//!
+//! No running replica ever skips anything, since another one may have executed it. A replica for which an operator has noted a
+//! [`Skip`] stands aside at its start. If that leaves no majority the group [starts anew](crate::meta::recover): one replica
+//! applies its log without the operation, and the others copy the result.
+
+use core::cell::Cell;
+use core::fmt;
+use core::str::FromStr;
+use ringfort_wire::GroupId;
+use ringfort_wire::entry::{Entry, EntryBuilder, OPS_MAX, Op, OpKind};
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+
+/// An entry of a log, or one of its operations: `INDEX` or `INDEX:POSITION`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Place {
+    pub(crate) index: u64,
+    pub(crate) position: Option<usize>,
+}
+
+/// What a replica is to leave out. Its id is never used again, so this ends with it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Skip {
+    pub(crate) replica: u64,
+    pub(crate) place: Place,
+}
+
+thread_local! {
+    /// For a node's last words: what this thread applies. The meta group stands for nothing, [`OPS_MAX`] for no operation.
+    static ENTRY: Cell<(GroupId, u64)> = const { Cell::new((GroupId::META, 0)) };
+    static POSITION: Cell<usize> = const { Cell::new(OPS_MAX) };
+}
+
+/// Applies an entry so that an error, or [`advice`] during a panic, says how it is skipped.
+#[inline]
+pub(crate) fn applying<E: fmt::Display>(
+    group: GroupId,
+    index: u64,
+    apply: impl FnOnce() -> Result<(), E>,
+) -> Result<(), String> {
+    ENTRY.set((group, index));
+    POSITION.set(OPS_MAX);
+    let applied = apply()
+        .map_err(|error| format!("{error}; {}", advice("--config FILE --data-dir DIR").unwrap_or_default()));
+    ENTRY.set((GroupId::META, 0));
+    applied
+}
+
+/// The entry has come to this operation.
+#[inline]
+pub(super) fn reach(position: usize) {
+    POSITION.set(position);
+}
+
+/// What to do about the entry that this thread applies, if any; `flags` name the node's files.
+#[cold]
+pub(crate) fn advice(flags: &str) -> Option<String> {
+    let (group, index) = ENTRY.get();
+    let (partition, place) =
+        (group.partition()?.0, Place { index, position: Some(POSITION.get()).filter(|at| *at < OPS_MAX) });
+    Some(format!(
+        "entry {index} of partition {partition} has stopped this node. If it stops the other replicas too, run for each of their \
+         nodes: ringfort recover {flags} --partition {partition} --skip {place}"
+    ))
+}
+
+/// An entry without what a replica is to skip. The other operations keep their positions and seeds, and a session goes on
+/// behind a skipped write, which is not executed when it is sent again.
+pub(crate) fn without<'a>(skips: &[Skip], replica: u64, index: u64, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+    let is_skipped = |position| skips.contains(&Skip { replica, place: Place { index, position } });
+    if !skips.iter().any(|skip| (skip.replica, skip.place.index) == (replica, index)) {
+        return bytes.into();
+    }
+    let entry = Entry::decode(bytes).ok().filter(|entry| entry.ops().all(|op| op.is_ok()));
+    let Some(entry) = entry.filter(|entry| (1..=OPS_MAX).contains(&entry.ops().count())) else {
+        return Cow::Borrowed(if is_skipped(None) { &[] } else { bytes });
+    };
+    let mut builder = EntryBuilder::default();
+    for (position, mut op) in entry.ops().map_while(Result::ok).enumerate() {
+        if is_skipped(None) || is_skipped(Some(position)) {
+            tracing::warn!(
+                replica,
+                index,
+                position,
+                "an operation is skipped, as `ringfort recover` has asked"
+            );
+            op = Op { kind: OpKind::Skip, body: &[], ..op };
+        }
+        builder.push(&op);
+    }
+    builder.finish_at(entry.feature_level, entry.log_time_ms, entry.seed).into()
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.index)?;
+        self.position.map_or(Ok(()), |position| write!(f, ":{position}"))
+    }
+}
+
+impl FromStr for Place {
+    type Err = core::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Ok(match text.split_once(':') {
+            Some((index, position)) => {
+                Self { index: index.parse()?, position: Some(position.parse::<u16>()?.into()) }
+            }
+            None => Self { index: text.parse()?, position: None },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::machine::PartitionMachine;
+    use ringfort_resp::{Command, Protocol};
+    use ringfort_wire::request::{CommandBody, Status};
+
+    fn skip(place: &str) -> [Skip; 1] {
+        [Skip { replica: 7, place: place.parse().unwrap() }]
+    }
+
+    /// A session appends a, b, c, and b as a retry; then d comes without one.
+    fn value_after(place: &str, replica: u64) -> String {
+        let mut builder = EntryBuilder::default();
+        let op = Op { kind: OpKind::OpenSession, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
+        builder.push(&op);
+        let command = |command: Command, args: &[&str]| {
+            let mut body = Vec::new();
+            CommandBody::encode(&mut body, command as u16, Protocol::Resp2, args.iter());
+            body
+        };
+        for (seq, letter) in [(1, "a"), (2, "b"), (3, "c"), (2, "b"), (0, "d")] {
+            let body = &command(Command::Append, &["k", letter]);
+            builder.push(&Op { kind: OpKind::Command, session: u64::from(seq != 0) << 16, seq, body, ..op });
+        }
+        let (mut machine, mut reply) = (PartitionMachine::new(7360, 7679), Vec::new());
+        machine.apply(1, &without(&skip(place), replica, 1, &builder.finish(1, 1)), |_, _| ()).unwrap();
+        machine.read_as_replica(1, &command(Command::Get, &["k"]), &mut reply);
+        String::from_utf8(reply).unwrap().lines().last().unwrap().to_owned()
+    }
+
+    #[test]
+    fn only_the_named_operation_is_lost_and_its_retry_is_not_executed() {
+        assert_eq!(
+            ["1:2", "1:5", "1", "2:2"].map(|place| value_after(place, 7)),
+            ["acd", "abc", "$-1", "abcd"]
+        );
+        assert_eq!(value_after("1:2", 8), "abcd");
+    }
+
+    #[test]
+    fn an_entry_that_cannot_be_read_is_named_and_skipped_whole() {
+        let mut machine = PartitionMachine::new(0, 0);
+        let mut apply =
+            |entry: &[u8]| applying(GroupId(4), 9, || machine.apply(9, entry, |_, _: Status<'_>| ()));
+        assert!(apply(b"bad").unwrap_err().ends_with("--partition 3 --skip 9"));
+        apply(&without(&skip("9"), 7, 9, b"bad")).unwrap();
+        assert_eq!(advice(""), None);
+    }
+}

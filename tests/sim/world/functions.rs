@@ -1,0 +1,93 @@
+//! A library that is replaced again and again. Its functions pass a command on, as the scripts do, and fail if their code is older
+//! than what the caller's proxy had. Each change is sent to the meta group several times.
+
+use super::{World, scripts};
+use crate::client::Via;
+use crate::history::Ask;
+use ringfort::shard::invariants as laws;
+use ringfort_proxy::functions::{examine, named};
+use ringfort_resp::commands;
+use ringfort_wire::functions::{Action, Change};
+use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite};
+
+/// The number of these changes at a node.
+pub(super) const FUNCTIONS: u64 = 1 << 42;
+
+/// The error of code that is too old.
+pub(super) const OUTDATED: &str = "OUTDATED code";
+
+#[derive(Debug, Default)]
+pub(crate) struct Functions {
+    /// Those that are acknowledged. The next one has this id and edition.
+    pub(crate) changes: u64,
+    /// For each change, the epoch of a map from before it.
+    known_epochs: Vec<u64>,
+    pub(crate) calls: u64,
+}
+
+impl World {
+    /// Only members of the meta group follow the map in every run.
+    pub(crate) fn has_functions(&self) -> bool {
+        scripts::is_in(self.options.seed)
+            && self.options.seed % 13 == 7
+            && !self.options.is_upgrading
+            && !self.options.changes_members()
+            && self.map.meta.seats.len() == self.nodes.len()
+    }
+
+    /// Now and then the FCALL for an operation.
+    pub(super) fn through_function(&mut self, client: usize, ask: &Ask) -> Option<Vec<String>> {
+        let (true, Via::Proxy(proxy)) = (self.has_functions(), self.clients[client].via) else { return None };
+        if self.rng.one_in(5) {
+            self.change_library();
+        }
+        let edition = edition(self.proxies[proxy].core.map()?).filter(|_| self.rng.one_in(2))?;
+        let command = ask.commands(self.options.is_hot).remove(0);
+        let name = if commands::lookup(command[0].as_bytes())?.is_write { "write" } else { "read" };
+        let words = ["FCALL", name, "1", &ask.key().name(self.options.is_hot), &edition.to_string()]
+            .map(str::to_owned);
+        self.functions.calls += 1;
+        Some([words.into(), command].concat())
+    }
+
+    /// Sends the next change to some node, or a late copy of an earlier one.
+    fn change_library(&mut self) {
+        let epoch = self.newest_map().epoch;
+        self.functions.known_epochs.resize(self.functions.changes as usize + 1, epoch);
+        let id = self.functions.changes.saturating_sub(self.rng.index(3) as u64);
+        let code = format!(
+            "#!lua name=lib
+            local function pass(keys, args)
+                if {id} < args[1] + 0 then return {{err = '{OUTDATED}'}} end
+                return redis.call(unpack(args, 2))
+            end
+            redis.register_function('write', pass)
+            redis.register_function{{function_name = 'read', description = '{id}', callback = pass, flags = {{'no-writes'}}}}"
+        );
+        let mut libraries = vec![named(code.as_bytes()).unwrap()];
+        examine(&mut libraries).unwrap();
+        let known_epoch = self.functions.known_epochs[id as usize];
+        let change = Change { id, known_epoch, may_repeat: false, action: Action::Replace, libraries };
+        let node = self.rng.index(self.nodes.len());
+        let Some(core) = &mut self.nodes[node].workers[0].core else { return };
+        core.meta_write(FUNCTIONS, &MetaWrite::Functions(Box::new(change)).to_json());
+        self.want_turn(node, 0);
+        self.want_flush(node, 0);
+    }
+
+    /// As after an errand, one proxy has the map before most nodes have.
+    pub(super) fn library_changed(&mut self, answer: &MetaAnswer) -> Result<(), String> {
+        let MetaAnswer::Done(json) = answer else { return Ok(()) };
+        let map = ClusterMap::from_json(json)?;
+        let last = map.functions().receipts.iter().map(|receipt| receipt.id).max();
+        laws::current_functions(edition(&map) == last).map_err(|v| v.to_string())?;
+        self.functions.changes = self.functions.changes.max(last.map_or(0, |id| id + 1));
+        let proxy = self.rng.index(self.proxies.len());
+        self.update_proxy(proxy, map);
+        Ok(())
+    }
+}
+
+fn edition(map: &ClusterMap) -> Option<u64> {
+    map.functions().find(b"read")?.description.as_ref()?.to_string().parse().ok()
+}
