@@ -7,7 +7,7 @@ use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_script::{Engine, Pool, Step};
 use ringfort_store::{ReadContext, Store, Task};
 use ringfort_wire::carried;
-use ringfort_wire::script::ELSEWHERE;
+use ringfort_wire::script::{ELSEWHERE, elsewhere};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -69,6 +69,10 @@ impl Run {
             return true;
         }
         if step == Step::Done {
+            // The script's own error must not pass for that one: it would run again.
+            if elsewhere(&out[start..]).is_some() {
+                out.insert(out.len() - "\r\n".len(), b'.');
+            }
             carried::wrap(&self.calls.published, out, start);
         }
         step == Step::Done

@@ -185,6 +185,17 @@ fn the_first_key_decides_for_a_script_without_keys() {
 }
 
 #[test]
+fn a_script_cannot_have_itself_sent_elsewhere() {
+    let error = format!("{}7629", ringfort_wire::script::ELSEWHERE);
+    let script = "redis.call('incr', 'k') for i = 1, 99 do end return {err = ARGV[1]}";
+    for steps in [1, 2048] {
+        let reply = Partition::new(steps).write(&command(Command::Eval, &[script, "0", &error]));
+        assert_eq!(reply, format!("-{error}."));
+        assert_eq!(elsewhere(format!("{reply}\r\n").as_bytes()), None);
+    }
+}
+
+#[test]
 fn full_memory_stops_no_script_half_way() {
     let mut partition = Partition::new(2048);
     let limit = MemoryLimit { quota_bytes: 100, policy: Policy::NoEviction, ..MemoryLimit::default() };
