@@ -379,7 +379,9 @@ impl State {
     ) -> Result<(Box<Engine>, Option<Flags>), Vec<u8>> {
         let script = match invocation.command {
             Command::EvalSha | Command::EvalShaRo => {
-                self.bodies.find(script).ok_or(NO_SCRIPT)?.0.compiled()?
+                let (body, _) = self.bodies.find(script).ok_or(NO_SCRIPT)?;
+                keyspace.store().count_spent(body.start_steps());
+                body.compiled()?
             }
             Command::Eval | Command::EvalRo => {
                 let (body, script) = compile(script, keyspace.store())?;

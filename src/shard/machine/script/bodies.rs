@@ -17,6 +17,9 @@ const COST_BYTES: usize = 256;
 const EVALUATED_MAX: usize = 500;
 const EVALUATED_BYTES_MAX: usize = 2 << 20;
 
+/// Bytes of a text that weigh a step at each start, so that a turn compiles little more than 2 MiB.
+const BYTES_PER_STEP: usize = 16;
+
 const TOO_MANY: &str =
     "ERR the loaded scripts have reached 8 MiB; run SCRIPT FLUSH, and pass values as arguments";
 
@@ -65,6 +68,11 @@ impl Body {
             made.bodies.insert(hash, Arc::downgrade(&body));
             Ok(body)
         })
+    }
+
+    /// What a start weighs towards the end of a turn: it copies the constants, and may have to compile the text again.
+    pub(super) fn start_steps(&self) -> usize {
+        self.text.len() / BYTES_PER_STEP
     }
 
     #[inline]

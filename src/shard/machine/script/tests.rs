@@ -247,6 +247,14 @@ fn work_that_no_reply_shows_is_charged() {
 }
 
 #[test]
+fn many_starts_of_a_large_script_take_turns() {
+    let (mut partition, script) = (Partition::new(2048), format!("return 1 --{}", "x".repeat(500_000)));
+    partition.write(&load(&script));
+    assert_eq!(partition.write(&exec(&vec![evalsha(&script); 20])), format!("*20{}", "|:1".repeat(20)));
+    assert!(10 <= partition.turns, "{}", partition.turns);
+}
+
+#[test]
 fn a_read_has_expired_keys_deleted_first_and_changes_nothing() {
     let mut partition = Partition::new(64);
     partition.check("for i = 1, 3 do redis.call('set', '{k}' .. i, i, 'px', 5) end return 1 -> :1");
