@@ -100,11 +100,13 @@ pub(in crate::session) struct Job {
     pub(super) request: Request,
     /// The request for which the others prepare; `None` for a script that is queued.
     last: Option<Request>,
+    /// What was learned although some partition could not be reached. It is forgotten if the script fails too.
+    doubted: Option<Fact>,
 }
 
 impl Job {
     fn new(stage: Stage, request: Request) -> Self {
-        Self { stage, request, last: None }
+        Self { stage, request, last: None, doubted: None }
     }
 
     /// That of SCRIPT LOAD, EXISTS, FLUSH or KILL.
@@ -186,10 +188,16 @@ impl Job {
                 }
             },
             // Also after an error, which may be that of another partition. The script's own will tell.
-            Stage::Keep(fact, traits) => self.run_last(fact, traits, mode, clients),
+            Stage::Keep(fact, traits) => {
+                self.doubted = (is_error && !answer.starts_with(b"-ERR")).then_some(fact);
+                self.run_last(fact, traits, mode, clients)
+            }
             Stage::Run(redirects) => {
                 let is_keyless = self.request.args().get(2) == b"0";
                 let Some(slot) = elsewhere(answer).filter(|_| is_keyless && redirects < REDIRECTS_MAX) else {
+                    if is_error && let Some(fact) = self.doubted {
+                        clients.scripts().forget(fact);
+                    }
                     return Progress::Passes;
                 };
                 (self.stage, self.request.slots) = (Stage::Run(redirects + 1), Slots::One(slot));

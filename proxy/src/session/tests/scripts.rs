@@ -44,6 +44,20 @@ fn nothing_overtakes_a_script_whose_body_is_fetched() {
 }
 
 #[test]
+fn a_body_that_did_not_reach_its_partition_is_fetched_again() {
+    let (session, down) = (&mut session(Mode::Proxy), "-CLUSTERDOWN no leader\r\n");
+    for (kept, reply) in [(down, down), ("+OK\r\n", ":1\r\n")] {
+        let steps = [
+            ("ScriptCount", ABSENT),
+            ("ScriptBody*", "$8\r\nreturn 1\r\n"),
+            ("ScriptKeep!*", kept),
+            ("EvalSha!", reply),
+        ];
+        assert_eq!(run(session, "EVALSHA # 1 k", &steps), reply.replace("\r\n", " "));
+    }
+}
+
+#[test]
 fn a_flush_by_another_process_is_noticed() {
     let (session, line) = (&mut session(Mode::Proxy), "EVALSHA # 1 k");
     assert_eq!(run(session, line, &[("ScriptCount", READ_ONLY), ("EvalSha", ":1\r\n")]), ":1 ");
