@@ -405,6 +405,8 @@ impl Info<'_> {
     fn error_stats(&self, out: &mut Lines<'_>) {
         out.title("Errorstats");
         for (word, count) in self.counted.errors.iter().filter(|(_, count)| **count > 0) {
+            // Scripts choose their own words.
+            let word = word.replace([':', '#'], "_");
             out.line(&format!("errorstat_{word}"), &format_args!("count={count}"));
         }
     }

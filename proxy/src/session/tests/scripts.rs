@@ -58,6 +58,14 @@ fn a_body_that_did_not_reach_its_partition_is_fetched_again() {
 }
 
 #[test]
+fn the_error_of_a_script_leaves_info_readable() {
+    let session = &mut session(Mode::Proxy);
+    run(session, "EVAL x 1 k", &[("Eval!", "-Error: no\r\n")]);
+    let info = run(session, "INFO errorstats", &[]);
+    assert!(info.contains(" errorstat_Error_:count=1 "), "{info}");
+}
+
+#[test]
 fn a_flush_by_another_process_is_noticed() {
     let (session, line) = (&mut session(Mode::Proxy), "EVALSHA # 1 k");
     assert_eq!(run(session, line, &[("ScriptCount", READ_ONLY), ("EvalSha", ":1\r\n")]), ":1 ");
