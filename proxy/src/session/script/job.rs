@@ -189,7 +189,8 @@ impl Job {
             },
             // Also after an error, which may be that of another partition. The script's own will tell.
             Stage::Keep(fact, traits) => {
-                self.doubted = (is_error && !answer.starts_with(b"-ERR")).then_some(fact);
+                let is_final = answer.starts_with(b"-ERR") && !answer.starts_with(b"-ERR outcome unknown");
+                self.doubted = (is_error && !is_final).then_some(fact);
                 self.run_last(fact, traits, mode, clients)
             }
             Stage::Run(redirects) => {
