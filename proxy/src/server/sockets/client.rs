@@ -108,6 +108,10 @@ impl Client {
             Ok(bytes) => core.data(self.id, bytes, now),
             Err(error) => self.failed(&error),
         }
+        if !self.is_open() && core.is_waiting(self.id) {
+            // The task closes it only after this turn, which must not give it an element.
+            core.end_input(self.id);
+        }
         self.watch();
         // The core knows of neither, so the turn may not touch this client.
         if !self.is_open() || self.stream.has_unsent() {
