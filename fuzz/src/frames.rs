@@ -213,9 +213,6 @@ fn command(bytes: &[u8]) {
         let mut again = Vec::new();
         CommandBody::encode(&mut again, body.command, body.protocol, args.iter());
         CommandBody::mark_database(&mut again, body.database());
-        if CommandBody::is_tracked(bytes) {
-            CommandBody::mark_tracked(&mut again);
-        }
         if body.is_no_touch {
             CommandBody::mark_no_touch(&mut again);
         }

@@ -342,6 +342,20 @@ impl Clients {
         self.records.lock().values().filter(|record| record.kind() == Kind::Subscriber).count()
     }
 
+    /// Connections with CLIENT TRACKING on.
+    pub(crate) fn trackers(&self) -> usize {
+        self.records.lock().values().filter(|record| 0 <= record.redirect()).count()
+    }
+
+    /// Passes an invalidation to a connection; `false`: there is none of that id.
+    pub(crate) fn redirect(&self, id: u64, keys: &[u8]) -> bool {
+        let Some(record) = self.record(id) else { return false };
+        if record.push_redirected(keys) {
+            self.note(&record);
+        }
+        true
+    }
+
     /// CLIENT PAUSE and UNPAUSE.
     pub(crate) fn pause(&self) -> &Pause {
         &self.pause

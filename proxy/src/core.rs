@@ -88,6 +88,8 @@ pub struct Proxy {
     errands: Errands,
     upstream: Upstream,
     hub: Hub,
+    /// While clients track: where the links' outputs ended before the clients were decoded.
+    output_ends: Option<Vec<(LinkId, usize)>>,
     touched: Vec<ClientId>,
     /// Clients whose sessions may hold a command.
     to_decode: Vec<u64>,
@@ -107,6 +109,7 @@ impl Proxy {
             clients: Slab::default(),
             hub: Hub::new(seed, None, deadline_us, shared.clone()),
             shared,
+            output_ends: None,
             gatherings: Slab::default(),
             errands: Errands::default(),
             upstream: Upstream::new(seed, deadline_us),
@@ -423,7 +426,12 @@ impl Proxy {
         let answer = || pieces.map_or(Answer::Copied(bytes), |pieces| Answer::Shared(pieces.to_vec()));
         match outcome {
             Outcome::Nothing => {}
-            Outcome::Deliver(origin) => self.deliver(origin, answer()),
+            Outcome::Deliver(origin) => {
+                if self.hub.has_trackers() {
+                    self.note_author(link, reply.id, origin);
+                }
+                self.deliver(origin, answer());
+            }
             Outcome::DeliverAll(origins) => {
                 origins.into_iter().for_each(|origin| self.deliver(origin, answer()))
             }
@@ -465,6 +473,9 @@ impl Proxy {
         self.attend_clients(now_us);
         let mut unblocked = Vec::new();
         loop {
+            if self.hub.has_trackers() {
+                self.note_output_ends();
+            }
             let count = self.to_decode.len();
             for i in 0..count {
                 self.decode(self.to_decode[i]);

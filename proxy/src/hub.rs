@@ -8,7 +8,10 @@
 //!
 //! A hub sleeps until a client needs it: it sends nothing, and is sent nothing.
 
+mod cached_keys;
+mod caches;
 mod deliveries;
+mod events;
 mod links;
 mod offices;
 mod publications;
@@ -86,6 +89,8 @@ pub struct Hub {
     successions: Vec<offices::Succession>,
     subjects: subjects::Subjects,
     waits: waits::Waits,
+    events: events::Events,
+    caches: caches::Caches,
     changes: Vec<subscriptions::Change>,
     publications: publications::Publications,
     deliveries: deliveries::Deliveries,
@@ -114,6 +119,8 @@ impl Hub {
             successions: Vec::new(),
             subjects: Default::default(),
             waits: Default::default(),
+            events: Default::default(),
+            caches: Default::default(),
             changes: Vec::new(),
             publications: Default::default(),
             deliveries: Default::default(),
@@ -128,6 +135,7 @@ impl Hub {
         self.partitions = Some(map.partitions);
         self.successions.resize_with(map.partitions.get().into(), Default::default);
         self.follow_seats(map);
+        self.follow_letters(map);
     }
 
     /// Whether it needs turns.
@@ -154,6 +162,7 @@ impl Hub {
 
     /// A client is gone. `false`: its session still has something to publish, and stays until [`Audience::remove`].
     pub fn close(&mut self, client: u64, session: &mut Session) -> bool {
+        self.stop_tracking(client);
         self.leave_all(client);
         self.stir_waiter(client);
         let lingers = session.abandon();
@@ -204,6 +213,10 @@ impl Hub {
             Note::Entered { id, .. } | Note::Offer { id, .. } | Note::Held { id, .. } => {
                 self.waits.take_note(id, note, self.now_us)
             }
+            Note::Event { .. } | Note::Told { .. } | Note::Untold { .. } => self.take_event(note, audience),
+            Note::Changed { .. } | Note::Prefixed { .. } | Note::Flushed { .. } | Note::Vouched { .. } => {
+                self.take_change(note, audience)
+            }
             Note::Published { partition, number, subscribers, hubs } => {
                 self.published(partition, number, subscribers, hubs, audience);
             }
@@ -214,6 +227,7 @@ impl Hub {
     /// The hub follows an office from now on, perhaps the same one on a new link.
     fn office_begun(&mut self, partition: u16, audience: &mut impl Audience) {
         self.waits.office_changed(partition);
+        self.renew_trust(partition);
         self.resume_publications(partition);
         self.end_moved_shard_channels(partition, audience);
         self.is_stirred = true;
@@ -222,6 +236,7 @@ impl Hub {
     /// The office that was followed tells no more: it has ended, or its link has.
     fn office_ended(&mut self, partition: u16) {
         self.waits.office_changed(partition);
+        self.renew_trust(partition);
         self.questions.ask_again(partition);
         self.is_stirred = true;
     }
@@ -236,6 +251,7 @@ impl Hub {
                 break;
             }
             self.settle_changes(audience);
+            self.settle_starts(audience);
             self.settle_questions(audience);
         }
         self.serve_waiters(audience);
@@ -246,6 +262,7 @@ impl Hub {
             }
             lingers
         });
+        self.settle_caches(audience);
         self.links.sync();
         self.shared.all().pushes().count_delivered(take(&mut self.deliveries.count));
     }
@@ -256,6 +273,7 @@ impl Hub {
         attended.dedup();
         attended.retain(|&client| {
             while let Some(session) = audience.session(client) {
+                self.track(client, session);
                 if session.take_reset() {
                     self.leave_all(client);
                 }
@@ -271,6 +289,7 @@ impl Hub {
         match deed {
             Deed::Wait(wait) => self.wait(caller, *wait, audience),
             Deed::Publish(message) => self.publish(caller, message, audience),
+            Deed::Track(options) => self.start_tracking(caller, options, audience),
             Deed::Subscribe(topic, names) => self.subscribe(caller, topic, &names, audience),
             Deed::Unsubscribe(topic, names) => self.unsubscribe(caller, topic, names, audience),
             Deed::Ask(query) => self.ask(caller, query),
@@ -285,6 +304,7 @@ impl Hub {
         self.next_sweep_us = self.now_us + SWEEP_US;
         self.sweep_offices(audience);
         self.sweep_links();
+        self.sweep_caches();
         self.sweep_publications(audience);
         self.deliveries.sweep();
         self.is_stirred = true;

@@ -13,6 +13,7 @@
 mod ask;
 mod auth;
 mod blocked;
+mod cache;
 mod channels;
 mod client;
 mod client_list;
@@ -37,6 +38,7 @@ mod script;
 mod server;
 mod slow_log;
 mod strangers;
+mod tracking;
 mod transaction;
 mod transfer;
 mod unread;
@@ -67,6 +69,7 @@ pub use pending_reads::PendingReads;
 pub use plain::{Plain, UnderWay};
 pub(crate) use pushes::PUSHED_BYTES_MAX;
 pub use replies::Answer;
+pub(crate) use tracking::TrackingOptions;
 pub(crate) use wait::{Goal, Timeout, Wait};
 
 /// Most unanswered commands of one session (fewer while its replies are large); at the limit it stops decoding and its caller stops reading the socket.
@@ -370,7 +373,8 @@ impl Session {
             spec,
             protocol: self.connection.protocol(),
             slots,
-            is_readonly: self.connection.is_readonly() && !is_watching(),
+            // Only a leader tells caches of changes.
+            is_readonly: self.connection.is_readonly() && !is_watching() && !self.connection.is_tracking(),
             is_no_touch: self.connection.is_no_touch(),
             args,
         }
@@ -471,6 +475,15 @@ impl Session {
                 }
             }
             self.is_silent = self.connection.take_silence();
+            if self.connection.is_tracking() {
+                let is_dropped =
+                    queued.is_some() && self.multi.as_ref().is_some_and(|multi| multi.is_spoiled);
+                let (spec, ticket) = (
+                    verdict.executes().filter(|_| !is_dropped),
+                    self.replies.last_ticket().0.wrapping_add(1),
+                );
+                self.connection.note_reads(spec, args, self.multi.is_some(), ticket);
+            }
         }
         if let Some(spec) = queued {
             self.queue(spec, verdict, start, host);
@@ -510,6 +523,9 @@ impl Session {
             Verdict::Connection(spec) if channels::is_deed(spec) => self.defer(spec, start),
             Verdict::Connection(spec) if spec.command == Command::Wait => {
                 self.wait_for_followers(spec, start, host)
+            }
+            Verdict::Connection(spec) if tracking::is_start(spec, args) => {
+                self.defer_tracking(spec, start, host)
             }
             Verdict::Connection(spec) => self.execute(spec, start, host),
             Verdict::Denied => self.close_with(auth::DENIED),
@@ -624,6 +640,7 @@ impl Session {
         if self.connection.is_killed() {
             self.is_cut = true;
         }
+        self.push_redirected();
         let lines = self.connection.take_lines();
         if !lines.is_empty() && self.takes_push(lines.len()) {
             // Behind the replies that wait: MONITOR's own may be among them.

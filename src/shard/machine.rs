@@ -383,6 +383,7 @@ impl PartitionMachine {
             super::skip::reach(position);
             let spot = turns.ahead.get_mut().take(&self.store, (index, position), from_here);
             seed = next_seed(seed);
+            self.store.set_position(position);
             match op.kind {
                 OpKind::OpenSession => {
                     let id = index << 16 | position as u64;

@@ -1,6 +1,6 @@
 //! What those who [watch](ringfort_wire::watch) a leader need of its group.
 
-use super::{Group, Machine};
+use super::{Group, Machine, Origin};
 use crate::clock::Now;
 use ringfort_store::{Change, Store};
 use ringfort_wire::leads::Office;
@@ -47,6 +47,20 @@ impl Group {
         if let Machine::Partition(machine) = &mut self.machine {
             machine.watch_changes(classes);
         }
+    }
+
+    /// The last entry of which anything is applied.
+    pub(crate) fn begun_index(&self) -> u64 {
+        self.raft.applied_index() + u64::from(self.is_busy())
+    }
+
+    /// Who has asked for the operations of the entries that this leader may apply next, by their indexes.
+    pub(crate) fn committed_origins(&self) -> impl Iterator<Item = (u64, &[Origin])> {
+        let own = self
+            .inflight
+            .iter()
+            .filter(|own| own.term == self.raft.term() && own.index <= self.raft.commit_index());
+        own.map(|own| (own.index, &own.origins[..]))
     }
 
     pub(crate) fn take_changes(&mut self) -> Vec<Change> {

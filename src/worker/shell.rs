@@ -17,7 +17,7 @@ pub use inbox::{Inbox, Input};
 
 use super::core::{Job, JobDone, WorkerCore, WorkerOptions};
 use super::shared::Shared;
-use crate::clock::{Clock as _, SystemClock};
+use crate::clock::{Clock as _, Now, SystemClock};
 use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError};
 use alarm::Alarm;
@@ -210,6 +210,9 @@ impl Shell {
     /// Sends what the turn has produced: one write to each peer, link and client.
     fn flush(self: &Rc<Self>) {
         let now = self.clock.now();
+        if self.core.borrow_mut().take_unsent_events() {
+            self.flush_links(now);
+        }
         let (sends, jobs) = {
             let mut core = self.core.borrow_mut();
             core.send_raft_output(|node, worker, bytes| self.send_to_peer(node, worker, bytes));
@@ -228,10 +231,7 @@ impl Shell {
         }
         self.flush_workers();
         self.flush_hub();
-        let links = self.core.borrow_mut().take_touched_links(now);
-        for id in links {
-            self.flush_link(id, None, now);
-        }
+        self.flush_links(now);
         let clients = self.core.borrow_mut().take_touched_clients(now);
         self.clients.send(clients.into_iter(), now);
         for (number, answer) in self.core.borrow_mut().take_meta_answers() {
@@ -248,6 +248,13 @@ impl Shell {
         }
         if self.is_leaving.get() && self.core.borrow().has_left() {
             self.inbox.has_left.store(true, Ordering::Release);
+        }
+    }
+
+    fn flush_links(self: &Rc<Self>, now: Now) {
+        let links = self.core.borrow_mut().take_touched_links(now);
+        for id in links {
+            self.flush_link(id, None, now);
         }
     }
 }

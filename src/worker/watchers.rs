@@ -2,6 +2,8 @@
 //!
 //! Subscriptions belong to the worker, whether it leads or not. What ends with an office belongs to its [`Post`].
 
+mod caches;
+mod events;
 mod lines;
 mod posts;
 mod publications;
@@ -9,10 +11,12 @@ mod topics;
 
 use super::exchange::Item;
 use super::ports::PortTable;
+use crate::shard::Origin;
 use crate::shard::limits::Limits;
 use posts::Post;
 use ringfort_proxy::slab::Slab;
 use ringfort_wire::WireError;
+use ringfort_wire::settings::EventLetters;
 use ringfort_wire::watch::{Note, Topic, Watch};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -39,6 +43,8 @@ struct Watcher {
     serial: u64,
     /// From its first `Sync` until it is forgotten.
     is_listening: bool,
+    /// Whether it is another node's.
+    is_foreign: bool,
     subscriptions: BTreeMap<u64, (Topic, Rc<[u8]>)>,
     name_bytes: usize,
 }
@@ -108,6 +114,20 @@ impl Hubs {
         self.put(holder, ports, |out| Note::Forgot {}.encode(out));
     }
 
+    /// Whether a hub's clients hear of this node's keys.
+    fn is_told_of_keys(&self, watcher: u64) -> bool {
+        self.attached.get(watcher).is_some_and(|watcher| !watcher.is_foreign)
+    }
+
+    /// What a hub calls the origin of a write; 0: it is not one of its own.
+    fn author(&self, watcher: u64, origin: Origin) -> u64 {
+        match (self.attached.get(watcher).map(|watcher| watcher.holder), origin) {
+            (Some(Holder::Link(own)), Origin::Link { link, id }) if own == link => id,
+            (Some(Holder::Worker(own)), Origin::Client { worker, client, .. }) if own == worker => client,
+            _ => 0,
+        }
+    }
+
     fn find(&self, hub: u64) -> Option<(u64, &Watcher)> {
         let mut all = self.by_holder.values().filter_map(|&key| Some((key, self.attached.get(key)?)));
         all.find(|(_, watcher)| watcher.hub == hub)
@@ -122,6 +142,8 @@ pub(super) struct Watchers {
     departed: BTreeMap<u64, u64>,
     lines: lines::Lines,
     topics: topics::Topics,
+    events: events::Events,
+    caches: caches::Caches,
     /// By partition.
     posts: BTreeMap<u16, Post>,
     publishing: publications::Publishing,
@@ -132,7 +154,11 @@ impl Watchers {
     pub(super) fn new(limits: &Limits) -> Self {
         // 64 MiB in a process: a message of the largest size may follow another.
         let backlog_bytes_max = limits.reply_room_bytes.saturating_mul(8).max(256);
-        Self { hubs: Hubs { backlog_bytes_max, ..Hubs::default() }, ..Self::default() }
+        Self {
+            hubs: Hubs { backlog_bytes_max, ..Hubs::default() },
+            caches: caches::Caches::new(limits),
+            ..Self::default()
+        }
     }
 
     /// Takes what a hub tells.
@@ -146,14 +172,19 @@ impl Watchers {
         ports: &mut PortTable,
     ) -> Result<(), WireError> {
         self.remove_forgotten(ports.now_us);
-        if let Watch::Attach { hub, serial, .. } = *watch {
-            self.attach(holder, hub, serial, ports.now_us);
+        if let Watch::Attach { hub, serial, is_foreign } = *watch {
+            self.attach(holder, hub, serial, is_foreign, ports.now_us);
         }
         let Some(&watcher) = self.hubs.by_holder.get(&holder) else { return Ok(()) };
         match *watch {
             Watch::Sync { serial } => self.sync(watcher, serial, ports),
             Watch::Subscribe { id, topic, subscribers, name } => {
-                self.subscribe(watcher, id, topic, subscribers, name)?
+                self.subscribe(watcher, id, topic, subscribers, name)?;
+                self.listen((watcher, id), subscribers != 0 && topic.may_hear_events(name), ports);
+            }
+            Watch::Notify { epoch, letters } => self.follow_letters(epoch, EventLetters(letters), ports),
+            Watch::Track { .. } | Watch::Untrack { .. } | Watch::Probe { .. } => {
+                self.take_of_cache(watcher, watch, ports)
             }
             Watch::Resume { partition, office, receipts } => {
                 self.resume(watcher, partition, office, receipts, ports)
@@ -176,7 +207,7 @@ impl Watchers {
         Ok(())
     }
 
-    fn attach(&mut self, holder: Holder, hub: u64, serial: u64, now_us: u64) {
+    fn attach(&mut self, holder: Holder, hub: u64, serial: u64, is_foreign: bool, now_us: u64) {
         self.detach(holder, now_us);
         match self.hubs.find(hub) {
             // What a broken link left behind may be read after its successor.
@@ -189,6 +220,7 @@ impl Watchers {
             hub,
             serial,
             is_listening: false,
+            is_foreign,
             subscriptions: BTreeMap::new(),
             name_bytes: 0,
         };
@@ -202,7 +234,9 @@ impl Watchers {
         self.hubs.put(holder, ports, |out| {
             Note::Synced { serial }.encode(out);
             if is_first {
-                self.posts.iter().for_each(|(partition, post)| post.note(*partition).encode(out));
+                let notes =
+                    self.posts.iter().flat_map(|(partition, post)| post.notes(*partition, &self.events));
+                notes.for_each(|note| note.encode(out));
             }
         });
     }
@@ -215,6 +249,8 @@ impl Watchers {
         if !watcher.subscriptions.is_empty() {
             self.departed.insert(watcher.hub, now_us + DEPARTED_US);
         }
+        self.events.forget(key);
+        self.caches.forget(key);
         for (id, (topic, name)) in watcher.subscriptions {
             self.topics.remove(topic, &name, (key, id));
         }
@@ -231,7 +267,12 @@ impl Watchers {
         self.hubs.mail.entry(worker).or_default().ahead_bytes -= bytes;
     }
 
-    /// Sends the beats that are due, and the notes for this node's workers.
+    /// Takes the notes for this worker's own hub.
+    pub(super) fn take_own_notes(&mut self, worker: u16) -> Vec<u8> {
+        self.hubs.mail.get_mut(&worker).map_or_else(Vec::new, |mail| std::mem::take(&mut mail.frames))
+    }
+
+    /// Sends the beats that are due, and the notes for this node's other workers.
     pub(super) fn end_turn(&mut self, ports: &mut PortTable) {
         let now_us = ports.now_us;
         if self.beat_us + BEAT_US <= now_us {
@@ -240,7 +281,9 @@ impl Watchers {
             self.departed.retain(|_, until_us| now_us < *until_us);
         }
         self.remove_forgotten(now_us);
-        for (&to, mail) in self.hubs.mail.iter_mut().filter(|(_, mail)| !mail.frames.is_empty()) {
+        for (&to, mail) in
+            self.hubs.mail.iter_mut().filter(|(to, mail)| **to != ports.worker && !mail.frames.is_empty())
+        {
             mail.ahead_bytes += mail.frames.len();
             ports.workers.put(to, Item::Notes { worker: ports.worker }, &std::mem::take(&mut mail.frames));
         }

@@ -16,6 +16,14 @@ pub struct Change {
     pub key: Vec<u8>,
     /// Its database.
     pub database: u8,
+    /// Whether the key was not there before.
+    pub is_new: bool,
+    /// The index of its entry, as [`Store::set_index`] has it.
+    pub index: u64,
+    /// That of its operation within the entry, as [`Store::set_position`] has it.
+    pub position: usize,
+    /// Counts the entry's changes of all classes, so it is the same on all replicas that watch any.
+    pub number: u64,
 }
 
 /// What happens to keys.
@@ -175,6 +183,18 @@ pub enum EventClass {
     Stream = 1 << 8,
 }
 
+impl EventClass {
+    /// All of them, some more than once.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Event::ALL.into_iter().map(|(.., class)| class)
+    }
+
+    /// Its letter in `notify-keyspace-events`.
+    pub fn letter(self) -> u8 {
+        b"g$shxelzt"[(self as u16).ilog2() as usize]
+    }
+}
+
 impl Event {
     /// Every event with its name and class in Redis.
     const ALL: [(Self, &'static str, EventClass); 64] = [
@@ -325,6 +345,9 @@ pub(crate) struct Changes {
     marks: Option<Box<Marks>>,
     /// Of the entry that is being applied.
     pub(crate) index: u64,
+    position: usize,
+    /// The entry of the last change that was observed, and its number there.
+    last: (u64, u64),
     pub(crate) cause: Cause,
     list: Vec<Change>,
 }
@@ -336,6 +359,8 @@ impl Default for Changes {
             wanted: 0,
             marks: None,
             index: 0,
+            position: 0,
+            last: (0, 0),
             cause: Cause::Event(Event::Set),
             list: Vec::new(),
         }
@@ -356,6 +381,18 @@ impl Changes {
                 }
             };
             self.observe(event, name);
+        }
+    }
+
+    /// The same, perhaps under a new key.
+    #[inline]
+    pub(crate) fn push_put(&mut self, name: Name<'_>, is_new: bool) {
+        if self.is_observed {
+            let first = self.list.len();
+            self.push_written(name);
+            if let Some(change) = self.list.get_mut(first) {
+                change.is_new = is_new;
+            }
         }
     }
 
@@ -408,8 +445,19 @@ impl Changes {
     }
 
     fn push_wanted(&mut self, event: Event, Name { key, database }: Name<'_>) {
+        let Self { index, position, .. } = *self;
+        let number = if self.last.0 == index { self.last.1 + 1 } else { 0 };
+        self.last = (index, number);
         if self.wanted & event.class() as u16 != 0 {
-            self.list.push(Change { event, key: key.to_vec(), database });
+            self.list.push(Change {
+                event,
+                key: key.to_vec(),
+                database,
+                is_new: false,
+                index,
+                position,
+                number,
+            });
         }
     }
 }
@@ -419,6 +467,12 @@ impl Store {
     /// whoever wants some takes them after each operation.
     pub fn watch(&mut self, classes: u16) {
         self.changes.want(classes);
+    }
+
+    /// Says which operation of its entry is applied next.
+    #[inline]
+    pub fn set_position(&mut self, position: usize) {
+        self.changes.position = position;
     }
 
     /// The classes of changes that are wanted.

@@ -433,7 +433,7 @@ impl Store {
             "the key is looked up once, before the change"
         );
         self.before_write(place);
-        self.changes.push_written(content.name);
+        self.changes.push_put(content.name, at.is_none());
         let new = Totals::of_key(content.logical_bytes(), content.expires_at_ms);
         let database = self.databases.open(place.database);
         if let Some(at) = at {

@@ -6,6 +6,7 @@
 //! `SEED=n` replays a run as far as its timing does not matter, `COMMANDS=n` makes it longer;
 //! `scripts/differential` runs the release build. Without `redis-server` in the path the tests pass with a note.
 
+mod caches;
 mod channels;
 #[path = "../system/client.rs"]
 #[expect(dead_code, reason = "written for the system tests")]
@@ -120,6 +121,7 @@ fn compare(target: Target, seed: u64) {
     let mut run = Run::start(target, number("SEED").unwrap_or(seed), redis);
     waits::compare(target, &run.cluster, address);
     channels::compare(target, &run.cluster, address);
+    caches::compare(target, &run.cluster, address);
     let commands_len = number("COMMANDS").unwrap_or(COMMANDS_LEN);
     println!("SEED={} COMMANDS={commands_len} {target:?}", run.seed);
     while run.compared < commands_len {

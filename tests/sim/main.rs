@@ -180,6 +180,16 @@ fn queues() {
     assert!(report.jobs > 0, "no waiter got anything");
 }
 
+/// Only these seeds have client-side caches and keyspace events; see `world/caches.rs`.
+#[test]
+fn caches() {
+    let (which, every) = world::CACHE_SEEDS;
+    let first = variable("FIRST").unwrap_or_else(|| SEEDS.div_ceil(every));
+    let seeds = first..first + variable("SEEDS").unwrap_or(2);
+    let report = run_all(&seeds.map(|n| every * n + which).collect::<Vec<_>>());
+    assert!(report.cache_hits > 0 && report.key_events > 0, "nothing was cached, or no event heard");
+}
+
 /// Only these seeds have publishers and subscribers; see `world/channels.rs`.
 #[test]
 fn channels() {

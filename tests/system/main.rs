@@ -5,6 +5,7 @@
 mod addresses;
 mod bad_input;
 mod bootstrap;
+mod caches;
 mod channels;
 mod client;
 mod clients;

@@ -25,7 +25,7 @@
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 2 | number of the command |
-//! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3; bits 2 to 5: the database; bit 6: tracked; bit 7: no touch |
+//! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3; bits 2 to 5: the database; bit 7: no touch |
 //! | 3 | 4 | count of arguments, the name not included |
 //! | 7 | .. | each argument: length (4), bytes |
 //!
@@ -265,8 +265,6 @@ pub struct CommandBody<'a> {
 const PROTOCOL_AT: usize = 2;
 /// Bit of that byte: the keys are read without being used.
 const NO_TOUCH: u8 = 0x80;
-/// Bit of that byte, of reads only: the sender's hub is told when the keys [change](crate::watch::Note::Changed).
-const TRACKED: u8 = 0x40;
 /// Bits of that byte: the database, from [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
 const DATABASE_SHIFT: u8 = 2;
 const DATABASE_BITS: u8 = (DATABASES - 1) << DATABASE_SHIFT;
@@ -303,19 +301,6 @@ impl<'a> CommandBody<'a> {
         }
     }
 
-    /// Marks an encoded read: its client caches the reply.
-    pub fn mark_tracked(body: &mut [u8]) {
-        if let Some(byte) = body.get_mut(PROTOCOL_AT) {
-            *byte |= TRACKED;
-        }
-    }
-
-    /// Whether an encoded read is marked so.
-    #[inline]
-    pub fn is_tracked(body: &[u8]) -> bool {
-        body.get(PROTOCOL_AT).is_some_and(|byte| byte & TRACKED != 0)
-    }
-
     /// Gives an encoded command of database 0 another one.
     #[inline]
     pub fn mark_database(body: &mut [u8], database: u8) {
@@ -338,7 +323,7 @@ impl<'a> CommandBody<'a> {
         let mut r = Reader::new(bytes, "command");
         let command = r.u16()?;
         let byte = r.u8()?;
-        let protocol = match byte & !(NO_TOUCH | TRACKED | DATABASE_BITS) {
+        let protocol = match byte & !(NO_TOUCH | DATABASE_BITS) {
             2 => Protocol::Resp2,
             3 => Protocol::Resp3,
             _ => return Err(r.malformed()),

@@ -3,9 +3,11 @@
 //! A setting that can be changed lives in [`ClusterMap::settings`](crate::ClusterMap), in the form that CONFIG GET shows;
 //! one that is missing there has its default. The others are there for tools that ask: each says why it never changes.
 
+mod events;
 mod table;
 
 use crate::ClusterMap;
+pub use events::EventLetters;
 use std::collections::BTreeMap;
 pub use table::ALL;
 
@@ -41,6 +43,8 @@ pub const BUSY_REPLY_THRESHOLD: &str = "busy-reply-threshold";
 pub const SCRIPT_BYTES: &str = "script-bytes";
 /// Work that one run of a script may do.
 pub const SCRIPT_UNITS: &str = "script-units";
+/// Which keyspace events are published: [`EventLetters`].
+pub const NOTIFY_KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 /// Password of the user `default`; empty = none.
 pub const REQUIREPASS: &str = "requirepass";
 /// Whether only loopback clients are served while there is no password. Unless it is set, the config file decides.
@@ -133,6 +137,7 @@ impl Setting {
             Kind::Enum(words) => word(words, text)
                 .ok_or_else(|| format!("argument(s) must be one of the following: {}", words.join(", "))),
             Kind::Percentiles => percentiles(self.name, text),
+            Kind::Text if self.name == NOTIFY_KEYSPACE_EVENTS => Ok(EventLetters::parse(text)?.text()),
             Kind::Text => Ok(text.to_owned()),
         }
     }

@@ -45,6 +45,23 @@ pub enum Topic {
 impl Topic {
     /// All of them, by their numbers.
     pub const ALL: [Self; 4] = [Self::Channel, Self::Pattern, Self::Shard, Self::Prefix];
+
+    /// Whether a subscription to a name may get keyspace events. Of patterns it errs towards yes.
+    pub fn may_hear_events(self, name: &[u8]) -> bool {
+        const HEAD: &[u8] = b"__key";
+        match self {
+            Self::Channel => name.starts_with(HEAD),
+            Self::Pattern => {
+                name.iter().take_while(|byte| !b"*?[\\".contains(byte)).zip(HEAD).all(|(a, b)| a == b)
+            }
+            Self::Shard | Self::Prefix => false,
+        }
+    }
+}
+
+/// What stands for a tracked key. As in Redis, it is the same in all databases.
+pub fn key_hash(key: &[u8]) -> u64 {
+    twox_hash::XxHash3_64::oneshot(key)
 }
 
 /// What a waiter needs of its key.
@@ -98,6 +115,14 @@ messages! {
         9 Pass { partition: u16, id: u64 }
         /// It leaves the line.
         10 Leave { partition: u16, id: u64 }
+        /// The [`EventLetters`](crate::settings::EventLetters) in the map of that epoch, which the worker may not have yet.
+        30 Notify { epoch: u64, letters: u16 }
+        /// Asks for [`Note::Changed`] of the key with this [`key_hash`].
+        31 Track { partition: u16, office: Office, hash: u64 }
+        /// Takes that back.
+        32 Untrack { partition: u16, hash: u64 }
+        /// Asks for [`Note::Vouched`]. `asked_us`: now, by the hub's clock.
+        33 Probe { partition: u16, office: Office, asked_us: u64 }
     }
 }
 
@@ -130,10 +155,19 @@ messages! {
         /// The key may have something for this waiter.
         11 Offer { partition: u16, id: u64 }
         /// A keyspace event, with its place in the log and within its entry, for the subscriptions `ids`.
-        12 Event { partition: u16, index: u64, position: u32, ids: Numbers<'a>, channel: &'a [u8], payload: &'a [u8] }
-        /// A key has changed that was read with tracking, or that has the prefixes `ids`.
-        13 Changed { partition: u16, ids: Numbers<'a>, key: &'a [u8] }
-        /// Any key of the partition may have changed.
+        12 Event { partition: u16, index: u64, number: u64, ids: Numbers<'a>, channel: &'a [u8], payload: &'a [u8] }
+        /// All events up to this entry have been sent, as far as they were subscribed to.
+        30 Told { partition: u16, index: u64 }
+        /// Follows [`Note::Office`] while events are on: it sends none up to this entry.
+        31 Untold { partition: u16, index: u64 }
+        /// A tracked key has changed, or has had to make room. `author`: the request on this link that did it, or this hub's
+        /// client on the node's port; only then does the key stay tracked. 0: anything else.
+        13 Changed { partition: u16, hash: u64, author: u64 }
+        /// A key with the prefixes `ids` has changed.
+        32 Prefixed { partition: u16, author: u64, ids: Numbers<'a>, key: &'a [u8] }
+        /// All changes have been sent that were acknowledged when this [`Watch::Probe`] came.
+        33 Vouched { partition: u16, asked_us: u64 }
+        /// Any key of the partition may have changed, and none is tracked any more.
         14 Flushed { partition: u16 }
     }
 }
@@ -151,6 +185,10 @@ impl Note<'_> {
             | Self::Entered { partition, .. }
             | Self::Offer { partition, .. }
             | Self::Event { partition, .. }
+            | Self::Told { partition, .. }
+            | Self::Untold { partition, .. }
+            | Self::Prefixed { partition, .. }
+            | Self::Vouched { partition, .. }
             | Self::Changed { partition, .. }
             | Self::Flushed { partition } => Some(partition),
             Self::Synced { .. } | Self::Beat {} | Self::Forgot {} | Self::Answer { .. } => None,

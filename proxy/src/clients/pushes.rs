@@ -24,6 +24,8 @@ pub(crate) struct Pushes {
     delivered: AtomicU64,
     unpublished: AtomicU64,
     cuts: [AtomicU64; 2],
+    /// Tracked keys, and pairs of those and their readers.
+    tracked: [AtomicU64; 2],
 }
 
 impl Pushes {
@@ -40,6 +42,17 @@ impl Pushes {
 
     pub(crate) fn names(&self, topic: Topic) -> usize {
         self.names[topic as usize].lock().len()
+    }
+
+    /// One worker's share of those has changed.
+    pub(crate) fn count_tracked(&self, before: [usize; 2], now: [usize; 2]) {
+        for (i, sum) in self.tracked.iter().enumerate() {
+            sum.fetch_add((now[i] as u64).wrapping_sub(before[i] as u64), Relaxed);
+        }
+    }
+
+    pub(crate) fn tracked(&self) -> [u64; 2] {
+        self.tracked.each_ref().map(|sum| sum.load(Relaxed))
     }
 
     pub(crate) fn count_delivered(&self, count: u64) {

@@ -94,6 +94,12 @@ pub(crate) struct Record {
     queued_bytes: AtomicU64,
     /// Channels, patterns and shard channels.
     subscriptions: [AtomicU64; 3],
+    /// What CLIENT GETREDIR answers: -1 without tracking.
+    redirect: AtomicI64,
+    pub(crate) is_redirect_broken: AtomicBool,
+    is_broadcast: AtomicBool,
+    /// Invalidations of other connections that its session has not taken yet, each behind its length.
+    redirected: Mutex<Vec<u8>>,
     pub(crate) is_readonly: AtomicBool,
     pub(crate) is_monitor: AtomicBool,
     pub(crate) is_paused: AtomicBool,
@@ -127,6 +133,10 @@ impl Record {
             queued: AtomicI64::new(-1),
             queued_bytes: AtomicU64::new(0),
             subscriptions: Default::default(),
+            redirect: AtomicI64::new(-1),
+            is_redirect_broken: AtomicBool::new(false),
+            is_broadcast: AtomicBool::new(false),
+            redirected: Mutex::default(),
             is_readonly: AtomicBool::new(false),
             is_monitor: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
@@ -171,6 +181,32 @@ impl Record {
 
     pub(crate) fn is_blocked(&self) -> bool {
         self.is_paused.load(Relaxed) || self.blocking.is_blocked()
+    }
+
+    /// `redirect`: `None` turns it off.
+    pub(crate) fn set_tracking(&self, redirect: Option<u64>, is_broadcast: bool) {
+        self.redirect.store(redirect.map_or(-1, u64::cast_signed), Relaxed);
+        self.is_redirect_broken.store(false, Relaxed);
+        self.is_broadcast.store(is_broadcast, Relaxed);
+    }
+
+    pub(crate) fn redirect(&self) -> i64 {
+        self.redirect.load(Relaxed)
+    }
+
+    /// Adds an invalidation, as [`Record::push_line`] does a line.
+    pub(crate) fn push_redirected(&self, keys: &[u8]) -> bool {
+        let mut redirected = self.redirected.lock();
+        if PUSHED_BYTES_MAX < redirected.len() + keys.len() {
+            return !self.is_killed.swap(true, Relaxed);
+        }
+        let is_first = redirected.is_empty();
+        ringfort_wire::frame::put_bytes(&mut redirected, keys);
+        is_first
+    }
+
+    pub(crate) fn take_redirected(&self) -> Vec<u8> {
+        core::mem::take(&mut *self.redirected.lock())
     }
 
     pub(crate) fn kind(&self) -> Kind {
@@ -224,6 +260,9 @@ impl Record {
             (&AtomicBool::new(self.kind() == Kind::Subscriber), 'P'),
             (&AtomicBool::new(self.queued.load(Relaxed) >= 0), 'x'),
             (&AtomicBool::new(self.is_blocked()), 'b'),
+            (&AtomicBool::new(0 <= self.redirect()), 't'),
+            (&self.is_redirect_broken, 'R'),
+            (&self.is_broadcast, 'B'),
             (&self.is_readonly, 'r'),
             (&self.is_no_evict, 'e'),
             (&self.is_no_touch, 'T'),
@@ -249,7 +288,7 @@ impl Record {
             "id={} addr={peer} laddr={local} fd={fd} name={} age={} idle={} flags={} db={database} \
              sub={sub} psub={psub} ssub={ssub} multi={queued} \
              qbuf={input} qbuf-free={free} argv-mem=0 multi-mem={queued_bytes} rbs={output} rbp={} obl={output} oll=0 \
-             omem={waiting} tot-mem={total} events={} cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}",
+             omem={waiting} tot-mem={total} events={} cmd={} user=default redir={} resp={} lib-name={} lib-ver={}",
             self.id,
             names.name,
             self.age_s(now_us),
@@ -258,6 +297,7 @@ impl Record {
             at(&self.output_peak),
             if output > 0 { "rw" } else { "r" },
             spec.map_or("NULL", |spec| spec.name),
+            self.redirect(),
             if self.is_resp3.load(Relaxed) { 3 } else { 2 },
             names.lib_name,
             names.lib_version,

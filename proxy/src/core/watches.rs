@@ -5,6 +5,7 @@ use crate::LinkId;
 use crate::hub::{Audience, HUB_CLIENT, Hub};
 use crate::session::{Answer, Session, Ticket};
 use crate::slab::Slab;
+use crate::upstream::Origin;
 use core::mem::replace;
 use ringfort_wire::WireError;
 
@@ -56,9 +57,15 @@ impl Proxy {
         let (hub, mut listeners) = self.hub();
         hub.turn(now_us, &mut listeners);
         self.hub.take_orders().into_iter().for_each(|order| self.upstream.submit_order(order));
+        let ends = self.output_ends.take();
         self.hub.take_output(|link, frames| {
             if let Some(output) = self.upstream.link_output(link) {
+                let end_in = |ends: &[(LinkId, usize)]| {
+                    ends.iter().find(|(id, _)| *id == link).map_or(0, |(_, end)| *end)
+                };
+                let at = ends.as_deref().map_or(output.len(), end_in);
                 output.extend_from_slice(frames);
+                output[at..].rotate_right(frames.len());
             }
         });
     }
@@ -86,6 +93,27 @@ impl Proxy {
     /// Whether the client is in a blocking command.
     pub fn client_is_waiting(&self, id: ClientId) -> bool {
         self.clients.get(id.0).is_some_and(|client| client.session.is_blocked())
+    }
+
+    /// Bundles are sent as they are decoded, and what the hub makes of their keys has to stand before them.
+    #[inline(never)]
+    pub(super) fn note_output_ends(&mut self) {
+        let links = self.links_with_output().into_iter();
+        self.output_ends =
+            Some(links.filter_map(|link| Some((link, self.upstream.link_output(link)?.len()))).collect());
+    }
+
+    #[inline(never)]
+    pub(super) fn note_author(&mut self, link: LinkId, request: u64, origin: Origin) {
+        let client = match origin {
+            Origin::Whole { client, .. } => Some(client),
+            Origin::Part { gather, .. } => self.gatherings.get(gather).map(|gathering| gathering.client),
+        };
+        if let Some(client) =
+            client.filter(|id| self.clients.get(*id).is_some_and(|client| client.session.is_no_loop()))
+        {
+            self.hub.note_author(link, request, client);
+        }
     }
 
     fn hub(&mut self) -> (&mut Hub, Listeners<'_>) {

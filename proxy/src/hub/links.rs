@@ -86,6 +86,15 @@ impl Links {
         self.up.get(&link).filter(has_place).map_or(0, |link| link.synced)
     }
 
+    /// When a worker was last heard that lacks the patterns and prefixes up to a serial; `None`: all have them.
+    pub(super) fn last_heard_without(&self, serial: u64) -> Option<u64> {
+        self.up
+            .iter()
+            .filter(|(id, _)| self.synced(**id, EVERYWHERE) < serial)
+            .map(|(_, link)| link.heard_us)
+            .max()
+    }
+
     pub(super) fn heard_us(&self, link: LinkId) -> u64 {
         self.up.get(&link).map_or(0, |link| link.heard_us)
     }
@@ -166,6 +175,7 @@ impl Hub {
             (link.state, link.heard_us) = (State::Attaching(serial), self.now_us);
             let is_foreign = self.home.as_ref().is_some_and(|home| *home != link.node);
             Watch::Attach { hub: self.id, serial, is_foreign }.encode(&mut link.output);
+            self.events.setting().encode(&mut link.output);
             self.carry(id, EVERYWHERE);
             self.carry_seated(id);
         }

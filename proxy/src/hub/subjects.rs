@@ -45,9 +45,18 @@ impl Subjects {
         ids.filter_map(|&(_, id)| Some((id, self.by_id.get(id)?)))
     }
 
-    /// Those of which a partition may tell.
+    /// Those to which a partition may publish.
     pub(super) fn concerned(&self, partition: u16) -> impl Iterator<Item = &Subject> {
-        self.at(partition).chain(self.at(EVERYWHERE)).map(|(_, subject)| subject)
+        self.at(partition)
+            .chain(self.at(EVERYWHERE))
+            .map(|(_, subject)| subject)
+            .filter(|subject| subject.topic != Topic::Prefix)
+    }
+
+    /// The clients of CLIENT TRACKING with BCAST, once for each of their prefixes.
+    pub(super) fn prefix_members(&self) -> impl Iterator<Item = u64> {
+        let prefixes = self.by_name[Topic::Prefix as usize].values().filter_map(|id| self.by_id.get(*id));
+        prefixes.flat_map(|subject| &subject.members).copied()
     }
 
     pub(super) fn find(&self, topic: Topic, name: &[u8]) -> Option<u64> {
@@ -87,7 +96,7 @@ impl Hub {
         let place = match topic {
             Topic::Pattern | Topic::Prefix => EVERYWHERE,
             // Keyspace events come from the partitions of their keys.
-            Topic::Channel if name.starts_with(b"__key") => EVERYWHERE,
+            Topic::Channel if topic.may_hear_events(name) => EVERYWHERE,
             Topic::Channel | Topic::Shard => self.partition_of(name),
         };
         let (subjects, name, serial) = (&mut self.subjects, Arc::<[u8]>::from(name), self.links.serial());

@@ -8,7 +8,8 @@ use ringfort_resp::ReplyWriter;
 use ringfort_wire::watch::Topic;
 use std::collections::BTreeSet;
 
-const TOO_MANY: &str = "TRYAGAIN This process has too many subscriptions; end some, or use another proxy";
+pub(super) const TOO_MANY: &str =
+    "TRYAGAIN This process has too many subscriptions; end some, or use another proxy";
 
 /// A change of one client's subscriptions that waits for the leaders.
 #[derive(Debug)]

@@ -1,5 +1,6 @@
 //! A proxy's hub before three nodes whose notes the tests write.
 
+mod caches;
 mod waits;
 
 use crate::clients::{Address, Clients};

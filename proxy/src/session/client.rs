@@ -6,9 +6,6 @@ use crate::clients::{Clients, Unblock};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 
-const NO_TRACKING: &str =
-    "ERR CLIENT TRACKING is not supported: Ringfort does not tell clients which keys have changed";
-
 impl Connection {
     pub(super) fn client(
         &mut self,
@@ -44,7 +41,7 @@ impl Connection {
             "pause" => return self.pause(args, out),
             "reply" => return self.reply(args.get(2), out),
             "unblock" => return unblock(args, self.clients.all(), out),
-            name => return tracking(name, args, out),
+            name => return self.client_tracking(name, args, out),
         }
         out.ok();
         Ok(())
@@ -80,7 +77,7 @@ impl Connection {
     }
 }
 
-fn on_or_off(word: &[u8]) -> Result<bool, String> {
+pub(super) fn on_or_off(word: &[u8]) -> Result<bool, String> {
     if word.eq_ignore_ascii_case(b"on") {
         Ok(true)
     } else if word.eq_ignore_ascii_case(b"off") {
@@ -100,32 +97,5 @@ fn unblock(args: Args<'_>, clients: &Clients, out: &mut ReplyWriter<'_>) -> Outc
     };
     let id = integer(args.get(2)).ok_or("ERR value is not an integer or out of range")?;
     out.integer(clients.unblock(id.cast_unsigned(), how).into());
-    Ok(())
-}
-
-/// The subcommands around client-side caching, which is always off.
-fn tracking(name: &str, args: Args<'_>, out: &mut ReplyWriter<'_>) -> Outcome {
-    match name {
-        "getredir" => out.integer(-1),
-        "caching" => {
-            return Err(
-                "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or \
-                        OPTOUT mode enabled"
-                    .to_owned(),
-            );
-        }
-        "trackinginfo" => {
-            out.map(3);
-            out.bulk(b"flags");
-            out.set(1);
-            out.bulk(b"off");
-            out.bulk(b"redirect");
-            out.integer(-1);
-            out.bulk(b"prefixes");
-            out.array(0);
-        }
-        _ if on_or_off(args.get(2))? => return Err(NO_TRACKING.to_owned()),
-        _ => out.ok(),
-    }
     Ok(())
 }

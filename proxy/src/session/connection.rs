@@ -45,6 +45,7 @@ pub(super) struct Connection {
     pub(super) is_monitor: bool,
     /// Whether it has any subscription.
     pub(super) is_subscriber: bool,
+    pub(super) cache: super::cache::Cache,
     pub(super) is_authenticated: bool,
     /// The command that was looked up last: most are followed by another of the same name.
     last_command: Option<&'static CommandSpec>,
@@ -70,6 +71,7 @@ impl Connection {
             is_tls: false,
             is_monitor: false,
             is_subscriber: false,
+            cache: Default::default(),
             is_authenticated: false,
             last_command: None,
             knows_password: false,
@@ -325,6 +327,7 @@ impl Connection {
         self.set_name(String::new());
         self.select(0);
         self.set_readonly(false);
+        self.stop_tracking();
         self.is_authenticated = false;
         self.knows_password = false;
         self.is_reply_on = self.silence == Silence::All;
@@ -398,7 +401,7 @@ impl Connection {
         out.bulk(b"server");
         out.bulk(b"redis");
         out.bulk(b"version");
-        out.bulk(info::REDIS_VERSION.as_bytes());
+        out.bulk(info::redis_version(host).as_bytes());
         out.bulk(b"proto");
         out.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
         out.bulk(b"id");

@@ -18,6 +18,7 @@ const PUBLISHING_BYTES_MAX: usize = 1 << 20;
 pub(crate) enum Deed {
     Wait(Box<super::Wait>),
     Publish(Message),
+    Track(super::TrackingOptions),
     Subscribe(Topic, Vec<Vec<u8>>),
     Unsubscribe(Topic, Vec<Vec<u8>>),
     Ask(Query),
@@ -38,7 +39,7 @@ impl Session {
     /// Whether the hub has to [attend](crate::hub::Hub::attend) to it.
     #[inline]
     pub fn has_deeds(&self) -> bool {
-        !self.deeds.queue.is_empty() || self.deeds.is_reset
+        !self.deeds.queue.is_empty() || self.deeds.is_reset || self.has_tracked()
     }
 
     /// Leaves the command that starts at `start` to the hub.

@@ -12,7 +12,14 @@ use ringfort_wire::tally::KeyEvents;
 use ringfort_wire::watch::Topic;
 
 /// The version of Redis whose behaviour clients may expect.
-pub(super) const REDIS_VERSION: &str = "7.2.4";
+pub(super) fn redis_version(host: &dyn Host) -> &'static str {
+    // redis-py caches only from 7.4 on.
+    if host.map().is_some_and(|map| map.feature_level < ringfort_wire::level::SCRIPTS) {
+        "7.2.4"
+    } else {
+        "7.4.0"
+    }
+}
 
 /// Less data count as so much in `mem_fragmentation_ratio`: about what an empty Redis uses.
 const RATIO_BYTES_MIN: u64 = 1 << 20;
@@ -236,7 +243,7 @@ impl Info<'_> {
         let facts = &self.facts;
         out.title("Server");
         out.lines(&[
-            ("redis_version", &REDIS_VERSION),
+            ("redis_version", &redis_version(self.host)),
             ("redis_git_sha1", &"00000000"),
             ("redis_git_dirty", &0),
             ("redis_mode", &if is_node { "cluster" } else { "standalone" }),
@@ -266,7 +273,7 @@ impl Info<'_> {
             ("cluster_connections", &0),
             ("maxclients", &all.max(self.facts.clients_max)),
             ("blocked_clients", &blocked),
-            ("tracking_clients", &0),
+            ("tracking_clients", &all.trackers()),
             ("pubsub_clients", &all.subscribers()),
             ("clients_in_timeout_table", &0),
         ]);
@@ -344,6 +351,9 @@ impl Info<'_> {
             ("pubsubshard_channels", &pushes.names(Topic::Shard)),
             ("latest_fork_usec", &0),
             ("total_forks", &0),
+            ("tracking_total_keys", &pushes.tracked()[0]),
+            ("tracking_total_items", &pushes.tracked()[1]),
+            ("tracking_total_prefixes", &pushes.names(Topic::Prefix)),
             ("total_error_replies", &self.counted.errors.values().sum::<u64>()),
         ]);
         let events = self.clients.all().shown.since_reset(self.facts.tcp_port, self.figures.events);

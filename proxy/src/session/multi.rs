@@ -103,6 +103,8 @@ impl Session {
                 Err(NOT_ALLOWED.to_owned())
             }
             _ if is_about_replies => Err(NOT_ALLOWED.to_owned()),
+            // The reads behind it would not be tracked.
+            _ if super::tracking::is_start(spec, args) => Err(NOT_ALLOWED.to_owned()),
             _ if matches!(spec.command, Command::SlotCount | Command::SlotKeys) => {
                 Err(NOT_ALLOWED.to_owned())
             }
@@ -236,6 +238,7 @@ impl Session {
             }
         }
         self.answer_around(ticket, &out, &deeds);
+        self.deed_done();
         if self.connection.is_killed() {
             self.close();
         }

@@ -33,6 +33,7 @@ impl Connection {
         self.is_authenticated
             && self.silence == Silence::No
             && !self.is_monitor
+            && !self.is_tracking()
             && !self.is_in_subscriber_mode()
             && !all.is_monitored()
             && !all.pause().holds(true, self.clients.now_us())

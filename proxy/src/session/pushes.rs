@@ -85,7 +85,7 @@ impl Session {
         self.awaited = Some(last);
     }
 
-    /// The hub has answered a command.
+    /// A command is answered for which pushes may be held.
     pub(crate) fn deed_done(&mut self) {
         if let Some((_, held)) = self.pushes.held.take_if(|(last, _)| *last < self.replies.first_ticket()) {
             self.push(&held);

@@ -103,6 +103,9 @@ impl<D: Disk> WorkerCore<D> {
             }
             let place = encode(&ask, &self.view, &mut self.random, &mut self.scratch);
             let given = Given::note(&ask, place, &mut state.reads, &mut state.under_way);
+            if state.session.has_tracked() {
+                self.track_reads(client, now);
+            }
             crossed_to = self.submit(client, given, now).or(crossed_to);
         }
         if let Some(state) = self.ports.clients.get_mut(client) {

@@ -1,6 +1,6 @@
 //! The [hub](ringfort_proxy::hub) of the clients of a node's own port: the same as a proxy's.
 //!
-//! It reaches the workers of its node, its own too, through their queues. Once a client uses channels it also has links to
+//! It reaches its own worker directly, and the others of its node through their queues. Once a client uses channels it also has links to
 //! the workers of all other nodes, which take it for a proxy.
 
 use super::{WorkerCore, WorkerOptions};
@@ -116,7 +116,12 @@ impl<D: Disk> WorkerCore<D> {
 
     #[inline(never)]
     pub(super) fn turn_hub(&mut self, now: Now) {
-        let (PortHub { hub, is_due, output, .. }, ports) = (&mut self.port, &mut self.ports);
+        // In this turn, so that an invalidation leaves with the reply to its write.
+        let own = LinkId { node: HOME, worker: self.options.worker };
+        let notes = self.watchers.as_mut().map_or_else(Vec::new, |all| all.take_own_notes(own.worker));
+        let taken = self.hub_link_data(own, &notes, now);
+        debug_assert_eq!(taken, Ok(notes.len()), "a worker sends whole notes");
+        let (PortHub { hub, is_due, .. }, ports) = (&mut self.port, &mut self.ports);
         *is_due = false;
         for (client, ticket, reply) in std::mem::take(&mut ports.carried) {
             hub.publish_carried(client, ticket, &reply, now.boot_us, ports);
@@ -125,14 +130,35 @@ impl<D: Disk> WorkerCore<D> {
             hub.order_done(ticket, reply);
         }
         hub.turn(now.boot_us, ports);
-        hub.take_output(|link, frames| match link.node {
-            HOME => ports.workers.put(link.worker, Item::Watches { worker: ports.worker }, frames),
-            _ => output.push((link, frames.to_vec())),
-        });
-        for order in hub.take_orders() {
+        self.send_watches(now);
+        for order in self.port.hub.take_orders() {
             self.execute_order(&order, now);
         }
         self.port.is_due |= !self.ports.ordered.is_empty();
+    }
+
+    /// Comes before the command that a client's session has just given out is sent anywhere.
+    #[cold]
+    pub(super) fn track_reads(&mut self, client: u64, now: Now) {
+        if let Some(state) = self.ports.clients.get_mut(client) {
+            self.port.hub.track(client, &mut state.session);
+            self.port.is_due = true;
+            self.send_watches(now);
+        }
+    }
+
+    fn send_watches(&mut self, now: Now) {
+        let (PortHub { hub, output, .. }, ports, mut own) = (&mut self.port, &mut self.ports, Vec::new());
+        hub.take_output(|link, frames| match link.node {
+            HOME if link.worker == ports.worker => own.extend_from_slice(frames),
+            HOME => ports.workers.put(link.worker, Item::Watches { worker: ports.worker }, frames),
+            _ => output.push((link, frames.to_vec())),
+        });
+        if !own.is_empty() {
+            self.stir();
+            self.port.is_due = true;
+            self.take_local_watches(self.options.worker, &own, now);
+        }
     }
 
     fn execute_order(&mut self, order: &Order, now: Now) {

@@ -43,7 +43,7 @@ impl<D: Disk> WorkerCore<D> {
             }
             let has_finished = group.go_on(&mut self.ports).map_err(anyhow::Error::msg)?;
             if let Some(watchers) = &mut self.watchers {
-                watchers.after_apply(group);
+                watchers.after_apply(group, &mut self.ports);
             }
             self.long.note(group);
             self.stir();

@@ -116,7 +116,7 @@ impl<D: Disk> WorkerCore<D> {
             }
             group.apply_taken(&mut self.ports).map_err(anyhow::Error::msg)?;
             if let Some(watchers) = &mut self.watchers {
-                watchers.after_apply(group);
+                watchers.after_apply(group, &mut self.ports);
             }
             self.long.note(group);
             if group.has_work() {

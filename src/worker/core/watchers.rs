@@ -28,11 +28,18 @@ impl<D: Disk> WorkerCore<D> {
         self.watchers.as_mut().map_or(Ok(()), |watchers| watchers.take(holder, &watch, &mut self.ports))
     }
 
+    /// Whether the links are to be flushed before the peers: no follower may hear of a commit whose events have not left, or a
+    /// kill between the two would cut their subscribers. Asking clears it.
+    pub(in crate::worker) fn take_unsent_events(&mut self) -> bool {
+        self.watchers.as_deref_mut().is_some_and(Watchers::take_unsent_events)
+    }
+
     /// At the start of a turn, before any office can end.
     #[inline(never)]
     pub(super) fn prepare_watchers(&mut self, now: Now) {
         let Some(watchers) = &mut self.watchers else { return };
         watchers.answer_publishers(&mut self.ports);
+        watchers.follow_map(&mut self.ports);
         watchers.await_rounds(|partition| {
             let Some(group) = self.groups.get_mut(group_of(partition)) else { return u64::MAX };
             let round = group.await_round();
@@ -59,6 +66,7 @@ impl<D: Disk> WorkerCore<D> {
             let group = self.groups.get(group_of(partition)).filter(|group| group.office() == Some(office));
             group.map_or(0, |group| group.proven_round(now))
         };
+        watchers.vouch(proven, &mut self.ports);
         watchers.publish(proven, &mut self.ports);
         watchers.serve_lines(|partition| self.groups.get(group_of(partition)), now, &mut self.ports);
         watchers.end_turn(&mut self.ports);

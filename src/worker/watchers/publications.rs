@@ -86,8 +86,9 @@ impl Watchers {
         bytes.extend_from_slice(payload);
     }
 
-    /// Asks each partition in which publications wait for its next round.
+    /// Asks each partition in which publications or probes wait for its next round.
     pub(in crate::worker) fn await_rounds(&mut self, mut next_round: impl FnMut(u16) -> u64) {
+        self.await_rounds_of_probes(&mut next_round);
         for partition in &self.publishing.partitions {
             let round = next_round(*partition);
             let waiting =

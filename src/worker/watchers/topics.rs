@@ -9,6 +9,7 @@ use ringfort_wire::frame::put_bytes;
 use ringfort_wire::watch::{NAME_BYTES_MAX, NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::rc::Rc;
 
 /// Most bytes of names in one answer to PUBSUB CHANNELS.
@@ -52,6 +53,25 @@ impl Topics {
         } else {
             subjects.get(name).map_or(0, Subject::subscribers)
         }
+    }
+
+    pub(super) fn has_any(&self, topic: Topic) -> bool {
+        !self.0[topic as usize].is_empty()
+    }
+
+    /// Fills `found` with the subscriptions to prefixes of a key, by watcher.
+    pub(super) fn find_prefixes(&self, key: &[u8], found: &mut Vec<Subscription>) {
+        let (prefixes, mut end) = (&self.0[Topic::Prefix as usize], Included(key));
+        found.clear();
+        while let Some((name, subject)) = prefixes.range::<[u8], _>((Unbounded, end)).next_back() {
+            let common = &key[..name.iter().zip(key).take_while(|(a, b)| a == b).count()];
+            end = Included(common);
+            if common.len() == name.len() {
+                found.extend(subject.subscriptions.iter().map(|(subscription, _)| *subscription));
+                end = Excluded(common);
+            }
+        }
+        found.sort_unstable();
     }
 
     /// Fills `found` with the subscriptions that hear a channel, by watcher, and returns the number of their clients.

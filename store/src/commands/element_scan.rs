@@ -4,7 +4,7 @@
 //! its hash: as many as JavaScript's numbers hold exactly. It depends on the element alone, so it stays good whatever happens
 //! to others, to the leader, or to the process. A compact collection comes at once, as in Redis.
 
-use ringfort_resp::{Command, DoubleText, Glob, ReplyWriter, ScanArgs, ScanError};
+use ringfort_resp::{Command, DoubleText, Glob, ReplyWriter, ScanArgs, ScanError, level};
 
 use super::{
     Done,
@@ -38,7 +38,7 @@ enum Behind<'a> {
     Due,
 }
 
-/// `HSCAN key cursor [MATCH pattern] [COUNT count]`, `SSCAN` and `ZSCAN` with the same arguments: the next cursor, and some elements.
+/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`, `SSCAN` and `ZSCAN`: the next cursor, and some elements.
 pub(super) fn scan(
     reader: &mut Reader<'_>,
     command: Command,
@@ -46,7 +46,11 @@ pub(super) fn scan(
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
-    let args = ScanArgs::parse_of_elements(args);
+    // An entry of an older level keeps its syntax error.
+    let knows_flag =
+        command == Command::HScan && (!reader.is_logged() || level::SCRIPTS <= reader.store().level);
+    let without_flag = knows_flag.then(|| without_novalues(args)).flatten();
+    let args = ScanArgs::parse_of_elements(without_flag.as_deref().unwrap_or(args));
     if let Err(error @ ScanError::Cursor) = args {
         return Err(error.into());
     }
@@ -65,7 +69,8 @@ pub(super) fn scan(
     } else if command == Command::HScan {
         let hash = record.hash()?;
         let args = args?;
-        let entries = hash.iter_from(start(&args)).map(|(field, value)| (field, Behind::Value(value)));
+        let behind = |value| if without_flag.is_some() { Behind::Nothing } else { Behind::Value(value) };
+        let entries = hash.iter_from(start(&args)).map(|(field, value)| (field, behind(value)));
         write_batch(&args, hash.is_large(), entries, reply)
     } else if command == Command::ZScan {
         let set = record.sorted_set()?;
@@ -78,6 +83,18 @@ pub(super) fn scan(
         let entries = set.iter_from(start(&args)).map(|member| (member, Behind::Nothing));
         write_batch(&args, set.is_large(), entries, reply)
     }
+}
+
+/// The cursor and the other options, if NOVALUES is among them.
+fn without_novalues<'a>(args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+    let is_flag = |word: &[u8]| word.eq_ignore_ascii_case(b"novalues");
+    args.iter().find(|word| is_flag(word))?;
+    let (mut kept, mut words) = (vec![args[0]], args[1..].iter().copied());
+    while let Some(name) = words.find(|word| !is_flag(word)) {
+        kept.push(name);
+        kept.extend(words.next());
+    }
+    (kept.len() < args.len()).then_some(kept)
 }
 
 /// The least hash at which a scan goes on.
@@ -166,6 +183,9 @@ mod tests {
         session.script(
             "SSCAN i 0 MATCH [23] -> *2|$1|0|*2|$1|2|$1|3
              HSCAN h 0 MATCH f* -> *2|$1|0|*2|$2|f1|$2|v1
+             HSCAN h 0 NOVALUES MATCH f* -> *2|$1|0|*1|$2|f1
+             HSCAN h 0 MATCH novalues -> *2|$1|0|*0
+             SSCAN s 0 NOVALUES -> -ERR syntax error
              SSCAN none 0 FOO -> *2|$1|0|*0
              SSCAN none x -> -ERR invalid cursor
              SSCAN s 0 FOO -> -ERR syntax error

@@ -53,6 +53,11 @@ impl<'a> Reader<'a> {
         Self { seed: Some(seed), ..self }
     }
 
+    /// Whether every replica executes the read.
+    pub(crate) fn is_logged(&self) -> bool {
+        self.seed.is_some()
+    }
+
     /// A random number.
     pub(crate) fn random(&self) -> u64 {
         self.seed.unwrap_or_else(|| self.store.usage.random())

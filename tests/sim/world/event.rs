@@ -81,6 +81,8 @@ pub(super) enum Event {
     },
     /// A client asks the meta group for a change of the settings.
     Setting,
+    /// Clients with caches, and subscribers of keyspace events, take a step.
+    Caches,
     /// Publishers and subscribers take a step.
     Channels,
     /// An operator asks for other members.

@@ -1,5 +1,6 @@
 //! The simulated world: everything happens on one thread, in the order of a queue of events, which is drawn from the seed.
 
+mod caches;
 mod channels;
 mod clients;
 mod event;
@@ -21,6 +22,7 @@ mod snapshots;
 mod upgrades;
 mod verdict;
 
+pub(crate) use caches::CACHE_SEEDS;
 pub(crate) use channels::CHANNEL_SEEDS;
 pub(crate) use queues::QUEUE_SEEDS;
 pub(crate) use report::Report;
@@ -43,8 +45,8 @@ use ringfort::config::Config;
 use ringfort::meta::form::first_map;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{
-    HASH_MAX_LISTPACK_ENTRIES, REPLICA_MAX_STALENESS_MS, SCRIPT_UNITS, SET_MAX_INTSET_ENTRIES,
-    SET_MAX_LISTPACK_ENTRIES, ZSET_MAX_LISTPACK_ENTRIES,
+    HASH_MAX_LISTPACK_ENTRIES, NOTIFY_KEYSPACE_EVENTS, REPLICA_MAX_STALENESS_MS, SCRIPT_UNITS,
+    SET_MAX_INTSET_ENTRIES, SET_MAX_LISTPACK_ENTRIES, ZSET_MAX_LISTPACK_ENTRIES,
 };
 use snapshots::Transfer;
 use std::cmp::Reverse;
@@ -72,6 +74,7 @@ pub(crate) struct World {
     next_late: u64,
     clients: Vec<Client>,
     queues: queues::Queues,
+    caches: caches::Caches,
     guests: guests::Guests,
     channels: channels::Channels,
     workload: Workload,
@@ -114,6 +117,9 @@ impl World {
         if scripts::is_in(options.seed) && !options.is_upgrading {
             map.settings.insert(SCRIPT_UNITS.to_owned(), scripts::UNITS.to_string());
         }
+        if caches::is_in(options.seed) {
+            map.settings.insert(NOTIFY_KEYSPACE_EVENTS.to_owned(), caches::LETTERS.to_owned());
+        }
         if has_collections(options.seed) {
             // Compact ones become large soon.
             let small = [
@@ -147,6 +153,7 @@ impl World {
             next_late: 0,
             clients: Vec::new(),
             queues: Default::default(),
+            caches: Default::default(),
             guests: Default::default(),
             channels: Default::default(),
             workload: Workload::of(options.seed),
@@ -242,6 +249,9 @@ impl World {
         }
         if self.options.changes_members() || awaits_level || self.options.is_upgrading && has_queues {
             self.after(MAP_EVERY_US, Event::ProxyMaps);
+        }
+        if caches::is_in(self.options.seed) {
+            self.after(0, Event::Caches);
         }
         if has_channels {
             self.after(0, Event::Channels);
@@ -343,6 +353,7 @@ impl World {
             | Event::Timeout { .. }
             | Event::Queues
             | Event::Setting
+            | Event::Caches
             | Event::Channels
             | Event::Change
             | Event::ProxyMaps
@@ -445,6 +456,7 @@ impl World {
                 self.follow_maps_in_proxies();
                 Ok(())
             }
+            Event::Caches => self.use_caches(),
             Event::Channels => self.use_channels(),
             Event::Upgrade => self.upgrade(),
             Event::Queues => self.use_queues(),

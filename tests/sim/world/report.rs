@@ -76,6 +76,9 @@ pub(crate) struct Report {
     pub(crate) rests: u64,
     /// Jobs that blocking commands got.
     pub(crate) jobs: u64,
+    /// Reads that a client's cache answered, and keyspace events that were heard.
+    pub(crate) cache_hits: u64,
+    pub(crate) key_events: u64,
     /// Messages that subscribers got, and subscribers that lost their connections.
     pub(crate) messages: u64,
     pub(crate) subscribers_cut: u64,
@@ -116,6 +119,8 @@ impl Report {
             ("parts_declined", self.parts_declined),
             ("rests", self.rests),
             ("jobs", self.jobs),
+            ("cache_hits", self.cache_hits),
+            ("key_events", self.key_events),
             ("messages", self.messages),
             ("subscribers_cut", self.subscribers_cut),
             ("keys_undecided", self.undecided),
@@ -169,6 +174,8 @@ impl Report {
         self.parts_declined += other.parts_declined;
         self.rests += other.rests;
         self.jobs += other.jobs;
+        self.cache_hits += other.cache_hits;
+        self.key_events += other.key_events;
         self.messages += other.messages;
         self.subscribers_cut += other.subscribers_cut;
         self.undecided += other.undecided;

@@ -145,7 +145,7 @@ pub static ALL: &[Setting] = &[
     ),
     fixed("min-replicas-max-lag", "10", RAFT),
     fixed("min-replicas-to-write", "0", RAFT),
-    fixed("notify-keyspace-events", "", "Ringfort does not publish keyspace events yet"),
+    of_scripts("notify-keyspace-events", Kind::Text, "", "which keyspace events are published"),
     fixed("port", "6379", FILE),
     Setting {
         level: level::TRANSACTIONS,
@@ -216,7 +216,7 @@ pub static ALL: &[Setting] = &[
         "seconds after which a silent client is cut; 0 = never",
     ),
     fixed("tls-port", "0", FILE),
-    fixed("tracking-table-max-keys", "0", "Ringfort does not track keys for clients yet"),
+    fixed("tracking-table-max-keys", "0", "each worker tracks up to 1048576 keys"),
     fixed("unixsocket", "", FILE),
     later(compact(
         "zset-max-listpack-entries",

@@ -40,11 +40,15 @@ impl Watched {
         self.cluster.nodes[0].turn(&At(now)).unwrap();
     }
 
-    fn publish(&mut self, payload: &[u8]) {
+    fn any_office(&self) -> (u16, ringfort_wire::leads::Office) {
         let led = self.cluster.nodes[0]
             .groups()
             .find_map(|group| Some((group.id().partition()?.0, group.office()?)));
-        let (partition, office) = led.unwrap();
+        led.unwrap()
+    }
+
+    fn publish(&mut self, payload: &[u8]) {
+        let (partition, office) = self.any_office();
         self.send(
             self.publisher,
             Watch::Publish { partition, office, number: 1, topic: Topic::Channel, channel: b"c", payload },
@@ -64,6 +68,7 @@ impl Watched {
                     format!("{subscribers} at {} hubs", hubs.len())
                 }
                 Some(Note::Office { has_told: true, .. }) => "has told".to_owned(),
+                Some(Note::Vouched { .. }) => "vouched".to_owned(),
                 Some(Note::Forgot {}) => "forgot".to_owned(),
                 _ => continue,
             });
@@ -94,6 +99,17 @@ fn a_leader_publishes_when_it_knows_that_it_leads_and_answers_afterwards() {
     assert_eq!(watched.read_both(), ["message", ""]);
     watched.run();
     assert_eq!(watched.read_both(), ["", "3 at 1 hubs"]);
+}
+
+#[test]
+fn a_leader_vouches_for_caches_only_when_it_knows_that_it_leads() {
+    let mut watched = Watched::new();
+    watched.cluster.run(400_000, |_| false);
+    let (partition, office) = watched.any_office();
+    watched.send(watched.subscriber, Watch::Probe { partition, office, asked_us: 1 });
+    assert_eq!(watched.read_both(), ["", ""]);
+    watched.run();
+    assert_eq!(watched.read_both(), ["vouched", ""]);
 }
 
 #[test]

@@ -1,0 +1,141 @@
+//! Which hubs have clients that cache which keys, and the proof that they have been told of every change.
+
+use super::Watchers;
+use crate::shard::Origin;
+use crate::shard::limits::Limits;
+use crate::worker::ports::PortTable;
+use ringfort_store::{Change, Event};
+use ringfort_wire::leads::Office;
+use ringfort_wire::watch::{Note, Topic, Watch, key_hash};
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+/// A partition, the hash of a key, and a watcher.
+type Tracked = (u16, u64, u64);
+
+#[derive(Debug)]
+struct Probe {
+    office: Office,
+    asked_us: u64,
+    /// The first ReadIndex round that was issued after it came.
+    round: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Caches {
+    tracked: BTreeSet<Tracked>,
+    tracked_max: usize,
+    /// By partition and watcher.
+    probes: BTreeMap<(u16, u64), Probe>,
+}
+
+fn all_of(partition: u16) -> RangeInclusive<Tracked> {
+    (partition, 0, 0)..=(partition, u64::MAX, u64::MAX)
+}
+
+impl Caches {
+    pub(super) fn new(limits: &Limits) -> Self {
+        // 2^20 in a process.
+        Self { tracked_max: (limits.reply_room_bytes / 8).max(1), ..Self::default() }
+    }
+
+    pub(super) fn forget(&mut self, watcher: u64) {
+        self.tracked.retain(|(.., of)| *of != watcher);
+        self.probes.retain(|(_, of), _| *of != watcher);
+    }
+
+    pub(super) fn end_office(&mut self, partition: u16) {
+        self.tracked.extract_if(all_of(partition), |_| true).for_each(drop);
+        self.probes.retain(|(of, _), _| *of != partition);
+    }
+}
+
+impl Watchers {
+    /// Takes [`Watch::Track`], [`Watch::Untrack`] or [`Watch::Probe`].
+    pub(super) fn take_of_cache(&mut self, watcher: u64, watch: &Watch<'_>, ports: &mut PortTable) {
+        let holds = |partition, office| self.posts.get(&partition).is_some_and(|post| post.office == office);
+        let Caches { tracked, tracked_max, probes } = &mut self.caches;
+        match *watch {
+            Watch::Track { partition, office, hash } if holds(partition, office) => {
+                let new = (partition, hash, watcher);
+                // The next hash is as good as a random one.
+                if *tracked_max <= tracked.len()
+                    && let Some(&(partition, hash, of)) = tracked.range(new..).chain(&*tracked).next()
+                {
+                    tracked.remove(&(partition, hash, of));
+                    self.hubs.tell(of, &Note::Changed { partition, hash, author: 0 }, ports);
+                }
+                tracked.insert(new);
+            }
+            Watch::Untrack { partition, hash } => _ = tracked.remove(&(partition, hash, watcher)),
+            Watch::Probe { partition, office, asked_us } if holds(partition, office) => {
+                probes.entry((partition, watcher)).or_insert(Probe { office, asked_us, round: u64::MAX });
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether clients may cache keys of a partition.
+    pub(super) fn is_cached(&self, partition: u16) -> bool {
+        self.topics.has_any(Topic::Prefix) || self.caches.tracked.range(all_of(partition)).next().is_some()
+    }
+
+    /// Tells hubs of changes; `origin_of` knows who asked for one.
+    pub(super) fn invalidate(
+        &mut self,
+        partition: u16,
+        changes: &[Change],
+        origin_of: impl Fn(&Change) -> Origin,
+        ports: &mut PortTable,
+    ) {
+        let (mut last, mut found) = (None, Vec::new());
+        for change in changes {
+            if change.event == Event::Flush {
+                self.caches.tracked.extract_if(all_of(partition), |_| true).for_each(drop);
+                self.hubs.tell_all(&Note::Flushed { partition }, ports);
+                continue;
+            }
+            let key = &change.key[..];
+            let origin = if change.event == Event::Expired { Origin::None } else { origin_of(change) };
+            if last.replace((key, origin)) == Some((key, origin)) {
+                continue;
+            }
+            let hash = key_hash(key);
+            let tell = |&(.., watcher): &Tracked| {
+                let author = self.hubs.author(watcher, origin);
+                self.hubs.tell(watcher, &Note::Changed { partition, hash, author }, ports);
+                // With NOLOOP the author goes on caching it.
+                author == 0
+            };
+            self.caches
+                .tracked
+                .extract_if((partition, hash, 0)..=(partition, hash, u64::MAX), tell)
+                .for_each(drop);
+            self.topics.find_prefixes(key, &mut found);
+            found.retain(|(watcher, _)| self.hubs.is_told_of_keys(*watcher));
+            for of_one in found.chunk_by(|a, b| a.0 == b.0) {
+                let ids: SmallVec<[_; 4]> = of_one.iter().map(|(_, id)| id.to_le_bytes()).collect();
+                let author = self.hubs.author(of_one[0].0, origin);
+                self.hubs.tell(of_one[0].0, &Note::Prefixed { partition, author, ids: &ids, key }, ports);
+            }
+        }
+    }
+
+    pub(super) fn await_rounds_of_probes(&mut self, mut next_round: impl FnMut(u16) -> u64) {
+        for ((partition, _), probe) in &mut self.caches.probes {
+            probe.round = probe.round.min(next_round(*partition));
+        }
+    }
+
+    /// Answers the probes after which a replica is known to have led. One that is cut off hears of no writes.
+    pub(in crate::worker) fn vouch(&mut self, proven: impl Fn(u16, Office) -> u64, ports: &mut PortTable) {
+        self.caches.probes.retain(|&(partition, watcher), &mut Probe { office, asked_us, round }| {
+            let is_proven = round <= proven(partition, office);
+            if is_proven {
+                self.hubs.tell(watcher, &Note::Vouched { partition, asked_us }, ports);
+            }
+            !is_proven
+        });
+    }
+}

@@ -1,0 +1,149 @@
+//! Keyspace events. A leader tells what it applies while it leads, entries of its predecessor too.
+//!
+//! Hubs also learn where an office began and how far it has got. By that they drop what is repeated, and notice a gap.
+
+use super::Watchers;
+use super::topics::Subscription;
+use crate::worker::ports::PortTable;
+use ringfort_store::{Change, Event, EventClass};
+use ringfort_wire::settings::EventLetters;
+use ringfort_wire::watch::{Note, Topic};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+
+/// The notes that one change can make: `new` and its own event, each on two channels.
+const NOTES_PER_CHANGE: u64 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Events {
+    /// The setting, and the epoch of the newest map in which it was seen, here or by a hub.
+    letters: EventLetters,
+    epoch: u64,
+    /// The classes of changes that it needs.
+    classes: u16,
+    /// By watcher, its subscriptions that may hear events.
+    listeners: BTreeMap<u64, BTreeSet<u64>>,
+    has_unsent: bool,
+    channel: Vec<u8>,
+    found: Vec<Subscription>,
+    ids: Vec<[u8; 8]>,
+}
+
+impl Events {
+    pub(super) fn wanted(&self) -> u16 {
+        if self.listeners.is_empty() { 0 } else { self.classes }
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        self.letters.is_on()
+    }
+
+    pub(super) fn forget(&mut self, watcher: u64) {
+        self.listeners.remove(&watcher);
+    }
+}
+
+impl Watchers {
+    /// Takes the setting of this node's map, if that is news.
+    pub(in crate::worker) fn follow_map(&mut self, ports: &mut PortTable) {
+        if let Some(map) = ports.map.as_ref().filter(|map| self.events.epoch < map.epoch) {
+            self.follow_letters(map.epoch, EventLetters::of(map), ports);
+        }
+    }
+
+    pub(super) fn follow_letters(&mut self, epoch: u64, letters: EventLetters, ports: &mut PortTable) {
+        if epoch <= self.events.epoch {
+            return;
+        }
+        self.events.epoch = epoch;
+        if std::mem::replace(&mut self.events.letters, letters) == letters {
+            return;
+        }
+        let is_needed =
+            |class: &EventClass| letters.is_on() && (letters.has(class.letter()) || letters.has(b'n'));
+        self.events.classes = EventClass::all().filter(is_needed).fold(0, |bits, class| bits | class as u16);
+        for watcher in self.events.listeners.keys().copied().collect::<Vec<_>>() {
+            self.tell_start(watcher, ports);
+        }
+    }
+
+    /// Takes whether a subscription may hear events from now on.
+    pub(super) fn listen(&mut self, (watcher, id): Subscription, hears: bool, ports: &mut PortTable) {
+        let ids = self.events.listeners.entry(watcher).or_default();
+        let is_first = ids.is_empty();
+        match hears {
+            true => ids.insert(id),
+            false => ids.remove(&id),
+        };
+        if ids.is_empty() {
+            self.events.forget(watcher);
+        } else if is_first {
+            self.tell_start(watcher, ports);
+        }
+    }
+
+    /// Tells a hub that it has missed nothing so far.
+    fn tell_start(&mut self, watcher: u64, ports: &mut PortTable) {
+        for (&partition, post) in self.posts.iter().filter(|_| self.events.is_on()) {
+            self.hubs.tell(watcher, &Note::Told { partition, index: post.begun }, ports);
+        }
+    }
+
+    /// Publishes changes. `applied`: the last entry that is whole now, if that is news.
+    pub(super) fn tell_events(
+        &mut self,
+        partition: u16,
+        changes: &[Change],
+        applied: Option<u64>,
+        ports: &mut PortTable,
+    ) {
+        if self.events.wanted() == 0 {
+            return;
+        }
+        let letters = self.events.letters;
+        for change in changes.iter().filter(|change| change.event != Event::Flush) {
+            let first = change.number * NOTES_PER_CHANGE;
+            if change.is_new && letters.has(b'n') {
+                self.tell_event(partition, change, first, "new", ports);
+            }
+            if letters.has(change.event.class().letter()) {
+                self.tell_event(partition, change, first + 2, change.event.name(), ports);
+            }
+        }
+        let Some(index) = applied else { return };
+        self.events.has_unsent = true;
+        for &watcher in self.events.listeners.keys() {
+            self.hubs.tell(watcher, &Note::Told { partition, index }, ports);
+        }
+    }
+
+    fn tell_event(&mut self, partition: u16, change: &Change, first: u64, name: &str, ports: &mut PortTable) {
+        let Events { letters, channel, found, ids, .. } = &mut self.events;
+        let (index, key, name) = (change.index, &change.key[..], name.as_bytes());
+        let forms = [(b'K', "keyspace", key, name), (b'E', "keyevent", name, key)];
+        for (number, (letter, family, tail, payload)) in (first..).zip(forms) {
+            if !letters.has(letter) {
+                continue;
+            }
+            channel.clear();
+            write!(channel, "__{family}@{}__:", change.database).expect("a Vec takes every write");
+            channel.extend_from_slice(tail);
+            self.topics.find(Topic::Channel, channel, found);
+            found.retain(|(watcher, _)| self.hubs.is_told_of_keys(*watcher));
+            for of_one in found.chunk_by(|a, b| a.0 == b.0) {
+                ids.clear();
+                ids.extend(of_one.iter().map(|(_, id)| id.to_le_bytes()));
+                self.hubs.tell(
+                    of_one[0].0,
+                    &Note::Event { partition, index, number, ids, channel, payload },
+                    ports,
+                );
+            }
+        }
+    }
+
+    /// Whether events were told since this was asked last.
+    pub(in crate::worker) fn take_unsent_events(&mut self) -> bool {
+        std::mem::take(&mut self.events.has_unsent)
+    }
+}
