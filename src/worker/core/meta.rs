@@ -14,7 +14,9 @@ impl<D: Disk> WorkerCore<D> {
     pub fn meta_write(&mut self, number: u64, body: &[u8]) {
         match checked(body).and_then(|write| self.judge_level(write)) {
             Ok(write) => {
-                let body = write.to_json();
+                // Libraries may take megabytes, and the checks change nothing in them.
+                let body =
+                    if matches!(write, MetaWrite::Functions(_)) { body.to_vec() } else { write.to_json() };
                 let submission = Submission {
                     origin: Origin::Meta { number },
                     session: 0,

@@ -96,7 +96,7 @@ impl Libraries {
         let (library, mut engine) = (body.compiled_library()?, Pool::local(Pool::take));
         let started = engine.start_function(&library, name, input, limits);
         // The library's own code has run, without a pause.
-        store.count_spent(engine.units_used() as usize);
+        store.count_spent(body.start_steps() + engine.units_used() as usize);
         match started {
             Ok(()) => Ok((engine, Flags::from_bits(function.flags))),
             Err(error) => {
