@@ -18,6 +18,7 @@ use ringfort_proxy::http::health;
 use ringfort_proxy::session::{Host as _, RingfortQuery};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_store::MemoryLimit;
+use ringfort_wire::functions::{Functions, Receipt};
 use ringfort_wire::map::{MapAside, MapChange, MapRecovery, MapSeat, WorkerPorts};
 use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::Value as Json;
@@ -110,6 +111,9 @@ fn full_map(config: &Config) -> ClusterMap {
     for (node, tls_first) in [("n2", None), ("n3", Some(7))] {
         map.set_worker_ports(&NodeId(node.to_owned()), Some(WorkerPorts { workers: 2, first: 5, tls_first }));
     }
+    let library = ringfort_proxy::functions::named(b"#!lua name=lib\n").expect("a first line");
+    let receipts = [Receipt { id: 1, epoch: 2, error: Some("ERR".to_owned()) }].into();
+    *map.functions_mut() = Functions { version: 2, libraries: vec![library], receipts, forgotten_epoch: 1 };
     assert_eq!(empty_fields(&format!("{map:#?}")), [""; 0], "give these fields of the map a value here");
     map
 }
