@@ -292,11 +292,11 @@ fn an_endless_script_causes_no_election() {
 
 #[test]
 fn functions_are_replaced_under_faults() {
-    let brief = |seed| Options { faults_us: 6 * options::SECOND, ..Options::of(seed) };
+    let brief = |seed| Options { faults_us: 10 * options::SECOND, ..Options::of(seed) };
     let mut worlds = (7..).step_by(13).map(|seed| World::new(brief(seed), false));
     let mut world = worlds.find(World::has_functions).unwrap();
     world.run().unwrap();
-    assert!(world.functions.changes > 1 && world.functions.calls > 0, "{:?}", world.functions);
+    assert!(world.functions.changes > 3 && world.functions.calls > 0, "{:?}", world.functions);
 }
 
 #[test]

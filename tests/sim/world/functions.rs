@@ -50,7 +50,7 @@ impl World {
         Some([words.into(), command].concat())
     }
 
-    /// Sends the next change to some node, or a late copy of an earlier one.
+    /// Sends the next change to every node, or a late copy of an earlier one.
     fn change_library(&mut self) {
         let epoch = self.newest_map().epoch;
         self.functions.known_epochs.resize(self.functions.changes as usize + 1, epoch);
@@ -68,11 +68,13 @@ impl World {
         examine(&mut libraries).unwrap();
         let known_epoch = self.functions.known_epochs[id as usize];
         let change = Change { id, known_epoch, may_repeat: false, action: Action::Replace, libraries };
-        let node = self.rng.index(self.nodes.len());
-        let Some(core) = &mut self.nodes[node].workers[0].core else { return };
-        core.meta_write(FUNCTIONS, &MetaWrite::Functions(Box::new(change)).to_json());
-        self.want_turn(node, 0);
-        self.want_flush(node, 0);
+        let json = MetaWrite::Functions(Box::new(change)).to_json();
+        for node in 0..self.nodes.len() {
+            let Some(core) = &mut self.nodes[node].workers[0].core else { continue };
+            core.meta_write(FUNCTIONS, &json);
+            self.want_turn(node, 0);
+            self.want_flush(node, 0);
+        }
     }
 
     /// As after an errand, one proxy has the map before most nodes have.
