@@ -11,6 +11,7 @@
 mod cached_keys;
 mod caches;
 mod deliveries;
+mod early;
 mod events;
 mod links;
 mod offices;
@@ -94,6 +95,7 @@ pub struct Hub {
     changes: Vec<subscriptions::Change>,
     publications: publications::Publications,
     deliveries: deliveries::Deliveries,
+    early: early::Early,
     questions: questions::Questions,
     /// Clients whose sessions hold deeds.
     attended: Vec<u64>,
@@ -124,6 +126,7 @@ impl Hub {
             changes: Vec::new(),
             publications: Default::default(),
             deliveries: Default::default(),
+            early: Default::default(),
             questions: Default::default(),
             attended: Vec::new(),
             lingering: Vec::new(),
@@ -203,7 +206,7 @@ impl Hub {
             Note::Message { partition, publisher, number, ids, channel, payload }
                 if self.deliveries.is_new(partition, publisher, number) =>
             {
-                self.deliver(ids, channel, payload, audience);
+                self.deliver(partition, ids, channel, payload, audience);
             }
             Note::Due { partition, publisher, number }
                 if self.deliveries.is_new(partition, publisher, number) =>

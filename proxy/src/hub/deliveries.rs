@@ -45,11 +45,13 @@ impl Hub {
     /// Pushes a message to the members of subjects.
     pub(super) fn deliver(
         &mut self,
+        partition: u16,
         ids: Numbers<'_>,
         channel: &[u8],
         payload: &[u8],
         audience: &mut impl Audience,
     ) {
+        self.keep_early(partition, ids, channel, payload);
         let Deliveries { encoded, count, .. } = &mut self.deliveries;
         for subject in ids.iter().filter_map(|id| self.subjects.by_id.get(u64::from_le_bytes(*id))) {
             let mut shared: [Option<Bytes>; 2] = [None, None];
@@ -75,7 +77,7 @@ impl Hub {
     }
 }
 
-fn encode(subject: &Subject, channel: &[u8], payload: &[u8], out: &mut ReplyWriter<'_>) {
+pub(super) fn encode(subject: &Subject, channel: &[u8], payload: &[u8], out: &mut ReplyWriter<'_>) {
     if subject.topic == Topic::Pattern {
         out.push(4);
         out.bulk(b"pmessage");

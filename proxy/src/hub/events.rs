@@ -40,10 +40,10 @@ impl Hub {
         };
         let mut advances = |to: (u64, u64)| core::mem::replace(next, to.max(*next)) < to;
         match *note {
-            Note::Event { index, number, ids, channel, payload, .. }
+            Note::Event { partition, index, number, ids, channel, payload }
                 if advances((index, number.saturating_add(1))) =>
             {
-                self.deliver(ids, channel, payload, audience);
+                self.deliver(partition, ids, channel, payload, audience);
             }
             Note::Told { index, .. } => _ = advances((index.saturating_add(1), 0)),
             Note::Untold { partition, index } if advances((index.saturating_add(1), 0)) => {

@@ -24,6 +24,11 @@ pub(super) struct Subject {
 }
 
 impl Subject {
+    /// Whether a client waits for its confirmation.
+    pub(super) fn has_newcomers(&self) -> bool {
+        self.members.len() < self.subscribers as usize
+    }
+
     pub(super) fn watch(&self, id: u64) -> Watch<'_> {
         Watch::Subscribe { id, topic: self.topic, subscribers: self.subscribers, name: &self.name }
     }

@@ -122,15 +122,19 @@ impl Hub {
                     change.caller.fail(&Failure::NotExecuted.text(partition), audience);
                 }
                 _ => {
-                    for id in change.joined {
+                    for &id in &change.joined {
                         if let Some(subject) = self.subjects.by_id.get_mut(id) {
                             subject.members.insert(client);
                         }
                     }
                     session.set_subscriptions(self.subjects.counts_of(client));
                     change.caller.answer(&change.reply, audience);
+                    self.deliver_early(client, change.joined, change.serial, audience);
                 }
             }
+        }
+        if self.changes.is_empty() {
+            self.early = Default::default();
         }
     }
 
@@ -141,6 +145,7 @@ impl Hub {
         has_missed: impl Fn(&Subject) -> bool,
         audience: &mut impl Audience,
     ) {
+        self.early.forget(partition);
         let subjects = self.subjects.concerned(partition).filter(|subject| has_missed(subject));
         let clients: BTreeSet<u64> = subjects.flat_map(|subject| &subject.members).copied().collect();
         if !clients.is_empty() {

@@ -157,6 +157,24 @@ fn a_subscription_is_confirmed_when_the_leader_has_it() {
 }
 
 #[test]
+fn what_a_leader_has_counted_follows_the_confirmation_unless_there_is_a_gap() {
+    let due = Note::Due { partition: P, publisher: 5, number: 3 };
+    for (between, first) in [(Note::Beat {}, " message c b"), (due, "")] {
+        let mut bench = Bench::new();
+        let client = bench.open("SUBSCRIBE c a");
+        bench.tell(0, &[message(5, 1, b"uncounted")]);
+        bench.serve(0);
+        bench.tell(0, &[message(5, 2, b"b"), between, message(5, 4, b"d")]);
+        assert_eq!(bench.read(client), "");
+        // That of the channel `a`.
+        let (partition, office) = (15, Office { incarnation: 1, term: 1 });
+        bench.tell(0, &[Note::Office { partition, office, previous_term: 0, has_told: false }]);
+        bench.serve(0);
+        assert_eq!(bench.read(client), format!("subscribe c :1 subscribe a :2{first} message c d"));
+    }
+}
+
+#[test]
 fn names_that_wait_for_a_leader_count_among_what_clients_hold() {
     let mut bench = Bench::new();
     let client = bench.open(&format!("SUBSCRIBE {{c}}{}", "x".repeat(50_000)));
