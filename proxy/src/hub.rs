@@ -296,6 +296,7 @@ impl Hub {
             Deed::Subscribe(topic, names) => self.subscribe(caller, topic, &names, audience),
             Deed::Unsubscribe(topic, names) => self.unsubscribe(caller, topic, names, audience),
             Deed::Ask(query) => self.ask(caller, query),
+            Deed::Carried(wrapped) => self.unwrap_carried(caller, &wrapped, audience),
         }
     }
 

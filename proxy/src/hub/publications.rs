@@ -125,7 +125,16 @@ impl Hub {
         audience: &mut impl Audience,
     ) {
         (self.is_awake, self.now_us) = (true, self.now_us.max(now_us));
-        let caller = Caller { client, ticket };
+        match audience.session(client) {
+            Some(session) => {
+                session.add_carried(ticket, wrapped);
+                self.attend(client);
+            }
+            None => self.unwrap_carried(Caller { client, ticket }, wrapped, audience),
+        }
+    }
+
+    pub(super) fn unwrap_carried(&mut self, caller: Caller, wrapped: &[u8], audience: &mut impl Audience) {
         let (list, reply) = carried::split(wrapped).unwrap_or_default();
         let missing = carried::publications(list).count();
         if missing == 0 {

@@ -271,6 +271,25 @@ fn a_publication_follows_its_write_even_when_the_client_is_gone() {
 }
 
 #[test]
+fn what_a_reply_carries_keeps_its_place_among_the_publications() {
+    let (mut list, mut wrapped) = (Vec::new(), b"+OK\r\n".to_vec());
+    carried::put(&mut list, false, b"c", b"b");
+    carried::wrap(&list, &mut wrapped, 0);
+    let mut bench = Bench::new();
+    let client = bench.open("SET c 0");
+    bench.commit(b"+OK\r\n");
+    bench.send(client, "SET c 1\nPUBLISH c a\nSET c 2\nPUBLISH c c");
+    for (body, reply) in bench.take(1, Kind::Request).iter().zip([&b"+OK\r\n"[..], &wrapped[..]]) {
+        let id = Request::decode(body).unwrap().id;
+        bench.proxy.link_reply(link(1), &Reply { id, status: Status::Done(reply) }, 0);
+    }
+    bench.turn();
+    assert_eq!(bench.serve(0), ["1 a", "2 b", "3 c"]);
+    bench.tell(0, &[1, 2, 3].map(published));
+    assert_eq!(bench.read(client), "+OK +OK :1 +OK :1");
+}
+
+#[test]
 fn a_push_passes_a_reply_that_waits_and_splits_none() {
     let mut bench = Bench::new();
     let client = bench.open("HELLO 3\nSUBSCRIBE c\nMULTI\nSET c v\nPUBLISH c b\nEXEC");

@@ -22,6 +22,14 @@ pub(crate) enum Deed {
     Subscribe(Topic, Vec<Vec<u8>>),
     Unsubscribe(Topic, Vec<Vec<u8>>),
     Ask(Query),
+    /// A script's reply that [carries](ringfort_wire::carried) publications.
+    Carried(Vec<u8>),
+}
+
+impl Deed {
+    fn publishes(&self) -> bool {
+        matches!(self, Self::Publish(_) | Self::Carried(_))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -69,6 +77,14 @@ impl Session {
         self.deeds.queue.push_back((ticket, deed));
     }
 
+    /// Replies come in any order; their publications leave in that of the commands.
+    pub(crate) fn add_carried(&mut self, ticket: Ticket, wrapped: &[u8]) {
+        let at = self.deeds.queue.partition_point(|(earlier, _)| *earlier < ticket);
+        self.deeds.queue.insert(at, (ticket, Deed::Carried(wrapped.to_vec())));
+        self.executing_bytes += wrapped.len();
+        self.count_held();
+    }
+
     /// Answers an EXEC whose reply lacks those of its deeds, each of which belongs at an offset. They get tickets of their
     /// own: nothing was decoded behind the EXEC, so the pieces follow each other.
     pub(super) fn answer_around(
@@ -99,7 +115,7 @@ impl Session {
     pub(crate) fn take_deed(&mut self) -> Option<(Ticket, Deed)> {
         let Deeds { queue, passed, .. } = &mut self.deeds;
         let ((ticket, deed), first) = (queue.front()?, self.replies.first_ticket());
-        if matches!(deed, Deed::Publish(_)) {
+        if deed.publishes() {
             *passed = first.0.max(*passed);
             while *passed < ticket.0 && self.replies.is_answered(Ticket(*passed)) {
                 *passed += 1;
@@ -110,6 +126,9 @@ impl Session {
             *passed = ticket.0 + 1;
         } else if first < *ticket {
             return None;
+        }
+        if let Deed::Carried(wrapped) = deed {
+            self.executing_bytes -= wrapped.len();
         }
         queue.pop_front()
     }
@@ -144,7 +163,7 @@ impl Session {
                 .iter()
                 .any(|(spec, step)| matches!(step, Step::Connection(_)) && channels::is_publication(spec))
         };
-        self.deeds.queue.iter().any(|(_, deed)| matches!(deed, Deed::Publish(_)))
+        self.deeds.queue.iter().any(|(_, deed)| deed.publishes())
             || matches!(&self.due, Some(Due::Finish(_, multi, _)) if publishes(multi))
             || self
                 .pending
