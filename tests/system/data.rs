@@ -11,6 +11,23 @@ use std::path::{Path, PathBuf};
 /// Keys that are written behind the old data: some in every partition.
 const NEW_KEYS: usize = 200;
 
+/// Written once the upgrade is finished, in the form of a list of contents.
+const NEW_TYPES: &str = "\
+XADD new:stream 1-1 f v\t$3\\r\\n1-1\\r\\n
+XGROUP CREATE new:stream group 0\t+OK\\r\\n
+XCLAIM new:stream group ada 0 1-1 FORCE JUSTID\t*1\\r\\n$3\\r\\n1-1\\r\\n
+HSETEX new:hash EXAT 4102444800 FIELDS 1 f v\t:1\\r\\n
+PFADD new:visitors a b\t:1\\r\\n
+SCRIPT LOAD 'return 1'\t$40\\r\\ne0e1f9fabfc9d4800c877a703b823ac0578ff8db\\r\\n
+FUNCTION LOAD \"#!lua name=new\\nredis.register_function('new', function() return 7 end)\"\t$3\\r\\nnew\\r\\n";
+/// Asked after the restart that follows.
+const NEW_TYPES_KEPT: &str = "\
+XACK new:stream group 1-1\t:1\\r\\n
+HEXPIRETIME new:hash FIELDS 1 f\t*1\\r\\n:4102444800\\r\\n
+PFCOUNT new:visitors\t:2\\r\\n
+EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 1 new:0\t:1\\r\\n
+FCALL new 1 new:0\t:7\\r\\n";
+
 fn entries(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
@@ -90,6 +107,7 @@ fn open(folder: &Path) {
     }
     assert_eq!(client.call("RPUSH new:list a b"), ":2\r\n");
     assert_eq!(client.call("ZADD new:zset 1.5 a"), ":1\r\n");
+    assert_contents(&mut client, NEW_TYPES);
     for line in ["SELECT 9", "WATCH new:0", "MULTI", "INCR new:0"] {
         assert!(client.call(line).starts_with('+'), "{line}");
     }
@@ -98,6 +116,7 @@ fn open(folder: &Path) {
     cluster.start_all();
     assert_contents(&mut cluster.client(), &contents);
     assert_new(&mut cluster.client(), "43");
+    assert_contents(&mut cluster.client(), NEW_TYPES_KEPT);
     assert_eq!(cluster.client().call("LINDEX new:list 1"), "$1\r\nb\r\n");
     assert_eq!(cluster.client().call("ZSCORE new:zset a"), "$3\r\n1.5\r\n");
     assert_eq!(cluster.client().call("MOVE new:0 9"), ":0\r\n", "that database has the key too");
