@@ -31,7 +31,7 @@ pub mod plain;
 pub mod raft;
 pub mod reads;
 mod rounds;
-pub(crate) mod scripts;
+pub mod scripts;
 pub(crate) mod skip;
 mod status;
 #[cfg(test)]

@@ -34,19 +34,22 @@ impl ScriptSettings {
 
 /// What a replica tells of its scripts.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ScriptStatus {
+pub struct ScriptStatus {
     /// The number of those that it keeps, and their bytes.
-    pub(crate) kept: [u64; 2],
+    pub kept: [u64; 2],
     /// The one that is suspended.
-    pub(crate) running: Option<LongScript>,
+    pub running: Option<LongScript>,
 }
 
 /// A script that takes long, as `RINGFORT NODE` shows it.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-pub(crate) struct LongScript {
-    pub(crate) name: String,
-    pub(crate) ms: u64,
-    pub(crate) is_killable: bool,
+pub struct LongScript {
+    /// Its hash, or a function's name.
+    pub name: String,
+    /// How long it has run.
+    pub ms: u64,
+    /// Whether SCRIPT KILL or FUNCTION KILL ends it.
+    pub is_killable: bool,
 }
 
 /// A replica's own state; none of it is replicated.

@@ -309,7 +309,7 @@ impl Shared {
     }
 
     /// Publishes what a worker's replicas tell of their scripts.
-    pub(super) fn publish_scripts(&self, worker: u16, scripts: BTreeMap<GroupId, ScriptStatus>) {
+    pub fn publish_scripts(&self, worker: u16, scripts: BTreeMap<GroupId, ScriptStatus>) {
         if let Some(place) = self.scripts.get(usize::from(worker)) {
             *place.lock() = scripts;
         }

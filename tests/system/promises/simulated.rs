@@ -10,6 +10,7 @@ use ringfort::config::Config;
 use ringfort::meta::form::first_map;
 use ringfort::meta::plan::{Facts, GroupFacts, Wanted, plan};
 use ringfort::shard::membership::Membership;
+use ringfort::shard::scripts::{LongScript, ScriptStatus};
 use ringfort::shard::{Activity, FollowerStatus, GroupStatus};
 use ringfort::worker::shared::NodeState;
 use ringfort::worker::status::WorkerStatus;
@@ -136,6 +137,8 @@ fn full_node(map: &ClusterMap) -> View {
     ];
     let node = node(map);
     node.publish_digests(0, groups.iter().map(|group| (group.id, 1, 1)).collect());
+    let running = Some(LongScript { name: "f".to_owned(), ms: 1, is_killable: true });
+    node.publish_scripts(0, [(groups[1].id, ScriptStatus { kept: [1, 1], running })].into());
     node.publish(0, groups);
     node.publish_worker(0, WorkerStatus { proxy_level: Some(1), ..WorkerStatus::default() });
     node.memory_bytes.store(1, Ordering::Relaxed);
