@@ -56,7 +56,8 @@ fn counted(work: &mut dyn FnMut()) {
 #[inline(never)]
 fn uncounted(work: &mut dyn FnMut()) {
     work();
-    black_box(());
+    // Unlike `counted`, or the compiler makes one function of the two.
+    black_box(1_u8);
 }
 
 fn resp() {
