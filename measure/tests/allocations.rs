@@ -57,5 +57,6 @@ fn of_an_evalsha_at_its_partition() {
     let (mut partition, runs) = (Partition::with(text), scripts::runs(text));
     partition.apply(&scripts::sets()[..8]);
     partition.apply(&runs[..8]);
-    assert_eq!(measure(|| partition.apply(&runs[..8])).count_total, 0);
+    let count = measure(|| partition.apply(&runs[..8])).count_total;
+    assert_eq!(count, 2 * 8 * PIPELINE as u64, "the tables KEYS and ARGV, and nothing else");
 }

@@ -1,4 +1,4 @@
-//! Random scripts over the generator's commands, and SCRIPT.
+//! Random scripts over the generator's commands, SCRIPT, and random functions.
 
 use crate::generator::{Generator, Words};
 use crate::link::{Counted, Disturbed, Link, slots, words};
@@ -91,6 +91,11 @@ pub(crate) fn compare(link: &mut Link) -> Result<Vec<Counted>, Disturbed> {
     }
     let all = life_of_a_script(&mut link.generator, &tag);
     counted.push(link.compare(&all, door)?);
+    // Loading one changes the cluster map, which waits for disks.
+    if link.generator.random(8) == 0 {
+        let all = life_of_a_function(&mut link.generator, &tag);
+        counted.push(link.compare(&all, door)?);
+    }
     Ok(counted)
 }
 
@@ -140,6 +145,18 @@ fn life_of_a_script(generator: &mut Generator, tag: &str) -> Vec<Words> {
     all.extend(is_queued.then(|| words("EXEC")));
     all.push(words(&format!("SCRIPT EXISTS {sha}")));
     all
+}
+
+/// A function that replaces the last one, and its calls.
+fn life_of_a_function(generator: &mut Generator, tag: &str) -> Vec<Words> {
+    let (flags, key) = (generator.one_of(&["", "'no-writes'"]), format!("{tag}watched-key:0"));
+    let callback = format!("function(KEYS, ARGV) local v = {} return v end", value(generator, 4));
+    let code = format!(
+        "#!lua name=random\nredis.register_function{{function_name = 'f', flags = {{{flags}}}, callback = {callback}}}"
+    );
+    let load = ["FUNCTION", "LOAD", "REPLACE", &code].map(Vec::from).into();
+    let [call, call_ro] = ["FCALL", "FCALL_RO"].map(|name| words(&format!("{name} f 1 {key} argument")));
+    vec![load, words(&format!("DEL {key}")), call, call_ro]
 }
 
 fn value(generator: &mut Generator, depth: u8) -> String {
