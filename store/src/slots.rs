@@ -23,20 +23,23 @@
 //! beyond one entry for [`KEYS_PER_ENTRY_MIN`] keys. A search among them takes as long as there are such keys.
 
 mod directory;
+mod invariants;
+mod segments;
 mod slab;
 #[cfg(test)]
 mod tests;
+mod walks;
 
 use crate::{
     Reach,
     arena::{Arena, RUN_MAX, Ref, Tidiness, prefetch},
-    bucket::{Bucket, CELLS, Cell},
+    bucket::{Bucket, Cell},
     expiry::{Bounds, NEVER},
     large::{Large, Larges},
     packed::Packed,
     record::{Content, Record, expiry_of},
 };
-use directory::{Directory, Slot, prefix};
+use directory::Slot;
 pub(crate) use slab::Slab;
 
 /// No segment or run.
@@ -49,24 +52,12 @@ const USUAL: u32 = 8;
 const FULL: u32 = 35;
 /// Fewest keys for each bucket.
 const SPARSE: u32 = 7;
-/// Most keys of a segment that joins another.
-const JOINED_LEN_MAX: u32 = 48;
 /// Keys of a slot for each entry of its directory, at least.
 const KEYS_PER_ENTRY_MIN: u32 = 16;
-/// Bits of a hash that a directory may use: fewer than a cursor of SCAN has, so that a position lies in one segment.
-const DEPTH_MAX: u8 = 32;
-/// Longest list of references that is kept for the next time: twice those of a usual segment.
-const MOVING_KEPT: usize = 2 * RUN_MAX * CELLS;
 /// Pages that one step of tidying looks at.
 const TIDY_PAGES: usize = 64;
 /// Segments without keys that one step of tidying passes.
 const TIDY_EMPTY: usize = 64;
-/// Cells that one step of a walk passes.
-const WALK_CELLS: usize = 1024;
-/// Segments that one search for due fields looks at.
-const DUE_SEGMENTS_MAX: usize = 512;
-/// Cells that are tried in search of a random record before the segments are walked.
-const DRAWS_MAX: usize = 64;
 
 /// The tables of some slots.
 ///
@@ -211,164 +202,6 @@ impl SlotTables {
         from: u64,
     ) -> impl Iterator<Item = impl Iterator<Item = Record<'_>>> {
         self.slots[slot].segment_ids(&self.segments, from).map(|id| self.records_of_segment(id))
-    }
-
-    /// The first `max` keys that expire no later than `until_ms`, ordered by expiry, slot, hash and key. Searches each
-    /// segment whose bound has come; O(1) if none has.
-    pub(crate) fn soonest(&self, until_ms: u64, max: usize) -> Vec<Expiring<'_>> {
-        let mut found: Vec<Expiring<'_>> = Vec::new();
-        let mut until_ms = until_ms;
-        for (bound, id) in self.expiries.in_order() {
-            if until_ms < bound || max == 0 {
-                break;
-            }
-            self.prefetch_segment(id);
-            let slot = usize::from(self.segments[id as usize].slot);
-            let mut least = NEVER;
-            for record in self.records_of_segment(id) {
-                let Some(expires_at_ms) = record.expires_at_ms() else { continue };
-                least = least.min(expires_at_ms);
-                if expires_at_ms <= until_ms {
-                    found.push(Expiring { expires_at_ms, slot, hash: self.hash_of(record), record });
-                }
-            }
-            self.expiries.set(id, least);
-            if max <= found.len() {
-                found.sort_unstable_by_key(Expiring::order);
-                found.truncate(max);
-                until_ms = found.last().map_or(0, |last| last.expires_at_ms);
-            }
-        }
-        found.sort_unstable_by_key(Expiring::order);
-        found
-    }
-
-    /// Number of the hashes with fields that expire.
-    pub(crate) fn timed_len(&self) -> usize {
-        self.timed_len
-    }
-
-    /// A hash has come or changed that has fields that expire, or had some.
-    pub(crate) fn note_fields(&mut self, at: At, was_timed: bool) {
-        let first = self.record(at).field_expiry();
-        self.timed_len = self.timed_len + usize::from(first.is_some()) - usize::from(was_timed);
-        self.field_expiries.lower(at.segment, first.unwrap_or(NEVER));
-    }
-
-    /// Hashes with fields that are due, segment by segment, the longest overdue first.
-    pub(crate) fn with_due_fields(&self, now_ms: u64) -> impl Iterator<Item = Record<'_>> {
-        let due = self.field_expiries.in_order().take_while(move |(bound, _)| *bound <= now_ms);
-        due.take(DUE_SEGMENTS_MAX).flat_map(move |(_, id)| {
-            self.prefetch_segment(id);
-            let least = self.records_of_segment(id).filter_map(Record::field_expiry).min();
-            self.field_expiries.set(id, least.unwrap_or(NEVER));
-            self.records_of_segment(id).filter(move |record| record.has_due_fields(now_ms))
-        })
-    }
-
-    /// A random one of the keys that expire in the first segment behind number `after` that has any, or in the first of all;
-    /// and that segment's number. `None`: no key expires.
-    pub(crate) fn expiring_after(
-        &self,
-        after: Option<u32>,
-        mut random: impl FnMut() -> usize,
-    ) -> Option<(u32, Record<'_>)> {
-        let id = self.next_expiring(after.map_or(0, |after| after + 1))?;
-        let expiring = || self.records_of_segment(id).filter(|record| record.expires_at_ms().is_some());
-        Some((id, expiring().nth(random() % expiring().count().max(1))?))
-    }
-
-    /// The next record in a walk over all segments, which never ends; `of_expiring`: of those that expire. `None`: much was
-    /// passed and none found.
-    pub(crate) fn walk(&self, hand: &mut Hand, of_expiring: bool) -> Option<Record<'_>> {
-        for _ in 0..WALK_CELLS {
-            let run = self.segments.get(hand.segment as usize).map_or(&[][..], |segment| self.run(segment));
-            let Some(bucket) = run.get(hand.cell as usize / CELLS) else {
-                let segment = if of_expiring {
-                    self.next_expiring(hand.segment + 1)?
-                } else {
-                    (hand.segment + 1) % self.segments.len().max(1) as u32
-                };
-                *hand = Hand { segment, cell: 0, has_wrapped: hand.has_wrapped || segment <= hand.segment };
-                continue;
-            };
-            let i = hand.cell as usize % CELLS;
-            if i == 0 {
-                self.prefetch_records(bucket);
-            }
-            hand.cell += 1;
-            let record = bucket.cell(i).map(|cell| self.item(cell.item));
-            let record = record.filter(|record| !of_expiring || record.expires_at_ms().is_some());
-            if record.is_some() {
-                return record;
-            }
-        }
-        None
-    }
-
-    /// The first segment from a number on that has keys that expire, or the first of all.
-    fn next_expiring(&self, from: u32) -> Option<u32> {
-        let mut from = from;
-        loop {
-            let id = self.expiries.next_from(from).or_else(|| self.expiries.next_from(0))?;
-            if self.records_of_segment(id).any(|record| record.expires_at_ms().is_some()) {
-                return Some(id);
-            }
-            self.expiries.set(id, NEVER);
-            from = id + 1;
-        }
-    }
-
-    fn prefetch_records(&self, bucket: &Bucket) {
-        for (_, cell) in bucket.cells() {
-            if cell.item & BOXED == 0 {
-                self.arena.prefetch_record(Ref::from_number(cell.item));
-            }
-        }
-    }
-
-    fn records_of_segment(&self, id: u32) -> impl Iterator<Item = Record<'_>> {
-        let run = self.run(&self.segments[id as usize]);
-        run.iter().flat_map(Bucket::cells).map(|(_, cell)| self.item(cell.item))
-    }
-
-    fn prefetch_segment(&self, id: u32) {
-        self.run(&self.segments[id as usize]).iter().for_each(|bucket| self.prefetch_records(bucket));
-    }
-
-    /// One of the records of a slot, each as likely as any other unless many hashes begin alike; `random` gives random
-    /// numbers. `None`: it is empty.
-    pub(crate) fn random_of(&self, slot: usize, mut random: impl FnMut() -> usize) -> Option<Record<'_>> {
-        let (slot, len) = (&self.slots[slot], self.len_of(slot));
-        if len == 0 {
-            return None;
-        }
-        let mut draw = || {
-            let (id, buckets_max) = match &slot.directory {
-                None => (slot.only?, 1),
-                Some(directory) => {
-                    let i = random() % directory.entries.len();
-                    // Each segment by its first entry alone, else those of many entries came more often.
-                    let is_first = i == 0 || directory.entries[i - 1] != directory.entries[i];
-                    (is_first.then_some(directory.entries[i])?, RUN_MAX)
-                }
-            };
-            let run = self.run(&self.segments[id as usize]);
-            let cell = random() % (run.len().max(buckets_max) * CELLS);
-            run.get(cell / CELLS)?.cell(cell % CELLS)
-        };
-        let cell = (0..DRAWS_MAX).find_map(|_| draw());
-        match cell {
-            Some(cell) => Some(self.item(cell.item)),
-            None => {
-                let from = (random() as u64) << 32;
-                let segments =
-                    slot.segment_ids(&self.segments, from).chain(slot.segment_ids(&self.segments, 0));
-                let mut runs = segments.map(|id| self.run(&self.segments[id as usize]));
-                let cell = runs.find_map(|run| run.iter().flat_map(Bucket::cells).next());
-                cell.map(|(_, cell)| self.item(cell.item))
-            }
-        }
     }
 
     /// Has the processor fetch one thing on the way to a hash; see [`Reach`].
@@ -555,118 +388,6 @@ impl SlotTables {
         true
     }
 
-    /// Checks every invariant of the type.
-    ///
-    /// # Panics
-    /// When one does not hold.
-    pub(crate) fn check_invariants(&self) {
-        self.arena.check_invariants();
-        self.expiries.check_invariants();
-        self.field_expiries.check_invariants();
-        let timed = self.larges.items.iter().flatten().filter_map(|large| large.timed_hash());
-        assert_eq!(timed.count(), self.timed_len, "hashes with fields that expire are counted");
-        assert!(
-            self.tidying.is_some() || !self.arena.has_sparse_pages(),
-            "tidying empties the pages that it chose"
-        );
-        assert!(
-            self.free_segments.iter().all(|id| self.expiries.get(*id) == NEVER),
-            "nothing expires in a free segment"
-        );
-        let (mut boxed, mut long_runs, mut segments) = (0, 0, 0);
-        let larges = (0..self.slots.len()).flat_map(|slot| self.records_of(slot)).filter_map(Record::large);
-        let larges = larges.inspect(|large| large.body.check_invariants()).count();
-        assert_eq!(larges, self.larges.len(), "a large collection has one record");
-        for (i, slot) in self.slots.iter().enumerate() {
-            let mut len = 0;
-            for (nth, id) in slot.segment_ids(&self.segments, 0).enumerate() {
-                let segment = &self.segments[id as usize];
-                len += segment.len;
-                segments += 1;
-                assert!(nth == 0 || slot.directory.is_some(), "several segments have a directory");
-                long_runs += usize::from(segment.buckets != 0 && segment.run & BOXED != 0);
-                boxed += self.check_segment(i, id);
-            }
-            assert_eq!(slot.len, len, "the keys of a slot are those of its segments");
-            assert_eq!(
-                slot.len == 0,
-                slot.only.is_none() && slot.directory.is_none(),
-                "an empty slot costs nothing"
-            );
-            if let Some(directory) = &slot.directory {
-                assert_eq!(
-                    directory.entries.len(),
-                    1 << directory.depth,
-                    "a directory has an entry for each prefix"
-                );
-                let ids = slot.segment_ids(&self.segments, 0).count();
-                assert_eq!(directory.segments as usize, ids, "segments are counted");
-                assert!(1 < ids && slot.only.is_none(), "a directory has several segments");
-                let mut entry = 0;
-                while entry < directory.entries.len() {
-                    let id = directory.entries[entry];
-                    let span = 1 << (directory.depth - self.segments[id as usize].depth);
-                    assert_eq!(entry % span, 0, "a segment begins at its prefix");
-                    assert!(
-                        directory.entries[entry..entry + span].iter().all(|e| *e == id),
-                        "its entries are together"
-                    );
-                    entry += span;
-                }
-            }
-        }
-        assert_eq!(
-            segments + self.free_segments.len(),
-            self.segments.len(),
-            "a segment is in use once or free"
-        );
-        assert_eq!(boxed, self.boxed.len(), "a boxed record has one reference");
-        assert_eq!(long_runs, self.long_runs.len(), "a long run has one segment");
-    }
-
-    /// Returns the number of its boxed records.
-    fn check_segment(&self, slot: usize, id: u32) -> usize {
-        let segment = &self.segments[id as usize];
-        let run = self.run(segment);
-        let (mut len, mut boxed) = (0, 0);
-        let mut overflows = vec![0_usize; run.len()];
-        for (b, bucket) in run.iter().enumerate() {
-            for (_, cell) in bucket.cells() {
-                len += 1;
-                boxed += usize::from(cell.item & BOXED != 0);
-                let expires_at_ms = self.item(cell.item).expires_at_ms();
-                assert!(
-                    expires_at_ms.is_none_or(|at| self.expiries.get(id) <= at),
-                    "no key expires before its bound"
-                );
-                let first = self.item(cell.item).field_expiry();
-                assert!(
-                    first.is_none_or(|at| self.field_expiries.get(id) <= at),
-                    "no field expires before its bound"
-                );
-                let hash = self.hash_of(self.item(cell.item));
-                assert_eq!(
-                    (tag(hash), position(hash, segment.depth)),
-                    (cell.tag, cell.position),
-                    "a cell has its hash"
-                );
-                assert_eq!(self.slots[slot].segment_of(hash), Some(id), "the hash leads to the segment");
-                let mut passed = home(cell.position, run.len());
-                while passed != b {
-                    overflows[passed] += 1;
-                    passed = (passed + 1) % run.len();
-                }
-            }
-        }
-        assert_eq!(segment.len, len, "the keys of a segment are counted");
-        assert!(len * 4 <= segment.buckets * FULL, "a segment is not too full");
-        for (bucket, overflows) in run.iter().zip(overflows) {
-            let is_exact = usize::from(bucket.overflow()) == overflows;
-            assert!(is_exact || bucket.overflow() == u8::MAX, "overflows are counted");
-        }
-        boxed
-    }
-
     /// The first of the cells that may hold a key with this hash that is the wanted one.
     #[inline(always)]
     fn probe(&self, slot: usize, hash: u64, is_wanted: impl Fn(At) -> bool) -> Option<At> {
@@ -752,220 +473,6 @@ impl SlotTables {
             self.arena.run_mut(Ref::from_number(segment.run), segment.buckets as usize)
         } else {
             self.long_runs.get_mut(segment.run & !BOXED)
-        }
-    }
-
-    fn new_segment(&mut self, segment: Segment) -> u32 {
-        match self.free_segments.pop() {
-            Some(id) => {
-                self.segments[id as usize] = segment;
-                id
-            }
-            None => {
-                self.segments.push(segment);
-                (self.segments.len() - 1) as u32
-            }
-        }
-    }
-
-    /// Takes a segment that has no run back.
-    fn free_segment(&mut self, id: u32) {
-        self.segments[id as usize] = Segment::UNUSED;
-        self.expiries.set(id, NEVER);
-        self.field_expiries.set(id, NEVER);
-        self.free_segments.push(id);
-    }
-
-    /// Gives a segment a run of empty buckets; the caller has the old one.
-    fn set_run(&mut self, id: u32, buckets: u32) {
-        let n = buckets as usize;
-        let object = if 0 < n && n <= RUN_MAX { self.arena.alloc_run(n) } else { None };
-        let run = match object {
-            Some(object) => object.number(),
-            None if n == 0 => NONE,
-            None => self.long_runs.insert(vec![Bucket::default(); n].into_boxed_slice()) | BOXED,
-        };
-        let segment = &mut self.segments[id as usize];
-        (segment.run, segment.buckets) = (run, buckets);
-    }
-
-    fn free_run(&mut self, segment: &Segment) {
-        if segment.buckets == 0 {
-        } else if segment.run & BOXED == 0 {
-            self.arena.free(Ref::from_number(segment.run));
-        } else {
-            self.long_runs.remove(segment.run & !BOXED);
-        }
-    }
-
-    /// Makes room in a segment.
-    fn grow(&mut self, slot: usize, id: u32, hash: u64) {
-        let segment = &self.segments[id as usize];
-        if (segment.buckets as usize) < RUN_MAX {
-            self.rebuild(id, segment.buckets + 1);
-        } else if self.may_split(slot, segment.depth) {
-            self.split(slot, id, hash);
-        } else {
-            self.rebuild(id, segment.buckets + segment.buckets / 8);
-        }
-    }
-
-    fn may_split(&self, slot: usize, depth: u8) -> bool {
-        let slot = &self.slots[slot];
-        let directory_depth = slot.directory.as_ref().map_or(0, |directory| directory.depth);
-        depth < directory_depth
-            || (directory_depth < DEPTH_MAX
-                && u64::from(KEYS_PER_ENTRY_MIN) << (directory_depth + 1) <= u64::from(slot.len))
-    }
-
-    /// Moves a segment's references to a run of another length.
-    fn rebuild(&mut self, id: u32, buckets: u32) {
-        let old = self.segments[id as usize];
-        let mut moving = core::mem::take(&mut self.moving);
-        moving[0].extend(self.cells_of(&old));
-        self.set_run(id, buckets);
-        self.fill(id, &moving[0]);
-        self.free_run(&old);
-        self.end_moving(moving);
-    }
-
-    fn cells_of(&self, segment: &Segment) -> impl Iterator<Item = Cell> {
-        self.run(segment).iter().flat_map(Bucket::cells).map(|(_, cell)| cell)
-    }
-
-    /// Keeps the lists for the next time, unless they have become long.
-    fn end_moving(&mut self, moving: [Vec<Cell>; 2]) {
-        self.moving = moving.map(|mut cells| {
-            cells.clear();
-            if cells.capacity() <= MOVING_KEPT { cells } else { Vec::new() }
-        });
-    }
-
-    /// Fills an empty run.
-    fn fill(&mut self, id: u32, cells: &[Cell]) {
-        let run = self.run_mut(id);
-        // Where one position has more keys than buckets hold, the search for room begins where it ended for the last one.
-        let is_long = RUN_MAX < run.len();
-        let mut last = (0, None);
-        for cell in cells {
-            let cell = *cell;
-            let home = home(cell.position, run.len());
-            let start = if is_long && last.1 == Some(home) { last.0 } else { home };
-            last = (place(run, start, cell), Some(home));
-        }
-    }
-
-    /// Splits a segment in two by the next bit of the hashes; `hash` is one that leads there.
-    fn split(&mut self, slot: usize, id: u32, hash: u64) {
-        let old = self.segments[id as usize];
-        let depth = old.depth + 1;
-        let mut moving = core::mem::take(&mut self.moving);
-        let [low, high] = &mut moving;
-        for cell in self.cells_of(&old) {
-            let hash = self.hash_of(self.item(cell.item));
-            let half = if hash >> (64 - depth) & 1 == 0 { &mut *low } else { &mut *high };
-            half.push(Cell { position: position(hash, depth), ..cell });
-        }
-        let len = |half: &[Cell]| half.len() as u32;
-        self.segments[id as usize] = Segment { depth, len: len(low), slot: old.slot, ..Segment::UNUSED };
-        let other = self.new_segment(Segment { depth, len: len(high), slot: old.slot, ..Segment::UNUSED });
-        for (id, cells) in [(id, low), (other, high)] {
-            self.set_run(id, usual_buckets(len(cells)));
-            self.fill(id, cells);
-        }
-        self.free_run(&old);
-        self.end_moving(moving);
-        self.expiries.lower(other, self.expiries.get(id));
-        self.field_expiries.lower(other, self.field_expiries.get(id));
-        let slot = &mut self.slots[slot];
-        slot.only = None;
-        let directory = slot
-            .directory
-            .get_or_insert_with(|| Box::new(Directory { depth: 0, segments: 1, entries: vec![id] }));
-        directory.segments += 1;
-        if directory.depth == old.depth {
-            directory.entries = directory.entries.iter().flat_map(|id| [*id, *id]).collect();
-            directory.depth += 1;
-        }
-        let entries = directory.entries_of(hash, old.depth);
-        let half = entries.len() / 2;
-        entries[half..].fill(other);
-        // The walk of a move that is under way may have passed the place of the new segment.
-        if let Some(Tidying::Moving(_)) = self.tidying {
-            self.tidy_segment(id);
-            self.tidy_segment(other);
-        }
-    }
-
-    /// Joins the segment of `hash` with its neighbour when both together are small; returns whether it did.
-    fn join(&mut self, slot: usize, hash: u64) -> bool {
-        let Some(directory) = &mut self.slots[slot].directory else { return false };
-        let id = directory.entries[prefix(hash, directory.depth)];
-        let segment = self.segments[id as usize];
-        let other_hash = hash ^ 1 << (64 - segment.depth);
-        let other = directory.entries[prefix(other_hash, directory.depth)];
-        let other_segment = self.segments[other as usize];
-        let len = segment.len + other_segment.len;
-        if other_segment.depth != segment.depth || JOINED_LEN_MAX < len {
-            return false;
-        }
-        let depth = segment.depth - 1;
-        directory.entries_of(hash, depth).fill(id);
-        directory.segments -= 1;
-        directory.shrink();
-        if directory.segments == 1 {
-            (self.slots[slot].only, self.slots[slot].directory) = (Some(id), None);
-        }
-        let is_high = |hash: u64| (hash >> (64 - segment.depth) & 1) as u8;
-        let mut moving = core::mem::take(&mut self.moving);
-        for (segment, bit) in [(segment, is_high(hash)), (other_segment, is_high(other_hash))] {
-            let joined = |cell: Cell| Cell { position: bit << 7 | cell.position >> 1, ..cell };
-            moving[0].extend(self.cells_of(&segment).map(joined));
-        }
-        self.segments[id as usize] = Segment { depth, len, slot: segment.slot, ..Segment::UNUSED };
-        self.set_run(id, usual_buckets(len));
-        self.fill(id, &moving[0]);
-        self.end_moving(moving);
-        self.free_run(&segment);
-        self.free_run(&other_segment);
-        self.expiries.lower(id, self.expiries.get(other));
-        self.field_expiries.lower(id, self.field_expiries.get(other));
-        self.free_segment(other);
-        if let Some(Tidying::Moving(_)) = self.tidying {
-            self.tidy_segment(id);
-        }
-        true
-    }
-
-    /// Takes an empty slot's segments away.
-    fn clear(&mut self, slot: usize) {
-        let slot = core::mem::take(&mut self.slots[slot]);
-        let ids: Vec<u32> = slot.segment_ids(&self.segments, 0).collect();
-        for id in ids {
-            let segment = self.segments[id as usize];
-            self.free_run(&segment);
-            self.free_segment(id);
-        }
-    }
-
-    /// Moves a segment's records and buckets out of sparse pages.
-    fn tidy_segment(&mut self, id: u32) {
-        let segment = self.segments[id as usize];
-        if segment.buckets != 0
-            && segment.run & BOXED == 0
-            && self.arena.is_sparse(Ref::from_number(segment.run))
-        {
-            let run = self.arena.relocate(Ref::from_number(segment.run));
-            self.segments[id as usize].run = run.number();
-        }
-        for b in 0..segment.buckets as usize {
-            let bucket = self.run(&self.segments[id as usize])[b];
-            for (i, cell) in bucket.cells() {
-                if cell.item & BOXED == 0 && self.arena.is_sparse(Ref::from_number(cell.item)) {
-                    let item = self.arena.relocate(Ref::from_number(cell.item)).number();
-                    self.run_mut(id)[b].set_item(i, item);
-                }
-            }
         }
     }
 }
