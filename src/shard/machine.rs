@@ -9,6 +9,8 @@ mod ahead;
 mod put_back;
 pub(super) mod script;
 mod snapshot;
+#[cfg(test)]
+mod testing;
 mod transaction;
 
 pub use ahead::fetch_records;
@@ -169,6 +171,9 @@ const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemo
 
 const MALFORMED: &str = "ERR malformed command";
 const LEVEL_TOO_LOW: &str = "ERR this command is not supported by the feature level of the cluster";
+
+/// Commands that store megabytes for a few bytes of the log, so that one entry could add more than any eviction frees.
+const PADDING: [Command; 3] = [Command::SetRange, Command::SetBit, Command::BitField];
 
 /// Commands whose arguments do not tell how much they store ([`Store::is_overfull`]).
 const STORING_ANEW: [Command; 14] = [
@@ -574,7 +579,9 @@ impl PartitionMachine {
     /// Whether a command is refused since it may need memory.
     fn is_out_of_memory(&self, command: Command, body: &CommandBody<'_>) -> bool {
         let stores_anew = || level::COLLECTIONS <= self.level && STORING_ANEW.contains(&command);
-        self.store.is_full() && may_need_memory(command, body) || self.store.is_overfull() && stores_anew()
+        let pads = || level::SCRIPTS <= self.level && PADDING.contains(&command) && self.is_overdrawn();
+        self.store.is_full() && may_need_memory(command, body)
+            || self.store.is_overfull() && (stores_anew() || pads())
     }
 
     fn open_session(&mut self, id: u64) {

@@ -164,7 +164,7 @@ impl PartitionMachine {
             steps,
             level,
             slot: None,
-            is_full: self.store.is_full(),
+            is_full: self.store.is_full() || self.is_overdrawn(),
             bytes_max: self.overdrawn_bytes(),
         }
     }

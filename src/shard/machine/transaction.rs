@@ -115,6 +115,12 @@ impl PartitionMachine {
         }
     }
 
+    /// Whether eviction is so far behind that scripts and [padding](super::PADDING) commands find memory full.
+    pub(super) fn is_overdrawn(&self) -> bool {
+        self.store.is_overfull()
+            && OVERDRAFT_BYTES < self.store.logical_bytes() - self.store.limit().quota_bytes
+    }
+
     /// Executes an EXEC that only reads, or begins to. Its task has the partition's writes wait.
     pub(super) fn exec_reads(
         &self,

@@ -1,12 +1,11 @@
 mod replicas;
 
 use super::*;
-use crate::shard::machine::Turns;
 use ringfort_script::Sha;
 use ringfort_store::{MemoryLimit, Policy};
 use ringfort_wire::carried;
-use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
-use ringfort_wire::request::{CommandBody, Status};
+use ringfort_wire::entry::OpKind;
+use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::elsewhere;
 use ringfort_wire::transaction::put_command;
 
@@ -57,23 +56,10 @@ impl Partition {
     }
 
     fn log(&mut self, kind: OpKind, body: &[u8]) -> String {
-        let mut builder = EntryBuilder::default();
-        builder.push(&Op { kind, database: 0, session: 0, seq: 0, acked: 0, body });
         self.index += 1;
-        let (entry, mut turns, mut out) =
-            (builder.finish(self.now_ms, self.index), Turns::new(self.steps), String::new());
-        loop {
-            let answer = |_, status: Status<'_>| match status {
-                Status::Done(reply) => out = shown(reply),
-                other => panic!("{other:?}"),
-            };
-            self.machine.apply_in_turns(&mut turns, self.index, &entry, answer).unwrap();
-            if !turns.is_stopped() {
-                return out;
-            }
-            self.turns += 1;
-            turns.begin();
-        }
+        let (reply, stops) = self.machine.apply_whole(self.index, self.now_ms, self.steps, kind, body);
+        self.turns += stops;
+        shown(&reply)
     }
 
     fn write(&mut self, body: &[u8]) -> String {
@@ -89,14 +75,6 @@ impl Partition {
             }
             (_, None) => shown(&out),
         }
-    }
-
-    fn restore(&mut self) {
-        let (mut bytes, mut restorer) = (Vec::new(), self.machine.restorer());
-        self.machine.snapshot_begin();
-        while !self.machine.snapshot_next(1000, &mut bytes) {}
-        restorer.push(&bytes).unwrap();
-        self.machine = restorer.finish().unwrap();
     }
 
     /// Evaluates each line `script -> reply`; of an error its start is given.
@@ -211,6 +189,21 @@ fn full_memory_stops_no_script_half_way() {
 }
 
 #[test]
+fn short_commands_cannot_grow_without_end_between_two_evictions() {
+    let mut partition = Partition::new(usize::MAX);
+    let limit = MemoryLimit { quota_bytes: 1 << 20, policy: Policy::AllKeysLru, ..MemoryLimit::default() };
+    partition.log(OpKind::Limit, &limit.encode());
+    let pad = |n| command(Command::SetRange, &[&format!("{{k}}{n}"), "16777215", "v"]);
+    assert_eq!((0..20).position(|n| partition.write(&pad(n)).starts_with("-OOM")), Some(17));
+    assert_eq!(partition.write(&command(Command::Set, &["k", "1"])), "+OK");
+    partition.check(
+        "return redis.call('incr', 'k') -> -OOM
+         return redis.call('del', '{k}0') -> :1
+         return redis.call('incr', 'k') -> :2",
+    );
+}
+
+#[test]
 fn what_scripts_publish_stands_in_front_of_the_whole_reply() {
     let publish =
         eval("local n = redis.call('incr', 'k') for i = 1, 99 do end redis.call('publish', 'c', n) return n");
@@ -281,7 +274,7 @@ fn loaded_bodies_outlast_snapshots_and_any_number_of_evals() {
     for n in 0..=500 {
         partition.write(&eval(&format!("return {n}")));
     }
-    partition.restore();
+    partition.machine.pass_through_snapshot();
     let unknown = format!("-{NO_SCRIPT}");
     assert_eq!(
         [-1, 0, 1].map(|n| partition.write(&evalsha(&format!("return {n}")))),

@@ -1,9 +1,7 @@
 use super::*;
-use crate::shard::machine::Turns;
 use ringfort_resp::reply;
 use ringfort_store::{MemoryLimit, Policy};
-use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
-use ringfort_wire::request::Status;
+use ringfort_wire::entry::OpKind;
 use ringfort_wire::transaction::put_command;
 
 const NIL: &str = "*-1\r\n";
@@ -37,23 +35,10 @@ impl Partition {
     }
 
     fn log(&mut self, kind: OpKind, body: &[u8]) -> String {
-        let mut builder = EntryBuilder::default();
-        builder.push(&Op { kind, database: 0, session: 0, seq: 0, acked: 0, body });
-        let (entry, mut turns, mut out) =
-            (builder.finish(self.now_ms, 7), Turns::new(self.steps), Vec::new());
         self.index += 1;
-        loop {
-            let answer = |_, status: Status<'_>| match status {
-                Status::Done(reply) => out.extend_from_slice(reply),
-                other => panic!("{other:?}"),
-            };
-            self.machine.apply_in_turns(&mut turns, self.index, &entry, answer).unwrap();
-            if !turns.is_stopped() {
-                return String::from_utf8(out).unwrap();
-            }
-            self.turns += 1;
-            turns.begin();
-        }
+        let (reply, stops) = self.machine.apply_whole(self.index, self.now_ms, self.steps, kind, body);
+        self.turns += stops;
+        String::from_utf8(reply).unwrap()
     }
 
     fn write(&mut self, body: &[u8]) -> String {
@@ -86,15 +71,6 @@ impl Partition {
             .encode(&mut look);
         look
     }
-
-    fn restore(&mut self) {
-        let (mut bytes, mut restorer, digest) = (Vec::new(), self.machine.restorer(), self.machine.digest());
-        self.machine.snapshot_begin();
-        while !self.machine.snapshot_next(1000, &mut bytes) {}
-        restorer.push(&bytes).unwrap();
-        self.machine = restorer.finish().unwrap();
-        assert_eq!(self.machine.digest(), digest);
-    }
 }
 
 #[test]
@@ -103,7 +79,7 @@ fn a_change_that_is_taken_back_is_seen_also_from_a_snapshot() {
     p.write(&command("MSET a 1 b 1"));
     let (a, b) = (p.watch("a"), p.watch("b"));
     p.write(&exec(b"", &["SET a 2", "SET a 1"]));
-    p.restore();
+    p.machine.pass_through_snapshot();
     assert_eq!(p.read(&exec(&a, &["GET a"])), NIL);
     assert_eq!(p.read(&exec(&b, &["GET b"])), "*1\r\n$1\r\n1\r\n");
     assert_eq!(p.write(&exec(&a, &["INCR b"])), NIL);

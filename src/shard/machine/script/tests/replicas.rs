@@ -86,7 +86,7 @@ fn a_fresh_an_aged_and_a_restored_machine_agree() {
         let restored = scope.spawn(|| {
             apply(log, 37, |partition, n| {
                 if n == log.len() / 2 {
-                    partition.restore();
+                    partition.machine.pass_through_snapshot();
                 }
             })
         });
