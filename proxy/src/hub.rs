@@ -8,6 +8,7 @@
 //!
 //! A hub sleeps until a client needs it: it sends nothing, and is sent nothing.
 
+mod bursts;
 mod cached_keys;
 mod caches;
 mod deliveries;
@@ -40,6 +41,11 @@ const DEADLINE_MAX_US: u64 = 30_000_000;
 pub trait Audience {
     /// A client's session. The host looks at its output and its end afterwards.
     fn session(&mut self, client: u64) -> Option<&mut Session>;
+    /// The same, but the host need not look at it yet.
+    #[inline]
+    fn session_quietly(&mut self, client: u64) -> Option<&mut Session> {
+        self.session(client)
+    }
     /// Answers a command, and lets its client go on.
     fn answer(&mut self, client: u64, ticket: Ticket, reply: &[u8]);
     /// Drops a client that [`Hub::close`] has kept.
@@ -95,6 +101,7 @@ pub struct Hub {
     changes: Vec<subscriptions::Change>,
     publications: publications::Publications,
     deliveries: deliveries::Deliveries,
+    bursts: bursts::Bursts,
     early: early::Early,
     questions: questions::Questions,
     /// Clients whose sessions hold deeds.
@@ -126,6 +133,7 @@ impl Hub {
             changes: Vec::new(),
             publications: Default::default(),
             deliveries: Default::default(),
+            bursts: Default::default(),
             early: Default::default(),
             questions: Default::default(),
             attended: Vec::new(),
@@ -147,14 +155,15 @@ impl Hub {
         self.is_awake
     }
 
-    /// Whether clients have used channels: only then does a node's hub need links to other nodes.
+    /// Whether clients have used channels, for which a node's hub needs links to other nodes.
     pub fn has_channels(&self) -> bool {
         self.has_channels
     }
 
     /// The latest time for the next turn.
     pub fn next_wakeup_us(&self) -> Option<u64> {
-        self.is_awake.then(|| self.next_sweep_us.min(self.waits.next_timer_us()))
+        self.is_awake
+            .then(|| self.next_sweep_us.min(self.waits.next_timer_us()).min(self.bursts.next_timer_us()))
     }
 
     /// Has the next turn look at a session that [has deeds](Session::has_deeds).
@@ -266,6 +275,7 @@ impl Hub {
             lingers
         });
         self.settle_caches(audience);
+        self.send_bursts(audience);
         self.links.sync();
         self.shared.all().pushes().count_delivered(take(&mut self.deliveries.count));
     }

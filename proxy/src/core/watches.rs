@@ -25,6 +25,11 @@ impl Audience for Listeners<'_> {
         Some(&mut client.session)
     }
 
+    #[inline]
+    fn session_quietly(&mut self, id: u64) -> Option<&mut Session> {
+        self.clients.get_mut(id).map(|client| &mut client.session)
+    }
+
     fn answer(&mut self, id: u64, ticket: Ticket, reply: &[u8]) {
         let Some(client) = self.clients.get_mut(id) else { return };
         client.session.answer(ticket, reply);

@@ -53,12 +53,19 @@ impl Hub {
     ) {
         self.keep_early(partition, ids, channel, payload);
         let Deliveries { encoded, count, .. } = &mut self.deliveries;
-        for subject in ids.iter().filter_map(|id| self.subjects.by_id.get(u64::from_le_bytes(*id))) {
+        for id in ids.iter().map(|id| u64::from_le_bytes(*id)) {
+            let Some(subject) = self.subjects.by_id.get(id) else { continue };
+            // A node's worker has no timer that is fine enough.
+            let is_held = self.home.is_none()
+                && payload.len() < SHARED_BYTES
+                && self.bursts.hold(id, subject.members.len());
             let mut shared: [Option<Bytes>; 2] = [None, None];
             encoded.iter_mut().for_each(Vec::clear);
             for &client in &subject.members {
+                let session =
+                    if is_held { audience.session_quietly(client) } else { audience.session(client) };
                 // After RESET it is a member until the next turn.
-                let Some(session) = audience.session(client).filter(|session| session.is_subscriber()) else {
+                let Some(session) = session.filter(|session| session.is_subscriber()) else {
                     continue;
                 };
                 let form = usize::from(session.protocol() == Protocol::Resp3);

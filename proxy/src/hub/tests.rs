@@ -311,3 +311,20 @@ fn a_slow_subscriber_is_cut_at_either_limit() {
         assert_eq!(bench.proxy.client_is_over(bench.subscriber), is_cut, "{messages} messages, {seconds} s");
     }
 }
+
+#[test]
+fn many_subscribers_are_written_to_at_once_except_just_after_a_burst() {
+    let mut bench = Bench::new();
+    (1..10).for_each(|_| _ = bench.open("SUBSCRIBE c"));
+    bench.serve(0);
+    bench.proxy.take_touched();
+    let written_after = |bench: &mut Bench, numbers: core::ops::Range<u64>| {
+        bench.tell(0, &numbers.map(|number| message(5, number, b"m")).collect::<Vec<_>>());
+        bench.proxy.take_touched().len()
+    };
+    assert_eq!([1..2, 2..3, 3..9, 9..10].map(|numbers| written_after(&mut bench, numbers)), [10, 10, 10, 0]);
+    bench.now_us = bench.proxy.next_wakeup_us().unwrap();
+    assert_eq!(bench.now_us, 250);
+    assert_eq!([10..10, 10..11].map(|numbers| written_after(&mut bench, numbers)), [10, 10]);
+    assert_eq!(bench.heard(), ["message c m"; 10].join(" "));
+}
