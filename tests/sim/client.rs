@@ -94,6 +94,7 @@ impl Client {
 pub(crate) struct Workload {
     values: u64,
     ephemerals: u64,
+    ephemeral_fields: u64,
     /// Whether a quarter of the operations go to mixed keys.
     is_mixed: bool,
     /// Whether a third of the operations go to hashes and sets.
@@ -111,6 +112,10 @@ const BOARD: Key = Key::Churn(CHURNS);
 const QUEUE: Key = Key::Churn(CHURNS + 1);
 /// And two streams, each with the ID that XADD asks for. Those of the second one can be guessed.
 const STREAMS: [(Key, &str); 2] = [(Key::Churn(CHURNS + 2), "*"), (Key::Churn(CHURNS + 3), "1-*")];
+/// A bitmap, a HyperLogLog and a set of places.
+const BITS: Key = Key::Churn(CHURNS + 4);
+const VISITORS: Key = Key::Churn(CHURNS + 5);
+const PLACES: Key = Key::Churn(CHURNS + 6);
 /// Members that may be in them, and in small ones.
 const MEMBERS: u64 = 60;
 const SMALL_MEMBERS: u64 = 10;
@@ -144,12 +149,28 @@ impl Workload {
             18 => ("XRANGE", "- +".to_owned()),
             _ => ("XGROUP DELCONSUMER", "group second".to_owned()),
         };
-        Ask::Churn(head, key, tail.split(' ').map(|word| Word::Text(word.to_owned())).collect())
+        churn_line(head, key, &tail)
+    }
+
+    /// Fields that expire, and the values that are kept in strings and scores.
+    fn draw_derived(&mut self, rng: &mut Rng) -> Ask {
+        let n = rng.below(10_000);
+        match rng.below(12) {
+            0..3 => {
+                self.ephemeral_fields += 1;
+                Ask::SetExpiring(Key::EphemeralField(self.ephemeral_fields), rng.spread(1, 3_000))
+            }
+            3..8 => Ask::Get(Key::EphemeralField(self.ephemeral_fields.saturating_sub(n % 4))),
+            8 => churn_line("SETBIT", BITS, &format!("{} {}", n / 2, n % 2)),
+            9 => churn_line("PFADD", VISITORS, &format!("a{n} b{n}")),
+            10 => Ask::Churn("PFCOUNT", VISITORS, Vec::new()),
+            _ => churn_line("GEOADD", PLACES, &format!("13.{n} 52.{n} place:{}", n % MEMBERS)),
+        }
     }
 
     fn draw_collection(&mut self, rng: &mut Rng) -> Ask {
-        if !self.is_small && rng.one_in(5) {
-            return Self::draw_stream(rng);
+        if !self.is_small && rng.one_in(3) {
+            return if rng.one_in(2) { Self::draw_stream(rng) } else { self.draw_derived(rng) };
         }
         let churn = |rng: &mut Rng| Key::Churn(rng.below(CHURNS));
         let key = churn(rng);
@@ -293,6 +314,10 @@ impl Workload {
     pub(crate) fn fresh(&mut self) -> u64 {
         self.value()
     }
+}
+
+fn churn_line(head: &'static str, key: Key, tail: &str) -> Ask {
+    Ask::Churn(head, key, tail.split(' ').map(|word| Word::Text(word.to_owned())).collect())
 }
 
 /// Whether a seed has hashes and sets: two in seven, none of the listed regressions.

@@ -33,6 +33,8 @@ pub(crate) enum Key {
     Field(u64),
     /// A counter that is a field of a hash.
     Tally(u64),
+    /// A field that is written once and expires, among those registers and counters.
+    EphemeralField(u64),
     /// A collection whose members come and go by chance. What is in it is for the replicas to agree on.
     Churn(u64),
     /// The keys of transactions.
@@ -51,7 +53,7 @@ impl Key {
             Self::List(n) => format!("{hot}list:{n}"),
             Self::Ephemeral(n) => format!("{hot}ephemeral:{n}"),
             Self::Mixed(n) => format!("{hot}mixed:{n}"),
-            Self::Field(n) | Self::Tally(n) => format!("{hot}hash:{}", n % HASHES),
+            Self::Field(n) | Self::Tally(n) | Self::EphemeralField(n) => format!("{hot}hash:{}", n % HASHES),
             Self::Churn(n) if is_hot => format!("{hot}churn:{n}"),
             Self::Churn(n) => format!("{{churn}}:{n}"),
             Self::Pair(pair) => format!("{hot}{{pair:{}}}", pair.number),
@@ -64,6 +66,7 @@ impl Key {
         match self {
             Self::Field(n) => Some(format!("field:{n}")),
             Self::Tally(n) => Some(format!("tally:{n}")),
+            Self::EphemeralField(n) => Some(format!("ephemeral:{n}")),
             _ => None,
         }
     }
@@ -119,6 +122,10 @@ impl Ask {
             }
             Self::Set(key, value) if let Some(field) = key.field() => {
                 args.extend(["HSET".to_owned(), key.name(is_hot), field, value.to_string()]);
+            }
+            Self::SetExpiring(key, ms) if let Some(field) = key.field() => {
+                let line = format!("HSETEX {} PX {ms} FIELDS 1 {field} x", key.name(is_hot));
+                args.extend(line.split(' ').map(str::to_owned));
             }
             Self::Incr(key) if let Some(field) = key.field() => {
                 args.extend(["HINCRBY".to_owned(), key.name(is_hot), field, "1".to_owned()]);
@@ -295,7 +302,7 @@ impl History {
             (Ask::SetExpiring(key, _), None) => {
                 self.ephemerals.entry(*key).or_default();
             }
-            (Ask::SetExpiring(key, _), Some(Answer::Ok)) => {
+            (Ask::SetExpiring(key, _), Some(Answer::Ok | Answer::Integer(1))) => {
                 self.ephemerals.entry(*key).or_default().write = Some(span);
             }
             (Ask::Incr(key), None) => self.counters.entry(*key).or_default().unknown.push(invoke),
@@ -349,7 +356,7 @@ impl History {
                 let tokens = parse_tokens(value.unwrap_or_default())?;
                 self.lists.entry(key).or_default().reads.push((tokens, span));
             }
-            Key::Ephemeral(_) => {
+            Key::Ephemeral(_) | Key::EphemeralField(_) => {
                 self.ephemerals.entry(key).or_default().reads.push((value.is_some(), span));
             }
             // Read by `Ask::Mixed` or `Ask::Pair`, or not at all.
