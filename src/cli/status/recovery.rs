@@ -74,7 +74,7 @@ pub(in crate::cli) fn problems(waiting: &[Waiting]) -> Vec<String> {
         |(aside, unheard), partitions| {
             let wait = if unheard.is_empty() { String::new() } else { format!(" and wait for {unheard}") };
             format!(
-                "replicas on {aside} stand aside, as their machines stopped unplanned,{wait}: {partitions}"
+                "replicas on {aside} stand aside, as their machines stopped unplanned or a write is skipped,{wait}: {partitions}"
             )
             .replace(",:", ":")
         },
@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(
             problems(&waiting(&map.groups)),
             [
-                "replicas on n1, n2 stand aside, as their machines stopped unplanned, and wait for n3: partitions 0-2"
+                "replicas on n1, n2 stand aside, as their machines stopped unplanned or a write is skipped, and wait for n3: partitions 0-2"
             ]
         );
         for partition in 0..3 {
