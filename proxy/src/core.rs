@@ -28,7 +28,7 @@ use ringfort_wire::tally::Tally;
 use ringfort_wire::{ClusterMap, MetaWrite, Reply, Status, WireError};
 
 /// Interval at which deadlines and silence are looked at, µs.
-const SWEEP_US: u64 = 10_000;
+pub(crate) const SWEEP_US: u64 = 10_000;
 /// Interval at which silent clients and buffers that nobody uses are looked for, µs.
 const IDLE_LOOK_US: u64 = 1_000_000;
 /// What stands for a reply that nobody waits for.

@@ -6,6 +6,7 @@
 //! - [`core`]: one worker: sessions, and the lanes and links behind them.
 //! - [`clients`], [`stats`]: what the connections of a process share, and what is counted of them.
 //! - [`hub`]: what clients wait for or have subscribed to; a node has one for each worker too.
+//! - [`courier`]: lanes for the hub of a node.
 //! - [`errands`]: changes for the meta group that clients wait for.
 //! - [`route`], [`gather`]: splitting a command by partition and joining the replies; a node joins likewise.
 //! - `lane`: the requests for one partition, exactly once.
@@ -16,6 +17,7 @@
 
 pub mod clients;
 pub mod core;
+pub mod courier;
 pub mod errands;
 pub mod exposure;
 pub mod face;

@@ -346,20 +346,27 @@ impl Upstream {
         self.nodes.get_mut(id.node)?.links.get_mut(usize::from(id.worker))
     }
 
+    /// The link to a worker of a node that the map names or named.
+    pub(crate) fn link_to(&self, id: &NodeId, worker: u16) -> Option<LinkId> {
+        self.nodes.iter().position(|node| node.id == *id).map(|node| LinkId { node, worker })
+    }
+
+    /// If a node came back with another number of workers, what is open leads to workers that are gone.
+    pub(crate) fn set_workers(&mut self, node: usize, workers: u16) {
+        let known = self.nodes[node].links.len() as u16;
+        if known != workers && (1..=NODE_WORKERS_MAX).contains(&workers) {
+            (0..known).for_each(|worker| self.link_down(LinkId { node, worker }));
+            self.nodes[node].links.resize_with(usize::from(workers), Link::default);
+            self.links_changed = true;
+        }
+    }
+
     /// The handshake of a link is done; `workers` is the node's number of workers. Returns whether the link is used.
     pub(crate) fn link_up(&mut self, id: LinkId, workers: u16, level: u16) -> bool {
         if workers == 0 || workers > NODE_WORKERS_MAX || self.link_mut(id).is_none() {
             return false;
         }
-        let known = self.nodes[id.node].links.len();
-        if known != usize::from(workers) {
-            // The node came back with another number of workers: what is open leads to workers that are gone.
-            for worker in 0..known {
-                self.link_down(LinkId { node: id.node, worker: worker as u16 });
-            }
-            self.nodes[id.node].links.resize_with(usize::from(workers), Link::default);
-            self.links_changed = true;
-        }
+        self.set_workers(id.node, workers);
         let Some(link) = self.link_mut(id) else { return false };
         (link.is_up, link.level) = (true, level);
         self.ready_all();

@@ -728,9 +728,9 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Whether no group is led here that somebody else could lead.
+    /// Whether no group is led here that somebody else could lead, and no popped element depends on this worker.
     pub fn has_left(&self) -> bool {
-        !self.groups.iter().any(|g| g.raft().is_leader() && !g.raft().is_singleton())
+        !self.has_claims() && !self.groups.iter().any(|g| g.raft().is_leader() && !g.raft().is_singleton())
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) enum Use {
         /// The node's worker.
         worker: u16,
     },
-    /// The hub of a worker of a node (end `a`) at a worker of another node (end `b`).
+    /// The hub of a worker of a node (end `a`) at a worker of any node (end `b`).
     Hub { hub: u16, worker: u16 },
     /// A client (end `a`) at the client port of a node (end `b`).
     Client {

@@ -1,7 +1,7 @@
 //! The [hub](ringfort_proxy::hub) of the clients of a node's own port: the same as a proxy's.
 //!
-//! It reaches its own worker directly, and the others of its node through their queues. Once a client uses channels it also has links to
-//! the workers of all other nodes, which take it for a proxy.
+//! It reaches its own worker directly, and the others of its node through their queues. Once a client uses channels or a blocking
+//! pop, there are also links to the workers of all nodes, which take it for a proxy. Hub and [`Courier`] share them.
 
 use super::{WorkerCore, WorkerOptions};
 use crate::clock::Now;
@@ -12,15 +12,17 @@ use crate::worker::ports::PortTable;
 use crate::worker::shared::Shared;
 use crate::worker::watchers::Holder;
 use ringfort_proxy::LinkId;
+use ringfort_proxy::courier::Courier;
 use ringfort_proxy::hub::{Audience, HUB_CLIENT, Hub, Order};
 use ringfort_proxy::random::Random;
 use ringfort_proxy::session::{Host as _, Session, Ticket};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, GroupId, Kind, WireError, frame};
+use std::collections::BTreeMap;
 
 /// How long a command may take, µs; as in a proxy by default.
 const DEADLINE_US: u64 = 5_000_000;
-/// The number of this node in its hub's links.
+/// The number of this node in its hub's links. The courier's links to it have another one.
 const HOME: usize = 0;
 
 #[derive(Debug)]
@@ -30,7 +32,11 @@ pub(super) struct PortHub {
     pub(super) is_due: bool,
     /// By their numbers in links.
     nodes: Vec<NodeId>,
-    /// Frames for other nodes.
+    /// The links that are up, each with its node's number of workers.
+    up: BTreeMap<LinkId, u16>,
+    /// From the first blocking pop on.
+    courier: Option<Box<Courier>>,
+    /// Frames for those links.
     output: Vec<(LinkId, Vec<u8>)>,
 }
 
@@ -44,8 +50,47 @@ impl PortHub {
         for worker in 0..shared.workers {
             hub.link_up(LinkId { node: HOME, worker }, options.node.clone(), shared.workers);
         }
-        Self { hub, is_due: false, nodes: vec![options.node.clone()], output: Vec::new() }
+        Self {
+            hub,
+            is_due: false,
+            nodes: vec![options.node.clone()],
+            up: BTreeMap::new(),
+            courier: None,
+            output: Vec::new(),
+        }
     }
+
+    pub(super) fn follow_map(&mut self, map: &ClusterMap) {
+        self.hub.follow_map(map);
+        self.courier.iter_mut().for_each(|courier| courier.follow_map(map));
+    }
+
+    fn courier(&mut self, seed: u64, map: &ClusterMap) -> &mut Courier {
+        self.courier.get_or_insert_with(|| {
+            let mut courier = Courier::new(seed, map);
+            for (link, workers) in &self.up {
+                courier.link_up(&self.nodes[link.node], link.worker, *workers);
+            }
+            Box::new(courier)
+        })
+    }
+
+    /// Returns whether the courier needs further turns.
+    fn turn_courier(&mut self, now: Now) -> bool {
+        let Some(courier) = &mut self.courier else { return false };
+        courier.turn(now.boot_us, |node, worker, frames| {
+            self.output.push((LinkId { node: number_of(node, &mut self.nodes), worker }, frames));
+        });
+        courier.is_busy()
+    }
+}
+
+/// The number of a node in links that are connections: never [`HOME`].
+fn number_of(node: &NodeId, nodes: &mut Vec<NodeId>) -> usize {
+    nodes.iter().rposition(|known| known == node).filter(|number| *number != HOME).unwrap_or_else(|| {
+        nodes.push(node.clone());
+        nodes.len() - 1
+    })
 }
 
 impl Audience for PortTable {
@@ -68,29 +113,50 @@ impl Audience for PortTable {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// The workers of other nodes to which its hub wants links, on the channel of requests.
+    /// The workers to which its hub or its courier wants links, on the channel of requests.
     pub fn wanted_hub_links(&self) -> Vec<(NodeId, u16)> {
-        let Some(map) = self.view.map().filter(|_| self.port.hub.has_channels()) else { return Vec::new() };
-        let others = map.nodes.iter().map(|node| &node.id).filter(|id| **id != self.options.node);
-        others.flat_map(|id| (0..self.peer_workers(id)).map(|worker| (id.clone(), worker))).collect()
+        let has_courier = self.port.courier.is_some();
+        let Some(map) = self.ports.map.as_ref().filter(|_| has_courier || self.port.hub.has_channels())
+        else {
+            return Vec::new();
+        };
+        let workers = |id: &NodeId| match *id == self.options.node {
+            true if has_courier => self.shared.workers,
+            true => 0,
+            false => self.peer_workers(id),
+        };
+        map.nodes
+            .iter()
+            .flat_map(|node| (0..workers(&node.id)).map(|worker| (node.id.clone(), worker)))
+            .collect()
     }
 
     /// Such a link is up, to a node with so many workers.
     pub fn hub_link_up(&mut self, node: &NodeId, worker: u16, workers: u16) -> LinkId {
-        let PortHub { hub, nodes, .. } = &mut self.port;
-        let number = nodes.iter().position(|known| known == node).unwrap_or_else(|| {
-            nodes.push(node.clone());
-            nodes.len() - 1
-        });
-        let link = LinkId { node: number, worker };
-        hub.link_up(link, node.clone(), workers);
+        let PortHub { hub, nodes, up, courier, .. } = &mut self.port;
+        let link = LinkId { node: number_of(node, nodes), worker };
+        // Those lead to a process that is gone.
+        up.retain(|other, had| other.node != link.node || *had == workers);
+        up.insert(link, workers);
+        courier.iter_mut().for_each(|courier| courier.link_up(node, worker, workers));
+        if *node != self.options.node {
+            hub.link_up(link, node.clone(), workers);
+        }
         link
     }
 
     /// It is lost.
     pub fn hub_link_down(&mut self, link: LinkId) {
-        self.port.hub.link_down(link);
-        self.port.output.retain(|(to, _)| *to != link);
+        let PortHub { hub, nodes, up, courier, output, .. } = &mut self.port;
+        up.remove(&link);
+        hub.link_down(link);
+        courier.iter_mut().for_each(|courier| courier.link_down(&nodes[link.node], link.worker));
+        output.retain(|(to, _)| *to != link);
+    }
+
+    /// Whether a pop of a blocking command is under way, or its element on the way back.
+    pub fn has_claims(&self) -> bool {
+        self.port.hub.has_claims()
     }
 
     /// Takes the whole frames at the start of what came on it, and returns their length.
@@ -99,10 +165,17 @@ impl<D: Disk> WorkerCore<D> {
     /// They are malformed: drop the link.
     pub fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError> {
         self.clients.set_now(now.boot_us);
-        let mut start = 0;
+        let (PortHub { hub, nodes, courier, .. }, mut start) = (&mut self.port, 0);
         while let Some(frame) = frame::next(&bytes[start..])? {
             if frame.kind == Kind::Note {
-                self.port.hub.note(link, frame.body, now.boot_us, &mut self.ports)?;
+                hub.note(link, frame.body, now.boot_us, &mut self.ports)?;
+            } else if let Some(courier) = courier {
+                courier.take_frame(
+                    (&nodes[link.node], link.worker),
+                    (frame.kind, frame.body),
+                    now.boot_us,
+                    hub,
+                )?;
             }
             start += frame.consumed;
         }
@@ -132,7 +205,10 @@ impl<D: Disk> WorkerCore<D> {
         hub.turn(now.boot_us, ports);
         self.send_watches(now);
         for order in self.port.hub.take_orders() {
-            self.execute_order(&order, now);
+            self.execute_order(order, now);
+        }
+        if self.port.turn_courier(now) {
+            self.stir();
         }
         self.port.is_due |= !self.ports.ordered.is_empty();
     }
@@ -161,10 +237,13 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    fn execute_order(&mut self, order: &Order, now: Now) {
-        let Order { ticket, slot, is_tls, .. } = *order;
-        let Some(group) = self.view.map().map(|map| GroupId::of(map.partitions.of(slot))) else { return };
-        let worker = self.options.worker;
+    fn execute_order(&mut self, order: Order, now: Now) {
+        let Some(map) = self.view.map() else { return };
+        if order.is_patient {
+            return self.port.courier(self.options.seed, map).submit(order);
+        }
+        let Order { ticket, slot, is_tls, .. } = order;
+        let (group, worker) = (GroupId::of(map.partitions.of(slot)), self.options.worker);
         let origin = Origin::Client { worker, client: HUB_CLIENT, ticket, slot, is_tls, is_scan: false };
         let access = if order.is_write { Access::Write } else { Access::Read };
         self.execute(origin, group, access, false, &order.body, now);

@@ -17,7 +17,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Takes a newer map: replicas learn of each other, those without a seat end, new ones begin.
     pub(super) fn follow_map(&mut self) -> anyhow::Result<()> {
         self.ports.map = self.view.cluster_map().cloned();
-        self.ports.map.iter().for_each(|map| self.port.hub.follow_map(map));
+        self.ports.map.iter().for_each(|map| self.port.follow_map(map));
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         self.read_age_us_max = read_age_us_max(&map);
         // The new replicas of this node's seats are in that other folder: here they would vote a second time. A node that

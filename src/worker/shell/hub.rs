@@ -1,4 +1,4 @@
-//! The links of a worker's hub to the workers of other nodes.
+//! The links of a worker's hub to the workers of all nodes.
 
 use super::peers::{PEER_TIMEOUT, RECONNECT};
 use super::{READ_BYTES, Shell};
@@ -76,7 +76,7 @@ impl Shell {
                 self.hub_links.borrow_mut().up.insert(id, Rc::clone(&link));
                 self.inbox.turns.ask();
                 let outcome = self.serve_hub_link(id, &link).await;
-                tracing::debug!(peer = %key.0, worker = key.1, ?outcome, "the link for channels is lost");
+                tracing::debug!(peer = %key.0, worker = key.1, ?outcome, "the link for channels and pops is lost");
                 self.hub_links.borrow_mut().up.remove(&id);
                 self.core.borrow_mut().hub_link_down(id);
             }

@@ -1,4 +1,4 @@
-//! The links between the hub of a node's worker and the workers of other nodes. Each exists once it is wanted.
+//! The links between the hub of a node's worker and the workers of all nodes. Each exists once it is wanted.
 
 use super::World;
 use crate::net::Use;
@@ -16,7 +16,7 @@ impl World {
         }
         for (link, bytes) in output {
             let conn = self.find_conn(|c| c.ends[0] == node && c.knows[0] && c.hub_link == Some((hub, link)));
-            self.send(conn, node, 0, bytes);
+            self.send_to(conn, 1, 0, bytes);
         }
     }
 

@@ -56,7 +56,11 @@ impl World {
     }
 
     pub(super) fn send(&mut self, conn: usize, from: Host, worker: u16, bytes: Vec<u8>) {
-        let end = usize::from(self.conns[conn].ends[0] == from);
+        self.send_to(conn, usize::from(self.conns[conn].ends[0] == from), worker, bytes);
+    }
+
+    /// For connections that may have both ends on one host.
+    pub(super) fn send_to(&mut self, conn: usize, end: usize, worker: u16, bytes: Vec<u8>) {
         self.trace.note_bytes(self.now, 7, conn as u64 * 2 + end as u64, &bytes);
         // An end that does not know yet that the connection broke writes into the void.
         if !self.conns[conn].is_up {

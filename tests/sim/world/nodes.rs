@@ -69,10 +69,14 @@ impl World {
         for number in received {
             self.answer_snapshot(number, false);
         }
+        if self.nodes[node].workers.iter().flat_map(|worker| &worker.core).any(|core| core.has_claims()) {
+            self.queues.lose_claims(0);
+        }
         self.nodes[node].stop(death, now, seed);
         self.invariants.forget(node);
         for conn in 0..self.conns.len() {
-            if let Some(end) = self.conns[conn].ends.iter().position(|&host| host == node) {
+            let ends = self.conns[conn].ends;
+            for end in (0..2).filter(|end| ends[*end] == node) {
                 self.break_conn(conn);
                 self.forget_end(conn, end);
             }
@@ -318,7 +322,7 @@ impl World {
             if let Some(conn) = conn
                 && !bytes.is_empty()
             {
-                self.send(conn, node, 0, bytes);
+                self.send_to(conn, 0, 0, bytes);
             }
         }
         self.flush_hub(node, worker);

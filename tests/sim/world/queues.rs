@@ -2,7 +2,7 @@
 //!
 //! - No job is delivered twice, or from another queue.
 //! - An acknowledged job is delivered, but for one for each unknown outcome and each claim of a process that died.
-//!   Hanging up on a proxy loses none.
+//!   Hanging up loses none.
 //! - Where nothing is put back, a job does not come after one that was pushed later.
 //! - No nil comes before its time.
 //! - After the last fault, those who wait without a timeout empty every queue. When they have gone, so have the lines.
@@ -62,7 +62,7 @@ pub(super) struct Queues {
 }
 
 impl Queues {
-    /// A proxy has died with so many commands under way, and pops among them.
+    /// A process has died with so many commands under way, and pops among them.
     pub(super) fn lose_claims(&mut self, commands: usize) {
         self.excused[0] += commands.max(WORKERS);
     }
@@ -148,8 +148,10 @@ impl World {
             Some(&STREAM) => format!("XREADGROUP GROUP g w{w} COUNT 1 BLOCK 0 STREAMS q{STREAM} >"),
             Some(_) => "BLPOP q0 q1 q2 0".to_owned(),
             None => {
+                // On a node's port they need one slot.
+                let most = if matches!(guest, Guest::Node { .. }) { 1 } else { 4 };
                 let keys: Vec<_> =
-                    (0..=self.rng.index(4)).map(|_| format!("q{}", self.rng.index(MOVED))).collect();
+                    (0..=self.rng.index(most)).map(|_| format!("q{}", self.rng.index(MOVED))).collect();
                 format!("BLPOP {} {timeout_ms}e-3", keys.join(" "))
             }
         };
@@ -163,10 +165,11 @@ impl World {
         if let Some(reply) = &reply {
             self.line(|| format!("{guest:?} <- {reply:?}"));
         }
-        let is_put_back = of == 0 && matches!(guest, Guest::Proxy { .. });
+        // A node may die within a turn, between a reply and its sending.
+        let may_lose_one = of != 0 || matches!(guest, Guest::Node { .. });
         match &reply {
-            None if self.is_guest_over(guest) => self.queues.excused[of] += usize::from(!is_put_back),
-            None if self.queues.is_done || is_put_back && STEADY.len() <= w && self.rng.one_in(8) => {}
+            None if self.is_guest_over(guest) => self.queues.excused[of] += usize::from(may_lose_one),
+            None if self.queues.is_done || STEADY.len() <= w && self.rng.one_in(8) => {}
             None => return Ok(Some(call)),
             Some(Value::Error(error)) => {
                 self.queues.excused[of] += usize::from(error.contains("outcome unknown"))

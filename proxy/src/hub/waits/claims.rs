@@ -1,6 +1,6 @@
 //! The commands that a hub has its host execute: claims, and put-backs of what was claimed for nobody.
 //!
-//! In a proxy a pop has no deadline, so its outcome is learnt however long a partition is away. Its waiter may go on without it.
+//! A pop has no deadline, so its outcome is learnt however long a partition is away. Its waiter may go on without it.
 
 use super::waiter::Waiter;
 use super::{NO_LEADER, Next, PATIENCE_US, TOO_MANY};
@@ -117,7 +117,7 @@ impl Hub {
         let id = self.waits.claims.order(purpose, slot, wait.is_tls, body);
         // Any other claim is answered by its host in time, and could not be undone.
         let until_us = match goal {
-            Goal::Pop(_) if self.home.is_none() => {
+            Goal::Pop(_) => {
                 waiter.end_us.max(self.now_us).saturating_add(PATIENCE_US).min(self.now_us + self.deadline_us)
             }
             _ => u64::MAX,

@@ -1,6 +1,7 @@
-//! The offers that a leader makes for one list.
+//! The offers that a leader makes for one list, and the pops of its own clients.
 
 use super::*;
+use ringfort_proxy::LinkId;
 use ringfort_proxy::clients::Address;
 use ringfort_ring::slot_of;
 use ringfort_wire::leads::Office;
@@ -37,11 +38,39 @@ impl Watched {
         );
     }
 
-    fn push_one(&mut self) {
-        let (line, node) = (format!("RPUSH {} x\r\n", self.led().0), &mut self.cluster.nodes[0]);
+    /// A new client of the first node sends a command.
+    fn ask(&mut self, line: &str) -> u64 {
+        let node = &mut self.cluster.nodes[0];
         let client = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
-        node.client_data(client, line.as_bytes(), at(self.cluster.now_us));
+        node.client_data(client, format!("{line}\r\n").as_bytes(), at(self.cluster.now_us));
+        client
+    }
+
+    fn push_one(&mut self) {
+        self.ask(&format!("RPUSH {} x", self.led().0));
         self.run();
+    }
+
+    /// Lets time pass, with links from the first node's hub to each node, until something holds.
+    fn run_linked(&mut self, links: &[(LinkId, u64)], holds: impl Fn(&[WorkerCore<MemDisk>]) -> bool) {
+        for _ in 0..2000 {
+            let (nodes, now) = (&mut self.cluster.nodes, at(self.cluster.now_us));
+            nodes[0].turn(&At(now)).unwrap();
+            if holds(nodes) {
+                return;
+            }
+            let output = nodes[0].take_hub_output();
+            for (n, &(link, far_end)) in links.iter().enumerate() {
+                for (_, frames) in output.iter().filter(|(to, _)| *to == link) {
+                    nodes[n].link_data(far_end, frames, now).unwrap();
+                }
+                let answers = nodes[n].link_output(far_end).0.to_vec();
+                nodes[n].link_sent(far_end, answers.len(), now);
+                nodes[0].hub_link_data(link, &answers, now).unwrap();
+            }
+            self.cluster.run(1_000, |_| false);
+        }
+        panic!("it never holds");
     }
 
     fn offers(&mut self) -> String {
@@ -80,4 +109,25 @@ fn an_offer_that_nobody_uses_goes_to_another_hub() {
     watched.cluster.nodes[0].link_close(still);
     watched.send(lively, Watch::Leave { partition, id: 4 });
     assert!(!watched.cluster.nodes[0].has_lines());
+}
+
+#[test]
+fn an_element_is_put_back_at_the_next_leader_before_its_node_stops() {
+    let mut watched = Watched::new();
+    let ((key, partition, _), nodes) = (watched.led(), &mut watched.cluster.nodes);
+    let links = [0, 1, 2].map(|n| {
+        let id = nodes[n].options.node.clone();
+        (nodes[0].hub_link_up(&id, 0, 1), nodes[n].link_open())
+    });
+    let group = GroupId::of(ringfort_ring::PartitionId(partition));
+    let keys = |node: &WorkerCore<MemDisk>| node.group(group).unwrap().store().unwrap().len();
+    watched.push_one();
+    let client = watched.ask(&format!("BLPOP {key} 0"));
+    watched.run_linked(&links, |nodes| nodes[0].group(group).unwrap().has_inflight());
+    watched.cluster.nodes[0].client_close(client);
+    watched.cluster.nodes[0].leave();
+    watched.run_linked(&links, |nodes| nodes.iter().any(|node| keys(node) == 0));
+    watched.run_linked(&links, |nodes| nodes[0].has_left());
+    watched.cluster.run(500_000, |n| n == 0);
+    assert_eq!([1, 2].map(|n| keys(&watched.cluster.nodes[n])), [1, 1]);
 }
