@@ -1,13 +1,13 @@
 //! A proxy's lanes without its clients, for the pops and put-backs of a node's [hub](crate::hub).
 //!
 //! A write on a node's port ends when the node stops leading, perhaps with an unknown outcome. A popped element would be lost
-//! then. So these writes follow the leader and are executed exactly once, on links to all nodes, their own included.
+//! then. So these writes follow the leader and are executed exactly once, on links to their own node and to others.
 
 use crate::LinkId;
 use crate::core::SWEEP_US;
 use crate::hub::{Hub, Order};
 use crate::upstream::{Failure, Origin, Outcome, Upstream};
-use ringfort_ring::NodeId;
+use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::{ClusterMap, Kind, Reply, Status, WireError, level};
@@ -56,6 +56,11 @@ impl Courier {
     /// Whether an order is unanswered.
     pub fn is_busy(&self) -> bool {
         self.upstream.calls() != 0
+    }
+
+    /// The partitions whose leaders it has to reach.
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.is_busy().then(|| self.upstream.busy_partitions()).into_iter().flatten()
     }
 
     /// Takes a frame that came from a worker, and gives the hub the replies to its orders.

@@ -273,6 +273,12 @@ impl Upstream {
         self.calls
     }
 
+    /// The partitions whose lanes have something to send, or wait for a reply.
+    pub(crate) fn busy_partitions(&self) -> impl Iterator<Item = PartitionId> {
+        let is_busy = |lane: &Lane<Origin>| !lane.is_drained() || lane.silent_since_us().is_some();
+        (0..).zip(&self.places).filter(move |(_, place)| is_busy(&place.lane)).map(|(p, _)| PartitionId(p))
+    }
+
     /// Whether a newer map is wanted; asking takes the wish back.
     pub(crate) fn take_map_wish(&mut self) -> bool {
         core::mem::take(&mut self.wants_map)

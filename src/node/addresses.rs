@@ -4,6 +4,7 @@ use super::control::{Control, PROBE_TIMEOUT};
 use crate::meta::addresses::{are_of, next_write};
 use ringfort_wire::meta::Addresses;
 use ringfort_wire::{ClusterMap, MetaWrite, level};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -86,8 +87,18 @@ impl Control {
     pub(super) fn overhear(&self, write: &[u8]) {
         if let Ok(MetaWrite::Addresses(told)) = MetaWrite::from_json(write)
             && self.shared.map().is_some_and(|map| map.nodes.iter().any(|node| are_of(&told, node)))
+            && told.node != self.node
         {
             self.shared.directory.note(told.node, told.peer);
         }
+    }
+}
+
+/// Where a process reaches its own listener.
+pub(super) fn from_within(bound: SocketAddr) -> SocketAddr {
+    match bound.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, bound.port()).into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => (Ipv6Addr::LOCALHOST, bound.port()).into(),
+        _ => bound,
     }
 }

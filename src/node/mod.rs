@@ -107,6 +107,8 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     for node in &config.nodes {
         shared.directory.note(node.id.clone(), node.told_peer());
     }
+    // Behind NAT a node may not reach the address that others use.
+    shared.directory.note(id.clone(), addresses::from_within(node.peer).to_string());
     let unsettled = settle::Unsettled::new(Some(settle::LOADING.to_owned()).into());
     let metrics = Arc::new(Metrics {
         unsettled: Arc::clone(&unsettled),
@@ -261,7 +263,7 @@ async fn hand_over(shared: &Shared, inboxes: &[Arc<Inbox>]) {
         }
     };
     if tokio::time::timeout(LEAVE_TIMEOUT, left).await.is_err() {
-        tracing::warn!(node = %shared.node, "some leaderships could not be handed over");
+        tracing::warn!(node = %shared.node, "some leaderships could not be handed over, or a blocking pop is still under way");
     }
 }
 

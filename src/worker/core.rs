@@ -716,6 +716,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Begins to hand every leadership over, for a planned stop; repeated by ticks until it is done.
     pub fn leave(&mut self) {
         self.is_leaving = true;
+        self.port.hub.stop_claims();
         self.hand_over();
     }
 

@@ -46,6 +46,7 @@ impl NodeState {
 /// Most links of a node's peer port that were greeted, whoever they are of; the next is refused and told so.
 ///
 /// A cluster of n nodes and p proxies needs about (n - 1 + p) x workers x workers on each node, and a few for questions.
+/// On the nodes' own ports, channels count as n - 1 more proxies, and blocking pops as one.
 pub const LINKS_MAX: usize = 16_384;
 
 /// Counts the links of the peer port.

@@ -62,6 +62,8 @@ pub(super) struct Waits {
     moved: BTreeSet<u16>,
     /// Partitions that a waiter has found without a leader, and since when.
     unled_us: BTreeMap<u16, u64>,
+    /// Whether the process is about to end.
+    is_stopping: bool,
     claims: claims::Claims,
 }
 
@@ -99,6 +101,11 @@ impl Hub {
     /// Has the next turn look at a client's blocking command, if it has one: somebody may have ended it.
     pub fn stir_waiter(&mut self, client: u64) {
         self.waits.stirred.extend(self.waits.by_client.get(&client));
+    }
+
+    /// Pops nothing from now on, so that the process can end once it [has no claims](Hub::has_claims).
+    pub fn stop_claims(&mut self) {
+        self.waits.is_stopping = true;
     }
 
     pub(super) fn wait(&mut self, caller: Caller, wait: Wait, audience: &mut impl Audience) {
@@ -196,7 +203,8 @@ impl Hub {
         if waiter.wait.timeout == Timeout::AtOnce && waiter.places.iter().any(|place| !place.is_known) {
             return Next::error(NO_LEADER);
         }
-        if let Some(position) = choice {
+        let is_stopped = self.waits.is_stopping && matches!(waiter.wait.goal, Goal::Pop(_));
+        if let Some(position) = choice.filter(|_| !is_stopped) {
             let is_paused = self.shared.all().pause().holds(waiter.wait.goal != Goal::Read, self.now_us);
             if !is_paused || !waiter.is_settled || waiter.has_entries() {
                 return self.claim(waiter, position);

@@ -1,14 +1,14 @@
 //! The [hub](ringfort_proxy::hub) of the clients of a node's own port: the same as a proxy's.
 //!
-//! It reaches its own worker directly, and the others of its node through their queues. Once a client uses channels or a blocking
-//! pop, there are also links to the workers of all nodes, which take it for a proxy. Hub and [`Courier`] share them.
+//! It reaches its own worker directly, and the others of its node through their queues. Once a client uses channels it also has links to
+//! the workers of all other nodes, which take it for a proxy. Its [`Courier`] shares these links, and has those opened that it lacks.
 
 use super::{WorkerCore, WorkerOptions};
 use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::{Access, Origin};
 use crate::worker::exchange::Item;
-use crate::worker::ports::PortTable;
+use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::Shared;
 use crate::worker::watchers::Holder;
 use ringfort_proxy::LinkId;
@@ -18,7 +18,7 @@ use ringfort_proxy::random::Random;
 use ringfort_proxy::session::{Host as _, Session, Ticket};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, GroupId, Kind, WireError, frame};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a command may take, µs; as in a proxy by default.
 const DEADLINE_US: u64 = 5_000_000;
@@ -113,22 +113,24 @@ impl Audience for PortTable {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// The workers to which its hub or its courier wants links, on the channel of requests.
-    pub fn wanted_hub_links(&self) -> Vec<(NodeId, u16)> {
-        let has_courier = self.port.courier.is_some();
-        let Some(map) = self.ports.map.as_ref().filter(|_| has_courier || self.port.hub.has_channels())
-        else {
-            return Vec::new();
-        };
-        let workers = |id: &NodeId| match *id == self.options.node {
-            true if has_courier => self.shared.workers,
-            true => 0,
-            false => self.peer_workers(id),
-        };
-        map.nodes
-            .iter()
-            .flat_map(|node| (0..workers(&node.id)).map(|worker| (node.id.clone(), worker)))
-            .collect()
+    /// The workers to which links are to be opened, on the channel of requests. One that is up stays, wanted or not.
+    pub fn wanted_hub_links(&self) -> BTreeSet<(NodeId, u16)> {
+        let (mut wanted, home) = (BTreeSet::new(), &self.options.node);
+        let Some(map) = &self.ports.map else { return wanted };
+        if self.port.hub.has_channels() {
+            for id in map.nodes.iter().map(|node| &node.id).filter(|id| *id != home) {
+                wanted.extend((0..self.peer_workers(id)).map(|worker| (id.clone(), worker)));
+            }
+        }
+        for partition in self.port.courier.iter().flat_map(|courier| courier.partitions()) {
+            let (group, is_led) = (GroupId::of(partition), self.view.leader_of(partition) == Some(home));
+            let nodes = map.group(group).into_iter().flat_map(|group| group.peers()).map(|seat| &seat.node);
+            for id in nodes.filter(|id| !is_led || *id == home) {
+                let workers = if id == home { self.shared.workers } else { self.peer_workers(id).max(1) };
+                wanted.insert((id.clone(), worker_of(group, workers)));
+            }
+        }
+        wanted
     }
 
     /// Such a link is up, to a node with so many workers.

@@ -1,4 +1,4 @@
-//! The links of a worker's hub to the workers of all nodes.
+//! The links of a worker's hub to other workers, of any node.
 
 use super::peers::{PEER_TIMEOUT, RECONNECT};
 use super::{READ_BYTES, Shell};

@@ -124,10 +124,23 @@ fn an_element_is_put_back_at_the_next_leader_before_its_node_stops() {
     watched.push_one();
     let client = watched.ask(&format!("BLPOP {key} 0"));
     watched.run_linked(&links, |nodes| nodes[0].group(group).unwrap().has_inflight());
+    assert_eq!(watched.cluster.nodes[0].wanted_hub_links().len(), 1, "only the one to itself");
     watched.cluster.nodes[0].client_close(client);
     watched.cluster.nodes[0].leave();
     watched.run_linked(&links, |nodes| nodes.iter().any(|node| keys(node) == 0));
     watched.run_linked(&links, |nodes| nodes[0].has_left());
     watched.cluster.run(500_000, |n| n == 0);
     assert_eq!([1, 2].map(|n| keys(&watched.cluster.nodes[n])), [1, 1]);
+}
+
+#[test]
+fn a_node_that_stops_begins_no_pop() {
+    let mut watched = Watched::new();
+    watched.push_one();
+    watched.ask(&format!("BLPOP {} 0", watched.led().0));
+    let (node, now) = (&mut watched.cluster.nodes[0], at(watched.cluster.now_us));
+    node.port.hub.stop_claims();
+    node.turn(&At(now)).unwrap();
+    watched.run();
+    assert!(watched.cluster.nodes[0].has_lines() && !watched.cluster.nodes[0].has_claims());
 }
