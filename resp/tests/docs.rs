@@ -148,9 +148,9 @@ const PARTLY: &[(&str, &str)] = &[
     ("xinfo|stream", "there is no radix tree: its two numbers follow from the size of the stream"),
     (
         "xread",
-        "over several slots [not one step](blocking.md#differences-from-redis); a reply ends at 44 MiB, as with a smaller COUNT",
+        "no `+` as ID (Redis 7.4); over several slots [not one step](blocking.md#differences-from-redis); a reply ends at 44 MiB, as with a smaller COUNT",
     ),
-    ("xreadgroup", "as XREAD"),
+    ("xreadgroup", "as XREAD; the names of group and consumer, times the streams, take at most 64 MiB"),
     ("xtrim", "`~` removes multiples of 100 entries, or of as many as make 4 KiB on average"),
     ("zdiff", "keys of one slot"),
     ("zdiffstore", "keys of one slot"),
