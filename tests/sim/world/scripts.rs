@@ -75,7 +75,12 @@ impl World {
             (unjudged("SCRIPT"), vec!["SCRIPT".into(), "LOAD".into(), body], Some(Sent::Keeps(text, None)))
         } else {
             let (words, sent) = self.wrap(&ask, text, body, is_proxy);
-            (ask, words, sent)
+            // A follower's scripts may be as stale as its keys.
+            (
+                ask,
+                words,
+                if self.clients[client].is_readonly { sent.map(|_| Sent::Named(false)) } else { sent },
+            )
         };
         self.scripts.sent.extend(sent.map(|sent| ((client, self.now), sent)));
         self.line(|| format!("client {client}: by {words:?}"));
