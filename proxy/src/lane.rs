@@ -19,6 +19,7 @@
 //! - Everything in `sent[..cursor]` that is unanswered was sent in this round, nothing at or behind the cursor was.
 //! - No copy of a write in `waiting` is in doubt.
 //! - A read is sent only when each write that it must see is answered or was sent in this round.
+//! - A read passes only earlier ones that wait for a write which it need not see. So a client's reads keep their order.
 
 mod bundled;
 mod last_writes;
@@ -144,6 +145,8 @@ pub(crate) struct Lane<O> {
     reads: VecDeque<Read<O>>,
     /// Reads that wait until their write is sent in this round.
     reads_after: VecDeque<Read<O>>,
+    /// None of those waits for an earlier write than this.
+    least_after: WriteNumber,
     reads_sent: Slab<Read<O>>,
     last_read: ReadNumber,
     /// Reads in bundles, and whether their answers are void.
@@ -176,6 +179,7 @@ impl<O> Default for Lane<O> {
             waiting: VecDeque::new(),
             reads: VecDeque::new(),
             reads_after: VecDeque::new(),
+            least_after: WriteNumber::MAX,
             reads_sent: Slab::default(),
             last_read: 0,
             bundled: 0,
@@ -212,6 +216,7 @@ impl<O> Lane<O> {
         self.last_read += 1;
         let read = Read { call, number: self.last_read, after };
         if self.last_open(after).is_some() {
+            self.least_after = self.least_after.min(after);
             self.reads_after.push_back(read)
         } else {
             self.reads.push_back(read)
@@ -368,9 +373,14 @@ impl<O> Lane<O> {
     fn choose_read(&mut self, has_room: &impl Fn(usize) -> bool) -> Option<u64> {
         let from_after = match self.reads_after.front() {
             _ if self.is_recalling => return None,
+            None => false,
+            Some(read) if self.reads.front().is_some_and(|other| other.number < read.number) => false,
             Some(read) if self.can_send_after(read.after) => true,
-            _ if !self.reads.is_empty() => false,
-            _ => return None,
+            Some(_) if self.reads.is_empty() => return None,
+            Some(_) => {
+                self.free_reads();
+                false
+            }
         };
         let queue = if from_after { &mut self.reads_after } else { &mut self.reads };
         if !has_room(queue.front()?.call.body.len()) {
@@ -379,6 +389,20 @@ impl<O> Lane<O> {
         let read = queue.pop_front()?;
         self.queued_bytes -= read.call.body.len();
         Some(self.reads_sent.insert(read))
+    }
+
+    /// Moves the reads whose writes are over to those that may be sent at any time, each to its place.
+    fn free_reads(&mut self) {
+        if self.last_open(self.least_after).is_some() {
+            return;
+        }
+        let (waiting, mut free) = core::mem::take(&mut self.reads_after)
+            .into_iter()
+            .partition(|read| self.last_open(read.after).is_some());
+        self.reads_after = waiting;
+        self.least_after = self.reads_after.iter().map(|read| read.after).min().unwrap_or(WriteNumber::MAX);
+        self.reads.append(&mut free);
+        self.reads.make_contiguous().sort_by_key(|read| read.number);
     }
 
     /// Whether a read that must see the writes up to `after` may be sent: they went before it in this round, or need no
@@ -627,112 +651,4 @@ pub(crate) struct Expired<O> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SESSION: u64 = 7;
-
-    fn call(origin: u64) -> Call<u64> {
-        Call { origin, deadline_us: 100, body: vec![0; 10] }
-    }
-
-    /// Sends all that may be sent; the seqs of writes and skips, and for each what is acknowledged.
-    fn send(lane: &mut Lane<u64>) -> Vec<(RequestKind, u64, u64)> {
-        let mut sent = Vec::new();
-        while let Some(request) = lane.next_request(0, |_| true) {
-            sent.push((request.kind, request.seq, request.acked));
-        }
-        lane.check_invariants();
-        sent
-    }
-
-    fn open_lane(writes: u64) -> Lane<u64> {
-        let mut lane = Lane::default();
-        (1..=writes).for_each(|origin| {
-            lane.push_write(call(origin));
-        });
-        assert_eq!(send(&mut lane), [(RequestKind::OpenSession, 0, 0)]);
-        lane.opened(SESSION);
-        lane
-    }
-
-    #[test]
-    fn a_session_that_was_idle_for_long_is_replaced_before_it_is_used() {
-        let mut lane = open_lane(1);
-        assert_eq!(send(&mut lane), [(RequestKind::Write, 1, 0)]);
-        assert!(lane.settle(SESSION, 1).is_some());
-        lane.push_write(call(2));
-        let first = lane.next_request(SESSION_RENEW_US + 1, |_| true).map(|r| r.kind);
-        assert_eq!(first, Some(RequestKind::OpenSession));
-        lane.opened(SESSION + 1);
-        let next = lane.next_request(SESSION_RENEW_US + 2, |_| true).map(|r| (r.kind, r.session, r.seq));
-        assert_eq!(next, Some((RequestKind::Write, SESSION + 1, 1)));
-    }
-
-    #[test]
-    fn window_bounds_what_is_unanswered() {
-        let mut lane = open_lane(SESSION_WINDOW + 10);
-        assert_eq!(send(&mut lane).len() as u64, SESSION_WINDOW);
-        // The first is missing: nothing may be forgotten, nothing more be sent.
-        assert_eq!(lane.settle(SESSION, 2).map(|call| call.origin), Some(2));
-        assert_eq!(send(&mut lane), []);
-        assert_eq!(lane.settle(SESSION, 1).map(|call| call.origin), Some(1));
-        let next = [SESSION_WINDOW + 1, SESSION_WINDOW + 2].map(|seq| (RequestKind::Write, seq, 2));
-        assert_eq!(send(&mut lane), next);
-    }
-
-    #[test]
-    fn going_back_sends_the_same_seqs_again() {
-        let mut lane = open_lane(3);
-        assert_eq!(send(&mut lane).len(), 3);
-        lane.settle(SESSION, 2);
-        lane.go_back(true);
-        assert_eq!(send(&mut lane), [(RequestKind::Write, 1, 0), (RequestKind::Write, 3, 0)]);
-        assert_eq!(lane.settle(SESSION, 1).map(|call| call.origin), Some(1));
-        assert!(lane.settle(SESSION, 1).is_none(), "the other copy's reply");
-        assert_eq!(lane.expire(100).unknown.len(), 1);
-        lane.go_back(true);
-        assert_eq!(send(&mut lane), [(RequestKind::Skip, 3, 2)]);
-        assert!(lane.settle(SESSION, 3).is_none());
-    }
-
-    #[test]
-    fn late_replies_of_a_lost_session_answer_nothing() {
-        let mut lane = open_lane(2);
-        send(&mut lane);
-        lane.disown(SESSION, 2);
-        // The second was not executed for sure, so that it may go into the next session.
-        assert_eq!(lane.lose_session().iter().map(|call| call.origin).collect::<Vec<_>>(), [1]);
-        lane.go_back(true);
-        assert_eq!(send(&mut lane), [(RequestKind::OpenSession, 0, 0)]);
-        lane.opened(SESSION + 1);
-        assert_eq!(send(&mut lane), [(RequestKind::Write, 1, 0)]);
-        assert!(lane.settle(SESSION, 1).is_none() && lane.refuse(SESSION, 1).is_none());
-        lane.disown(SESSION, 1);
-        assert!(lane.refuse(SESSION + 1, 1).is_none(), "a copy is in doubt");
-        assert_eq!(lane.settle(SESSION + 1, 1).map(|call| call.origin), Some(2));
-    }
-
-    #[test]
-    fn writes_that_never_end_leave_reads_their_turn() {
-        let mut lane = open_lane(10);
-        for origin in 20..25 {
-            lane.push_read(call(origin), 0);
-        }
-        // Credit for one request at a time.
-        let kinds: Vec<_> = (0..10).filter_map(|_| lane.next_request(0, |_| true).map(|r| r.kind)).collect();
-        assert_eq!(kinds.iter().filter(|kind| **kind == RequestKind::Read).count(), 5, "{kinds:?}");
-    }
-
-    #[test]
-    fn lane_that_failed_twice_asks_with_one_request() {
-        let mut lane = open_lane(5);
-        lane.go_back(true);
-        assert_eq!(send(&mut lane).len(), 5);
-        lane.go_back(true);
-        assert_eq!(send(&mut lane).len(), 1);
-        lane.heard(lane.round(), 0);
-        lane.succeeded();
-        assert_eq!(send(&mut lane).len(), 4);
-    }
-}
+mod tests;

@@ -48,6 +48,7 @@ impl<O> Lane<O> {
 
     fn queue_again(&mut self, read: Read<O>) {
         self.queued_bytes += read.call.body.len();
+        self.least_after = self.least_after.min(read.after);
         let queue =
             if self.last_open(read.after).is_some() { &mut self.reads_after } else { &mut self.reads };
         queue.insert(queue.partition_point(|other| other.number < read.number), read);
