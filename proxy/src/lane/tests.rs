@@ -1,4 +1,3 @@
-
 use super::*;
 
 const SESSION: u64 = 7;

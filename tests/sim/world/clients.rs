@@ -168,7 +168,7 @@ impl World {
 
     fn judge_replies(&mut self, client: usize, ask: &Ask, replies: &[Value]) -> Result<Outcome, String> {
         let &Ask::Pair(pair, step) = ask else { return judge(&replies[0]) };
-        let outcome = self.clients[client].teller.judge(pair, step, replies, self.options.evicts())?;
+        let outcome = self.clients[client].teller.judge(pair, step, replies, &self.options)?;
         let has_error = replies.iter().any(|reply| reply.as_error().is_some());
         match (step, &outcome) {
             (Step::Exec { watch: Watch::Never, .. }, Outcome::Done(_)) => self.report.commits += 1,

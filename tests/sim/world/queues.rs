@@ -174,6 +174,9 @@ impl World {
             Some(Value::Error(error)) => {
                 self.queues.excused[of] += usize::from(error.contains("outcome unknown"))
             }
+            // The heal ends a stall early, after the clock has shown its end.
+            Some(Value::Null) if call.timeout_us != 0 && self.is_healed && call.sent_us <= self.healed_at => {
+            }
             // A node's clock may be fast.
             Some(Value::Null)
                 if call.timeout_us == 0 || self.now < call.sent_us + call.timeout_us * 9 / 10 =>
