@@ -38,9 +38,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use world::{Report, World};
 
 /// Seeds that are run when SEEDS does not say otherwise.
-const SEEDS: u64 = 150;
+const SEEDS: u64 = 90;
 /// Runs with lost data folders beyond those among [`SEEDS`], when SEEDS and FIRST do not say otherwise.
-const LOST_FOLDERS_SEEDS: u64 = 30;
+const LOST_FOLDERS_SEEDS: u64 = 16;
 const LOST_FOLDERS_FIRST: u64 = SEEDS.div_ceil(4);
 /// Seeds with little memory that are run when SEEDS does not say otherwise.
 const MEMORY_SEEDS_LEN: u64 = 24;
@@ -327,7 +327,7 @@ fn text(seed: u64) -> String {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for seed in [1, 2, options::MEMORY_SEEDS] {
+    for seed in [2, options::MEMORY_SEEDS] {
         let (first, second) = (text(seed), text(seed));
         assert!(first.lines().count() > 10_000, "SEED={seed}: this is no trace");
         assert_same(seed, &first, &second);

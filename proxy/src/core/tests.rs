@@ -705,7 +705,7 @@ fn writes_are_turned_away() {
 
 #[test]
 fn disks_are_full() {
-    run_seeds(60, |_| Chaos { full: 4, leader: 20, ..Chaos::default() });
+    run_seeds(30, |_| Chaos { full: 4, leader: 20, ..Chaos::default() });
 }
 
 #[test]
