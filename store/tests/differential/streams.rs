@@ -204,6 +204,10 @@ impl Generator {
 /// it has active times, and counts entries read and lag rightly behind trimming.
 pub(super) fn is_equal(name: &[u8], ours: &Value, theirs: &Value) -> bool {
     match (name, ours, theirs) {
+        // When a millisecond's sequence numbers are used up, Redis may give the wrong reason.
+        (b"xadd", Value::Error(ours), Value::Error(theirs)) => {
+            ours.contains("equal or smaller") && theirs.contains("Elements are too large")
+        }
         (_, Value::Error(_), Value::Error(_)) => {
             *IS_BEFORE_7_2 && [ours, theirs].iter().all(|error| format!("{error:?}").contains("Unbalanced"))
         }
