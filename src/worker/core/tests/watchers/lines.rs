@@ -123,11 +123,14 @@ fn an_element_is_put_back_at_the_next_leader_before_its_node_stops() {
     let keys = |node: &WorkerCore<MemDisk>| node.group(group).unwrap().store().unwrap().len();
     watched.push_one();
     let client = watched.ask(&format!("BLPOP {key} 0"));
-    watched.run_linked(&links, |nodes| nodes[0].group(group).unwrap().has_inflight());
+    watched.run_linked(&links, |nodes| keys(&nodes[0]) == 0);
     assert_eq!(watched.cluster.nodes[0].wanted_hub_links().len(), 1, "only the one to itself");
     watched.cluster.nodes[0].client_close(client);
     watched.cluster.nodes[0].leave();
-    watched.run_linked(&links, |nodes| nodes.iter().any(|node| keys(node) == 0));
+    // The pop's reply is still on its link when others lead.
+    watched.cluster.run(500_000, |_| false);
+    assert!(watched.cluster.led_terms(&[0]).is_empty() && !watched.cluster.nodes[0].has_left());
+    assert_eq!(keys(&watched.cluster.nodes[1]), 0);
     watched.run_linked(&links, |nodes| nodes[0].has_left());
     watched.cluster.run(500_000, |n| n == 0);
     assert_eq!([1, 2].map(|n| keys(&watched.cluster.nodes[n])), [1, 1]);
