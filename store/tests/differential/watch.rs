@@ -24,6 +24,8 @@ struct Case {
     key: Vec<u8>,
     database: u8,
     has_changed: bool,
+    /// Whether it added to a sorted set that has another encoding now, which counts as a change (docs/transactions.md).
+    is_converted: bool,
 }
 
 #[test]
@@ -47,6 +49,9 @@ fn watched_keys_change_when_they_do_in_redis() {
         redis.send(&sent);
         for case in cases {
             let [.., reply, _, exec] = [(); Case::SENT].map(|()| redis.reply());
+            if case.has_changed && case.is_converted && reply == b":0\r\n" {
+                continue;
+            }
             assert_eq!(
                 case.has_changed,
                 exec == b"*-1\r\n",
@@ -77,12 +82,16 @@ impl Case {
         let keys: Vec<_> = words.iter().filter(|word| word.windows(4).any(|part| part == b"key:")).collect();
         let key = if keys.is_empty() { generator.key() } else { generator.one_of(&keys).clone() };
         let database = if generator.random(4) == 0 { generator.database() } else { ours.database };
+        let adds = ["zadd", "geoadd"].iter().any(|name| words[0].eq_ignore_ascii_case(name.as_bytes()));
+        let ask: Words = vec!["OBJECT".into(), "ENCODING".into(), key.clone()];
+        let encoding = adds.then(|| ours.run(&ask, true));
         let name = Name { key: &key, database };
         let (index, existed) = (ours.applied, ours.store.exists_at(name, ours.now_ms));
         ours.store.set_index(index + 1);
         ours.run(&words, true);
         let has_changed = ours.store.has_changed(name, index, existed, ours.now_ms);
-        Self { words, key, database, has_changed }
+        let is_converted = encoding.is_some_and(|before| before != ours.run(&ask, true));
+        Self { words, key, database, has_changed, is_converted }
     }
 
     fn for_redis(&self, selected: u8) -> [Words; Self::SENT] {
