@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -38,22 +38,56 @@ struct Data {
 
 /// A node whose only replica of everything it is; requests arrive in frames on loopback.
 struct Node {
+    id: &'static str,
+    /// Of its map.
+    epoch: u64,
     addr: SocketAddr,
     /// Connections end after so many requests each; 0 = never.
     requests_per_connection: AtomicU64,
     /// Requests are read but not answered.
     is_mute: AtomicBool,
     data: Mutex<Data>,
+    moved: OnceLock<Moved>,
+}
+
+/// All partitions have left a node, which turns requests away faster than it answers with the new map.
+struct Moved {
+    map: ClusterMap,
+    refusals: Mutex<u64>,
+    refused: Condvar,
+}
+
+impl Moved {
+    fn refuse(&self) -> Status<'static> {
+        *self.refusals.lock().unwrap() += 1;
+        self.refused.notify_all();
+        Status::NotHere(self.map.epoch)
+    }
+
+    /// A second refusal shows that the proxy has read the first.
+    fn late_map(&self) -> ClusterMap {
+        let refusals = self.refusals.lock().unwrap();
+        let enough = *refusals + 2;
+        drop(self.refused.wait_while(refusals, |refusals| *refusals < enough));
+        self.map.clone()
+    }
 }
 
 impl Node {
     fn start() -> Arc<Self> {
+        Self::start_as("n1", 3)
+    }
+
+    fn start_as(id: &'static str, epoch: u64) -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let node = Arc::new(Self {
+            id,
+            epoch,
             addr: listener.local_addr().unwrap(),
             requests_per_connection: AtomicU64::new(0),
             is_mute: AtomicBool::new(false),
             data: Mutex::default(),
+            moved: OnceLock::new(),
         });
         let accepting = Arc::clone(&node);
         // The threads end with the test's process.
@@ -67,12 +101,12 @@ impl Node {
     }
 
     fn map(&self) -> ClusterMap {
-        let id = NodeId("n1".to_owned());
+        let id = NodeId(self.id.to_owned());
         let group = || MapGroup::new(vec![MapSeat { node: id.clone(), replica: 1 }], id.clone());
         ClusterMap {
             cluster_id: 9,
             name: "test".to_owned(),
-            epoch: 3,
+            epoch: self.epoch,
             partitions: PartitionCount::new(16).unwrap(),
             replicas: 1,
             fsync: false,
@@ -126,13 +160,13 @@ impl Node {
                             cluster_id: 9,
                             store_id: 1,
                             workers: NODE_WORKERS,
-                            node: "n1".to_owned(),
+                            node: self.id.to_owned(),
                         };
                         Responder::new(None, [0; NONCE_BYTES]).accept(&ack, &mut out);
                     }
                     (Kind::MapGet, Some((Channel::Control, _))) => {
                         let epoch = u64::from_le_bytes(frame.body[..8].try_into().unwrap());
-                        let map = self.map();
+                        let map = self.moved.get().map_or_else(|| self.map(), Moved::late_map);
                         let body = if epoch < map.epoch { map.to_json() } else { Vec::new() };
                         frame::put(&mut out, Kind::Map, |out| out.extend_from_slice(&body));
                     }
@@ -145,7 +179,10 @@ impl Node {
                             continue;
                         }
                         // The last request before the cut is executed, its reply lost.
-                        let status = data.serve(&request);
+                        let status = match self.moved.get() {
+                            Some(moved) => Err(moved.refuse()),
+                            None => data.serve(&request),
+                        };
                         if served == self.requests_per_connection.load(Ordering::Relaxed) {
                             return;
                         }
@@ -491,4 +528,13 @@ fn cannot_start_without_seeds_or_on_a_taken_port() {
     let listen = listener.local_addr().unwrap();
     let options = ProxyOptions::new(listen, vec!["127.0.0.1:1".to_owned()]);
     assert!(matches!(start(options), Err(ServerError::Listen { addr, .. }) if addr == listen));
+}
+
+#[test]
+fn a_new_map_arrives_while_requests_keep_calling_for_it() {
+    let (old, new) = (Node::start_as("n1", 3), Node::start_as("n2", 4));
+    let running = proxy(&old);
+    old.moved.get_or_init(|| Moved { map: new.map(), refusals: Mutex::new(0), refused: Condvar::new() });
+    assert_eq!(Client::connect(&running).ask("INCR a\r\n"), ":1\r\n");
+    assert_eq!((old.number("a"), new.number("a")), (0, 1));
 }

@@ -71,17 +71,18 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
     let (mut stream, _) =
         timeout(MAP_TIMEOUT, peer::connect(address, hello, shared.options.secret.as_ref())).await??;
     let mut body = Vec::new();
+    // The first question is answered at once, and no wish ends it: wishes keep coming for as long as the map is old.
+    let mut wait_ms = 0;
     loop {
         let known = shared.maps.borrow().clone();
         let epoch = known.as_ref().map_or(0, |map| map.epoch);
-        let wait_ms = if epoch == 0 { 0 } else { MAP_WAIT_MS };
         let mut out = Vec::new();
         frame::put_map_get(&mut out, epoch, wait_ms);
         stream.write_all(&out).await?;
         let time = MAP_TIMEOUT + Duration::from_millis(wait_ms.into());
         let kind = tokio::select! {
             kind = timeout(time, peer::read_frame(&mut stream, &mut body)) => kind??,
-            () = shared.map_wish.notified(), if epoch != 0 => {
+            () = shared.map_wish.notified(), if wait_ms != 0 => {
                 return Err(io::Error::other("another node knows more than this one"));
             }
         };
@@ -96,6 +97,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         } else if epoch == 0 {
             return Err(io::Error::other("the node is in no cluster yet"));
         }
+        wait_ms = MAP_WAIT_MS;
         tokio::time::sleep(MAP_INTERVAL_MIN).await;
     }
 }
