@@ -16,7 +16,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long anything may take before the test fails.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -537,4 +537,18 @@ fn a_new_map_arrives_while_requests_keep_calling_for_it() {
     old.moved.get_or_init(|| Moved { map: new.map(), refusals: Mutex::new(0), refused: Condvar::new() });
     assert_eq!(Client::connect(&running).ask("INCR a\r\n"), ":1\r\n");
     assert_eq!((old.number("a"), new.number("a")), (0, 1));
+}
+
+/// As a node that is cut off from the others: it answers, and has nothing newer.
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the deadline of a test with real threads")]
+fn a_node_without_news_is_not_the_only_one_asked_for_maps() {
+    // Each of the proxy's two workers sends it on by one node at its start.
+    let nodes = [Node::start(), Node::start(), Node::start(), Node::start_as("n2", 4)];
+    let seeds = nodes.iter().map(|node| node.addr.to_string()).collect();
+    let running = start(ProxyOptions { seeds, ..options(nodes[0].addr) }).unwrap();
+    let (mut client, begun) = (Client::connect(&running), Instant::now());
+    while !client.ask("RINGFORT MAP\r\n").contains("\"n2\"") {
+        assert!(begun.elapsed() < PATIENCE, "the proxy keeps the old map");
+    }
 }

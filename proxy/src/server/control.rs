@@ -18,11 +18,13 @@ const MAP_WAIT_MS: u32 = 500;
 const MAP_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// How long a node may take to answer, beyond what it may wait.
 const MAP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Answers without news after which the next node is asked (2 s): this one may be cut off from the others.
+const QUIET_ANSWERS_MAX: u32 = 5;
 
 /// The newest map, for all workers.
 pub(super) type Maps = watch::Sender<Option<Arc<ClusterMap>>>;
 
-/// Asks one node after the other for maps, each as long as it answers. Never ends.
+/// Asks one node after the other for maps, each as long as it has news. Never ends.
 pub(super) async fn fetch_maps(shared: &Shared) {
     let mut turn = 0;
     // What was said of each address last: the same is not said again.
@@ -57,7 +59,7 @@ fn addresses(shared: &Shared) -> Vec<String> {
     addresses
 }
 
-/// Asks one node until it fails; returns how.
+/// Asks one node until it fails or has no news; returns why.
 async fn fetch_from(address: &str, shared: &Shared) -> io::Error {
     match try_fetch_from(address, shared).await {
         Ok(never) => match never {},
@@ -73,7 +75,8 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
     let mut body = Vec::new();
     // The first question is answered at once, and no wish ends it: wishes keep coming for as long as the map is old.
     let mut wait_ms = 0;
-    loop {
+    let mut quiet = 0;
+    while quiet < QUIET_ANSWERS_MAX {
         let known = shared.maps.borrow().clone();
         let epoch = known.as_ref().map_or(0, |map| map.epoch);
         let mut out = Vec::new();
@@ -97,9 +100,11 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         } else if epoch == 0 {
             return Err(io::Error::other("the node is in no cluster yet"));
         }
+        quiet = if body.is_empty() { quiet + 1 } else { 0 };
         wait_ms = MAP_WAIT_MS;
         tokio::time::sleep(MAP_INTERVAL_MIN).await;
     }
+    Err(io::Error::other("the node has no newer map"))
 }
 
 /// Publishes a map if it is newer than the one known.
