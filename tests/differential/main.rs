@@ -151,6 +151,7 @@ struct Run {
 impl Run {
     fn start(target: Target, seed: u64, redis: Redis) -> Self {
         let cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+        cluster.wait_for_preferred_leaders();
         if target == Target::Nodes {
             let mut client = Client::connect(redis.address);
             assert_eq!(client.call("CLUSTER ADDSLOTSRANGE 0 16383"), "+OK\r\n");

@@ -84,14 +84,11 @@ const STEPS_OF_PROXY: &[Step] = &[
 pub(crate) fn compare(target: Target, cluster: &Cluster, redis: SocketAddr) {
     let (ours, tag, more) = match target {
         Target::Proxy => ([(); 3].map(|()| cluster.client()), "", STEPS_OF_PROXY),
-        Target::Nodes => {
-            cluster.wait_for_preferred_leaders();
-            (
-                [(); 3].map(|()| cluster.node_client(cluster.leader_of("a"))),
-                "{a}",
-                &[(0, "BLPOP a b 0", 1)][..],
-            )
-        }
+        Target::Nodes => (
+            [(); 3].map(|()| cluster.node_client(cluster.leader_of("a"))),
+            "{a}",
+            &[(0, "BLPOP a b 0", 1)][..],
+        ),
     };
     let mut servers = [ours, [(); 3].map(|()| Client::connect(redis))].map(|mut clients| {
         let ids = clients.each_mut().map(|client| client.value("CLIENT ID").as_integer().expect("an id"));

@@ -85,6 +85,7 @@ fn caches_are_invalidated_and_each_expiry_is_told_once_through_a_kill() {
     let early = heard(&mut subscriber, KEYS / 4);
     cluster.kill(leader);
     assert_eq!([reader.reply(), broadcast.reply()], [INVALIDATED, FLUSHED]);
+    drop(broadcast);
     assert_eq!(&early | &heard(&mut subscriber, KEYS - KEYS / 4), keys);
 
     writer.call(&format!("SET k {}", "v".repeat(1000)));

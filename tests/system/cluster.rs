@@ -210,6 +210,28 @@ impl Cluster {
         self.wait_until_proxy_serves(self.proxy_address);
     }
 
+    /// Waits for the last node too: the cluster serves as soon as a majority does.
+    #[track_caller]
+    pub(crate) fn wait_until_all_serve(&mut self) {
+        for n in 0..self.nodes.len() {
+            self.wait_until_proxy_serves(self.addresses[n].proxy);
+        }
+    }
+
+    /// Waits until the nodes and the proxy have the newest map that any of them has now.
+    #[track_caller]
+    pub(crate) fn wait_until_the_map_has_spread(&self) {
+        let mut newest = None;
+        eventually("the map everywhere", START, || {
+            let mut epochs = vec![self.map_json()["epoch"].as_u64()];
+            for n in 0..self.nodes.len() {
+                epochs.push(self.node_json(n)?["epoch"].as_u64());
+            }
+            newest = newest.or_else(|| epochs.iter().flatten().max().copied());
+            if epochs.iter().all(|epoch| newest <= *epoch) { Ok(()) } else { Err(format!("{epochs:?}")) }
+        });
+    }
+
     /// Waits until all partitions can be read through one proxy.
     #[track_caller]
     pub(crate) fn wait_until_proxy_serves(&mut self, proxy: SocketAddr) {
@@ -388,6 +410,15 @@ impl Cluster {
         })
     }
 
+    /// The node that leads the meta group.
+    #[track_caller]
+    pub(crate) fn meta_leader(&self) -> usize {
+        eventually("a leader of the meta group", START, || {
+            let leader = &self.status()["meta_leader"];
+            (0..self.nodes.len()).find(|n| *leader == format!("n{}", n + 1)).ok_or_else(|| leader.to_string())
+        })
+    }
+
     /// `RINGFORT NODE` of node `n`.
     pub(crate) fn node_json(&self, n: usize) -> Result<Json, String> {
         let mut client = Client::try_connect(self.addresses[n].client).map_err(|e| e.to_string())?;
@@ -414,7 +445,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until every partition is led by the node that it is meant for.
+    /// Waits until every partition is led by the node that it is meant for, and no follower is without a leader.
     #[track_caller]
     pub(crate) fn wait_for_preferred_leaders(&self) {
         eventually("preferred leaders", HAND_OVER, || {
@@ -426,6 +457,7 @@ impl Cluster {
                 others => Err(format!("{others} are led by others")),
             }
         });
+        (0..self.nodes.len()).for_each(|n| self.wait_until_joined(n));
     }
 
     /// `RINGFORT MAP` of the proxy.

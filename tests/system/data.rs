@@ -83,6 +83,8 @@ fn open(folder: &Path) {
     }
     let contents = fs::read_to_string(folder.join("contents")).expect("the list of contents");
     cluster.start_all();
+    // A killed node starts with the map that it had saved, and so with older settings.
+    cluster.wait_until_the_map_has_spread();
     assert_contents(&mut cluster.client(), &contents);
     cluster.wait_until_whole();
     cluster.wait_until_digests_are_equal();
@@ -133,6 +135,7 @@ fn finish_upgrade(cluster: &Cluster) {
         level if *level == FEATURE_LEVEL => Ok(()),
         level => Err(level.to_string()),
     });
+    cluster.wait_until_the_map_has_spread();
 }
 
 #[test]

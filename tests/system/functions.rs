@@ -32,8 +32,7 @@ fn a_library_runs_everywhere_at_once_and_lasts_like_data() {
     assert_eq!(pipeline(&mut client, calls), ":1 :1 :1 +OK +QUEUED *1 :1");
     assert!(!client.call("RINGFORT MAP").contains("register_function"));
 
-    let meta_leader = cluster.status()["meta_leader"].clone();
-    let lost = (0..3).find(|n| meta_leader == format!("n{}", n + 1)).expect("a leader");
+    let lost = cluster.meta_leader();
     cluster.kill(lost);
     assert_eq!(load(&mut client, &[b"REPLACE"], 10), LOADED);
     assert_eq!(pipeline(&mut client, calls), ":11 :10 :11 +OK +QUEUED *1 :11");

@@ -33,21 +33,6 @@ fn assert_filled(cluster: &Cluster) {
     }
 }
 
-/// The node, counted from 0, that a text such as `n3` names.
-fn number(node: &serde_json::Value) -> usize {
-    let number = node.as_str().and_then(|id| id.strip_prefix('n')).and_then(|n| n.parse::<usize>().ok());
-    number.expect("the id of a node") - 1
-}
-
-fn meta_leader(cluster: &Cluster) -> usize {
-    number(&eventually("a leader of the meta group", CHANGE, || {
-        match cluster.status()["meta_leader"].clone() {
-            serde_json::Value::Null => Err("none".to_owned()),
-            node => Ok(node),
-        }
-    }))
-}
-
 fn busiest_leader(cluster: &Cluster) -> usize {
     let leaders = shares(cluster).into_iter().map(|(_, leaders)| leaders);
     leaders.enumerate().max_by_key(|(_, leaders)| *leaders).expect("a node").0
@@ -104,7 +89,7 @@ fn the_joining_node_is_killed() {
 
 #[test]
 fn the_leader_of_the_meta_group_is_killed() {
-    killed_while_one_joins(meta_leader);
+    killed_while_one_joins(Cluster::meta_leader);
 }
 
 #[test]
