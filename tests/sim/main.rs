@@ -332,8 +332,8 @@ fn the_same_seed_gives_the_same_trace() {
         assert!(first.lines().count() > 10_000, "SEED={seed}: this is no trace");
         assert_same(seed, &first, &second);
         // What is not traced goes the same way.
-        let hash = |is_traced| run(seed, is_traced).0.map(|report| report.hash);
-        assert_eq!(hash(false), hash(true), "SEED={seed}");
+        let untraced = format!("{:?}", run(seed, false).0);
+        assert_eq!(first.lines().last(), Some(&*untraced), "SEED={seed}");
     }
 }
 
