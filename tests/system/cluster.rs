@@ -658,14 +658,14 @@ fn text(path: &Path) -> &str {
 }
 
 impl Drop for Cluster {
-    #[expect(clippy::print_stdout, reason = "what the processes of a failed test said")]
+    #[expect(clippy::print_stderr, reason = "what the processes of a failed test said, after its panic")]
     fn drop(&mut self) {
         if std::thread::panicking() {
             for process in self.nodes.iter().chain([&self.proxy]).flatten() {
                 let output = process.output();
                 let lines: Vec<_> = output.lines().collect();
                 let last = lines[lines.len().saturating_sub(30)..].join("\n");
-                println!("-- a process of the cluster:\n{last}\n{}", process.threads());
+                eprintln!("-- a process of the cluster:\n{last}\n{}", process.threads());
             }
         }
     }
