@@ -9,7 +9,9 @@ use ringfort_wire::hello::{Channel, Hello, HelloAck, Responder};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::secret::NONCE_BYTES;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, Reply, Request, RequestKind, Status, frame};
+use ringfort_wire::{
+    ClusterMap, FEATURE_LEVEL, Kind, MetaAnswer, Reply, Request, RequestKind, Status, frame,
+};
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -20,6 +22,8 @@ use std::time::{Duration, Instant};
 
 /// How long anything may take before the test fails.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// How long a node takes to change the map: longer than it may take to greet.
+const SLOW_CHANGE: Duration = Duration::from_millis(1200);
 const NODE_WORKERS: u16 = 2;
 
 #[derive(Default)]
@@ -169,6 +173,11 @@ impl Node {
                         let map = self.moved.get().map_or_else(|| self.map(), Moved::late_map);
                         let body = if epoch < map.epoch { map.to_json() } else { Vec::new() };
                         frame::put(&mut out, Kind::Map, |out| out.extend_from_slice(&body));
+                    }
+                    #[expect(clippy::disallowed_methods, reason = "stands for a slow disk")]
+                    (Kind::MetaWrite, Some((Channel::Control, _))) => {
+                        std::thread::sleep(SLOW_CHANGE);
+                        MetaAnswer::Done(self.map().to_json()).encode(&mut out);
                     }
                     (Kind::Request, Some((Channel::Requests, worker))) => {
                         let request = Request::decode(frame.body).unwrap();
@@ -546,9 +555,15 @@ fn a_node_without_news_is_not_the_only_one_asked_for_maps() {
     // Each of the proxy's two workers sends it on by one node at its start.
     let nodes = [Node::start(), Node::start(), Node::start(), Node::start_as("n2", 4)];
     let seeds = nodes.iter().map(|node| node.addr.to_string()).collect();
-    let running = start(ProxyOptions { seeds, ..options(nodes[0].addr) }).unwrap();
+    let running = start(ProxyOptions { seeds, workers: 2, ..options(nodes[0].addr) }).unwrap();
     let (mut client, begun) = (Client::connect(&running), Instant::now());
     while !client.ask("RINGFORT MAP\r\n").contains("\"n2\"") {
         assert!(begun.elapsed() < PATIENCE, "the proxy keeps the old map");
     }
+}
+
+#[test]
+fn a_slow_change_of_the_map_is_waited_for() {
+    let running = proxy(&Node::start());
+    assert_eq!(Client::connect(&running).ask("CONFIG SET timeout 7\r\n"), "+OK\r\n");
 }

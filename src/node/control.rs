@@ -381,11 +381,12 @@ impl Control {
         };
         let mut refusals = BTreeMap::new();
         let (started_us, mut may_be_first) = (SystemClock.now().boot_us, true);
+        let mut others: Vec<_> = self.config.nodes.iter().filter(|n| n.id != self.node).collect();
         loop {
             let mut answers = Vec::new();
             let mut has_cluster = false;
             let mut level = FEATURE_LEVEL;
-            for node in self.config.nodes.iter().filter(|n| n.id != self.node) {
+            for node in &others {
                 let address = node.told_peer();
                 let answer = tokio::time::timeout(PROBE_TIMEOUT, self.probe(&address)).await;
                 let answer = match answer {
@@ -408,6 +409,8 @@ impl Control {
                     break; // nobody else is needed to know it
                 }
             }
+            // The node that told it may be cut off, with an old map: the next round begins behind it.
+            others.rotate_left(answers.len());
             // Nodes may be started in the order of the file, each when the one before is ready.
             may_be_first &= !has_cluster && refusals.is_empty();
             let earlier = self.config.nodes.iter().take_while(|node| node.id != self.node).count();
@@ -458,9 +461,9 @@ impl Control {
     }
 
     /// Follows newer maps of the nodes of the meta group, which have them first. A node that is one of them asks only now and
-    /// then, for when its own replica lags.
+    /// then, for when its own replica lags. After a failure any node will do: the meta group may have moved.
     pub(super) async fn follow_map(self: Rc<Self>) {
-        let mut turn = 0;
+        let (mut turn, mut followed) = (0, true);
         loop {
             let Some(map) = self.shared.map() else { return };
             // It left the cluster, and is a member again: what it had is over, and it joins as a new one does.
@@ -471,10 +474,11 @@ impl Control {
             if is_member {
                 tokio::time::sleep(MAP_WAIT).await;
             }
-            let others: Vec<_> = map.meta.nodes().into_iter().filter(|id| **id != self.node).collect();
-            let other = others.get(turn % others.len().max(1)).and_then(|id| map.node(id));
+            let may_ask = |id: &NodeId| *id != self.node && (!followed || map.meta.nodes().contains(&id));
+            let others: Vec<_> = map.nodes.iter().filter(|node| may_ask(&node.id)).collect();
+            let other = others.get(turn % others.len().max(1));
             turn += 1;
-            let followed = match other {
+            followed = match other {
                 Some(other) => self.follow_from(&map, &other.id, is_member).await.is_ok(),
                 None => false,
             };

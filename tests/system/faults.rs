@@ -10,13 +10,21 @@ fn cluster() -> Cluster {
     prepared(Options::default())
 }
 
-fn prepared(options: Options) -> Cluster {
+pub(crate) fn prepared(options: Options) -> Cluster {
     let mut cluster = Cluster::prepare(options);
-    for n in 0..3 {
+    for n in 0..cluster.options.nodes {
         cluster.start_node_with(n, &["--faults"]);
     }
     cluster.start_all();
     cluster
+}
+
+/// In both directions, for longer than a test takes.
+pub(crate) fn cut_between(cluster: &Cluster, one: usize, other: usize) {
+    for (at, from) in [(one, other), (other, one)] {
+        let reply = cluster.node_client(at).call(&format!("RINGFORT FAULT CUT n{} 60000", from + 1));
+        assert!(reply.starts_with('$'), "{reply}");
+    }
 }
 
 #[test]
@@ -53,15 +61,7 @@ fn a_node_that_is_cut_off_leads_no_more_and_comes_back() {
     assert_eq!(client.call("SET k before"), "+OK\r\n");
     let leader = cluster.leader_of("k");
     let others: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
-    // The test ends it; it would end by itself after 60 s.
-    for &other in &others {
-        let cut = |at, from| {
-            let reply = cluster.node_client(at).call(&format!("RINGFORT FAULT CUT n{} 60000", from + 1));
-            assert!(reply.starts_with('$'), "{reply}");
-        };
-        cut(leader, other);
-        cut(other, leader);
-    }
+    others.iter().for_each(|&other| cut_between(&cluster, leader, other));
     // The proxy still reaches it; the others go on.
     eventually("another leader", START, || match client.call("SET k after").as_str() {
         "+OK\r\n" => Ok(()),

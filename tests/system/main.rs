@@ -28,6 +28,7 @@ mod functions;
 mod guards;
 mod limits;
 mod long;
+mod maps;
 mod memory;
 mod metrics;
 mod move_faults;

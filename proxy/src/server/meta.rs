@@ -12,8 +12,10 @@ use std::io;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
-/// How long one node may take before another is asked: a paused process keeps its connections.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long one node may take to greet before another is asked: a paused process still accepts connections.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same until its answer, which waits for disks. Asking again would start the change anew.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// First pause after a failed attempt; it doubles up to the longest.
 const PAUSE: Duration = Duration::from_millis(10);
 /// Longest pause.
@@ -115,7 +117,8 @@ impl Asker<'_> {
     }
 
     async fn ask(&self, node: &MapNode) -> io::Result<MetaAnswer> {
-        let (mut stream, _) = self.directory.connect(self.map, &node.id, self.hello, self.secret).await?;
+        let connected = self.directory.connect(self.map, &node.id, self.hello, self.secret);
+        let (mut stream, _) = timeout(GREETING_TIMEOUT, connected).await??;
         let was_in_doubt = self.is_in_doubt.replace(true);
         stream.write_all(&self.question).await?;
         let mut body = Vec::new();
