@@ -17,6 +17,7 @@
 //! | 4 | 0.2.0 | lists and sorted sets, SORT, DUMP and RESTORE ([`LISTS`]) |
 //! | 5 | 0.2.0 | MULTI, EXEC and WATCH; SELECT, MOVE, SWAPDB and COPY to another database; ports of workers in the map ([`TRANSACTIONS`]) |
 //! | 6 | 0.2.0 | scripts and functions; everything that waits or pushes; streams, bitmaps, HyperLogLog, geo, expiring fields ([`SCRIPTS`]) |
+//! | 7 | 0.3.0 | kept replies are bounded in bytes; scripts are charged for the work that they do ([`BOUNDS`]) |
 //!
 //! Who changes what is replicated adds a row, a constant, and raises [`NEWEST`]; the change itself asks the level that it is
 //! given.
@@ -39,8 +40,11 @@ pub const TRANSACTIONS: u16 = 5;
 /// From here on there are scripts, watches, streams and the rest of Redis's data.
 pub const SCRIPTS: u16 = 6;
 
+/// From here on the replies that a partition keeps are bounded in bytes, and scripts are charged for the work that they do.
+pub const BOUNDS: u16 = 7;
+
 /// The newest level that this version knows.
-pub const NEWEST: u16 = SCRIPTS;
+pub const NEWEST: u16 = BOUNDS;
 
 /// What a process is told that does not know the level of its cluster. `who`: the process, as its reader knows it.
 pub fn too_old(who: &str, known: u16, needed: u16) -> String {

@@ -9,7 +9,7 @@ use ringfort_store::{ReadContext, Store, Task};
 use ringfort_wire::carried;
 use ringfort_wire::script::{ELSEWHERE, elsewhere};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 /// Work of up to so many slices is done at once.
 const SLICES_AT_ONCE: usize = 16;
@@ -34,6 +34,8 @@ pub(crate) struct Running {
     pub(crate) is_killed: AtomicBool,
     /// Counted by the replica's ticks.
     pub(crate) age_ms: AtomicU64,
+    /// Memory that the run held at the end of its last slice.
+    pub(crate) bytes: AtomicUsize,
 }
 
 pub(super) struct Run {
@@ -102,7 +104,10 @@ impl Run {
         Task::from_slices(steps, move |store| {
             // Not before: a read that finds no place is dropped, while another one runs.
             scripts.0.lock().running = Arc::downgrade(&running);
-            let reply = run.as_mut()?.resume(store, read, &running)?;
+            let suspended = run.as_mut()?;
+            let reply = suspended.resume(store, read, &running);
+            running.bytes.store(suspended.engine.bytes_used(), Relaxed);
+            let reply = reply?;
             run.take()?.end(&scripts, running.is_logged);
             Some(reply)
         })
@@ -150,6 +155,7 @@ impl Running {
             is_logged,
             is_killed: AtomicBool::new(false),
             age_ms: AtomicU64::new(0),
+            bytes: AtomicUsize::new(0),
         }
     }
 }
