@@ -25,6 +25,7 @@ use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::tally::Tally;
+use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, MetaWrite, Reply, Status, WireError};
 
 /// Interval at which deadlines and silence are looked at, µs.
@@ -329,9 +330,11 @@ impl Proxy {
     /// # Errors
     /// It is malformed: drop the link.
     pub fn link_working(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
-        let partition = body.try_into().map_err(|_| WireError::Malformed("partition that is at work"))?;
+        let working = Working::decode(body)?;
         self.set_now(now_us);
-        self.upstream.working(link, u16::from_le_bytes(partition));
+        for (origin, error) in self.upstream.working(link, working) {
+            self.deliver(origin, Answer::Copied(error));
+        }
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use crate::upstream::{Failure, Origin, Outcome, Upstream};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
+use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, Kind, Reply, Status, WireError, level};
 
 /// Executes orders that are [patient](Order::is_patient).
@@ -89,7 +90,10 @@ impl Courier {
                 }
             }
             (Kind::Leads, _) => self.upstream.hear_leads(link, &Leads::decode(body)?),
-            (Kind::Working, &[low, high]) => self.upstream.working(link, u16::from_le_bytes([low, high])),
+            (Kind::Working, _) => {
+                let refused = self.upstream.working(link, Working::decode(body)?);
+                debug_assert!(refused.is_empty(), "patient orders wait for an overdue script");
+            }
             _ => {}
         }
         Ok(())

@@ -12,15 +12,18 @@
 //!
 //! A *round* is one attempt: everything unanswered is sent once, to one node. What goes wrong (another leader, a lost link,
 //! a gap, silence) ends the round, and [`Lane::go_back`] starts the next one. Answers of an earlier round still count;
-//! complaints of an earlier round do not.
+//! complaints of an earlier round do not. A leader that is merely slow ends no round ([`backpressure`]).
 //!
 //! # Invariants
 //! - `sent` holds the seqs `next_seq - sent.len() .. next_seq`, at most [`SESSION_WINDOW`]; all below are answered.
-//! - Everything in `sent[..cursor]` that is unanswered was sent in this round, nothing at or behind the cursor was.
+//! - Everything in `sent[..cursor]` that is unanswered was sent in this round. What is at or behind the cursor was not, or was
+//!   sent behind a write that the partition turned away.
 //! - No copy of a write in `waiting` is in doubt.
 //! - A read is sent only when each write that it must see is answered or was sent in this round.
 //! - A read passes only earlier ones that wait for a write which it need not see. So a client's reads keep their order.
+//!   The exception is [`URGENT`] reads, which look at no key.
 
+mod backpressure;
 mod bundled;
 mod last_writes;
 
@@ -28,6 +31,7 @@ pub(crate) use last_writes::LastWrites;
 
 use crate::limits::Limits;
 use crate::slab::Slab;
+use backpressure::Backpressure;
 use ringfort_wire::RequestKind;
 use ringfort_wire::request::SESSION_WINDOW;
 use std::collections::VecDeque;
@@ -63,6 +67,17 @@ pub(crate) struct Call<O> {
 pub(crate) type WriteNumber = u64;
 /// The same of a read.
 pub(crate) type ReadNumber = u64;
+/// The number of a read that passes all others, such as SCRIPT KILL.
+const URGENT: ReadNumber = 0;
+
+/// What keeps a read in its place among the commands of its client.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ReadOrder {
+    /// The client's last write before it, which it must see; 0 for none.
+    pub(crate) after: WriteNumber,
+    /// The client's [number on a link](ringfort_wire::request::connection_of); 0 for none.
+    pub(crate) connection: u16,
+}
 
 #[derive(Debug)]
 struct Write<O> {
@@ -101,6 +116,7 @@ struct Read<O> {
     number: ReadNumber,
     /// The last write of its own client before it; 0 for none.
     after: WriteNumber,
+    connection: u16,
 }
 
 /// Which of a lane's requests a reply belongs to.
@@ -120,6 +136,7 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) session: u64,
     pub(crate) seq: u64,
     pub(crate) acked: u64,
+    pub(crate) connection: u16,
     pub(crate) command: &'a [u8],
 }
 
@@ -148,6 +165,8 @@ pub(crate) struct Lane<O> {
     /// None of those waits for an earlier write than this.
     least_after: WriteNumber,
     reads_sent: Slab<Read<O>>,
+    /// One bit for the connection of each of those, modulo 64; it may name more.
+    connections_sent: u64,
     last_read: ReadNumber,
     /// Reads in bundles, and whether their answers are void.
     bundled: usize,
@@ -156,6 +175,7 @@ pub(crate) struct Lane<O> {
     queued_bytes: usize,
     /// Before this time no write is sent: the partition takes none (its disk is full), while reads go on.
     write_resume_us: u64,
+    backpressure: Backpressure,
     round: u64,
     failures: u32,
     /// Requests of this round without a reply.
@@ -181,11 +201,13 @@ impl<O> Default for Lane<O> {
             reads_after: VecDeque::new(),
             least_after: WriteNumber::MAX,
             reads_sent: Slab::default(),
+            connections_sent: 0,
             last_read: 0,
             bundled: 0,
             is_recalling: false,
             queued_bytes: 0,
             write_resume_us: 0,
+            backpressure: Backpressure::default(),
             round: 1,
             failures: 0,
             in_flight: 0,
@@ -210,17 +232,36 @@ impl<O> Lane<O> {
         number
     }
 
-    /// Queues a read; `after` is the last write of its own client before it (0: none), which it must see.
-    pub(crate) fn push_read(&mut self, call: Call<O>, after: WriteNumber) {
+    /// Queues a read.
+    pub(crate) fn push_read(&mut self, call: Call<O>, ReadOrder { after, connection }: ReadOrder) {
         self.queued_bytes += call.body.len();
         self.last_read += 1;
-        let read = Read { call, number: self.last_read, after };
+        let read = Read { call, number: self.last_read, after, connection };
         if self.last_open(after).is_some() {
             self.least_after = self.least_after.min(after);
             self.reads_after.push_back(read)
         } else {
             self.reads.push_back(read)
         }
+    }
+
+    /// Queues a read in front of all others, unless it must see a write of its client first.
+    pub(crate) fn push_urgent_read(&mut self, call: Call<O>, order: ReadOrder) {
+        if self.last_open(order.after).is_some() {
+            return self.push_read(call, order);
+        }
+        self.queued_bytes += call.body.len();
+        let position = self.reads.partition_point(|read| read.number == URGENT);
+        self.reads.insert(position, Read { call, number: URGENT, after: 0, connection: 0 });
+    }
+
+    /// Whether the next request may pass the lane's share of a link's credit. What holds that share may be left of earlier
+    /// rounds, wait for a write that has to be sent again, or wait for the script that an urgent read is to end.
+    #[inline]
+    pub(crate) fn must_send(&self) -> bool {
+        self.in_flight == 0
+            || self.cursor == 0 && !self.sent.is_empty() && self.write_resume_us <= self.heard_us
+            || self.reads.front().is_some_and(|read| read.number == URGENT)
     }
 
     /// Whether clients should wait before they ask for more.
@@ -312,6 +353,7 @@ impl<O> Lane<O> {
                 self.session = None;
                 self.next_seq = 1;
                 self.cursor = 0;
+                self.backpressure.awaited_seq = 0;
             }
             self.session_used_us = now_us;
         }
@@ -341,6 +383,9 @@ impl<O> Lane<O> {
     }
 
     fn choose_write(&mut self, session: u64, has_room: &impl Fn(usize) -> bool) -> Option<What> {
+        if !self.is_window_open() {
+            return None;
+        }
         while self.cursor < self.sent.len() {
             let seq = self.first_seq() + self.cursor as u64;
             let what = match &mut self.sent[self.cursor].state {
@@ -388,6 +433,10 @@ impl<O> Lane<O> {
         }
         let read = queue.pop_front()?;
         self.queued_bytes -= read.call.body.len();
+        if self.reads_sent.len() == 0 {
+            self.connections_sent = 0;
+        }
+        self.connections_sent |= 1 << (read.connection % 64);
         Some(self.reads_sent.insert(read))
     }
 
@@ -416,25 +465,32 @@ impl<O> Lane<O> {
     fn outgoing(&self, what: What) -> Outgoing<'_> {
         let acked = self.acked();
         match what {
-            What::Open => {
-                Outgoing { what, kind: RequestKind::OpenSession, session: 0, seq: 0, acked: 0, command: &[] }
-            }
+            What::Open => Outgoing {
+                what,
+                kind: RequestKind::OpenSession,
+                session: 0,
+                seq: 0,
+                acked: 0,
+                connection: 0,
+                command: &[],
+            },
             What::Write { session, seq } => {
                 let command = match self.write(seq).map(|write| &write.state) {
                     Some(WriteState::Open { call, .. }) => &call.body[..],
                     _ => &[],
                 };
-                Outgoing { what, kind: RequestKind::Write, session, seq, acked, command }
+                Outgoing { what, kind: RequestKind::Write, session, seq, acked, connection: 0, command }
             }
             What::Skip { session, seq } => {
-                Outgoing { what, kind: RequestKind::Skip, session, seq, acked, command: &[] }
+                Outgoing { what, kind: RequestKind::Skip, session, seq, acked, connection: 0, command: &[] }
             }
             What::Read(number) => {
                 let read = self.reads_sent.get(number);
                 let seq = read.and_then(|r| self.seq_of(self.last_open(r.after)?)).unwrap_or(0);
                 let session = if seq == 0 { 0 } else { self.session.unwrap_or(0) };
-                let command = read.map_or(&[][..], |read| &read.call.body);
-                Outgoing { what, kind: RequestKind::Read, session, seq, acked: 0, command }
+                let (connection, command) =
+                    read.map_or((0, &[][..]), |read| (read.connection, &read.call.body));
+                Outgoing { what, kind: RequestKind::Read, session, seq, acked: 0, connection, command }
             }
         }
     }
@@ -463,11 +519,6 @@ impl<O> Lane<O> {
         is_current
     }
 
-    /// Notes that the node which was asked will answer.
-    pub(crate) fn wait_on(&mut self, now_us: u64) {
-        self.heard_us = now_us;
-    }
-
     /// Notes that a request of the current round was answered well.
     pub(crate) fn succeeded(&mut self) {
         self.failures = 0;
@@ -488,6 +539,7 @@ impl<O> Lane<O> {
         let position = self.position(seq)?;
         let state = core::mem::replace(&mut self.sent[position].state, WriteState::Answered);
         self.drop_answered();
+        self.follow_answer();
         match state {
             WriteState::Open { call, .. } => Some(call),
             WriteState::Skipped | WriteState::Answered => None,
@@ -512,24 +564,41 @@ impl<O> Lane<O> {
     }
 
     /// A copy of a write was refused: the write's call, to be answered so, when no other copy is in doubt. The session goes
-    /// on with a skip in its place, in the next round.
+    /// on with a skip in its place.
     pub(crate) fn refuse(&mut self, session: u64, seq: u64) -> Option<Call<O>> {
         if self.session != Some(session) {
             return None;
         }
         let position = self.position(seq)?;
-        self.sent[position].state.refuse()
+        let call = self.sent[position].state.refuse()?;
+        self.recall_reads_after(self.sent[position].number);
+        Some(call)
     }
 
     /// The partition takes no writes at all, not even skips, so that the next is sent at `resume_us`: all calls of which
     /// no copy is in doubt, to be answered so.
     pub(crate) fn refuse_all(&mut self, resume_us: u64) -> Vec<Call<O>> {
+        self.refuse_where(resume_us, |_| true)
+    }
+
+    fn refuse_where(&mut self, resume_us: u64, is_refused: impl Fn(&Call<O>) -> bool) -> Vec<Call<O>> {
         self.write_resume_us = resume_us;
-        let mut calls: Vec<_> = self.sent.iter_mut().filter_map(|write| write.state.refuse()).collect();
-        calls.extend(self.waiting.drain(..).map(|(_, call)| {
-            self.queued_bytes -= call.body.len();
-            call
-        }));
+        let (mut calls, mut first_refused) = (Vec::new(), None);
+        for write in &mut self.sent {
+            if matches!(&write.state, WriteState::Open { call, in_doubt: 0 } if is_refused(call)) {
+                first_refused.get_or_insert(write.number);
+                calls.extend(write.state.refuse());
+            }
+        }
+        first_refused.into_iter().for_each(|number| self.recall_reads_after(number));
+        for (number, call) in core::mem::take(&mut self.waiting) {
+            if is_refused(&call) {
+                self.queued_bytes -= call.body.len();
+                calls.push(call);
+            } else {
+                self.waiting.push_back((number, call));
+            }
+        }
         calls
     }
 
@@ -550,7 +619,8 @@ impl<O> Lane<O> {
         self.in_flight = 0;
         self.is_opening = false;
         self.cursor = 0;
-        self.recall_reads(0);
+        self.backpressure.awaited_seq = 0;
+        self.recall_reads(URGENT);
     }
 
     /// Gives the session up. Returns the writes that may or may not be executed; the others wait for the next session.
@@ -581,6 +651,9 @@ impl<O> Lane<O> {
     /// Gives up what is past its deadline.
     pub(crate) fn expire(&mut self, now_us: u64) -> Expired<O> {
         let mut expired = Expired { not_executed: Vec::new(), unknown: Vec::new(), has_skips: false };
+        if now_us < self.backpressure.postponed_until_us {
+            return expired;
+        }
         for write in &mut self.sent {
             match &write.state {
                 WriteState::Open { call, .. } if call.deadline_us == NO_DEADLINE => continue,
@@ -607,7 +680,7 @@ impl<O> Lane<O> {
             }
         }
         for queue in [&mut self.reads, &mut self.reads_after] {
-            while let Some(read) = pop_if(queue, |read| read.call.deadline_us <= now_us) {
+            while let Some(read) = take_due(queue, now_us) {
                 self.queued_bytes -= read.call.body.len();
                 expired.not_executed.push(read.call);
             }
@@ -634,9 +707,12 @@ impl<O> Lane<O> {
     }
 }
 
-/// Removes the first item if `is_due` agrees.
-fn pop_if<T>(queue: &mut VecDeque<T>, is_due: impl FnOnce(&T) -> bool) -> Option<T> {
-    if queue.front().is_some_and(is_due) { queue.pop_front() } else { None }
+/// Removes a read that is past its deadline. Urgent reads and the others each stand in the order of their deadlines.
+fn take_due<O>(queue: &mut VecDeque<Read<O>>, now_us: u64) -> Option<Read<O>> {
+    let firsts = [0, queue.partition_point(|read| read.number == URGENT)];
+    let due =
+        firsts.into_iter().find(|&i| queue.get(i).is_some_and(|read| read.call.deadline_us <= now_us))?;
+    queue.remove(due)
 }
 
 /// What was given up.

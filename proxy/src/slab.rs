@@ -22,12 +22,22 @@ impl<T> Slab<T> {
 
     /// Stores a value. Keys start at 2^32, so that 0 is never one.
     pub fn insert(&mut self, value: T) -> u64 {
+        self.insert_counting(value, u32::MAX)
+    }
+
+    /// Stores a value under a key below 2^48. Such a key comes again when its place has been used 65,535 more times.
+    pub(crate) fn insert_short(&mut self, value: T) -> u64 {
+        self.insert_counting(value, u16::MAX.into())
+    }
+
+    #[inline]
+    fn insert_counting(&mut self, value: T, uses_mask: u32) -> u64 {
         let place = self.free.pop().unwrap_or_else(|| {
             self.places.push((0, None));
             (self.places.len() - 1) as u32
         });
         let (uses, held) = &mut self.places[place as usize];
-        *uses = uses.wrapping_add(1).max(1);
+        *uses = (uses.wrapping_add(1) & uses_mask).max(1);
         *held = Some(value);
         u64::from(*uses) << 32 | u64::from(place)
     }

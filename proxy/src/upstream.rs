@@ -3,6 +3,7 @@
 mod bundles;
 mod news;
 mod submit;
+mod working;
 
 pub(crate) use bundles::is_of_bundle;
 
@@ -18,7 +19,7 @@ use bytes::Bytes;
 use core::cell::Cell;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::frame::{self, FRAME_HEADER_BYTES};
-use ringfort_wire::request::ReplyPart;
+use ringfort_wire::request::{CONNECTION_SHIFT, ReplyPart};
 use ringfort_wire::{ClusterMap, Kind, Reply, Request, Status, WireError};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -169,9 +170,16 @@ struct Flight {
     link: LinkId,
     lane: u16,
     round: u64,
+    /// How often its lane had rewound when it was sent.
+    rewinds: u32,
     what: What,
     /// Credit that it holds.
     bytes: usize,
+}
+
+/// The key of a request's flight: its id without the number of a connection.
+fn flight_key(id: u64) -> u64 {
+    id & ((1 << CONNECTION_SHIFT) - 1)
 }
 
 /// One partition's lane and where it goes.
@@ -387,14 +395,6 @@ impl Upstream {
         }
     }
 
-    /// A node is at a long command of a partition: if that is whom its lane asks, the lane waits on.
-    pub(crate) fn working(&mut self, id: LinkId, p: u16) {
-        if let Some(place) = self.places.get_mut(usize::from(p)).filter(|place| place.leader == Some(id.node))
-        {
-            place.lane.wait_on(self.now_us);
-        }
-    }
-
     /// A link is lost: what was sent on it and has no reply is sent again elsewhere.
     pub(crate) fn link_down(&mut self, id: LinkId) {
         let Some(link) = self.link_mut(id) else { return };
@@ -417,7 +417,7 @@ impl Upstream {
     /// Whether anybody waits for the reply to a request: not for one that is answered, nor for a read that was given up or
     /// asked again, or whose client is not there. What is no read is always waited for, by its lane.
     pub(crate) fn is_waited_for(&self, request: u64, is_there: impl FnOnce(Origin) -> bool) -> bool {
-        self.flights.get(request).is_some_and(|flight| match flight.what {
+        self.flights.get(flight_key(request)).is_some_and(|flight| match flight.what {
             What::Read(number) => {
                 self.places[usize::from(flight.lane)].lane.reader(number).copied().is_some_and(is_there)
             }
@@ -427,7 +427,7 @@ impl Upstream {
 
     /// Takes a part of a large reply for which nobody waits, and has the node send no more of it.
     pub(crate) fn refuse_part(&mut self, id: LinkId, part: &ReplyPart<'_>) {
-        let is_under_way = self.flights.get(part.id).is_some_and(|flight| flight.link == id);
+        let is_under_way = self.flights.get(flight_key(part.id)).is_some_and(|flight| flight.link == id);
         let Some(link) = self.link_mut(id) else { return };
         link.large.take_if(|large| large.id() == part.id);
         frame::put(&mut link.output, Kind::PartTaken, |_| ());
@@ -451,7 +451,11 @@ impl Upstream {
             return Err(WireError::Malformed("part of a reply"));
         }
         frame::put(&mut link.output, Kind::PartTaken, |_| ());
-        Ok(link.large.take_if(|large| large.is_whole()).map(LargeReply::into_pieces))
+        let Some(whole) = link.large.take_if(|large| large.is_whole()) else { return Ok(None) };
+        if let Some(&Flight { lane, what: What::Write { .. }, .. }) = self.flights.get(flight_key(part.id)) {
+            self.places[usize::from(lane)].lane.expect_large_reply();
+        }
+        Ok(Some(whole.into_pieces()))
     }
 
     /// The frames to send on a link; the caller takes them out.
@@ -519,16 +523,15 @@ impl Upstream {
         let link = &mut self.nodes[id.node].links[usize::from(id.worker)];
         for _ in 0..LANE_QUANTUM {
             let is_starved = Cell::new(false);
-            let round = lane.round();
+            let (round, rewinds) = (lane.round(), lane.rewinds());
             let (used, limits) = (link.used, &self.limits);
             let used_by_lane = link.used_by_lane.get(usize::from(p)).copied().unwrap_or_default();
-            // What is left of earlier rounds keeps no new one from asking.
-            let is_first = lane.silent_since_us().is_none();
+            let must_send = lane.must_send();
             let request = lane.next_request(self.now_us, |command_bytes| {
                 let bytes = REQUEST_BYTES + command_bytes;
                 is_starved.set(!limits.has_credit(used, bytes, Holder::Link));
                 // At its share a lane waits for an answer of its own.
-                !is_starved.get() && (is_first || limits.has_credit(used_by_lane, bytes, Holder::Lane))
+                !is_starved.get() && (must_send || limits.has_credit(used_by_lane, bytes, Holder::Lane))
             });
             let Some(request) = request else {
                 if is_starved.get() && !link.starved.contains(&p) {
@@ -538,9 +541,9 @@ impl Upstream {
             };
             let bytes = REQUEST_BYTES + request.command.len();
             link.sent(p, bytes, self.now_us);
-            let flight = Flight { link: id, lane: p, round, what: request.what, bytes };
+            let flight = Flight { link: id, lane: p, round, rewinds, what: request.what, bytes };
             Request {
-                id: self.flights.insert(flight),
+                id: self.flights.insert_short(flight) | u64::from(request.connection) << CONNECTION_SHIFT,
                 partition: PartitionId(p),
                 kind: request.kind,
                 session: request.session,
@@ -630,10 +633,10 @@ impl Upstream {
 
     /// Takes a reply from a link. One that nobody waits for (it came twice, or late) is ignored.
     pub(crate) fn handle_reply(&mut self, link: LinkId, reply: &Reply<'_>) -> (u16, Outcome) {
-        if self.flights.get(reply.id).is_none_or(|flight| flight.link != link) {
+        if self.flights.get(flight_key(reply.id)).is_none_or(|flight| flight.link != link) {
             return (0, Outcome::Nothing);
         }
-        let Some(flight) = self.flights.remove(reply.id) else { return (0, Outcome::Nothing) };
+        let Some(flight) = self.flights.remove(flight_key(reply.id)) else { return (0, Outcome::Nothing) };
         self.link_heard(link);
         if let Some(link) = self.link_mut(link) {
             link.answered(flight.lane, flight.bytes);
@@ -666,16 +669,24 @@ impl Upstream {
             }
             (What::Write { session, seq }, Status::Refused(_)) => {
                 let call = lane.refuse(session, seq);
+                let is_latest = is_current && flight.rewinds == lane.rewinds();
                 if is_current && call.is_some() {
                     // The skip in its place goes out at once.
-                    lane.go_back(false);
-                } else if is_current {
+                    lane.rewind(seq);
+                } else if is_latest {
                     self.fail(flight.lane, Next::Later);
                 }
                 self.deliver(call)
             }
             // What an earlier round failed at is tried again in this one.
             _ if !is_current => Outcome::Nothing,
+            // It was sent behind a write that was turned away, and the lane has gone back to that one.
+            (_, Status::Gap(_)) if flight.rewinds != lane.rewinds() => Outcome::Nothing,
+            (What::Write { seq, .. }, Status::Gap(last)) if last.checked_add(1) == Some(seq) => {
+                lane.session_full(seq);
+                lane.wait_on(self.now_us, self.now_us + self.deadline_us);
+                Outcome::Nothing
+            }
             (_, status) => self.handle_complaint(flight.lane, status),
         };
         let place = &self.places[usize::from(flight.lane)];

@@ -16,9 +16,11 @@
 //! | [`whole_entries`] | our own: [`super::long`] |
 //! | [`known_level`] | our own: [`ringfort_wire::level`] |
 //! | [`stable_reply`], [`growing_session`] | RIFL (Lee et al. 2015), §3: a completion record is found again for every retry |
+//! | [`bounded_replies`] | our own: replies that a partition keeps cannot exhaust a replica |
 //! | [`whole_transactions`], [`unchanged_watch`] | what Redis promises of EXEC and WATCH |
 //! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
 
+use super::machine::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
 use super::membership::{Change, Membership};
 use super::{Group, Machine};
 use crate::log::{LogEntry, Recovered};
@@ -394,6 +396,18 @@ pub fn growing_session(session: u64, before: u64, now: u64) -> Verdict {
     })
 }
 
+/// A session executes a write only while its replies are below its bound, and a replica holds a bounded number of bytes beyond
+/// those of its largest session. This holds of replies that were made at [`ringfort_wire::level::BOUNDS`] or later.
+///
+/// # Errors
+/// A session or the partition keeps more.
+pub fn bounded_replies(sessions: &[SessionBytes]) -> Verdict {
+    let held = || sessions.iter().map(|session| session.held);
+    let holds = sessions.iter().all(|session| session.before_newest < session.bound)
+        && held().sum::<usize>() - held().max().unwrap_or(0) <= PARTITION_REPLY_BYTES_MAX;
+    judge("kept replies are bounded in bytes", holds, || format!("{sessions:?}"))
+}
+
 /// The map of a later epoch follows from that of an earlier one: nothing that only grows goes back, what never changes
 /// does not. Two maps of one epoch are the same.
 ///
@@ -652,6 +666,17 @@ mod tests {
     #[test]
     fn stable_reply_refuses_a_second_reply() {
         refuses(stable_reply(1, 2, 3, 3), &[stable_reply(1, 2, 3, 4)]);
+    }
+
+    #[test]
+    fn bounded_replies_refuses_a_session_and_a_partition_that_keep_too_much() {
+        let session =
+            SessionBytes { session: 1, before_newest: 9, held: PARTITION_REPLY_BYTES_MAX, bound: 10 };
+        let wrong = [
+            bounded_replies(&[SessionBytes { before_newest: 10, ..session }]),
+            bounded_replies(&[session; 3]),
+        ];
+        refuses(bounded_replies(&[session; 2]), &wrong);
     }
 
     #[test]

@@ -29,9 +29,11 @@ const STEPS_PER_LOG_BYTE: u64 = 4;
 #[derive(Debug)]
 pub(super) struct Long {
     pub(super) turns: Turns,
-    /// Committed entries; the first may be applied in part.
-    backlog: VecDeque<LogEntry>,
+    /// Committed entries, each with the value of `ticks` at which it came; the first may be applied in part.
+    backlog: VecDeque<(LogEntry, u64)>,
     backlog_bytes: usize,
+    /// Counts the replica's ticks.
+    ticks: u64,
     /// Steps of the slices since a snapshot began: a start would do them again.
     pub(super) logged_steps: u64,
     pub(super) read: Option<LongRead>,
@@ -56,6 +58,7 @@ impl Long {
             turns: Turns::new(steps),
             backlog: VecDeque::new(),
             backlog_bytes: 0,
+            ticks: 0,
             logged_steps: 0,
             read: None,
         }
@@ -72,7 +75,12 @@ impl Long {
 
     pub(super) fn hold(&mut self, entry: LogEntry) {
         self.backlog_bytes += entry.data.len();
-        self.backlog.push_back(entry);
+        self.backlog.push_back((entry, self.ticks));
+    }
+
+    /// How long the oldest committed entry has waited, ms; 0 if none waits.
+    pub(super) fn waited_ms(&self) -> u64 {
+        self.backlog.front().map_or(0, |(_, since)| (self.ticks - since) * TICK_MS)
     }
 
     /// What the long work in the log weighs, bytes.
@@ -82,7 +90,7 @@ impl Long {
 
     /// The last entry that waits; 0: none does.
     pub(super) fn last_held(&self) -> u64 {
-        self.backlog.back().map_or(0, |entry| entry.index)
+        self.backlog.back().map_or(0, |(entry, _)| entry.index)
     }
 }
 
@@ -103,8 +111,9 @@ impl Group {
         !self.long.backlog.is_empty() && !is_serving()
     }
 
-    /// Time passes for the long read.
+    /// Time passes for the backlog and the long read.
     pub(super) fn age_long_read(&mut self, ticks: u64, ports: &mut impl Ports) {
+        self.long.ticks += ticks;
         let is_late = |read: &mut LongRead| {
             read.ticks += ticks;
             read.is_allowed && READ_TICKS_MAX < read.ticks
@@ -151,11 +160,11 @@ impl Group {
         // The turn ends with a long entry: else a row of them would let no read and no snapshot in.
         let mut bytes_left = if self.is_busy() { 1 } else { self.limits.committed_bytes.max(1) };
         while bytes_left != 0
-            && let Some(entry) = self.long.backlog.pop_front()
+            && let Some((entry, since)) = self.long.backlog.pop_front()
         {
             if !self.apply_entry(&entry, ports)? {
                 self.long.logged_steps += self.limits.turn_steps as u64;
-                self.long.backlog.push_front(entry);
+                self.long.backlog.push_front((entry, since));
                 break;
             }
             self.raft.applied(entry.index);

@@ -7,13 +7,16 @@
 
 mod ahead;
 mod put_back;
-pub(super) mod script;
+pub(crate) mod script;
+mod sessions;
 mod snapshot;
 #[cfg(test)]
 mod testing;
 mod transaction;
 
 pub use ahead::fetch_records;
+pub(crate) use sessions::PARTITION_REPLY_BYTES_MAX;
+pub use sessions::SessionBytes;
 pub use snapshot::MachineRestorer;
 
 use ahead::Ahead;
@@ -24,10 +27,10 @@ use ringfort_store::{
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::WireError;
 use ringfort_wire::level;
-use ringfort_wire::request::{Args, CommandBody, SESSION_WINDOW, SESSIONS_MAX, Status};
+use ringfort_wire::request::{Args, CommandBody, Status};
 use script::{Invocation, Scripts};
+use sessions::{KeptReply, OK, Purpose, Seq, Sessions};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
 
 /// Sessions that have been silent for so long are forgotten; far beyond any proxy's deadline.
 const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
@@ -46,7 +49,7 @@ const SLICES_PER_TURN: usize = 64;
 #[derive(Debug)]
 pub struct PartitionMachine {
     store: Store,
-    sessions: BTreeMap<u64, Session>,
+    sessions: Sessions,
     log_time_ms: u64,
     /// The highest [feature level](level) of the entries that were applied.
     level: u16,
@@ -74,6 +77,10 @@ pub struct Turns {
     spent: usize,
     stopped: Option<Stopped>,
     ahead: RefCell<Ahead>,
+    /// Whether the worker has memory for another run of a script.
+    pub(super) may_start_script: bool,
+    /// Whether the last stop was for lack of that memory.
+    pub(super) waits_to_start_script: bool,
 }
 
 /// Where an entry goes on that is not whole yet.
@@ -90,7 +97,14 @@ struct Stopped {
 impl Turns {
     /// For slices of so many steps ([`Store::apply_begin`]).
     pub fn new(steps: usize) -> Self {
-        Self { steps, spent: 0, stopped: None, ahead: RefCell::default() }
+        Self {
+            steps,
+            spent: 0,
+            stopped: None,
+            ahead: RefCell::default(),
+            may_start_script: true,
+            waits_to_start_script: false,
+        }
     }
 
     /// Another turn begins.
@@ -142,28 +156,7 @@ enum Outcome {
     Pending(Task),
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Session {
-    /// Last executed seq.
-    last: u64,
-    /// [Quiet time](PartitionMachine::quiet_ms) of its last operation.
-    used_ms: u64,
-    /// Replies of the seqs up to `last`, newest last; those which the proxy has acknowledged are gone.
-    replies: VecDeque<StoredReply>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum StoredReply {
-    /// `+OK`, the most common one.
-    Ok,
-    /// The seq was given up before it was executed.
-    Skipped,
-    Bytes(Box<[u8]>),
-}
-
-const OK: &[u8] = b"+OK\r\n";
-
-/// The answer to a seq that was given up or whose reply was acknowledged.
+/// The answer to a seq that was given up or whose reply was acknowledged or dropped.
 const REPLY_GONE: &str = "ERR outcome unknown: the reply of this write is no longer kept";
 
 /// The answer to a command that may need memory when there is none left; the text is Redis's.
@@ -226,6 +219,13 @@ pub(crate) fn parse(command: &[u8]) -> Option<(CommandBody<'_>, Command, Args<'_
     Some((body, Command::from_u16(body.command)?, body.args().ok()?))
 }
 
+/// Whether an encoded command is a script, or an EXEC, which may hold scripts.
+#[cold]
+fn may_run_script(command: &[u8]) -> bool {
+    let number = command.first_chunk().map(|number| u16::from_le_bytes(*number));
+    number.is_some_and(|number| number == Command::Exec as u16 || script::is_script(number))
+}
+
 /// Whether a command is one that a full partition refuses. For XGROUP that depends on the subcommand.
 fn may_need_memory(command: Command, body: &CommandBody<'_>) -> bool {
     let subcommand = || command.spec().subcommand(body.args().ok()?.first()?);
@@ -251,7 +251,7 @@ impl PartitionMachine {
     pub fn new(first: u16, last: u16) -> Self {
         Self {
             store: Store::new(first, last),
-            sessions: BTreeMap::new(),
+            sessions: Sessions::default(),
             log_time_ms: 0,
             level: level::FIRST,
             leapt_ms: 0,
@@ -358,11 +358,9 @@ impl PartitionMachine {
             super::skip::reach(*position - 1);
             let Some(reply) = self.go_on(task) else { return Ok(()) };
             answer(*position - 1, Status::Done(&reply));
-            self.remember(
-                *session,
-                *seq,
-                if reply == OK { StoredReply::Ok } else { StoredReply::Bytes(reply.into()) },
-            );
+            if *session != 0 {
+                self.sessions.keep(*session, *seq, KeptReply::of(&reply), self.level);
+            }
         }
         let entry = Entry::decode(entry)?;
         for op in entry.ops() {
@@ -371,6 +369,7 @@ impl PartitionMachine {
                 return Err(WireError::Malformed("memory limit"));
             }
         }
+        turns.waits_to_start_script = false;
         let Stopped { position: first, mut seed, .. } = turns.stopped.take().unwrap_or_else(|| {
             self.follow(index, &entry);
             Stopped { position: 0, seed: entry.seed, running: None }
@@ -381,7 +380,9 @@ impl PartitionMachine {
         for position in first.. {
             let from_here = ops.clone();
             let Some(op) = ops.next() else { break };
-            if steps < turns.spent / SLICES_PER_TURN {
+            let lacks_memory = !turns.may_start_script && may_run_script(op.body);
+            if lacks_memory || steps < turns.spent / SLICES_PER_TURN {
+                turns.waits_to_start_script = lacks_memory;
                 turns.stopped = Some(Stopped { position, seed, running: None });
                 return Ok(());
             }
@@ -392,7 +393,9 @@ impl PartitionMachine {
             match op.kind {
                 OpKind::OpenSession => {
                     let id = index << 16 | position as u64;
-                    self.open_session(id);
+                    // Older levels have no place for a session's bound in their snapshots.
+                    let bound = if level::BOUNDS <= self.level { op.body } else { &[] };
+                    self.sessions.open(id, bound, self.quiet_ms());
                     answer(position, Status::Opened(id));
                 }
                 OpKind::Expire => {
@@ -435,7 +438,8 @@ impl PartitionMachine {
         }
         reply.shrink_to(REPLY_KEPT_BYTES);
         self.reply = reply;
-        self.forget_idle_session();
+        // One session an entry, so that no entry pays for many.
+        self.sessions.forget_if_idle(self.quiet_ms().saturating_sub(SESSION_IDLE_MS));
         self.forget_idle_marks();
         Ok(())
     }
@@ -460,55 +464,35 @@ impl PartitionMachine {
 
     /// Executes the operation if its seq is the session's next.
     fn apply_in_session(&mut self, op: &Op<'_>, how: How, reply: &mut Vec<u8>) -> Outcome {
-        let now = self.quiet_ms();
-        let Some(session) = self.sessions.get_mut(&op.session) else {
-            return Outcome::Refused(Status::NoSession);
-        };
-        session.used_ms = now;
-        // The replies kept are those of (last - len, last]; drop what the proxy has seen, and what passes the window.
-        let keep = session.last.saturating_sub(op.acked).min(SESSION_WINDOW) as usize;
-        while session.replies.len() > keep {
-            session.replies.pop_front();
-        }
-        // The proxy has the replies up to `acked`. If some of those writes are not here, the group has started anew without
-        // them: they are lost, the proxy will not send them again, and no late copy of them may be executed.
-        session.last = session.last.max(op.acked.min(op.seq.saturating_sub(1)));
-        if op.seq > session.last.saturating_add(1) {
-            return Outcome::Refused(Status::Gap(session.last));
-        }
-        if op.seq <= session.last {
-            let back = (session.last - op.seq) as usize;
-            let stored = session.replies.len().checked_sub(back + 1).and_then(|i| session.replies.get(i));
-            match stored {
-                Some(StoredReply::Ok) => reply.extend_from_slice(OK),
-                Some(StoredReply::Bytes(bytes)) => reply.extend_from_slice(bytes),
-                // Given up, or acknowledged already: nobody waits for this answer any more.
-                Some(StoredReply::Skipped) | None => {
-                    ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
-                }
+        match self.sessions.check(op.session, op.seq, op.acked, self.quiet_ms()) {
+            None => return Outcome::Refused(Status::NoSession),
+            Some(Seq::Gap { last }) => return Outcome::Refused(Status::Gap(last)),
+            // The proxy tells this from a real gap by the seq, which is `last + 1`. A skip adds no bytes, so it always passes.
+            Some(Seq::Full { last }) if level::BOUNDS <= self.level && op.kind != OpKind::Skip => {
+                return Outcome::Refused(Status::Gap(last));
             }
-            return Outcome::Replied;
+            Some(Seq::Repeated(Some(kept))) => {
+                reply.extend_from_slice(kept);
+                self.store.count_spent(kept.len() / super::reads::BYTES_PER_STEP);
+                return Outcome::Replied;
+            }
+            Some(Seq::Repeated(None)) => {
+                ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
+                return Outcome::Replied;
+            }
+            Some(Seq::Next | Seq::Full { .. }) => {}
         }
-        let stored = if op.kind == OpKind::Skip {
+        let kept = if op.kind == OpKind::Skip {
             ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
-            StoredReply::Skipped
+            KeptReply::Skipped
         } else {
             if let pending @ Outcome::Pending(_) = self.execute(op, how, reply) {
                 return pending;
             }
-            if reply == OK { StoredReply::Ok } else { StoredReply::Bytes(reply.as_slice().into()) }
+            KeptReply::of(reply)
         };
-        self.remember(op.session, op.seq, stored);
+        self.sessions.keep(op.session, op.seq, kept, self.level);
         Outcome::Replied
-    }
-
-    /// The next write of a session, if that is one, is executed.
-    #[inline]
-    fn remember(&mut self, session: u64, seq: u64, reply: StoredReply) {
-        if let Some(session) = self.sessions.get_mut(&session) {
-            session.last = seq;
-            session.replies.push_back(reply);
-        }
     }
 
     /// Executes a command, or begins to.
@@ -584,48 +568,35 @@ impl PartitionMachine {
             || self.store.is_overfull() && (stores_anew() || pads())
     }
 
-    fn open_session(&mut self, id: u64) {
-        if self.sessions.len() >= SESSIONS_MAX {
-            let oldest = self.sessions.iter().min_by_key(|(id, s)| (s.used_ms, **id)).map(|(&id, _)| id);
-            if let Some(oldest) = oldest {
-                self.sessions.remove(&oldest);
-            }
-        }
-        self.sessions.insert(id, Session { used_ms: self.quiet_ms(), ..Session::default() });
-    }
-
-    /// Forgets the session with the lowest id if it is idle; one an entry, so that no entry pays for many.
-    fn forget_idle_session(&mut self) {
-        let idle_before = self.quiet_ms().saturating_sub(SESSION_IDLE_MS);
-        if let Some(first) = self.sessions.first_entry()
-            && first.get().used_ms < idle_before
-        {
-            first.remove();
-        }
-    }
-
     /// Every session and the number of its last executed write.
     pub fn sessions(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.sessions.iter().map(|(&id, session)| (id, session.last))
+        self.sessions.lasts()
     }
 
     /// Every reply that is kept: session, seq, hash.
     pub fn reply_hashes(&self) -> impl Iterator<Item = (u64, u64, u64)> {
-        self.sessions.iter().flat_map(|(&id, session)| {
-            session.replies.iter().rev().zip(0..).map(move |(reply, back)| {
-                let bytes = match reply {
-                    StoredReply::Ok => OK,
-                    StoredReply::Skipped => b"",
-                    StoredReply::Bytes(bytes) => bytes,
-                };
-                (id, session.last - back, twox_hash::XxHash3_64::oneshot(bytes))
-            })
-        })
+        self.sessions.reply_hashes()
+    }
+
+    /// The sizes of the replies that each session keeps.
+    pub fn session_bytes(&self) -> Vec<SessionBytes> {
+        self.sessions.sizes().collect()
+    }
+
+    /// Bytes of kept replies in this replica's memory.
+    #[inline]
+    pub(super) fn held_reply_bytes(&self) -> usize {
+        self.sessions.held_bytes()
+    }
+
+    /// Frees the bytes of all kept replies. The replicated state stays the same.
+    pub(super) fn drop_replies(&mut self) {
+        self.sessions.drop_replies(0, 0, self.level);
     }
 
     /// Whether the write `seq` of `session` is applied; a session that is gone waits for nothing.
     pub fn is_applied(&self, session: u64, seq: u64) -> bool {
-        seq == 0 || self.sessions.get(&session).is_none_or(|s| seq <= s.last)
+        seq == 0 || self.sessions.last(session).is_none_or(|last| seq <= last)
     }
 
     /// Executes a read of a leader at `now_ms`; `out` receives the reply.
@@ -706,7 +677,7 @@ impl PartitionMachine {
     /// Digest of keys and sessions: equal on all replicas at the same index.
     pub fn digest(&self) -> u64 {
         let mut head = Vec::new();
-        self.encode_head(&mut head);
+        self.encode_head(Purpose::Digest, &mut head);
         self.store.digest() ^ twox_hash::XxHash3_64::oneshot(&head)
     }
 

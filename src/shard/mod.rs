@@ -143,6 +143,12 @@ pub trait Ports {
     /// Keeps a read until there is room for its reply of so many bytes; then it is asked again. `since_us`: when it came.
     /// `false`: the group is to keep it, and to try again.
     fn park(&mut self, group: GroupId, read: Submission<'_>, reply_bytes: usize, since_us: u64) -> bool;
+    /// Notes that the reply to a read of `group` will leave late, because it is large or takes long.
+    fn delay_later_reads(&mut self, _group: GroupId, _origin: Origin) {}
+    /// Whether another read of the same connection and group is parked, or has such a reply that has not left yet.
+    fn has_delayed_read(&self, _group: GroupId, _origin: Origin) -> bool {
+        false
+    }
     /// Sends a message to the replica that it names.
     fn send(&mut self, group: GroupId, incarnation: u32, to: &NodeId, message: &Message);
 }
@@ -551,6 +557,24 @@ impl Group {
         if let Machine::Partition(machine) = &mut self.machine {
             machine.reclaim(RECLAIM_STEPS);
         }
+    }
+
+    /// Bytes of replies that this replica keeps for its sessions.
+    #[inline]
+    pub(crate) fn held_reply_bytes(&self) -> usize {
+        match &self.machine {
+            Machine::Partition(machine) => machine.held_reply_bytes(),
+            Machine::Meta(_) => 0,
+        }
+    }
+
+    /// Frees those replies, and returns the number of bytes that were freed.
+    pub(crate) fn drop_replies(&mut self) -> usize {
+        let before = self.held_reply_bytes();
+        if let Machine::Partition(machine) = &mut self.machine {
+            machine.drop_replies();
+        }
+        before - self.held_reply_bytes()
     }
 
     fn send(&self, message: &Message, ports: &mut impl Ports) {

@@ -10,17 +10,19 @@
 //! round that is issued after it came.
 
 mod many;
+mod order;
 
 pub(crate) use many::PartRead;
 
 use super::long::{LONG_READS_MAX, LongRead};
 use super::{Group, Machine, Origin, Ports, Submission, machine::ReadOutcome};
 use crate::clock::Now;
+use order::{Connection, WaitingConnections};
 use ringfort_store::LargeValue;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::Status;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 /// Most reads that wait for a lease, a round or a write; beyond, a read is answered `Busy`.
@@ -37,10 +39,9 @@ pub(super) const BYTES_PER_STEP: usize = EXECUTED_BYTES_MAX / EXECUTED_STEPS_MAX
 const EXECUTED_KEPT_BYTES: usize = 1 << 20;
 /// Executed reads for which memory is kept from turn to turn.
 const EXECUTED_KEPT: usize = 1024;
-/// Time after which a waiting read is answered `Busy`: nothing that it waits for takes so long in a healthy group.
+/// Time after which a waiting read is answered `Busy`. Time in which the replica works towards it does not count, and nothing
+/// else that it waits for takes so long in a healthy group.
 const READ_WAIT_US: u64 = 10_000_000;
-/// The same of a long read that finds no place. A proxy asks again if its client still waits; else the work is saved.
-const LONG_WAIT_US: u64 = 3_000_000;
 /// Time after which a read that waits on a follower is sent to the leader: no round came, or its index is far.
 const FOLLOWER_WAIT_US: u64 = 1_000_000;
 /// Most questions of followers that a leader keeps from one turn to the next; one that is lost is asked again.
@@ -56,6 +57,9 @@ const ROUNDS_MAX: usize = 16;
 pub(super) struct Reads {
     waiting: VecDeque<WaitingRead>,
     waiting_bytes: usize,
+    connections: WaitingConnections,
+    /// How many of the first waiting reads were executed in this turn, and could not be answered.
+    requeued: usize,
     pub(super) last_round: u64,
     /// The rounds that count for nothing yet, oldest first.
     rounds: VecDeque<Round>,
@@ -109,6 +113,8 @@ struct WaitingRead {
     seq: u64,
     body: Vec<u8>,
     since_us: u64,
+    /// The time from which [`READ_WAIT_US`] counts.
+    stalled_since_us: u64,
     after_batch: u64,
     time_ms: Option<u64>,
     may_follow: bool,
@@ -195,6 +201,17 @@ impl ExecutedRead {
     pub fn origin(&self) -> Origin {
         self.origin
     }
+}
+
+/// How a read comes to its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    /// From a client; only the leader may answer it.
+    ForLeader,
+    /// From a client that is content with what a follower has.
+    ForReplica,
+    /// Back from the port that had parked it. It is older than all waiting reads of its connection.
+    Unparked,
 }
 
 /// What became of the attempt to execute a read.
@@ -320,21 +337,27 @@ impl Reads {
         self.waiting.len() < READS_MAX && self.waiting_bytes + bytes <= READS_BYTES_MAX
     }
 
-    fn keep(&mut self, read: ReadCommand<'_>, is_long: bool) {
+    /// Puts a read at `position` among the waiting ones.
+    fn keep(&mut self, position: usize, read: ReadCommand<'_>, is_long: bool) {
         self.waiting_bytes += read.body.len();
-        self.waiting.push_back(WaitingRead {
-            origin: read.origin,
-            session: read.session,
-            seq: read.seq,
-            body: read.body.to_vec(),
-            since_us: read.since_us,
-            after_batch: read.after_batch,
-            time_ms: read.time_ms,
-            may_follow: read.may_follow,
-            round: 0,
-            reply_bytes: 0,
-            is_long,
-        });
+        self.connections.add(read.origin, true);
+        self.waiting.insert(
+            position.min(self.waiting.len()),
+            WaitingRead {
+                origin: read.origin,
+                session: read.session,
+                seq: read.seq,
+                body: read.body.to_vec(),
+                since_us: read.since_us,
+                stalled_since_us: read.since_us,
+                after_batch: read.after_batch,
+                time_ms: read.time_ms,
+                may_follow: read.may_follow,
+                round: 0,
+                reply_bytes: 0,
+                is_long,
+            },
+        );
     }
 }
 
@@ -362,7 +385,7 @@ impl Group {
         ports: &mut impl Ports,
         executed: &mut ExecutedReads,
     ) {
-        self.take_read(s, false, now, ports, executed);
+        self.take_read(s, Arrival::ForLeader, now, ports, executed);
     }
 
     /// As [`Group::read`], for a client that is content with what a follower has.
@@ -373,7 +396,7 @@ impl Group {
         ports: &mut impl Ports,
         executed: &mut ExecutedReads,
     ) {
-        self.take_read(s, true, now, ports, executed);
+        self.take_read(s, Arrival::ForReplica, now, ports, executed);
     }
 
     /// Sets the age up to which a follower answers reads at once, µs; 0: each waits for a round that is issued after it
@@ -382,15 +405,16 @@ impl Group {
         self.reads.age_max_us = us;
     }
 
-    fn take_read(
+    /// Executes a read, or keeps it until it may be executed.
+    pub(crate) fn take_read(
         &mut self,
         s: Submission<'_>,
-        may_follow: bool,
+        arrival: Arrival,
         now: Now,
         ports: &mut impl Ports,
         executed: &mut ExecutedReads,
     ) {
-        let is_leader = self.raft.is_leader();
+        let (is_leader, may_follow) = (self.raft.is_leader(), arrival == Arrival::ForReplica);
         if !is_leader && !may_follow {
             self.answer_not_leader(s.origin, ports);
             return;
@@ -417,7 +441,8 @@ impl Group {
             may_follow,
         };
         let mut is_long = false;
-        if is_covered && executed.has_room() {
+        let is_next = arrival == Arrival::Unparked || !self.follows_earlier_read(s.origin, ports);
+        if is_next && is_covered && executed.has_room() {
             match self.execute_read(read, false, now, ports, executed) {
                 Attempt::Done => return,
                 Attempt::After(batch) => read.after_batch = batch,
@@ -427,7 +452,8 @@ impl Group {
             }
         }
         if self.reads.has_room(s.body.len()) {
-            self.reads.keep(read, is_long);
+            let position = if arrival == Arrival::Unparked { 0 } else { usize::MAX };
+            self.reads.keep(position, read, is_long);
         } else {
             self.answer_read(s.origin, Status::Busy, ports);
         }
@@ -495,7 +521,7 @@ impl Group {
             // Values of megabytes are not copied only to be thrown away.
             let value_bytes = machine.value_bytes(read.body);
             if room < value_bytes {
-                return park(self.id, read, value_bytes, ports);
+                return park(self.id, read, value_bytes, ports, executed);
             }
         }
         let is_followers = !self.raft.is_leader();
@@ -547,12 +573,15 @@ impl Group {
         if room < reply_bytes {
             scratch.truncate(start);
             self.take_back_lookups(lookups);
-            return park(self.id, read, reply_bytes, ports);
+            return park(self.id, read, reply_bytes, ports, executed);
         }
         ports.reserve(read.origin, reply_bytes);
+        if is_long || value.is_some() || self.limits.large_reply_bytes < reply_bytes {
+            ports.delay_later_reads(self.id, read.origin);
+        }
         scratch.extend_from_slice(read.body);
         let command = (reply.1, scratch.len());
-        self.reads.has_unfinished = true;
+        (self.reads.has_unfinished, self.reads.requeued) = (true, 0);
         executed.reads.push(ExecutedRead {
             group: self.id,
             origin: read.origin,
@@ -642,11 +671,16 @@ impl Group {
         let is_covered = self.is_covered(now.boot_us);
         let is_leader = self.raft.is_leader();
         let confirmed = self.reads.confirmed.0;
+        // The reads that go on waiting enter again in their order, so each one sees only those before it.
+        self.reads.connections.clear();
+        let mut draining = BTreeSet::new();
         for _ in 0..self.reads.waiting.len() {
             let Some(mut read) = self.reads.waiting.pop_front() else { break };
             let is_confirmed = read.round != 0 && read.round <= confirmed;
             let mut is_over = false;
-            let mut has_room = read.reply_bytes == 0 || read.reply_bytes <= ports.room(read.origin);
+            let is_held = self.is_held_by_earlier_read(read.origin, ports);
+            let mut has_room =
+                !is_held && (read.reply_bytes == 0 || read.reply_bytes <= ports.room(read.origin));
             has_room &= !read.is_long || self.has_long_place(read.origin, ports, executed);
             if has_room && (is_covered || is_confirmed) && executed.has_room() {
                 match self.execute_read(read.command(), is_confirmed, now, ports, executed) {
@@ -667,13 +701,24 @@ impl Group {
                 self.answer_read(read.origin, Status::Refused(busy), ports);
                 is_over = true;
             }
-            if !is_over && waited_us > if read.is_long { LONG_WAIT_US } else { READ_WAIT_US } {
+            if is_over && read.reply_bytes != 0 {
+                draining.extend(Connection::of(read.origin));
+            }
+            // A proxy takes its replies as fast as it can. A client of the node's port is waited for only while it does.
+            let is_taking_replies = matches!(read.origin, Origin::Link { .. })
+                || Connection::of(read.origin).is_some_and(|connection| draining.contains(&connection));
+            let waits_for_work = self.has_long_work() || read.is_long && !executed.has_long_place();
+            if is_leader && waits_for_work || !has_room && is_taking_replies {
+                read.stalled_since_us = now.boot_us;
+            }
+            if !is_over && now.boot_us.saturating_sub(read.stalled_since_us) > READ_WAIT_US {
                 self.answer_read(read.origin, Status::Busy, ports);
                 is_over = true;
             }
             if is_over {
                 self.reads.waiting_bytes -= read.body.len();
             } else {
+                self.reads.connections.add(read.origin, self.holds_later_reads(&read));
                 self.reads.waiting.push_back(read);
             }
         }
@@ -697,7 +742,13 @@ impl Group {
         };
         // It goes on only if it passes here, and has not been given up since.
         let long = self.long.read.take_if(|long| read.is_long && long.origin == read.origin);
-        if !is_covered && !read.is_confirmed || read.is_long && long.is_none() {
+        // A read must not be answered before an earlier one of its connection is executed again.
+        let follows_requeued = || {
+            let (own, mut requeued) =
+                (Connection::of(read.origin), self.reads.waiting.iter().take(self.reads.requeued));
+            own.is_some() && requeued.any(|earlier| Connection::of(earlier.origin) == own)
+        };
+        if !is_covered && !read.is_confirmed || read.is_long && long.is_none() || follows_requeued() {
             if is_leader || read.may_follow {
                 let again = ReadCommand {
                     origin: read.origin,
@@ -709,7 +760,9 @@ impl Group {
                     time_ms: None,
                     may_follow: read.may_follow,
                 };
-                self.reads.keep(again, read.is_long);
+                // It is older than the reads of its connection that were not executed.
+                self.reads.keep(self.reads.requeued, again, read.is_long);
+                self.reads.requeued += 1;
             } else {
                 self.answer_not_leader(read.origin, ports);
             }
@@ -741,8 +794,24 @@ impl Group {
 }
 
 /// Gives a read whose reply of so many bytes finds no room to the port, which asks again when there is.
-fn park(group: GroupId, read: ReadCommand<'_>, reply_bytes: usize, ports: &mut impl Ports) -> Attempt {
+fn park(
+    group: GroupId,
+    read: ReadCommand<'_>,
+    reply_bytes: usize,
+    ports: &mut impl Ports,
+    executed: &ExecutedReads,
+) -> Attempt {
     let ReadCommand { origin, session, seq, body, since_us, .. } = read;
+    // A parked read comes back as the oldest of its connection. An earlier one of this turn may still have to be executed
+    // again, so this one stays in the group until the next turn.
+    if let own @ Some(Connection::Proxy { .. }) = Connection::of(origin)
+        && executed
+            .reads
+            .iter()
+            .any(|earlier| earlier.group == group && Connection::of(earlier.origin) == own)
+    {
+        return Attempt::After(read.after_batch);
+    }
     let submission = Submission { origin, session, seq, acked: 0, is_after_queued: false, body };
     match ports.park(group, submission, reply_bytes, since_us) {
         true => Attempt::Done,

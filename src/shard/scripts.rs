@@ -8,14 +8,10 @@ use super::{Group, Machine, Origin, Ports, Submission};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
+use ringfort_wire::working::Overdue;
 use ringfort_wire::{ClusterMap, level, settings};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-
-const BUSY: &[u8] =
-    b"-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.\r\n";
-const BUSY_FUNCTION: &[u8] =
-    b"-BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.\r\n";
 
 /// The cluster's settings for scripts.
 #[derive(Debug, Clone, Copy)]
@@ -95,7 +91,29 @@ impl Group {
         Some(ScriptStatus { kept: machine.scripts_kept(), running })
     }
 
-    fn running_script(&self) -> Option<Arc<Running>> {
+    /// The setting `script-bytes`, as this replica has applied it.
+    pub(crate) fn script_bytes_max(&self) -> usize {
+        match &self.machine {
+            Machine::Partition(machine) => {
+                usize::try_from(machine.script_budget().bytes).unwrap_or(usize::MAX)
+            }
+            Machine::Meta(_) => 0,
+        }
+    }
+
+    /// Says whether the worker has memory for another run. If not, applying stops in front of the next script or EXEC.
+    #[inline]
+    pub(crate) fn admit_scripts(&mut self, is_admitted: bool) {
+        self.long.turns.may_start_script = is_admitted;
+    }
+
+    /// Whether applying has stopped for that reason.
+    pub(crate) fn waits_to_start_script(&self) -> bool {
+        self.is_busy() && self.long.turns.waits_to_start_script
+    }
+
+    /// The script that is suspended.
+    pub(crate) fn running_script(&self) -> Option<Arc<Running>> {
         match &self.machine {
             Machine::Partition(machine) if self.has_long_work() => machine.running_script(),
             _ => None,
@@ -114,17 +132,25 @@ impl Group {
     }
 
     fn is_overdue(&self, running: &Running) -> bool {
-        (1..=running.age_ms.load(Relaxed)).contains(&self.scripts.busy_ms) && !running.is_killed.load(Relaxed)
+        // The wait of the oldest entry counts too, so that a row of scripts reaches the threshold although none of them does.
+        let waited_ms = running.age_ms.load(Relaxed).max(self.long.waited_ms());
+        (1..=waited_ms).contains(&self.scripts.busy_ms) && !running.is_killed.load(Relaxed)
+    }
+
+    /// What kind of script has passed `busy-reply-threshold`, if one has.
+    #[inline]
+    pub(crate) fn overdue_script(&self) -> Option<Overdue> {
+        if !self.scripts.is_overdue {
+            return None;
+        }
+        let running = self.running_script().filter(|running| self.is_overdue(running))?;
+        Some(if running.is_function { Overdue::Function } else { Overdue::Script })
     }
 
     /// The error for a command that would have to wait for a script which takes too long.
     #[inline]
     pub(super) fn busy_error(&self) -> Option<&'static [u8]> {
-        if !self.scripts.is_overdue {
-            return None;
-        }
-        let running = self.running_script().filter(|running| self.is_overdue(running))?;
-        Some(if running.is_function { BUSY_FUNCTION } else { BUSY })
+        self.overdue_script().map(Overdue::error)
     }
 
     /// Answers a read if it is `ScriptKill` or `FunctionStats`, which wait for nothing.

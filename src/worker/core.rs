@@ -24,6 +24,7 @@ mod disk_watch;
 mod groups;
 mod hub;
 mod jobs;
+mod kept_replies;
 mod links;
 mod long;
 mod members;
@@ -32,6 +33,7 @@ mod news;
 mod plain;
 mod reads;
 mod rounds;
+mod script_memory;
 mod snapshots;
 mod start;
 mod time;
@@ -167,6 +169,7 @@ pub struct WorkerCore<D: Disk> {
     /// The groups of a turn; empty between two.
     touched: Vec<u16>,
     long: long::LongWork,
+    kept_replies: kept_replies::KeptReplies,
     /// Those of them that have taken something to apply; empty between two rounds.
     taken: Vec<u16>,
     pending: VecDeque<Pending>,

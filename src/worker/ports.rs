@@ -19,6 +19,7 @@ use ringfort_store::LargeValue;
 use ringfort_store::REPLY_BYTES_MAX;
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::request::{Reply, Status};
+use ringfort_wire::working::{Overdue, Working};
 use ringfort_wire::{ClusterMap, GroupId, MetaAnswer, level};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ const BUSY: &str = "TRYAGAIN Too much is queued for the partition; the command w
 const REPLY_TOO_LARGE: &[u8] = b"-ERR the reply is too large; ask for fewer keys at once\r\n";
 
 /// What a read is answered whose reply finds no room.
-pub(super) const TOO_MANY_LARGE: &[u8] =
+const TOO_MANY_LARGE: &[u8] =
     b"-TRYAGAIN Too many large replies are on their way to this proxy; the command was not executed\r\n";
 
 /// Most bytes of Raft messages kept for one peer that does not read; beyond, they are dropped (Raft sends again).
@@ -359,16 +360,35 @@ impl PortTable {
         state.unanswered = state.unanswered.saturating_sub(1);
     }
 
-    /// Tells the proxies that wait for something, and read what they are sent, that a partition is at a long command.
-    pub(super) fn tell_working(&mut self, partition: PartitionId) {
+    /// Tells the proxies that a partition is at a long command.
+    pub(super) fn tell_working(&mut self, partition: PartitionId, overdue: Option<Overdue>) {
         for link in self.links.keys() {
-            if let Some(state) = self.links.get_mut(link)
-                && state.unanswered != 0
-                && level::LISTS <= state.level
-                && state.replies.room(&self.limits) != 0
-            {
-                state.replies.put_working(partition.0);
+            let Some(state) = self.links.get_mut(link) else { continue };
+            let working = match overdue {
+                Some(overdue) if level::BOUNDS <= state.level => Working::Overdue(partition, overdue),
+                _ => Working::Partition(partition),
+            };
+            // A lane that pauses between two attempts has no request here, and its deadlines must be postponed too.
+            let is_wanted =
+                level::BOUNDS <= state.level || state.unanswered != 0 && level::LISTS <= state.level;
+            if is_wanted && state.replies.put_working(working, &self.limits) {
                 self.touched_links.push(link);
+            }
+        }
+    }
+
+    /// Tells the proxies which of their requests only wait for other replies to be sent.
+    pub(super) fn tell_sending(&mut self) {
+        for link in self.links.keys() {
+            let Some(state) = self.links.get_mut(link).filter(|state| level::BOUNDS <= state.level) else {
+                continue;
+            };
+            for working in state.replies.delayed() {
+                if state.replies.put_working(working, &self.limits)
+                    && self.touched_links.last() != Some(&link)
+                {
+                    self.touched_links.push(link);
+                }
             }
         }
     }
@@ -524,18 +544,32 @@ impl Ports for PortTable {
         }
     }
 
-    fn park(&mut self, group: GroupId, read: Submission<'_>, reply_bytes: usize, since_us: u64) -> bool {
+    fn park(&mut self, group: GroupId, read: Submission<'_>, reply_bytes: usize, _since_us: u64) -> bool {
         if let Origin::Link { link, id } = read.origin
             && let Some(state) = self.links.get_mut(link)
         {
             let (session, seq, body) = (read.session, read.seq, read.body.to_vec());
-            let parked = ParkedRead { id, group, session, seq, body, since_us, reply_bytes };
+            let parked = ParkedRead { id, group, session, seq, body, reply_bytes };
             if !state.replies.park(parked, &self.limits) {
                 self.reply(read.origin, Status::Refused(TOO_MANY_LARGE));
             }
             return true;
         }
         false
+    }
+
+    fn delay_later_reads(&mut self, group: GroupId, origin: Origin) {
+        if let Origin::Link { link, id } = origin
+            && let Some(state) = self.links.get_mut(link)
+        {
+            state.replies.delay_later_reads(id, group);
+        }
+    }
+
+    #[inline]
+    fn has_delayed_read(&self, group: GroupId, origin: Origin) -> bool {
+        let Origin::Link { link, id } = origin else { return false };
+        self.links.get(link).is_some_and(|state| state.replies.has_delayed_read(id, group))
     }
 
     fn send(&mut self, group: GroupId, incarnation: u32, to: &NodeId, message: &Message) {

@@ -14,20 +14,26 @@
 //! # Invariants
 //! - Replies to reads have at most `reply_room_bytes` and one small reply more, and one large reply; beside them those of the
 //!   worker's few [long reads](crate::shard::long), which begin only when there is room.
-//! - What is parked is within the link's credit. Replies to writes find room always: they cannot be had again later.
+//! - What is parked is within the link's credit, and waits as long as the link lasts.
+//! - Replies to writes never wait for room. Each session bounds its own, and beyond a bound for the link a write is answered
+//!   `Retry`, so that the proxy asks for the reply again.
+
+mod delayed;
 
 use crate::shard::limits::Limits;
 use bytes::Bytes;
+use delayed::DelayedReads;
 use ringfort_proxy::pace::BULK_BYTES;
+use ringfort_wire::GroupId;
 use ringfort_wire::request::{Reply, ReplyPart, Status};
-use ringfort_wire::{GroupId, frame};
-use std::collections::VecDeque;
+use ringfort_wire::working::Working;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Most reads with large replies that wait on one link, an eighth of its credit: who asks for values of megabytes leaves
 /// most of it to others.
 pub(super) const PARKED_LARGE_MAX: usize = 1024;
-/// Longest that a read waits for room, µs: the proxy has given it up by then.
-const PARKED_MAX_US: u64 = 5_000_000;
+/// Most bytes of large replies that wait on one link: one of some megabytes from each of 64 partitions.
+const LARGE_BYTES_MAX: usize = 512 << 20;
 /// Capacity of a buffer that is kept when it is empty, bytes.
 const KEPT_BYTES: usize = 1 << 20;
 /// Parts of a reply from which on it is a bulk reply: as many bytes as for a client, with the limits of a process.
@@ -43,18 +49,8 @@ pub(super) struct ParkedRead {
     pub(super) session: u64,
     pub(super) seq: u64,
     pub(super) body: Vec<u8>,
-    pub(super) since_us: u64,
     /// Bytes that its reply had, or would have had.
     pub(super) reply_bytes: usize,
-}
-
-/// What becomes of a read that was parked.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Unparked {
-    /// There is room: execute it.
-    Execute(ParkedRead),
-    /// It has waited for too long.
-    TooLate(ParkedRead),
 }
 
 /// A reply that leaves in parts.
@@ -100,6 +96,7 @@ pub(super) struct LinkReplies {
     small: Vec<u8>,
     /// Large ones.
     large: VecDeque<LargeReply>,
+    large_bytes: usize,
     /// Parts of them that were sent, and that the proxy has not said to have taken.
     parts_ahead: usize,
     /// Whether the next part of a bulk reply may be sent.
@@ -109,6 +106,7 @@ pub(super) struct LinkReplies {
     is_large_reserved: bool,
     parked_small: VecDeque<ParkedRead>,
     parked_large: VecDeque<ParkedRead>,
+    delayed: DelayedReads,
 }
 
 impl LinkReplies {
@@ -142,10 +140,14 @@ impl LinkReplies {
     pub(super) fn put(&mut self, reply: &Reply<'_>, limits: &Limits) {
         match reply.status {
             Status::Done(bytes) if limits.large_reply_bytes < bytes.len() => {
-                self.put_large(LargeReply::new(reply.id, [Bytes::copy_from_slice(bytes)]));
+                if self.large_bytes < LARGE_BYTES_MAX {
+                    return self.put_large(LargeReply::new(reply.id, [Bytes::copy_from_slice(bytes)]));
+                }
+                Reply { id: reply.id, status: Status::Retry }.encode(&mut self.small);
             }
             _ => reply.encode(&mut self.small),
         }
+        self.delayed.release(reply.id);
     }
 
     /// Takes a reply that is made of small ones.
@@ -153,11 +155,21 @@ impl LinkReplies {
         reply.encode(&mut self.small);
     }
 
-    /// Takes the word that a partition is at a long command.
-    pub(super) fn put_working(&mut self, partition: u16) {
-        frame::put(&mut self.small, frame::Kind::Working, |out| {
-            out.extend_from_slice(&partition.to_le_bytes())
-        });
+    /// Takes a frame that says what the node is working on. `false`: it is dropped, because the proxy does not read.
+    pub(super) fn put_working(&mut self, working: Working, limits: &Limits) -> bool {
+        // Replies to reads may fill their room while the proxy reads as fast as it can, so these frames get as much again.
+        let has_room = self.small_bytes() < limits.reply_room_bytes.saturating_mul(2);
+        if has_room {
+            working.encode(&mut self.small);
+        }
+        has_room
+    }
+
+    /// The partitions and requests that wait for other replies on this link.
+    pub(super) fn delayed(&self) -> Vec<Working> {
+        let groups: BTreeSet<GroupId> = self.delayed.groups().collect();
+        let partitions = groups.into_iter().filter_map(GroupId::partition).map(Working::Partition);
+        partitions.chain(self.large.iter().map(|reply| Working::Request(reply.id))).collect()
     }
 
     /// Takes small frames that answer no request.
@@ -167,11 +179,38 @@ impl LinkReplies {
 
     /// Takes a large reply.
     pub(super) fn put_large(&mut self, reply: LargeReply) {
+        self.large_bytes += reply.whole_len;
         self.large.push_back(reply);
+    }
+
+    /// The first large reply has left, or nobody wants it.
+    fn pop_large(&mut self) {
+        if let Some(reply) = self.large.pop_front() {
+            self.large_bytes -= reply.whole_len;
+            self.delayed.release(reply.id);
+        }
+    }
+
+    /// Makes later reads of the same connection and group wait until the reply to read `id` has left.
+    pub(super) fn delay_later_reads(&mut self, id: u64, group: GroupId) {
+        self.delayed.insert(id, group);
+    }
+
+    /// Whether read `id` of a group has to wait for another read of its connection.
+    #[inline]
+    pub(super) fn has_delayed_read(&self, id: u64, group: GroupId) -> bool {
+        self.delayed.holds_up(id, group)
+    }
+
+    /// A group whose reads may have waited for a reply that has left.
+    #[inline]
+    pub(super) fn take_released(&mut self) -> Option<GroupId> {
+        self.delayed.take_released()
     }
 
     /// Keeps a read until there is room for its reply. `false`: too many wait for a large one.
     pub(super) fn park(&mut self, read: ParkedRead, limits: &Limits) -> bool {
+        self.delayed.insert(read.id, read.group);
         if read.reply_bytes <= limits.large_reply_bytes {
             self.parked_small.push_back(read);
             return true;
@@ -189,17 +228,10 @@ impl LinkReplies {
     }
 
     /// The next read that waits no more, a small one first; none whose reply is larger than `most`.
-    pub(super) fn take_parked(&mut self, now_us: u64, most: usize, limits: &Limits) -> Option<Unparked> {
+    pub(super) fn take_parked(&mut self, most: usize, limits: &Limits) -> Option<ParkedRead> {
         let room = self.room(limits).min(most);
-        for parked in [&mut self.parked_small, &mut self.parked_large] {
-            let Some(read) = parked.front() else { continue };
-            let is_late = PARKED_MAX_US < now_us.saturating_sub(read.since_us);
-            if is_late || read.reply_bytes <= room {
-                let read = parked.pop_front()?;
-                return Some(if is_late { Unparked::TooLate(read) } else { Unparked::Execute(read) });
-            }
-        }
-        None
+        let has_room = |read: &mut ParkedRead| read.reply_bytes <= room;
+        self.parked_small.pop_front_if(has_room).or_else(|| self.parked_large.pop_front_if(has_room))
     }
 
     /// Bytes of small replies that are not sent.
@@ -222,7 +254,7 @@ impl LinkReplies {
     /// Nobody waits for the rest of a large reply that is under way; one that is all sent already stays so.
     pub(super) fn drop_rest(&mut self, id: u64) {
         if self.large.front().is_some_and(|reply| reply.id == id) {
-            self.large.pop_front();
+            self.pop_large();
         }
     }
 
@@ -267,7 +299,7 @@ impl LinkReplies {
             self.is_current_large = true;
             self.parts_ahead += 1;
             if !reply.put_part(limits.large_reply_bytes, &mut self.current) {
-                self.large.pop_front();
+                self.pop_large();
             }
         } else {
             std::mem::swap(&mut self.current, &mut self.small);
@@ -278,6 +310,7 @@ impl LinkReplies {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringfort_wire::frame;
 
     const LIMITS: Limits = Limits { reply_room_bytes: 100, large_reply_bytes: 10, ..Limits::USUAL };
 
@@ -287,7 +320,7 @@ mod tests {
 
     fn parked(id: u64, reply_bytes: usize) -> ParkedRead {
         let (group, body) = (GroupId(1), Vec::new());
-        ParkedRead { id, group, session: 0, seq: 0, body, since_us: 0, reply_bytes }
+        ParkedRead { id, group, session: 0, seq: 0, body, reply_bytes }
     }
 
     /// Sends everything, `step` bytes at a time; the ids in the order in which their replies are whole.
@@ -431,16 +464,28 @@ mod tests {
         for (id, bytes) in [(2, 50), (3, 5), (4, 50)] {
             assert!(replies.park(parked(id, bytes), &LIMITS));
         }
-        assert_eq!(replies.take_parked(1, usize::MAX, &LIMITS), Some(Unparked::Execute(parked(3, 5))));
-        assert_eq!(replies.take_parked(1, usize::MAX, &LIMITS), None, "a large reply is under way");
+        assert_eq!(replies.take_parked(usize::MAX, &LIMITS), Some(parked(3, 5)));
+        assert_eq!(replies.take_parked(usize::MAX, &LIMITS), None, "a large reply is under way");
         send_all(&mut replies, 8);
-        assert_eq!(replies.take_parked(1, 10, &LIMITS), None, "the worker has no time for it");
-        assert_eq!(replies.take_parked(1, usize::MAX, &LIMITS), Some(Unparked::Execute(parked(2, 50))));
+        assert_eq!(replies.take_parked(10, &LIMITS), None, "the worker has no time for it");
+        assert_eq!(replies.take_parked(usize::MAX, &LIMITS), Some(parked(2, 50)));
         replies.reserve(50, &LIMITS);
-        assert_eq!(replies.take_parked(1, usize::MAX, &LIMITS), None);
-        let late = replies.take_parked(PARKED_MAX_US + 1, usize::MAX, &LIMITS);
-        assert_eq!(late, Some(Unparked::TooLate(parked(4, 50))));
+        assert_eq!(replies.take_parked(usize::MAX, &LIMITS), None);
+        replies.end_turn();
+        assert_eq!(replies.take_parked(usize::MAX, &LIMITS), Some(parked(4, 50)));
         assert!(!replies.has_parked());
+    }
+
+    #[test]
+    fn a_write_is_to_be_sent_again_while_the_link_holds_too_many_large_replies() {
+        let (mut replies, piece) = (LinkReplies::default(), Bytes::from(vec![0; 1 << 20]));
+        replies.put_large(LargeReply::new(1, vec![piece; LARGE_BYTES_MAX >> 20]));
+        put(&mut replies, 2, 50);
+        let frame = frame::next(&replies.small).unwrap().unwrap();
+        assert_eq!(Reply::decode(frame.body).unwrap(), Reply { id: 2, status: Status::Retry });
+        replies.drop_rest(1);
+        put(&mut replies, 3, 50);
+        assert_eq!(replies.delayed(), [Working::Request(3)]);
     }
 
     #[test]

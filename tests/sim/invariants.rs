@@ -211,6 +211,8 @@ impl Invariants {
             told(laws::growing_session(*session, before, *last))?;
         }
         seen.sessions = sessions;
+        // Sessions of older levels have no bound, but their replies here are far smaller than the default one.
+        told(laws::bounded_replies(&machine.session_bytes()))?;
         for (session, seq, hash) in machine.reply_hashes() {
             let first = *known.replies.entry((session, seq)).or_insert(hash);
             told(laws::stable_reply(session, seq, first, hash))?;

@@ -14,8 +14,6 @@ use ringfort_resp::reply::Value;
 const PAIRS: u64 = 2;
 /// Databases that the clients of proxies use.
 const DATABASES: [u8; 2] = [0, 9];
-/// More than the reply to a GET of a pair takes.
-const NUMBER_REPLY_BYTES: usize = 16;
 
 /// Whether a seed has transactions: three in eleven, none of the listed regressions.
 pub(crate) fn is_in(seed: u64) -> bool {
@@ -160,9 +158,7 @@ impl Teller {
         if !options.evicts() {
             laws::whole_transactions(a, b).map_err(|v| v.to_string())?;
         }
-        // A GET that waits for room for a large reply may be executed after the reads behind it (docs/guarantees.md).
-        let may_pass = !is_write && options.limits.large_reply_bytes < NUMBER_REPLY_BYTES;
-        if let Some(seen) = seen.filter(|_| !may_pass) {
+        if let Some(seen) = seen {
             laws::unchanged_watch(&seen, &[note, a - u64::from(is_write)]).map_err(|v| v.to_string())?;
         }
         Ok(Outcome::Done(Answer::Integer(a as i64)))

@@ -26,6 +26,7 @@ mod first_hour;
 mod follow;
 mod functions;
 mod guards;
+mod large_replies;
 mod limits;
 mod long;
 mod maps;

@@ -308,7 +308,7 @@ impl Cluster {
 
 impl Process {
     /// Most bytes of memory that it has had in use.
-    fn peak_rss(&self) -> usize {
+    pub(crate) fn peak_rss(&self) -> usize {
         self.memory("VmHWM:")
     }
 

@@ -91,7 +91,8 @@ fn a_script_runs_everywhere_after_a_failover_and_a_restart() {
 #[test]
 fn an_operator_sees_a_long_script_and_kills_it() {
     let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
-    let (mut admin, mut runner) = (cluster.client(), cluster.node_client(0));
+    // The script shares the proxy's lane with the writes that get BUSY, and they must not disturb it.
+    let (mut admin, mut runner) = (cluster.client(), cluster.client());
     assert!(admin.call("SCRIPT KILL").starts_with("-NOTBUSY "));
     let large = "return(#('x'):rep(1e6))";
     for (bytes, reply) in [("64kb", "exceeded its memory"), ("256mb", ":1000000")] {

@@ -21,7 +21,8 @@ use crate::frame::{Reader, WireError};
 pub enum OpKind {
     /// Executes a command.
     Command = 1,
-    /// Opens a session; its id is the entry's index x 2^16 + the operation's position in the entry.
+    /// Opens a session; its id is the entry's index x 2^16 + the operation's position in the entry. From
+    /// [`crate::level::BOUNDS`] on, the body may name the bytes of unacknowledged replies at which the session is full (4).
     OpenSession = 2,
     /// Gives up a seq of a session.
     Skip = 3,

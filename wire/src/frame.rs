@@ -35,8 +35,7 @@ pub enum Kind {
     /// Nobody waits for the rest of the large reply to this request (id, 8 bytes), some parts of which have come: its client
     /// is gone, or it was given up. The request is answered for both sides; parts on their way are taken as any others.
     RestUnwanted = 14,
-    /// The leader of this partition (2 bytes) is at a long command: that it answers nothing is no reason to ask another
-    /// replica. Only to proxies that know [`crate::level::LISTS`].
+    /// A node is working on requests that it has not answered ([`crate::working`]).
     Working = 15,
     /// Reads of several partitions ([`crate::many`]). Only to nodes that know [`crate::many::LEVEL`].
     ReadMany = 16,

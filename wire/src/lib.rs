@@ -38,6 +38,7 @@ pub mod settings;
 pub mod tally;
 pub mod transaction;
 pub mod watch;
+pub mod working;
 
 pub use frame::{FRAME_BYTES_MAX, Kind, WireError};
 pub use map::ClusterMap;

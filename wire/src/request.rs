@@ -7,7 +7,7 @@
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
-//! | 0 | 8 | id, chosen by the sender, unique on the link |
+//! | 0 | 8 | id, chosen by the sender, unique on the link; the upper 16 bits of a read's id [name its connection](connection_of) |
 //! | 8 | 2 | partition |
 //! | 10 | 1 | [`RequestKind`] |
 //! | 11 | 8 | session (0 = none) |
@@ -34,6 +34,7 @@
 //! more unanswered requests than that; it counts requests, not their bytes.
 
 use crate::frame::{self, FRAME_BYTES_MAX, Kind, Reader, WireError, put_bytes};
+use core::num::NonZeroU16;
 use ringfort_resp::Protocol;
 use ringfort_ring::PartitionId;
 use smallvec::SmallVec;
@@ -46,6 +47,17 @@ pub const CREDIT_BYTES: usize = 64 << 20;
 pub const SESSION_WINDOW: u64 = 1024;
 /// Most sessions of one partition; the least recently used one gives way.
 pub const SESSIONS_MAX: usize = 4096;
+
+/// The bits of a request's id from this one on name a connection.
+pub const CONNECTION_SHIFT: u32 = 48;
+
+/// The proxy's number of the client's connection that a read comes from. A node keeps the reads of one connection and
+/// partition in their order. `None`: the read has no order to keep. Connections may share a number; they then wait for each
+/// other.
+#[inline]
+pub fn connection_of(id: u64) -> Option<NonZeroU16> {
+    NonZeroU16::new((id >> CONNECTION_SHIFT) as u16)
+}
 
 /// What a request asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,6 +139,8 @@ pub enum Status<'a> {
     /// The leader lost its office with the write in the log: it may or may not be executed. Send the same seq again.
     Retry,
     /// Not executed: the session's last executed seq is this one. Send again from the next on.
+    ///
+    /// If the request had that next seq, its session is full of replies: acknowledge them first.
     Gap(u64),
     /// The session does not exist (any more). Whether its unanswered writes were executed is unknown.
     NoSession,

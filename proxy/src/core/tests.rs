@@ -997,6 +997,32 @@ fn a_leader_that_is_at_a_long_command_is_not_asked_again() {
     }
 }
 
+#[test]
+fn a_client_waits_as_long_as_its_leader_works_and_others_get_busy() {
+    let mut quiet = Quiet::new(2);
+    quiet.say(0, "APPEND k1 <a>\r\n");
+    assert_eq!(quiet.replies(0, 100_000).len(), 1);
+    quiet.group().is_stuck = true;
+    quiet.say(0, "APPEND k1 <b>\r\n");
+    let leader = quiet.group().leader.unwrap();
+    let link = *quiet.0.links.keys().find(|link| link.node == leader).unwrap();
+    let partition = quiet.0.proxy.map().unwrap().partitions.of(slot_of(KEY.as_bytes()));
+    let work_for = |quiet: &mut Quiet, us: u64, flag: &[u8]| {
+        for _ in 0..us / 100_000 {
+            let body = [&partition.0.to_le_bytes(), flag].concat();
+            quiet.0.proxy.link_working(link, &body, quiet.0.now_us).unwrap();
+            assert_eq!(quiet.replies(0, 100_000), [""; 0]);
+        }
+    };
+    work_for(&mut quiet, 4 * DEADLINE_US, &[]);
+    work_for(&mut quiet, 100_000, &[1]);
+    quiet.say(1, "APPEND k1 <c>\r\n");
+    work_for(&mut quiet, 200_000, &[1]);
+    assert!(quiet.replies(1, 0)[0].starts_with("-BUSY Redis is busy running a script"));
+    // A leader that reports nothing more is given up one deadline later.
+    assert!(quiet.replies(0, DEADLINE_US + 100_000)[0].starts_with("-ERR outcome unknown"));
+}
+
 fn is_asked_once_while_signs_come(command: &str, sign: impl Fn(&mut Sim, LinkId)) {
     let mut quiet = Quiet::new(1);
     quiet.say(0, "APPEND k1 <a>\r\n");

@@ -6,6 +6,10 @@ fn call(origin: u64) -> Call<u64> {
     Call { origin, deadline_us: 100, body: vec![0; 10] }
 }
 
+fn after(after: WriteNumber) -> ReadOrder {
+    ReadOrder { after, connection: 1 }
+}
+
 /// Sends all that may be sent; the seqs of writes and skips, and for each what is acknowledged.
 fn send(lane: &mut Lane<u64>) -> Vec<(RequestKind, u64, u64)> {
     let mut sent = Vec::new();
@@ -87,7 +91,7 @@ fn late_replies_of_a_lost_session_answer_nothing() {
 fn writes_that_never_end_leave_reads_their_turn() {
     let mut lane = open_lane(10);
     for origin in 20..25 {
-        lane.push_read(call(origin), 0);
+        lane.push_read(call(origin), after(0));
     }
     // Credit for one request at a time.
     let kinds: Vec<_> = (0..10).filter_map(|_| lane.next_request(0, |_| true).map(|r| r.kind)).collect();
@@ -108,8 +112,8 @@ fn send_reads(lane: &mut Lane<u64>) -> Vec<u64> {
 #[test]
 fn a_read_behind_a_write_passes_no_earlier_read() {
     let mut lane = open_lane(1);
-    lane.push_read(call(20), 0);
-    lane.push_read(call(21), 1);
+    lane.push_read(call(20), after(0));
+    lane.push_read(call(21), after(1));
     assert_eq!(send_reads(&mut lane), [20, 21]);
 }
 
@@ -117,11 +121,11 @@ fn a_read_behind_a_write_passes_no_earlier_read() {
 fn a_read_whose_write_is_answered_is_not_left_behind_one_that_waits() {
     let mut lane = open_lane(3);
     lane.window = 1;
-    lane.push_read(call(30), 3);
-    lane.push_read(call(10), 1);
+    lane.push_read(call(30), after(3));
+    lane.push_read(call(10), after(1));
     assert_eq!(send_reads(&mut lane), [0_u64; 0]);
     lane.settle(SESSION, 1);
-    lane.push_read(call(11), 1);
+    lane.push_read(call(11), after(1));
     assert_eq!(send_reads(&mut lane), [10, 11]);
 }
 
@@ -135,4 +139,72 @@ fn lane_that_failed_twice_asks_with_one_request() {
     lane.heard(lane.round(), 0);
     lane.succeeded();
     assert_eq!(send(&mut lane).len(), 4);
+}
+
+#[test]
+fn a_full_session_waits_for_its_replies_and_then_widens_its_window() {
+    let mut lane = open_lane(20);
+    assert_eq!(send(&mut lane).len(), 20);
+    lane.session_full(3);
+    lane.settle(SESSION, 1);
+    assert_eq!(send(&mut lane), [], "the second reply is on its way");
+    lane.settle(SESSION, 2);
+    assert_eq!(send(&mut lane), [3, 4, 5, 6].map(|seq| (RequestKind::Write, seq, 2)));
+    (3..=6).for_each(|seq| assert!(lane.settle(SESSION, seq).is_some()));
+    assert_eq!(send(&mut lane).len(), 8);
+}
+
+#[test]
+fn a_large_reply_is_acknowledged_by_a_skip_if_no_write_follows() {
+    let mut lane = open_lane(1);
+    send(&mut lane);
+    lane.expect_large_reply();
+    lane.settle(SESSION, 1);
+    assert_eq!(send(&mut lane), [(RequestKind::Skip, 2, 1)]);
+    lane.settle(SESSION, 2);
+    assert!(lane.is_drained());
+}
+
+#[test]
+fn a_refused_write_sends_again_only_what_depends_on_it() {
+    let mut lane = open_lane(3);
+    lane.push_read(call(10), after(0));
+    lane.push_read(call(11), after(2));
+    assert_eq!(send_reads(&mut lane), [10, 11]);
+    lane.disown(SESSION, 2);
+    assert!(lane.refuse(SESSION, 2).is_some());
+    lane.rewind(2);
+    let mut sent = send(&mut lane);
+    sent.sort_by_key(|request| request.1);
+    assert_eq!(sent, [(RequestKind::Read, 1, 0), (RequestKind::Skip, 2, 0), (RequestKind::Write, 3, 0)]);
+}
+
+#[test]
+fn an_overdue_script_refuses_unsent_writes_except_those_that_carry_popped_elements() {
+    let mut lane = open_lane(1);
+    send(&mut lane);
+    lane.push_write(call(2));
+    lane.push_write(Call { deadline_us: NO_DEADLINE, ..call(3) });
+    assert_eq!(lane.refuse_unsent(50).iter().map(|call| call.origin).collect::<Vec<_>>(), [2]);
+    assert_eq!(send(&mut lane), []);
+    assert_eq!(lane.next_request(50, |_| true).map(|request| request.seq), Some(2));
+}
+
+#[test]
+fn an_urgent_read_passes_the_others_and_delays_none_of_their_deadlines() {
+    let mut lane = open_lane(1);
+    [10, 11].into_iter().for_each(|origin| lane.push_read(call(origin), after(0)));
+    lane.push_urgent_read(Call { deadline_us: 200, ..call(12) }, after(0));
+    assert_eq!(send_reads(&mut lane), [12, 10, 11]);
+    lane.go_back(true);
+    assert_eq!(lane.expire(100).not_executed.len(), 2);
+    assert_eq!(send_reads(&mut lane), [12]);
+}
+
+#[test]
+fn a_read_in_flight_keeps_only_its_own_client_out_of_bundles() {
+    let mut lane = open_lane(1);
+    lane.push_read(call(10), after(0));
+    send(&mut lane);
+    assert!(!lane.can_bundle(after(0)) && lane.can_bundle(ReadOrder { after: 0, connection: 2 }));
 }

@@ -4,7 +4,7 @@ use super::Ticket;
 use super::output::Output;
 use super::recent_args::Place;
 use bytes::Bytes;
-use ringfort_resp::{CommandSpec, Protocol, ReplyWriter};
+use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
 use ringfort_wire::carried;
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -13,6 +13,9 @@ use std::collections::VecDeque;
 const EXPECTED_BYTES_MAX: usize = 32 << 20;
 /// Size that a session's first replies are taken to have, bytes.
 const FIRST_REPLY_BYTES: usize = 1 << 20;
+/// Size that the reply of a write which returns data is taken to have at least, bytes. A read can wait until its reply has room
+/// but a write cannot, so 64 of them at a time keep replies of 4 MB within what a client may leave unread.
+const WRITE_REPLY_BYTES: usize = EXPECTED_BYTES_MAX / 64;
 /// Most buffers of answers that are kept for the next ones, and the capacity up to which one is, bytes.
 const SPARES_MAX: usize = 64;
 const SPARE_BYTES_MAX: usize = 1 << 10;
@@ -125,6 +128,33 @@ impl Default for ReplyQueue {
     }
 }
 
+/// Whether the reply of a write may be far larger than its arguments.
+#[inline]
+fn may_return_data(command: Command) -> bool {
+    use Command as C;
+    command != C::Set
+        && (command.is_script()
+            || matches!(
+                command,
+                C::GetEx
+                    | C::GetDel
+                    | C::GetSet
+                    | C::LPop
+                    | C::RPop
+                    | C::LMPop
+                    | C::LMove
+                    | C::RPopLPush
+                    | C::SPop
+                    | C::ZPopMin
+                    | C::ZPopMax
+                    | C::ZMPop
+                    | C::XReadGroup
+                    | C::XClaim
+                    | C::XAutoClaim
+                    | C::Exec
+            ))
+}
+
 /// Where a reply goes that is known at once and has to wait. Small ones that follow each other share one place.
 fn last_buffer<'a>(waiting: &'a mut VecDeque<Waiting>, spares: &mut Vec<Vec<u8>>) -> &'a mut Vec<u8> {
     let is_open = |last: &Waiting| {
@@ -190,6 +220,9 @@ impl ReplyQueue {
     /// Makes room for a reply that comes later.
     #[inline]
     pub(super) fn expect_one(&mut self, asked: Asked) -> Ticket {
+        if asked.spec.is_write && may_return_data(asked.spec.command) {
+            self.large_reply_bytes = self.large_reply_bytes.max(WRITE_REPLY_BYTES);
+        }
         self.waiting.push_back(Waiting { asked: Some(asked), reply: None });
         self.last_ticket()
     }
@@ -360,7 +393,6 @@ impl ReplyQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_resp::Command;
 
     fn asked() -> Asked {
         Asked { spec: Command::Get.spec(), at_us: 0, args: Place::default(), is_silent: false }
@@ -384,6 +416,18 @@ mod tests {
         let next = queue.expect_one(asked());
         queue.answer(next, Answer::Copied(b"+5\r\n"));
         assert_eq!(queue.output(), b"+5\r\n");
+    }
+
+    #[test]
+    fn few_writes_that_return_data_are_in_flight_however_small_earlier_replies_were() {
+        let in_flight = |command: Command| {
+            let mut queue = ReplyQueue { large_reply_bytes: 1, ..ReplyQueue::default() };
+            while queue.has_room() && queue.unanswered() < 1000 {
+                queue.expect_one(Asked { spec: command.spec(), ..asked() });
+            }
+            queue.unanswered()
+        };
+        assert_eq!([Command::Incr, Command::GetEx, Command::EvalSha].map(in_flight), [1000, 64, 64]);
     }
 
     #[test]

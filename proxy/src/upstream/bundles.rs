@@ -4,7 +4,7 @@
 //! leaders, retries and deadlines. So does, from the start, a part whose lane has trouble, or a write that it must see.
 
 use super::{LinkId, Origin, Upstream};
-use crate::lane::{Call, ReadNumber, WriteNumber};
+use crate::lane::{Call, ReadNumber, ReadOrder};
 use crate::limits::Holder;
 use crate::session::Ask;
 use ringfort_resp::Command;
@@ -30,6 +30,7 @@ pub(super) struct Bundle {
     /// Credit that it holds.
     pub(super) bytes: usize,
     gather: u64,
+    connection: u16,
     deadline_us: u64,
     /// As in the request.
     parts: Vec<u8>,
@@ -50,12 +51,12 @@ pub(crate) fn is_of_bundle(reply: &Reply<'_>) -> bool {
 
 impl Upstream {
     /// Adds part `part` of `gather`, which `write` appends, to the bundle for its link; [`Self::send_bundles`] must follow.
-    /// `after`: its client's last write in that partition. `false`: it must go by its lane.
+    /// `false`: it must go by its lane.
     pub(super) fn pack(
         &mut self,
         p: u16,
         (gather, part): (u64, u32),
-        after: WriteNumber,
+        order: ReadOrder,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> bool {
         // Earlier reads go first.
@@ -63,7 +64,7 @@ impl Upstream {
             self.send_lane(p);
         }
         let place = &self.places[usize::from(p)];
-        let leader = place.leader.filter(|_| place.lane.can_bundle(after));
+        let leader = place.leader.filter(|_| place.lane.can_bundle(order));
         let Some(link) = leader.and_then(|node| self.up_link(p, node)) else { return false };
         let at = match self.packed.iter().position(|bundle| bundle.link == link) {
             Some(at) => at,
@@ -72,6 +73,7 @@ impl Upstream {
                     link,
                     bytes: 0,
                     gather,
+                    connection: order.connection,
                     deadline_us: self.now_us + self.deadline_us,
                     parts: Vec::with_capacity(FIRST_BYTES),
                     numbers: Vec::with_capacity(FIRST_PARTS),
@@ -158,7 +160,11 @@ impl Upstream {
                 deliver(bundle.gather, part, answer.reply);
             } else {
                 let origin = Origin::Part { gather: bundle.gather, part };
-                lane.take_back(number, Call { origin, deadline_us: bundle.deadline_us, body: body.to_vec() });
+                lane.take_back(
+                    number,
+                    bundle.connection,
+                    Call { origin, deadline_us: bundle.deadline_us, body: body.to_vec() },
+                );
                 self.make_ready(p);
             }
         }

@@ -4,11 +4,28 @@ use super::{Origin, Upstream, bundles};
 use crate::core::Gathering;
 use crate::gather::Join;
 use crate::hub::{HUB_CLIENT, Order};
-use crate::lane::{Call, LastWrites, NO_DEADLINE};
+use crate::lane::{Call, LastWrites, NO_DEADLINE, ReadOrder};
 use crate::route::{self, Key, Route, encode_part, encode_random, encode_whole, put_keys, route};
 use crate::session::Ask;
 use crate::slab::Slab;
 use ringfort_resp::Command;
+
+/// The client whose command is submitted.
+struct Sender<'a> {
+    connection: u16,
+    last_writes: &'a mut LastWrites,
+}
+
+impl<'a> Sender<'a> {
+    fn new(client: u64, last_writes: &'a mut LastWrites) -> Self {
+        // The low bits of a client's key are its place, which no other open connection has.
+        Self { connection: (client as u16).saturating_add(1), last_writes }
+    }
+
+    fn order(&self, p: u16) -> ReadOrder {
+        ReadOrder { after: self.last_writes.get(p), connection: self.connection }
+    }
+}
 
 impl Upstream {
     /// Puts a command of a client into its lanes. Returns a lane that is full now: see [`Self::block`].
@@ -19,16 +36,17 @@ impl Upstream {
         ask: &Ask<'_>,
         gathers: &mut Slab<Gathering>,
     ) -> Option<u16> {
+        let sender = &mut Sender::new(client, last_writes);
         match route(ask, self.map.as_ref()?.partitions) {
             Route::One(partition) => {
                 let body = encode_whole(ask, self.spares.pop().unwrap_or_default());
                 let origin = Origin::Whole { client, ticket: ask.ticket };
-                self.push(partition.0, origin, body, ask.spec.is_write, last_writes)
+                self.push(partition.0, origin, body, ask, sender)
             }
             Route::All => {
                 let join = Join::everywhere(ask.spec.command, self.random.next(), false);
                 let gather = gathers.insert(Gathering::new(client, ask, join, self.places.len()));
-                self.submit_to_all(gather, ask, last_writes)
+                self.submit_to_all(gather, ask, sender)
             }
             Route::Split(keys) => {
                 let join = match ask.spec.command {
@@ -37,7 +55,7 @@ impl Upstream {
                     _ => Join::Sum,
                 };
                 let gather = gathers.insert(Gathering::new(client, ask, join, route::parts(&keys).count()));
-                self.submit_parts(gather, ask, &keys, last_writes)
+                self.submit_parts(gather, ask, &keys, sender)
             }
         }
     }
@@ -52,13 +70,13 @@ impl Upstream {
         if order.is_write {
             lane.push_write(call);
         } else {
-            lane.push_read(call, 0);
+            lane.push_read(call, ReadOrder::default());
         }
         self.calls += 1;
         self.make_ready(p);
     }
 
-    fn submit_to_all(&mut self, gather: u64, ask: &Ask<'_>, last_writes: &mut LastWrites) -> Option<u16> {
+    fn submit_to_all(&mut self, gather: u64, ask: &Ask<'_>, sender: &mut Sender<'_>) -> Option<u16> {
         let mut full = None;
         for p in 0..self.places.len() as u16 {
             let body = match ask.spec.command {
@@ -66,7 +84,15 @@ impl Upstream {
                 _ => encode_whole(ask, Vec::new()),
             };
             let origin = Origin::Part { gather, part: u32::from(p) };
-            let pushed = self.push(p, origin, body, ask.spec.is_write, last_writes);
+            if matches!(ask.spec.command, Command::ScriptKill | Command::FunctionStats) {
+                // These are about a script that holds up everything else in the lane.
+                let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
+                self.places[usize::from(p)].lane.push_urgent_read(call, sender.order(p));
+                self.calls += 1;
+                self.make_ready(p);
+                continue;
+            }
+            let pushed = self.push(p, origin, body, ask, sender);
             full = full.or(pushed);
         }
         full
@@ -77,18 +103,17 @@ impl Upstream {
         gather: u64,
         ask: &Ask<'_>,
         keys: &[Key],
-        last_writes: &mut LastWrites,
+        sender: &mut Sender<'_>,
     ) -> Option<u16> {
         let is_bundled = bundles::is_bundled(ask);
         let mut full = None;
         for (keys, part) in route::parts(keys).zip(0..) {
             let p = keys[0].partition().0;
-            if is_bundled && self.pack(p, (gather, part), last_writes.get(p), |out| put_keys(ask, keys, out))
-            {
+            if is_bundled && self.pack(p, (gather, part), sender.order(p), |out| put_keys(ask, keys, out)) {
                 continue;
             }
             let body = encode_part(ask, keys, self.spares.pop().unwrap_or_default());
-            let pushed = self.push(p, Origin::Part { gather, part }, body, ask.spec.is_write, last_writes);
+            let pushed = self.push(p, Origin::Part { gather, part }, body, ask, sender);
             full = full.or(pushed);
         }
         self.send_bundles();
@@ -100,15 +125,15 @@ impl Upstream {
         p: u16,
         origin: Origin,
         body: Vec<u8>,
-        is_write: bool,
-        last_writes: &mut LastWrites,
+        ask: &Ask<'_>,
+        sender: &mut Sender<'_>,
     ) -> Option<u16> {
         let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
         let lane = &mut self.places[usize::from(p)].lane;
-        if is_write {
-            last_writes.insert(p, lane.push_write(call));
+        if ask.spec.is_write {
+            sender.last_writes.insert(p, lane.push_write(call));
         } else {
-            lane.push_read(call, last_writes.get(p));
+            lane.push_read(call, sender.order(p));
         }
         self.calls += 1;
         let is_full = lane.is_full();

@@ -1,11 +1,10 @@
 //! A partition's snapshot: a head with what the machine keeps itself, then the store's keys.
 
-use super::{PartitionMachine, Scripts, Session, StoredReply};
+use super::{PartitionMachine, Purpose, Scripts, Sessions};
 use core::ops::Range;
 use ringfort_store::{MemoryLimit, Restorer, Store};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::level;
-use std::collections::VecDeque;
 
 impl PartitionMachine {
     /// Begins a snapshot of the present state; writes may go on meanwhile.
@@ -13,7 +12,7 @@ impl PartitionMachine {
     /// Its bytes: length of the head (4, never 0), the head, the keys. Above the first level a 0 (4) and the level (2) come first.
     pub fn snapshot_begin(&mut self) {
         let mut head = Vec::new();
-        self.encode_head(&mut head);
+        self.encode_head(Purpose::Snapshot, &mut head);
         let mut framed = Vec::with_capacity(head.len() + 10);
         if level::FIRST < self.level {
             framed.extend_from_slice(&[0; 4]);
@@ -38,33 +37,17 @@ impl PartitionMachine {
         self.store.snapshot_abort();
     }
 
-    /// Log time and sessions: time (8); from [`level::QUIET_LEAPS`] on what of it is no silence (8); count (4); each session: id,
-    /// last, used (8 each), count of replies (4), each a tag (0 OK, 1 skipped, 2 bytes) and for bytes a length (4) and the bytes.
+    /// Log time and sessions: time (8); from [`level::QUIET_LEAPS`] on what of it is no silence (8); what
+    /// [`Sessions::encode`] writes.
     /// From [`level::TRANSACTIONS`] on: the last index (8), until when there are marks (8), their length (4) and the marks.
     /// From [`level::SCRIPTS`] on: what [`Scripts::encode`] writes.
     /// Then, if one was ever set, the memory limit.
-    pub(super) fn encode_head(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode_head(&self, purpose: Purpose, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.log_time_ms.to_le_bytes());
         if level::QUIET_LEAPS <= self.level {
             out.extend_from_slice(&self.leapt_ms.to_le_bytes());
         }
-        out.extend_from_slice(&(self.sessions.len() as u32).to_le_bytes());
-        for (id, session) in &self.sessions {
-            for n in [*id, session.last, session.used_ms] {
-                out.extend_from_slice(&n.to_le_bytes());
-            }
-            out.extend_from_slice(&(session.replies.len() as u32).to_le_bytes());
-            for reply in &session.replies {
-                match reply {
-                    StoredReply::Ok => out.push(0),
-                    StoredReply::Skipped => out.push(1),
-                    StoredReply::Bytes(bytes) => {
-                        out.push(2);
-                        put_bytes(out, bytes);
-                    }
-                }
-            }
-        }
+        self.sessions.encode(self.level, purpose, out);
         if level::TRANSACTIONS <= self.level {
             out.extend_from_slice(&self.index.to_le_bytes());
             out.extend_from_slice(&self.tracked_until_ms.to_le_bytes());
@@ -90,19 +73,7 @@ impl PartitionMachine {
                 return Err(r.malformed());
             }
         }
-        for _ in 0..r.u32()? {
-            let id = r.u64()?;
-            let mut session = Session { last: r.u64()?, used_ms: r.u64()?, replies: VecDeque::new() };
-            for _ in 0..r.u32()? {
-                session.replies.push_back(match r.u8()? {
-                    0 => StoredReply::Ok,
-                    1 => StoredReply::Skipped,
-                    2 => StoredReply::Bytes(r.bytes()?.into()),
-                    _ => return Err(r.malformed()),
-                });
-            }
-            self.sessions.insert(id, session);
-        }
+        self.sessions = Sessions::decode(&mut r, self.level)?;
         let mut marks = &[][..];
         if level::TRANSACTIONS <= self.level {
             (self.index, self.tracked_until_ms, marks) = (r.u64()?, r.u64()?, r.bytes()?);

@@ -119,7 +119,7 @@ fn survives_a_leap(level: u16, is_restored: bool) -> bool {
             assert_eq!((machine.digest(), machine.level()), (before, level));
         }
     }
-    machine.sessions.contains_key(&65536)
+    machine.sessions.last(65536).is_some()
 }
 
 fn restored(machine: &mut PartitionMachine) -> PartitionMachine {
@@ -149,7 +149,7 @@ fn a_session_that_is_silent_for_long_is_forgotten_at_each_level() {
                 1 + minute,
                 &EntryBuilder::default().finish_at(level, 1 + minute * 60_000, 0),
             );
-            assert_eq!(machine.sessions.is_empty(), 10 < minute, "level {level}, minute {minute}");
+            assert_eq!(machine.sessions().next().is_none(), 10 < minute, "level {level}, minute {minute}");
         }
     }
 }

@@ -58,3 +58,19 @@ fn writes_wait_for_a_script_that_reads_until_it_is_killed() {
     assert!(trio.answers(1)[0].starts_with("-ERR Script killed by user"));
     assert_eq!([2, 3, 4].map(|id| trio.answers(id)), [[":1"], ["*2\r\n:1\r\n:0"], ["*2\r\n:0\r\n:0"]]);
 }
+
+#[test]
+fn a_row_of_scripts_reaches_the_busy_threshold_although_none_of_them_does() {
+    let mut trio = trio();
+    for id in [1, 2] {
+        trio.write(1, id, &[b"for i = 1, 80000 do end return 1", b"1", b"n"], Command::Eval);
+    }
+    trio.settle();
+    trio.tick(BUSY_TICKS / 2);
+    while trio.answers(1).is_empty() || trio.groups[0].running_script().is_none() {
+        trio.groups[0].go_on(&mut trio.ports[0]).unwrap();
+    }
+    trio.tick(BUSY_TICKS / 2 + 1);
+    trio.write(1, 3, &[b"n"], Command::Incr);
+    assert!(trio.answers(3)[0].starts_with("Refused"));
+}

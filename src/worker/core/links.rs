@@ -4,9 +4,10 @@ use super::WorkerCore;
 use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::functions::may_call;
-use crate::shard::{Origin, Ports as _, Submission};
-use crate::worker::ports::{Link, TOO_MANY_LARGE};
-use crate::worker::replies::{ParkedRead, Unparked};
+use crate::shard::reads::Arrival;
+use crate::shard::{Group, Origin, Ports as _, Submission};
+use crate::worker::ports::Link;
+use crate::worker::replies::ParkedRead;
 use crate::worker::watchers::Holder;
 use ringfort_proxy::session::Host as _;
 use ringfort_resp::Command;
@@ -117,18 +118,25 @@ impl<D: Disk> WorkerCore<D> {
         match request.kind {
             RequestKind::Read => self.queue_read(id, submission, false, now),
             RequestKind::Write => self.submit_write(id, OpKind::Command, submission),
-            RequestKind::OpenSession => self.submit_write(id, OpKind::OpenSession, submission),
+            RequestKind::OpenSession => self.open_session(id, submission),
             RequestKind::Skip => self.submit_write(id, OpKind::Skip, submission),
         }
         Ok(())
     }
 
-    /// `is_replicas`: a follower may answer.
+    /// Proposes a new session. The leader names its bound in the log, so that all replicas apply the same one.
+    fn open_session(&mut self, id: GroupId, submission: Submission<'_>) {
+        let bound = u32::try_from(self.options.limits.reply_room_bytes / 4).unwrap_or(u32::MAX).to_le_bytes();
+        let has_bounds = self.view.map().is_some_and(|map| ringfort_wire::level::BOUNDS <= map.feature_level);
+        let body = if has_bounds { &bound[..] } else { &[] };
+        self.submit_write(id, OpKind::OpenSession, Submission { body, ..submission });
+    }
+
     pub(super) fn submit_read(
         &mut self,
         id: GroupId,
         mut submission: Submission<'_>,
-        is_replicas: bool,
+        arrival: Arrival,
         now: Now,
     ) {
         if may_call(submission.body) {
@@ -141,12 +149,10 @@ impl<D: Disk> WorkerCore<D> {
             self.ports.reply(submission.origin, Status::NotHere(self.shared.epoch()));
             return;
         };
-        if is_replicas {
+        if arrival == Arrival::ForReplica {
             group.set_read_age_max(self.read_age_us_max);
-            group.read_as_replica(submission, now, &mut self.ports, &mut self.executed);
-        } else {
-            group.read(submission, now, &mut self.ports, &mut self.executed);
         }
+        group.take_read(submission, arrival, now, &mut self.ports, &mut self.executed);
         if group.has_reads_to_serve(now) || group.has_proposable() {
             self.touch(id.0);
         }
@@ -156,7 +162,8 @@ impl<D: Disk> WorkerCore<D> {
         let level = self.view.map().map_or(0, |map| map.feature_level);
         // The meta group's operations are no commands of clients.
         let is_command = kind == OpKind::Command && id != GroupId::META;
-        if may_call(submission.body)
+        if is_command
+            && may_call(submission.body)
             && !self.is_full()
             && self.provide_functions(id, submission.origin, submission.body).is_none()
         {
@@ -220,18 +227,18 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.now_us = now.boot_us;
         while let most = self.ports.large_room()
             && let Some(state) = self.ports.links.get_mut(link)
-            && let Some(unparked) = state.replies.take_parked(now.boot_us, most, &self.options.limits)
+            && let Some(parked) = state.replies.take_parked(most, &self.options.limits)
         {
-            match unparked {
-                Unparked::Execute(ParkedRead { id, group, session, seq, body, .. }) => {
-                    let origin = Origin::Link { link, id };
-                    let read =
-                        Submission { origin, session, seq, acked: 0, is_after_queued: false, body: &body };
-                    self.submit_read(group, read, false, now);
-                }
-                Unparked::TooLate(read) => {
-                    self.ports.reply(Origin::Link { link, id: read.id }, Status::Refused(TOO_MANY_LARGE));
-                }
+            let ParkedRead { id, group, session, seq, body, .. } = parked;
+            let origin = Origin::Link { link, id };
+            let read = Submission { origin, session, seq, acked: 0, is_after_queued: false, body: &body };
+            self.submit_read(group, read, Arrival::Unparked, now);
+        }
+        // Reads that waited behind a reply which has left may go on.
+        while let Some(group) = self.ports.links.get_mut(link).and_then(|state| state.replies.take_released())
+        {
+            if self.groups.get(group.0).is_some_and(Group::has_waiting_reads) {
+                self.touch(group.0);
             }
         }
     }

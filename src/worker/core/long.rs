@@ -1,6 +1,9 @@
 //! The share of a worker's time that long commands get ([`crate::shard::long`]).
 
 use super::WorkerCore;
+use super::groups::Groups;
+use super::kept_replies::KeptReplies;
+use super::script_memory::ScriptMemory;
 use crate::clock::{Clock, Now};
 use crate::log::Disk;
 use crate::shard::Group;
@@ -15,14 +18,32 @@ pub(super) struct LongWork {
     groups: VecDeque<u16>,
     /// When the last slice ended, µs; `None`: no work was left then.
     paused_us: Option<u64>,
+    pub(super) scripts: ScriptMemory,
 }
 
 impl LongWork {
     /// Notes that a group has long work, if it has.
+    #[inline]
     pub(super) fn note(&mut self, group: &Group) {
-        if group.has_long_work() && !self.groups.contains(&group.id().0) {
+        if group.has_long_work() {
+            self.add(group);
+        }
+    }
+
+    fn add(&mut self, group: &Group) {
+        if !self.groups.contains(&group.id().0) {
             self.groups.push_back(group.id().0);
         }
+        self.scripts.add(group);
+        self.scripts.update();
+    }
+
+    /// Takes the next group that may have a slice. Groups that wait for the memory of scripts keep their places.
+    fn take_next(&mut self, groups: &Groups) -> Option<u16> {
+        self.scripts.update();
+        let is_paused = |id: u16| groups.get(id).is_some_and(|group| self.scripts.pauses(group));
+        let position = self.groups.iter().position(|&id| !is_paused(id))?;
+        self.groups.remove(position)
     }
 }
 
@@ -36,16 +57,20 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn go_on(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
         let share_us = self.long.paused_us.take().map_or(0, |us| now.boot_us.saturating_sub(us) / 2);
         for _ in 0..SLICES_MAX {
-            let Some(id) = self.long.groups.pop_front() else { break };
+            let Some(id) = self.long.take_next(&self.groups) else { break };
             let Some(group) = self.groups.get_mut(id) else { continue };
             if let Some(watchers) = &mut self.watchers {
                 watchers.before_apply(group, &mut self.ports);
             }
+            group.admit_scripts(self.long.scripts.admits_new_runs());
             let has_finished = group.go_on(&mut self.ports).map_err(anyhow::Error::msg)?;
             if let Some(watchers) = &mut self.watchers {
                 watchers.after_apply(group, &mut self.ports);
             }
             self.long.note(group);
+            if KeptReplies::counts(group) {
+                self.kept_replies.bound(id, &mut self.groups);
+            }
             self.stir();
             let after = clock.now();
             self.long.paused_us = self.has_long_work().then_some(after.boot_us);
@@ -60,16 +85,19 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Proxies take a leader that answers nothing for one that is gone, unless they are told.
+    /// Tells the proxies which of their requests are being worked on. Without that they would take the silence for a failure.
     pub(super) fn tell_working(&mut self) {
+        self.ports.tell_sending();
         if !self.has_long_work() {
             return;
         }
         let is_working = |group: &&Group| {
             group.raft().is_leader() && (group.has_long_work() || group.long_read_waits_since().is_some())
         };
-        for partition in self.groups.iter().filter(is_working).filter_map(|group| group.id().partition()) {
-            self.ports.tell_working(partition);
+        for group in self.groups.iter().filter(is_working) {
+            if let Some(partition) = group.id().partition() {
+                self.ports.tell_working(partition, group.overdue_script());
+            }
         }
     }
 

@@ -10,6 +10,7 @@ use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::machine::{fetch_records, parse, spot_of};
 use crate::shard::plain::PlainRead;
+use crate::shard::reads::Arrival;
 use crate::shard::{Group, Origin, Ports as _, Submission};
 use ringfort_proxy::session::Host as _;
 use ringfort_resp::{ReplyWriter, Scope};
@@ -116,7 +117,8 @@ impl<D: Disk> WorkerCore<D> {
                     body: &batch.bodies[read.body.clone()],
                 };
                 if !may_go_short || self.answer_at_once(read, &submission, now).is_none() {
-                    self.submit_read(read.group, submission, read.is_replicas, now);
+                    let arrival = if read.is_replicas { Arrival::ForReplica } else { Arrival::ForLeader };
+                    self.submit_read(read.group, submission, arrival, now);
                 }
             }
         }
@@ -132,7 +134,11 @@ impl<D: Disk> WorkerCore<D> {
         let is_plain = command.spec().scope == Scope::Slot && !command.spec().is_write && !body.is_no_touch;
         let group = self.groups.get_mut(read.group.0)?;
         let (room, small_bytes) = (self.ports.room(read.origin), self.options.limits.large_reply_bytes);
-        if !is_plain || !self.executed.has_room() || !group.has_applied_before(submission) {
+        if !is_plain
+            || !self.executed.has_room()
+            || !group.has_applied_before(submission)
+            || group.follows_earlier_read(read.origin, &self.ports)
+        {
             return None;
         }
         self.scratch.clear();
@@ -153,6 +159,7 @@ impl<D: Disk> WorkerCore<D> {
             self.ports.reply_bytes(read.origin, &self.scratch);
         } else {
             self.ports.reserve(read.origin, self.scratch.len());
+            self.ports.delay_later_reads(read.group, read.origin);
             self.ports.reply_owned(read.origin, std::mem::take(&mut self.scratch));
         }
         Some(())

@@ -1,5 +1,6 @@
 //! Steps 1 to 4 of [the turn](super): from queued writes to the log, and from there to the state.
 
+use super::kept_replies::KeptReplies;
 use super::{Job, Pending, Received, WRITE_RETRY_TICKS, WorkerCore};
 use crate::clock::{Clock, Now};
 use crate::failpoint::{self, Point};
@@ -114,12 +115,17 @@ impl<D: Disk> WorkerCore<D> {
             if let Some(watchers) = &mut self.watchers {
                 watchers.before_apply(group, &mut self.ports);
             }
+            group.admit_scripts(self.long.scripts.admits_new_runs());
             group.apply_taken(&mut self.ports).map_err(anyhow::Error::msg)?;
             if let Some(watchers) = &mut self.watchers {
                 watchers.after_apply(group, &mut self.ports);
             }
             self.long.note(group);
-            if group.has_work() {
+            let has_work = group.has_work();
+            if KeptReplies::counts(group) {
+                self.kept_replies.bound(id, &mut self.groups);
+            }
+            if has_work {
                 self.touch(id);
             }
             if id == GroupId::META.0 {

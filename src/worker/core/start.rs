@@ -56,6 +56,7 @@ impl<D: Disk> WorkerCore<D> {
             dirty: Vec::new(),
             touched: Vec::new(),
             long: Default::default(),
+            kept_replies: Default::default(),
             taken: Vec::new(),
             is_dirty: vec![false; usize::from(map.partitions.get()) + 1],
             pending: VecDeque::new(),

@@ -1,5 +1,6 @@
 //! Workers of several nodes on one thread; messages and the ends of disk jobs are passed on by hand.
 
+mod bounds;
 mod clients;
 mod many;
 mod watchers;

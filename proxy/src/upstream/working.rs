@@ -1,0 +1,40 @@
+//! A client waits as long as its leader [reports that it is working](ringfort_wire::working).
+//!
+//! A dead or paused leader reports nothing, so an outage still shows after one deadline.
+
+use super::{LinkId, Origin, Upstream, flight_key};
+use ringfort_wire::working::Working;
+
+/// How long a lane holds its writes back after the report of an overdue script, µs. The next report comes after 100 ms.
+const OVERDUE_US: u64 = 150_000;
+
+impl Upstream {
+    /// Takes a report. Returns the writes that an overdue script refuses, each with its error.
+    pub(crate) fn working(&mut self, link: LinkId, working: Working) -> Vec<(Origin, &'static [u8])> {
+        let (p, overdue) = match working {
+            Working::Partition(partition) => (partition.0, None),
+            Working::Overdue(partition, overdue) => (partition.0, Some(overdue)),
+            Working::Request(id) if let Some(flight) = self.flights.get(flight_key(id)) => {
+                (flight.lane, None)
+            }
+            _ => return Vec::new(),
+        };
+        // A former leader may still be sending replies while the lane waits for another node.
+        let Some(place) = self.places.get_mut(usize::from(p)).filter(|place| place.leader == Some(link.node))
+        else {
+            return Vec::new();
+        };
+        place.lane.wait_on(self.now_us, self.now_us + self.deadline_us);
+        let mut refused = Vec::new();
+        if let Some(overdue) = overdue {
+            let resume_us = self.now_us + OVERDUE_US;
+            refused.extend(
+                place.lane.refuse_unsent(resume_us).into_iter().map(|call| (call.origin, overdue.error())),
+            );
+            self.asleep.insert((resume_us, p));
+            self.calls -= refused.len();
+        }
+        self.make_ready(p);
+        refused
+    }
+}

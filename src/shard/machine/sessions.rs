@@ -1,0 +1,330 @@
+//! The sessions of a partition, and the replies that it keeps for them (RIFL, Lee et al. 2015).
+//!
+//! A reply is kept until its proxy acknowledges it, so that a write which is sent again is answered and not repeated. Every
+//! replica keeps these replies, and one may have 48 MiB. From [`level::BOUNDS`] on they are bounded in bytes:
+//!
+//! - A session whose unacknowledged replies reach its bound is *full*. Its next write is not executed until the proxy
+//!   acknowledges some. This rule is part of `apply`, and loses nothing.
+//! - A replica that holds too many replies in all *drops* the bytes of the oldest. It keeps their lengths and hashes, so the
+//!   replicated state and its digest stay the same. Such a write is never executed again, but a copy of it that this replica
+//!   has to answer gets `outcome unknown`.
+
+use ringfort_wire::frame::{Reader, WireError, put_bytes};
+use ringfort_wire::level;
+use ringfort_wire::request::{SESSION_WINDOW, SESSIONS_MAX};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The bound of a session whose `OpenSession` names none.
+const SESSION_BYTES: u32 = 2 << 20;
+
+/// Most bytes of replies that a replica holds for one partition, beyond those of the session that it has just answered.
+pub(crate) const PARTITION_REPLY_BYTES_MAX: usize = 64 << 20;
+
+pub(super) const OK: &[u8] = b"+OK\r\n";
+
+/// All sessions of a partition.
+#[derive(Debug, Default)]
+pub(super) struct Sessions {
+    by_id: BTreeMap<u64, Session>,
+    /// Bytes of the replies that are kept and not dropped.
+    held_bytes: usize,
+}
+
+#[derive(Debug)]
+struct Session {
+    /// Last executed seq.
+    last: u64,
+    /// Quiet time of the partition at the session's last operation.
+    used_ms: u64,
+    /// Replies of the seqs up to `last`, newest last; those which the proxy has acknowledged are gone.
+    replies: VecDeque<KeptReply>,
+    /// Sum of their lengths, dropped ones included.
+    bytes: usize,
+    /// The sum at which the session is full.
+    bytes_max: u32,
+}
+
+#[derive(Debug)]
+pub(super) enum KeptReply {
+    /// `+OK`, the most common reply; it counts as no bytes.
+    Ok,
+    /// The seq was given up before it was executed.
+    Skipped,
+    Bytes(Box<[u8]>),
+    /// This replica has freed the bytes.
+    Dropped {
+        len: u32,
+        hash: u64,
+    },
+}
+
+/// What a session says of an operation's seq.
+pub(super) enum Seq<'a> {
+    /// The seq is the next one.
+    Next,
+    /// The seq is the next one, but the session's replies have reached their bound.
+    Full { last: u64 },
+    /// Earlier seqs are missing.
+    Gap { last: u64 },
+    /// The seq was executed or given up before. `None`: its reply is not kept.
+    Repeated(Option<&'a [u8]>),
+}
+
+/// What sessions are encoded for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Snapshot,
+    /// Replicas that have dropped different replies must still agree.
+    Digest,
+}
+
+impl KeptReply {
+    #[inline]
+    pub(super) fn of(reply: &[u8]) -> Self {
+        if reply == OK { Self::Ok } else { Self::Bytes(reply.into()) }
+    }
+
+    /// What the reply counts towards the bound of its session, and what it holds of this replica's memory.
+    #[inline]
+    fn sizes(&self) -> (usize, usize) {
+        match self {
+            Self::Ok | Self::Skipped => (0, 0),
+            Self::Bytes(bytes) => (bytes.len(), bytes.len()),
+            Self::Dropped { len, .. } => (*len as usize, 0),
+        }
+    }
+
+    fn bytes(&self) -> Option<&[u8]> {
+        match self {
+            Self::Ok => Some(OK),
+            Self::Bytes(bytes) => Some(bytes),
+            Self::Skipped | Self::Dropped { .. } => None,
+        }
+    }
+
+    fn hash(&self) -> u64 {
+        match self {
+            Self::Dropped { hash, .. } => *hash,
+            _ => twox_hash::XxHash3_64::oneshot(self.bytes().unwrap_or_default()),
+        }
+    }
+
+    /// A tag: 0 OK; 1 skipped; 2 a length (4) and the bytes; from [`level::BOUNDS`] on 3 a length (4) and a hash (8).
+    fn encode(&self, is_hashed: bool, out: &mut Vec<u8>) {
+        match self {
+            Self::Ok => out.push(0),
+            Self::Skipped => out.push(1),
+            Self::Bytes(bytes) if !is_hashed => {
+                out.push(2);
+                put_bytes(out, bytes);
+            }
+            Self::Bytes(_) | Self::Dropped { .. } => {
+                out.push(3);
+                out.extend_from_slice(&(self.sizes().0 as u32).to_le_bytes());
+                out.extend_from_slice(&self.hash().to_le_bytes());
+            }
+        }
+    }
+
+    fn decode(r: &mut Reader<'_>, level: u16) -> Result<Self, WireError> {
+        match r.u8()? {
+            0 => Ok(Self::Ok),
+            1 => Ok(Self::Skipped),
+            2 => Ok(Self::Bytes(r.bytes()?.into())),
+            3 if level::BOUNDS <= level => Ok(Self::Dropped { len: r.u32()?, hash: r.u64()? }),
+            _ => Err(r.malformed()),
+        }
+    }
+}
+
+impl Session {
+    fn held_bytes(&self) -> usize {
+        self.replies.iter().map(|reply| reply.sizes().1).sum()
+    }
+}
+
+impl Sessions {
+    /// Opens a session. `body` is that of its operation: empty, or the session's bound (4).
+    pub(super) fn open(&mut self, id: u64, body: &[u8], now_ms: u64) {
+        if self.by_id.len() >= SESSIONS_MAX {
+            let oldest = self.by_id.iter().min_by_key(|(id, s)| (s.used_ms, **id)).map(|(&id, _)| id);
+            oldest.into_iter().for_each(|oldest| self.remove(oldest));
+        }
+        // With a bound of 0 the session could never execute anything.
+        let bytes_max = body.try_into().map_or(SESSION_BYTES, u32::from_le_bytes).max(1);
+        self.remove(id);
+        self.by_id
+            .insert(id, Session { last: 0, used_ms: now_ms, replies: VecDeque::new(), bytes: 0, bytes_max });
+    }
+
+    fn remove(&mut self, id: u64) {
+        self.held_bytes -= self.by_id.remove(&id).map_or(0, |session| session.held_bytes());
+    }
+
+    /// Forgets the session with the lowest id if it was last used before `idle_before_ms`.
+    #[inline]
+    pub(super) fn forget_if_idle(&mut self, idle_before_ms: u64) {
+        if let Some((&id, first)) = self.by_id.first_key_value()
+            && first.used_ms < idle_before_ms
+        {
+            self.remove(id);
+        }
+    }
+
+    /// Takes the acknowledgement that an operation carries, and classifies its seq. `None`: there is no such session.
+    #[inline]
+    pub(super) fn check(&mut self, id: u64, seq: u64, acked: u64, now_ms: u64) -> Option<Seq<'_>> {
+        let session = self.by_id.get_mut(&id)?;
+        session.used_ms = now_ms;
+        // The replies kept are those of (last - len, last]; drop what the proxy has seen, and what passes the window.
+        let keep = session.last.saturating_sub(acked).min(SESSION_WINDOW) as usize;
+        while session.replies.len() > keep {
+            let (bytes, held_bytes) = session.replies.pop_front().map_or((0, 0), |reply| reply.sizes());
+            session.bytes -= bytes;
+            self.held_bytes -= held_bytes;
+        }
+        // The proxy has the replies up to `acked`. If some of those writes are not here, the group has started anew without
+        // them: they are lost, the proxy will not send them again, and no late copy of them may be executed.
+        session.last = session.last.max(acked.min(seq.saturating_sub(1)));
+        let last = session.last;
+        Some(if seq > last.saturating_add(1) {
+            Seq::Gap { last }
+        } else if seq <= last {
+            let position = session.replies.len().checked_sub((last - seq) as usize + 1);
+            Seq::Repeated(position.and_then(|position| session.replies[position].bytes()))
+        } else if session.bytes >= session.bytes_max as usize {
+            Seq::Full { last }
+        } else {
+            Seq::Next
+        })
+    }
+
+    /// Keeps the reply of a session's next seq. An id that names no session, such as 0, keeps nothing.
+    #[inline]
+    pub(super) fn keep(&mut self, id: u64, seq: u64, reply: KeptReply, level: u16) {
+        let Some(session) = self.by_id.get_mut(&id) else { return };
+        let (bytes, _) = reply.sizes();
+        session.last = seq;
+        session.replies.push_back(reply);
+        session.bytes += bytes;
+        self.held_bytes += bytes;
+        if self.held_bytes > PARTITION_REPLY_BYTES_MAX {
+            // Going well below the bound spares the next replies another search through all sessions.
+            self.drop_replies(PARTITION_REPLY_BYTES_MAX / 4 * 3, id, level);
+        }
+    }
+
+    /// Drops the replies of the least recently used sessions, except session `spared`, until at most `bytes_max` are held.
+    #[cold]
+    pub(super) fn drop_replies(&mut self, bytes_max: usize, spared: u64, level: u16) {
+        // The snapshots and digests of older levels have no form for a dropped reply.
+        if level < level::BOUNDS {
+            return;
+        }
+        let mut sessions: Vec<_> =
+            self.by_id.iter_mut().filter(|(id, s)| **id != spared && s.bytes != 0).collect();
+        sessions.sort_by_key(|(_, session)| session.used_ms);
+        for (_, session) in sessions {
+            if self.held_bytes <= bytes_max {
+                break;
+            }
+            for reply in &mut session.replies {
+                if let KeptReply::Bytes(bytes) = reply {
+                    self.held_bytes -= bytes.len();
+                    *reply = KeptReply::Dropped { len: bytes.len() as u32, hash: reply.hash() };
+                }
+            }
+        }
+    }
+
+    /// Bytes of replies in this replica's memory.
+    #[inline]
+    pub(super) fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    /// The last executed seq of a session.
+    #[inline]
+    pub(super) fn last(&self, id: u64) -> Option<u64> {
+        self.by_id.get(&id).map(|session| session.last)
+    }
+
+    /// Every session and its last executed seq.
+    pub(super) fn lasts(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.by_id.iter().map(|(&id, session)| (id, session.last))
+    }
+
+    /// Every kept reply: session, seq, hash.
+    pub(super) fn reply_hashes(&self) -> impl Iterator<Item = (u64, u64, u64)> {
+        self.by_id.iter().flat_map(|(&id, session)| {
+            session
+                .replies
+                .iter()
+                .rev()
+                .zip(0..)
+                .map(move |(reply, back)| (id, session.last - back, reply.hash()))
+        })
+    }
+
+    /// The sizes of every session's replies, counted afresh.
+    pub(super) fn sizes(&self) -> impl Iterator<Item = SessionBytes> {
+        self.by_id.iter().map(|(&session, state)| {
+            let sizes = state.replies.iter().map(|reply| reply.sizes().0);
+            SessionBytes {
+                session,
+                before_newest: sizes.filter(|&bytes| bytes != 0).rev().skip(1).sum(),
+                held: state.held_bytes(),
+                bound: state.bytes_max as usize,
+            }
+        })
+    }
+
+    /// Appends the count (4) and each session: id, last, used (8 each), from [`level::BOUNDS`] on its bound (4), the count of
+    /// its replies (4), and [each reply](KeptReply::encode).
+    pub(super) fn encode(&self, level: u16, purpose: Purpose, out: &mut Vec<u8>) {
+        out.extend_from_slice(&(self.by_id.len() as u32).to_le_bytes());
+        for (id, session) in &self.by_id {
+            for n in [*id, session.last, session.used_ms] {
+                out.extend_from_slice(&n.to_le_bytes());
+            }
+            if level::BOUNDS <= level {
+                out.extend_from_slice(&session.bytes_max.to_le_bytes());
+            }
+            out.extend_from_slice(&(session.replies.len() as u32).to_le_bytes());
+            let is_hashed = level::BOUNDS <= level && purpose == Purpose::Digest;
+            session.replies.iter().for_each(|reply| reply.encode(is_hashed, out));
+        }
+    }
+
+    pub(super) fn decode(r: &mut Reader<'_>, level: u16) -> Result<Self, WireError> {
+        let mut by_id = BTreeMap::new();
+        for _ in 0..r.u32()? {
+            let (id, last, used_ms) = (r.u64()?, r.u64()?, r.u64()?);
+            let bytes_max = if level::BOUNDS <= level { r.u32()? } else { SESSION_BYTES };
+            let mut replies = VecDeque::new();
+            for _ in 0..r.u32()? {
+                replies.push_back(KeptReply::decode(r, level)?);
+            }
+            let bytes = replies.iter().map(|reply| reply.sizes().0).sum();
+            by_id.insert(id, Session { last, used_ms, replies, bytes, bytes_max });
+        }
+        Ok(Self { held_bytes: by_id.values().map(Session::held_bytes).sum(), by_id })
+    }
+}
+
+/// What the [law of bounded replies](crate::shard::invariants::bounded_replies) looks at of one session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SessionBytes {
+    /// The session's id.
+    pub session: u64,
+    /// Bytes of its unacknowledged replies, without the newest one.
+    pub before_newest: usize,
+    /// Bytes of its replies in this replica's memory.
+    pub held: usize,
+    /// The bytes at which it is full.
+    pub bound: usize,
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,83 @@
+//! Keeps the reads of one connection in their order.
+//!
+//! A read may have to wait: for a lease, for the deletion of an expired key, or for room for a large reply. If a later read of
+//! the same connection were executed meanwhile, the client could see a new value and then an old one. So the later read waits
+//! too. Other connections are not held up.
+//!
+//! On a proxy's link the later read also waits until the earlier reply has left. A small reply would pass a large one, and if
+//! the link broke then, the proxy would ask for the large one again and get a newer value.
+
+use super::WaitingRead;
+use crate::shard::{Group, Machine, Origin, Ports};
+use ringfort_proxy::hub::HUB_CLIENT;
+use ringfort_wire::request::connection_of;
+use std::collections::BTreeMap;
+
+/// A client's connection, as far as a replica can tell them apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Connection {
+    Proxy { link: u64, number: u16 },
+    Node { worker: u16, client: u64 },
+}
+
+impl Connection {
+    /// `None`: the reads of this origin have no order to keep.
+    pub(super) fn of(origin: Origin) -> Option<Self> {
+        match origin {
+            Origin::Link { link, id } => {
+                connection_of(id).map(|number| Self::Proxy { link, number: number.get() })
+            }
+            Origin::Client { worker, client, .. } if client != HUB_CLIENT => {
+                Some(Self::Node { worker, client })
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The connections that have waiting reads in one group, and whether those hold up later ones.
+///
+/// It may name connections whose reads are gone. That only makes a read wait for the end of the turn.
+#[derive(Debug, Default)]
+pub(super) struct WaitingConnections(BTreeMap<Connection, bool>);
+
+impl WaitingConnections {
+    pub(super) fn add(&mut self, origin: Origin, holds_later_reads: bool) {
+        if let Some(connection) = Connection::of(origin) {
+            *self.0.entry(connection).or_default() |= holds_later_reads;
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    fn get(&self, origin: Origin) -> Option<bool> {
+        self.0.get(&Connection::of(origin)?).copied()
+    }
+}
+
+impl Group {
+    /// Whether a read that has just come must wait for an earlier one of its connection.
+    #[inline]
+    pub(crate) fn follows_earlier_read(&self, origin: Origin, ports: &impl Ports) -> bool {
+        self.reads.is_waiting() && self.reads.connections.get(origin).is_some()
+            || ports.has_delayed_read(self.id, origin)
+    }
+
+    /// Whether a waiting read must stay behind an earlier one. The reads before it have been added to the connections.
+    pub(super) fn is_held_by_earlier_read(&self, origin: Origin, ports: &impl Ports) -> bool {
+        self.reads.connections.get(origin) == Some(true) || ports.has_delayed_read(self.id, origin)
+    }
+
+    /// Whether a read that goes on waiting holds up the later ones of its connection.
+    ///
+    /// One that waits for a write of its session does not. Later reads wait for that write themselves, unless the proxy has
+    /// given it up; then the write may never come, and the proxy has sent this read again.
+    pub(super) fn holds_later_reads(&self, read: &WaitingRead) -> bool {
+        match &self.machine {
+            Machine::Partition(machine) => machine.is_applied(read.session, read.seq),
+            Machine::Meta(_) => false,
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! The order of a connection's reads, and the bounds on what all partitions of a worker hold.
+
+use super::*;
+use ringfort_proxy::clients::Address;
+use ringfort_resp::{Command, Protocol};
+use ringfort_ring::{PartitionId, slot_of};
+use ringfort_wire::frame;
+use ringfort_wire::request::{CONNECTION_SHIFT, CommandBody, Reply, ReplyPart, Request, RequestKind, Status};
+use ringfort_wire::working::Working;
+
+/// Longer than one part of a reply, and than a client's room.
+const LARGE_BYTES: usize = 2 << 20;
+
+/// A proxy's link to the leader of the keys with the tag `k`.
+struct Leader {
+    cluster: Cluster,
+    n: usize,
+    link: u64,
+    /// The whole replies that have come on the link; of a large one only its length.
+    replies: Vec<(u64, String)>,
+    received_bytes: usize,
+    reports: Vec<Working>,
+}
+
+fn partition_of(key: &str) -> PartitionId {
+    sample_map().partitions.of(slot_of(key.as_bytes()))
+}
+
+fn encode(command: Command, args: &[&str]) -> Vec<u8> {
+    let mut body = Vec::new();
+    CommandBody::encode(&mut body, command as u16, Protocol::Resp2, args.iter());
+    body
+}
+
+fn id(connection: u64, number: u64) -> u64 {
+    connection << CONNECTION_SHIFT | number
+}
+
+impl Leader {
+    fn new(map: &ClusterMap) -> Self {
+        let mut cluster = Cluster::new(map, 1_000_000);
+        cluster.run(500_000, |_| false);
+        let leads = |node: &WorkerCore<MemDisk>| {
+            node.group(GroupId::of(partition_of("k"))).unwrap().raft().is_leader()
+        };
+        let n = cluster.nodes.iter().position(leads).unwrap();
+        let link = cluster.nodes[n].link_open();
+        Self { cluster, n, link, replies: Vec::new(), received_bytes: 0, reports: Vec::new() }
+    }
+
+    fn node(&mut self) -> &mut WorkerCore<MemDisk> {
+        &mut self.cluster.nodes[self.n]
+    }
+
+    fn now(&self) -> Now {
+        at(self.cluster.now_us)
+    }
+
+    /// One key in each partition that the node leads.
+    fn led_keys(&mut self) -> Vec<String> {
+        let by_partition: BTreeMap<_, _> =
+            (0..1000).map(|n| (partition_of(&n.to_string()), n.to_string())).collect();
+        let node = self.node();
+        let is_led = |p: &PartitionId| node.group(GroupId::of(*p)).unwrap().raft().is_leader();
+        by_partition.into_iter().filter(|(p, _)| is_led(p)).map(|(_, key)| key).collect()
+    }
+
+    /// Gives the node a request without a turn.
+    fn send(&mut self, request: &Request<'_>) {
+        let (mut frame, link, now) = (Vec::new(), self.link, self.now());
+        request.encode(&mut frame);
+        self.node().link_data(link, &frame, now).unwrap();
+    }
+
+    fn submit(&mut self, id: u64, key: &str, kind: RequestKind, command: &[u8]) {
+        self.send(&Request { id, partition: partition_of(key), kind, session: 0, seq: 0, acked: 0, command });
+    }
+
+    fn read(&mut self, id: u64, command: Command, args: &[&str]) {
+        self.submit(id, args[0], RequestKind::Read, &encode(command, args));
+    }
+
+    fn run(&mut self, us: u64) {
+        self.cluster.settle(self.n, self.now());
+        self.cluster.run(us, |_| false);
+    }
+
+    fn set(&mut self, args: &[&str]) {
+        self.submit(0, args[0], RequestKind::Write, &encode(Command::Set, args));
+        self.run(5_000);
+    }
+
+    /// Reads the link until the node has nothing more to send.
+    fn drain(&mut self) {
+        loop {
+            let (link, now) = (self.link, self.now());
+            self.cluster.settle(self.n, now);
+            self.node().take_touched_links(now);
+            self.node().link_let_bulk(link);
+            let output = self.node().link_output(link).0.to_vec();
+            self.node().link_sent(link, output.len(), now);
+            if output.is_empty() && !self.node().wants_turn() {
+                return;
+            }
+            let mut rest = &output[..];
+            while let Some(frame) = frame::next(rest).unwrap() {
+                self.take_frame(frame.kind, frame.body);
+                rest = &rest[frame.consumed..];
+            }
+        }
+    }
+
+    fn take_frame(&mut self, kind: Kind, body: &[u8]) {
+        match kind {
+            Kind::Reply => match Reply::decode(body).unwrap() {
+                Reply { id: 0, .. } => {}
+                Reply { id, status: Status::Done(reply) } => {
+                    self.replies.push((id, String::from_utf8_lossy(reply).into()))
+                }
+                Reply { id, status: Status::Opened(session) } => self.replies.push((id, session.to_string())),
+                other => panic!("{other:?}"),
+            },
+            Kind::ReplyPart => {
+                let (part, link) = (ReplyPart::decode(body).unwrap(), self.link);
+                self.received_bytes += part.bytes.len();
+                if self.received_bytes == part.whole_len as usize {
+                    self.replies.push((part.id, "large".to_owned()));
+                    self.received_bytes = 0;
+                }
+                self.node().ports.part_taken(link);
+            }
+            Kind::Working => self.reports.push(Working::decode(body).unwrap()),
+            _ => {}
+        }
+    }
+
+    fn take_replies(&mut self) -> Vec<(u64, String)> {
+        self.drain();
+        std::mem::take(&mut self.replies)
+    }
+}
+
+#[test]
+fn a_small_read_stays_behind_the_large_reads_of_its_connection() {
+    let mut leader = Leader::new(&sample_map());
+    leader.set(&["k", &"v".repeat(LARGE_BYTES)]);
+    leader.read(id(1, 1), Command::Get, &["k"]);
+    leader.read(id(1, 2), Command::Get, &["k"]);
+    leader.read(id(1, 3), Command::StrLen, &["k"]);
+    leader.read(id(2, 4), Command::StrLen, &["k"]);
+    leader.run(5_000);
+    leader.set(&["k", "new"]);
+    let expected =
+        [(id(2, 4), ":2097152\r\n"), (id(1, 1), "large"), (id(1, 2), "$3\r\nnew\r\n"), (id(1, 3), ":3\r\n")];
+    assert_eq!(leader.take_replies(), expected.map(|(id, reply)| (id, reply.to_owned())));
+}
+
+#[test]
+fn a_read_stays_behind_one_that_waits_for_the_deletion_of_an_expired_key() {
+    let mut leader = Leader::new(&sample_map());
+    leader.set(&["k", "old"]);
+    leader.set(&["{k}gone", "v", "PX", "10"]);
+    leader.run(10_000);
+    leader.submit(0, "k", RequestKind::Write, &encode(Command::Set, &["k", "new"]));
+    leader.read(id(1, 1), Command::MGet, &["{k}gone", "k"]);
+    leader.read(id(1, 2), Command::Get, &["k"]);
+    leader.run(10_000);
+    let replies: String = leader.take_replies().into_iter().map(|(_, reply)| reply).collect();
+    assert_eq!(replies, "*2\r\n$-1\r\n$3\r\nnew\r\n$3\r\nnew\r\n");
+}
+
+#[test]
+fn a_client_of_the_node_reads_no_older_value_behind_a_large_one() {
+    let mut leader = Leader::new(&sample_map());
+    leader.set(&["k", &"v".repeat(LARGE_BYTES)]);
+    let place = leader.node().shared.clients.accept(10).unwrap();
+    let (client, now) = (leader.node().client_open(place, &Address::default()), leader.now());
+    leader.node().client_data(client, b"GET k\r\nGET k\r\nSTRLEN k\r\n", now);
+    leader.run(5_000);
+    leader.set(&["k", "new"]);
+    let mut received = Vec::new();
+    for _ in 0..10 {
+        let (output, now) = (leader.node().client_output(client).unwrap().0.to_vec(), leader.now());
+        leader.node().client_sent(client, output.len(), now);
+        received.extend(output);
+        leader.run(10_000);
+    }
+    assert!(received.ends_with(b"v\r\n$3\r\nnew\r\n:3\r\n"), "{}", received[LARGE_BYTES..].escape_ascii());
+}
+
+#[test]
+fn reads_wait_for_large_replies_as_long_as_it_takes_and_the_proxy_is_told() {
+    let mut leader = Leader::new(&sample_map());
+    leader.set(&["k", &"v".repeat(LARGE_BYTES)]);
+    let ids = [id(1, 1), id(2, 2), id(2, 3)];
+    ids.iter().for_each(|&id| leader.read(id, Command::Get, &["k"]));
+    leader.run(11_000_000);
+    assert_eq!(leader.take_replies(), ids.map(|id| (id, "large".to_owned())));
+    for report in [Working::Request(ids[0]), Working::Partition(partition_of("k"))] {
+        assert!(leader.reports.iter().filter(|told| **told == report).count() >= 100, "{report:?}");
+    }
+}
+
+#[test]
+fn a_worker_drops_the_oldest_replies_when_its_partitions_keep_too_many() {
+    let mut leader = Leader::new(&sample_map());
+    leader.cluster.nodes.iter_mut().for_each(|node| node.kept_replies.bytes_max = 250_000);
+    let keys = leader.led_keys();
+    for key in &keys {
+        leader.set(&[key, &"v".repeat(100_000)]);
+        leader.submit(1, key, RequestKind::OpenSession, &[]);
+        leader.run(5_000);
+        let session = leader.take_replies().pop().unwrap().1.parse().unwrap();
+        let (partition, command) = (partition_of(key), &encode(Command::GetEx, &[key]));
+        leader.send(&Request {
+            id: 2,
+            partition,
+            kind: RequestKind::Write,
+            session,
+            seq: 1,
+            acked: 0,
+            command,
+        });
+        leader.run(200_000);
+        assert_eq!(leader.take_replies(), [(2, "large".to_owned())]);
+    }
+    for node in &leader.cluster.nodes {
+        let holds =
+            |key: &&String| node.group(GroupId::of(partition_of(key))).unwrap().held_reply_bytes() != 0;
+        assert!(keys.len() > 2 && keys.iter().filter(holds).eq(&keys[keys.len() - 2..]));
+    }
+}
+
+#[test]
+fn scripts_in_many_partitions_share_one_bound_on_memory() {
+    const SCRIPT_BYTES: usize = 16 << 20;
+    let mut map = sample_map();
+    map.settings.insert(settings::SCRIPT_BYTES.to_owned(), SCRIPT_BYTES.to_string());
+    let mut leader = Leader::new(&map);
+    let (keys, script) =
+        (leader.led_keys(), "local t = {} while true do t[#t + 1] = ('x'):rep(1000) .. #t end");
+    for key in &keys {
+        leader.submit(1, key, RequestKind::Write, &encode(Command::Eval, &[script, "1", key]));
+    }
+    // The others only take the entries, so that the leader's turns can be looked at one by one.
+    let (n, now, mut most_bytes) = (leader.n, leader.now(), 0);
+    let [node, follower] = leader.cluster.nodes.get_disjoint_mut([n, (n + 1) % 3]).unwrap();
+    node.turn(&At(now)).unwrap();
+    deliver(node, follower);
+    follower.turn(&At(now)).unwrap();
+    deliver(follower, node);
+    while node.wants_turn() {
+        node.turn(&At(now)).unwrap();
+        let runs = node.groups().filter_map(Group::running_script);
+        most_bytes = most_bytes.max(runs.map(|run| run.bytes.load(Ordering::Relaxed)).sum());
+    }
+    assert!(keys.len() > 3 && (SCRIPT_BYTES..2 * SCRIPT_BYTES).contains(&most_bytes), "{most_bytes}");
+    let replies = leader.take_replies();
+    assert_eq!(replies.iter().filter(|(_, reply)| reply.contains("exceeded its memory")).count(), keys.len());
+}

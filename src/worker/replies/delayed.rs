@@ -1,0 +1,48 @@
+//! The reads of one link whose replies leave late: they are parked, take long, or have a reply in parts.
+//!
+//! Later reads of the same connection and group wait for them, so that the replies of those reads leave in their order.
+
+use ringfort_wire::GroupId;
+use ringfort_wire::request::{CONNECTION_SHIFT, connection_of};
+use std::collections::BTreeMap;
+
+/// Those reads, until their replies have left.
+#[derive(Debug, Default)]
+pub(super) struct DelayedReads {
+    /// By the id of the request, so the reads of one connection stand together.
+    groups: BTreeMap<u64, GroupId>,
+    /// Groups of the reads that were removed, until the worker has looked at them.
+    released: Vec<GroupId>,
+}
+
+impl DelayedReads {
+    pub(super) fn insert(&mut self, id: u64, group: GroupId) {
+        self.groups.insert(id, group);
+    }
+
+    /// The reply to request `id` has left, or nothing can pass it any more.
+    #[inline]
+    pub(super) fn release(&mut self, id: u64) {
+        if !self.groups.is_empty() {
+            self.released.extend(self.groups.remove(&id));
+        }
+    }
+
+    /// Whether a read other than `id` has the same connection and group.
+    #[inline]
+    pub(super) fn holds_up(&self, id: u64, group: GroupId) -> bool {
+        let Some(connection) = connection_of(id).filter(|_| !self.groups.is_empty()) else { return false };
+        let first = u64::from(connection.get()) << CONNECTION_SHIFT;
+        let mut own = self.groups.range(first..=first | ((1 << CONNECTION_SHIFT) - 1));
+        own.any(|(&other, &other_group)| other != id && other_group == group)
+    }
+
+    pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.groups.values().copied()
+    }
+
+    #[inline]
+    pub(super) fn take_released(&mut self) -> Option<GroupId> {
+        self.released.pop()
+    }
+}
