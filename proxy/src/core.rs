@@ -232,6 +232,12 @@ impl Proxy {
         touched
     }
 
+    /// The proxy stops: every command gets a reply or an error within one more deadline, even if its leader is working.
+    pub(crate) fn begin_stop(&mut self, now_us: u64) {
+        self.set_now(now_us);
+        self.upstream.begin_stop();
+    }
+
     /// Open clients.
     pub fn clients(&self) -> usize {
         self.clients.len()

@@ -214,6 +214,8 @@ enum Next {
 pub(crate) struct Upstream {
     random: Random,
     deadline_us: u64,
+    /// No deadline is postponed beyond this time.
+    postponable_until_us: u64,
     now_us: u64,
     facts: Facts,
     news: news::News,
@@ -248,6 +250,7 @@ impl Upstream {
         Self {
             random: Random::new(seed),
             deadline_us,
+            postponable_until_us: u64::MAX,
             now_us: 0,
             facts: Facts::default(),
             news: news::News::default(),
@@ -684,7 +687,7 @@ impl Upstream {
             (_, Status::Gap(_)) if flight.rewinds != lane.rewinds() => Outcome::Nothing,
             (What::Write { seq, .. }, Status::Gap(last)) if last.checked_add(1) == Some(seq) => {
                 lane.session_full(seq);
-                lane.wait_on(self.now_us, self.now_us + self.deadline_us);
+                lane.wait_on(self.now_us, self.postponable_until_us.min(self.now_us + self.deadline_us));
                 Outcome::Nothing
             }
             (_, status) => self.handle_complaint(flight.lane, status),

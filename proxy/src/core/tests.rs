@@ -1023,6 +1023,24 @@ fn a_client_waits_as_long_as_its_leader_works_and_others_get_busy() {
     assert!(quiet.replies(0, DEADLINE_US + 100_000)[0].starts_with("-ERR outcome unknown"));
 }
 
+#[test]
+fn a_proxy_that_stops_waits_one_more_deadline_for_a_leader_that_works() {
+    let mut quiet = Quiet::new(1);
+    quiet.say(0, "APPEND k1 <a>\r\n");
+    assert_eq!(quiet.replies(0, 100_000).len(), 1);
+    quiet.group().is_stuck = true;
+    quiet.say(0, "APPEND k1 <b>\r\n");
+    let link = LinkId { node: quiet.group().leader.unwrap(), worker: 0 };
+    let partition = quiet.0.proxy.map().unwrap().partitions.of(slot_of(KEY.as_bytes()));
+    quiet.0.proxy.begin_stop(quiet.0.now_us);
+    let mut replies = Vec::new();
+    for _ in 0..=DEADLINE_US / 100_000 {
+        quiet.0.proxy.link_working(link, &partition.0.to_le_bytes(), quiet.0.now_us).unwrap();
+        replies.extend(quiet.replies(0, 100_000));
+    }
+    assert!(replies[0].starts_with("-ERR outcome unknown"));
+}
+
 fn is_asked_once_while_signs_come(command: &str, sign: impl Fn(&mut Sim, LinkId)) {
     let mut quiet = Quiet::new(1);
     quiet.say(0, "APPEND k1 <a>\r\n");

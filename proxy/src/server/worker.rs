@@ -125,6 +125,7 @@ impl Worker {
                 Ok(()) = map.changed() => {}
                 // An error means that the proxy was dropped.
                 _ = stopped.wait_for(|stop| *stop), if is_serving => {
+                    self.core.borrow_mut().begin_stop(self.shared.now_us());
                     self.stop_at_us.set(Some(self.shared.now_us() + STOP_GRACE.as_micros() as u64));
                     self.clients.end_input();
                 }

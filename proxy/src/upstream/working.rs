@@ -9,6 +9,11 @@ use ringfort_wire::working::Working;
 const OVERDUE_US: u64 = 150_000;
 
 impl Upstream {
+    /// The proxy stops: every command gets a reply or an error within one more deadline, even if its leader is working.
+    pub(crate) fn begin_stop(&mut self) {
+        self.postponable_until_us = self.now_us + self.deadline_us;
+    }
+
     /// Takes a report. Returns the writes that an overdue script refuses, each with its error.
     pub(crate) fn working(&mut self, link: LinkId, working: Working) -> Vec<(Origin, &'static [u8])> {
         let (p, overdue) = match working {
@@ -24,7 +29,7 @@ impl Upstream {
         else {
             return Vec::new();
         };
-        place.lane.wait_on(self.now_us, self.now_us + self.deadline_us);
+        place.lane.wait_on(self.now_us, self.postponable_until_us.min(self.now_us + self.deadline_us));
         let mut refused = Vec::new();
         if let Some(overdue) = overdue {
             let resume_us = self.now_us + OVERDUE_US;
