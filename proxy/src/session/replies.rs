@@ -128,30 +128,16 @@ impl Default for ReplyQueue {
     }
 }
 
-/// Whether the reply of a write may be far larger than its arguments.
+/// Whether a command may write, and have a reply that is far larger than its arguments.
 #[inline]
 fn may_return_data(command: Command) -> bool {
     use Command as C;
-    command != C::Set
-        && (command.is_script()
+    !matches!(command, C::Get | C::Set)
+        && (matches!(command, C::GetEx | C::GetDel | C::GetSet | C::Exec | C::Eval | C::EvalSha | C::FCall)
+            || matches!(command, C::LPop | C::RPop | C::LMPop | C::LMove | C::RPopLPush | C::SPop)
             || matches!(
                 command,
-                C::GetEx
-                    | C::GetDel
-                    | C::GetSet
-                    | C::LPop
-                    | C::RPop
-                    | C::LMPop
-                    | C::LMove
-                    | C::RPopLPush
-                    | C::SPop
-                    | C::ZPopMin
-                    | C::ZPopMax
-                    | C::ZMPop
-                    | C::XReadGroup
-                    | C::XClaim
-                    | C::XAutoClaim
-                    | C::Exec
+                C::ZPopMin | C::ZPopMax | C::ZMPop | C::XReadGroup | C::XClaim | C::XAutoClaim
             ))
 }
 
@@ -220,7 +206,7 @@ impl ReplyQueue {
     /// Makes room for a reply that comes later.
     #[inline]
     pub(super) fn expect_one(&mut self, asked: Asked) -> Ticket {
-        if asked.spec.is_write && may_return_data(asked.spec.command) {
+        if may_return_data(asked.spec.command) {
             self.large_reply_bytes = self.large_reply_bytes.max(WRITE_REPLY_BYTES);
         }
         self.waiting.push_back(Waiting { asked: Some(asked), reply: None });

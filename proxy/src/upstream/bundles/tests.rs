@@ -106,16 +106,22 @@ fn a_part_stays_behind_the_write_that_it_must_see() {
 #[test]
 fn no_read_overtakes_a_part_that_is_asked_again() {
     let mut rig = Rig::new(many::LEVEL);
-    let requests = rig.turn("EXISTS a b\nSTRLEN a\nTOUCH a b\n");
-    assert_eq!(requests, ["[exists b, exists a]", "strlen a", "[touch b, touch a]"]);
+    let requests = rig.turn("EXISTS a b\nTOUCH a b\nSTRLEN a\n");
+    assert_eq!(requests, ["[exists b, exists a]", "[touch b, touch a]", "strlen a"]);
     rig.answer(0, &[":0\r\n", ""]);
     assert_eq!(rig.turn("TTL a\n"), [""; 0]);
-    rig.answer(2, &[":0\r\n", ":0\r\n"]);
-    rig.reply(1, Status::Done(b":0\r\n"));
-    assert_eq!(rig.turn(""), ["exists a", "strlen a", "touch a", "ttl a"]);
+    rig.answer(1, &[":0\r\n", ":0\r\n"]);
+    rig.reply(2, Status::Done(b":0\r\n"));
+    assert_eq!(rig.turn(""), ["exists a", "touch a", "strlen a", "ttl a"]);
     (3..7).for_each(|request| rig.reply(request, Status::Done(b":1\r\n")));
     assert_eq!(rig.output(), ":1\r\n".repeat(4));
     assert_eq!(rig.turn("EXISTS a b\n"), ["[exists b, exists a]"]);
+}
+
+#[test]
+fn no_part_overtakes_a_read_of_its_client_in_the_lane() {
+    let mut rig = Rig::new(many::LEVEL);
+    assert_eq!(rig.turn("GET a\nEXISTS a b\n"), ["get a", "[exists b]", "exists a"]);
 }
 
 #[test]

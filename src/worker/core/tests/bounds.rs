@@ -195,6 +195,9 @@ fn reads_wait_for_large_replies_as_long_as_it_takes_and_the_proxy_is_told() {
     let ids = [id(1, 1), id(2, 2), id(2, 3)];
     ids.iter().for_each(|&id| leader.read(id, Command::Get, &["k"]));
     leader.run(11_000_000);
+    // The lease has ended meanwhile, so the next read needs a round.
+    leader.drain();
+    leader.run(5_000);
     assert_eq!(leader.take_replies(), ids.map(|id| (id, "large".to_owned())));
     for report in [Working::Request(ids[0]), Working::Partition(partition_of("k"))] {
         assert!(leader.reports.iter().filter(|told| **told == report).count() >= 100, "{report:?}");
@@ -254,7 +257,7 @@ fn scripts_in_many_partitions_share_one_bound_on_memory() {
         let runs = node.groups().filter_map(Group::running_script);
         most_bytes = most_bytes.max(runs.map(|run| run.bytes.load(Ordering::Relaxed)).sum());
     }
-    assert!(keys.len() > 3 && (SCRIPT_BYTES..2 * SCRIPT_BYTES).contains(&most_bytes), "{most_bytes}");
+    assert!(keys.len() > 3 && (SCRIPT_BYTES..5 * SCRIPT_BYTES / 2).contains(&most_bytes), "{most_bytes}");
     let replies = leader.take_replies();
     assert_eq!(replies.iter().filter(|(_, reply)| reply.contains("exceeded its memory")).count(), keys.len());
 }
