@@ -1,6 +1,7 @@
 //! `ringfort upgrade`: ends the upgrade of a cluster, once everybody runs the new version.
 
 use anyhow::Context as _;
+use ringfort_wire::level;
 
 use super::find::{Target, connect};
 use super::output::out;
@@ -10,7 +11,7 @@ use super::status::{NodeState, Status, look};
 ///
 /// While processes are replaced one by one, the cluster stays at the feature level that all of them know, and each can go back to
 /// the version that it had. Finishing raises the level: what the new version brings can be used then, and older versions take
-/// part no more. `ringfort up` finishes by itself.
+/// part no more. `ringfort up` finishes by itself, unless the new level is still a draft.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -31,7 +32,10 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     match (&upgrade, args.finish) {
         (Upgrade::Ready(level), true) => {
             raise(&status, *level)?;
-            out(&format!("the cluster is at feature level {level} now: older versions take part no more"));
+            out(&format!(
+                "the cluster is at feature level {level} now: older versions take part no more{}",
+                draft_warning(*level)
+            ));
         }
         (Upgrade::Waits(_), true) => anyhow::bail!("{}", upgrade.sentence().unwrap_or_default()),
         (Upgrade::Done, _) => {
@@ -91,10 +95,21 @@ impl Upgrade {
         match self {
             Self::Done => None,
             Self::Ready(level) => Some(format!(
-                "everybody knows feature level {level}: `ringfort upgrade --finish` raises the cluster to it"
+                "everybody knows feature level {level}: `ringfort upgrade --finish` raises the cluster to it{}",
+                draft_warning(*level)
             )),
             Self::Waits(who) => Some(format!("the new version is not everywhere yet: {}", who.join(", "))),
         }
+    }
+}
+
+/// What an operator must know about a level that is a draft, as the end of a sentence. Empty for a final level.
+fn draft_warning(level: u16) -> String {
+    match level::draft_of(level) {
+        0 => String::new(),
+        draft => format!(
+            "; the level is still a draft (number {draft}), and builds with another draft will refuse its data"
+        ),
     }
 }
 

@@ -9,7 +9,7 @@
 //! | --- | --- | --- |
 //! | 0 | 8 | `RFSNAPSH` |
 //! | 8 | 2 | version of this format, 1 |
-//! | 10 | 2 | feature level of the writer |
+//! | 10 | 2 | feature level of the writer, with its draft ([`level::encode`]) |
 //! | 12 | 2 | group |
 //! | 14 | 2 | zero |
 //! | 16 | 4 | incarnation of the group |
@@ -42,6 +42,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
+use ringfort_wire::level;
 
 use super::LogError;
 use super::disk::{Disk, DiskFile};
@@ -83,6 +84,11 @@ pub struct SnapshotHeader {
 enum Fault {
     Damaged(&'static str),
     Version,
+    Draft(level::OtherDraft),
+}
+
+fn other_draft(file: &str, other: level::OtherDraft) -> LogError {
+    LogError::io("read", file, std::io::Error::other(other.data_message()))
 }
 
 impl SnapshotHeader {
@@ -93,7 +99,7 @@ impl SnapshotHeader {
         let mut out = Vec::with_capacity(FIXED_HEADER_BYTES + bytes + CRC_BYTES);
         out.extend_from_slice(MAGIC);
         out.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
-        out.extend_from_slice(&self.feature_level.to_le_bytes());
+        out.extend_from_slice(&level::encode(self.feature_level).to_le_bytes());
         out.extend_from_slice(&self.group.to_le_bytes());
         out.extend_from_slice(&[0; 2]);
         out.extend_from_slice(&self.incarnation.to_le_bytes());
@@ -137,6 +143,7 @@ impl SnapshotHeader {
             Some((feature_level, group, incarnation, fields.u64()?, fields.u64()?))
         };
         let (feature_level, group, incarnation, index, term) = parse().ok_or(DAMAGED)?;
+        let feature_level = level::decode(feature_level).map_err(Fault::Draft)?;
         let conf = Bytes::copy_from_slice(fields.rest());
         Ok(Self { group, feature_level, incarnation, index, term, conf })
     }
@@ -414,6 +421,7 @@ impl<D: Disk> IncomingSnapshot<D> {
         self.verifier.feed(bytes, content).map_err(|fault| match fault {
             Fault::Damaged(what) => LogError::Received { offset: self.output.bytes, what },
             Fault::Version => LogError::Version { file: self.output.name.clone(), offset: 8 },
+            Fault::Draft(other) => other_draft(&self.output.name, other),
         })?;
         self.output.append(bytes)
     }
@@ -501,6 +509,7 @@ impl<D: Disk> SnapshotReader<D> {
         let fault = |fault| match fault {
             Fault::Damaged(what) => LogError::Damaged { file: name.clone(), offset: 0, what },
             Fault::Version => LogError::Version { file: name.clone(), offset: 8 },
+            Fault::Draft(other) => other_draft(&name, other),
         };
         let file = disk.open(&name).map_err(io_error)?;
         let bytes = file.bytes().map_err(io_error)?;
@@ -553,6 +562,7 @@ impl<D: Disk> SnapshotReader<D> {
         let is_cut = raw.len() == left && self.verifier.state != State::Done;
         let fault = match fed {
             Err(Fault::Version) => return Err(LogError::Version { file: self.name.clone(), offset: 8 }),
+            Err(Fault::Draft(other)) => return Err(other_draft(&self.name, other)),
             Err(Fault::Damaged(what)) => Some(what),
             Ok(()) => is_cut.then_some("the end is missing"),
         };

@@ -251,6 +251,7 @@ impl Group {
             false => Err(cannot(&level::too_old("this process", known, level))),
         };
         judge(Entry::level_of(&entry.data))?;
+        Entry::check_draft(&entry.data).map_err(|other| cannot(&other.data_message()))?;
         let evicted_before = self.machine.evicted_keys();
         match &mut self.machine {
             Machine::Partition(m) => super::skip::applying(id, entry.index, || {

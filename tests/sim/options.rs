@@ -200,7 +200,7 @@ pub(crate) struct Options {
     pub(crate) proxy_limits: ProxyLimits,
     /// Whether a majority is healed at the end and the rest stays broken, instead of everything being healed.
     pub(crate) is_liveness: bool,
-    /// Whether the cluster forms with the first version, and goes to the newest under way.
+    /// Whether the cluster forms with a released version, and goes to the newest under way.
     pub(crate) is_upgrading: bool,
     /// Logical bytes of each partition, and what gives way beyond.
     pub(crate) memory: Option<(u64, Policy)>,
@@ -446,9 +446,14 @@ impl Options {
             || (self.mix.crash > 0 && !self.fsync)
     }
 
-    /// The feature level with which the cluster forms.
+    /// The feature level with which the cluster forms. An upgrade starts from the level of version 0.1.0 or of 0.2.0.
     pub(crate) fn first_level(&self) -> u16 {
-        if self.is_upgrading { level::FIRST } else { FEATURE_LEVEL }
+        match self.is_upgrading {
+            false => FEATURE_LEVEL,
+            // Not drawn, and by a period of its own: the workloads are chosen by other remainders of the seed.
+            true if self.seed % 5 < 3 => level::SCRIPTS,
+            true => level::FIRST,
+        }
     }
 
     /// Whether nodes come and go.
@@ -539,7 +544,7 @@ impl std::fmt::Display for Options {
             )?;
         }
         if self.is_upgrading {
-            writeln!(f, "  versions  two, the older one at first")?;
+            writeln!(f, "  versions  two, at first the one that knows level {}", self.first_level())?;
         }
         if self.is_liveness {
             writeln!(f, "  liveness  a majority is healed at the end, the rest stays broken")?;

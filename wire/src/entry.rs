@@ -2,7 +2,7 @@
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
-//! | 0 | 2 | [feature level](crate::level): how it is executed |
+//! | 0 | 2 | [feature level](crate::level), with its draft ([`level::encode`]): how it is executed |
 //! | 2 | 8 | log time, ms since 1970: the leader's wall clock, never below the previous entry's |
 //! | 10 | 8 | seed for commands that draw random values |
 //! | 18 | 4 | count of operations |
@@ -14,6 +14,7 @@
 //! see `MemoryLimit::encode` of the store; of `Evict`: version of the record (8), then the key.
 
 use crate::frame::{Reader, WireError};
+use crate::level;
 
 /// What an operation does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,7 +168,7 @@ impl EntryBuilder {
         let mut bytes = if is_kept { self.bytes.clone() } else { core::mem::take(&mut self.bytes) };
         self.bytes.clear();
         bytes.resize(bytes.len().max(ENTRY_HEADER_BYTES), 0);
-        bytes[..2].copy_from_slice(&level.to_le_bytes());
+        bytes[..2].copy_from_slice(&level::encode(level).to_le_bytes());
         bytes[2..10].copy_from_slice(&log_time_ms.to_le_bytes());
         bytes[10..18].copy_from_slice(&seed.to_le_bytes());
         bytes[18..22].copy_from_slice(&self.count.to_le_bytes());
@@ -194,17 +195,25 @@ pub struct Entry<'a> {
 impl<'a> Entry<'a> {
     /// The feature level of an entry; 0 of an empty one, which does nothing.
     pub fn level_of(bytes: &[u8]) -> u16 {
-        bytes.first_chunk().map_or(0, |level| u16::from_le_bytes(*level))
+        bytes.first().map_or(0, |&level| level.into())
+    }
+
+    /// Checks that an entry was written with this build's draft of its feature level.
+    ///
+    /// # Errors
+    /// The entry is of another draft.
+    pub fn check_draft(bytes: &[u8]) -> Result<(), level::OtherDraft> {
+        bytes.first_chunk().map_or(Ok(()), |encoded| level::decode(u16::from_le_bytes(*encoded)).map(drop))
     }
 
     /// Reads the header.
     ///
     /// # Errors
-    /// It is malformed.
+    /// It is malformed, or of another draft of its feature level.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(bytes, "log entry");
         Ok(Self {
-            feature_level: r.u16()?,
+            feature_level: level::decode(r.u16()?).map_err(|_| r.malformed())?,
             log_time_ms: r.u64()?,
             seed: r.u64()?,
             count: r.u32()?,

@@ -20,7 +20,7 @@
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 4 | `RGF2`: the protocol and its version |
-//! | 4 | 2 | feature level |
+//! | 4 | 2 | feature level, with its draft ([`level::encode`]); the node refuses another draft than its own |
 //! | 6 | 1 | [`Channel`] |
 //! | 7 | 16 | cluster id, 0 while the sender knows none |
 //! | 23 | 16 | the sender's store id, 0 for a proxy |
@@ -33,7 +33,7 @@
 //! number of workers (2), node id behind its length (4 + n), proof (32, or none without a secret).
 
 use crate::frame::{self, Kind, Reader, WireError, put_bytes};
-
+use crate::level;
 use crate::secret::{NONCE_BYTES, Nonce, PeerSecret};
 
 /// Largest frame of a handshake.
@@ -94,7 +94,7 @@ impl Hello {
     pub fn encode(&self, out: &mut Vec<u8>) {
         frame::put(out, Kind::Hello, |out| {
             out.extend_from_slice(&MAGIC.to_le_bytes());
-            out.extend_from_slice(&self.feature_level.to_le_bytes());
+            out.extend_from_slice(&level::encode(self.feature_level).to_le_bytes());
             out.push(self.channel as u8);
             out.extend_from_slice(&self.cluster_id.to_le_bytes());
             out.extend_from_slice(&self.store_id.to_le_bytes());
@@ -108,8 +108,17 @@ impl Hello {
     /// Reads a frame's body.
     ///
     /// # Errors
-    /// It is malformed, or the sender speaks something else.
+    /// It is malformed, or the sender speaks something else, such as another draft of a feature level.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
+        Self::decode_fields(body)?.decode_level().map_err(|_| WireError::Malformed("hello"))
+    }
+
+    fn decode_level(self) -> Result<Self, level::OtherDraft> {
+        Ok(Self { feature_level: level::decode(self.feature_level)?, ..self })
+    }
+
+    /// Reads a frame's body, and leaves the feature level encoded.
+    fn decode_fields(body: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "hello");
         if r.u32()? != MAGIC {
             return Err(r.malformed());
@@ -242,11 +251,13 @@ impl<'a> Responder<'a> {
     /// # Errors
     /// The link is refused; the sentence says why, and is in `out` as well. Send that and close the link.
     pub fn take(&mut self, kind: Kind, body: &[u8], out: &mut Vec<u8>) -> Result<Option<Hello>, String> {
-        let outcome = self.try_take(kind, body, out);
-        if let Err(error) = &outcome {
-            refuse(error, out);
-        }
-        outcome.map_err(str::to_owned)
+        // The draft is checked after the proof, so that a stranger learns nothing about this build.
+        let proven = self.try_take(kind, body, out).map_err(str::to_owned);
+        proven
+            .and_then(|hello| {
+                hello.map(Hello::decode_level).transpose().map_err(|other| other.link_message())
+            })
+            .inspect_err(|error| refuse(error, out))
     }
 
     fn try_take(
@@ -257,7 +268,7 @@ impl<'a> Responder<'a> {
     ) -> Result<Option<Hello>, &'static str> {
         match (kind, &self.hello, self.secret) {
             (Kind::Hello, None, secret) => {
-                let hello = Hello::decode(body).map_err(|_| ORDER)?;
+                let hello = Hello::decode_fields(body).map_err(|_| ORDER)?;
                 match (secret, hello.nonce) {
                     (Some(_), None) => return Err(LACKS),
                     (None, Some(_)) => return Err(HAS),

@@ -249,6 +249,10 @@ impl ClusterMap {
     /// The map as JSON, in the form of its level.
     pub fn to_json(&self) -> Vec<u8> {
         let mut json = serde_json::to_vec(self).expect("a map has only string keys and plain values");
+        let draft = level::draft_of(self.feature_level);
+        if draft != 0 {
+            json.splice(1..1, format!(r#""feature_level_draft":{draft},"#).into_bytes());
+        }
         if level::FIRST < self.feature_level {
             json.splice(..1, GUARD.iter().copied());
         }
@@ -258,26 +262,31 @@ impl ClusterMap {
     /// Reads a map from JSON and checks that it is consistent.
     ///
     /// # Errors
-    /// A sentence that says what is wrong; of a map of a later version, what to do.
+    /// A sentence that says what is wrong; of a map of a later version or of another draft, what to do.
     pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
         /// What of a map every later version keeps.
         #[derive(Deserialize)]
         struct Level {
             feature_level: u16,
+            #[serde(default)]
+            feature_level_draft: u8,
         }
         let json = match bytes.strip_prefix(GUARD) {
             Some(rest) => &[b"{", rest].concat(),
             None => bytes,
         };
-        let map = serde_json::from_slice::<Self>(json);
-        let level = match &map {
-            Ok(map) => map.feature_level,
-            Err(_) => serde_json::from_slice(json).map_or(0, |level: Level| level.feature_level),
-        };
-        if level::NEWEST < level {
-            return Err(format!("cluster map: {}", level::too_old("this process", level::NEWEST, level)));
+        // The level is judged first: the map of another level or draft may have fields that this build cannot parse.
+        if let Ok(Level { feature_level: level, feature_level_draft: draft }) = serde_json::from_slice(json) {
+            if level::NEWEST < level {
+                return Err(format!("cluster map: {}", level::too_old("this process", level::NEWEST, level)));
+            }
+            // Only `to_json` writes the draft. A map without the guard is the view of `RINGFORT MAP`, which nobody stores.
+            if bytes.starts_with(GUARD) {
+                level::check_draft(level, draft)
+                    .map_err(|other| format!("cluster map: {}", other.data_message()))?;
+            }
         }
-        let map = map.map_err(|e| format!("cluster map: {e}"))?;
+        let map = serde_json::from_slice::<Self>(json).map_err(|e| format!("cluster map: {e}"))?;
         if PartitionCount::new(map.partitions.get()).is_none()
             || map.groups.len() != usize::from(map.partitions.get())
         {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ringfort_ring::NodeId;
-use ringfort_wire::ClusterMap;
+use ringfort_wire::{ClusterMap, level};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -69,6 +69,8 @@ pub(super) struct Follower<'a> {
     said: String,
     /// What was wrong with the file last.
     wrong: String,
+    /// Whether the operator has been told that the cluster is not raised to a draft level.
+    has_announced_draft: bool,
 }
 
 /// How far the cluster is towards the file.
@@ -132,6 +134,7 @@ impl<'a> Follower<'a> {
             epoch: 0,
             said: String::new(),
             wrong: String::new(),
+            has_announced_draft: false,
         }
     }
 
@@ -216,16 +219,28 @@ impl<'a> Follower<'a> {
         }
         self.epoch = map.epoch;
         self.news.sentences(&map, status.at_ms).iter().for_each(|sentence| say(sentence));
-        // Every process here is of one version, so an upgrade is over when all have started.
-        if let Upgrade::Ready(level) = Upgrade::of(&status) {
-            let (raised, heard) = blocking(move || Ok((upgrade::raise(&status, level), status))).await?;
+        Ok(Some((map, self.finish_upgrade(status).await?)))
+    }
+
+    /// Raises the feature level once all processes have started, since they are all of one version. A draft level is left to the
+    /// operator: the next build could not open the data any more.
+    async fn finish_upgrade(&mut self, status: Status) -> anyhow::Result<Status> {
+        let upgrade = Upgrade::of(&status);
+        let Upgrade::Ready(known) = upgrade else { return Ok(status) };
+        let level = known.min(level::NEWEST_FINAL);
+        if status.feature_level < level {
+            let (raised, status) = blocking(move || Ok((upgrade::raise(&status, level), status))).await?;
             match raised {
                 Ok(()) => say(&format!("the upgrade is finished: the cluster is at feature level {level}")),
                 Err(error) => tracing::debug!(%error, "the feature level is not raised yet"),
             }
-            return Ok(Some((map, heard)));
+            return Ok(status);
         }
-        Ok(Some((map, status)))
+        if !std::mem::replace(&mut self.has_announced_draft, true) {
+            let next = upgrade.sentence().unwrap_or_default();
+            say(&format!("the cluster stays at feature level {}; {next}", status.feature_level));
+        }
+        Ok(status)
     }
 
     /// One look at the cluster, and the next step.

@@ -157,6 +157,18 @@ fn a_later_release_is_not_taken_for_damage() {
     assert!(matches!(received, Err(LogError::Version { .. })), "{received:?}");
 }
 
+#[test]
+fn a_snapshot_of_another_draft_is_refused_by_name() {
+    let disk = MemDisk::new();
+    let mut files = SnapshotFiles::load(disk.clone()).unwrap();
+    let header = SnapshotHeader { feature_level: 200 << 8 | level::NEWEST, ..header(3, 10) };
+    let writer = files.create(header).unwrap();
+    writer.finish().unwrap().run().unwrap();
+    files.complete(3, 10).unwrap();
+    let refused = format!("{:#}", anyhow::Error::from(files.open(3).unwrap_err()));
+    assert!(refused.contains("snap-3-10.snap: it was written with draft 20"), "{refused}");
+}
+
 /// Replaces a snapshot with a crash after each step, in each way.
 #[test]
 fn a_crash_leaves_the_old_or_the_new() {

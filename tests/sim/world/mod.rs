@@ -114,7 +114,7 @@ impl World {
         if let Some(ms) = options.read_age_ms {
             map.settings.insert(REPLICA_MAX_STALENESS_MS.to_owned(), ms.to_string());
         }
-        if scripts::is_in(options.seed) && !options.is_upgrading {
+        if scripts::is_in(options.seed) && options.first_level() >= ringfort_wire::level::SCRIPTS {
             map.settings.insert(SCRIPT_UNITS.to_owned(), scripts::UNITS.to_string());
         }
         if caches::is_in(options.seed) {

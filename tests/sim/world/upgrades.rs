@@ -8,7 +8,7 @@ use super::{Event, World};
 use crate::net::Host;
 use crate::node::Death;
 use crate::options::SECOND;
-use ringfort_wire::{FEATURE_LEVEL, MetaWrite, level};
+use ringfort_wire::{FEATURE_LEVEL, MetaWrite};
 
 /// Numbers of requests for a level, as those of settings count from 1.
 pub(super) const LEVELS: u64 = 1 << 41;
@@ -56,7 +56,7 @@ impl World {
             self.ask_for_level();
         }
         let host = self.rng.index(hosts);
-        let version = if self.rng.one_in(4) { level::FIRST } else { FEATURE_LEVEL };
+        let version = if self.rng.one_in(4) { self.options.first_level() } else { FEATURE_LEVEL };
         if self.known_level(host) == version {
             return Ok(());
         }

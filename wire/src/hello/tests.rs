@@ -179,3 +179,27 @@ fn nothing_is_taken_before_the_proof() {
         assert!(responder.take(Kind::Hello, &hello, &mut out).is_err(), "twice");
     }
 }
+
+#[test]
+fn the_own_draft_is_accepted_and_another_is_refused_by_name() {
+    let newest = Hello { feature_level: level::NEWEST, ..hello() };
+    let mut out = Vec::new();
+    newest.encode(&mut out);
+    let mut body = frames(&out).remove(0).1;
+    let take = |body: &[u8]| Responder::new(None, NONCE_B).take(Kind::Hello, body, &mut Vec::new());
+    assert_eq!(take(&body), Ok(Some(newest)));
+    body[5] = 200;
+    let refused = take(&body).unwrap_err();
+    assert!(refused.contains(&format!("has draft 200 of feature level {}", level::NEWEST)), "{refused}");
+}
+
+/// Version 0.2.0 takes whatever follows the node id for a nonce, so the draft must fit into the fields that it knows.
+#[test]
+fn the_draft_does_not_make_a_hello_longer() {
+    let lengths = [level::SCRIPTS, level::NEWEST].map(|feature_level| {
+        let mut out = Vec::new();
+        Hello { feature_level, ..hello() }.encode(&mut out);
+        out.len()
+    });
+    assert_eq!(lengths[0], lengths[1]);
+}
