@@ -7,6 +7,7 @@ pub mod cli;
 pub mod clock;
 pub mod config;
 pub mod failpoint;
+mod files;
 pub mod log;
 pub mod meta;
 pub mod node;

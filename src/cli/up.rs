@@ -143,7 +143,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 
 /// What to start, given the file and the cluster that the data folder holds.
 fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide::Start> {
-    let Some(map) = prepare::newest_map(data_dir) else {
+    let Some(map) = prepare::newest_map(data_dir)? else {
         return Ok(decide::Start { running: config.clone(), file: config, kept: Vec::new() });
     };
     let (file, data_dir) = (file.display(), data_dir.display());

@@ -3,7 +3,9 @@
 //! The twin in memory, with crash images and failure injection, is [`MemDisk`](super::MemDisk).
 //! A disk is a flat folder: names are file names without separators, made by this module only.
 
+use super::names;
 use crate::failpoint::{note, note_sync, note_write};
+use crate::files::{self, PathContext as _};
 use crossbeam::channel::{self, Sender};
 use ringfort_proxy::server::faults;
 use rustix::fs::FallocateFlags;
@@ -104,12 +106,10 @@ pub trait DiskFile: Clone + fmt::Debug + Send + 'static {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// Ends the names of files that are removed for good in the background.
-const REMOVED: &str = ".removed";
-/// Most files that wait for that; what is beyond is removed by whoever asks.
+/// Most files that wait for their removal in the background; what is beyond is removed by whoever asks.
 const REMOVALS_MAX: usize = 256;
 
-/// A folder of the file system.
+/// A folder of the file system. Its errors name the operation and the whole path.
 #[derive(Clone, Debug)]
 pub struct FsDisk {
     folder: Arc<PathBuf>,
@@ -175,17 +175,14 @@ impl FsDisk {
     pub fn open(folder: impl Into<PathBuf>) -> io::Result<Self> {
         let folder = folder.into();
         if !folder.is_dir() {
-            fs::create_dir_all(&folder)?;
+            fs::create_dir_all(&folder).at("create", &folder)?;
             if let Some(parent) = folder.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-                fs::File::open(parent)?.sync_all()?;
+                files::sync(parent)?;
             }
         }
         let remover = Remover::start();
-        for entry in fs::read_dir(&folder)? {
-            let path = entry?.path();
-            if path.as_os_str().as_encoded_bytes().ends_with(REMOVED.as_bytes()) {
-                remover.remove(path);
-            }
+        for name in files::list(&folder, names::is_removed)? {
+            remover.remove(folder.join(name));
         }
         Ok(Self { folder: Arc::new(folder), remover: Arc::new(remover) })
     }
@@ -205,22 +202,28 @@ impl Disk for FsDisk {
     type File = FsFile;
 
     fn create(&self, name: &str) -> io::Result<FsFile> {
-        refuse_when_full()?;
         let path = self.path(name);
-        let file = fs::File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
+        refuse_when_full().at("create", &path)?;
+        let file = fs::File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .open(&path)
+            .at("create", &path)?;
         note(|| format!("create {}", path.display()));
         Ok(FsFile { file: Arc::new(file), path: path.into() })
     }
 
     fn open(&self, name: &str) -> io::Result<FsFile> {
         let path = self.path(name);
-        let file = fs::File::options().read(true).write(true).open(&path)?;
+        let file = fs::File::options().read(true).write(true).open(&path).at("open", &path)?;
         Ok(FsFile { file: Arc::new(file), path: path.into() })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let (from, to) = (self.path(from), self.path(to));
-        fs::rename(&from, &to)?;
+        fs::rename(&from, &to).at("rename", &from)?;
         note(|| format!("rename {} {}", from.display(), to.display()));
         Ok(())
     }
@@ -229,7 +232,7 @@ impl Disk for FsDisk {
         let path = self.path(name);
         let removed = loop {
             let number = self.remover.next.fetch_add(1, Ordering::Relaxed);
-            let removed = self.path(&format!("{name}.{number}{REMOVED}"));
+            let removed = self.path(&names::removed_name(name, number));
             // One that an earlier process left.
             if !removed.exists() {
                 break removed;
@@ -237,41 +240,43 @@ impl Disk for FsDisk {
         };
         match fs::rename(&path, &removed) {
             Ok(()) => self.remover.remove(removed),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(error),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(error).at("remove", &path),
             // A full disk may have no room for another name.
-            Err(_) => fs::remove_file(&path)?,
+            Err(_) => fs::remove_file(&path).at("remove", &path)?,
         }
         note(|| format!("remove {}", path.display()));
         Ok(())
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in fs::read_dir(self.folder())? {
-            let entry = entry?;
-            if !entry.file_type()?.is_file() {
-                continue;
-            }
-            // A name that is not UTF-8 is none of ours.
-            if let Ok(name) = entry.file_name().into_string()
-                && !name.ends_with(REMOVED)
-            {
-                names.push(name);
+        let mut listed = Vec::new();
+        for name in files::list(self.folder(), |name| names::name_before_removal(name).is_none())? {
+            let path = self.path(&name);
+            // Symbolic links are followed: an operator may have moved a large file to another volume.
+            let file = fs::metadata(&path).and_then(|metadata| {
+                if metadata.is_file() { Ok(()) } else { Err(io::Error::other("it is not a file")) }
+            });
+            match file {
+                Ok(()) => listed.push(name),
+                // Leaving out a segment or a snapshot would silently lose what it holds.
+                Err(error) if names::is_in_use(&name) => return Err(error).at("open", &path),
+                Err(_) => {}
             }
         }
-        names.sort_unstable();
-        Ok(names)
+        Ok(listed)
     }
 
     fn sync_folder(&self) -> io::Result<()> {
-        note_sync("sync-folder", self.folder(), || fs::File::open(self.folder())?.sync_all())
+        note_sync("sync-folder", self.folder(), || files::sync(self.folder()))
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
         if faults::is_disk_full() {
             return Ok(0);
         }
-        let stat = rustix::fs::statvfs(self.folder())?;
+        let stat = rustix::fs::statvfs(self.folder())
+            .map_err(io::Error::from)
+            .at("find the free room of", self.folder())?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 }
@@ -291,22 +296,21 @@ pub struct FsFile {
 
 impl DiskFile for FsFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        refuse_when_full()?;
-        self.file.write_all_at(bytes, offset)?;
+        refuse_when_full().and_then(|()| self.file.write_all_at(bytes, offset)).at("write", &self.path)?;
         note_write(&self.path, offset, bytes);
         Ok(())
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(buffer, offset)
+        self.file.read_exact_at(buffer, offset).at("read", &self.path)
     }
 
     fn bytes(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
+        Ok(self.file.metadata().at("examine", &self.path)?.len())
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {
-        self.file.set_len(bytes)?;
+        self.file.set_len(bytes).at("truncate", &self.path)?;
         note(|| format!("cut {} {bytes}", self.path.display()));
         Ok(())
     }
@@ -318,7 +322,7 @@ impl DiskFile for FsFile {
 
     fn sync(&self) -> io::Result<()> {
         faults::hold_sync();
-        note_sync("sync", &self.path, || self.file.sync_data())
+        note_sync("sync", &self.path, || self.file.sync_data()).at("sync", &self.path)
     }
 }
 
@@ -347,7 +351,7 @@ mod tests {
 
     #[test]
     fn a_removed_name_is_gone_at_once_and_may_be_used_again() {
-        let folder = TempFolder::new("disk");
+        let folder = TempFolder::new("disk-removed");
         let disk = FsDisk::open(folder.path()).unwrap();
         let old = disk.create("a").unwrap();
         old.write_at(0, b"old").unwrap();
@@ -367,7 +371,7 @@ mod tests {
 
     #[test]
     fn room_that_is_reserved_does_not_make_a_file_longer() {
-        let folder = TempFolder::new("disk");
+        let folder = TempFolder::new("disk-reserved");
         let disk = FsDisk::open(folder.path()).unwrap();
         let file = disk.create("a").unwrap();
         file.write_at(0, b"text").unwrap();
@@ -380,16 +384,30 @@ mod tests {
 
     #[test]
     fn what_an_ended_process_had_still_to_remove_is_removed_by_the_next() {
-        let folder = TempFolder::new("disk");
+        let folder = TempFolder::new("disk-leftovers");
         fs::create_dir_all(folder.path()).unwrap();
         let write = |name: &str| fs::write(folder.path().join(name), b"x").unwrap();
-        ["kept", "a.0.removed", "a.7.removed"].into_iter().for_each(write);
+        ["notes.0.removed", "snap-1-2.snap.0.removed", "snap-1-2.tmp.7.removed"].into_iter().for_each(write);
         let disk = FsDisk::open(folder.path()).unwrap();
-        assert_eq!(disk.list().unwrap(), ["kept"]);
-        until_there_are(folder.path(), &["kept"]);
+        assert!(disk.list().unwrap().is_empty());
+        until_there_are(folder.path(), &["notes.0.removed"]);
         // One that is still to be removed keeps its name for itself.
         ["a", "a.0.removed"].into_iter().for_each(write);
         disk.remove("a").unwrap();
-        until_there_are(folder.path(), &["a.0.removed", "kept"]);
+        until_there_are(folder.path(), &["a.0.removed", "notes.0.removed"]);
+    }
+
+    #[test]
+    fn a_linked_segment_is_listed_and_a_broken_link_is_an_error() {
+        let folder = TempFolder::new("disk-linked");
+        let disk = FsDisk::open(folder.path()).unwrap();
+        let (segment, target) = (names::segment_name(2), folder.path().join("moved"));
+        fs::write(&target, b"x").unwrap();
+        std::os::unix::fs::symlink(&target, disk.path(&segment)).unwrap();
+        std::os::unix::fs::symlink("nowhere", disk.path("foreign")).unwrap();
+        assert_eq!(disk.list().unwrap(), [&segment, "moved"]);
+        fs::remove_file(target).unwrap();
+        let error = disk.list().unwrap_err().to_string();
+        assert!(error.starts_with(&format!("cannot open {}: ", disk.path(&segment).display())), "{error}");
     }
 }

@@ -1,5 +1,6 @@
 //! What can go wrong, and what to do then.
 
+use crate::files::PathError;
 use std::io;
 
 /// What [`LogError::Io`] calls a sync of the log, and one of the names in its folder.
@@ -111,6 +112,12 @@ impl LogError {
     /// dropped what it could not place.
     pub(super) fn io(action: &'static str, file: impl Into<String>, source: io::Error) -> Self {
         let file = file.into();
+        // The log knows only the names of its files. A real disk adds the whole path, which then replaces the name.
+        let (file, source) = match source.downcast::<PathError>() {
+            Ok(error) if error.path.ends_with(&file) => (error.path.display().to_string(), error.cause),
+            Ok(error) => (file, io::Error::new(error.cause.kind(), error)),
+            Err(source) => (file, source),
+        };
         let is_full = matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         match is_full && !SYNCS.contains(&action) {
             true => Self::Full { file },
@@ -122,6 +129,21 @@ impl LogError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_of_a_real_disk_names_the_whole_path() {
+        use crate::files::PathContext as _;
+        let message = |file, kind: io::ErrorKind| {
+            let source = Err::<(), _>(io::Error::from(kind)).at("open", "/data/log-1".as_ref()).unwrap_err();
+            format!("{:#}", anyhow::Error::from(LogError::io("read", file, source)))
+        };
+        assert_eq!(
+            message("log-1", io::ErrorKind::PermissionDenied),
+            "cannot read /data/log-1: permission denied"
+        );
+        assert_eq!(message("log-1", io::ErrorKind::StorageFull), "no space left to write /data/log-1");
+        assert!(message("the log", io::ErrorKind::TimedOut).ends_with("cannot open /data/log-1: timed out"));
+    }
 
     #[test]
     fn a_full_disk_can_be_waited_out_when_writing_but_not_when_syncing() {

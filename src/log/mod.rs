@@ -74,6 +74,7 @@ mod disk;
 mod error;
 mod index;
 mod mem_disk;
+pub(crate) mod names;
 mod record;
 mod recover;
 mod rewrite;
@@ -101,6 +102,7 @@ pub use snapshot::{
 pub use sync::SyncJob;
 
 use index::{Group, Index, Place};
+use names::{segment_name, segment_sequence};
 use record::{
     ENTRY_HEADER_BYTES, RECORD_HEADER_BYTES, Record, SEGMENT_HEADER_BYTES, SegmentHeader, WRITE_HEADER_BYTES,
     WriteHeader,
@@ -257,16 +259,6 @@ struct Segment<F> {
     bytes: u64,
     first_write: u64,
     last_write: u64,
-}
-
-fn segment_name(sequence: u32) -> String {
-    format!("log-{sequence:010}.seg")
-}
-
-fn segment_sequence(name: &str) -> Option<u32> {
-    let digits = name.strip_prefix("log-")?.strip_suffix(".seg")?;
-    let sequence = digits.parse().ok()?;
-    (sequence != 0 && segment_name(sequence) == name).then_some(sequence)
 }
 
 impl<D: Disk> Log<D> {

@@ -46,6 +46,7 @@ use ringfort_wire::level;
 
 use super::LogError;
 use super::disk::{Disk, DiskFile};
+use super::names::{is_temporary, parse_snapshot_name, snapshot_name, temporary_name};
 use super::record::Fields;
 use crate::failpoint::{self, Point};
 
@@ -185,20 +186,6 @@ fn chunk_header(data: &[u8]) -> Result<[u8; CHUNK_HEADER_BYTES], LogError> {
     Ok(out)
 }
 
-fn file_name(group: u16, index: u64) -> String {
-    format!("snap-{group}-{index}.snap")
-}
-
-fn is_temporary(name: &str) -> bool {
-    name.starts_with("snap-") && name.ends_with(".tmp")
-}
-
-fn parse_name(name: &str) -> Option<(u16, u64)> {
-    let (group, index) = name.strip_prefix("snap-")?.strip_suffix(".snap")?.split_once('-')?;
-    let (group, index) = (group.parse().ok()?, index.parse().ok()?);
-    (file_name(group, index) == name).then_some((group, index))
-}
-
 /// The snapshots of all groups of one worker: at most one current file each.
 #[derive(Debug)]
 pub struct SnapshotFiles<D: Disk> {
@@ -224,7 +211,7 @@ impl<D: Disk> SnapshotFiles<D> {
         for name in names {
             if is_temporary(&name) {
                 files.remove_file(&name)?;
-            } else if let Some((group, index)) = parse_name(&name) {
+            } else if let Some((group, index)) = parse_snapshot_name(&name) {
                 files.complete(group, index)?;
             }
         }
@@ -279,7 +266,7 @@ impl<D: Disk> SnapshotFiles<D> {
         match self.current.insert(group, index) {
             Some(old) if old != index => {
                 self.current.insert(group, old.max(index));
-                self.remove_file(&file_name(group, old.min(index)))
+                self.remove_file(&snapshot_name(group, old.min(index)))
             }
             _ => Ok(()),
         }
@@ -293,7 +280,7 @@ impl<D: Disk> SnapshotFiles<D> {
         if self.current.get(&group) == Some(&index) {
             Ok(())
         } else {
-            self.remove_file(&file_name(group, index))
+            self.remove_file(&snapshot_name(group, index))
         }
     }
 
@@ -303,7 +290,7 @@ impl<D: Disk> SnapshotFiles<D> {
     /// [`LogError::Io`].
     pub fn remove(&mut self, group: u16) -> Result<(), LogError> {
         match self.current.remove(&group) {
-            Some(index) => self.remove_file(&file_name(group, index)),
+            Some(index) => self.remove_file(&snapshot_name(group, index)),
             None => Ok(()),
         }
     }
@@ -315,13 +302,15 @@ impl<D: Disk> SnapshotFiles<D> {
     /// [`LogError::Damaged`], [`LogError::Version`]: the node must stop. [`LogError::Io`].
     pub fn open(&self, group: u16) -> Result<Option<SnapshotReader<D>>, LogError> {
         match self.current.get(&group) {
-            Some(&index) => SnapshotReader::open(&self.disk, file_name(group, index), group, index).map(Some),
+            Some(&index) => {
+                SnapshotReader::open(&self.disk, snapshot_name(group, index), group, index).map(Some)
+            }
             None => Ok(None),
         }
     }
 
     fn create_temporary(&mut self, group: u16) -> Result<Output<D>, LogError> {
-        let name = format!("snap-{group}-{}.tmp", self.next_temporary);
+        let name = temporary_name(group, self.next_temporary);
         self.next_temporary += 1;
         let created = failpoint::hit(Point::SnapshotCreate).and_then(|()| self.disk.create(&name));
         let file = created.map_err(|error| LogError::io("create", &name, error))?;
@@ -473,7 +462,7 @@ impl<D: Disk> SnapshotJob<D> {
         let synced = failpoint::hit(Point::SnapshotSync).and_then(|()| file.sync());
         // The next snapshot is another file, so it is as with a failed write.
         synced.map_err(|error| LogError::io("write out", name, error))?;
-        let target = file_name(self.header.group, self.header.index);
+        let target = snapshot_name(self.header.group, self.header.index);
         let renamed = failpoint::hit(Point::SnapshotRename).and_then(|()| disk.rename(name, &target));
         renamed.map_err(|error| LogError::io("rename", name, error))?;
         let disk = disk.clone();

@@ -15,7 +15,7 @@ mod waiting;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
 use crate::failpoint::{self, Point};
-use crate::log::{LastStop, LogOptions, SEGMENT_BYTES_DEFAULT};
+use crate::log::{LastStop, LogError, LogOptions, SEGMENT_BYTES_DEFAULT};
 use crate::worker::WorkerOptions;
 use crate::worker::core::{COMPACT_BYTES_MIN, DISK_FREE_MIN};
 use crate::worker::shared::{Links, NodeState, Shared};
@@ -23,7 +23,7 @@ use crate::worker::shell::{self, Inbox, Input, ShellOptions};
 use anyhow::Context as _;
 use control::Control;
 use folder::Folder;
-pub(crate) use folder::kept_map;
+pub(crate) use folder::{delete_data, kept_map, owner, read_map};
 use metrics::Metrics;
 use ringfort_proxy::http;
 use ringfort_proxy::server::{ProxyOptions, TlsOptions};
@@ -32,7 +32,7 @@ use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -274,6 +274,17 @@ fn worker_ended(end: Option<Ended>) -> anyhow::Result<()> {
     }
 }
 
+/// Adds the worker's folder to an error of its log that names only a file.
+fn name_folder(error: anyhow::Error, folder: &Path) -> anyhow::Error {
+    let folder = folder.display().to_string();
+    let is_of_log = error.chain().any(|cause| cause.is::<LogError>());
+    if is_of_log && !format!("{error:#}").contains(&folder) {
+        error.context(format!("in {folder}"))
+    } else {
+        error
+    }
+}
+
 /// Starts the workers and waits until all have read their data. They begin to work when `may_work` is set.
 async fn start_workers(
     control: &Control,
@@ -311,12 +322,13 @@ async fn start_workers(
         };
         let (ready, end, may_work) = (ready.clone(), end.clone(), Arc::clone(may_work));
         std::thread::Builder::new().name(format!("worker-{worker}")).spawn(move || {
+            let folder = options.folder.clone();
             let result = shell::run(options, || {
                 let _ = ready.blocking_send(());
                 // If it is never set, the process ends.
                 may_work.wait();
             });
-            let _ = end.blocking_send((worker, result));
+            let _ = end.blocking_send((worker, result.map_err(|error| name_folder(error, &folder))));
         })?;
     }
     for _ in 0..count {

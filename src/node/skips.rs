@@ -1,5 +1,7 @@
 //! The file `skips.json` of a data folder: `ringfort recover --skip` writes it, and the node reads it at its start.
 
+use super::folder::layout::{NODE_FILE, SKIPS_FILE};
+use crate::files::{self, PathContext as _};
 use crate::meta::recover::INCARNATION_SHIFT;
 use crate::shard::skip::{Place, Skip};
 use anyhow::Context as _;
@@ -10,18 +12,19 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-const FILE: &str = "skips.json";
-
 /// Most notes of a folder; the oldest go.
 const SKIPS_MAX: usize = 1024;
 
 pub(super) fn read(folder: &Path) -> anyhow::Result<Vec<Skip>> {
-    let read = match fs::read(folder.join(FILE)) {
+    let read = match fs::read(folder.join(SKIPS_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
     };
     read.with_context(|| {
-        format!("{}/{FILE} cannot be read: remove it, and repeat `ringfort recover --skip`", folder.display())
+        format!(
+            "{}/{SKIPS_FILE} cannot be read: remove it, and repeat `ringfort recover --skip`",
+            folder.display()
+        )
     })
 }
 
@@ -30,7 +33,8 @@ pub(super) fn read(folder: &Path) -> anyhow::Result<Vec<Skip>> {
 /// # Errors
 /// It has no replica with that entry, or cannot be written.
 pub(crate) fn note(folder: &Path, group: &MapGroup, place: Place) -> anyhow::Result<NodeId> {
-    let node = serde_json::from_slice::<super::folder::Identity>(&fs::read(folder.join("node.json"))?)?.node;
+    let node = super::folder::owner(folder)?
+        .with_context(|| format!("{} is missing", folder.join(NODE_FILE).display()))?;
     // The one whose log goes on has no seat any more while it applies that.
     let heir =
         group.recovery.iter().filter(|recovery| recovery.is_awaited).flat_map(|recovery| &recovery.from);
@@ -48,12 +52,14 @@ pub(crate) fn note(folder: &Path, group: &MapGroup, place: Place) -> anyhow::Res
 }
 
 fn write(folder: &Path, skips: &[Skip]) -> io::Result<()> {
-    let temporary = folder.join(format!("{FILE}.{}.tmp", std::process::id()));
-    let mut file = File::create_new(&temporary)?;
+    let temporary = folder.join(format!("{SKIPS_FILE}.{}.tmp", std::process::id()));
+    // In a container every run has the same process id, so an interrupted one may have left this name.
+    files::remove_if_present(&temporary)?;
+    let mut file = File::create_new(&temporary).at("create", &temporary)?;
     // The node may run as another user than its operator.
-    file.set_permissions(Permissions::from_mode(0o644))?;
-    file.write_all(&serde_json::to_vec_pretty(skips)?)?;
-    file.sync_all()?;
-    fs::rename(temporary, folder.join(FILE))?;
-    File::open(folder)?.sync_all()
+    file.set_permissions(Permissions::from_mode(0o644)).at("set the permissions of", &temporary)?;
+    file.write_all(&serde_json::to_vec_pretty(skips)?).at("write", &temporary)?;
+    file.sync_all().at("sync", &temporary)?;
+    fs::rename(&temporary, folder.join(SKIPS_FILE)).at("rename", &temporary)?;
+    files::sync(folder)
 }

@@ -315,6 +315,15 @@ impl Cluster {
         Process::start(&args, &log)
     }
 
+    /// Starts `ringfort up` with this cluster's config file, in place of its single processes.
+    pub(crate) fn start_up(&self, data: &Path) -> Process {
+        let config = self.config_path();
+        Process::start(
+            &["up", "--config", text(&config), "--data-dir", text(data)],
+            &self.folder.0.join("up.log"),
+        )
+    }
+
     /// The control file of node `n`'s failpoints.
     pub(crate) fn control_path(&self, n: usize) -> PathBuf {
         self.folder.0.join(format!("n{}.failpoints", n + 1))

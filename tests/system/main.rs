@@ -58,6 +58,7 @@ mod stop;
 mod tls;
 mod transactions;
 mod upgrade;
+mod volumes;
 mod wait;
 mod waits;
 mod worker_ports;

@@ -62,6 +62,15 @@ impl Process {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
+    /// Waits until its output contains `text`.
+    #[track_caller]
+    pub(crate) fn wait_until_it_says(&self, text: &str) {
+        eventually(text, crate::cluster::START, || match self.output() {
+            output if output.contains(text) => Ok(()),
+            output => Err(output),
+        });
+    }
+
     /// SIGKILL, and waits for the end.
     pub(crate) fn kill(&mut self) {
         let _ = self.child.kill();

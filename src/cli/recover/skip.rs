@@ -8,12 +8,12 @@ use crate::cli::client::Locked;
 use crate::cli::find::Target;
 use crate::cli::output::out;
 use crate::cli::status::{NodeState, look};
-use crate::node::{kept_map, skips};
+use crate::node::{read_map, skips};
 use crate::shard::skip::Place;
 
 pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: Place) -> anyhow::Result<()> {
     let shown = folder.display();
-    let map = kept_map(folder).with_context(|| {
+    let map = read_map(folder)?.with_context(|| {
         format!("{shown}/cluster.json cannot be read: give --data-dir the folder of one node")
     })?;
     let (config, file) = target.file()?;

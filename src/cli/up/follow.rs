@@ -29,9 +29,9 @@ use crate::cli::shift::Shift;
 use crate::cli::status::{NodeState, Status};
 use crate::cli::upgrade::{self, Upgrade};
 use crate::clock::{Clock as _, SystemClock};
-use crate::config::{Config, ConfigError, NodeConfig, Place, reason};
+use crate::config::{Config, ConfigError, NodeConfig, Place};
 use crate::meta::plan::{Refusal, Wanted};
-use crate::node::kept_map;
+use crate::node::{delete_data, kept_map};
 
 /// Time between two looks at the file.
 const POLL: Duration = Duration::from_millis(250);
@@ -121,7 +121,8 @@ impl<'a> Follower<'a> {
             (node.id.clone(), child)
         };
         // Read before a node that starts now may write another one.
-        let news = News::new(prepare::newest_map(&up.data_dir).as_ref(), SystemClock.now().wall_ms);
+        let news =
+            News::new(prepare::newest_map(&up.data_dir).ok().flatten().as_ref(), SystemClock.now().wall_ms);
         Self {
             up,
             news,
@@ -224,21 +225,22 @@ impl<'a> Follower<'a> {
 
     /// Raises the feature level once all processes have started, since they are all of one version. A draft level is left to the
     /// operator: the next build could not open the data any more.
-    async fn finish_upgrade(&mut self, status: Status) -> anyhow::Result<Status> {
+    async fn finish_upgrade(&mut self, mut status: Status) -> anyhow::Result<Status> {
         let upgrade = Upgrade::of(&status);
         let Upgrade::Ready(known) = upgrade else { return Ok(status) };
         let level = known.min(level::NEWEST_FINAL);
         if status.feature_level < level {
-            let (raised, status) = blocking(move || Ok((upgrade::raise(&status, level), status))).await?;
-            match raised {
-                Ok(()) => say(&format!("the upgrade is finished: the cluster is at feature level {level}")),
-                Err(error) => tracing::debug!(%error, "the feature level is not raised yet"),
+            let raised;
+            (raised, status) = blocking(move || Ok((upgrade::raise(&status, level), status))).await?;
+            if let Err(error) = raised {
+                tracing::debug!(%error, "the feature level is not raised yet");
+                return Ok(status);
             }
-            return Ok(status);
+            say(&format!("the upgrade is finished: the cluster is at feature level {level}"));
         }
-        if !std::mem::replace(&mut self.has_announced_draft, true) {
+        if level < known && !std::mem::replace(&mut self.has_announced_draft, true) {
             let next = upgrade.sentence().unwrap_or_default();
-            say(&format!("the cluster stays at feature level {}; {next}", status.feature_level));
+            say(&format!("the cluster stays at feature level {level}; {next}"));
         }
         Ok(status)
     }
@@ -358,7 +360,7 @@ impl<'a> Follower<'a> {
         new.find_map(|id| Some((id.clone(), kept_map(&self.up.data_dir.join(&id.0))?)))
     }
 
-    /// Deletes the folder of a node that has left, so that it can join as a new one. The others have all that it held.
+    /// Deletes the data of a node that has left, so that it can join as a new one. The others have all that it held.
     async fn clear(&mut self, id: &NodeId, kept: &ClusterMap, map: &ClusterMap) {
         let is_ours = kept.cluster_id == map.cluster_id;
         if is_ours && map.epoch < kept.epoch {
@@ -372,12 +374,11 @@ impl<'a> Follower<'a> {
         if !is_ours {
             return self.refused(&format!("{shown} holds data of another cluster: move it away"));
         }
-        // Renamed first, so that a crash leaves no half of a folder under the node's name. No id has a `~`.
-        let aside = self.up.data_dir.join(format!("{id}~"));
-        let _ = std::fs::remove_dir_all(&aside);
-        match std::fs::rename(&folder, &aside).and_then(|()| std::fs::remove_dir_all(&aside)) {
-            Ok(()) => say(&format!("{id} was in the cluster before: {shown} is deleted, it joins empty")),
-            Err(error) => self.refused(&format!("cannot delete {shown}: {}", reason(&error))),
+        match delete_data(&folder) {
+            Ok(()) => say(&format!(
+                "{id} was in the cluster before: the data in {shown} is deleted, it joins empty"
+            )),
+            Err(error) => self.refused(&format!("cannot delete the data in {shown}: {error:#}")),
         }
     }
 

@@ -11,7 +11,8 @@ use super::follow::{Stamp, stamp};
 use crate::cli::output::bytes;
 use crate::cli::{built_in_path, config_path};
 use crate::config::{Config, LOCAL_TOML, reason};
-use crate::node::kept_map;
+use crate::files;
+use crate::node::{owner, read_map};
 use crate::worker::core::DISK_FREE_MIN;
 use ringfort_wire::ClusterMap;
 
@@ -72,9 +73,26 @@ pub(super) fn own_file(data_dir: &Path) -> PathBuf {
 }
 
 /// The newest cluster map that the nodes of a data folder have kept; `None` when no cluster has formed in it.
-pub(super) fn newest_map(data_dir: &Path) -> Option<ClusterMap> {
-    let folders = std::fs::read_dir(data_dir).ok()?.flatten();
-    folders.filter_map(|folder| kept_map(&folder.path())).max_by_key(|map| map.epoch)
+///
+/// # Errors
+/// The folder cannot be listed, or this build can read none of the maps, for example because they are of another draft.
+pub(super) fn newest_map(data_dir: &Path) -> anyhow::Result<Option<ClusterMap>> {
+    let (mut maps, mut first_error) = (Vec::new(), None);
+    for name in files::list(data_dir, |_| true)? {
+        let folder = data_dir.join(&name);
+        // A node's folder has the node's name. Anything else is foreign, also a copy of such a folder.
+        if !owner(&folder).is_ok_and(|node| node.is_some_and(|node| node.0 == name)) {
+            continue;
+        }
+        match read_map(&folder) {
+            Ok(map) => maps.extend(map),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    match (maps.into_iter().max_by_key(|map| map.epoch), first_error) {
+        (None, Some(error)) => Err(error),
+        (newest, _) => Ok(newest),
+    }
 }
 
 /// Writes what the processes are to be started with.

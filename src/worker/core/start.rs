@@ -346,7 +346,7 @@ pub(super) fn machine_index<D: Disk>(snapshots: &SnapshotFiles<D>, group: u16) -
 }
 
 fn has_log<D: Disk>(disk: &D) -> anyhow::Result<bool> {
-    Ok(disk.list()?.iter().any(|name| name.ends_with(".seg")))
+    Ok(disk.list()?.iter().any(|name| crate::log::names::is_segment(name)))
 }
 
 /// What a map says of a group to its replica `replica`.

@@ -1,0 +1,69 @@
+//! Errors of the file system that name their operation and their path.
+//!
+//! The standard library reports only "Permission denied". An operator needs to know what was tried, and on which file.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// What an [`io::Error`] holds after [`PathContext::at`].
+#[derive(Debug, thiserror::Error)]
+#[error("cannot {operation} {}: {cause}", path.display())]
+pub(crate) struct PathError {
+    operation: &'static str,
+    pub(crate) path: PathBuf,
+    /// Part of the message and not a `source`, so that the message is complete wherever it is printed.
+    pub(crate) cause: io::Error,
+}
+
+/// Adds the operation and the path to an error of the file system.
+pub(crate) trait PathContext {
+    /// The error becomes "cannot OPERATION PATH: CAUSE" and keeps its kind.
+    fn at(self, operation: &'static str, path: &Path) -> Self;
+}
+
+impl<T> PathContext for io::Result<T> {
+    #[inline]
+    fn at(self, operation: &'static str, path: &Path) -> Self {
+        self.map_err(|cause| {
+            io::Error::new(cause.kind(), PathError { operation, path: path.to_owned(), cause })
+        })
+    }
+}
+
+/// The sorted names in `folder` that `is_wanted` accepts. Other entries are not even examined, so they may be unreadable.
+/// Ringfort gives no file a name that is not UTF-8, so such names are left out.
+pub(crate) fn list(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(folder).at("list", folder)? {
+        names.extend(entry.at("list", folder)?.file_name().into_string().ok().filter(|name| is_wanted(name)));
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Reads a whole file; `None` if it does not exist.
+pub(crate) fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).at("read", path),
+    }
+}
+
+/// Removes a file, unless it does not exist.
+pub(crate) fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.at("remove", path),
+    }
+}
+
+/// Makes a file, or the names in a folder, durable.
+pub(crate) fn sync(path: &Path) -> io::Result<()> {
+    File::open(path).and_then(|file| file.sync_all()).at("sync", path)
+}
+
+/// Parses a number in a file name, but only in the form in which Ringfort writes it: `7`, not `07` or `+7`.
+pub(crate) fn parse_number<T: std::str::FromStr + ToString>(digits: &str) -> Option<T> {
+    digits.parse().ok().filter(|number: &T| number.to_string() == digits)
+}
