@@ -4,7 +4,8 @@ use crate::client::Client;
 use crate::cluster::{Cluster, START};
 use crate::operator::ringfort;
 use crate::wait::eventually;
-use ringfort_wire::FEATURE_LEVEL;
+use ringfort_wire::{FEATURE_LEVEL, level};
+use serde_json::Value as Json;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
@@ -146,4 +147,65 @@ fn folders_of_earlier_versions_open_whole_and_go_on() {
     assert!(folders.iter().any(|folder| folder.ends_with("planned")), "{folders:?}");
     assert!(folders.iter().any(|folder| folder.ends_with("killed")), "{folders:?}");
     folders.iter().for_each(|folder| open(folder));
+}
+
+/// For each partition, `PARTITION:APPLIED:DIGEST`, as `scripts/replay-fixture` records it.
+fn digests(cluster: &Cluster, n: usize) -> Result<String, String> {
+    let mut client = Client::try_connect(cluster.addresses[n].client).map_err(|error| error.to_string())?;
+    let reply = client.try_call("RINGFORT DIGEST").map_err(|error| error.to_string())?;
+    let json = reply.split_once("\r\n").map_or("", |(_, json)| json);
+    let json: Json = serde_json::from_str(json).map_err(|error| format!("{reply}: {error}"))?;
+    let groups =
+        json["groups"].as_array().into_iter().flatten().filter(|group| !group["partition"].is_null());
+    let describe = |group: &Json| {
+        format!(
+            "{}:{}:{}",
+            group["partition"],
+            group["applied"],
+            group["digest"].as_str().unwrap_or_default()
+        )
+    };
+    Ok(groups.map(describe).collect::<Vec<_>>().join(" "))
+}
+
+/// A digest covers the keys, the replies that sessions keep, and where scripts met their limits. A node that starts alone
+/// has no majority and appends nothing, so its state is that of its files.
+#[test]
+fn logs_replay_to_the_digests_that_released_versions_computed() {
+    let _claim = claim_addresses();
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
+    let read = |release: &PathBuf| fs::read_to_string(release.join("digests")).expect("the recorded digests");
+    let recorded: String = entries(&tests.join("replay")).iter().map(read).collect();
+    assert!(recorded.contains("replay/5ea2956/n1 "), "{recorded}");
+    for line in recorded.lines() {
+        let (name, expected) = line.split_once(' ').expect("a folder and its digests");
+        let folder = tests.join(name);
+        let n = ["n1", "n2", "n3"].iter().position(|node| folder.ends_with(node)).expect("a node's folder");
+        let mut cluster = Cluster::of_file(&folder.with_file_name("cluster.toml"));
+        copy(&folder, &cluster.node_folder(n));
+        cluster.start_node(n);
+        eventually(name, START, || match digests(&cluster, n)? {
+            found if found == expected => Ok(()),
+            found => Err(format!("found    {found}\nexpected {expected}")),
+        });
+    }
+}
+
+#[test]
+fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
+    let _claim = claim_addresses();
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/34473f5/planned");
+    let cluster = Cluster::of_file(&folder.join("cluster.toml"));
+    let data = cluster.folder.0.join("up");
+    copy(&folder, &data);
+    let mut up = cluster.start_up(&data);
+    up.wait_until_it_says(&format!(
+        "the upgrade is finished: the cluster is at feature level {}",
+        level::NEWEST_FINAL
+    ));
+    if level::DRAFT != 0 {
+        up.wait_until_it_says(&format!("the cluster stays at feature level {}", level::NEWEST_FINAL));
+        assert_eq!(cluster.map_json()["feature_level"], level::NEWEST_FINAL);
+    }
+    up.stop();
 }
