@@ -89,6 +89,13 @@ impl Evictor {
         Self { random: seed, ..Self::default() }
     }
 
+    /// Keeps a key that is already on its way out from being chosen. Returns the argument for [`Evictor::forget`].
+    pub fn exclude(&mut self, name: Name<'_>) -> u64 {
+        let hash = name.hash();
+        self.chosen.insert(hash);
+        hash
+    }
+
     /// A victim was deleted, or will not be: it may be chosen again.
     pub fn forget(&mut self, hash: u64) {
         self.chosen.remove(&hash);

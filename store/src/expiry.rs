@@ -4,6 +4,10 @@
 //! after the segment was searched, which happens when its time has come and takes a look at some 60 records. A key that is
 //! overwritten or deleted before its time leaves a bound too low only if it was the first of its segment to expire.
 
+mod batch;
+
+pub use batch::ExpiredBatch;
+
 use core::{cell::Cell, cmp::Reverse};
 use std::collections::BinaryHeap;
 
@@ -26,6 +30,11 @@ impl Bounds {
     /// The bound of a segment, milliseconds since 1970.
     pub(crate) fn get(&self, segment: u32) -> u64 {
         self.levels.first().and_then(|bounds| bounds.get(segment as usize)).map_or(NEVER, Cell::get)
+    }
+
+    /// The least bound of all segments.
+    pub(crate) fn least(&self) -> u64 {
+        self.levels.last().map_or(NEVER, |top| top[0].get())
     }
 
     /// A key of the segment expires at `at_ms`.

@@ -16,9 +16,11 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use sweep::SWEPT_MAX;
+
 use crate::{
     element::{self, Element, Malformed},
-    large::Fields,
+    large::{Fields, LOGICAL_FIELD_BYTES},
     score,
     tree::{Builder, ByHash, ByScore, Cut, Remains, Sum, Text, Tree, Value},
 };
@@ -131,6 +133,22 @@ impl LargeHash {
     /// Logical bytes of the order of expiries.
     pub(crate) fn order_bytes(&self) -> u64 {
         self.timed.as_ref().map_or(0, |timed| LOGICAL_TIMED_BYTES + timed.order.sum().bytes)
+    }
+
+    /// Number of the fields that have an expiry, due or not.
+    pub(crate) fn timed_len(&self) -> u64 {
+        self.timed.as_ref().map_or(0, |timed| timed.values.sum().len)
+    }
+
+    /// An upper bound of the logical bytes that removing the `len` fields with the earliest expiries frees. O(`len` log n).
+    pub(crate) fn logical_bytes_of_first(&self, len: u64) -> u64 {
+        let Some(timed) = &self.timed else { return 0 };
+        let bytes = timed.order.iter_at(0).step_by(2).take(len as usize).map(|field| {
+            let value_len = timed.values.get(field).map_or(0, |(_, value)| value.encoded_len());
+            (2 * field.encoded_len() + value_len) as u64
+        });
+        let trees = if len == self.timed_len() { LOGICAL_TIMED_BYTES } else { 0 };
+        bytes.sum::<u64>() + len * (LOGICAL_FIELD_BYTES + LOGICAL_EXPIRY_BYTES_MAX) + trees
     }
 
     /// Number of the fields that are due.

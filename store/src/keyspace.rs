@@ -468,6 +468,7 @@ impl Store {
         let database = self.databases.open(place.database);
         database.recount(&mut self.totals, Totals::NONE, Totals::of_bytes(large.logical_bytes()));
         let (kind, is_timed) = (large.body.kind(), large.timed_hash().is_some());
+        self.counters.timed_fields_added += large.timed_fields_len();
         let number = database.tables.insert_large(large).to_le_bytes();
         let name = place.name(key);
         self.put_at(place, at, Content { name, kind, is_large: true, value: &number, expires_at_ms });
@@ -482,14 +483,15 @@ impl Store {
         self.before_write(place);
         let database = self.databases.open(place.database);
         let Some(large) = database.tables.large_mut(at) else { return };
-        let (old_bytes, was_timed) = (large.logical_bytes(), large.timed_hash().is_some());
+        let (old_bytes, timed_before) = (large.logical_bytes(), large.timed_fields_len());
         if !change(&mut large.body) {
             return;
         }
         large.stamp = self.stamp;
         let new_bytes = large.logical_bytes();
-        if was_timed || large.timed_hash().is_some() {
-            database.tables.note_fields(at, was_timed);
+        if timed_before != 0 || large.timed_hash().is_some() {
+            self.counters.timed_fields_added += large.timed_fields_len().saturating_sub(timed_before);
+            database.tables.note_fields(at, timed_before != 0);
         }
         database.recount(&mut self.totals, Totals::of_bytes(old_bytes), Totals::of_bytes(new_bytes));
         self.count_use(self.record(place, at));

@@ -21,7 +21,7 @@ const LOGICAL_MEMBER_BYTES: u64 = 7;
 /// The same of an element of a list.
 const LOGICAL_ITEM_BYTES: u64 = 2;
 /// The same of a field.
-const LOGICAL_FIELD_BYTES: u64 = 11;
+pub(crate) const LOGICAL_FIELD_BYTES: u64 = 11;
 /// The same of a member of a sorted set, whose bytes count twice, for two trees have them.
 const LOGICAL_SCORED_BYTES: u64 = 14;
 
@@ -78,6 +78,12 @@ impl Large {
     pub(crate) fn timed_hash(&self) -> Option<&LargeHash> {
         let Body::Hash(hash) = &self.body else { return None };
         hash.first_expiry().map(|_| hash)
+    }
+
+    /// Number of its fields that have an expiry; 0 unless it is a hash.
+    #[inline]
+    pub(crate) fn timed_fields_len(&self) -> u64 {
+        self.timed_hash().map_or(0, LargeHash::timed_len)
     }
 
     /// Its record's part of the digest. O(bytes).

@@ -59,6 +59,7 @@ pub use apply::{ApplyContext, ExpiredKey, ReadContext};
 pub use changes::{Change, Event, EventClass};
 pub use commands::streams::parse_stream_id;
 pub use evict::{Evictor, Victim};
+pub use expiry::ExpiredBatch;
 pub use keyspace::{Reach, Spot, Store};
 pub use long::Task;
 pub use lookups::Lookups;

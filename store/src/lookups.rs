@@ -19,6 +19,8 @@ pub(crate) struct Counters {
     misses: Cell<u64>,
     pub(crate) expired: u64,
     pub(crate) expired_fields: u64,
+    /// Fields that got an expiry, or came with one in a copied or restored hash.
+    pub(crate) timed_fields_added: u64,
 }
 
 impl Store {

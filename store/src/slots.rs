@@ -23,6 +23,7 @@
 //! beyond one entry for [`KEYS_PER_ENTRY_MIN`] keys. A search among them takes as long as there are such keys.
 
 mod directory;
+mod due;
 mod invariants;
 mod segments;
 mod slab;

@@ -6,7 +6,7 @@
 use crate::{Event, ExpiredKey, Name, Store, keyspace::Place, large::Body, long::CHANGE, slots::At};
 
 /// Most fields that go at a time. It is part of the meaning of the log.
-pub(super) const SWEPT_MAX: u64 = 64;
+pub(crate) const SWEPT_MAX: u64 = 64;
 
 /// Steps for each of them.
 const SWEPT_STEPS: usize = 2 * CHANGE;
