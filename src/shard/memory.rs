@@ -7,11 +7,12 @@
 //! and the growth of all entries under way, less what these delete, stay within the quota. Growth is an upper bound
 //! ([`Store::growth_max`](ringfort_store::Store::growth_max)); a victim that a write under way changed stays. When that has
 //! left the partition above its quota, or nothing more may go, the entries under way are awaited before the next one.
+//! Expired keys are deleted before any other key is evicted: see [`super::expiry`].
 
 use super::machine::{PartitionMachine, parse};
 use super::{Batch, ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
 use ringfort_resp::Command;
-use ringfort_store::{Evictor, MemoryLimit, Policy, Store, Thresholds};
+use ringfort_store::{Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::settings::{
     HASH_MAX_LISTPACK_ENTRIES, HASH_MAX_LISTPACK_VALUE, LFU_DECAY_TIME, LFU_LOG_FACTOR, MAXMEMORY,
@@ -52,10 +53,35 @@ pub(super) struct Memory {
 pub(super) struct Change {
     /// Logical bytes by which its writes grow at most; `None`: nobody counted, it was proposed before the policy evicted.
     growth: Option<u64>,
-    /// Logical bytes that its victims free.
-    freed: u64,
-    /// Names of the victims.
+    /// Encoded size of its writes.
+    pub(super) written_bytes: u64,
+    /// Logical bytes that [`super::expiry`] expects its writes to add, scripts included; 0 where it did not count.
+    pub(super) expected_growth: u64,
+    /// Logical bytes that its victims and its expired keys free.
+    pub(super) freed: u64,
+    /// Names of the keys that it removes, which must not be chosen as victims meanwhile.
     victims: Vec<u64>,
+}
+
+impl Change {
+    /// Records that the entry only deletes.
+    pub(super) fn add_no_writes(&mut self) {
+        (self.growth, self.expected_growth) = (Some(0), 0);
+    }
+
+    /// The best estimate of the logical bytes that the entry's writes add.
+    pub(super) fn estimated_growth(&self) -> u64 {
+        self.growth.unwrap_or(rough_growth(self.written_bytes)).max(self.expected_growth)
+    }
+}
+
+/// How much some writes make the keyspace grow.
+#[derive(Debug)]
+pub(super) struct Growth {
+    /// Logical bytes: an upper bound, except for scripts.
+    pub(super) bytes: u64,
+    /// Whether a script is among the writes. Its arguments do not tell how much it stores.
+    pub(super) has_scripts: bool,
 }
 
 /// The limit of each partition: an equal share of the cluster's `maxmemory`.
@@ -104,6 +130,11 @@ impl Memory {
     pub(super) fn forget_office(&mut self, changes: impl Iterator<Item = Change>) {
         (self.await_index, self.limit_after_batch) = (0, 0);
         changes.for_each(|change| self.forget(&change));
+    }
+
+    /// Keeps keys that an entry deletes anyway from being evicted too, which would count their bytes twice.
+    pub(super) fn exclude(&mut self, keys: &[ExpiredKey], change: &mut Change) {
+        change.victims.extend(keys.iter().map(|key| self.evictor.exclude(key.name())));
     }
 
     /// An entry is applied, or never will be.
@@ -156,13 +187,19 @@ impl Group {
         }
     }
 
-    /// Puts the evictions that make room for a batch in front of it.
+    /// Puts the evictions that make room for a batch in front of it, and adds both to `change`. The entry also has so many
+    /// `deletions` of expired keys, which `change` already counts.
     ///
     /// # Errors
     /// It is given back: it must wait until what is in the log is applied.
-    pub(super) fn make_room(&mut self, batch: Batch) -> Result<(Batch, Change), Batch> {
-        let Machine::Partition(machine) = &self.machine else { return Ok((batch, Change::default())) };
-        let Some(quota) = evicting(machine) else { return Ok((batch, Change::default())) };
+    pub(super) fn make_room(
+        &mut self,
+        batch: Batch,
+        deletions: usize,
+        change: &mut Change,
+    ) -> Result<Batch, Batch> {
+        let Machine::Partition(machine) = &self.machine else { return Ok(batch) };
+        let Some(quota) = evicting(machine) else { return Ok(batch) };
         let store = machine.store();
         // Not everything under way is counted: what a predecessor wrote last, or what was proposed before the limit came; or a
         // victim stayed because a write under way changed it, and would again: without any under way it goes.
@@ -172,19 +209,19 @@ impl Group {
             self.memory.await_index = self.raft.last_index();
             return Err(batch);
         };
-        let growth = growth_max(store, batch.builder.ops().flatten());
-        let mut change = Change { growth: Some(growth), ..Change::default() };
-        let freed: u64 = self.inflight.iter().map(|i| i.change.freed).sum();
+        let growth = growth_max(store, batch.builder.ops().flatten()).bytes;
+        change.growth = Some(growth);
+        let freed = change.freed + self.inflight.iter().map(|i| i.change.freed).sum::<u64>();
         let expected = (store.logical_bytes() + grown).saturating_sub(freed) + growth;
         let Some(excess) = expected.checked_sub(quota).filter(|excess| *excess > 0) else {
-            return Ok((batch, change));
+            return Ok(batch);
         };
         let writes = batch.origins.len();
         let earned = (VICTIMS_PER_WRITE * writes).max(batch.builder.bytes_len() / WRITTEN_BYTES_PER_VICTIM);
-        let most = (VICTIMS_MAX + earned).min(OPS_MAX - writes);
+        let most = (VICTIMS_MAX + earned).min(OPS_MAX - writes - deletions);
         let victims = store.victims(&mut self.memory.evictor, excess, most);
         let mut builder = EntryBuilder::default();
-        let mut body = Vec::new();
+        let (mut body, mut evicted) = (Vec::new(), Change::default());
         for victim in &victims {
             if builder.bytes_len() > ENTRY_BYTES {
                 break;
@@ -200,31 +237,41 @@ impl Group {
                 acked: 0,
                 body: &body,
             });
-            change.freed += victim.bytes;
-            change.victims.push(victim.hash);
+            evicted.freed += victim.bytes;
+            evicted.victims.push(victim.hash);
         }
-        if change.freed < excess && builder.len() < most && !self.inflight.is_empty() {
-            self.memory.forget(&change);
+        // Victims for which the entry has no room may be chosen again.
+        victims[builder.len()..].iter().for_each(|victim| self.memory.evictor.forget(victim.hash));
+        if evicted.freed < excess && builder.len() < most && !self.inflight.is_empty() {
+            self.memory.forget(&evicted);
             self.memory.await_index = self.raft.last_index();
             return Err(batch);
         }
+        change.freed += evicted.freed;
+        change.victims.append(&mut evicted.victims);
         let evictions = builder.len();
         builder.append(&batch.builder);
         let origins = std::iter::repeat_n(Origin::None, evictions).chain(batch.origins).collect();
-        Ok((Batch { number: batch.number, builder, origins }, change))
+        Ok(Batch { number: batch.number, builder, origins })
     }
 }
 
 /// The quota of a partition whose policy evicts.
-fn evicting(machine: &PartitionMachine) -> Option<u64> {
+pub(super) fn evicting(machine: &PartitionMachine) -> Option<u64> {
     let limit = machine.store().limit();
     (limit.quota_bytes != 0 && limit.policy.evicts()).then_some(limit.quota_bytes)
 }
 
-/// Logical bytes by which some operations grow the keyspace at most.
-fn growth_max<'a>(store: &Store, ops: impl Iterator<Item = Op<'a>>) -> u64 {
-    let (mut sum, mut bitmaps) = (0, BTreeMap::new());
+/// A guess of the logical bytes that writes of this encoded size add, for when parsing them would cost too much.
+pub(super) fn rough_growth(written_bytes: u64) -> u64 {
+    2 * written_bytes
+}
+
+/// How much some operations grow the keyspace.
+pub(super) fn growth_max<'a>(store: &Store, ops: impl Iterator<Item = Op<'a>>) -> Growth {
+    let (mut sum, mut has_scripts, mut bitmaps) = (0, false, BTreeMap::new());
     let mut add = |database: u8, command: Command, args: &[&'a [u8]]| {
+        has_scripts |= command.is_script();
         let growth = store.growth_max_in(database, command, args);
         if let (Command::SetBit | Command::BitField, [key, ..]) = (command, args) {
             // Each would pay for the same megabytes of zeroes before its bit.
@@ -245,5 +292,5 @@ fn growth_max<'a>(store: &Store, ops: impl Iterator<Item = Op<'a>>) -> u64 {
             None => {}
         }
     }
-    sum
+    Growth { bytes: sum, has_scripts }
 }

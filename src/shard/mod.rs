@@ -17,6 +17,7 @@
 //! - A reply is given at most once for each [`Origin`], and for a write only after its entry is applied.
 //! - A read that is answered saw the state of a moment, after it came, at which nobody else could lead.
 
+mod expiry;
 pub(crate) mod functions;
 mod handover;
 pub mod invariants;
@@ -70,8 +71,6 @@ pub const ENTRY_BYTES: usize = 1 << 20;
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Steps to give memory back at a time, of some microseconds each.
 const RECLAIM_STEPS: usize = 8;
-/// Most keys that one entry expires.
-const EXPIRE_KEYS_MAX: usize = 256;
 /// Most entries that a follower may lack to be given the leadership: it gets them within a few milliseconds.
 const BEHIND_MAX: u64 = 256;
 /// Ticks for which a replica leads before it gives leadership back to the preferred one: longer than a planned stop of
@@ -270,8 +269,7 @@ pub struct Group {
     scripts: scripts::Oversight,
     /// A snapshot that is being installed: number of its work, its index.
     installing: Option<(u64, u64)>,
-    /// Expired keys are proposed again only when this batch is applied.
-    expire_after_batch: u64,
+    expiry: expiry::Expiry,
     memory: Memory,
     /// Index and term of the snapshot that is being written.
     snapshot: Option<(u64, u64)>,
@@ -337,7 +335,7 @@ impl Group {
             long: long::Long::new(limits.turn_steps),
             scripts: scripts::Oversight::default(),
             installing: None,
-            expire_after_batch: 0,
+            expiry: expiry::Expiry::default(),
             memory: Memory::new(seed),
             snapshot: None,
             led_ticks: 0,
@@ -618,7 +616,7 @@ impl Group {
         if led_term != self.led_term {
             self.activity.elections_won += u64::from(led_term != 0);
             self.led_term = led_term;
-            self.expire_after_batch = 0;
+            self.expiry = expiry::Expiry::default();
             self.reads.forget_rounds();
             // What is committed, and only waits for its turn, is answered whoever leads.
             let held = self.inflight.partition_point(|inflight| inflight.index <= self.long.last_held());

@@ -1,6 +1,7 @@
 //! Three replicas of one group, and more that come later, joined by a perfect network and an instant disk; time stands still
 //! unless a test moves it.
 
+mod expiry;
 mod fields;
 mod functions;
 mod long;

@@ -2,7 +2,9 @@
 //! applied when a majority has it, and answered. At most [`INFLIGHT_MAX`](super::INFLIGHT_MAX) entries are under way; the
 //! queue has a bound in bytes, beyond which a write is answered `Busy`.
 
-use super::{EXPIRE_KEYS_MAX, Group, Machine, Origin, Ports, Submission, memory, raft};
+use super::expiry::{Deletions, push_expire};
+use super::memory::Change;
+use super::{Group, Machine, Origin, Ports, Submission, raft};
 use crate::clock::Now;
 use crate::log::LogEntry;
 use ringfort_store::{ExpiredKey, Store};
@@ -39,7 +41,7 @@ pub(super) struct Inflight {
     pub(super) term: u64,
     pub(super) proposed_us: u64,
     pub(super) origins: Vec<Origin>,
-    pub(super) change: memory::Change,
+    pub(super) change: Change,
 }
 
 impl Group {
@@ -114,45 +116,18 @@ impl Group {
         self.inflight.front().map(|i| i.batch).or(queued).is_none_or(|oldest| batch < oldest)
     }
 
-    /// Proposes expired keys, if any, as part of the next entry.
-    pub fn expire(&mut self, now: Now) {
-        self.follow_time(now);
-        if !self.raft.is_leader() || !self.is_batch_done(self.expire_after_batch) {
-            return;
-        }
-        let Machine::Partition(machine) = &self.machine else { return };
-        let due = machine.store().due(self.floor.time_ms(machine.log_time_ms(), now), EXPIRE_KEYS_MAX);
-        if due.is_empty() {
-            return;
-        }
-        self.queue_deletions(due);
-        self.expire_after_batch = self.last_batch;
-    }
-
     /// Queues the conditional deletion of keys whose time has come.
     pub(super) fn queue_deletions(&mut self, due: Vec<ExpiredKey>) {
-        let mut body = Vec::new();
-        for key in due {
-            body.clear();
-            body.extend_from_slice(&key.expires_at_ms.to_le_bytes());
-            body.extend_from_slice(&key.key);
-            self.push(
-                Origin::None,
-                &Op {
-                    kind: OpKind::Expire,
-                    database: key.database,
-                    session: 0,
-                    seq: 0,
-                    acked: 0,
-                    body: &body,
-                },
-            );
+        for key in &due {
+            self.push_with(Origin::None, size_of::<u64>() + key.key.len(), |builder| {
+                push_expire(builder, key)
+            });
         }
     }
 
-    /// Whether queued writes could be proposed now.
+    /// Whether queued writes, or deletions of expired keys, could be proposed now.
     pub fn has_proposable(&self) -> bool {
-        !self.queue.is_empty()
+        (!self.queue.is_empty() && !self.are_writes_held() || self.has_expiry_search_to_do())
             && self.inflight.len() < self.limits.inflight_entries
             && self.memory.await_index <= self.raft.applied_index()
             && self.raft.is_leader()
@@ -164,17 +139,7 @@ impl Group {
         self.now_us = now.boot_us;
         self.notice_role(ports);
         while self.has_proposable() {
-            let Some(mut batch) = self.queue.pop_front() else { return };
-            if let Some(rest) = batch.split_off(self.entry_bounds()) {
-                self.queue_bytes += ENTRY_HEADER_BYTES;
-                self.queue.push_front(rest);
-            }
-            let batch_bytes = batch.builder.bytes_len();
-            let (mut batch, change) = match self.make_room(batch) {
-                Ok(ready) => ready,
-                Err(batch) => return self.queue.push_front(batch),
-            };
-            self.queue_bytes -= batch_bytes;
+            let Some((mut batch, change)) = self.next_entry(now) else { return };
             let log_time = self.stamp(now);
             self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(now.wall_ms | 1);
             let level = self.seats.level.max(self.machine.level());
@@ -196,6 +161,55 @@ impl Group {
                         ports.reply(origin, Status::NotLeader(""));
                     }
                 }
+            }
+        }
+    }
+
+    /// Puts the next entry together: deletions of expired keys, then evictions, then the oldest queued writes. If the writes must
+    /// wait, the deletions go alone. `None`: there is nothing to propose now.
+    #[inline]
+    fn next_entry(&mut self, now: Now) -> Option<(Batch, Change)> {
+        let bounds = self.entry_bounds();
+        if let Some(rest) = self.queue.front_mut().and_then(|batch| batch.split_off(bounds)) {
+            self.queue_bytes += ENTRY_HEADER_BYTES;
+            self.queue.insert(1, rest);
+        }
+        let mut change = Change::default();
+        let Some(deletions) = self.prepare_expiry(now, &mut change) else {
+            let batch = self.take_writes(0, &mut change)?;
+            return Some((batch, change));
+        };
+        let Deletions { mut builder, holds_writes } = deletions;
+        let writes = if holds_writes { None } else { self.take_writes(builder.len(), &mut change) };
+        if builder.is_empty() {
+            return Some((writes?, change));
+        }
+        let writes = writes.unwrap_or_else(|| {
+            change.add_no_writes();
+            // With the number of the writes that follow, the entry keeps no read waiting that `is_batch_done` has let go.
+            let number = self.queue.front().map_or(self.last_batch + 1, |batch| batch.number);
+            Batch { number, ..Batch::default() }
+        });
+        let origins = std::iter::repeat_n(Origin::None, builder.len()).chain(writes.origins).collect();
+        builder.append(&writes.builder);
+        Some((Batch { number: writes.number, builder, origins }, change))
+    }
+
+    /// Takes the oldest queued writes, behind the evictions that make room for them, for an entry that begins with so many
+    /// deletions. `None`: there are none, or they must wait.
+    #[inline]
+    fn take_writes(&mut self, deletions: usize, change: &mut Change) -> Option<Batch> {
+        let batch = self.queue.pop_front()?;
+        let bytes = batch.builder.bytes_len();
+        match self.make_room(batch, deletions, change) {
+            Ok(batch) => {
+                self.queue_bytes -= bytes;
+                change.written_bytes = bytes as u64;
+                Some(batch)
+            }
+            Err(batch) => {
+                self.queue.push_front(batch);
+                None
             }
         }
     }

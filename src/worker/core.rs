@@ -21,6 +21,7 @@
 mod asides;
 mod clients;
 mod disk_watch;
+mod expiry;
 mod groups;
 mod hub;
 mod jobs;
@@ -170,6 +171,7 @@ pub struct WorkerCore<D: Disk> {
     touched: Vec<u16>,
     long: long::LongWork,
     kept_replies: kept_replies::KeptReplies,
+    expiry: expiry::ExpiryQueue,
     /// Those of them that have taken something to apply; empty between two rounds.
     taken: Vec<u16>,
     pending: VecDeque<Pending>,
@@ -348,6 +350,7 @@ impl<D: Disk> WorkerCore<D> {
             || self.port.is_due
             || self.watchers.as_deref().is_some_and(Watchers::owes_answers)
             || self.has_long_work()
+            || !self.expiry.is_empty()
             || self.has_background_work()
     }
 
@@ -376,6 +379,9 @@ impl<D: Disk> WorkerCore<D> {
         if self.has_long_work() {
             self.go_on(clock, now)?;
         }
+        if !self.expiry.is_empty() {
+            self.allow_expiry_batch();
+        }
         let mut touched = std::mem::take(&mut self.touched);
         self.run_rounds(&mut touched, clock, now)?;
         touched.sort_unstable();
@@ -384,6 +390,7 @@ impl<D: Disk> WorkerCore<D> {
             if let Some(group) = self.groups.get_mut(id) {
                 group.serve_reads(now, &mut self.ports, &mut self.executed);
                 self.news.notice(group);
+                self.expiry.note(group);
                 if group.take_snapshot_wanted() && !self.snapshots_wanted.contains(&id) {
                     self.snapshots_wanted.push_back(id);
                 }

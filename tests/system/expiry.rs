@@ -1,5 +1,6 @@
 //! Expiry through the cluster.
 
+use crate::client::encode;
 use crate::cluster::{Cluster, Options};
 use crate::wait::eventually;
 use std::time::Duration;
@@ -35,4 +36,20 @@ fn an_expired_key_is_gone_everywhere() {
     let left = client.value("TTL lasting").as_integer().expect("seconds");
     assert!((900..=1000).contains(&left), "{left}");
     cluster.wait_until_equal();
+}
+
+#[test]
+fn a_fast_writer_of_short_lived_keys_is_never_refused() {
+    // Each partition has 1 MiB. A pipeline adds a quarter of that, and its keys have expired before the next one is sent.
+    let cluster = Cluster::start(Options { maxmemory: 16 << 20, ..Options::default() });
+    let (mut client, value) = (cluster.client(), [b'v'; 200]);
+    for round in 0..20 {
+        let key = |n: usize| format!("{{app}}:{round}:{n}");
+        let set = |n| encode(&[b"SET", key(n).as_bytes(), &value, b"PX", b"1"]);
+        client.send(&(0..1000).flat_map(set).collect::<Vec<_>>()).expect("sent");
+        (0..1000).for_each(|n| assert_eq!(client.reply(), "+OK\r\n", "{}", key(n)));
+        crate::scripts::wait_for(&mut client, &format!("EXISTS {}", key(999)), ":0");
+    }
+    crate::scripts::wait_for(&mut client, "DBSIZE", ":0\r\n");
+    cluster.wait_until_digests_are_equal();
 }

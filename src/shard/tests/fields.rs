@@ -60,6 +60,7 @@ fn fields_go_without_being_read() {
     for (ticks, fields, keys) in [(9, 90, 1), (1, 100, 0)] {
         trio.tick(ticks);
         trio.groups[0].expire(trio.now);
+        trio.settle();
         trio.tick(2 * HEARTBEAT_TICKS);
         assert_eq!(trio.groups[0].counts().1.expired_fields, fields);
         assert!(trio.groups.iter().all(|g| g.status().keys == keys && g.digest() == trio.groups[0].digest()));

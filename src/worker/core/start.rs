@@ -57,6 +57,7 @@ impl<D: Disk> WorkerCore<D> {
             touched: Vec::new(),
             long: Default::default(),
             kept_replies: Default::default(),
+            expiry: Default::default(),
             taken: Vec::new(),
             is_dirty: vec![false; usize::from(map.partitions.get()) + 1],
             pending: VecDeque::new(),

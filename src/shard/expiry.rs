@@ -1,0 +1,218 @@
+//! How a leader deletes expired keys and fields: faster than any writer creates them, and before memory runs out.
+//!
+//! Deletions go in front of the next entry, one batch in flight at a time. The leader searches for a small batch every 100 ms, and
+//! before each entry if the quota is near. When a search leaves expired keys, expiry is *behind*: full batches then follow one
+//! another as fast as the worker allows, until a search finds the rest.
+//!
+//! Queued writes wait in two cases:
+//!
+//! - **Debt.** While expiry is behind, each key or field that gains an expiry must be paid for with two deletions. Writes wait
+//!   while more than a batch is owed. So the expired keys become fewer under any load.
+//! - **Quota.** Writes that may pass the quota wait while expired keys may remain. Only then does the leader evict for them, or let
+//!   them meet `OOM`.
+//!
+//! Both waits end, because the deletions never wait for the writes, and a partition without writes runs out of expired keys.
+//! None of this is replicated state: a new leader starts with no debt.
+
+use super::memory::{Change, evicting, growth_max, rough_growth};
+use super::raft::TICK_MS;
+use super::writes::Batch;
+use super::{Group, Machine};
+use crate::clock::Now;
+use ringfort_store::{ExpiredKey, Store};
+use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
+
+/// Most keys and fields in a full batch: a few milliseconds of work.
+const FULL_BATCH_MAX: usize = 4096;
+/// A small batch is this many times smaller, so that all partitions of a worker can have one in the same turn.
+const SMALL_BATCHES_PER_FULL: usize = 16;
+/// Deletions that pay for one new expiry. Any number above one shrinks the backlog.
+const DELETIONS_PER_EXPIRY: usize = 2;
+/// Time for which a search that found all expired keys is trusted while its batch is in flight. Without this grace, a full
+/// partition whose keys expire all the time could have only one entry in flight.
+const SEARCH_VALID_MS: u64 = TICK_MS;
+/// The scripts of an entry are expected to add half the quota, but no more than this: freeing it takes about a second.
+const SCRIPT_GROWTH_BYTES_MAX: u64 = 32 << 20;
+
+/// What a leader remembers about expiry during its term.
+#[derive(Debug, Default)]
+pub(super) struct Expiry {
+    /// Size of the batch that the next entry may have; 0 if no search was asked for.
+    allowed: usize,
+    /// Log index of the last batch.
+    batch_index: u64,
+    /// The partition's time at the last search, ms since 1970.
+    searched_ms: u64,
+    /// The [`balance`] at which expiry fell behind; `None` while it is not behind.
+    behind_since: Option<i64>,
+    /// The applied index at which the oldest queued writes had to wait. They are checked again when it changes.
+    held_at: Option<u64>,
+}
+
+/// The part of an entry that expiry decides.
+#[derive(Debug)]
+pub(super) struct Deletions {
+    /// The `Expire` operations; there may be none.
+    pub(super) builder: EntryBuilder,
+    /// Whether the queued writes must wait for a later entry.
+    pub(super) holds_writes: bool,
+}
+
+impl Group {
+    /// Proposes expired keys, if any, as part of the next entry.
+    pub fn expire(&mut self, now: Now) {
+        self.follow_time(now);
+        if self.raft.is_leader() && self.expired_time_ms(now).is_some() {
+            self.expiry.allowed = self.expiry.allowed.max(self.small_batch_len());
+        }
+    }
+
+    /// Whether expiry is behind, and its next batch waits only for [`Group::allow_expiry_batch`].
+    #[inline]
+    pub(crate) fn wants_expiry_batch(&self) -> bool {
+        self.expiry.behind_since.is_some() && self.expiry.allowed < self.full_batch_len() && self.can_search()
+    }
+
+    /// Lets the next entry have a full batch of deletions.
+    pub(crate) fn allow_expiry_batch(&mut self) {
+        self.expiry.allowed = self.full_batch_len();
+    }
+
+    /// Whether queued writes wait because many expired keys must be deleted first.
+    pub(crate) fn has_writes_behind_expiry(&self) -> bool {
+        self.expiry.behind_since.is_some() && self.expiry.held_at.is_some()
+    }
+
+    /// Whether the oldest queued writes had to wait, and nothing has been applied since.
+    #[inline]
+    pub(super) fn are_writes_held(&self) -> bool {
+        self.expiry.held_at.is_some_and(|index| index == self.raft.applied_index())
+    }
+
+    /// Whether a search was asked for and can be made now.
+    #[inline]
+    pub(super) fn has_expiry_search_to_do(&self) -> bool {
+        self.expiry.allowed != 0 && self.can_search()
+    }
+
+    /// Decides which deletions the next entry begins with, adds them to `change`, and decides whether the oldest queued writes may
+    /// follow them. `None`: nothing has expired.
+    #[inline]
+    pub(super) fn prepare_expiry(&mut self, now: Now, change: &mut Change) -> Option<Deletions> {
+        let Some(now_ms) = self.expired_time_ms(now) else {
+            self.expiry = Expiry::default();
+            return None;
+        };
+        let builder = self.search(now_ms, change);
+        let holds_writes = self.queue.front().is_some_and(|writes| self.must_wait(writes, now_ms, change));
+        self.expiry.held_at = holds_writes.then(|| self.raft.applied_index());
+        Some(Deletions { builder, holds_writes })
+    }
+
+    /// The partition's time, if a key or field may have expired by then.
+    #[inline]
+    fn expired_time_ms(&self, now: Now) -> Option<u64> {
+        let Machine::Partition(machine) = &self.machine else { return None };
+        let now_ms = self.floor.time_ms(machine.log_time_ms(), now);
+        machine.store().may_have_expired(now_ms).then_some(now_ms)
+    }
+
+    /// A search would find the keys of a batch in flight again, and must not judge an entry that is applied in part.
+    fn can_search(&self) -> bool {
+        self.expiry.batch_index <= self.raft.applied_index() && !self.is_busy()
+    }
+
+    /// Searches for a batch if one is allowed or the next writes need one, and returns its operations.
+    fn search(&mut self, now_ms: u64, change: &mut Change) -> EntryBuilder {
+        let mut builder = EntryBuilder::default();
+        let (true, Machine::Partition(machine)) = (self.can_search(), &self.machine) else { return builder };
+        let len = std::mem::take(&mut self.expiry.allowed).max(self.batch_len_for_writes());
+        if len == 0 {
+            return builder;
+        }
+        let store = machine.store();
+        let batch = store.expired_batch(now_ms, len);
+        self.expiry.searched_ms = now_ms;
+        self.expiry.behind_since = batch.has_more.then(|| self.expiry.behind_since.unwrap_or(balance(store)));
+        if !batch.keys.is_empty() {
+            self.expiry.batch_index = self.raft.last_index() + 1;
+        }
+        if evicting(machine).is_some() {
+            self.memory.exclude(&batch.keys, change);
+        }
+        change.freed = batch.freed_bytes;
+        batch.keys.iter().for_each(|key| push_expire(&mut builder, key));
+        builder
+    }
+
+    /// Size of the batch that the oldest queued writes bring along when the quota is near; else 0.
+    fn batch_len_for_writes(&self) -> usize {
+        // Writes that wait for a backlog have had their batch. Otherwise they would get around the worker's limit on full batches.
+        let writes = self.queue.front().filter(|_| !self.has_writes_behind_expiry());
+        writes.filter(|writes| self.is_quota_near(writes)).map_or(0, |writes| {
+            (self.small_batch_len() + DELETIONS_PER_EXPIRY * writes.origins.len()).min(self.full_batch_len())
+        })
+    }
+
+    /// Whether `writes` must wait for more deletions than those in `change`.
+    fn must_wait(&self, writes: &Batch, now_ms: u64, change: &mut Change) -> bool {
+        let Some(store) = self.store() else { return false };
+        match self.expiry.behind_since {
+            Some(start) if balance(store) - start > self.full_batch_len() as i64 => return true,
+            Some(_) => {}
+            None if now_ms <= self.expiry.searched_ms + SEARCH_VALID_MS => return false,
+            None if !self.is_quota_near(writes) => return false,
+            None => {}
+        }
+        let quota = store.limit().quota_bytes;
+        if quota == 0 {
+            return false;
+        }
+        let growth = growth_max(store, writes.builder.ops().flatten());
+        change.expected_growth = growth.bytes + if growth.has_scripts { script_growth(quota) } else { 0 };
+        self.bytes_after_inflight(store) + change.expected_growth > quota.saturating_add(change.freed)
+    }
+
+    /// A quick guess whether `writes` may pass the quota, which errs towards yes.
+    fn is_quota_near(&self, writes: &Batch) -> bool {
+        let Machine::Partition(machine) = &self.machine else { return false };
+        let (store, quota) = (machine.store(), machine.store().limit().quota_bytes);
+        let growth = rough_growth(writes.builder.bytes_len() as u64) + script_growth(quota);
+        // Eviction makes room for all that a command can add, and a short COPY can add any amount.
+        evicting(machine).is_some() || quota != 0 && self.bytes_after_inflight(store) + growth > quota
+    }
+
+    /// The logical bytes once the writes in flight are applied, without what those entries delete.
+    fn bytes_after_inflight(&self, store: &Store) -> u64 {
+        store.logical_bytes() + self.inflight.iter().map(|entry| entry.change.estimated_growth()).sum::<u64>()
+    }
+
+    /// The size follows the slices of long commands, so that the simulator's small limits make expiry fall behind too.
+    fn full_batch_len(&self) -> usize {
+        self.limits.turn_steps.saturating_mul(2).clamp(2, FULL_BATCH_MAX)
+    }
+
+    fn small_batch_len(&self) -> usize {
+        self.full_batch_len().div_ceil(SMALL_BATCHES_PER_FULL)
+    }
+}
+
+/// Appends the conditional deletion of a key, or of some fields of a hash.
+pub(super) fn push_expire(builder: &mut EntryBuilder, key: &ExpiredKey) {
+    let op = Op { kind: OpKind::Expire, database: key.database, session: 0, seq: 0, acked: 0, body: &[] };
+    builder.push_with(&op, size_of::<u64>() + key.key.len(), |body| {
+        body.extend_from_slice(&key.expires_at_ms.to_le_bytes());
+        body.extend_from_slice(&key.key);
+    });
+}
+
+/// Deletions that writes have earned, less those that were made. Only the difference between two readings has a meaning.
+fn balance(store: &Store) -> i64 {
+    let deleted = store.expired_keys() + store.expired_fields();
+    (DELETIONS_PER_EXPIRY as u64 * store.expiries_added()).cast_signed() - deleted.cast_signed()
+}
+
+/// Logical bytes that the scripts of one entry are expected to add.
+fn script_growth(quota_bytes: u64) -> u64 {
+    (quota_bytes / 2).min(SCRIPT_GROWTH_BYTES_MAX)
+}
