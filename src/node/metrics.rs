@@ -44,6 +44,9 @@ impl Metrics {
             NodeState::Leaving => Some("it hands its leaderships over, to stop".to_owned()),
             NodeState::Up => {
                 let groups = self.shared.statuses();
+                if let replaying @ 1.. = self.shared.leaders.replaying().len() {
+                    return Some(format!("{replaying} of its {} groups replay their logs", groups.len()));
+                }
                 let orphans = groups.iter().filter(|group| group.leader.is_none()).count();
                 (orphans != 0).then(|| format!("{orphans} of its {} groups have no leader", groups.len()))
             }

@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::failpoint::{self, Point};
 use crate::log::{LastStop, LogError, LogOptions, SEGMENT_BYTES_DEFAULT};
 use crate::worker::WorkerOptions;
-use crate::worker::core::{COMPACT_BYTES_MIN, DISK_FREE_MIN};
+use crate::worker::core::{COMPACT_BYTES_MIN, DISK_FREE_MIN, ReplayFailed};
 use crate::worker::shared::{Links, NodeState, Shared};
 use crate::worker::shell::{self, Inbox, Input, ShellOptions};
 use anyhow::Context as _;
@@ -202,10 +202,14 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         metrics.proxy.get_or_init(|| Arc::clone(proxy.clients()));
     }
     shared.set_state(NodeState::Up);
-    tracing::info!(node = %id, client = %node.client, peer = %node.peer, workers, "ready");
+    let replaying = shared.leaders.replaying().len();
+    tracing::info!(node = %id, client = %node.client, peer = %node.peer, workers, replaying, "ready");
     tokio::select! {
         end = ended.recv() => {
-            control.folder.forget_boot();
+            // Without the boot note the next start would quarantine every replica, although the disk has lost nothing.
+            if !matches!(&end, Some((_, Err(error))) if error.is::<ReplayFailed>()) {
+                control.folder.forget_boot();
+            }
             return worker_ended(end);
         }
         () = stop.asked() => {}
@@ -285,7 +289,7 @@ fn name_folder(error: anyhow::Error, folder: &Path) -> anyhow::Error {
     }
 }
 
-/// Starts the workers and waits until all have read their data. They begin to work when `may_work` is set.
+/// Starts the workers and waits until all have loaded their snapshots. They begin to work when `may_work` is set.
 async fn start_workers(
     control: &Control,
     shared: &Arc<Shared>,

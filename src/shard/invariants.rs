@@ -14,6 +14,8 @@
 //! | [`exclusive_lease`] | Ongaro's thesis, 6.4.1; [`super::lease`] |
 //! | [`growing_log_time`] | our own: expiry never runs backwards |
 //! | [`whole_entries`] | our own: [`super::long`] |
+//! | [`replay_before_leading`] | our own: a leader that replays would hold writes that another replica can serve |
+//! | [`expired_keys_removed`] | our own: expired keys go although nobody reads them |
 //! | [`known_level`] | our own: [`ringfort_wire::level`] |
 //! | [`stable_reply`], [`growing_session`] | RIFL (Lee et al. 2015), §3: a completion record is found again for every retry |
 //! | [`bounded_replies`] | our own: replies that a partition keeps cannot exhaust a replica |
@@ -163,6 +165,22 @@ pub fn whole_entries(before: &View, now: &View) -> Verdict {
     let has_begun = now.snapshot.is_some() && now.snapshot != before.snapshot;
     let holds = !now.is_busy || (now.applied < now.commit && !(is_same_entry && has_begun));
     judge("a state is that of whole entries", holds, || format!("{before:?} -> {now:?}"))
+}
+
+/// A replica does not lead while it replays its log.
+///
+/// # Errors
+/// It does.
+pub fn replay_before_leading(v: &View, is_replaying: bool) -> Verdict {
+    judge("a replica leads only after its replay", !(is_replaying && v.is_leader), || format!("{v:?}"))
+}
+
+/// A partition that has been without writes for a while holds no key or field that is past its expiry at the log time.
+///
+/// # Errors
+/// It holds `expired` of them.
+pub fn expired_keys_removed(v: &View, expired: usize) -> Verdict {
+    judge("expired keys are removed", expired == 0, || format!("{expired} in {v:?}"))
 }
 
 /// All or nothing: two counters that only transactions increment, each of them both, are equal inside every EXEC.
@@ -479,6 +497,17 @@ mod tests {
         for (n, verdict) in wrong.iter().enumerate() {
             assert!(verdict.is_err(), "case {n} passes");
         }
+    }
+
+    #[test]
+    fn replay_before_leading_refuses_a_leader_that_replays() {
+        let follower = View { is_leader: false, ..SEEN };
+        refuses(replay_before_leading(&follower, true), &[replay_before_leading(&SEEN, true)]);
+    }
+
+    #[test]
+    fn expired_keys_removed_refuses_a_key_that_stays() {
+        refuses(expired_keys_removed(&SEEN, 0), &[expired_keys_removed(&SEEN, 1)]);
     }
 
     #[test]

@@ -108,7 +108,7 @@ impl Group {
     /// Whether it could not serve as a leader now, though its log is whole: it is at work that others may have behind them.
     pub(super) fn is_lagging(&self) -> bool {
         let is_serving = || self.raft.is_leader() && self.raft.is_own_term_applied();
-        !self.long.backlog.is_empty() && !is_serving()
+        self.is_replaying() || !self.long.backlog.is_empty() && !is_serving()
     }
 
     /// Time passes for the backlog and the long read.

@@ -31,6 +31,7 @@ mod office;
 pub mod plain;
 pub mod raft;
 pub mod reads;
+mod replay;
 mod rounds;
 pub mod scripts;
 pub(crate) mod skip;
@@ -746,6 +747,9 @@ impl Group {
             Machine::Partition(m) => m.store().logical_bytes(),
             Machine::Meta(_) => 0,
         };
-        self.snapshot.is_none() && log_bytes + self.long.log_weight() > bytes_min.max(data)
+        // A snapshot during a replay would slow it down, and the rest of the log would soon ask for another one.
+        self.snapshot.is_none()
+            && !self.is_replaying()
+            && log_bytes + self.long.log_weight() > bytes_min.max(data)
     }
 }

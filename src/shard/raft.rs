@@ -13,6 +13,7 @@
 mod convert;
 mod members;
 mod message;
+mod replay;
 mod rounds;
 mod state;
 mod storage;
@@ -146,6 +147,8 @@ pub struct Raft {
     /// Index of a snapshot that was accepted and is not durable yet. Until then nothing is applied after it, and the
     /// crate must not campaign: it would look for membership changes in a part of the log that is gone.
     installing: Option<u64>,
+    /// Whether it is in a [`replay`].
+    is_replaying: bool,
 }
 
 impl std::fmt::Debug for Raft {
@@ -232,6 +235,7 @@ impl Raft {
             is_hampered: false,
             fit_terms: BTreeMap::new(),
             installing: None,
+            is_replaying: false,
         };
         raft.draw_timeout();
         Ok(raft)
@@ -248,7 +252,8 @@ impl Raft {
         if matches!(kind, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp) {
             return;
         }
-        if (self.silent_ticks > 0 || self.installing.is_some()) && kind == MessageType::MsgTimeoutNow {
+        let cannot_lead = self.installing.is_some() || self.is_replaying;
+        if (self.silent_ticks > 0 || cannot_lead) && kind == MessageType::MsgTimeoutNow {
             return;
         }
         if message.0.term > self.term() && is_answer(kind) && self.is_loyal() {
@@ -320,7 +325,7 @@ impl Raft {
 
     /// Starts an election now.
     pub fn campaign(&mut self) {
-        if self.installing.is_some() || !self.engine.promotable() {
+        if self.installing.is_some() || self.is_replaying || !self.engine.promotable() {
             return;
         }
         self.tell(MessageType::MsgHup, raft::INVALID_ID, false);

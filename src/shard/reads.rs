@@ -426,7 +426,7 @@ impl Group {
         let is_covered = self.is_covered(now.boot_us);
         // One that has heard of no leader since its start has nobody to ask.
         let is_new = self.known_leader == 0 && self.raft.leader().is_none();
-        if !is_leader && (self.reads.is_behind || is_new) && !is_covered {
+        if !is_leader && (self.reads.is_behind || is_new || self.is_replaying()) && !is_covered {
             self.answer_not_leader(s.origin, ports);
             return;
         }

@@ -33,6 +33,7 @@ mod meta;
 mod news;
 mod plain;
 mod reads;
+mod replay;
 mod rounds;
 mod script_memory;
 mod snapshots;
@@ -45,6 +46,7 @@ use disk_watch::DiskWatch;
 use groups::Groups;
 pub use jobs::{Job, JobDone};
 use reads::ReadBatch;
+pub(crate) use replay::ReplayFailed;
 use snapshots::Received;
 pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
 
@@ -172,6 +174,7 @@ pub struct WorkerCore<D: Disk> {
     long: long::LongWork,
     kept_replies: kept_replies::KeptReplies,
     expiry: expiry::ExpiryQueue,
+    replays: replay::ReplayQueue,
     /// Those of them that have taken something to apply; empty between two rounds.
     taken: Vec<u16>,
     pending: VecDeque<Pending>,
@@ -351,6 +354,7 @@ impl<D: Disk> WorkerCore<D> {
             || self.watchers.as_deref().is_some_and(Watchers::owes_answers)
             || self.has_long_work()
             || !self.expiry.is_empty()
+            || !self.replays.is_empty()
             || self.has_background_work()
     }
 
@@ -376,7 +380,9 @@ impl<D: Disk> WorkerCore<D> {
         self.attend_clients(now);
         self.go_short_way(now);
         self.execute_reads(now);
-        if self.has_long_work() {
+        if !self.replays.is_empty() {
+            self.continue_replay(clock, now)?;
+        } else if self.has_long_work() {
             self.go_on(clock, now)?;
         }
         if !self.expiry.is_empty() {

@@ -27,6 +27,8 @@ struct Known {
     /// What is left of [`LIFE`]; 0: the announcement has lapsed.
     life: u8,
     has_replica: bool,
+    /// Whether that replica still replays its log after a restart.
+    is_replaying: bool,
     /// The leader of that replica.
     followed: Option<(Office, NodeId)>,
 }
@@ -104,6 +106,29 @@ impl Leaders {
             }
             (known.has_replica, known.followed) = (true, leader);
         }
+    }
+
+    /// Says whether the replica here replays its log.
+    pub(super) fn set_replaying(&self, partition: PartitionId, is_replaying: bool) {
+        if let Some(known) = self.known.write().get_mut(usize::from(partition.0)) {
+            known.is_replaying = is_replaying;
+        }
+    }
+
+    /// The partitions whose replicas on this node replay their logs.
+    pub(crate) fn replaying(&self) -> Vec<PartitionId> {
+        let all = self.known.read();
+        (0..).zip(all.iter()).filter(|(_, known)| known.is_replaying).map(|(p, _)| PartitionId(p)).collect()
+    }
+
+    /// Whether the replica of a partition on this node replays its log.
+    pub(super) fn is_replaying(&self, partition: PartitionId) -> bool {
+        self.known.read().get(usize::from(partition.0)).is_some_and(|known| known.is_replaying)
+    }
+
+    /// Whether some partition replays its log here and has no known leader, so that no node can answer for its keys.
+    pub(super) fn is_any_loading(&self) -> bool {
+        self.known.read().iter().any(|known| known.is_replaying && known.leader().is_none())
     }
 
     /// The replica here has ended.

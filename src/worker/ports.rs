@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 /// Answers to a client when its command was not, or not surely, executed.
 const NO_LEADER: &str = "CLUSTERDOWN The partition has no leader now; the command was not executed";
+pub(super) const LOADING: &str = "LOADING Ringfort is starting: a partition replays its log";
 const UNKNOWN: &str = "ERR outcome unknown: the leader lost its office while the write was in its log";
 const BUSY: &str = "TRYAGAIN Too much is queued for the partition; the command was not executed";
 
@@ -480,7 +481,10 @@ impl PortTable {
             }
             Status::NotHere(_) | Status::NotLeader(_) => map
                 .and_then(|m| moved(m, self.leaders.elsewhere(m.partitions.of(slot), m)?))
-                .unwrap_or_else(|| NO_LEADER.to_owned()),
+                .unwrap_or_else(|| {
+                    let is_loading = map.is_some_and(|m| self.leaders.is_replaying(m.partitions.of(slot)));
+                    if is_loading { LOADING } else { NO_LEADER }.to_owned()
+                }),
             Status::Retry | Status::NoSession | Status::Gap(_) => UNKNOWN.to_owned(),
             Status::Busy => BUSY.to_owned(),
             Status::Opened(_) | Status::Done(_) | Status::Refused(_) => "ERR unexpected answer".to_owned(),

@@ -526,6 +526,7 @@ impl View {
                         "node": f.node.0, "behind": f.behind, "in_sync": f.in_sync,
                     })).collect::<Vec<_>>(),
                     "replica": s.replica,
+                    "is_replaying": s.id.partition().is_some_and(|p| self.shared.leaders.is_replaying(p)),
                     "voters": s.membership.voters, "leaving": s.membership.outgoing,
                     "learners": s.membership.learners,
                 })

@@ -60,14 +60,14 @@ pub struct ShellOptions {
     pub inboxes: Vec<Arc<Inbox>>,
 }
 
-/// Runs a worker until [`Input::Stop`]; `ready` is called when its data are read, and it works when that returns.
+/// Runs a worker until [`Input::Stop`]; `ready` is called when its snapshots are loaded, and it works when that returns.
+/// Its turns then replay the logs.
 ///
 /// # Errors
 /// Its data cannot be read, or it cannot go on: the process must stop.
 pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
     let disk = FsDisk::open(&options.folder)?;
-    let mut core = WorkerCore::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk)?;
-    core.replay(SystemClock.now())?;
+    let core = WorkerCore::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let worker = options.core.worker;
     let inbox = Arc::clone(&options.inboxes[usize::from(worker)]);

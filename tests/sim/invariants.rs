@@ -87,6 +87,8 @@ pub(crate) struct Invariants {
     pub(crate) member_steps: u64,
     /// Times that a replica's term or role changed in the middle of an entry.
     pub(crate) busy_changes: u64,
+    /// Times that a replica appended entries while it replayed its log.
+    pub(crate) replay_appends: u64,
     /// Exchanges of replicas seen turned round.
     pub(crate) turned: u64,
     /// Nodes seen judged down.
@@ -115,6 +117,7 @@ impl Invariants {
         let seen = at(&mut known.replicas, node).take().filter(|seen| seen.view.replica == now.replica);
         let told = |law: Result<(), laws::Violation>| law.map_err(|v| format!("n{}: {v}", node + 1));
         told(laws::ordered_indices(&now))?;
+        told(laws::replay_before_leading(&now, group.is_replaying()))?;
         let raft = group.raft();
         if let Some(Seen { view: before, last_term, members, .. }) = &seen {
             told(laws::growing_state(before, &now))?;
@@ -122,6 +125,7 @@ impl Invariants {
             told(laws::growing_log_time(before, &now))?;
             told(laws::known_level(before, &now))?;
             told(laws::whole_entries(before, &now))?;
+            self.replay_appends += u64::from(group.is_replaying() && before.last < now.last);
             self.busy_changes +=
                 u64::from(before.is_busy && (before.term, before.is_leader) != (now.term, now.is_leader));
             if before.is_leader && now.is_leader {
@@ -218,6 +222,15 @@ impl Invariants {
             told(laws::stable_reply(session, seq, first, hash))?;
         }
         Ok(())
+    }
+
+    /// Whether a replica of a partition that is at rest has removed its expired keys.
+    pub(crate) fn check_expired(group: &Group) -> laws::Verdict {
+        let view = View::of(group);
+        laws::expired_keys_removed(
+            &view,
+            group.store().map_or(0, |store| store.due(view.log_time_ms, 16).len()),
+        )
     }
 
     /// Equal state at equal index, now.

@@ -157,6 +157,7 @@ fn seeds() {
         assert!(report.parts_answered > 0, "no part of a bundle was answered");
         assert!(report.parts_declined > 0, "no part of a bundle was declined");
         assert!(report.busy_changes > 0, "no leader changed in the middle of a long command");
+        assert!(report.replay_appends > 0, "no replica appended entries during its replay");
         assert!(report.watched_commits > 0 && report.conflicts > 0, "WATCH decided nothing");
     }
 }

@@ -1,7 +1,9 @@
 //! Planned stops, other numbers of workers, one node alone.
 
-use crate::client::encode;
-use crate::cluster::{Cluster, Options};
+use crate::client::{Client, encode};
+use crate::cluster::{Cluster, Options, START};
+use crate::metrics::ask;
+use crate::scripts::wait_for;
 use crate::wait::{eventually, now};
 use std::fs;
 use std::io::Write as _;
@@ -70,7 +72,7 @@ fn a_planned_stop_of_one_node_fails_no_request() {
     let (done, is_done) = std::sync::mpsc::channel::<()>();
     let (began, has_begun) = std::sync::mpsc::channel::<()>();
     let writing = std::thread::spawn(move || {
-        let mut client = crate::client::Client::connect(address);
+        let mut client = Client::connect(address);
         let mut count = 0_u64;
         while is_done.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
             let reply = client.call(&format!("SET stop:{} v", count % 1000));
@@ -115,6 +117,60 @@ fn three_nodes_with_fsync_keep_what_they_acknowledged() {
     cluster.start_all();
     assert_filled(&cluster);
     cluster.wait_until_equal();
+}
+
+/// Commits a script that runs for minutes in the partition of the key `a`, and an entry behind it, which stores the commit index.
+#[track_caller]
+fn commit_a_slow_entry(cluster: &Cluster) {
+    let mut client = cluster.client();
+    let settings = "CONFIG SET script-units 10000000000 script-bytes 64kb busy-reply-threshold 0";
+    assert_eq!(client.call(settings), "+OK\r\n");
+    wait_for(&mut client, "EVAL return(#('x'):rep(1e6)) 1 a", "exceeded its memory");
+    let leader = cluster.leader_of("a");
+    let [mut first, mut second] = [(); 2].map(|()| cluster.node_client(leader));
+    let wait_until_unapplied = |entries: u64| {
+        eventually("entries behind the script on every node", START, || {
+            (0..cluster.options.nodes).try_for_each(|n| {
+                let node = cluster.node_json(n)?;
+                let mut groups = node["groups"].as_array().into_iter().flatten();
+                let slow = groups.find(|group| !group["running_script"].is_null());
+                let unapplied =
+                    slow.and_then(|slow| Some(slow["commit"].as_u64()? - slow["applied"].as_u64()?));
+                if unapplied >= Some(entries) { Ok(()) } else { Err(node.to_string()) }
+            })
+        });
+    };
+    first.send(&encode(&[b"EVAL", b"while true do end", b"1", b"a"])).expect("sent");
+    wait_until_unapplied(1);
+    second.send(&encode(&[b"INCR", b"a"])).expect("sent");
+    wait_until_unapplied(2);
+}
+
+#[test]
+fn a_slow_entry_in_one_log_keeps_no_other_partition_from_serving_after_a_restart() {
+    for replicas in [1, 3] {
+        let mut cluster = Cluster::start(Options { nodes: replicas.into(), replicas, ..Options::default() });
+        assert_eq!(cluster.client().call("SET b 1"), "+OK\r\n");
+        cluster.wait_for_preferred_leaders();
+        commit_a_slow_entry(&cluster);
+        cluster.kill_all();
+        (0..replicas.into()).for_each(|n| cluster.start_node(n));
+        eventually("the other partition", START, || {
+            let reply = Client::try_connect(cluster.addresses[0].proxy).and_then(|mut c| c.try_call("GET b"));
+            reply.map_err(|e| e.to_string()).and_then(|r| if r == "$1\r\n1\r\n" { Ok(()) } else { Err(r) })
+        });
+        let mut client = cluster.node_client(0);
+        assert_eq!(client.call("GET a"), "-LOADING Ringfort is starting: a partition replays its log\r\n");
+        eventually("one partition that replays", START, || {
+            let (status, reason) = ask(cluster.addresses[0].metrics, "GET /health")?;
+            let problems = cluster.status()["problems"].to_string();
+            let is_named = reason.contains("1 of its 17 groups replay their logs")
+                && problems.contains("n1 still replays the log of partition 15");
+            if status == 503 && is_named { Ok(()) } else { Err(reason + &problems) }
+        });
+        // A planned stop does not wait for the replay.
+        cluster.stop_node(0);
+    }
 }
 
 /// The longest log file of a node.

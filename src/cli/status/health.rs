@@ -77,6 +77,12 @@ pub(super) fn absences(
     nodes.iter().filter_map(sentence).collect()
 }
 
+/// Names the partitions whose logs a restarted node still replays, if there are any.
+pub(super) fn replay(node: &NodeId, partitions: &[u16]) -> Option<String> {
+    (!partitions.is_empty())
+        .then(|| format!("{node} still replays the log of {}", partitions_named(partitions)))
+}
+
 /// Tells of a script that has held its partition for a second or more.
 pub(super) fn long_script(partition: PartitionId, script: &LongScript) -> Option<String> {
     let (name, seconds) = (&script.name, script.ms / 1000);

@@ -98,6 +98,8 @@ struct Group {
     learners: Vec<u64>,
     #[serde(default)]
     running_script: Option<LongScript>,
+    #[serde(default)]
+    is_replaying: bool,
 }
 
 /// A follower as its leader sees it.
@@ -336,6 +338,13 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     let replicas = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
     problems.extend(health::absences(&nodes, replicas, &awaited, map.moving.down_after_s));
     problems.extend(recovery::problems(&waiting));
+    problems.extend(up.iter().filter_map(|answer| {
+        let replaying = answer.groups.iter().filter(|group| group.is_replaying);
+        health::replay(
+            &answer.id,
+            &replaying.filter_map(|group| Some(group.partition?.0)).collect::<Vec<_>>(),
+        )
+    }));
     let led = up.iter().flat_map(|answer| &answer.groups).filter(|group| group.role == "leader");
     problems.extend(
         led.filter_map(|group| health::long_script(group.partition?, group.running_script.as_ref()?)),

@@ -130,11 +130,13 @@ impl Raft {
     #[inline]
     fn has_committed(&self) -> bool {
         let handed = self.rounds.handed_index;
-        handed < self.applicable_index() && self.engine.raft_log.has_next_entries_since(handed)
+        handed < self.applicable_index()
+            && !self.is_replaying
+            && self.engine.raft_log.has_next_entries_since(handed)
     }
 
     /// The last entry that is committed, and durable here.
-    fn applicable_index(&self) -> u64 {
+    pub(super) fn applicable_index(&self) -> u64 {
         self.commit_index().min(self.engine.raft_log.persisted)
     }
 
@@ -212,6 +214,7 @@ impl Raft {
         let is_all = self.rounds.handed_index < self.applicable_index()
             && self.engine.store().is_cached(self.rounds.handed_index + 1)
             && !self.needs_round()
+            && !self.is_replaying
             && !self.is_stuck();
         if is_all {
             self.hand_out(committed);
@@ -265,15 +268,23 @@ impl Raft {
         Some((index, term))
     }
 
-    /// Puts the next entries to be applied into `committed`, which is empty.
+    /// Puts the next entries to be applied into `committed`, which is empty. During a replay there are none.
     fn hand_out(&mut self, committed: &mut Vec<LogEntry>) {
-        debug_assert!(committed.is_empty(), "what was taken before is applied");
         self.rounds.commit_index = self.commit_index();
+        if !self.is_replaying {
+            self.hand_out_up_to(self.rounds.committed_bytes_max, committed);
+        }
+    }
+
+    /// Puts about `bytes_max` of the next entries to be applied into `committed`, which is empty; at least one, if there is any.
+    #[inline]
+    pub(super) fn hand_out_up_to(&mut self, bytes_max: u64, committed: &mut Vec<LogEntry>) {
+        debug_assert!(committed.is_empty(), "what was taken before is applied");
         let (handed, last) = (self.rounds.handed_index, self.applicable_index());
         if last <= handed {
             return;
         }
-        let (log, bytes_max) = (&self.engine.raft_log, self.rounds.committed_bytes_max);
+        let log = &self.engine.raft_log;
         if log.store.is_cached(handed + 1) {
             log.store.share(handed + 1..last + 1, bytes_max, committed);
         } else {
@@ -300,6 +311,11 @@ impl Raft {
         }
         if let Some((index, term)) = last_entry {
             self.engine.on_persist_entries(index, term);
+            if self.is_replaying {
+                // The replay reads them back when it gets there. In memory they would add up for as long as it takes.
+                let persisted = self.engine.raft_log.persisted;
+                self.engine.mut_store().uncache(persisted, 0);
+            }
         }
         self.set_timeout();
     }

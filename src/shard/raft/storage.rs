@@ -95,7 +95,13 @@ impl GroupStorage {
     /// Everything up to `applied` is. Drops the oldest applied entries from memory while it holds more than `bytes_max`.
     pub(super) fn applied(&mut self, applied: u64, bytes_max: usize) {
         self.applied = applied;
-        while self.cache_bytes > bytes_max && self.cache.front().is_some_and(|e| e.index <= applied) {
+        self.uncache(applied, bytes_max);
+    }
+
+    /// Drops the oldest entries up to `index`, which are on disk, from memory while it holds more than `bytes_max`.
+    #[inline]
+    pub(super) fn uncache(&mut self, index: u64, bytes_max: usize) {
+        while self.cache_bytes > bytes_max && self.cache.front().is_some_and(|e| e.index <= index) {
             let dropped = self.cache.pop_front().expect("the loop saw an entry");
             self.cache_bytes -= dropped.data.len();
         }

@@ -49,6 +49,9 @@ impl Raft {
         // Every campaign window starts after the silence, so that voters which restart together can elect at once.
         self.silent_ticks = self.silent_ticks.saturating_sub(ticks as usize);
         self.is_waiting = false;
+        if self.is_replaying {
+            return self.tick_while_replaying(ticks);
+        }
         if !self.is_leader() {
             self.heard.clear();
         }

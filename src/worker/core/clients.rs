@@ -5,7 +5,7 @@ use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::{Access, Group, Origin, Ports as _, Submission};
 use crate::worker::exchange::{Batch, Item};
-use crate::worker::ports::{Client, WorkerMessage, worker_of};
+use crate::worker::ports::{Client, LOADING, WorkerMessage, worker_of};
 use crate::worker::shared::View;
 use ringfort_proxy::clients;
 use ringfort_proxy::errands;
@@ -150,7 +150,12 @@ impl<D: Disk> WorkerCore<D> {
         let (worker, is_scan) = (self.options.worker, spec.scope == Scope::Cursor);
         let origin = |slot| Origin::Client { worker, client, ticket, slot, is_tls, is_scan };
         let (body, mut crossed_to) = (std::mem::take(&mut self.scratch), None);
+        let spans_partitions = is_scan || matches!(place, Place::Everywhere);
         match place {
+            // These commands leave out what this node does not lead. A FLUSHALL would miss keys that return after the replay.
+            _ if spans_partitions && self.shared.leaders.is_any_loading() => {
+                self.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
+            }
             Place::Nowhere => self.ports.client_reply(client, ticket, SCAN_OVER),
             Place::Slot(slot) => {
                 let group = GroupId::of(partitions.of(slot));

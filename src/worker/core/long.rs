@@ -47,6 +47,16 @@ impl LongWork {
     }
 }
 
+impl LongWork {
+    /// Notes that a group has long work, if it has, and gives it the next slice.
+    pub(super) fn note_first(&mut self, group: &Group) {
+        self.note(group);
+        if let Some(position) = self.groups.iter().position(|&id| id == group.id().0) {
+            self.groups.make_contiguous()[..=position].rotate_right(1);
+        }
+    }
+}
+
 impl<D: Disk> WorkerCore<D> {
     /// Whether a long command is under way.
     pub fn has_long_work(&self) -> bool {

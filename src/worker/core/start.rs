@@ -8,7 +8,6 @@ use super::plain::ShortWay;
 use super::reads::ReadBatch;
 use super::time::Time;
 use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Restore};
-use crate::clock::Now;
 use crate::log::{Disk, HardState, Identity, Log, Mark, Recovered, SnapshotFiles, Standing};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
@@ -58,6 +57,7 @@ impl<D: Disk> WorkerCore<D> {
             long: Default::default(),
             kept_replies: Default::default(),
             expiry: Default::default(),
+            replays: Default::default(),
             taken: Vec::new(),
             is_dirty: vec![false; usize::from(map.partitions.get()) + 1],
             pending: VecDeque::new(),
@@ -113,35 +113,10 @@ impl<D: Disk> WorkerCore<D> {
             core.start_seated(map, id, recovered.get(&id.0))?;
         }
         core.is_starting = false;
+        core.begin_replay();
         core.write_durably()?;
         core.publish();
         Ok(core)
-    }
-
-    /// Applies what the logs of the partitions hold as committed, and writes nothing. Else the first turns do that, for seconds
-    /// in which they answer no client.
-    ///
-    /// # Errors
-    /// An entry cannot be applied: the process must stop.
-    pub fn replay(&mut self, now: Now) -> anyhow::Result<()> {
-        let ids: Vec<GroupId> = self.groups.iter().map(Group::id).filter(|id| *id != GroupId::META).collect();
-        for GroupId(id) in ids {
-            let mut before = None;
-            while let Some(group) = self.groups.get_mut(id) {
-                while group.has_long_work() {
-                    group.go_on(&mut self.ports).map_err(anyhow::Error::msg)?;
-                }
-                let applied = group.raft().applied_index();
-                // An entry that cannot be read waits for a snapshot of the leader.
-                if applied == group.raft().commit_index() || before.replace(applied) == Some(applied) {
-                    break;
-                }
-                self.drive(id, now)?;
-                self.apply_taken()?;
-            }
-        }
-        self.publish();
-        Ok(())
     }
 
     /// Removes what is left of replicas that the map has forgotten; returns the others.

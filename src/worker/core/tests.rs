@@ -3,6 +3,7 @@
 mod bounds;
 mod clients;
 mod many;
+mod replay;
 mod watchers;
 
 use super::*;
@@ -146,13 +147,15 @@ struct Cluster {
     wakes: [u64; 3],
     /// A node whose disk stalls, and what waits for it.
     stalled: Option<(usize, Vec<Job<MemDisk>>)>,
+    /// Most turns of a node at a time. With 1, long work takes time.
+    turns_max: usize,
 }
 
 impl Cluster {
     /// Nodes that were just started.
     fn new(map: &ClusterMap, now_us: u64) -> Self {
         let nodes = (1..=3).map(|n| start(n, map, &MemDisk::new(), false)).collect();
-        Self { nodes, now_us, wall_ahead_ms: 0, wakes: [0; 3], stalled: None }
+        Self { nodes, now_us, wall_ahead_ms: 0, wakes: [0; 3], stalled: None, turns_max: usize::MAX }
     }
 
     /// Lets time pass. `is_off`: a node that is gone.
@@ -165,6 +168,8 @@ impl Cluster {
                 if self.nodes[n].next_tick_us() <= self.now_us {
                     self.nodes[n].pass_time(now);
                     self.wakes[n] += 1;
+                    self.settle(n, now);
+                } else if self.turns_max == 1 {
                     self.settle(n, now);
                 }
             }
@@ -186,7 +191,10 @@ impl Cluster {
     }
 
     fn settle(&mut self, n: usize, now: Now) {
-        while self.nodes[n].wants_turn() {
+        for _ in 0..self.turns_max {
+            if !self.nodes[n].wants_turn() {
+                break;
+            }
             self.nodes[n].turn(&At(now)).unwrap();
             let jobs = self.nodes[n].take_jobs();
             match &mut self.stalled {

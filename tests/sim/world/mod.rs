@@ -303,6 +303,7 @@ impl World {
         self.report.unknown = self.history.unknown;
         self.report.elections = self.invariants.elections;
         self.report.busy_changes = self.invariants.busy_changes;
+        self.report.replay_appends = self.invariants.replay_appends;
         self.report.member_steps = self.invariants.member_steps;
         self.report.turned = self.invariants.turned;
         self.report.downs = self.invariants.downs;

@@ -43,6 +43,8 @@ pub(crate) struct Report {
     pub(crate) member_steps: u64,
     /// Times that a replica's term or role changed in the middle of an entry.
     pub(crate) busy_changes: u64,
+    /// Times that a replica appended entries while it replayed its log.
+    pub(crate) replay_appends: u64,
     /// Exchanges of replicas that were turned round.
     pub(crate) turned: u64,
     /// Nodes that were judged down.
@@ -107,6 +109,7 @@ impl Report {
             ("member_changes", self.changes),
             ("member_steps", self.member_steps),
             ("busy_changes", self.busy_changes),
+            ("replay_appends", self.replay_appends),
             ("moves_turned", self.turned),
             ("nodes_down", self.downs),
             ("nodes_vanished", self.vanished),
@@ -154,6 +157,7 @@ impl Report {
         self.wipes += other.wipes;
         self.changes += other.changes;
         self.busy_changes += other.busy_changes;
+        self.replay_appends += other.replay_appends;
         self.member_steps += other.member_steps;
         self.turned += other.turned;
         self.downs += other.downs;

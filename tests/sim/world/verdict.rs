@@ -157,24 +157,27 @@ impl World {
         // All replicas of a group that stand at one index are equal, and none is far behind.
         for g in 0..=PARTITIONS {
             let mut tops = Vec::new();
-            let mut is_within = true;
+            let (mut is_within, mut expired) = (true, Ok(()));
             for node in 0..self.nodes.len() {
                 for worker in &self.nodes[node].workers {
                     if let Some(group) = worker.core.as_ref().and_then(|c| c.group(GroupId(g))) {
                         self.invariants.check_digest(node, group)?;
                         tops.push(group.raft().applied_index());
                         is_within &= Invariants::is_within_memory(group, &self.options);
+                        expired = expired.and(Invariants::check_expired(group));
                     }
                 }
             }
             let seats = self.newest_map().group(GroupId(g)).map_or(0, |group| group.seats.len());
-            if tops.iter().min() != tops.iter().max() || tops.len() != seats || !is_within {
+            if tops.iter().min() != tops.iter().max() || tops.len() != seats || !is_within || expired.is_err()
+            {
                 // An expired or evicted key may be on its way out just now.
                 self.looks += 1;
                 if self.looks < LOOKS_MAX {
                     self.after(100_000, Event::Verdict);
                     return Ok(());
                 }
+                expired.map_err(|violation| violation.to_string())?;
                 let group = self.newest_map().group(GroupId(g)).cloned();
                 return Err(format!(
                     "liveness: replicas of group {g} stand at {tops:?}, within their memory: {is_within}; the map says {group:?}; {}",

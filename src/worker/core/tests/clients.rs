@@ -19,7 +19,7 @@ impl Cluster {
     }
 
     /// What node `n` has answered after 20 ms.
-    fn call(&mut self, n: usize, lines: &str) -> String {
+    pub(super) fn call(&mut self, n: usize, lines: &str) -> String {
         let now = |of: &Self| Now { wall_ms: of.now_us / 1000 + of.wall_ahead_ms, ..at(of.now_us) };
         let place = self.nodes[n].shared.clients.accept(10).unwrap();
         let (client, start) = (self.nodes[n].client_open(place, &Address::default()), now(self));
@@ -36,7 +36,7 @@ impl Cluster {
     }
 }
 
-fn group() -> GroupId {
+pub(super) fn group() -> GroupId {
     GroupId::of(sample_map().partitions.of(slot_of(b"k")))
 }
 

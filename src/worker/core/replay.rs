@@ -1,0 +1,128 @@
+//! The order in which a worker's partitions [replay their logs](crate::shard::Group::is_replaying) after a restart.
+//!
+//! The shortest log goes first, so that as many partitions as possible serve early. A partition whose batch takes long lets the next
+//! one begin, so one slow entry delays only its own partition. The meta group does not wait here: the first turn applies its log.
+
+use super::WorkerCore;
+use crate::clock::{Clock, Now};
+use crate::log::Disk;
+use anyhow::Context as _;
+use ringfort_wire::GroupId;
+
+/// Ticks after which a batch counts as slow. An ordinary one takes a few milliseconds.
+const SLOW_BATCH_TICKS: u64 = 2;
+
+/// The partitions that replay, shortest log first.
+#[derive(Debug, Default)]
+pub(super) struct ReplayQueue(Vec<Replaying>);
+
+#[derive(Debug)]
+struct Replaying {
+    group: GroupId,
+    log_bytes: u64,
+    /// The worker's tick at which the group read its last batch.
+    batch_tick: u64,
+}
+
+/// Marks an error that ended a worker while it applied entries during a replay. Such an error says nothing against the disk.
+#[derive(Debug, thiserror::Error)]
+#[error("the log cannot be replayed")]
+pub(crate) struct ReplayFailed;
+
+/// A clock that always shows the same time.
+struct FixedClock(Now);
+
+impl ReplayQueue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Clock for FixedClock {
+    fn now(&self) -> Now {
+        self.0
+    }
+}
+
+impl<D: Disk> WorkerCore<D> {
+    /// Applies all that the logs of the partitions hold as committed, and writes nothing. Without this call the turns do the same
+    /// in slices, and serve each partition as soon as it is done.
+    ///
+    /// # Errors
+    /// An entry cannot be applied: the process must stop.
+    pub fn replay(&mut self, now: Now) -> anyhow::Result<()> {
+        while !self.replays.is_empty() {
+            self.continue_replay(&FixedClock(now), now)?;
+        }
+        self.publish();
+        Ok(())
+    }
+
+    /// Starts the replay of every partition that has committed entries behind its snapshot.
+    pub(super) fn begin_replay(&mut self) {
+        for group in self.groups.iter_mut() {
+            let Some(partition) = group.id().partition() else { continue };
+            group.begin_replay();
+            if group.is_replaying() {
+                self.shared.leaders.set_replaying(partition, true);
+                let log_bytes = self.log.borrow().group_bytes(group.id().0);
+                self.replays.0.push(Replaying { group: group.id(), log_bytes, batch_tick: 0 });
+            }
+        }
+        self.replays.0.sort_by_key(|replaying| replaying.log_bytes);
+    }
+
+    /// Does the turn's share of long work, and then reads and applies at most one batch.
+    #[cold]
+    pub(super) fn continue_replay(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
+        self.go_on(clock, now).context(ReplayFailed)?;
+        // A batch is read, applied and checked in one turn. By the next one the follower of a busy leader would always have a new
+        // entry, and its replay would never end.
+        if self.read_next_batch() {
+            self.go_on(clock, now).context(ReplayFailed)?;
+        }
+        self.end_finished_replays();
+        Ok(())
+    }
+
+    /// Reads a batch for the first group that needs one, unless a group in front of it is still at a recent batch. Returns whether
+    /// it did.
+    fn read_next_batch(&mut self) -> bool {
+        for replaying in &mut self.replays.0 {
+            let Some(group) = self.groups.get_mut(replaying.group.0).filter(|group| group.is_replaying())
+            else {
+                continue;
+            };
+            if !group.has_long_work() {
+                group.read_replay_batch();
+                replaying.batch_tick = self.ticks;
+                self.long.note_first(group);
+                return true;
+            }
+            if self.ticks < replaying.batch_tick + SLOW_BATCH_TICKS {
+                break;
+            }
+        }
+        false
+    }
+
+    /// Removes the groups that have caught up, or have left this worker.
+    fn end_finished_replays(&mut self) {
+        let has_ended = |replaying: &mut Replaying| {
+            self.groups.get_mut(replaying.group.0).is_none_or(|group| {
+                group.end_replay_if_done();
+                !group.is_replaying()
+            })
+        };
+        let ended: Vec<GroupId> = self.replays.0.extract_if(.., has_ended).map(|ended| ended.group).collect();
+        for &id in &ended {
+            id.partition()
+                .into_iter()
+                .for_each(|partition| self.shared.leaders.set_replaying(partition, false));
+            self.touch(id.0);
+        }
+        if !ended.is_empty() && self.shared.leaders.replaying().is_empty() {
+            tracing::info!(node = %self.options.node, "all partitions have replayed their logs");
+        }
+    }
+}
