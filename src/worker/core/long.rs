@@ -98,11 +98,11 @@ impl<D: Disk> WorkerCore<D> {
     /// Tells the proxies which of their requests are being worked on. Without that they would take the silence for a failure.
     pub(super) fn tell_working(&mut self) {
         self.ports.tell_sending();
-        if !self.has_long_work() {
-            return;
-        }
         let is_working = |group: &&Group| {
-            group.raft().is_leader() && (group.has_long_work() || group.long_read_waits_since().is_some())
+            let waits_for_long_read =
+                || !self.long.groups.is_empty() && group.long_read_waits_since().is_some();
+            group.raft().is_leader()
+                && (group.has_long_work() || group.has_writes_behind_expiry() || waits_for_long_read())
         };
         for group in self.groups.iter().filter(is_working) {
             if let Some(partition) = group.id().partition() {
