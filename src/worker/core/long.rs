@@ -45,9 +45,7 @@ impl LongWork {
         let position = self.groups.iter().position(|&id| !is_paused(id))?;
         self.groups.remove(position)
     }
-}
 
-impl LongWork {
     /// Notes that a group has long work, if it has, and gives it the next slice.
     pub(super) fn note_first(&mut self, group: &Group) {
         self.note(group);

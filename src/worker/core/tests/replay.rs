@@ -8,6 +8,10 @@ use ringfort_ring::slot_of;
 const SLOW_INCR: &str = "EVAL \"for i = 1, 1e7 do end return redis.call('incr', KEYS[1])\" 1 k";
 const LOADING: &str = "-LOADING Ringfort is starting: a partition replays its log\r\n";
 
+fn group_of(key: &str) -> GroupId {
+    GroupId::of(sample_map().partitions.of(slot_of(key.as_bytes())))
+}
+
 impl Cluster {
     /// A cluster in which `k` is 2 after a slow script and `other` is 1, with the disks of its nodes.
     fn with_a_slow_entry() -> (Self, [MemDisk; 3]) {
@@ -19,7 +23,8 @@ impl Cluster {
         for line in [SLOW_INCR, "INCR k", "SET {k}last v"] {
             cluster.call_leader("k", line);
         }
-        for line in ["INCR other", "SET {other}last v"] {
+        // This log is the longer one, so it comes behind the slow entry.
+        for line in ["INCR other", &format!("SET {{other}}last {}", "v".repeat(1000))] {
             cluster.call_leader("other", line);
         }
         cluster.turns_max = 1;
@@ -32,7 +37,7 @@ impl Cluster {
     }
 
     fn leader_of(&self, key: &str) -> Option<usize> {
-        let id = GroupId::of(sample_map().partitions.of(slot_of(key.as_bytes())));
+        let id = group_of(key);
         (0..3).find(|&n| self.nodes[n].group(id).unwrap().raft().is_leader())
     }
 
@@ -102,12 +107,11 @@ fn the_shortest_log_is_replayed_first_and_no_turn_reads_more_than_a_batch() {
     }
     cluster.restart(0, &mut disks[0]);
     let (node, now) = (&mut cluster.nodes[0], at(cluster.now_us));
-    let keys = |node: &WorkerCore<MemDisk>, key: &[u8]| {
-        node.group(GroupId::of(sample_map().partitions.of(slot_of(key)))).unwrap().status().keys
-    };
-    // The clock stands still, so the slow script keeps its place in front of the longer log.
-    while keys(node, b"a") == 0 {
+    let groups = ["a", "other", "k"].map(group_of);
+    let keys = |node: &WorkerCore<MemDisk>| groups.map(|id| node.group(id).unwrap().store().unwrap().len());
+    // The clock stands still, so the slow script keeps its place in front of the longer logs.
+    while keys(node)[0] == 0 {
         node.turn(&At(now)).unwrap();
     }
-    assert_eq!([keys(node, b"a"), keys(node, b"other"), keys(node, b"k")], [4, 1, 1]);
+    assert_eq!(keys(node), [4, 1, 1]);
 }
