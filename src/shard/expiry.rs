@@ -31,6 +31,9 @@ const DELETIONS_PER_EXPIRY: usize = 2;
 /// Time for which a search that found all expired keys is trusted while its batch is in flight. Without this grace, a full
 /// partition whose keys expire all the time could have only one entry in flight.
 const SEARCH_VALID_MS: u64 = TICK_MS;
+/// Writes in flight count as alive while they add at most one part in so many of the quota. Ordinary entries of a partition that
+/// evicts stay below that, so they do not wait for each other.
+const UNSEEN_PARTS_PER_QUOTA: u64 = 4;
 /// The scripts of an entry are expected to add half the quota, but no more than this: freeing it takes about a second.
 const SCRIPT_GROWTH_BYTES_MAX: u64 = 32 << 20;
 
@@ -109,6 +112,17 @@ impl Group {
         Some(Deletions { builder, holds_writes })
     }
 
+    /// Whether `writes` may pass the quota together with large writes in flight. They must then wait until those are applied:
+    /// their keys may have expired already, and no search can find them yet.
+    #[inline]
+    pub(super) fn awaits_large_writes(&self, writes: &Batch) -> bool {
+        let Some(store) = self.store().filter(|_| !self.inflight.is_empty()) else { return false };
+        let (quota, bytes) = (store.limit().quota_bytes, self.bytes_after_inflight(store));
+        quota != 0
+            && bytes - store.logical_bytes() > quota / UNSEEN_PARTS_PER_QUOTA
+            && bytes + rough_growth(writes.builder.bytes_len() as u64) > quota
+    }
+
     /// The partition's time, if a key or field may have expired by then.
     #[inline]
     fn expired_time_ms(&self, now: Now) -> Option<u64> {
@@ -133,7 +147,8 @@ impl Group {
         let store = machine.store();
         let batch = store.expired_batch(now_ms, len);
         self.expiry.searched_ms = now_ms;
-        self.expiry.behind_since = batch.has_more.then(|| self.expiry.behind_since.unwrap_or(balance(store)));
+        self.expiry.behind_since =
+            batch.has_more.then(|| self.expiry.behind_since.unwrap_or_else(|| balance(store)));
         if !batch.keys.is_empty() {
             self.expiry.batch_index = self.raft.last_index() + 1;
         }

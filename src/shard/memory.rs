@@ -71,7 +71,7 @@ impl Change {
 
     /// The best estimate of the logical bytes that the entry's writes add.
     pub(super) fn estimated_growth(&self) -> u64 {
-        self.growth.unwrap_or(rough_growth(self.written_bytes)).max(self.expected_growth)
+        self.growth.unwrap_or_else(|| rough_growth(self.written_bytes)).max(self.expected_growth)
     }
 }
 

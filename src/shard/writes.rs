@@ -199,6 +199,11 @@ impl Group {
     /// deletions. `None`: there are none, or they must wait.
     #[inline]
     fn take_writes(&mut self, deletions: usize, change: &mut Change) -> Option<Batch> {
+        if self.awaits_large_writes(self.queue.front()?) {
+            // The deletions go alone as the next entry. It is awaited too, because no new search is made while it is in flight.
+            self.memory.await_index = self.raft.last_index() + u64::from(deletions != 0);
+            return None;
+        }
         let batch = self.queue.pop_front()?;
         let bytes = batch.builder.bytes_len();
         match self.make_room(batch, deletions, change) {

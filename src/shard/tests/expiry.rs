@@ -196,6 +196,26 @@ fn a_write_near_the_quota_waits_for_keys_that_expired_while_a_batch_was_in_fligh
 }
 
 #[test]
+fn a_write_waits_for_large_values_that_expire_while_they_are_in_flight() {
+    for policy in [Policy::NoEviction, Policy::AllKeysLru] {
+        let mut trio = Trio::with_small_batches(10_000, policy);
+        trio.write(1, 1, &[b"live", b"v"], Command::Set);
+        trio.settle();
+        trio.cut = vec![2, 3];
+        for key in ["a", "b", "c"] {
+            trio.write(1, 2, &[key.as_bytes(), &[b'v'; 4000], b"PX", b"1"], Command::Set);
+            trio.settle();
+            trio.tick(1);
+        }
+        trio.write(1, 2, &[b"last", b"v"], Command::Set);
+        trio.settle();
+        trio.cut.clear();
+        trio.tick(2 * HEARTBEAT_TICKS);
+        assert_eq!((trio.answers(2), trio.groups[0].evicted_keys()), (vec!["+OK"; 4], 0), "{policy:?}");
+    }
+}
+
+#[test]
 fn writes_that_wait_for_expiry_are_redirected_when_the_leader_steps_down() {
     let mut trio = Trio::with_small_batches(QUOTA_BYTES, Policy::NoEviction);
     trio.write_expiring(Writer::Pipeline, 0, 1300);
