@@ -36,6 +36,23 @@ enum Token {
     Set(u32),
 }
 
+/// How far the match of one text has come; see [`Glob::resume`].
+#[derive(Debug, Clone, Copy, Default)]
+pub struct GlobProgress {
+    token: usize,
+    at: usize,
+    /// Where to go on when the tokens after the last star do not fit: the token after it, the next byte to begin at.
+    retry: Option<(usize, usize)>,
+    comparisons: usize,
+}
+
+impl GlobProgress {
+    /// How often a token has been compared with a byte so far.
+    pub fn comparisons(&self) -> usize {
+        self.comparisons
+    }
+}
+
 /// A bit for each byte.
 type ByteSet = [u64; 4];
 
@@ -53,28 +70,42 @@ impl Glob {
 
     /// Whether the pattern matches the whole text.
     pub fn is_match(&self, text: &[u8]) -> bool {
-        let (mut token, mut at) = (0, 0);
-        // Where to go on when the tokens after the last star do not fit: the token after it, the next byte to begin at.
-        let mut retry = None;
+        self.resume(text, &mut GlobProgress::default(), usize::MAX) == Some(true)
+    }
+
+    /// Continues the match of a text for at most `comparisons_max` comparisons. `None`: the outcome is still open, and the caller
+    /// resumes with the same text and `progress`.
+    #[inline]
+    pub fn resume(&self, text: &[u8], progress: &mut GlobProgress, comparisons_max: usize) -> Option<bool> {
         if text.is_empty() {
-            return self.tokens.is_empty();
+            return Some(self.tokens.is_empty());
         }
-        while at < text.len() {
+        let GlobProgress { mut token, mut at, mut retry, comparisons: before } = *progress;
+        let mut comparisons = 0;
+        let outcome = loop {
+            let Some(&byte) = text.get(at) else {
+                break Some(matches!(self.tokens[token..], [] | [Token::Star]));
+            };
+            if comparisons == comparisons_max {
+                break None;
+            }
+            comparisons += 1;
             match self.tokens.get(token) {
-                Some(Token::Star) if token + 1 == self.tokens.len() => return true,
+                Some(Token::Star) if token + 1 == self.tokens.len() => break Some(true),
                 Some(Token::Star) => {
                     token += 1;
                     retry = Some((token, at + 1));
                 }
-                Some(one) if self.takes(*one, text[at]) => (token, at) = (token + 1, at + 1),
+                Some(one) if self.takes(*one, byte) => (token, at) = (token + 1, at + 1),
                 _ => {
-                    let Some((after_star, next)) = retry else { return false };
+                    let Some((after_star, next)) = retry else { break Some(false) };
                     (token, at) = (after_star, next);
                     retry = Some((after_star, next + 1));
                 }
             }
-        }
-        matches!(self.tokens[token..], [] | [Token::Star])
+        };
+        *progress = GlobProgress { token, at, retry, comparisons: before + comparisons };
+        outcome
     }
 
     fn empty() -> Self {

@@ -24,6 +24,6 @@ pub use commands::{Command, CommandSpec, Keys, Scope};
 pub use decimal::parse_i64;
 pub use decode::{CommandDecoder, Limits, ProtocolError, Status};
 pub use encode::{DoubleText, Protocol, ReplyWriter, write_command};
-pub use glob::Glob;
+pub use glob::{Glob, GlobProgress};
 pub use reply::{FrameScanner, ReplyError, Value};
 pub use scan::{Cursor, ScanArgs, ScanError};

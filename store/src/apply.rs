@@ -100,15 +100,22 @@ impl Store {
     ) -> Option<Task> {
         self.steps = steps;
         self.prepare(ctx, command, args);
+        let reply_start = reply.len();
+        // SET is the hot path, and its key and value are counted when they are looked up and stored.
+        if command != Command::Set {
+            self.count_args(args);
+        }
         let begun = if commands::is_read(command) {
             self.apply_read(ctx, command, args, reply)
         } else {
             commands::write(self, ctx, command, args, reply)
         };
-        begun.unwrap_or_else(|error| {
+        let task = begun.unwrap_or_else(|error| {
             error.write(reply);
             None
-        })
+        });
+        self.count_bytes(reply.len() - reply_start);
+        task
     }
 
     /// What comes before each command of the log.
@@ -198,7 +205,10 @@ impl Store {
             .taking_large()
             .in_turns(ctx.steps);
         let mut reader = if ctx.is_replica { reader.hiding_expired() } else { reader };
+        let reply_start = reply.len();
+        self.count_args(args);
         Self::finish(&mut reader, command, args, reply, expired);
+        self.count_bytes(reply.len() - reply_start);
         (reader.large, reader.task)
     }
 

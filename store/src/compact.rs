@@ -18,6 +18,9 @@ const HEAD_BYTES: usize = 2;
 /// Most entries of a run.
 pub(crate) const ENTRIES_MAX: usize = u16::MAX as usize;
 
+/// Elements that a search passes in a step of work.
+const SKIPPED_PER_STEP: usize = 8;
+
 /// A run of elements that is read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Run<'a>(&'a [u8]);
@@ -68,6 +71,11 @@ impl<'a> Run<'a> {
     /// Number of its bytes.
     pub(crate) fn bytes_len(self) -> usize {
         self.0.len()
+    }
+
+    /// Steps of work to pass over all entries; `width`: elements of an entry.
+    pub(crate) fn scan_steps(self, width: usize) -> usize {
+        self.len() * width / SKIPPED_PER_STEP
     }
 
     /// The place of the first entry.

@@ -7,6 +7,7 @@ use crate::{
     error::CommandError,
     keyspace::Place,
     large::Large,
+    long::{BYTES_PER_STEP, CHANGE, SEARCH},
     record::{Content, Kind, Record},
     slots::At,
     types::{Collection, Form},
@@ -14,6 +15,15 @@ use crate::{
 
 /// Memory that is kept for the next compact collection.
 const MEMORY_KEPT_BYTES: usize = 1 << 16;
+
+/// A command opens its collection once, or a second time to store the copy that its task has changed. What happens once for a
+/// command, in however many turns it runs, belongs to the first pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pass {
+    /// Removes some due fields, and counts the work of opening the collection.
+    First,
+    Second,
+}
 
 impl Store {
     /// Has `change` change the collection of a key, which is empty if there is none. One that is left without elements is no key
@@ -27,30 +37,38 @@ impl Store {
         key: &[u8],
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        self.edit_with(place, key, true, change)
+        self.count_work(SEARCH / 2);
+        self.edit_with(place, key, Pass::First, change)
     }
 
-    /// The same; `sweeps`: some due fields go first. That happens once for a command, in however many turns it runs.
+    /// As [`Store::edit`], for a caller that counts the work of `change` itself.
     pub(crate) fn edit_with<C: Collection, T>(
         &mut self,
         place: Place,
         key: &[u8],
-        sweeps: bool,
+        pass: Pass,
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
         let now_ms = self.usage.log_time_ms;
-        let at = self.touch_at(place, key, now_ms);
+        let at = match pass {
+            Pass::First => self.touch_at(place, key, now_ms),
+            // The first pass has removed the key if it had expired, and nothing was applied since.
+            Pass::Second => self.find_at(place, key),
+        };
         let record = at.map(|at| self.record(place, at));
         record.map_or(Ok(()), |record| C::check(record.kind()))?;
         record.into_iter().for_each(|record| self.count_use(record));
         match at.filter(|_| record.is_some_and(Record::is_large)) {
             Some(at) => {
-                if sweeps && record.is_some_and(|record| record.has_due_fields(now_ms)) {
-                    self.sweep(place, key, at, now_ms);
+                if pass == Pass::First {
+                    self.count_work(CHANGE);
+                    if record.is_some_and(|record| record.has_due_fields(now_ms)) {
+                        self.sweep(place, key, at, now_ms);
+                    }
                 }
                 self.edit_large(place, key, at, change)
             }
-            None => self.edit_compact(place, key, at, change),
+            None => self.edit_compact(place, key, at, pass, change),
         }
     }
 
@@ -59,6 +77,7 @@ impl Store {
         place: Place,
         key: &[u8],
         at: Option<At>,
+        pass: Pass,
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
         let memory = core::mem::take(&mut self.memory);
@@ -69,6 +88,10 @@ impl Store {
                 (C::open(record.kind(), Form::Compact(run), *self.thresholds()), record.expires_at_ms())
             }
         };
+        let (old_len, old_bytes) = at.map_or((0, 0), |at| self.record(place, at).value().size());
+        if pass == Pass::First {
+            self.count_work(collection.scan_steps() + old_bytes / BYTES_PER_STEP);
+        }
         let done = change(&mut collection);
         debug_assert!(done.is_ok() || !collection.is_changed(), "a command that is refused changes nothing");
         if collection.is_changed() {
@@ -81,7 +104,12 @@ impl Store {
                 self.changes.push_written(place.name(key));
                 self.changes.push(Event::Del, place.name(key));
             }
-            self.put_form(place, at, key, collection.close(), expires_at_ms);
+            let (kind, form) = collection.close();
+            if let Form::Large(_) = form {
+                // Its old entries have moved into a tree.
+                self.count_work(old_len * SEARCH / 2);
+            }
+            self.put_form(place, at, key, (kind, form), expires_at_ms);
         } else {
             self.keep(collection.close().1);
         }
@@ -110,6 +138,10 @@ impl Store {
             is_changed
         });
         if let Some(form) = compact {
+            if let (_, Form::Compact(run)) = &form {
+                // Its entries have moved out of their tree.
+                self.count_work(run.as_run().len());
+            }
             self.put_form(place, Some(at), key, form, expires_at_ms);
         } else if is_changed {
             self.changes.push_written(place.name(key));

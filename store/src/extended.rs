@@ -61,6 +61,19 @@ impl Number {
     }
 }
 
+/// Steps of work to read a number from this text, or to write it as this text. Both compute with all its decimal places, those
+/// that an exponent stands for too, in a time that grows with their square.
+pub(crate) fn conversion_steps(text: &[u8]) -> usize {
+    const SHORT_STEPS: usize = 24;
+    if text.len() > TEXT_BYTES_MAX {
+        return 0;
+    }
+    let mark = text.iter().position(|byte| byte.eq_ignore_ascii_case(&b'e'));
+    let scale = mark.and_then(|at| exponent(&text[at..], b'e')).unwrap_or(0).unsigned_abs() as usize;
+    let limbs = (text.len() + scale.min(2 * TEXT_BYTES_MAX)) / 9;
+    SHORT_STEPS + 8 * limbs + limbs * limbs / 24
+}
+
 impl Extended {
     /// The number nearest to `significand * 2^exponent`; `None` when that is too large.
     ///

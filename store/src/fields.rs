@@ -170,6 +170,11 @@ impl LargeHash {
         }
     }
 
+    /// Number of the due fields that [`LargeHash::iter`] passes over one by one.
+    pub(crate) fn passed_len(&self, now_ms: u64) -> u64 {
+        Some(self.due_len(now_ms)).filter(|len| *len <= PASSED_MAX).unwrap_or(0)
+    }
+
     /// The fields that are not due.
     pub(crate) fn iter(&self, now_ms: u64) -> Box<dyn Iterator<Item = Field<'_>> + '_> {
         if self.due_len(now_ms) <= PASSED_MAX {

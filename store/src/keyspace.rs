@@ -18,14 +18,17 @@ use crate::{
     error::CommandError,
     evict::Newcomers,
     large::{Body, Large},
+    long::{BYTES_PER_STEP, CHANGE, LOOKUP, WRITE},
     lookups::Counters,
     memory::Usage,
+    packed::reserve_more,
     reclaim::Reclaim,
     record::{Content, EXPIRY_MS_MAX, Name, Record, hash_key, overwrite, set_expiry},
     slots::{At, SlotTables},
     snapshot::Snapshot,
     spot::Located,
     types::Thresholds,
+    work::WorkCounters,
 };
 
 /// The keyspace of the slots of one partition.
@@ -57,8 +60,7 @@ pub struct Store {
     pub(crate) memory: Vec<u8>,
     /// Steps of a turn of the command that is being applied.
     pub(crate) steps: usize,
-    /// See [`Store::take_spent`].
-    pub(crate) spent: Cell<usize>,
+    pub(crate) work: WorkCounters,
     pub(crate) counters: Counters,
     pub(crate) located: Cell<Option<Located>>,
 }
@@ -121,7 +123,7 @@ impl Store {
             changes: Changes::default(),
             memory: Vec::new(),
             steps: usize::MAX,
-            spent: Cell::new(0),
+            work: WorkCounters::default(),
             counters: Counters::default(),
             located: Cell::new(None),
         }
@@ -208,7 +210,7 @@ impl Store {
         self.table(database, slot).map_or(0, |(tables, table)| tables.len_of(table))
     }
 
-    /// The first `max` keys of a slot in byte order, those of database 0. O(k log k), k = keys of the slot.
+    /// The first `max` keys of a slot in byte order, those of database 0. O(k + max log max), k = keys of the slot.
     pub fn keys_in_slot(&self, slot: u16, max: usize) -> Vec<Vec<u8>> {
         self.slot_keys_in(0, slot, max)
     }
@@ -216,8 +218,13 @@ impl Store {
     /// The same of any database.
     pub(crate) fn slot_keys_in(&self, database: u8, slot: u16, max: usize) -> Vec<Vec<u8>> {
         let mut keys: Vec<&[u8]> = self.records_of_slot(database, slot).map(Record::key).collect();
+        self.count_work(keys.len() * LOOKUP + keys.len().min(max) * WRITE);
+        if max < keys.len() {
+            keys.select_nth_unstable(max);
+            keys.truncate(max);
+        }
         keys.sort_unstable();
-        keys.into_iter().take(max).map(<[u8]>::to_vec).collect()
+        keys.into_iter().map(<[u8]>::to_vec).collect()
     }
 
     /// Digest of a slot's content: the wrapping sum of xxh3 over key, value and expiry of each record, hence independent
@@ -400,6 +407,7 @@ impl Store {
 
     /// Where that record stands.
     pub(crate) fn touch_at(&mut self, place: Place, key: &[u8], now_ms: u64) -> Option<At> {
+        self.count_key(key);
         let tables = self.tables(place.database)?;
         let at = tables.find(place.table(), place.hash, key)?;
         if tables.record(at).is_expired(now_ms) {
@@ -422,6 +430,7 @@ impl Store {
 
     /// Inserts a record or replaces the one of its key.
     pub(crate) fn put(&mut self, place: Place, content: Content<'_>) {
+        self.count_key(content.name.key);
         self.put_at(place, self.find_at(place, content.name.key), content);
     }
 
@@ -432,6 +441,7 @@ impl Store {
             self.find_at(place, content.name.key),
             "the key is looked up once, before the change"
         );
+        self.count_work(WRITE + content.value.len() / BYTES_PER_STEP);
         self.before_write(place);
         self.changes.push_put(content.name, at.is_none());
         let new = Totals::of_key(content.logical_bytes(), content.expires_at_ms);
@@ -465,6 +475,7 @@ impl Store {
         large: Large,
         expires_at_ms: Option<u64>,
     ) {
+        self.count_work(CHANGE);
         let database = self.databases.open(place.database);
         database.recount(&mut self.totals, Totals::NONE, Totals::of_bytes(large.logical_bytes()));
         let (kind, is_timed) = (large.body.kind(), large.timed_hash().is_some());
@@ -506,6 +517,7 @@ impl Store {
             return self.put_large(to, self.find_at(to, target), target, large, expires_at_ms);
         }
         let (kind, value) = (record.kind(), record.stored().to_vec());
+        self.count_bytes(value.len());
         let content = Content { name: to.name(target), kind, is_large: false, value: &value, expires_at_ms };
         self.put(to, content);
     }
@@ -527,7 +539,7 @@ impl Store {
         self.changes.push_written(place.name(key));
         self.update(place, key, |tables, at, mark| {
             tables.change(at, mark, |body| {
-                body.reserve_exact(suffix.len());
+                reserve_more(body, suffix.len());
                 body.extend_from_slice(suffix);
             });
         });
@@ -559,8 +571,14 @@ impl Store {
         let (mark, old) = (old.mark(), Totals::of(old));
         change(&mut database.tables, at, self.usage.used_mark(mark, self.usage.log_time_ms));
         let at = database.tables.find(place.table(), place.hash, key).expect("its key is the same");
-        database.recount(&mut self.totals, old, Totals::of(database.tables.record(at)));
+        let new = Totals::of(database.tables.record(at));
+        database.recount(&mut self.totals, old, new);
         database.tables.tidy(Tidiness::Busy);
+        // A long record stays where it is, so only what it grows by is written.
+        self.count_key(key);
+        self.count_work(
+            WRITE + new.logical_bytes.saturating_sub(old.logical_bytes) as usize / BYTES_PER_STEP,
+        );
     }
 
     /// Removes a key; returns whether it was there.
@@ -580,6 +598,7 @@ impl Store {
 
     fn take_away(&mut self, place: Place, key: &[u8]) -> bool {
         let Some(at) = self.find_at(place, key) else { return false };
+        self.count_work(WRITE);
         self.before_write(place);
         let database = self.databases.open(place.database);
         let old = database.tables.record(at);

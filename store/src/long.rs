@@ -14,7 +14,7 @@
 //!
 //! # Invariants
 //! - Between two turns the store holds nothing half done.
-//! - Where a command stops changes neither its reply nor its result, so replicas need not agree on that.
+//! - Where a command stops changes neither its reply, its result nor its [work](Store::work), so replicas need not agree on that.
 
 mod inputs;
 mod pace;
@@ -34,10 +34,14 @@ use std::rc::Rc;
 use ringfort_rdb::Texts;
 use ringfort_resp::{Protocol, ReplyWriter};
 
-use crate::{Store, error::CommandError, keyspace::Place, large::Body, record::Record, types::Collection};
+use crate::{
+    Store, edit::Pass, error::CommandError, keyspace::Place, large::Body, record::Record, types::Collection,
+};
 
 pub(crate) use inputs::Inputs;
-pub(crate) use pace::{BYTES_PER_STEP, CHANGE, Pace, Pause, SEARCH};
+pub(crate) use pace::{
+    BYTES_PER_STEP, CHANGE, LOOKUP, PARSED_BYTES_PER_STEP, Pace, Pause, SEARCH, SPLIT, WRITE,
+};
 
 /// Work of up to so many turns is done at once: a task costs copies, and turns of the worker.
 const TURNS_AT_ONCE: usize = 16;
@@ -89,6 +93,8 @@ impl Task {
                 call.reply.truncate(0);
                 error.write(&mut call.reply);
             }
+            // A command that runs at once is charged the same two amounts: its steps, and the bytes of its reply.
+            store.borrow().count_task(call.pace.spent() + call.reply.len() / BYTES_PER_STEP);
             call.garbage.into_iter().for_each(|part| store.borrow_mut().garbage.push_large(part));
             out
         };
@@ -109,7 +115,8 @@ impl Task {
     /// # Panics
     /// When it is done already.
     pub fn go_on(&mut self, store: &mut Store) -> Option<Vec<u8>> {
-        store.account(self.steps);
+        store.count_spent(self.steps);
+        store.free_garbage(self.steps);
         core::mem::swap(store, &mut self.lent.borrow_mut());
         let reply = poll(self.future.as_mut());
         core::mem::swap(store, &mut self.lent.borrow_mut());
@@ -156,21 +163,8 @@ pub(crate) fn at_once<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl Store {
-    /// The steps that commands have counted since the last call. Many short commands add up to a long turn as well.
-    #[inline]
-    pub fn take_spent(&self) -> usize {
-        self.spent.take()
-    }
-
-    /// Adds to what [`Store::take_spent`] tells.
-    #[inline]
-    pub fn count_spent(&self, steps: usize) {
-        self.spent.set(self.spent.get().saturating_add(steps));
-    }
-
-    /// Counts steps of work that may have made garbage, and frees as much.
-    fn account(&mut self, steps: usize) {
-        self.count_spent(steps);
+    /// Frees as much garbage as so many steps of work may have made.
+    fn free_garbage(&mut self, steps: usize) {
         self.garbage.step(steps.div_ceil(STEPS_PER_FREED_LEAF));
     }
 
@@ -189,11 +183,13 @@ impl Store {
     ) -> Begun {
         let steps_max = self.steps.saturating_mul(TURNS_AT_ONCE);
         let mut call = Call::new(args, reply, Pace::UNLIMITED);
-        let long = self.edit(place, key, |collection: &mut C| match steps_max < cost(collection) {
-            true => Ok(Some(change)),
-            false => at_once(change(collection, &mut call)).map(|()| None),
+        let long = self.edit_with(place, key, Pass::First, |collection: &mut C| {
+            match steps_max < cost(collection) {
+                true => Ok(Some(change)),
+                false => at_once(change(collection, &mut call)).map(|()| None),
+            }
         });
-        self.count_spent(call.pace.spent());
+        self.count_work(call.pace.spent());
         let long = long.inspect_err(|_| call.reply.truncate(call.start))?;
         call.garbage.into_iter().for_each(|part| self.garbage.push_large(part));
         Ok(long.map(|change| self.edit_later((place, key), args, reply.protocol(), change)))
@@ -214,7 +210,7 @@ impl Store {
             change(&mut copy, call).await?;
             let old = store
                 .borrow_mut()
-                .edit_with(place, &key, false, |old: &mut C| Ok(core::mem::replace(old, copy)))?;
+                .edit_with(place, &key, Pass::Second, |old: &mut C| Ok(core::mem::replace(old, copy)))?;
             call.garbage.extend(old.into_large());
             Ok(())
         })

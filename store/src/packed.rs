@@ -116,13 +116,19 @@ impl Packed {
     }
 }
 
-/// Appends so many zeroes to bytes that are to be packed. Amortised O(`more`) for long ones.
-pub(crate) fn lengthen(bytes: &mut Vec<u8>, more: usize) {
+/// Makes room for `more` bytes behind those that are to be packed. Long ones get spare room, so that growing takes amortised
+/// O(`more`).
+pub(crate) fn reserve_more(bytes: &mut Vec<u8>, more: usize) {
     let len = bytes.len() + more;
     if bytes.capacity() < len {
         bytes.reserve_exact(more + if len < SHARED_BYTES_MIN { 0 } else { len / SPARE_RATIO });
     }
-    bytes.resize(len, 0);
+}
+
+/// Appends so many zeroes to bytes that are to be packed. Amortised O(`more`) for long ones.
+pub(crate) fn lengthen(bytes: &mut Vec<u8>, more: usize) {
+    reserve_more(bytes, more);
+    bytes.resize(bytes.len() + more, 0);
 }
 
 impl Deref for Packed {

@@ -11,7 +11,7 @@ use crate::{
     element::Malformed,
     fields::{LargeHash, is_due},
     large::{Large, Larges},
-    packed::{Packed, SHARED_BYTES_MIN},
+    packed::{Packed, SHARED_BYTES_MIN, lengthen, reserve_more},
     types::{Hash, List, Set, SortedSet, integer},
     value::Value,
 };
@@ -47,6 +47,13 @@ const KIND_BITS: u8 = 7 << KIND_SHIFT;
 
 /// Set when the value is the number of a [`Large`].
 const FLAG_LARGE: u8 = 1 << 5;
+
+/// Set when the body has the 8 bytes of an expiry, in use or not.
+const FLAG_EXPIRY_FIELD: u8 = 1 << 6;
+
+/// A value of at least so many bytes keeps the field for an expiry while it has none, so that EXPIRE and PERSIST need not move
+/// the value. That costs 0.2 % of its memory at most.
+const KEPT_FIELD_VALUE_BYTES: usize = 4096;
 
 /// Most bytes of a body before its key.
 const HEAD_BYTES_MAX: usize = 1 + 2 + 8;
@@ -128,7 +135,7 @@ pub(crate) struct WrongType;
 ///
 /// | offset | size | field |
 /// | --- | --- | --- |
-/// | 0 | 1 | flags: bit 0 an expiry is stored, 1 the key's length takes two bytes, 2 to 4 [`Kind`], 5 large |
+/// | 0 | 1 | flags: bit 0 an expiry is stored, 1 the key's length takes two bytes, 2 to 4 [`Kind`], 5 large, 6 the expiry's field is there |
 /// | 1 | 1 or 2 | length k of the key, little endian |
 /// | then | 0 or 8 | expiry, milliseconds since 1970, little endian |
 /// | then | k | key |
@@ -261,13 +268,18 @@ impl<'a> Content<'a> {
 
     fn head(&self) -> ([u8; HEAD_BYTES_MAX], usize) {
         let kind = (self.kind as u8) << KIND_SHIFT | if self.is_large { FLAG_LARGE } else { 0 };
-        head(kind, self.name.key.len(), self.expires_at_ms)
+        head(kind, self.name.key.len(), self.value.len(), self.expires_at_ms)
     }
 }
 
 /// The bytes of a body before its key, and how many of them there are; `kind`: the flags that say what the value is.
 #[inline]
-fn head(kind: u8, key_len: usize, expires_at_ms: Option<u64>) -> ([u8; HEAD_BYTES_MAX], usize) {
+fn head(
+    kind: u8,
+    key_len: usize,
+    value_len: usize,
+    expires_at_ms: Option<u64>,
+) -> ([u8; HEAD_BYTES_MAX], usize) {
     let mut head = [0; HEAD_BYTES_MAX];
     let [low, high] = (key_len as u16).to_le_bytes();
     let mut len = 2;
@@ -278,8 +290,11 @@ fn head(kind: u8, key_len: usize, expires_at_ms: Option<u64>) -> ([u8; HEAD_BYTE
         len += 1;
     }
     if let Some(ms) = expires_at_ms {
-        head[0] |= FLAG_EXPIRY;
+        head[0] |= FLAG_EXPIRY | FLAG_EXPIRY_FIELD;
         head[len..len + 8].copy_from_slice(&ms.to_le_bytes());
+        len += 8;
+    } else if value_len >= KEPT_FIELD_VALUE_BYTES {
+        head[0] |= FLAG_EXPIRY_FIELD;
         len += 8;
     }
     (head, len)
@@ -298,13 +313,13 @@ impl Header {
         } else {
             (usize::from(u16::from_le_bytes([body[1], body[2]])), 3)
         };
-        if body[0] & FLAG_EXPIRY == 0 {
+        if body[0] & FLAG_EXPIRY_FIELD == 0 {
             return Self { expires_at_ms: None, key_start: at, value_start: at + key_len };
         }
         let mut expiry = [0; 8];
         expiry.copy_from_slice(&body[at..at + 8]);
         Self {
-            expires_at_ms: Some(u64::from_le_bytes(expiry)),
+            expires_at_ms: (body[0] & FLAG_EXPIRY != 0).then_some(u64::from_le_bytes(expiry)),
             key_start: at + 8,
             value_start: at + 8 + key_len,
         }
@@ -500,8 +515,7 @@ pub(crate) fn overwrite(body: &mut Vec<u8>, offset: usize, patch: &[u8]) {
     let start = Header::of(body).value_start + offset;
     let end = start + patch.len();
     if body.len() < end {
-        body.reserve_exact(end - body.len());
-        body.resize(end, 0);
+        lengthen(body, end - body.len());
     }
     body[start..end].copy_from_slice(patch);
 }
@@ -511,11 +525,12 @@ pub(crate) fn expiry_of(body: &[u8]) -> Option<u64> {
     Header::of(body).expires_at_ms
 }
 
-/// Changes the expiry in a body.
+/// Changes the expiry in a body. A long value stays where it is, except once if it has grown from a short one.
 pub(crate) fn set_expiry(body: &mut Vec<u8>, expires_at_ms: Option<u64>) {
     let header = Header::of(body);
     let (kind, key_len) = (body[0] & (KIND_BITS | FLAG_LARGE), header.value_start - header.key_start);
-    let (head, head_len) = head(kind, key_len, expires_at_ms);
+    let (head, head_len) = head(kind, key_len, body.len() - header.value_start, expires_at_ms);
+    reserve_more(body, head_len.saturating_sub(header.key_start));
     body.splice(..header.key_start, head[..head_len].iter().copied());
 }
 
@@ -540,7 +555,7 @@ mod tests {
     #[test]
     fn keeps_key_value_and_expiry_of_every_length() {
         for key_len in [0, 1, 255, 256, KEY_BYTES_MAX] {
-            for value_len in [0, 1, 300] {
+            for value_len in [0, 1, 300, KEPT_FIELD_VALUE_BYTES - 1, KEPT_FIELD_VALUE_BYTES] {
                 for expiry in [None, Some(0), Some(EXPIRY_MS_MAX)] {
                     let (key, value) = (vec![b'k'; key_len], vec![b'v'; value_len]);
                     let mut body = body(&key, &value, expiry);
@@ -566,6 +581,17 @@ mod tests {
                     }
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_long_value_stays_where_it_is_when_its_expiry_changes() {
+        let mut body = body(b"k", &[b'v'; KEPT_FIELD_VALUE_BYTES], None);
+        let address = |body: &[u8]| body[Header::of(body).value_start..].as_ptr();
+        let before = address(&body);
+        for expiry in [Some(1), None, Some(2)] {
+            set_expiry(&mut body, expiry);
+            assert_eq!((address(&body), expiry_of(&body)), (before, expiry));
         }
     }
 

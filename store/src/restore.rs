@@ -165,7 +165,11 @@ impl Restorer {
     /// The end did not come, or a piece was invalid.
     pub fn finish(self) -> Result<Store, RestoreError> {
         match self.state {
-            State::End => Ok(self.store),
+            State::End => {
+                // Restoring is no work of the turn that applies the next entry.
+                self.store.take_spent();
+                Ok(self.store)
+            }
             State::Failed => Err(RestoreError::Failed),
             State::Head | State::Block | State::Records { .. } => Err(RestoreError::Truncated),
         }

@@ -91,6 +91,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
     ) -> bool {
         debug_assert_eq!(self.spot(spot.0.name(key)), Some(spot));
+        self.count_key(key);
         let Some(record) = self.find(spot.0, key) else {
             self.count_lookup(false);
             reply.null();
@@ -100,6 +101,7 @@ impl Store {
             Ok(value) if value.len() <= bytes_max && !record.is_expired(now_ms) => {
                 record.set_mark(self.usage.used_mark(record.mark(), now_ms));
                 self.count_lookup(true);
+                self.count_bytes(value.len());
                 reply.bulk(value);
                 true
             }

@@ -124,6 +124,9 @@ pub(crate) trait Collection: Sized {
     /// Tells one that was opened the log time, for elements that expire.
     fn set_time(&mut self, _now_ms: u64) {}
 
+    /// Steps of work to pass over all its entries if it is compact, as most changes do; 0 if it is large.
+    fn scan_steps(&self) -> usize;
+
     /// Whether it is another one than it was.
     fn is_changed(&self) -> bool;
 
@@ -164,6 +167,10 @@ impl Form {
 }
 
 impl<T> Form<T> {
+    fn scan_steps(&self, width: usize) -> usize {
+        if let Self::Compact(run) = self { run.as_run().scan_steps(width) } else { 0 }
+    }
+
     fn map<U>(self, large: impl FnOnce(T) -> U) -> Form<U> {
         match self {
             Self::Compact(run) => Form::Compact(run),

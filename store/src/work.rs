@@ -1,76 +1,99 @@
-//! What a script is charged for a command whose work shows neither in its arguments nor in its reply.
+//! Counts the work that commands do, in *steps* of up to about 30 ns ([`Pace`](crate::long::Pace) has the weights).
 //!
-//! The steps that commands count differ between replicas, so this goes by the sizes of keys. It decides where a script ends:
-//! a change needs a feature level.
+//! There are two readings of one count:
+//!
+//! | reading | used for | includes |
+//! | --- | --- | --- |
+//! | [`Store::work`] | the budget of a script | only the attempt of a command that finishes, also with an error |
+//! | [`Store::take_spent`] | ending a worker's turn | also abandoned attempts, and a flat count for each slice of a task |
+//!
+//! # Invariants
+//! - The `work` of a logged command depends on the command and the replicated state alone. It decides where a script ends, so
+//!   changing any weight needs a feature level.
+//! - It therefore counts logical sizes. Leaves, hash buckets, copies caused by sharing and the size of slices differ between
+//!   replicas, and never enter it.
+//!
+//! Lookups, writes of records, arguments and replies are counted for every command. A command itself counts whatever else grows
+//! with its data. `measure/src/work.rs` checks that for each row of the command table.
 
-use ringfort_resp::{Command, ScanArgs};
+mod estimate;
 
-use crate::{Name, Store, VALUE_BYTES_MAX, element::Element, record::Record};
+use core::cell::Cell;
 
-/// Logical bytes for one unit: of elements that are searched or sorted; of bytes that are copied; of a search that mostly ends
-/// early.
-const COMBINED: u64 = 8;
-const COPIED: u64 = 64;
-const SEARCHED: u64 = 512;
+use crate::{
+    Store,
+    long::{BYTES_PER_STEP, LOOKUP},
+};
 
-/// Units for a key that KEYS or SCAN looks at.
-const KEY_UNITS: u64 = 4;
+/// Bytes of a key whose slot and hash are computed in a step.
+const KEY_BYTES_PER_STEP: usize = 16;
+
+/// The counters of one store. They are no part of its replicated state: only differences of `work` are equal between replicas.
+#[derive(Debug, Default)]
+pub(crate) struct WorkCounters {
+    /// Deterministic steps so far; wraps around.
+    work: Cell<usize>,
+    /// The value of `work` up to which [`Store::take_spent`] has reported it.
+    reported: Cell<usize>,
+    /// Steps of this replica alone that [`Store::take_spent`] has not reported yet.
+    local: Cell<usize>,
+}
 
 impl Store {
-    /// Returns the units of a command; `words` begin with its name. The same on every replica.
+    /// Returns the steps that commands have done so far, modulo the size of the type. The difference between two readings
+    /// around a logged command is the same on every replica, however the command was sliced.
     #[inline]
-    pub fn hidden_work(&self, database: u8, command: Command, words: &[&[u8]]) -> u64 {
-        use Command as C;
-        let sizes = || {
-            let keys = command.spec().keys_among(words.len(), |i| words[i]);
-            keys.map(|i| self.record_of(Name { key: words[i], database }).map_or(0, Record::logical_bytes))
-        };
-        let sources = || sizes().skip(usize::from(command.spec().is_write));
-        let keys = || self.lens_in(database)[0] as u64;
-        match command {
-            C::SUnion | C::SUnionStore | C::ZUnion | C::ZUnionStore => sources().sum::<u64>() / COMBINED,
-            C::SInter | C::SInterCard | C::SInterStore | C::ZInter | C::ZInterCard | C::ZInterStore => {
-                sources().min().unwrap_or(0) / COMBINED
-            }
-            C::SDiff | C::SDiffStore | C::ZDiff | C::ZDiffStore => sources().next().unwrap_or(0) / COMBINED,
-            // Of the last three: what they replace. What they add is charged as growth.
-            C::Sort | C::SortRo | C::ZRangeStore | C::GeoSearchStore | C::Restore => {
-                sizes().next().unwrap_or(0) / COMBINED
-            }
-            C::Copy | C::BitOp | C::PfCount | C::PfMerge => sizes().sum::<u64>() / COPIED,
-            C::LRem
-            | C::LInsert
-            | C::LPos
-            | C::BitCount
-            | C::BitPos
-            | C::Rename
-            | C::RenameNx
-            | C::Move
-            | C::GeoSearch
-            | C::GeoRadius
-            | C::GeoRadiusRo
-            | C::GeoRadiusByMember
-            | C::GeoRadiusByMemberRo => sizes().next().unwrap_or(0) / SEARCHED,
-            // They pass over pending entries that are not idle.
-            C::XPending | C::XAutoClaim => {
-                let stream = words.get(1).and_then(|key| self.stream_at(Name { key, database }, 0));
-                stream.map_or(0, |stream| stream.groups.logical_bytes()) / SEARCHED
-            }
-            C::Lcs => sizes().fold(1, u64::saturating_mul).min(VALUE_BYTES_MAX as u64) / COMBINED,
-            // A value is copied when its expiry changes.
-            C::HExpire | C::HPExpire | C::HExpireAt | C::HPExpireAt | C::HPersist => {
-                let hash = words.get(1).and_then(|key| self.record_of(Name { key, database })?.hash().ok());
-                let values = words.iter().skip(4).filter_map(|field| hash?.get(Element::new(field)));
-                values.map(|value| value.encoded_len() as u64).sum::<u64>() / COPIED
-            }
-            C::Keys => keys() * KEY_UNITS,
-            C::Scan => ScanArgs::parse(&words[1..]).map_or(0, |scan| scan.count.min(keys()) * KEY_UNITS),
-            C::HScan | C::SScan | C::ZScan => {
-                let count =
-                    ScanArgs::parse(words.get(2..).unwrap_or_default()).map_or(u64::MAX, |scan| scan.count);
-                count.min(sizes().sum::<u64>() / COMBINED)
-            }
-            _ => 0,
-        }
+    pub fn work(&self) -> usize {
+        self.work.work.get()
+    }
+
+    /// Returns the steps that this replica has spent since the last call. Many short commands add up to a long turn as well.
+    #[inline]
+    pub fn take_spent(&self) -> usize {
+        let unreported = self.work().wrapping_sub(self.work.reported.replace(self.work()));
+        self.work.local.take().saturating_add(unreported)
+    }
+
+    /// Adds steps to [`Store::take_spent`], but not to [`Store::work`].
+    #[inline]
+    pub fn count_spent(&self, steps: usize) {
+        self.work.local.set(self.work.local.get().saturating_add(steps));
+    }
+
+    /// Adds steps to both [`Store::work`] and [`Store::take_spent`].
+    #[inline]
+    pub(crate) fn count_work(&self, steps: usize) {
+        self.work.work.set(self.work().wrapping_add(steps));
+    }
+
+    /// Counts bytes that are copied, hashed or compared.
+    #[inline]
+    pub(crate) fn count_bytes(&self, bytes: usize) {
+        self.count_work(bytes / BYTES_PER_STEP);
+    }
+
+    /// Counts the search for a key.
+    #[inline]
+    pub(crate) fn count_key(&self, key: &[u8]) {
+        self.count_work(LOOKUP + key.len() / KEY_BYTES_PER_STEP);
+    }
+
+    /// Counts one pass over the arguments of a command.
+    #[inline]
+    pub(crate) fn count_args(&self, args: &[&[u8]]) {
+        self.count_work(args.len() + args.iter().map(|arg| arg.len()).sum::<usize>() / BYTES_PER_STEP);
+    }
+
+    /// Adds the steps of a finished task to [`Store::work`] only: each of its slices has been counted as spent already.
+    pub(crate) fn count_task(&self, steps: usize) {
+        self.count_work(steps);
+        self.work.reported.set(self.work.reported.get().wrapping_add(steps));
+    }
+
+    /// Takes [`Store::work`] back to an earlier reading, after an attempt that other replicas may not have made. The steps
+    /// remain spent.
+    pub(crate) fn discard_work_since(&self, reading: usize) {
+        let steps = self.work().wrapping_sub(self.work.work.replace(reading));
+        self.work.reported.set(self.work.reported.get().wrapping_sub(steps));
     }
 }

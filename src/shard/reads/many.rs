@@ -32,7 +32,10 @@ impl Group {
         }
         let (start, lookups) = (out.len(), self.lookups());
         let now_ms = self.floor.time_ms(machine.log_time_ms(), now);
-        match machine.read_begin(now_ms, false, self.limits.turn_steps, body, out) {
+        let begun = machine.read_begin(now_ms, false, self.limits.turn_steps, body, out);
+        // The size of a bundle bounds its work. Left in the store, the steps would end the turn of the next write.
+        machine.store().take_spent();
+        match begun {
             (ReadOutcome::Done, None) if out.len() - start <= room => {
                 PartRead::Executed { term: self.raft.term(), applied_index: self.raft.applied_index() }
             }

@@ -14,7 +14,7 @@ use crate::{Store, error::CommandError, keyspace::Reader, number::parse_i64, rec
 pub(super) fn bitfield(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, args @ ..] = args else { return Err(CommandError::Arity("bitfield")) };
     let accesses = Accesses::parse(args)?;
-    store.count_spent(args.len());
+    store.count_work(args.len());
     let Some(len_min) = accesses.written_len() else {
         let record = store.touch_to_read(store.place(key)?, key, now_ms);
         accesses.read(record.map_or(Ok(&[][..]), Record::string)?, reply);
@@ -32,6 +32,7 @@ pub(super) fn bitfield_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut R
     if accesses.written_len().is_some() {
         return Err(BitError::ReadOnly.into());
     }
+    reader.store().count_work(args.len());
     let value = reader.get(key)?.map_or(Ok(&[][..]), Record::string)?;
     if reader.expired.is_empty() {
         accesses.read(value, reply);

@@ -74,6 +74,7 @@ async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Opt
             serialize_all(&[code::SET], len, value.set()?.iter(), text, pace).await
         }
         Value::Large(Body::Hash(hash)) if hash.first_expiry().is_some() => {
+            pace.spend(value.hash()?.at(now_ms).due_steps()).await;
             let first = hash.by_time(hash.lasting().sum().len, now_ms).find_map(|(.., expiry)| expiry);
             let entry = |(field, value, expiry): Field<'_>, out: &mut Vec<u8>| {
                 if let Some(first) = first {

@@ -4,23 +4,29 @@
 //! its hash: as many as JavaScript's numbers hold exactly. It depends on the element alone, so it stays good whatever happens
 //! to others, to the leader, or to the process. A compact collection comes at once, as in Redis.
 
-use ringfort_resp::{Command, DoubleText, Glob, ReplyWriter, ScanArgs, ScanError, level};
+use ringfort_resp::{Command, DoubleText, Glob, GlobProgress, ReplyWriter, ScanArgs, ScanError, level};
 
 use super::{
     Done,
-    elements::{write_all, write_element},
-    scan::{SCAN_BYTES_MAX, SCAN_KEYS_MAX},
+    elements::write_element,
+    scan::{SCAN_BYTES_MAX, SCAN_KEYS_MAX, compile_steps},
 };
 use crate::{
     element::{Digits, Element},
     error::CommandError,
     fields::is_due,
     keyspace::Reader,
+    large::Body,
+    long::{Call, PARSED_BYTES_PER_STEP, Pace, SEARCH},
     score,
+    value::Value,
 };
 
 /// Bits of a hash that are no part of a position.
 const POSITION_SHIFT: u32 = u64::BITS - 53;
+
+/// Bytes that a pattern is compared with between two looks at the pace.
+const PIECE_COMPARISONS: usize = 16 << 10;
 
 /// An element, and what stands behind it.
 type Entry<'a> = (Element<'a>, Behind<'a>);
@@ -46,43 +52,48 @@ pub(super) fn scan(
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
-    // An entry of an older level keeps its syntax error.
-    let knows_flag =
-        command == Command::HScan && (!reader.is_logged() || level::SCRIPTS <= reader.store().level);
+    // An entry of an older level keeps its syntax error, and the values of fields that expire.
+    let is_at_level = |level| !reader.is_logged() || level <= reader.store().level;
+    let (knows_flag, has_timed_flag) =
+        (command == Command::HScan && is_at_level(level::SCRIPTS), is_at_level(level::BOUNDS));
     let without_flag = knows_flag.then(|| without_novalues(args)).flatten();
-    let args = ScanArgs::parse_of_elements(without_flag.as_deref().unwrap_or(args));
-    if let Err(error @ ScanError::Cursor) = args {
+    let (args, has_values) = (without_flag.as_deref().unwrap_or(args), without_flag.is_none());
+    if let Err(error @ ScanError::Cursor) = ScanArgs::parse_of_elements(args) {
         return Err(error.into());
     }
-    let record = reader.get(key)?;
-    if !reader.expired.is_empty() {
-        return Ok(());
-    }
-    let Some(record) = record else { return write(0, &[], reply) };
-    if let (Command::HScan, Some(hash)) = (command, record.timed_hash()) {
-        let args = args?;
-        let entries = hash.by_hash(start(&args)).map(|(field, value, expiry)| {
-            (field, if is_due(expiry, reader.now_ms()) { Behind::Due } else { Behind::Value(value) })
-        });
-        // One that could be compact comes at once, as in Redis.
-        write_batch(&args, !record.hash()?.is_within(reader.store().thresholds()), entries, reply)
-    } else if command == Command::HScan {
-        let hash = record.hash()?;
-        let args = args?;
-        let behind = |value| if without_flag.is_some() { Behind::Nothing } else { Behind::Value(value) };
-        let entries = hash.iter_from(start(&args)).map(|(field, value)| (field, behind(value)));
-        write_batch(&args, hash.is_large(), entries, reply)
-    } else if command == Command::ZScan {
-        let set = record.sorted_set()?;
-        let args = args?;
-        let entries = set.iter_from(start(&args)).map(|(member, score)| (member, Behind::Score(score)));
-        write_batch(&args, set.is_large(), entries, reply)
-    } else {
-        let set = record.set()?;
-        let args = args?;
-        let entries = set.iter_from(start(&args)).map(|member| (member, Behind::Nothing));
-        write_batch(&args, set.is_large(), entries, reply)
-    }
+    reader.walk(&[key], args, reply, async move |inputs, call| {
+        let args = ScanArgs::parse_of_elements(call.args);
+        let behind = |value, has_values| if has_values { Behind::Value(value) } else { Behind::Nothing };
+        match (command, inputs.first()) {
+            (_, Value::Missing) => write(0, &[], call).await,
+            (Command::HScan, value @ Value::Large(Body::Hash(hash))) if hash.first_expiry().is_some() => {
+                let (args, thresholds) = (args?, inputs.thresholds());
+                let entries = hash.by_hash(start(&args)).map(|(field, value, expiry)| {
+                    let is_due = is_due(expiry, inputs.now_ms);
+                    (field, if is_due { Behind::Due } else { behind(value, has_values || !has_timed_flag) })
+                });
+                // One that could be compact comes at once, as in Redis.
+                write_batch(&args, !value.hash()?.is_within(&thresholds), entries, call).await
+            }
+            (Command::HScan, value) => {
+                let (hash, args) = (value.hash()?, args?);
+                let entries =
+                    hash.iter_from(start(&args)).map(|(field, value)| (field, behind(value, has_values)));
+                write_batch(&args, hash.is_large(), entries, call).await
+            }
+            (Command::ZScan, value) => {
+                let (set, args) = (value.sorted_set()?, args?);
+                let entries =
+                    set.iter_from(start(&args)).map(|(member, score)| (member, Behind::Score(score)));
+                write_batch(&args, set.is_large(), entries, call).await
+            }
+            (_, value) => {
+                let (set, args) = (value.set()?, args?);
+                let entries = set.iter_from(start(&args)).map(|member| (member, Behind::Nothing));
+                write_batch(&args, set.is_large(), entries, call).await
+            }
+        }
+    })
 }
 
 /// The cursor and the other options, if NOVALUES is among them.
@@ -104,20 +115,22 @@ fn start(args: &ScanArgs<'_>) -> u64 {
 
 /// Writes those that match of the next entries: all if the collection is compact, else as many as `args` say, or some more,
 /// for those of one position come together.
-fn write_batch<'a>(
+async fn write_batch<'a>(
     args: &ScanArgs<'_>,
     is_large: bool,
     entries: impl Iterator<Item = Entry<'a>>,
-    reply: &mut ReplyWriter<'_>,
+    call: &mut Call<'_>,
 ) -> Done {
     if is_large && args.cursor.is_none() {
-        return write(0, &[], reply);
+        return write(0, &[], call).await;
     }
     let glob = args.pattern.map(Glob::new);
+    call.pace.spend(SEARCH + args.pattern.map_or(0, compile_steps)).await;
     let mut left = args.count.min(SCAN_KEYS_MAX);
     let (mut found, mut bytes, mut next) = (Vec::new(), 0, 0);
     for (element, value) in entries {
         let behind = (element.hash() >> POSITION_SHIFT) + 1;
+        call.pace.spend_on(3, element).await;
         let value_bytes = match value {
             Behind::Nothing | Behind::Due => 0,
             Behind::Value(value) => value.encoded_len(),
@@ -126,28 +139,43 @@ fn write_batch<'a>(
         let entry_bytes = element.encoded_len() + value_bytes;
         let is_full = !found.is_empty() && SCAN_BYTES_MAX < bytes + entry_bytes;
         if is_large && next != behind && (left == 0 || is_full) {
-            return write(next, &found, reply);
+            return write(next, &found, call).await;
         }
         next = behind;
         left = left.saturating_sub(1);
-        if !matches!(value, Behind::Due)
-            && glob.as_ref().is_none_or(|glob| glob.is_match(element.text(&mut Digits::default())))
-        {
+        let is_wanted = match (value, &glob) {
+            (Behind::Due, _) => false,
+            (_, Some(glob)) => is_match(glob, element, &mut call.pace).await,
+            (_, None) => true,
+        };
+        if is_wanted {
             bytes += entry_bytes;
             found.push((element, value));
         }
     }
-    write(0, &found, reply)
+    write(0, &found, call).await
 }
 
-fn write(next: u64, found: &[Entry<'_>], reply: &mut ReplyWriter<'_>) -> Done {
+/// Matches an element piece by piece: it may have megabytes, and the pattern may pass over each byte a thousand times.
+async fn is_match(glob: &Glob, element: Element<'_>, pace: &mut Pace) -> bool {
+    let (mut digits, mut progress) = (Digits::default(), GlobProgress::default());
+    let text = element.text(&mut digits);
+    loop {
+        let before = progress.comparisons();
+        let outcome = glob.resume(text, &mut progress, PIECE_COMPARISONS);
+        pace.spend((progress.comparisons() - before).div_ceil(PARSED_BYTES_PER_STEP)).await;
+        if let Some(is_match) = outcome {
+            return is_match;
+        }
+    }
+}
+
+async fn write(next: u64, found: &[Entry<'_>], call: &mut Call<'_>) -> Done {
     let is_alone = found.iter().all(|(_, behind)| matches!(behind, Behind::Nothing));
-    let head = |reply: &mut ReplyWriter<'_>| {
-        reply.array(2);
-        reply.bulk(next.to_string().as_bytes());
-        reply.array(if is_alone { found.len() } else { 2 * found.len() });
-    };
-    write_all(reply, head, found.iter(), |(element, behind), reply| {
+    call.reply.array(2);
+    call.reply.bulk(next.to_string().as_bytes());
+    call.reply.array(if is_alone { found.len() } else { 2 * found.len() });
+    call.write_all(found.len(), found.iter(), |(element, behind), reply| {
         write_element(*element, reply);
         match behind {
             Behind::Nothing | Behind::Due => {}
@@ -155,6 +183,7 @@ fn write(next: u64, found: &[Entry<'_>], reply: &mut ReplyWriter<'_>) -> Done {
             Behind::Score(score) => reply.bulk(DoubleText::new(*score).as_bytes()),
         }
     })
+    .await
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::{
     REPLY_BYTES_MAX, Store,
     element::{Digits, Element},
     error::CommandError,
-    long::{BYTES_PER_STEP, Begun, Call, Pace, Pause, at_once},
+    long::{BYTES_PER_STEP, Begun, Call, Pause, SEARCH},
     number::parse_i64,
     types::Collection,
 };
@@ -35,21 +35,6 @@ pub(super) fn write_optional(element: Option<Element<'_>>, reply: &mut ReplyWrit
 /// Refuses what would not fit a reply, before any of it is written. An element never takes fewer bytes there than encoded.
 pub(super) fn check_reply_len(encoded_len: usize) -> Done {
     if encoded_len <= REPLY_BYTES_MAX { Ok(()) } else { Err(CommandError::ElementsTooLong) }
-}
-
-/// Writes a reply of many parts in one piece: the arguments say how many they are.
-///
-/// # Errors
-/// It would be longer than [`REPLY_BYTES_MAX`]; nothing is written then.
-pub(super) fn write_all<T>(
-    reply: &mut ReplyWriter<'_>,
-    head: impl FnOnce(&mut ReplyWriter<'_>),
-    parts: impl Iterator<Item = T>,
-    write: impl Fn(T, &mut ReplyWriter<'_>),
-) -> Done {
-    let mut call = Call::new(&[], reply, Pace::UNLIMITED);
-    head(&mut call.reply);
-    at_once(call.write_all(0, parts, write)).inspect_err(|_| call.reply.truncate(call.start))
 }
 
 impl Call<'_> {
@@ -94,6 +79,21 @@ impl Call<'_> {
         Ok(())
     }
 
+    /// Writes an array with the answer for each of the call's arguments. `answer` searches for one, in `search_steps`.
+    pub(super) async fn answer_each(
+        &mut self,
+        search_steps: usize,
+        answer: impl Fn(Element<'_>, &mut ReplyWriter<'_>),
+    ) -> Done {
+        self.pace.expect(self.args.len() * search_steps).await;
+        self.reply.array(self.args.len());
+        for arg in self.args {
+            self.write(|reply| answer(Element::new(arg), reply))?.await;
+            self.pace.spend(search_steps).await;
+        }
+        Ok(())
+    }
+
     /// Has `head` write what stands before all parts: their number may be known only behind the last one.
     pub(super) fn write_head(&mut self, head: impl FnOnce(&mut ReplyWriter<'_>)) {
         let tail = self.reply.len();
@@ -112,12 +112,14 @@ pub(super) fn remove_each<C: Collection + 'static>(
     remove: fn(&mut C, Element<'_>) -> bool,
 ) -> Begun {
     let [key, texts @ ..] = args else { return Err(CommandError::Arity(name)) };
-    let (place, cost) = (store.place(key)?, |_: &C| texts.len() * steps);
+    let (place, cost) = (store.place(key)?, |collection: &C| texts.len() * (steps + collection.scan_steps()));
     store.edit_in_turns((place, key), texts, reply, cost, async move |collection, call| {
         let mut removed = 0;
         for text in call.args {
-            removed += i64::from(remove(collection, Element::new(text)));
-            call.pace.spend(steps).await;
+            let (scan_steps, is_removed) = (collection.scan_steps(), remove(collection, Element::new(text)));
+            removed += i64::from(is_removed);
+            // A search in a compact collection that succeeds ends half way on average.
+            call.pace.spend(if is_removed { steps + scan_steps / 2 } else { SEARCH / 2 + scan_steps }).await;
         }
         call.reply.integer(removed);
         Ok(())

@@ -6,7 +6,7 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
     Done,
-    elements::{check_reply_len, write_all, write_optional},
+    elements::{check_reply_len, write_optional},
     hashes::find,
 };
 use crate::{
@@ -15,9 +15,9 @@ use crate::{
     element::Element,
     error::CommandError,
     keyspace::Reader,
-    long::{BYTES_PER_STEP, Begun, CHANGE, Call, SEARCH},
+    long::{BYTES_PER_STEP, Begun, CHANGE, Call},
     record::Record,
-    types::HashMut,
+    types::{Collection as _, HashMut},
 };
 use args::{Condition, Expiry, Query, parse_fields};
 
@@ -45,18 +45,22 @@ pub(super) fn read(
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
-    let (hash, fields) = (find(reader, key)?, parse_fields(args)?);
-    if !reader.expired.is_empty() {
-        return Ok(());
-    }
+    let fields = match parse_fields(args) {
+        Ok(fields) => fields,
+        // As in Redis, a key of another type is reported first.
+        Err(error) => return find(reader, key).and(Err(error)),
+    };
     let base_ms = if matches!(command, Command::HTtl | Command::HPTtl) { reader.now_ms() } else { 0 };
     let unit_ms = if matches!(command, Command::HTtl | Command::HExpireTime) { 1000 } else { 1 };
-    let times = fields.iter().map(|field| match hash.get_with_expiry(Element::new(field)) {
-        None => NO_FIELD,
-        Some((_, None)) => NO_EXPIRY,
-        Some((_, Some(at_ms))) => (at_ms - base_ms).div_ceil(unit_ms) as i64,
-    });
-    write_all(reply, |reply| reply.array(fields.len()), times, |time, reply| reply.integer(time))
+    reader.walk(&[key], fields, reply, async move |inputs, call| {
+        let hash = inputs.first().hash()?.at(inputs.now_ms);
+        let time = |field: Element<'_>| match hash.get_with_expiry(field) {
+            None => NO_FIELD,
+            Some((_, None)) => NO_EXPIRY,
+            Some((_, Some(at_ms))) => (at_ms - base_ms).div_ceil(unit_ms) as i64,
+        };
+        call.answer_each(hash.search_steps(), |field, reply| reply.integer(time(field))).await
+    })
 }
 
 /// Executes any of the others.
@@ -84,7 +88,7 @@ pub(super) fn write(
     };
     let cost = |hash: &HashMut| {
         let weighed = fields.iter().take(if is_set { 0 } else { WEIGHED_MAX });
-        fields.len() * FIELD_STEPS
+        fields.len() * (FIELD_STEPS + hash.scan_steps())
             + weighed.map(|field| value_len(hash, field)).sum::<usize>() / BYTES_PER_STEP
     };
     store.edit_in_turns((place, key), fields, reply, cost, async move |hash, call| {
@@ -112,7 +116,7 @@ async fn set(hash: &mut HashMut, expiry: Expiry, condition: Option<Condition>, c
             if hash.as_hash().get(Element::new(field)).is_some() != (condition == Condition::Any) {
                 return call.reply.integer(0);
             }
-            call.pace.spend(SEARCH).await;
+            call.pace.spend(hash.as_hash().search_steps()).await;
         }
     }
     hash.expect(pairs.len());
@@ -126,7 +130,7 @@ async fn set(hash: &mut HashMut, expiry: Expiry, condition: Option<Condition>, c
         if let Expiry::Past(_) = expiry {
             hash.remove(field);
         }
-        call.pace.spend_on(FIELD_STEPS, value).await;
+        call.pace.spend_on(FIELD_STEPS + hash.scan_steps(), value).await;
     }
     call.reply.integer(1);
 }
@@ -137,13 +141,15 @@ async fn get(hash: &mut HashMut, expiry: Expiry, call: &mut Call<'_>) -> Done {
     for field in call.args {
         bytes += REPLY_OVERHEAD_BYTES + value_len(hash, field);
         check_reply_len(bytes)?;
-        call.pace.spend(SEARCH).await;
+        call.pace.spend(hash.as_hash().search_steps()).await;
     }
     call.reply.array(call.args.len());
     for field in call.args {
         let field = Element::new(field);
+        let reply_start = call.reply.len();
         write_optional(hash.as_hash().get(field), &mut call.reply);
-        call.pace.spend(change(hash, field, expiry, None).1).await;
+        let written_steps = (call.reply.len() - reply_start) / BYTES_PER_STEP;
+        call.pace.spend(written_steps + change(hash, field, expiry, None).1).await;
     }
     Ok(())
 }
@@ -155,8 +161,9 @@ fn change(
     expiry: Expiry,
     condition: Option<Condition>,
 ) -> (i64, usize) {
-    let Some((value, old)) = hash.as_hash().get_with_expiry(field) else { return (NO_FIELD, SEARCH) };
-    let steps = FIELD_STEPS + value.encoded_len() / BYTES_PER_STEP;
+    let search_steps = hash.as_hash().search_steps();
+    let Some((value, old)) = hash.as_hash().get_with_expiry(field) else { return (NO_FIELD, search_steps) };
+    let steps = FIELD_STEPS + hash.scan_steps() + 2 * value.encoded_len() / BYTES_PER_STEP;
     let allows = |new: u64| match condition {
         None => true,
         Some(Condition::None) => old.is_none(),
@@ -165,14 +172,14 @@ fn change(
         Some(Condition::Later) => old.is_none_or(|old| new < old),
     };
     let new = match expiry {
-        Expiry::Never if old.is_none() => return (NO_EXPIRY, steps),
+        Expiry::Never if old.is_none() => return (NO_EXPIRY, search_steps),
         Expiry::Never => None,
         Expiry::At(at_ms) if allows(at_ms) => Some(at_ms),
         Expiry::Past(at_ms) if allows(at_ms) => {
             hash.remove(field);
-            return (DELETED, steps);
+            return (DELETED, FIELD_STEPS + hash.scan_steps());
         }
-        Expiry::Keep | Expiry::At(_) | Expiry::Past(_) => return (UNCHANGED, steps),
+        Expiry::Keep | Expiry::At(_) | Expiry::Past(_) => return (UNCHANGED, search_steps),
     };
     hash.set_expiry(field, new);
     (CHANGED, steps)

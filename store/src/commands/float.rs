@@ -6,7 +6,7 @@ use super::Done;
 use crate::{
     Store,
     error::CommandError,
-    extended::{Extended, Number},
+    extended::{Extended, Number, conversion_steps},
     record::{Content, Record},
 };
 
@@ -21,10 +21,13 @@ pub(super) fn incrbyfloat(
     let place = store.place_for_write(key)?;
     let old = store.touch(place, key, now_ms);
     let value = old.map_or(Ok(&b"0"[..]), Record::string)?;
-    let value = Number::parse(value).ok_or(CommandError::NotFloat)?;
+    let (steps, value) = (conversion_steps(value), Number::parse(value));
+    let expires_at_ms = old.and_then(Record::expires_at_ms);
+    store.count_work(steps + conversion_steps(increment));
+    let value = value.ok_or(CommandError::NotFloat)?;
     let increment = Number::parse(increment).ok_or(CommandError::NotFloat)?;
     let sum = add(value, increment).ok_or(CommandError::NotFinite)?.to_string();
-    let expires_at_ms = old.and_then(Record::expires_at_ms);
+    store.count_work(conversion_steps(sum.as_bytes()));
     store.put(place, Content::new(place.name(key), sum.as_bytes(), expires_at_ms));
     reply.bulk(sum.as_bytes());
     Ok(())

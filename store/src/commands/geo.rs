@@ -15,15 +15,12 @@ use super::{
     sorted_sets::{self, Adding},
 };
 use crate::{
-    Store,
-    element::Element,
-    error::CommandError,
-    geo::Point,
-    keyspace::Reader,
-    long::{Begun, SEARCH},
-    types::SortedSet,
+    Store, element::Element, error::CommandError, geo::Point, keyspace::Reader, long::Begun, types::SortedSet,
 };
 use text::{parse_point, parse_unit, write_distance, write_point};
+
+/// Steps of work to write the coordinates or the distance of a member in decimal.
+const TEXT_STEPS: usize = 8;
 
 /// `GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]`: as ZADD.
 pub(super) fn geoadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
@@ -53,14 +50,15 @@ pub(super) fn locate(
         let set = inputs.first().sorted_set()?;
         call.reply.array(call.args.len());
         for member in call.args {
-            let write = |reply: &mut ReplyWriter<'_>| match (command, point_of(set, member)) {
+            let point = point_of(set, member);
+            let write = |reply: &mut ReplyWriter<'_>| match (command, point) {
                 (Command::GeoPos, Some(point)) => write_point(point, reply),
                 (Command::GeoPos, None) => reply.null_array(),
                 (_, Some(point)) => reply.bulk(&point.geohash()),
                 (_, None) => reply.null(),
             };
             call.write(write).map_err(|_| CommandError::ItemsTooLong)?.await;
-            call.pace.spend(SEARCH).await;
+            call.pace.spend(set.search_steps() + point.map_or(0, |_| TEXT_STEPS)).await;
         }
         Ok(())
     })
@@ -74,6 +72,7 @@ pub(super) fn geodist(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Reply
         _ => return Err(CommandError::Syntax),
     };
     let set = sorted_sets::find(reader, key)?;
+    reader.store().count_work(2 * set.search_steps() + TEXT_STEPS);
     match point_of(set, from).zip(point_of(set, to)) {
         _ if !reader.expired.is_empty() => {}
         Some((from, to)) => write_distance(from.distance_m(to) / unit_m, reply),

@@ -4,7 +4,7 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
     Done,
-    elements::{check_reply_len, remove_each, write_all, write_element, write_optional},
+    elements::{check_reply_len, remove_each, write_element, write_optional},
     float::add,
     random::Draw,
 };
@@ -12,12 +12,12 @@ use crate::{
     Store,
     element::{Digits, Element},
     error::CommandError,
-    extended::Number,
+    extended::{Number, conversion_steps},
     keyspace::Reader,
-    long::{Begun, CHANGE},
+    long::{BYTES_PER_STEP, Begun, CHANGE},
     number::parse_i64,
     record::Record,
-    types::{Hash, HashMut, integer},
+    types::{Collection as _, Hash, HashMut, integer},
 };
 
 /// `HGET key field`, `HMGET key field [field ...]`, `HEXISTS key field`, `HSTRLEN key field`, `HLEN key`. A hash that is
@@ -30,10 +30,17 @@ pub(super) fn read(
 ) -> Done {
     let arity = CommandError::Arity(command.spec().name);
     let [key, fields @ ..] = args else { return Err(arity) };
+    if let (Command::HMGet, [_, ..]) = (command, fields) {
+        return reader.walk(&[key], fields, reply, async |inputs, call| {
+            let hash = inputs.first().hash()?.at(inputs.now_ms);
+            call.answer_each(hash.search_steps(), |field, reply| write_optional(hash.get(field), reply)).await
+        });
+    }
     let hash = find(reader, key)?;
     if !reader.expired.is_empty() {
         return Ok(());
     }
+    reader.store().count_work(fields.len() * hash.search_steps());
     let get = |field: &[u8]| hash.get(Element::new(field));
     match (command, fields) {
         (Command::HGet, [field]) => write_optional(get(field), reply),
@@ -43,10 +50,6 @@ pub(super) fn read(
             reply.integer(len as i64);
         }
         (Command::HLen, []) => reply.integer(hash.len() as i64),
-        (Command::HMGet, [_, ..]) => {
-            let values = fields.iter().map(|field| get(field));
-            write_all(reply, |reply| reply.array(fields.len()), values, write_optional)?;
-        }
         _ => return Err(arity),
     }
     Ok(())
@@ -62,6 +65,7 @@ pub(super) fn read_all(
     let [key] = args else { return Err(CommandError::Arity(command.spec().name)) };
     reader.walk(&[key], &[], reply, async move |inputs, call| {
         let hash = inputs.first().hash()?.at(inputs.now_ms);
+        call.pace.spend(hash.due_steps()).await;
         if command == Command::HGetAll {
             check_reply_len(hash.bytes_len())?;
             call.reply.map(hash.len());
@@ -80,6 +84,7 @@ pub(super) fn hrandfield(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
     let (draw, random) = (Draw::parse(options, "withvalues")?, reader.random());
     reader.walk(&[key], &[], reply, async move |inputs, call| {
         let hash = inputs.first().hash()?.at(inputs.now_ms);
+        call.pace.spend(hash.search_steps() + hash.due_steps()).await;
         draw.write(random, hash.len(), |n| hash.nth(n), hash.iter(), write_element, call).await
     })
 }
@@ -94,13 +99,15 @@ pub(super) fn hset(
     let arity = CommandError::Arity(command.spec().name);
     let [key, pairs @ ..] = args else { return Err(arity) };
     let (pairs @ [_, ..], []) = pairs.as_chunks::<2>() else { return Err(arity) };
-    let (place, cost) = (store.place_for_write(key)?, |_: &HashMut| pairs.len() * CHANGE);
+    let (place, cost) =
+        (store.place_for_write(key)?, |hash: &HashMut| pairs.len() * (CHANGE + hash.scan_steps()));
     store.edit_in_turns((place, key), pairs.as_flattened(), reply, cost, async move |hash, call| {
         let (pairs, mut added) = (call.args.as_chunks::<2>().0, 0);
         hash.expect(pairs.len());
         for [field, value] in pairs {
+            let steps = CHANGE + hash.scan_steps() + (field.len() + value.len()) / BYTES_PER_STEP;
             added += i64::from(hash.insert(Element::new(field), Element::new(value)));
-            call.pace.spend(CHANGE).await;
+            call.pace.spend(steps).await;
         }
         match command {
             Command::HMSet => call.reply.ok(),
@@ -147,20 +154,26 @@ pub(super) fn hincrby(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter
 /// `HINCRBYFLOAT key field increment`: the sum, in the digits of Redis's `long double`.
 pub(super) fn hincrbyfloat(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, field, increment] = args else { return Err(CommandError::Arity("hincrbyfloat")) };
+    store.count_work(conversion_steps(increment));
     let increment = match Number::parse(increment).ok_or(CommandError::NotFloat)? {
         Number::Infinite => return Err(CommandError::IncrementNotFinite),
         increment @ Number::Finite(_) => increment,
     };
     let place = store.place_for_write(key)?;
     let field = Element::new(field);
+    let mut steps = 0;
     let sum = store.edit(place, key, |hash: &mut HashMut| {
         let (value, mut digits) = (hash.as_hash().get(field), Digits::default());
         let value = value.as_ref().map_or(&b"0"[..], |value| value.text(&mut digits));
+        steps = conversion_steps(value);
         let value = Number::parse(value).ok_or(CommandError::FieldNotFloat)?;
         let sum = add(value, increment).ok_or(CommandError::NotFinite)?.to_string();
         hash.update(field, Element::new(sum.as_bytes()));
         Ok(sum)
-    })?;
+    });
+    store.count_work(steps);
+    let sum = sum?;
+    store.count_work(conversion_steps(sum.as_bytes()));
     reply.bulk(sum.as_bytes());
     Ok(())
 }

@@ -32,7 +32,7 @@ pub(super) fn pfadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
         });
     } else {
         let mut sketch = sketch.to_buf();
-        store.count_spent(elements.len() * sketch.steps());
+        store.count_work((1 + elements.len()) * sketch.steps());
         for hit in hits {
             is_changed |= sketch.raise(hit)?;
         }
@@ -49,7 +49,7 @@ pub(super) fn pfcount(reader: &mut Reader<'_>, keys: &[&[u8]], reply: &mut Reply
     if let [key] = keys {
         let sketch = Sketch::open(reader.get(key)?.map(Record::string).transpose()?)?;
         if reader.expired.is_empty() {
-            reader.store().count_spent(sketch.steps());
+            reader.store().count_work(sketch.steps());
             reply.integer(sketch.count()?);
         }
         return Ok(());

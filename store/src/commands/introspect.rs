@@ -51,6 +51,10 @@ pub(super) fn object(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
         }
         reply.integer(idle_seconds(record.mark(), reader.now_ms()).into());
     } else if spec.name == "object|encoding" {
+        if record.timed_hash().is_some() {
+            let store = reader.store();
+            store.count_work(record.hash()?.len().min(store.thresholds().hash_entries as usize));
+        }
         let is_small = record.timed_hash().is_some() && record.hash()?.is_within(reader.store().thresholds());
         reply.bulk(if is_small { "listpackex" } else { encoding(record) }.as_bytes());
     } else {

@@ -3,7 +3,18 @@
 use ringfort_resp::ReplyWriter;
 
 use super::{Done, is_option};
-use crate::{VALUE_BYTES_MAX, error::CommandError, keyspace::Reader, number::parse_i64, record::Record};
+use crate::{
+    VALUE_BYTES_MAX,
+    error::CommandError,
+    keyspace::Reader,
+    long::{BYTES_PER_STEP, Pace},
+    number::parse_i64,
+    record::Record,
+};
+
+/// Cells of the table that are filled in a step of work, and between two looks at the pace.
+const CELLS_PER_STEP: usize = 8;
+const PIECE_CELLS: usize = 4096;
 
 /// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN len] [WITHMATCHLEN]`: the longest common subsequence of two values.
 ///
@@ -19,15 +30,29 @@ pub(super) fn lcs(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWrit
     if !reader.expired.is_empty() {
         return Ok(());
     }
-    let table = Table::new(a, b)?;
-    if options.is_idx {
-        write_matches(&table, &options, reply);
-    } else if options.is_len {
-        reply.integer(i64::from(table.lcs_len()));
-    } else {
-        reply.bulk(&table.lcs());
+    let cells = (a.len() + 1).saturating_mul(b.len() + 1);
+    if VALUE_BYTES_MAX < cells.saturating_mul(size_of::<u32>()) {
+        return Err(CommandError::LcsTooLarge);
     }
-    Ok(())
+    reader.walk_strings(&[key_a, key_b], reply, async move |inputs, call| {
+        call.pace.expect(cells / CELLS_PER_STEP).await;
+        let copy = |key| inputs.string(key, |value| value.unwrap_or_default().to_vec());
+        let (a, b) = (copy(call.args[0])?, copy(call.args[1])?);
+        call.pace.spend((a.len() + b.len()) / BYTES_PER_STEP).await;
+        let table = Table::new(&a, &b, &mut call.pace).await;
+        if options.is_len {
+            call.reply.integer(i64::from(table.lcs_len()));
+            return Ok(());
+        }
+        // The way back through the table passes each row and each column once at most.
+        call.pace.spend((a.len() + b.len()) / CELLS_PER_STEP + table.lcs_len() as usize).await;
+        if options.is_idx {
+            write_matches(&table, &options, &mut call.reply);
+        } else {
+            call.reply.bulk(&table.lcs());
+        }
+        Ok(())
+    })
 }
 
 fn write_matches(table: &Table<'_>, options: &LcsOptions, reply: &mut ReplyWriter<'_>) {
@@ -83,6 +108,13 @@ impl LcsOptions {
     }
 }
 
+/// Fills the cells behind the first one of a part of a row.
+fn fill(byte_a: u8, b: &[u8], above: &[u32], row: &mut [u32]) {
+    for (j, byte_b) in b.iter().enumerate() {
+        row[j + 1] = if byte_a == *byte_b { above[j] + 1 } else { above[j + 1].max(row[j]) };
+    }
+}
+
 /// A run of equal bytes.
 #[derive(Debug, Clone, Copy)]
 struct Match {
@@ -99,20 +131,17 @@ struct Table<'a> {
 }
 
 impl<'a> Table<'a> {
-    fn new(a: &'a [u8], b: &'a [u8]) -> Result<Self, CommandError> {
+    async fn new(a: &'a [u8], b: &'a [u8], pace: &mut Pace) -> Self {
         let width = b.len() + 1;
-        let cells = (a.len() + 1).saturating_mul(width);
-        if VALUE_BYTES_MAX < cells.saturating_mul(size_of::<u32>()) {
-            return Err(CommandError::LcsTooLarge);
-        }
-        let mut lens = vec![0; cells];
-        for (i, byte_a) in a.iter().enumerate() {
+        let mut lens = vec![0; (a.len() + 1) * width];
+        for (i, byte_a) in a.iter().enumerate().take_while(|_| !b.is_empty()) {
             let (above, row) = lens[i * width..][..2 * width].split_at_mut(width);
-            for (j, byte_b) in b.iter().enumerate() {
-                row[j + 1] = if byte_a == byte_b { above[j] + 1 } else { above[j + 1].max(row[j]) };
+            for (start, piece) in (0..).step_by(PIECE_CELLS).zip(b.chunks(PIECE_CELLS)) {
+                fill(*byte_a, piece, &above[start..], &mut row[start..]);
+                pace.spend(piece.len().div_ceil(CELLS_PER_STEP)).await;
             }
         }
-        Ok(Self { a, b, lens })
+        Self { a, b, lens }
     }
 
     /// For the first `i` bytes of `a` and the first `j` of `b`.

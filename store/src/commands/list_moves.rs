@@ -11,7 +11,7 @@ use crate::{
     Store,
     changes::{Cause, Event},
     error::CommandError,
-    long::Begun,
+    long::{Begun, CHANGE},
     record::Record,
     types::ListMut,
 };
@@ -44,6 +44,8 @@ pub(super) fn lmove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
     store.touch(target_place, target, now_ms).map(Record::list).transpose()?;
     store.changes.cause = Cause::Event(to.pushed());
     if source == target {
+        // One opening of the list, but two changes.
+        store.count_work(CHANGE);
         store.edit(source_place, source, |list: &mut ListMut| {
             from.pop(list, |_| {});
             to.push(list, &text);

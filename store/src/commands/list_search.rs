@@ -32,8 +32,11 @@ async fn find<'a>(
     pace: &mut Pace,
 ) -> Option<usize> {
     let wanted = Element::new(text);
+    let wanted_len = wanted.encoded_len();
     for (n, element) in elements {
-        pace.spend_on(1, element).await;
+        // Elements of different lengths differ without a look at their bytes.
+        let compared_bytes = if element.encoded_len() == wanted_len { wanted_len } else { 0 };
+        pace.spend(1 + compared_bytes / BYTES_PER_STEP).await;
         if element == wanted {
             return Some(n);
         }
@@ -89,7 +92,9 @@ pub(super) fn lpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     let [key, wanted, options @ ..] = args else { return Err(CommandError::Arity("lpos")) };
     let Search { from, passed, count, most } = Search::parse(options)?;
     reader.walk(&[key], &[wanted], reply, async move |inputs, call| {
-        let mut elements = numbered(inputs.first().list()?, from).take(most);
+        let list = inputs.first().list()?;
+        call.pace.spend(list.search_steps()).await;
+        let mut elements = numbered(list, from).take(most);
         let (mut seen, mut told) = (0, 0);
         while told < count.unwrap_or(1)
             && let Some(n) = find(&mut elements, call.args[0], &mut call.pace).await
@@ -124,6 +129,7 @@ pub(super) fn linsert(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter
         if let Some(n) = pivot {
             list.expect(text.len());
             list.insert(n + usize::from(is_behind), Element::new(text));
+            call.pace.spend(CHANGE).await;
         }
         let len = list.as_list().len();
         call.reply.integer(if pivot.is_none() && len != 0 { -1 } else { len as i64 });
@@ -152,8 +158,9 @@ pub(super) fn lrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
         }
         // A compact list is written anew each time.
         for last in numbers.rchunks(if list.as_list().is_large() { REMOVED_AT_ONCE } else { usize::MAX }) {
+            let steps = if list.as_list().is_large() { last.len() * CHANGE } else { list.as_list().len() };
             list.remove(last);
-            call.pace.spend(last.len() * CHANGE).await;
+            call.pace.spend(steps).await;
         }
         call.reply.integer(numbers.len() as i64);
         Ok(())

@@ -14,7 +14,7 @@ use crate::{
     element::{Digits, Element},
     error::CommandError,
     keyspace::Reader,
-    long::{Begun, CHANGE, Call},
+    long::{BYTES_PER_STEP, Begun, CHANGE, Call, SPLIT},
     number::parse_i64,
     record::Record,
     types::{List, ListMut},
@@ -82,6 +82,7 @@ impl End {
             Self::Left => write_items(view.iter_at(0), count, call).await?,
             Self::Right => write_items(view.iter_back(), count, call).await?,
         }
+        call.pace.spend(keep_steps(view)).await;
         let taken = self.numbers(len, count);
         call.garbage.extend(list.keep(if self == Self::Left { taken.end..len } else { 0..taken.start }));
         Ok(())
@@ -103,6 +104,7 @@ pub(super) fn read(
         return Ok(());
     }
     let list = found.unwrap_or_default();
+    reader.store().count_work(numbers.len() * list.search_steps());
     match (command, numbers) {
         (Command::LLen, []) => reply.integer(list.len() as i64),
         (Command::LIndex, [_]) if found.is_none() => reply.null(),
@@ -121,6 +123,7 @@ pub(super) fn lrange(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     reader.walk(&[key], &[], reply, async move |inputs, call| {
         let list = inputs.first().list()?;
         let numbers = numbers_of(range, list.len());
+        call.pace.spend(list.search_steps()).await;
         write_items(list.iter_at(numbers.start), numbers.len(), call).await
     })
 }
@@ -142,7 +145,7 @@ pub(super) fn push(
             list.expect(call.args.iter().map(|text| text.len()).sum());
             for text in call.args {
                 end.push_expected(list, text);
-                call.pace.spend(CHANGE / 2).await;
+                call.pace.spend(CHANGE / 2 + text.len() / BYTES_PER_STEP).await;
             }
         }
         call.reply.integer(list.as_list().len() as i64);
@@ -199,13 +202,15 @@ pub(super) fn ltrim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
     let [key, start, stop] = args else { return Err(CommandError::Arity("ltrim")) };
     let range = (parse(start)?, parse(stop)?);
     let place = store.place(key)?;
-    let mut is_same = false;
+    let (mut is_same, mut steps) = (false, 0);
     let rest = store.edit(place, key, |list: &mut ListMut| {
         let len = list.as_list().len();
         let numbers = numbers_of(range, len);
         is_same = len != 0 && numbers.len() == len;
+        steps = if is_same { 0 } else { keep_steps(list.as_list()) };
         Ok(list.keep(numbers))
     })?;
+    store.count_work(steps);
     rest.into_iter().for_each(|part| store.garbage.push_large(part));
     if is_same {
         // Redis tells of it all the same.
@@ -213,6 +218,11 @@ pub(super) fn ltrim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
     }
     reply.ok();
     Ok(())
+}
+
+/// Steps of work to cut both ends off a list, beyond the pass over a compact one that every change is charged.
+fn keep_steps(list: List<'_>) -> usize {
+    if list.is_large() { 2 * SPLIT } else { 0 }
 }
 
 /// Writes the first `count` of these elements, which there are, as an array.

@@ -279,7 +279,10 @@ pub(crate) fn read(
 
 /// Whether an argument is the option `name`, in any case. As in Redis, which compares C strings, a zero byte ends it.
 fn is_option(arg: &[u8], name: &str) -> bool {
-    c_str(arg).eq_ignore_ascii_case(name.as_bytes())
+    // Only the beginning is looked at: the argument may have megabytes, and is compared with many names.
+    arg.split_at_checked(name.len()).is_some_and(|(start, rest)| {
+        rest.first().is_none_or(|byte| *byte == 0) && start.eq_ignore_ascii_case(name.as_bytes())
+    })
 }
 
 /// The argument up to its first zero byte.

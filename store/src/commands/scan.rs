@@ -4,7 +4,7 @@
 //! but, unlike by other reads, not deleted first.
 
 use ringfort_resp::scan::{Cursor, ScanArgs, parse_pattern};
-use ringfort_resp::{Glob, ReplyWriter};
+use ringfort_resp::{Glob, GlobProgress, ReplyWriter, level};
 use ringfort_ring::SLOTS;
 
 use super::Done;
@@ -12,6 +12,7 @@ use crate::{
     REPLY_BYTES_MAX,
     error::CommandError,
     keyspace::Reader,
+    long::{BYTES_PER_STEP, PARSED_BYTES_PER_STEP},
     number::parse_i64,
     record::{Record, hash_key},
 };
@@ -25,9 +26,18 @@ const SLOT_CALLS_MAX: usize = 256;
 /// Bytes of keys at which a reply of SCAN ends; keys of one position stay together.
 pub(super) const SCAN_BYTES_MAX: usize = 1 << 20;
 
-/// Keys that KEYS looks at between two looks at its pace, and the steps of each.
+/// Steps of work at which a SCAN ends early, some milliseconds. Only long keys or a pattern that backtracks much get so far.
+const SCAN_STEPS_MAX: usize = 1 << 18;
+
+/// Most keys that KEYS looks at between two looks at its pace, and the steps of work that end such a piece early.
 const KEYS_AT_ONCE: usize = 128;
+const PIECE_STEPS_MAX: usize = 1 << 14;
+
+/// Steps of work to fetch, hash and sort a short key.
 const KEY_STEPS: usize = 4;
+
+/// Steps of work for the keys that are sorted in vain, because they share a segment of the table with those that are wanted.
+const SEGMENT_STEPS: usize = 32 * KEY_STEPS;
 
 /// How often RANDOMKEY draws when it meets keys past their expiry.
 const RANDOM_TRIES: usize = 100;
@@ -37,22 +47,26 @@ const RANDOM_TRIES: usize = 100;
 pub(super) fn scan(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let args = ScanArgs::parse(args)?;
     let filter = Filter::new(args.pattern, args.type_name);
+    let mut steps = filter.compile_steps;
     let (next, keys) = match args.cursor {
-        Some(cursor) => batch(reader, cursor, args.count, &filter)?,
+        Some(cursor) => batch(reader, cursor, args.count, &filter, &mut steps)?,
         None => (Cursor::slot_start(SLOTS), Vec::new()),
     };
+    reader.store().count_work(steps);
     reply.array(2);
     reply.bulk(next.number().to_string().as_bytes());
     write_keys(&keys, reply);
     Ok(())
 }
 
-/// The keys from `cursor` on that pass the filter, among the next `count` or more, and the cursor behind them.
+/// The keys from `cursor` on that pass the filter, among the next `count` or more, and the cursor behind them. Adds its
+/// work to `steps`.
 fn batch<'a>(
     reader: &Reader<'a>,
     cursor: Cursor,
     count: u64,
     filter: &Filter<'_>,
+    steps: &mut usize,
 ) -> Result<(Cursor, Vec<&'a [u8]>), CommandError> {
     let store = reader.store();
     if !(store.first_slot()..=store.last_slot()).contains(&cursor.slot()) {
@@ -61,19 +75,23 @@ fn batch<'a>(
     let mut left = count.min(SCAN_KEYS_MAX) as usize;
     let (mut keys, mut bytes) = (Vec::new(), 0);
     let mut start = cursor.position();
+    // An entry of an older level keeps its reply.
+    let steps_max =
+        if reader.is_logged() && store.level < level::BOUNDS { usize::MAX } else { SCAN_STEPS_MAX };
     for slot in cursor.slot()..=store.last_slot() {
-        if left == 0 {
+        if left == 0 || *steps > steps_max {
             return Ok((Cursor::slot_start(slot), keys));
         }
         let wanted = left.max(store.slot_len_in(reader.database, slot).div_ceil(SLOT_CALLS_MAX));
         let found = first_of_slot(reader, slot, start, wanted);
+        *steps += fetch_steps(reader, slot, &found);
         let mut last = None;
         for (position, record) in &found {
-            if SCAN_BYTES_MAX <= bytes && last.is_some_and(|last| last < *position) {
+            if (SCAN_BYTES_MAX <= bytes || *steps > steps_max) && last.is_some_and(|last| last < *position) {
                 return Ok((Cursor::new(slot, *position), keys));
             }
             last = Some(*position);
-            if filter.takes(*record, reader.now_ms()) {
+            if filter.takes(*record, reader.now_ms(), steps) {
                 bytes += record.key().len();
                 keys.push(record.key());
             }
@@ -106,6 +124,13 @@ fn first_of_slot<'a>(reader: &Reader<'a>, slot: u16, start: u64, wanted: usize) 
     found
 }
 
+/// Steps of work with which [`first_of_slot`] has found these records. The segments that it really read differ between replicas.
+fn fetch_steps(reader: &Reader<'_>, slot: u16, found: &[(u64, Record<'_>)]) -> usize {
+    let others = reader.store().slot_len_in(reader.database, slot) - found.len();
+    let key_bytes: usize = found.iter().map(|(_, record)| record.key().len()).sum();
+    1 + found.len() * KEY_STEPS + key_bytes / BYTES_PER_STEP + (others * KEY_STEPS).min(SEGMENT_STEPS)
+}
+
 /// Appends the records at or behind a position, ordered by position and key.
 fn add_sorted<'a>(records: impl Iterator<Item = Record<'a>>, start: u64, found: &mut Vec<(u64, Record<'a>)>) {
     let mut added: Vec<_> = records.map(|record| (position(record), record)).collect();
@@ -126,6 +151,7 @@ pub(super) fn keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     reader.walk(&[], &[pattern], reply, async move |inputs, call| {
         let (filter, mut count) = (Filter::new(parse_pattern(call.args[0])?, None), 0);
         call.pace.expect(steps).await;
+        call.pace.spend(filter.compile_steps).await;
         for slot in slots.clone() {
             let mut next = Some(0);
             while let Some(start) = next {
@@ -133,13 +159,19 @@ pub(super) fn keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
                     let found = first_of_slot(reader, slot, start, KEYS_AT_ONCE);
                     let behind = found.get(KEYS_AT_ONCE - 1).map(|(last, _)| Cursor::new(slot, last + 1));
                     next = behind.filter(|cursor| cursor.slot() == slot).map(Cursor::position);
-                    for (_, record) in
-                        found.iter().filter(|(_, record)| filter.takes(*record, reader.now_ms()))
-                    {
-                        call.reply.bulk(record.key());
-                        count += 1;
+                    let (fetched_steps, mut steps, mut last) = (fetch_steps(reader, slot, &found), 0, None);
+                    for (position, record) in found {
+                        if steps > PIECE_STEPS_MAX && last.is_some_and(|last| last < position) {
+                            next = Some(position);
+                            break;
+                        }
+                        last = Some(position);
+                        if filter.takes(record, reader.now_ms(), &mut steps) {
+                            call.reply.bulk(record.key());
+                            count += 1;
+                        }
                     }
-                    found.len() * KEY_STEPS
+                    fetched_steps + steps
                 });
                 call.check_reply_len().map_err(|_| CommandError::KeysTooLong)?;
                 call.pace.spend(steps).await;
@@ -165,6 +197,7 @@ pub(super) fn random_key(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
     };
     let (database, len, now_ms) =
         (reader.store().databases().get(reader.database), reader.keys_len(), reader.now_ms());
+    reader.store().count_work(SEGMENT_STEPS / 4);
     let found = (0..RANDOM_TRIES).find_map(|_| {
         let record = database?.random_near(random().checked_rem(len)?, &mut random)?;
         (!record.is_expired(now_ms)).then(|| record.key())
@@ -214,23 +247,38 @@ fn write_keys(keys: &[impl AsRef<[u8]>], reply: &mut ReplyWriter<'_>) {
     keys.iter().for_each(|key| reply.bulk(key.as_ref()));
 }
 
+/// Steps of work to compile a pattern. A range in a set, such as `a-z`, is tried on all 256 bytes.
+pub(super) fn compile_steps(pattern: &[u8]) -> usize {
+    let ranges =
+        if pattern.contains(&b'[') { pattern.iter().filter(|byte| **byte == b'-').count() } else { 0 };
+    (pattern.len() + 256 * ranges) / PARSED_BYTES_PER_STEP
+}
+
 /// Which keys a client wants to see.
 struct Filter<'a> {
     glob: Option<Glob>,
     type_name: Option<&'a [u8]>,
+    /// Steps of work that the pattern took to compile.
+    compile_steps: usize,
 }
 
 impl<'a> Filter<'a> {
     fn new(pattern: Option<&[u8]>, type_name: Option<&'a [u8]>) -> Self {
-        Self { glob: pattern.map(Glob::new), type_name }
+        Self { glob: pattern.map(Glob::new), type_name, compile_steps: pattern.map_or(0, compile_steps) }
     }
 
-    fn takes(&self, record: Record<'_>, now_ms: u64) -> bool {
+    /// Whether a key passes. Adds the work of matching it to `steps`.
+    fn takes(&self, record: Record<'_>, now_ms: u64, steps: &mut usize) -> bool {
         !record.is_expired(now_ms)
             && self
                 .type_name
                 .is_none_or(|name| name.eq_ignore_ascii_case(record.kind().type_name().as_bytes()))
-            && self.glob.as_ref().is_none_or(|glob| glob.is_match(record.key()))
+            && self.glob.as_ref().is_none_or(|glob| {
+                let mut progress = GlobProgress::default();
+                let is_match = glob.resume(record.key(), &mut progress, usize::MAX);
+                *steps += progress.comparisons() / PARSED_BYTES_PER_STEP;
+                is_match == Some(true)
+            })
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     element::Element,
     error::CommandError,
     keyspace::Reader,
-    long::{Begun, CHANGE, Inputs, Pace, SEARCH},
+    long::{BYTES_PER_STEP, Begun, CHANGE, Inputs, Pace, SEARCH},
     number::parse_i64,
     types::{Collection as _, Set, SetMut},
 };
@@ -55,7 +55,7 @@ pub(super) fn read(
     let operation = Operation::of(command);
     reader.walk(&without_repetition(operation, args), &[], reply, async move |inputs, call| {
         let join = Join::new(operation, inputs, &mut call.pace).await?;
-        let (mut members, mut count) = (join.members(), 0);
+        let (mut members, mut count) = (join.members(&mut call.pace).await, 0);
         while let Some(member) = members.next(&mut call.pace).await {
             call.write(|reply| write_element(member, reply))?.await;
             count += 1;
@@ -82,7 +82,7 @@ pub(super) fn sintercard(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
     }
     reader.walk(&without_repetition(Operation::Intersection, keys), &[], reply, async move |inputs, call| {
         let join = Join::new(Operation::Intersection, inputs, &mut call.pace).await?;
-        let (mut members, mut count) = (join.members(), 0);
+        let (mut members, mut count) = (join.members(&mut call.pace).await, 0);
         while (limit == 0 || count < limit) && members.next(&mut call.pace).await.is_some() {
             count += 1;
         }
@@ -111,10 +111,11 @@ pub(super) fn write(
         reply,
         async move |inputs, call| {
             let join = Join::new(operation, inputs, &mut call.pace).await?;
-            let (mut members, mut result) = (join.members(), SetMut::new(inputs.thresholds(), Vec::new()));
+            let (mut members, mut result) =
+                (join.members(&mut call.pace).await, SetMut::new(inputs.thresholds(), Vec::new()));
             while let Some(member) = members.next(&mut call.pace).await {
                 result.insert(member);
-                call.pace.spend_on(CHANGE / 2, member).await;
+                call.pace.spend_on(CHANGE + result.scan_steps(), member).await;
             }
             call.reply.integer(result.as_set().len() as i64);
             Ok(result)
@@ -156,7 +157,7 @@ impl<'a> Join<'a> {
             }
             for member in set.iter() {
                 join.compact.insert(member);
-                pace.spend(CHANGE).await;
+                pace.spend(CHANGE / 2 + join.compact.scan_steps()).await;
             }
         }
         if operation == Operation::Intersection {
@@ -167,57 +168,72 @@ impl<'a> Join<'a> {
 
     /// The members of the result, each once, in an order that is the same on every replica: that of the set from which they
     /// come, or the canonical one.
-    fn members(&self) -> Members<'_> {
+    async fn members(&self, pace: &mut Pace) -> Members<'_> {
         let (compact, is_in_others) = (self.compact.as_set(), self.operation == Operation::Intersection);
-        let (candidates, others): (Box<dyn Iterator<Item = _>>, _) = match &self.sets[..] {
-            [] => (Box::new(compact.iter()), Vec::new()),
+        let mut others = Vec::new();
+        let candidates: Box<dyn Iterator<Item = _>> = match &self.sets[..] {
+            [] => Box::new(compact.iter()),
             sets if self.operation == Operation::Union => {
-                (Box::new(merged(sets.iter().copied().chain([compact]))), Vec::new())
+                pace.spend(sets.iter().map(|set| start_steps(*set)).sum()).await;
+                Box::new(merged(sets.iter().copied().chain([compact])))
             }
-            [first, others @ ..] => {
-                let others = others.iter().copied().chain((!is_in_others).then_some(compact));
-                (Box::new(first.iter()), others.map(|set| Other::new(set, *first)).collect())
+            [first, rest @ ..] => {
+                for set in rest.iter().copied().chain((!is_in_others).then_some(compact)) {
+                    let other = Other::new(set, *first);
+                    pace.spend(if let Other::Walked(_) = other { start_steps(set) } else { 1 }).await;
+                    others.push(other);
+                }
+                Box::new(first.iter())
             }
         };
-        Members { candidates, others, is_in_others }
+        Members { candidates, last: None, others, is_in_others }
     }
 }
 
 /// Those candidates that are in all other sets, or in none.
 struct Members<'a> {
+    /// A member of several united sets comes once for each, in a row.
     candidates: Box<dyn Iterator<Item = Element<'a>> + 'a>,
+    last: Option<Element<'a>>,
     others: Vec<Other<'a>>,
     is_in_others: bool,
 }
 
 impl<'a> Members<'a> {
     async fn next(&mut self, pace: &mut Pace) -> Option<Element<'a>> {
-        loop {
+        'candidates: loop {
             let member = self.candidates.next()?;
-            let failed = self.others.iter_mut().position(|other| other.contains(member) != self.is_in_others);
-            pace.spend_on(SEARCH / 2 * (1 + failed.map_or(self.others.len(), |n| n + 1)), member).await;
-            if failed.is_none() {
-                return Some(member);
+            pace.spend_on(SEARCH / 2, member).await;
+            if self.last.replace(member) == Some(member) {
+                continue;
             }
+            for other in &mut self.others {
+                let (is_there, steps) = other.contains(member);
+                pace.spend_on(steps, member).await;
+                if is_there != self.is_in_others {
+                    continue 'candidates;
+                }
+            }
+            return Some(member);
         }
     }
 }
 
-/// The members of all sets, each once, in canonical order.
+/// The members of all sets in canonical order, each as often as it occurs.
 fn merged<'a>(sets: impl Iterator<Item = Set<'a>>) -> impl Iterator<Item = Element<'a>> {
     let mut rest: Vec<_> = sets.map(in_order).collect();
     let heads = rest.iter_mut().enumerate().filter_map(|(n, members)| Some(Reverse((members.next()?, n))));
     let mut heads: BinaryHeap<_> = heads.collect();
-    let mut last = None;
     core::iter::from_fn(move || {
-        loop {
-            let Reverse((member, n)) = heads.pop()?;
-            heads.extend(rest[n].next().map(|next| Reverse((next, n))));
-            if last.replace(member) != Some(member) {
-                return Some(member.1);
-            }
-        }
+        let Reverse(((_, member), n)) = heads.pop()?;
+        heads.extend(rest[n].next().map(|next| Reverse((next, n))));
+        Some(member)
     })
+}
+
+/// Steps of work to start a walk [in order](in_order): a compact set is sorted first.
+fn start_steps(set: Set<'_>) -> usize {
+    if set.is_large() { SEARCH } else { 1 + 2 * set.len() }
 }
 
 /// Members with their hashes, in canonical order.
@@ -247,13 +263,16 @@ impl<'a> Other<'a> {
         if is_walk { Self::Walked(in_order(set).peekable()) } else { Self::Searched(set) }
     }
 
-    fn contains(&mut self, member: Element<'_>) -> bool {
+    /// Returns whether the set has a member, and the steps of work that it took to find out.
+    fn contains(&mut self, member: Element<'_>) -> (bool, usize) {
         match self {
-            Self::Searched(set) => set.contains(member),
+            Self::Searched(set) => (set.contains(member), set.search_steps()),
             Self::Walked(members) => {
-                let wanted = (member.hash(), member);
-                while members.next_if(|next| *next < wanted).is_some() {}
-                members.peek().is_some_and(|next| *next == wanted)
+                let (wanted, mut steps) = ((member.hash(), member), 2);
+                while let Some((_, passed)) = members.next_if(|next| *next < wanted) {
+                    steps += 1 + passed.encoded_len() / BYTES_PER_STEP;
+                }
+                (members.peek().is_some_and(|next| *next == wanted), steps)
             }
         }
     }

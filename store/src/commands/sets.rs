@@ -16,7 +16,7 @@ use crate::{
     keyspace::Reader,
     long::{Begun, CHANGE},
     record::Record,
-    types::{Set, SetMut},
+    types::{Collection as _, Set, SetMut},
 };
 
 /// `SISMEMBER key member`, `SMISMEMBER key member [member ...]`, `SCARD key`. A set that is not there is empty.
@@ -28,17 +28,21 @@ pub(super) fn read(
 ) -> Done {
     let arity = CommandError::Arity(command.spec().name);
     let [key, members @ ..] = args else { return Err(arity) };
+    if let (Command::SMIsMember, [_, ..]) = (command, members) {
+        return reader.walk(&[key], members, reply, async |inputs, call| {
+            let set = inputs.first().set()?;
+            call.answer_each(set.search_steps(), |member, reply| reply.integer(set.contains(member).into()))
+                .await
+        });
+    }
     let set = find(reader, key)?;
     if !reader.expired.is_empty() {
         return Ok(());
     }
+    reader.store().count_work(members.len() * set.search_steps());
     let contains = |member: &[u8]| i64::from(set.contains(Element::new(member)));
     match (command, members) {
         (Command::SIsMember, [member]) => reply.integer(contains(member)),
-        (Command::SMIsMember, [_, ..]) => {
-            reply.array(members.len());
-            members.iter().for_each(|member| reply.integer(contains(member)));
-        }
         (Command::SCard, []) => reply.integer(set.len() as i64),
         _ => return Err(arity),
     }
@@ -62,6 +66,7 @@ pub(super) fn srandmember(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut R
     let (draw, random) = (Draw::parse(&args[1..], "")?, reader.random());
     reader.walk(&[key], &[], reply, async move |inputs, call| {
         let (set, alone) = (inputs.first().set()?, |member| (member, ()));
+        call.pace.spend(set.search_steps()).await;
         draw.write(random, set.len(), |n| set.nth(n).map(alone), set.iter().map(alone), |(), _| {}, call)
             .await
     })
@@ -70,14 +75,16 @@ pub(super) fn srandmember(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut R
 /// `SADD key member [member ...]`: how many are new.
 pub(super) fn sadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
     let [key, members @ ..] = args else { return Err(CommandError::Arity("sadd")) };
-    let (place, cost) = (store.place_for_write(key)?, |_: &SetMut| members.len() * CHANGE);
+    let (place, cost) =
+        (store.place_for_write(key)?, |set: &SetMut| members.len() * (CHANGE + set.scan_steps()));
     store.edit_in_turns((place, key), members, reply, cost, async |set, call| {
         let [first, ..] = call.args else { return Err(CommandError::Arity("sadd")) };
         set.expect(Element::new(first), call.args.len());
         let mut added = 0;
         for member in call.args {
-            added += i64::from(set.insert(Element::new(member)));
-            call.pace.spend(CHANGE).await;
+            let member = Element::new(member);
+            added += i64::from(set.insert(member));
+            call.pace.spend_on(CHANGE + set.scan_steps(), member).await;
         }
         call.reply.integer(added);
         Ok(())
@@ -98,7 +105,9 @@ pub(super) fn smove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
         reply.integer(0);
         return Ok(());
     };
-    let has_member = record.set()?.contains(member);
+    let set = record.set()?;
+    let (has_member, search_steps) = (set.contains(member), set.search_steps());
+    store.count_work(search_steps);
     store.touch(to, target, now_ms).map(Record::set).transpose()?;
     if has_member && source != target {
         store.changes.cause = Cause::Event(Event::SRem);
@@ -144,7 +153,7 @@ pub(super) fn spop(store: &mut Store, seed: u64, args: &[&[u8]], reply: &mut Rep
         }
         for member in Elements::new(&popped) {
             set.remove(member);
-            call.pace.spend_on(CHANGE, member).await;
+            call.pace.spend_on(CHANGE + set.scan_steps(), member).await;
         }
         Ok(())
     })

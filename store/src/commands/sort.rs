@@ -20,7 +20,7 @@ use crate::{
     element::{Digits, Element},
     error::CommandError,
     keyspace::Reader,
-    long::{BYTES_PER_STEP, Begun, Call, Inputs, Pace, SEARCH},
+    long::{BYTES_PER_STEP, Begun, Call, Inputs, PARSED_BYTES_PER_STEP, Pace, SEARCH},
     score,
     types::{Collection as _, ListMut},
     value::Value,
@@ -87,11 +87,16 @@ impl<'a> Pattern<'a> {
             Self::Key { before, behind, field } if before.len() + behind.len() <= KEY_BYTES_MAX => inputs
                 .look(|reader| {
                     let key = [before, element.text(&mut Digits::default()), behind].concat();
+                    let mut steps = SEARCH;
                     let found = reader.get(&key).ok().flatten().and_then(|record| match field {
-                        Some(field) => record.hash().ok()?.at(inputs.now_ms).get(Element::new(field)),
+                        Some(field) => {
+                            let hash = record.hash().ok()?.at(inputs.now_ms);
+                            steps += hash.search_steps();
+                            hash.get(Element::new(field))
+                        }
                         None => record.string().ok().map(Element::new),
                     });
-                    take(found, SEARCH + (key.len() + field.map_or(0, <[u8]>::len)) / BYTES_PER_STEP)
+                    take(found, steps + (key.len() + field.map_or(0, <[u8]>::len)) / BYTES_PER_STEP)
                 }),
             Self::Key { .. } | Self::Nothing => take(None, 1),
         }
@@ -173,9 +178,11 @@ impl<'a> Query<'a> {
         } else {
             let by = if self.is_alpha { Pattern::Nothing } else { self.by };
             for element in elements {
-                let (number, steps) = by.follow(element, inputs, |found| found.map_or(Some(0.0), number));
+                let parse = |found: Element<'_>| (number(found), found.encoded_len() / PARSED_BYTES_PER_STEP);
+                let ((number, parse_steps), steps) =
+                    by.follow(element, inputs, |found| found.map_or((Some(0.0), 0), parse));
+                pace.spend(steps + parse_steps).await;
                 items.push((number.ok_or(CommandError::SortScore)?, element));
-                pace.spend(steps).await;
             }
             pace.sort(&mut items, bytes, |a, b| {
                 turn(score::compare(a.0, b.0).then_with(|| a.1.cmp_text(b.1)))

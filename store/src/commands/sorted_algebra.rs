@@ -16,7 +16,7 @@ use crate::{
     element::Element,
     error::CommandError,
     keyspace::Reader,
-    long::{Begun, Inputs, Pace, SEARCH},
+    long::{Begun, Inputs, Pace},
     number::parse_i64,
     record::WrongType,
     score,
@@ -75,6 +75,13 @@ impl<'a> Source<'a> {
         match self {
             Self::Scored(set) => set.len(),
             Self::Plain(set) => set.len(),
+        }
+    }
+
+    fn search_steps(self) -> usize {
+        match self {
+            Self::Scored(set) => set.search_steps(),
+            Self::Plain(set) => set.search_steps(),
         }
     }
 
@@ -251,7 +258,7 @@ impl<'a> Join<'a> {
             let mut score = number_or_0(score * weight);
             pace.spend_on(2, member).await;
             for (other, weight) in others {
-                pace.spend_on(SEARCH, member).await;
+                pace.spend_on(other.search_steps(), member).await;
                 match (operation, other.get(member)) {
                     (Operation::Intersection, Some(found)) => score = aggregate.of(score, found * weight),
                     (Operation::Difference, None) => {}

@@ -76,10 +76,8 @@ impl<'a> Edge<'a> {
             Self::Last => return set.len(),
             Self::At { member, is_behind } => (member, is_behind),
         };
-        let score = |n| set.nth(n).map_or(0.0, |(_, score)| score);
-        let first = score(0);
-        if first == score(set.len().saturating_sub(1)) {
-            return set.rank(Cut::of_member(first, member, is_behind));
+        if let Some(score) = only_score(set) {
+            return set.rank(Cut::of_member(score, member, is_behind));
         }
         let is_before = |n| {
             let mut digits = Digits::default();
@@ -111,6 +109,18 @@ impl<'a> Span<'a> {
         })
     }
 
+    /// Steps of work to find its [numbers](Span::numbers), and the first of its entries.
+    fn search_steps(self, set: SortedSet<'_>) -> usize {
+        let searches = match self {
+            Self::Numbers(..) => 1,
+            Self::Scores(..) => 3,
+            Self::Members(..) if only_score(set).is_some() => 7,
+            // Each end is found by bisection.
+            Self::Members(..) => 5 + 2 * set.len().max(1).ilog2() as usize,
+        };
+        searches * set.search_steps()
+    }
+
     /// The numbers of the entries in it. `is_reversed`: its own numbers count from the end.
     fn numbers(self, set: SortedSet<'_>, is_reversed: bool) -> Range<usize> {
         let (start, end) = match self {
@@ -123,6 +133,12 @@ impl<'a> Span<'a> {
         };
         start..end.max(start)
     }
+}
+
+/// The score that all members have, if they have the same one.
+fn only_score(set: SortedSet<'_>) -> Option<f64> {
+    let score = |n| set.nth(n).map_or(0.0, |(_, score)| score);
+    Some(score(0)).filter(|first| *first == score(set.len().saturating_sub(1)))
 }
 
 /// Reads `score` or `(score`, which leaves out the score itself.
@@ -210,6 +226,7 @@ pub(super) fn zrange(
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     reader.walk(&[key], args, reply, async move |inputs, call| {
         let (query, set) = (Query::parse(command, call.args)?, inputs.first().sorted_set()?);
+        call.pace.spend(query.span.search_steps(set)).await;
         let numbers = query.numbers(set);
         let (len, shape) = (numbers.len(), Shape::new(query.has_scores, &call.reply));
         let entries = set.range(numbers, query.is_reversed).take(len);
@@ -224,6 +241,7 @@ pub(super) fn zrangestore(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWr
     let [target, source, args @ ..] = args else { return Err(CommandError::Arity("zrangestore")) };
     store.compute_into(target, &[source], args, reply, async |inputs, call| {
         let (query, set) = (Query::parse(Command::ZRangeStore, call.args)?, inputs.first().sorted_set()?);
+        call.pace.spend(query.span.search_steps(set)).await;
         let numbers = query.numbers(set);
         let (len, mut bytes) = (numbers.len(), 0);
         call.pace.expect(len).await;
@@ -250,6 +268,7 @@ pub(super) fn zcount(
     let span = Span::parse(by, min, max)?;
     let set = find(reader, key)?;
     if reader.expired.is_empty() {
+        reader.store().count_work(span.search_steps(set));
         reply.integer(span.numbers(set, false).len() as i64);
     }
     Ok(())
@@ -272,7 +291,8 @@ pub(super) fn zremrange(
     let span = Span::parse(by, min, max)?;
     let place = store.place(key)?;
     let set = store.touch(place, key, now_ms).map(Record::sorted_set).transpose()?.unwrap_or_default();
-    let numbers = span.numbers(set, false);
+    let (numbers, search_steps) = (span.numbers(set, false), span.search_steps(set));
+    store.count_work(search_steps);
     let steps = numbers.len() * 2 * CHANGE;
     store.edit_in_turns(
         (place, key),

@@ -4,7 +4,7 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
     Done,
-    elements::{Shape, parse_count, parse_several, remove_each, write_all},
+    elements::{Shape, parse_count, parse_several, remove_each},
     is_option,
     random::Draw,
 };
@@ -14,11 +14,11 @@ use crate::{
     element::Element,
     error::CommandError,
     keyspace::Reader,
-    long::{Begun, CHANGE, Call},
+    long::{BYTES_PER_STEP, Begun, CHANGE, Call, PARSED_BYTES_PER_STEP},
     record::Record,
     score,
     tree::Cut,
-    types::{SortedSet, SortedSetMut},
+    types::{Collection as _, SortedSet, SortedSetMut},
 };
 
 /// `ZCARD key`, `ZSCORE key member`, `ZMSCORE key member [member ...]`, `ZRANK key member [WITHSCORE]`, `ZREVRANK` with the same
@@ -37,18 +37,21 @@ pub(super) fn read(
         [_, _] if is_rank => return Err(CommandError::Syntax),
         _ => false,
     };
+    if let (Command::ZMScore, [_, ..]) = (command, members) {
+        return reader.walk(&[key], members, reply, async |inputs, call| {
+            let set = inputs.first().sorted_set()?;
+            call.answer_each(set.search_steps(), |member, reply| write_score(set.get(member), reply)).await
+        });
+    }
     let set = find(reader, key)?;
     if !reader.expired.is_empty() {
         return Ok(());
     }
+    reader.store().count_work(if is_rank { 3 } else { members.len() } * set.search_steps());
     let score = |member: &[u8]| set.get(Element::new(member));
     match (command, members) {
         (Command::ZCard, []) => reply.integer(set.len() as i64),
         (Command::ZScore, [member]) => write_score(score(member), reply),
-        (Command::ZMScore, [_, ..]) => {
-            let scores = members.iter().map(|member| score(member));
-            write_all(reply, |reply| reply.array(members.len()), scores, write_score)?;
-        }
         (Command::ZRank | Command::ZRevRank, [member] | [member, _]) => {
             let place = score(member).map(|score| (set.rank(Cut::of_member(score, member, false)), score));
             let number = |rank| if command == Command::ZRank { rank } else { set.len() - 1 - rank };
@@ -74,6 +77,7 @@ pub(super) fn zrandmember(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut R
     let (draw, random) = (Draw::parse(options, "withscores")?, reader.random());
     reader.walk(&[key], &[], reply, async move |inputs, call| {
         let set = inputs.first().sorted_set()?;
+        call.pace.spend(set.search_steps()).await;
         draw.write(random, set.len(), |n| set.nth(n), set.iter(), |score, reply| reply.double(score), call)
             .await
     })
@@ -158,6 +162,7 @@ pub(super) fn zadd(
     if adding.is_incr && 1 < pairs.len() {
         return Err(CommandError::SeveralIncrements);
     }
+    store.count_work(pairs.iter().map(|[score, _]| score.len() / PARSED_BYTES_PER_STEP).sum());
     let parse = |[score, _]: &[&[u8]; 2]| score::parse(score).ok_or(CommandError::NotFloat);
     let scores = pairs.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
     add(store, key, adding, pairs, scores, reply)
@@ -176,7 +181,7 @@ pub(super) fn add<const WIDTH: usize>(
     if adding.is_incr {
         store.changes.cause = Cause::Event(Event::ZIncr);
     }
-    let cost = |_: &SortedSetMut| entries.len() * 2 * CHANGE;
+    let cost = |set: &SortedSetMut| entries.len() * 2 * (CHANGE + set.scan_steps());
     store.edit_in_turns((place, key), entries.as_flattened(), reply, cost, async move |set, call| {
         let (entries, mut added, mut changed, mut last) = (call.args.as_chunks::<WIDTH>().0, 0, 0, None);
         let adds_none = adding.is_xx && set.as_sorted_set().len() == 0;
@@ -193,7 +198,8 @@ pub(super) fn add<const WIDTH: usize>(
                 new
             });
             last = result?;
-            call.pace.spend(2 * CHANGE).await;
+            // A large sorted set stores each member twice, and a compact one is searched twice.
+            call.pace.spend(2 * (CHANGE + set.scan_steps() + entry[WIDTH - 1].len() / BYTES_PER_STEP)).await;
         }
         match () {
             () if adding.is_incr => write_score(last, &mut call.reply),

@@ -56,6 +56,7 @@ impl Store {
         let record = self.record(place, at);
         let (Some(large), Some(hash)) = (record.large(), record.timed_hash()) else { return false };
         let due @ 1.. = hash.due_len(now_ms) else { return false };
+        let bytes_before = self.logical_bytes();
         let (is_over, version, mark) = (due == hash.sum().len, large.stamp, record.mark());
         self.changes.push(Event::HExpired, place.name(key));
         let len = if is_over { due } else { due.min(SWEPT_MAX) };
@@ -72,7 +73,8 @@ impl Store {
         });
         self.stamp = stamp;
         self.record(place, at).set_mark(mark);
-        self.count_spent(len as usize * SWEPT_STEPS);
+        self.count_work(len as usize * SWEPT_STEPS);
+        self.count_bytes(bytes_before.saturating_sub(self.logical_bytes()) as usize);
         true
     }
 }

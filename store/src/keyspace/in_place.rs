@@ -1,7 +1,7 @@
 //! Strings that are changed where they stand: a bit of a long one costs no more than a bit of a short one.
 
 use super::{Place, Store};
-use crate::{error::CommandError, long::BYTES_PER_STEP, packed::lengthen, record::Content, slots::At};
+use crate::{error::CommandError, packed::lengthen, record::Content, slots::At};
 
 /// A string that is about to be written, or the place for one. Holds until the store changes.
 #[derive(Debug, Clone, Copy)]
@@ -37,14 +37,13 @@ impl Store {
     ) {
         let FoundString { place, key, at } = found;
         let Some(mut at) = at else {
-            self.count_spent(len_min / BYTES_PER_STEP);
+            self.count_bytes(len_min);
             let mut value = vec![0; len_min];
             change(&mut value);
             return self.put_at(place, None, Content::new(place.name(key), &value, None));
         };
         let len = self.record(place, at).stored().len();
         if len < len_min {
-            self.count_spent((len_min - len) / BYTES_PER_STEP);
             self.update(place, key, |tables, at, mark| {
                 tables.change(at, mark, |body| lengthen(body, len_min - len))
             });

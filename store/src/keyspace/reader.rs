@@ -109,6 +109,7 @@ impl<'a> Reader<'a> {
     /// The record of a key; notes it when it is past its expiry, or a field of it is.
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Record<'a>>, CommandError> {
         let name = Name { key, database: self.database };
+        self.store.count_key(key);
         let Some(record) = self.store.find(self.store.locate(name)?, key) else {
             self.store.count_lookup(false);
             return Ok(None);

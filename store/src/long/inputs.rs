@@ -74,8 +74,7 @@ impl<'a> Reader<'a> {
         if !self.expired.is_empty() {
             return Ok(());
         }
-        let (done, spent) = self.try_at_once(values, args, reply, &body);
-        self.store().count_spent(spent);
+        let (done, _) = self.try_at_once(values, args, reply, &body);
         done.unwrap_or_else(|| {
             let task = self.defer(values, args, reply.protocol(), body, |_, ()| {});
             self.task = Some(Task { needs_keyspace: false, ..task });
@@ -96,7 +95,7 @@ impl<'a> Reader<'a> {
         keys.iter().map(|key| self.value(key)).collect()
     }
 
-    /// What `body` returns, unless it takes long; and the steps that were spent.
+    /// Returns what `body` returns, unless it takes long, and the steps that it counted.
     fn try_at_once<T>(
         &self,
         values: &[Value<'_>],
@@ -106,7 +105,13 @@ impl<'a> Reader<'a> {
     ) -> (Option<Result<T, CommandError>>, usize) {
         let (keyspace, database, now_ms) = (Keyspace::Here(self.store()), self.database, self.now_ms());
         let mut call = Call::new(args, reply, Pace::of_trial(self.steps.saturating_mul(TURNS_AT_ONCE)));
+        let work_before = self.store().work();
         let made = poll(pin!(body(Inputs { values, keyspace, database, now_ms }, &mut call)));
+        self.store().count_work(call.pace.spent());
+        if made.is_none() {
+            // The task starts over, and a replica with larger slices does the work only once.
+            self.store().discard_work_since(work_before);
+        }
         if !matches!(made, Some(Ok(_))) {
             call.reply.truncate(call.start);
         }
@@ -170,7 +175,7 @@ impl Store {
         let Some(made) = made else {
             return Ok(Some(reader.defer(&values, args, reply.protocol(), body, finish)));
         };
-        self.account(spent);
+        self.free_garbage(spent);
         finish(self, made?);
         Ok(None)
     }

@@ -8,12 +8,20 @@ use core::{
 
 use crate::element::Element;
 
+/// Steps to find a short key.
+pub(crate) const LOOKUP: usize = 4;
+/// Steps to write or remove a short record.
+pub(crate) const WRITE: usize = 8;
 /// Steps of a search in a tree.
 pub(crate) const SEARCH: usize = 8;
 /// Steps of a change of a tree.
 pub(crate) const CHANGE: usize = 16;
+/// Steps to cut a tree in two.
+pub(crate) const SPLIT: usize = 4 * CHANGE;
 /// Bytes that are copied, hashed or compared in a step.
 pub(crate) const BYTES_PER_STEP: usize = 64;
+/// Bytes that are looked at one by one in a step: by a parser, a checksum or a pattern.
+pub(crate) const PARSED_BYTES_PER_STEP: usize = 8;
 
 /// Short items that are sorted in one piece, and the steps that each takes then.
 const RUN_LEN: usize = 512;

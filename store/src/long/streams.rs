@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ringfort_resp::{Protocol, ReplyWriter};
 
-use super::{Begun, Call, Pace, TURNS_AT_ONCE, Task, at_once};
+use super::{Begun, Call, Pace, SEARCH, TURNS_AT_ONCE, Task, at_once};
 use crate::{
     Event, Name, Store,
     changes::Cause,
@@ -22,6 +22,8 @@ impl Store {
     /// # Errors
     /// The key holds another type, or is of another partition.
     pub(crate) fn touch_stream(&mut self, key: &[u8]) -> Result<Option<&Stream>, CommandError> {
+        // Every caller goes on to search for a group or an entry.
+        self.count_work(SEARCH);
         let record = self.touch(self.place(key)?, key, self.usage.log_time_ms);
         Ok(record.map(Record::value).unwrap_or_default().stream()?)
     }
@@ -85,7 +87,7 @@ impl Store {
         for key in keys {
             self.edit_stream(key, |stream| at_once(change(stream, &mut call)))?;
         }
-        self.count_spent(call.pace.spent());
+        self.count_work(call.pace.spent());
         Ok(None)
     }
 

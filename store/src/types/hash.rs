@@ -6,6 +6,7 @@ use crate::{
     element::{Digits, Element},
     fields::{Field, LargeHash, is_due},
     large::{Body, Fields},
+    long::SEARCH,
     record::{Kind, WrongType},
     tree::{self, Text},
 };
@@ -127,6 +128,16 @@ impl<'a> Hash<'a> {
             View::Large(fields) => HashIter::Large(fields.iter_from(hash)),
             View::Timed(timed, now_ms) => HashIter::Timed(timed.iter(now_ms)),
         }
+    }
+
+    /// Steps of work to find an entry: a search in a tree, or a pass over the compact form.
+    pub(crate) fn search_steps(self) -> usize {
+        if let View::Compact(run) = self.0 { 1 + run.scan_steps(WIDTH) } else { SEARCH }
+    }
+
+    /// Steps of work that a walk over all fields takes for those that are due.
+    pub(crate) fn due_steps(self) -> usize {
+        if let View::Timed(hash, now_ms) = self.0 { 2 * hash.passed_len(now_ms) as usize } else { 0 }
     }
 
     /// Whether it is large.
@@ -266,6 +277,10 @@ impl Collection for HashMut {
 
     fn set_time(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
+    }
+
+    fn scan_steps(&self) -> usize {
+        self.form.scan_steps(WIDTH)
     }
 
     fn is_changed(&self) -> bool {

@@ -7,6 +7,7 @@ use crate::{
     compact::{Run, RunBuf},
     element::Element,
     large::{Body, Items},
+    long::SEARCH,
     record::{Kind, WrongType},
     tree::{Appender, Forward, Reversed},
 };
@@ -102,6 +103,11 @@ impl<'a> List<'a> {
             View::Compact(run) => run.elements_before(run.behind(run.start(), n)).into(),
             View::Large(items) => items.iter_back(n as u64),
         }
+    }
+
+    /// Steps of work to find an entry: a search in a tree, or a pass over the compact form.
+    pub(crate) fn search_steps(self) -> usize {
+        if let View::Compact(run) = self.0 { 1 + run.scan_steps(WIDTH) } else { SEARCH }
     }
 
     /// Whether it is large.
@@ -278,6 +284,10 @@ impl Collection for ListMut {
             }
         });
         Self { form, is_changed: false }
+    }
+
+    fn scan_steps(&self) -> usize {
+        self.form.scan_steps(WIDTH)
     }
 
     fn is_changed(&self) -> bool {

@@ -5,6 +5,7 @@ use crate::{
     compact::{Elements, Run, RunBuf},
     element::Element,
     large::{Body, Members},
+    long::SEARCH,
     record::{Kind, WrongType},
     tree,
 };
@@ -117,6 +118,11 @@ impl<'a> Set<'a> {
             View::Compact(run) => SetIter::Compact(run.elements_at(run.behind(run.start(), n))),
             View::Large(members) => SetIter::Large(members.iter_at(n as u64)),
         }
+    }
+
+    /// Steps of work to find an entry: a search in a tree, or a pass over the compact form.
+    pub(crate) fn search_steps(self) -> usize {
+        if let View::Compact(run) = self.0 { 1 + run.scan_steps(WIDTH) } else { SEARCH }
     }
 
     /// Whether it is large.
@@ -270,6 +276,10 @@ impl Collection for SetMut {
             }
         });
         Self { kind, form, thresholds, is_changed: false }
+    }
+
+    fn scan_steps(&self) -> usize {
+        self.form.scan_steps(WIDTH)
     }
 
     fn is_changed(&self) -> bool {

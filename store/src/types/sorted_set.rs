@@ -7,7 +7,7 @@ use crate::{
     compact::{Run, RunBuf},
     element::{Element, Malformed},
     large::Body,
-    long::{CHANGE, Pace},
+    long::{BYTES_PER_STEP, CHANGE, Pace, SEARCH},
     record::{Kind, WrongType},
     score,
     scored::{Scored, ScoredBuilder},
@@ -166,6 +166,11 @@ impl<'a> SortedSet<'a> {
         entries.map(|(member, score)| (member, score::of(score)))
     }
 
+    /// Steps of work to find an entry: a search in a tree, or a pass over the compact form.
+    pub(crate) fn search_steps(self) -> usize {
+        if let View::Compact(run) = self.0 { 1 + run.scan_steps(WIDTH) } else { SEARCH }
+    }
+
     /// Whether it is large.
     pub(crate) fn is_large(self) -> bool {
         matches!(self.0, View::Large(_))
@@ -201,7 +206,7 @@ impl SortedSetMut {
         if entries.len() <= thresholds.sorted_set_entries as usize {
             for entry in entries {
                 set.update(entry.member, |_| Some(entry.score));
-                pace.spend_on(2 * CHANGE, entry.member).await;
+                pace.spend_on(CHANGE + 2 * set.scan_steps(), entry.member).await;
             }
             return set;
         }
@@ -290,8 +295,11 @@ impl SortedSetMut {
             Form::Large(scored) => {
                 let first = numbers.start as u64;
                 for _ in numbers {
+                    let bytes_before = scored.sum().bytes;
                     scored.remove_nth(first);
-                    pace.spend(2 * CHANGE).await;
+                    // The member is hashed to be found in the other tree.
+                    pace.spend(2 * CHANGE + (bytes_before - scored.sum().bytes) as usize / BYTES_PER_STEP)
+                        .await;
                 }
             }
         }
@@ -332,6 +340,10 @@ impl Collection for SortedSetMut {
             }
         });
         Self { form, thresholds, is_changed: false }
+    }
+
+    fn scan_steps(&self) -> usize {
+        self.form.scan_steps(WIDTH)
     }
 
     fn is_changed(&self) -> bool {

@@ -141,6 +141,7 @@ impl Ours {
         } else if is_write || is_applied {
             self.applied += 1;
             let ctx = ApplyContext { log_time_ms: self.now_ms, seed: self.applied };
+            let before = [self.store.work(), self.replica.work()];
             self.store.apply(&ctx, spec.command, &args, &mut reply);
             let mut other = Vec::new();
             let mut reply = ReplyWriter::new(&mut other, self.protocol);
@@ -150,6 +151,8 @@ impl Ours {
                     .unwrap_or_default();
             }
             assert_eq!(out, other, "a replica replies the same to {}", shown(words));
+            let work = [self.store.work() - before[0], self.replica.work() - before[1]];
+            assert_eq!(work[0], work[1], "a replica counts the same work for {}", shown(words));
         } else {
             let mut expired = Vec::new();
             let ctx = ReadContext { now_ms: self.now_ms, is_use: true, is_replica: false, steps: usize::MAX };

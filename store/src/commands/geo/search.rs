@@ -4,6 +4,7 @@
 use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
+    TEXT_STEPS,
     query::{Options, Order, Query},
     text::{write_distance, write_point},
 };
@@ -14,7 +15,7 @@ use crate::{
     error::CommandError,
     geo::Point,
     keyspace::Reader,
-    long::{Begun, Call, Inputs, Pace, SEARCH},
+    long::{Begun, Call, Inputs, Pace},
     record::Record,
     tree::Cut,
     types::{Entry, SortedSet, SortedSetMut},
@@ -76,9 +77,13 @@ impl Query {
     async fn write(&self, inputs: Inputs<'_>, call: &mut Call<'_>) -> Done {
         let all = self.find(inputs.first().sorted_set()?, &mut call.pace).await;
         call.reply.array(all.len());
-        let written =
-            call.write_all(all.len(), all.iter(), |found, reply| self.write_one(found, reply)).await;
-        written.map_err(|_| CommandError::ItemsTooLong)
+        call.pace.expect(all.len()).await;
+        call.reserve(all.len());
+        for found in &all {
+            call.write(|reply| self.write_one(found, reply)).map_err(|_| CommandError::ItemsTooLong)?.await;
+            call.pace.spend(self.options.details_len() * TEXT_STEPS).await;
+        }
+        Ok(())
     }
 
     fn write_one(&self, found: &Found<'_>, reply: &mut ReplyWriter<'_>) {
@@ -121,7 +126,7 @@ impl Query {
             |a: &Found<'_>, b: &Found<'_>| (sign * a.distance_m).total_cmp(&(sign * b.distance_m));
         let (mut all, mut worst) = (Vec::new(), f64::INFINITY);
         'cells: for scores in self.area.scores() {
-            pace.spend(2 * SEARCH).await;
+            pace.spend(2 * set.search_steps()).await;
             let entries = set.range(set.rank(Cut::of_score(scores.start, false))..set.len(), false);
             for (member, score) in entries.take_while(|(_, score)| *score < scores.end) {
                 pace.spend(MEASURE).await;

@@ -13,7 +13,7 @@ use crate::{
     commands::{Done, c_str, is_option, lists::parse},
     error::CommandError,
     large::Body,
-    long::{Begun, CHANGE},
+    long::{Begun, CHANGE, SEARCH, SPLIT},
     stream::{Entry, Stream, StreamId},
 };
 
@@ -101,6 +101,11 @@ impl Options {
     }
 }
 
+/// Steps of work to remove so many of the first entries: few go one by one, and many by a cut.
+fn trim_steps(trimmed: u64) -> usize {
+    (trimmed as usize * CHANGE).min(SPLIT)
+}
+
 /// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value [field value ...]`: the ID.
 pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let Some(key) = args.split_off_first() else { return Err(CommandError::Arity("xadd")) };
@@ -133,6 +138,9 @@ pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrite
         store.put_stream(place, key, stream, Event::XAdd);
         added
     };
+    // The entry is encoded, and then copied into its leaf.
+    store.count_work(CHANGE + trim_steps(trimmed));
+    store.count_bytes(2 * entry.sum().bytes as usize);
     if trimmed != 0 {
         store.changes.push(Event::XTrim, place.name(key));
         garbage.into_iter().for_each(|part| store.garbage.push_large(part));
@@ -154,6 +162,7 @@ pub(super) fn xtrim(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrit
         })?;
     }
     garbage.into_iter().for_each(|part| store.garbage.push_large(part));
+    store.count_work(trim_steps(trimmed));
     reply.integer(trimmed as i64);
     Ok(())
 }
@@ -169,11 +178,12 @@ pub(super) fn xdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
     store.edit_streams_in_turns(&[key], &[], reply, ids.len() * CHANGE, async move |stream, call| {
         let mut deleted = 0;
         for &id in &ids {
-            if stream.entries.remove_id(id) {
+            let is_deleted = stream.entries.remove_id(id);
+            if is_deleted {
                 stream.max_deleted_id = stream.max_deleted_id.max(id);
                 deleted += 1;
             }
-            call.pace.spend(CHANGE).await;
+            call.pace.spend(if is_deleted { CHANGE } else { SEARCH / 2 }).await;
         }
         call.reply.integer(deleted);
         (deleted != 0).then_some(Event::XDel)

@@ -86,8 +86,8 @@ impl Terms {
         reserved: usize,
         call: &mut Call<'_>,
     ) -> Outcome {
-        call.pace.spend(CLAIM).await;
         let entry = stream.entries.entry(id);
+        call.pace.spend(if entry.is_some() { CLAIM } else { CLAIM / 2 }).await;
         if !call
             .has_room_for(reserved + entry.filter(|_| !self.is_id_only).map_or(0, |it| it.reply_bytes_max()))
         {
@@ -120,6 +120,8 @@ fn number(text: &[u8], what: &str, command: &str) -> Result<i64, CommandError> {
 }
 
 fn find<'a>(store: &'a mut Store, key: &[u8], name: &[u8]) -> Result<(&'a Stream, Group), CommandError> {
+    // The group and the consumer are stored again, whatever is claimed.
+    store.count_work(2 * CHANGE);
     let found = store.touch_stream(key)?.and_then(|stream| Some((stream, stream.groups.group(name)?)));
     found.ok_or_else(|| no_key_or_group(key, name))
 }

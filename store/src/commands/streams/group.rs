@@ -11,7 +11,7 @@ use crate::{
     Event, Store,
     commands::{Done, c_str, is_option, lists::parse},
     error::CommandError,
-    long::{Begun, CHANGE, Pace},
+    long::{BYTES_PER_STEP, Begun, CHANGE, Pace},
     stream::{Consumer, Group, Groups, Pending, Stream, StreamId},
 };
 
@@ -59,6 +59,7 @@ impl<'a> Visit<'a> {
 
 /// `XGROUP CREATE | SETID | DESTROY | CREATECONSUMER | DELCONSUMER key group ...`.
 pub(super) fn xgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    store.count_work(2 * CHANGE);
     match (subcommand(Command::XGroup, args)?, args) {
         ("xgroup|create", _) => create(store, &Position::parse(args, true)?, reply).map(|()| None),
         ("xgroup|setid", _) => set_id(store, &Position::parse(args, false)?, reply).map(|()| None),
@@ -212,5 +213,5 @@ async fn remove_consumer(
         pace.spend(REMOVAL).await;
     }
     groups.remove_consumer(group, name);
-    pace.spend(REMOVAL).await;
+    pace.spend(REMOVAL + name.len() / BYTES_PER_STEP).await;
 }

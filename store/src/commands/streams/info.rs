@@ -25,6 +25,7 @@ pub(super) fn xinfo(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWr
     let [_, key, ..] = args else { return Err(CommandError::NotServed) };
     reader.walk(&[key], args, reply, async move |inputs, call| {
         let stream = inputs.first().stream()?.ok_or(CommandError::NoSuchKey)?;
+        call.pace.spend(4 * SEARCH).await;
         match (name, &call.args[2..]) {
             ("xinfo|groups", _) => groups(stream, call).await,
             ("xinfo|consumers", [name]) => {

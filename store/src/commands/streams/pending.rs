@@ -23,8 +23,9 @@ pub(super) fn xack(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
     store.edit_streams_in_turns(&[key], &[], reply, ids.len() * 2 * CHANGE, async move |stream, call| {
         let mut acknowledged = 0;
         for &id in &ids {
-            acknowledged += i64::from(stream.groups.remove_pending(&group, id));
-            call.pace.spend(2 * CHANGE).await;
+            let was_pending = stream.groups.remove_pending(&group, id);
+            acknowledged += i64::from(was_pending);
+            call.pace.spend(if was_pending { 2 * CHANGE } else { SEARCH }).await;
         }
         call.reply.integer(acknowledged);
         None
@@ -62,6 +63,7 @@ pub(super) fn xpending(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Repl
         let (key, name) = (call.args[0], call.args[1]);
         let found = inputs.first().stream()?.and_then(|it| Some((&it.groups, it.groups.group(name)?)));
         let (groups, group) = found.ok_or_else(|| no_key_or_group(key, name))?;
+        call.pace.spend(4 * SEARCH).await;
         match &filter {
             Some(filter) => list(groups, &group, filter, now_ms, call).await,
             None => summarize(groups, &group, call).await,
@@ -101,8 +103,10 @@ async fn list(groups: &Groups, group: &Group, filter: &Filter, now_ms: u64, call
         if len == count || filter.end < pending.id {
             break;
         }
-        call.pace.spend(SEARCH).await;
+        // The entries of one consumer are searched one by one, and those of the group stand in a row.
+        call.pace.spend(if consumer.is_some() { SEARCH } else { 2 }).await;
         if filter.idle_ms_min <= pending.idle_ms(now_ms) {
+            call.pace.spend(SEARCH).await;
             call.reply.array(4);
             write_id(pending.id, &mut call.reply);
             call.write_part(|reply| reply.bulk(groups.owner(group, &pending)))?.await;

@@ -7,6 +7,7 @@ use crate::{
     commands::{Done, is_option},
     error::CommandError,
     keyspace::Reader,
+    long::SEARCH,
     record::Record,
     stream::Stream,
 };
@@ -39,6 +40,7 @@ pub(super) fn xrange(
         }
     }
     reader.walk(&[key], &[], reply, async move |inputs, call| {
+        call.pace.spend(SEARCH).await;
         match inputs.first().stream()?.map(|stream| &stream.entries) {
             None => call.reply.empty_array(),
             Some(_) if count == 0 => call.reply.null_array(),

@@ -16,7 +16,7 @@ use crate::{
     commands::{Done, c_str, is_option},
     error::CommandError,
     keyspace::Reader,
-    long::{Begun, CHANGE, Call, SEARCH},
+    long::{BYTES_PER_STEP, Begun, CHANGE, Call, SEARCH},
     number::parse_i64,
     stream::{Pending, Stream, StreamId},
 };
@@ -156,7 +156,8 @@ pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
         if next == keys.len() {
             call.write_head(|reply| write_head(served, reply));
         }
-        call.pace.spend(CHANGE).await;
+        // Group and consumer are searched and stored by their names, for each stream again.
+        call.pace.spend(3 * CHANGE + 2 * (names[0].len() + names[1].len()) / BYTES_PER_STEP).await;
         visit.end(stream)
     })
 }
