@@ -129,6 +129,7 @@ pub struct Engine {
     budget: u64,
     /// Units of the run beyond those that the machine has for its slice.
     reserve: i64,
+    has_exhausted_budget: bool,
     /// The client's.
     protocol: Protocol,
     /// The reply of a command, and at the end that of the script.
@@ -150,12 +151,24 @@ impl Engine {
         });
     }
 
+    /// Sets what each further turn of a loop costs this run; at its start that is one unit. The charge also covers up to 16 simple
+    /// operations, so a turn can take several times as long as anything else that costs one unit.
+    pub fn set_turn_units(&mut self, units: u8) {
+        self.machine.core.heap.texts.set_turn_units(units.max(1).into());
+    }
+
     /// Gives the run the reply that it waits for.
     pub fn answer(&mut self, reply: &[u8]) {
         if self.phase == Phase::Waiting {
             reply.clone_into(&mut self.reply);
             self.phase = Phase::Reading;
         }
+    }
+
+    /// Takes units for a command that is answered later, in addition to those of [`Host::take_units`](crate::Host::take_units).
+    /// The run behaves as if the host had reported them there.
+    pub fn charge(&mut self, units: u32) {
+        self.machine.core.heap.texts.spend(i64::from(units));
     }
 
     /// Ends the run with an error, to which the script's name and line are added.
@@ -173,6 +186,11 @@ impl Engine {
     /// Returns the units that the run has taken, at most its budget.
     pub fn units_used(&self) -> u64 {
         self.budget - self.units_left()
+    }
+
+    /// Returns whether the run was ended because it had no units left.
+    pub fn has_exhausted_budget(&self) -> bool {
+        self.has_exhausted_budget
     }
 
     /// Returns the bytes that the run has taken.
@@ -211,10 +229,12 @@ impl Engine {
     fn begin(&mut self, script: &Script, globals: TableId, limits: Limits) {
         self.budget = limits.units.min(UNITS_MAX);
         self.reserve = self.budget as i64;
+        self.has_exhausted_budget = false;
         self.forget();
         let heap = &mut self.machine.core.heap;
         heap.globals = globals;
         heap.texts.limit(limits.bytes);
+        heap.texts.set_turn_units(1);
         heap.texts.load(&script.texts);
         self.machine.protos.clone_from(&script.protos);
         self.machine.start(script.main(), &[]);

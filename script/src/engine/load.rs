@@ -39,6 +39,7 @@ impl Engine {
             name: None,
             budget: 0,
             reserve: 0,
+            has_exhausted_budget: false,
             protocol: Protocol::Resp2,
             reader: Reader::default(),
             writer: Writer::default(),

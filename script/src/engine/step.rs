@@ -59,7 +59,10 @@ impl Engine {
             match done {
                 Err(failure) => self.fail(&failure),
                 Ok(()) if self.machine.core.heap.texts.is_overdrawn() => self.fail(&Failure::Limit),
-                Ok(()) if self.balance() < 0 => self.end_here(b"ERR script exceeded its budget"),
+                Ok(()) if self.balance() < 0 => {
+                    self.has_exhausted_budget = true;
+                    self.end_here(b"ERR script exceeded its budget");
+                }
                 Ok(()) if self.phase == phase => return,
                 Ok(()) => {}
             }

@@ -46,6 +46,16 @@ impl Texts {
         left >= 0
     }
 
+    /// Takes the units for a turn of a loop, or for as many operations in a row; whether there were so many.
+    #[inline]
+    pub(crate) fn spend_turn(&self) -> bool {
+        self.spend(self.turn_units)
+    }
+
+    pub(crate) fn set_turn_units(&mut self, units: i64) {
+        self.turn_units = units;
+    }
+
     /// Takes units for copying or comparing so many bytes.
     #[inline]
     pub(crate) fn work(&self, bytes: usize) {

@@ -8,6 +8,7 @@
 
 mod bodies;
 mod calls;
+mod exhausted;
 pub(crate) mod libraries;
 mod run;
 
@@ -16,6 +17,7 @@ pub(crate) use run::Running;
 use super::{MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, next_seed, parse};
 use bodies::{Bodies, Body};
 use calls::{Calls, Keyspace};
+use exhausted::{BUDGET_DIVISOR, Exhausted, ScriptId};
 use libraries::Libraries;
 use parking_lot::Mutex;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
@@ -31,6 +33,11 @@ use std::sync::{Arc, Weak};
 
 /// The slot of a transaction without keys: no key has it.
 const NO_SLOT: u16 = u16::MAX;
+
+/// From [`level::BOUNDS`] on, a unit of the setting `script-units` is so many steps of the store or units of the engine. Both take
+/// up to about 30 ns, so the default budget ends a loop within 5 s. A turn of a loop remains a whole unit, because it pays for
+/// the arithmetic in it.
+const STEPS_PER_UNIT: u64 = 3;
 
 const OUTDATED: &str = "TRYAGAIN The functions have just changed; the command was not executed";
 const NOT_READ_ONLY: &str = "ERR Can not execute a script with write flag using *_ro command.";
@@ -50,8 +57,12 @@ impl Default for Budget {
 }
 
 impl Budget {
-    fn limits(self) -> Limits {
-        Limits { units: self.units, bytes: self.bytes.clamp(64 << 10, 1 << 30) as usize }
+    /// The limits of a run at a feature level, in the units of the engine.
+    fn limits(self, level: u16, is_reduced: bool) -> Limits {
+        let units =
+            if level >= level::BOUNDS { self.units.saturating_mul(STEPS_PER_UNIT) } else { self.units };
+        let units = if is_reduced { units / BUDGET_DIVISOR } else { units };
+        Limits { units, bytes: self.bytes.clamp(64 << 10, 1 << 30) as usize }
     }
 }
 
@@ -66,6 +77,12 @@ struct State {
     budget: Budget,
     /// A hash of the units and bytes of all logged runs: replicas that took different ways differ here even if their keys agree.
     trace: u64,
+    /// Logged scripts that have a reduced budget; empty below [`level::BOUNDS`].
+    exhausted: Exhausted,
+    /// Not replicated: read-only scripts that have a reduced budget on this replica.
+    exhausted_reads: Exhausted,
+    /// Not replicated: see [`PartitionMachine::script_work`].
+    work: u64,
     /// Not replicated: the seed of the last read, and the run that is suspended.
     read_seed: u64,
     running: Weak<Running>,
@@ -84,6 +101,21 @@ struct Occasion {
     /// Whether memory was full when it, or its transaction, began; and the logical bytes beyond which it adds nothing.
     is_full: bool,
     bytes_max: u64,
+}
+
+/// Which script a run executes, and whether it has only a part of the budget.
+#[derive(Debug, Clone, Copy)]
+struct Grant {
+    script: ScriptId,
+    is_reduced: bool,
+}
+
+/// An engine that stands at the start of a script.
+struct Started {
+    engine: Box<Engine>,
+    /// The flags that the script declares.
+    flags: Option<Flags>,
+    grant: Grant,
 }
 
 /// A command that [runs Lua](Command::is_script).
@@ -191,7 +223,10 @@ impl PartitionMachine {
                 state.libraries.keep(libraries);
                 reply.ok();
             }
-            (Command::ScriptCount, names) => state.bodies.count(names, reply),
+            (Command::ScriptCount, names) => {
+                self.store.count_spent(names.len() * state.bodies.search_steps());
+                state.bodies.count(names, reply);
+            }
             (Command::ScriptBody, [name]) => match state.bodies.find(name) {
                 Some((body, _)) => reply.bulk(&body.text),
                 None => reply.null(),
@@ -203,7 +238,10 @@ impl PartitionMachine {
             (Command::ScriptBudget, &[units, bytes])
                 if let (Ok(units), Ok(bytes)) = (units.try_into(), bytes.try_into()) =>
             {
-                state.budget = Budget { units: u64::from_le_bytes(units), bytes: u64::from_le_bytes(bytes) };
+                state.set_budget(Budget {
+                    units: u64::from_le_bytes(units),
+                    bytes: u64::from_le_bytes(bytes),
+                });
                 reply.ok();
             }
             _ => reply.error(MALFORMED),
@@ -213,6 +251,12 @@ impl PartitionMachine {
     /// What one run may take.
     pub(crate) fn script_budget(&self) -> Budget {
         self.scripts.0.lock().budget
+    }
+
+    /// What the logged scripts have been charged since this replica started or was restored: in steps, of which three make a unit
+    /// of `script-units`, or in units below feature level 7.
+    pub fn script_work(&self) -> u64 {
+        self.scripts.0.lock().work
     }
 
     /// That of the libraries which it keeps.
@@ -331,7 +375,11 @@ impl Scripts {
         // The seeds that follow the given one are those of the next operations.
         occasion.seed = occasion.seed.rotate_left(29);
         let input = Input { keys, arguments, seed: occasion.seed, is_resp3: protocol == Protocol::Resp3 };
-        let (engine, flags) = state.start(invocation, script, &input, keyspace)?;
+        let Started { mut engine, flags, grant } =
+            state.start(invocation, script, &input, keyspace, &occasion)?;
+        if occasion.level >= level::BOUNDS {
+            engine.set_turn_units(STEPS_PER_UNIT as u8);
+        }
         let has = |flag| flags.is_some_and(|flags| flags.has(flag));
         let is_ro = matches!(invocation.command, Command::EvalRo | Command::EvalShaRo | Command::FCallRo);
         occasion.is_full &= !has(Flags::ALLOW_OOM);
@@ -341,26 +389,31 @@ impl Scripts {
         }
         occasion.slot = keys.first().map(|key| slot_of(key).0).or(occasion.slot);
         let may_write = is_logged && !is_ro && !has(Flags::NO_WRITES);
-        Ok(Run::new(engine, Calls::new(occasion, invocation.database, may_write, keyspace.store())))
+        Ok(Run::new(engine, grant, Calls::new(occasion, invocation.database, may_write, keyspace.store())))
     }
 
     /// Appends what is replicated: the budget's units and bytes and the trace (8 each), then the bodies and the libraries.
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    /// From [`level::BOUNDS`] on, the scripts with a reduced budget follow.
+    pub(super) fn encode(&self, level: u16, out: &mut Vec<u8>) {
         let state = self.0.lock();
         for number in [state.budget.units, state.budget.bytes, state.trace] {
             out.extend_from_slice(&number.to_le_bytes());
         }
         state.bodies.encode(out);
         state.libraries.encode(out);
+        if level >= level::BOUNDS {
+            state.exhausted.encode(out);
+        }
     }
 
-    pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
+    pub(super) fn decode(level: u16, r: &mut Reader<'_>) -> Result<Self, WireError> {
         let budget = Budget { units: r.u64()?, bytes: r.u64()? };
         let state = State {
             budget,
             trace: r.u64()?,
             bodies: Bodies::decode(r)?,
             libraries: Libraries::default().decode_next(r)?,
+            exhausted: if level >= level::BOUNDS { Exhausted::decode(r)? } else { Exhausted::default() },
             ..State::default()
         };
         Ok(Self(Arc::new(Mutex::new(state))))
@@ -368,7 +421,23 @@ impl Scripts {
 }
 
 impl State {
-    /// Finds what a command runs. Returns an engine that stands at its start, and the flags that it declares.
+    fn set_budget(&mut self, budget: Budget) {
+        // An operator who raises the budget for a script expects its next call to get all of it.
+        if std::mem::replace(&mut self.budget, budget) != budget {
+            (self.exhausted, self.exhausted_reads) = Default::default();
+        }
+    }
+
+    /// Decides how much of the budget a script gets.
+    #[inline]
+    fn grant(&self, script: ScriptId, keyspace: &Keyspace<'_>, occasion: &Occasion) -> (Grant, Limits) {
+        let exhausted =
+            if keyspace.read_context().is_none() { &self.exhausted } else { &self.exhausted_reads };
+        let is_reduced = exhausted.contains(script, occasion.now_ms);
+        (Grant { script, is_reduced }, self.budget.limits(occasion.level, is_reduced))
+    }
+
+    /// Finds what a command runs, and starts it.
     #[inline]
     fn start(
         &mut self,
@@ -376,25 +445,28 @@ impl State {
         script: &[u8],
         input: &Input<'_>,
         keyspace: &Keyspace<'_>,
-    ) -> Result<(Box<Engine>, Option<Flags>), Vec<u8>> {
-        let script = match invocation.command {
+        occasion: &Occasion,
+    ) -> Result<Started, Vec<u8>> {
+        let (hash, script) = match invocation.command {
             Command::EvalSha | Command::EvalShaRo => {
                 let (body, _) = self.bodies.find(script).ok_or(NO_SCRIPT)?;
                 keyspace.store().count_spent(body.start_steps());
-                body.compiled()?
+                (body.hash, body.compiled()?)
             }
             Command::Eval | Command::EvalRo => {
                 let (body, script) = compile(script, keyspace.store())?;
+                let hash = body.hash;
                 if keyspace.read_context().is_none() {
                     self.bodies.note_evaluated(body);
                 }
-                script
+                (hash, script)
             }
-            _ => return self.start_function(invocation, script, input, keyspace),
+            _ => return self.start_function(invocation, script, input, keyspace, occasion),
         };
         let mut engine = Pool::local(Pool::take);
-        engine.start(&script, input, self.budget.limits());
-        Ok((engine, script.flags()))
+        let (grant, limits) = self.grant(ScriptId(hash), keyspace, occasion);
+        engine.start(&script, input, limits);
+        Ok(Started { engine, flags: script.flags(), grant })
     }
 
     #[inline(never)]
@@ -404,13 +476,16 @@ impl State {
         name: &[u8],
         input: &Input<'_>,
         keyspace: &Keyspace<'_>,
-    ) -> Result<(Box<Engine>, Option<Flags>), Vec<u8>> {
+        occasion: &Occasion,
+    ) -> Result<Started, Vec<u8>> {
         let known = invocation.args.last().and_then(|version| version.first_chunk()).ok_or(MALFORMED)?;
         // What its leader had queued for it was lost with the office.
         if self.libraries.version < u64::from_le_bytes(*known) {
             return Err(OUTDATED.into());
         }
-        let (engine, flags) = self.libraries.start(name, input, self.budget.limits(), keyspace.store())?;
+        let function = self.libraries.find(name)?;
+        let (grant, limits) = self.grant(function.id(), keyspace, occasion);
+        let (engine, flags) = function.start(name, input, limits, keyspace.store())?;
         // It was sent as a read for a flag that it has no more.
         if invocation.command == Command::FCall
             && keyspace.read_context().is_some()
@@ -418,7 +493,7 @@ impl State {
         {
             return Err(OUTDATED.into());
         }
-        Ok((engine, Some(flags)))
+        Ok(Started { engine, flags: Some(flags), grant })
     }
 }
 

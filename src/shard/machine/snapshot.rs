@@ -56,7 +56,7 @@ impl PartitionMachine {
             put_bytes(out, &marks);
         }
         if level::SCRIPTS <= self.level {
-            self.scripts.encode(out);
+            self.scripts.encode(self.level, out);
         }
         if *self.store.limit() != MemoryLimit::default() {
             out.extend_from_slice(&self.store.limit().encode());
@@ -79,7 +79,7 @@ impl PartitionMachine {
             (self.index, self.tracked_until_ms, marks) = (r.u64()?, r.u64()?, r.bytes()?);
         }
         if level::SCRIPTS <= self.level {
-            self.scripts = Scripts::decode(&mut r)?;
+            self.scripts = Scripts::decode(self.level, &mut r)?;
         }
         if !r.is_empty() {
             let error = r.malformed();

@@ -31,6 +31,8 @@ type Name = [u8; 40];
 pub(super) struct Body {
     pub(super) text: Box<[u8]>,
     pub(super) name: Name,
+    /// A fast hash of the text.
+    pub(super) hash: u64,
     sha: Sha,
     traits: Traits,
 }
@@ -64,7 +66,8 @@ impl Body {
                 made.sweep_at = 2 * made.bodies.len();
             }
             let sha = Sha::of(text);
-            let body = Arc::new(Self { text: text.into(), name: sha.hex(), sha, traits: Traits::of(text) });
+            let body =
+                Arc::new(Self { text: text.into(), name: sha.hex(), hash, sha, traits: Traits::of(text) });
             made.bodies.insert(hash, Arc::downgrade(&body));
             Ok(body)
         })
@@ -149,6 +152,11 @@ impl Bodies {
         if let Some(body) = place.and_then(|place| self.evaluated.remove(place)) {
             self.evaluated_bytes -= body.bytes();
         }
+    }
+
+    /// Steps of work for a [search](Bodies::find) that fails: it passes all evaluated bodies.
+    pub(super) fn search_steps(&self) -> usize {
+        4 + self.evaluated.len() / 8
     }
 
     /// Answers `ScriptCount`.

@@ -2,17 +2,27 @@
 
 use super::super::transaction::is_usage;
 use super::super::{OUT_OF_MEMORY, STORING_ANEW, next_seed};
-use super::Occasion;
+use super::{Occasion, STEPS_PER_UNIT};
 use ringfort_resp::{
     Command, CommandSpec, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, commands, parse_i64, reply,
 };
 use ringfort_ring::{SLOTS, slot_of};
 use ringfort_script::{Answered, Host, LogLevel};
 use ringfort_store::{ApplyContext, DATABASES, ExpiredKey, Name, ReadContext, Store, Task};
-use ringfort_wire::carried;
+use ringfort_wire::{carried, level};
 
-/// Logical bytes of growth for which a script is charged a unit.
+/// Logical bytes of growth for which a script is charged a unit. That bounds what a run adds without `maxmemory`: COPY of a large
+/// collection is next to no work, but every snapshot has to write the copy.
 const GROWN_BYTES_PER_UNIT: u64 = 64;
+
+/// Bytes of a key whose slot is computed in a step.
+const KEY_BYTES_PER_STEP: usize = 16;
+
+/// Most that one command is charged for its work, and for growth, so that the sum fits what the engine takes. It is a minute.
+const CHARGE_MAX: u64 = u32::MAX as u64 / 2;
+
+/// Bytes of a reply that are copied in a step.
+const REPLY_BYTES_PER_STEP: usize = 64;
 
 /// Most bytes that one run publishes; each message counts [`MESSAGE_BYTES`] more than its channel and payload.
 const PUBLISHED_BYTES_MAX: usize = 8 << 20;
@@ -74,6 +84,8 @@ pub(super) struct Calls {
     has_written: bool,
     /// Logical bytes of the partition before the last command.
     bytes: u64,
+    /// The work that the last command has done and is not charged for yet.
+    work: usize,
     logged_lines: u8,
     /// What travels in front of the reply, and what it counts as.
     pub(super) published: Vec<u8>,
@@ -103,6 +115,7 @@ impl Calls {
             may_write,
             has_written: false,
             bytes: store.logical_bytes(),
+            work: 0,
             logged_lines: 0,
             published: Vec::new(),
             published_bytes: 0,
@@ -113,6 +126,33 @@ impl Calls {
     /// Of a slice.
     pub(super) fn steps(&self) -> usize {
         self.occasion.steps
+    }
+
+    pub(super) fn occasion(&self) -> &Occasion {
+        &self.occasion
+    }
+
+    /// Does a slice of the command that the script waits for. Returns its reply and its charge when it has finished.
+    pub(super) fn resume_task(&mut self, store: &mut Store) -> Option<(Vec<u8>, u32)> {
+        let Some(Wait::Task(task)) = &mut self.wait else { return None };
+        // Other reads use the store between the slices of a read-only script, so each slice is measured by itself.
+        let work_before = store.work();
+        let reply = task.go_on(store);
+        self.work += store.work().wrapping_sub(work_before);
+        Some((reply?, self.take_charge() as u32))
+    }
+
+    /// Bytes of a reply that waits for the script's next slice.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        if let Some(Wait::Turn(reply)) = &self.wait { reply.len() } else { 0 }
+    }
+
+    /// The charge for the work of a command that has finished. It is made in one piece, so that the budget is judged at the same
+    /// point on every replica, wherever the command has paused.
+    #[inline]
+    fn take_charge(&mut self) -> u64 {
+        let work = std::mem::take(&mut self.work) as u64;
+        if self.occasion.level >= level::BOUNDS { work.min(CHARGE_MAX) } else { 0 }
     }
 
     pub(super) fn slice<'a, 'k>(&'a mut self, keyspace: &'a mut Keyspace<'k>, steps: usize) -> Slice<'a, 'k> {
@@ -186,8 +226,10 @@ impl Calls {
 impl Host for Slice<'_, '_> {
     fn call(&mut self, words: &[&[u8]], is_resp3: bool, reply: &mut Vec<u8>) -> Answered {
         let writer = &mut ReplyWriter::new(reply, if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
-        let start = writer.len();
-        match self.begin(words, writer) {
+        let (start, work_before) = (writer.len(), self.keyspace.store().work());
+        let begun = self.begin(words, writer);
+        self.calls.work += self.keyspace.store().work().wrapping_sub(work_before);
+        match begun {
             Ok(None) => {}
             Ok(wait) => {
                 self.calls.wait = wait;
@@ -195,6 +237,7 @@ impl Host for Slice<'_, '_> {
             }
             Err(error) => writer.error(error),
         }
+        self.units += self.calls.take_charge();
         self.spent += self.keyspace.store().take_spent();
         if self.spent <= self.steps {
             return Answered::Now;
@@ -260,6 +303,7 @@ impl Slice<'_, '_> {
         }
         for key in spec.keys_among(words.len(), |i| words[i]) {
             let slot = slot_of(words[key]).0;
+            calls.work += words[key].len() / KEY_BYTES_PER_STEP;
             match calls.occasion.slot {
                 Some(own) if own == slot => {}
                 Some(_) => return Err(OTHER_SLOT),
@@ -272,7 +316,10 @@ impl Slice<'_, '_> {
         // Growth is charged with the next command, since a long one has not ended when it returns.
         let grown =
             store.logical_bytes().saturating_sub(std::mem::replace(&mut calls.bytes, store.logical_bytes()));
-        self.units = grown / GROWN_BYTES_PER_UNIT + store.hidden_work(calls.database, command, words);
+        self.units = match grown / GROWN_BYTES_PER_UNIT {
+            units if calls.occasion.level >= level::BOUNDS => (units * STEPS_PER_UNIT).min(CHARGE_MAX),
+            units => units + store.hidden_work(calls.database, command, words),
+        };
         calls.has_written |= spec.is_write;
         calls.occasion.seed = next_seed(calls.occasion.seed);
         if command == Command::Scan {
@@ -310,6 +357,7 @@ impl Slice<'_, '_> {
                     begun = store.read_begin_in(database, &hiding, command, args, reply, expired);
                 }
                 if let Some(value) = begun.0 {
+                    store.count_spent(value.as_ref().len() / REPLY_BYTES_PER_STEP);
                     reply.raw(value.as_ref());
                     reply.raw(b"\r\n");
                 }

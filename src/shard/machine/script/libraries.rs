@@ -4,6 +4,7 @@
 //! (4), and of each of those its name and flags (1). Texts follow their length (4). An empty code stands for the one that is kept.
 
 use super::bodies::Body;
+use super::exhausted::ScriptId;
 use ringfort_script::{Engine, Flags, Input, Limits, Pool};
 use ringfort_store::Store;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
@@ -81,18 +82,36 @@ impl Libraries {
         }
     }
 
-    /// Returns an engine that stands at the start of a function, and its flags.
+    /// Finds a function by its name, in either case.
+    pub(super) fn find(&self, name: &[u8]) -> Result<FoundFunction<'_>, &'static str> {
+        let found = self.by_name.values().find_map(|(body, functions)| {
+            let function = functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))?;
+            Some(FoundFunction { body, function })
+        });
+        found.ok_or(NOT_FOUND)
+    }
+}
+
+/// A function and the code of its library.
+pub(super) struct FoundFunction<'a> {
+    body: &'a Body,
+    function: &'a Function,
+}
+
+impl FoundFunction<'_> {
+    pub(super) fn id(&self) -> ScriptId {
+        ScriptId(twox_hash::XxHash3_64::oneshot_with_seed(self.body.hash, &self.function.name))
+    }
+
+    /// Returns an engine that stands at the start of the function, and its flags. `name` is spelled as the client sent it.
     pub(super) fn start(
-        &self,
+        self,
         name: &[u8],
         input: &Input<'_>,
         limits: Limits,
         store: &Store,
     ) -> Result<(Box<Engine>, Flags), Vec<u8>> {
-        let found = self.by_name.values().find_map(|(body, functions)| {
-            Some((body, functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))?))
-        });
-        let (body, function) = found.ok_or(NOT_FOUND)?;
+        let Self { body, function } = self;
         let (library, mut engine) = (body.compiled_library()?, Pool::local(Pool::take));
         let started = engine.start_function(&library, name, input, limits);
         // The library's own code has run, without a pause.

@@ -2,12 +2,12 @@
 
 use super::bodies::Body;
 use super::calls::{Calls, Keyspace, Wait};
-use super::{Invocation, Scripts, hiding_expired, next_seed};
+use super::{Grant, Invocation, Scripts, hiding_expired, next_seed};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_script::{Engine, Pool, Step};
 use ringfort_store::{ReadContext, Store, Task};
-use ringfort_wire::carried;
 use ringfort_wire::script::{ELSEWHERE, elsewhere};
+use ringfort_wire::{carried, level};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
@@ -16,6 +16,9 @@ const SLICES_AT_ONCE: usize = 16;
 
 /// What a run weighs towards the end of a turn beside its units, each of which is about a step.
 const RUN_STEPS: usize = 16;
+
+/// Follows the error of a script that has exhausted a reduced budget.
+const REDUCED: &str = " It has 1/64 of script-units for a minute after it has used them all; a change of the setting ends that.";
 
 /// Most words of a command that FUNCTION STATS shows, and bytes of each: as in the slow log.
 const SHOWN_WORDS: usize = 32;
@@ -40,12 +43,13 @@ pub(crate) struct Running {
 
 pub(super) struct Run {
     engine: Box<Engine>,
+    grant: Grant,
     calls: Calls,
 }
 
 impl Run {
-    pub(super) fn new(engine: Box<Engine>, calls: Calls) -> Self {
-        Self { engine, calls }
+    pub(super) fn new(engine: Box<Engine>, grant: Grant, calls: Calls) -> Self {
+        Self { engine, grant, calls }
     }
 
     /// Does the first slices; returns whether the reply is written.
@@ -75,6 +79,10 @@ impl Run {
             if elsewhere(&out[start..]).is_some() {
                 out.insert(out.len() - "\r\n".len(), b'.');
             }
+            if self.grant.is_reduced && self.engine.has_exhausted_budget() {
+                let end = out.len() - "\r\n".len();
+                out.splice(end..end, REDUCED.bytes());
+            }
             carried::wrap(&self.calls.published, out, start);
         }
         step == Step::Done
@@ -83,10 +91,15 @@ impl Run {
     /// Follows the reply.
     #[inline]
     pub(super) fn end(self, scripts: &Scripts, is_logged: bool) {
+        let (state, occasion) = (&mut *scripts.0.lock(), self.calls.occasion());
         if is_logged {
-            let trace = &mut scripts.0.lock().trace;
-            *trace =
-                next_seed(next_seed(*trace ^ self.engine.units_used()) ^ self.engine.bytes_used() as u64);
+            let units = self.engine.units_used();
+            state.trace = next_seed(next_seed(state.trace ^ units) ^ self.engine.bytes_used() as u64);
+            state.work = state.work.wrapping_add(units);
+        }
+        if self.engine.has_exhausted_budget() && occasion.level >= level::BOUNDS {
+            let exhausted = if is_logged { &mut state.exhausted } else { &mut state.exhausted_reads };
+            exhausted.insert(self.grant.script, occasion.now_ms);
         }
         Pool::local(|pool| pool.give_back(self.engine));
     }
@@ -100,17 +113,23 @@ impl Run {
         read: Option<ReadContext>,
     ) -> Task {
         let running = Arc::new(Running::new(invocation, read.is_none()));
+        running.bytes.store(self.bytes(), Relaxed);
         let (steps, mut run) = (self.calls.steps(), Some(self));
         Task::from_slices(steps, move |store| {
             // Not before: a read that finds no place is dropped, while another one runs.
             scripts.0.lock().running = Arc::downgrade(&running);
             let suspended = run.as_mut()?;
             let reply = suspended.resume(store, read, &running);
-            running.bytes.store(suspended.engine.bytes_used(), Relaxed);
+            running.bytes.store(suspended.bytes(), Relaxed);
             let reply = reply?;
             run.take()?.end(&scripts, running.is_logged);
             Some(reply)
         })
+    }
+
+    /// Memory that the run holds between two slices.
+    fn bytes(&self) -> usize {
+        self.engine.bytes_used() + self.calls.waiting_bytes()
     }
 
     fn resume(&mut self, store: &mut Store, read: Option<ReadContext>, running: &Running) -> Option<Vec<u8>> {
@@ -119,8 +138,12 @@ impl Run {
             self.engine.kill("ERR Script killed by user with SCRIPT KILL...", &mut out);
             return Some(out);
         }
-        match &mut self.calls.wait {
-            Some(Wait::Task(task)) => self.engine.answer(&task.go_on(store)?),
+        match &self.calls.wait {
+            Some(Wait::Task(_)) => {
+                let (reply, charge) = self.calls.resume_task(store)?;
+                self.engine.charge(charge);
+                self.engine.answer(&reply);
+            }
             Some(Wait::Turn(reply)) => self.engine.answer(reply),
             Some(Wait::Elsewhere(_)) | None => {}
         }

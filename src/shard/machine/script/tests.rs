@@ -1,3 +1,4 @@
+mod budget;
 mod replicas;
 
 use super::*;

@@ -13,6 +13,7 @@ const STATEMENTS: &[&str] = &[
     "r[#r + 1] = redis.call('zunionstore', '{k}z', 2, '{k}s', '{k}z')",
     "r[#r + 1] = redis.call('zrandmember', '{k}z', 2)",
     "r[#r + 1] = redis.call('sort', '{k}z', 'alpha', 'store', '{k}l')",
+    "r[#r + 1] = redis.call('sort', '{k}s', 'by', '{k}*', 'get', '{k}*', 'limit', 0, 2)",
     "r[#r + 1] = redis.call('lrem', '{k}l', 0, 'mN')",
     "redis.call('set', '{k}N', cmsgpack.pack(r), 'px', N + 1)",
     "r[#r + 1] = {redis.call('keys', '*'), redis.call('scan', 0, 'count', 2), redis.call('time')}",
@@ -32,7 +33,7 @@ fn draw_log(seed: u64) -> Vec<Vec<u8>> {
     let mut random = Random::new(seed);
     let mut below = |end: usize| random.next() as usize % end;
     let mut scripts = Vec::new();
-    let mut log = vec![budget(5000, 100_000)];
+    let mut log = vec![budget(3000, 100_000)];
     for _ in 0..300 {
         let statements: Vec<_> = (0..=below(5))
             .map(|_| STATEMENTS[below(STATEMENTS.len())].replace('N', &below(100).to_string()))
