@@ -4,5 +4,6 @@
 pub mod cluster;
 pub mod requests;
 pub mod scripts;
+pub mod work;
 
 pub use cluster::{Cluster, Direct, Proxied};

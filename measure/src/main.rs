@@ -3,14 +3,18 @@
 //!
 //! `ringfort-measure [WORD [--clients N] [--pipeline N]]`: only paths are counted that contain the word. The pipelines of so many
 //! clients (1) come in one turn, each of so many commands (16).
+//!
+//! `ringfort-measure --work [WORD]` compares what commands are charged with their CPU time, and exits with 1 on a miss.
+//! `ringfort-measure --charges` prints `measure/work/charges.txt`. See [`ringfort_measure::work`].
 #![expect(clippy::print_stdout, reason = "what is printed is read by the script")]
 
 use ringfort_measure::requests::{KEYS, PIPELINE, Pipelines, Spread, VALUE, key};
-use ringfort_measure::{Direct, Proxied, scripts};
+use ringfort_measure::{Direct, Proxied, scripts, work};
 use ringfort_resp::{Command, CommandDecoder, Limits, Protocol, ReplyWriter, Status, commands};
 use ringfort_ring::{PartitionCount, slot_of};
 use ringfort_store::{ApplyContext, Store};
 use std::hint::black_box;
+use std::process::ExitCode;
 
 /// The node's own.
 #[global_allocator]
@@ -18,7 +22,21 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0 };
 
-fn main() {
+fn main() -> std::io::Result<ExitCode> {
+    match std::env::args().nth(1).as_deref() {
+        Some("--charges") => print!("{}", work::charges()),
+        Some("--work") => {
+            let filter = std::env::args().nth(2).unwrap_or_default();
+            let misses = work::timing::check(&filter, &mut std::io::stdout())?;
+            println!("{misses} misses");
+            return Ok(ExitCode::from(u8::from(misses != 0)));
+        }
+        _ => paths(),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn paths() {
     resp();
     look_up();
     store();

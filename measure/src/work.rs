@@ -1,0 +1,53 @@
+//! Checks that every command is charged for the work that it does.
+//!
+//! Each [case](Case) of `measure/work/cases.txt` runs on each [shape](Shape) of data.
+//!
+//! | checked | by |
+//! | --- | --- |
+//! | Every row of the command table that reaches the store has a case. | the tests |
+//! | The charge is the same for all sizes of slices, after a restore, and beside a reader that shares the value. | the tests |
+//! | The charge at each feature level is the one in `measure/work/charges.txt`. | the tests |
+//! | A step takes about as much CPU time as one of LPOS, no slice is long, and the default budget ends loops soon. | [`timing`] |
+//!
+//! `ringfort-measure --charges` prints the recorded charges anew. Those of a released level must never change: replicas of two
+//! versions would end a script at different points.
+
+mod cases;
+mod data;
+mod replica;
+#[cfg(test)]
+mod tests;
+pub mod timing;
+
+use cases::Case;
+use data::{Data, Scale, Shape};
+use replica::Replica;
+use ringfort_resp::level;
+use std::fmt::Write as _;
+
+/// The feature levels at which scripts are charged differently.
+const LEVELS: [u16; 2] = [level::SCRIPTS, level::BOUNDS];
+
+/// The steps of a slice in a node.
+const SLICE_STEPS: usize = 2048;
+
+/// The text of `measure/work/charges.txt`.
+pub fn charges() -> String {
+    let mut text = format!(
+        "# Charges at the levels {LEVELS:?}, each for the shapes {:?}. Written by `ringfort-measure --charges`.\n",
+        Shape::ALL
+    );
+    let mut all_data = Shape::ALL.map(|shape| Data::new(shape, Scale::QUICK));
+    for case in Case::all() {
+        for level in LEVELS {
+            for data in &mut all_data {
+                let prepared = case.prepare(data);
+                let charge = Replica::with(level, &prepared.setup).run(&prepared, usize::MAX).charge;
+                write!(text, "{charge} ").expect("a String takes every write");
+            }
+            text.push_str("| ");
+        }
+        writeln!(text, "{}", case.line).expect("a String takes every write");
+    }
+    text
+}

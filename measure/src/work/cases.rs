@@ -1,0 +1,112 @@
+//! Reads `measure/work/cases.txt`, whose head explains the notation.
+
+use super::data::{Data, Setup, TAG, short_element};
+use super::replica::{Replica, encode, spec_of};
+use ringfort_resp::{Command, CommandSpec, level};
+use std::collections::BTreeSet;
+
+/// Sends the command in ARGV, and answers its error if there is one.
+const SCRIPT: &str =
+    "local reply = redis.pcall(unpack(ARGV)) return type(reply) == 'table' and reply.err and reply or 0";
+
+/// One command, with placeholders for the data.
+#[derive(Debug)]
+pub(super) struct Case {
+    pub(super) line: &'static str,
+    pub(super) spec: &'static CommandSpec,
+    #[cfg_attr(not(test), expect(dead_code, reason = "only the tests check replies"))]
+    pub(super) may_be_refused: bool,
+    is_direct: bool,
+    args: Vec<&'static str>,
+}
+
+/// A case for one shape of data.
+#[derive(Debug)]
+pub(super) struct Prepared {
+    /// The commands that create its keys.
+    pub(super) setup: Vec<Setup>,
+    /// The keys that these create, but for those of which there are many.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only the tests read beside a case"))]
+    pub(super) keys: Vec<String>,
+    /// The encoded command: the case itself, or a script that sends it.
+    pub(super) command: Vec<u8>,
+    pub(super) is_direct: bool,
+}
+
+impl Case {
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        let lines = include_str!("../../work/cases.txt").lines();
+        lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(Self::parse)
+    }
+
+    pub(super) fn parse(line: &'static str) -> Self {
+        let (marks, command) = line.split_at(line.len() - line.trim_start_matches(['>', '!', ' ']).len());
+        let mut words = command.split(' ');
+        let spec = spec_of(words.next().unwrap_or_default());
+        Self {
+            line,
+            spec,
+            may_be_refused: marks.contains('!'),
+            is_direct: marks.contains('>'),
+            args: words.collect(),
+        }
+    }
+
+    pub(super) fn prepare(&self, data: &mut Data) -> Prepared {
+        // The keys `key:1`, `key:2` and so on are created together.
+        let names = self.args.iter().filter_map(|arg| arg.strip_prefix(['@', '+']));
+        let names: BTreeSet<_> = names.filter_map(|name| name.split_inclusive(':').next()).collect();
+        let setup: Vec<_> = names.iter().map(|name| data.setup(name)).collect();
+        let keys = names.iter().map(|name| format!("{TAG}{name}")).collect();
+        let words = self.words(data, &setup);
+        let command = match self.is_direct {
+            true => encode(self.spec.command, &words[1..]),
+            false => encode(Command::Eval, [SCRIPT, "1", TAG].map(Vec::from).iter().chain(&words)),
+        };
+        Prepared { setup, keys, command, is_direct: self.is_direct }
+    }
+
+    /// The command's name and arguments.
+    fn words(&self, data: &Data, setup: &[Setup]) -> Vec<Vec<u8>> {
+        let mut words: Vec<Vec<u8>> = self.spec.name.split('|').map(Vec::from).collect();
+        let mut args = self.args.iter().copied();
+        while let Some(arg) = args.next() {
+            match arg {
+                "(" => {
+                    let group: Vec<_> = args.by_ref().take_while(|arg| *arg != ")").collect();
+                    for n in 1..=data.scale.many_arguments {
+                        words.extend(group.iter().map(|arg| expand(arg, n, data)));
+                    }
+                }
+                "$dump" => {
+                    let key = words.pop().expect("a key stands before $dump");
+                    words.push(Replica::with(level::NEWEST, setup).dump(&key));
+                }
+                _ if arg.starts_with('+') && arg.ends_with(':') => {}
+                _ => words.push(expand(arg, 0, data)),
+            }
+        }
+        words
+    }
+}
+
+/// Replaces the placeholders of one word; `n` counts the repetitions of its group.
+fn expand(word: &str, n: usize, data: &Data) -> Vec<u8> {
+    let placeholders: [(&str, &dyn Fn() -> String); 8] = [
+        ("@", &|| TAG.to_owned()),
+        ("$first", &|| data.element(1)),
+        ("$last", &|| data.element(data.len())),
+        ("$absent", &|| data.element(0)),
+        ("$backtrack", &|| format!("*{}x", "e".repeat(20))),
+        ("$count", &|| data.scale.many_arguments.to_string()),
+        ("$each", &|| short_element(n)),
+        ("$n", &|| n.to_string()),
+    ];
+    let mut word = word.to_owned();
+    for (name, value) in placeholders {
+        if word.contains(name) {
+            word = word.replace(name, &value());
+        }
+    }
+    word.into_bytes()
+}

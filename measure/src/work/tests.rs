@@ -1,0 +1,90 @@
+use super::cases::Prepared;
+use super::replica::{CASE_MS, encode, rows};
+use super::*;
+use ringfort::shard::machine::ReadOutcome;
+use ringfort_resp::{Command, CommandSpec, Scope};
+use ringfort_store::Task;
+use std::collections::BTreeSet;
+
+/// Whether a row needs a case. Containers have theirs by subcommand, and the partition itself executes the commands that run
+/// other commands or manage scripts.
+fn reaches_store(spec: &CommandSpec) -> bool {
+    let command = spec.command;
+    spec.scope != Scope::Connection
+        && spec.subcommands.is_empty()
+        && !command.is_script()
+        && !command.is_about_scripts()
+        && !matches!(command, Command::Exec | Command::Watch | Command::PutBack)
+}
+
+#[test]
+fn every_command_that_reaches_the_store_has_a_case() {
+    let covered: BTreeSet<_> = Case::all().map(|case| case.spec.name).collect();
+    let missing: BTreeSet<_> = rows()
+        .filter(|spec| reaches_store(spec) && !covered.contains(spec.name))
+        .map(|spec| spec.name)
+        .collect();
+    assert!(missing.is_empty(), "add cases for {missing:?} to measure/work/cases.txt");
+}
+
+#[test]
+fn charges_are_the_recorded_ones() {
+    let (now, recorded) = (charges(), include_str!("../../work/charges.txt"));
+    let changed: Vec<_> =
+        now.lines().zip(recorded.lines()).filter(|(now, recorded)| now != recorded).collect();
+    assert!(
+        now == recorded,
+        "the charges of a released feature level must not change; for a new case or level, run \
+         `ringfort-measure --charges > measure/work/charges.txt`. Now and recorded: {:#?}",
+        &changed[..changed.len().min(10)]
+    );
+}
+
+/// Starts reads that hold on to the values of a case's keys.
+fn share(replica: &Replica, case: &Prepared) -> Vec<(ReadOutcome, Option<Task>)> {
+    let reads =
+        case.keys.iter().flat_map(|key| [Command::Get, Command::Dump].map(|read| encode(read, [key])));
+    reads.map(|read| replica.machine.read_begin(CASE_MS, true, 0, &read, &mut Vec::new())).collect()
+}
+
+/// Replaces the state by what its snapshot holds. The trees then have other leaves, and the tables other buckets.
+fn restore(replica: &mut Replica) {
+    let (mut bytes, mut restorer) = (Vec::new(), replica.machine.restorer());
+    replica.machine.snapshot_begin();
+    while !replica.machine.snapshot_next(usize::MAX, &mut bytes) {}
+    restorer.push(&bytes).unwrap();
+    replica.machine = restorer.finish().unwrap();
+}
+
+#[test]
+fn every_replica_charges_the_same() {
+    for shape in Shape::ALL {
+        let mut data = Data::new(shape, Scale::QUICK);
+        for case in Case::all() {
+            let prepared = case.prepare(&mut data);
+            let new = || Replica::with(level::NEWEST, &prepared.setup);
+            let expected = new().run(&prepared, usize::MAX);
+            let context = format!("{}, on {shape:?}", case.line);
+            let reply = expected.reply.escape_ascii();
+            assert!(case.may_be_refused || !expected.reply.starts_with(b"-"), "{context}: {reply}");
+
+            assert_eq!(new().run(&prepared, 1).charge, expected.charge, "{context}, in slices of one step");
+
+            let mut restored = new();
+            restore(&mut restored);
+            assert_eq!(
+                restored.run(&prepared, SLICE_STEPS).charge,
+                expected.charge,
+                "{context}, after a restore"
+            );
+
+            let mut shared = new();
+            let _readers = share(&shared, &prepared);
+            assert_eq!(
+                shared.run(&prepared, SLICE_STEPS).charge,
+                expected.charge,
+                "{context}, beside a reader"
+            );
+        }
+    }
+}
