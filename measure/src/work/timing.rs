@@ -20,8 +20,10 @@ const RATIO_MIN: f64 = 1.0 / 8.0;
 /// within the processor's cache.
 const HUGE_RATIO_MIN: f64 = 1.0 / 32.0;
 
-/// Time that a case may take beyond its charge: for the script around it, and for cold caches.
+/// Time that a case may take beyond its charge when it is repeated, for the script around it. Its first run on new keys gets
+/// more: caches are cold then, and pages are used for the first time.
 const ALLOWANCE: Duration = Duration::from_micros(20);
+const FIRST_RUN_ALLOWANCE: Duration = Duration::from_micros(300);
 
 /// A slice must be far shorter than an election timeout.
 const SLICE_MAX: Duration = Duration::from_millis(50);
@@ -60,21 +62,25 @@ const LOOPS: [&str; 14] = [
 /// Those of `out`.
 pub fn check(filter: &str, out: &mut impl Write) -> io::Result<usize> {
     let mut many = Data::new(Shape::Many, Scale::FULL);
-    let reference_ns = step_ns(&fastest(&Case::parse(REFERENCE), &mut many));
+    let reference_ns = step_ns(&measure(&Case::parse(REFERENCE), &mut many).repeated);
     writeln!(out, "a step of LPOS takes {reference_ns:.1} ns")?;
     let mut misses = check_loops(filter, &mut many, out)?;
     writeln!(out, "{:>5} {:>10} {:>10} {:>7} {:>9}", "", "steps", "µs", "x LPOS", "slice, µs")?;
     for shape in Shape::ALL {
         let mut data = Data::new(shape, Scale::FULL);
         for case in Case::all().filter(|case| case.line.contains(filter)) {
-            let outcome = fastest(&case, &mut data);
-            let Outcome { charge, time, longest_slice, .. } = outcome;
-            let ratio = step_ns(&outcome) / reference_ns;
+            let Measured { first, repeated } = measure(&case, &mut data);
+            let Outcome { charge, time, longest_slice, .. } = first;
+            let ratio = step_ns(&first) / reference_ns;
             let ratio_min = if shape == Shape::Huge { HUGE_RATIO_MIN } else { RATIO_MIN };
-            let time_max =
-                ALLOWANCE + Duration::from_nanos((charge as f64 * reference_ns * RATIO_MAX) as u64);
-            let is_overcharged = time > ALLOWANCE && ratio < ratio_min;
-            let is_miss = time > time_max || is_overcharged || longest_slice > SLICE_MAX;
+            let is_undercharged = |outcome: &Outcome, allowance| {
+                outcome.time.saturating_sub(allowance).as_nanos() as f64
+                    > outcome.charge as f64 * reference_ns * RATIO_MAX
+            };
+            let is_miss = is_undercharged(&first, FIRST_RUN_ALLOWANCE)
+                || is_undercharged(&repeated, ALLOWANCE)
+                || time > ALLOWANCE && ratio < ratio_min
+                || longest_slice > SLICE_MAX;
             misses += usize::from(is_miss);
             let (verdict, us, slice_us) = (verdict(is_miss), time.as_micros(), longest_slice.as_micros());
             writeln!(
@@ -120,24 +126,29 @@ fn check_loops(filter: &str, data: &mut Data, out: &mut impl Write) -> io::Resul
     Ok(misses)
 }
 
-/// Runs a case several times, and returns the least of its times.
-fn fastest(case: &Case, data: &mut Data) -> Outcome {
+/// The fastest runs of a case.
+struct Measured {
+    /// On the keys as they were created.
+    first: Outcome,
+    /// Sent again and again, as in a loop. A write may find nothing left to do then.
+    repeated: Outcome,
+}
+
+fn measure(case: &Case, data: &mut Data) -> Measured {
     let prepared = case.prepare(data);
     let new = || Replica::with(level::NEWEST, &prepared.setup);
-    let warm_up = case.prepare(&mut Data::new(Shape::Many, Scale::QUICK));
     let mut replica = new();
-    let mut best = replica.run(&prepared, SLICE_STEPS);
+    let mut first = replica.run(&prepared, SLICE_STEPS);
     for _ in 1..RUNS {
         if case.spec.is_write {
             replica = new();
-            // Creating the keys has pushed the engine and the command's code out of the caches. In a loop they would be there.
-            Replica::with(level::NEWEST, &warm_up.setup).run(&warm_up, SLICE_STEPS);
         }
         let outcome = replica.run(&prepared, SLICE_STEPS);
-        best.time = best.time.min(outcome.time);
-        best.longest_slice = best.longest_slice.min(outcome.longest_slice);
+        first.time = first.time.min(outcome.time);
+        first.longest_slice = first.longest_slice.min(outcome.longest_slice);
     }
-    best
+    let repeated = (0..RUNS).map(|_| replica.run(&prepared, SLICE_STEPS)).min_by_key(|outcome| outcome.time);
+    Measured { first, repeated: repeated.unwrap_or_default() }
 }
 
 fn step_ns(outcome: &Outcome) -> f64 {
