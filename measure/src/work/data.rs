@@ -39,7 +39,7 @@ pub(super) struct Scale {
 
 impl Scale {
     /// For the tests: just enough for every collection to be a tree, and for a string to be shared with its readers.
-    pub(super) const QUICK: Self = Self { many_elements: 700, huge_bytes: 17_000, many_arguments: 40 };
+    pub(super) const QUICK: Self = Self { many_elements: 800, huge_bytes: 17_000, many_arguments: 40 };
     /// For measuring time.
     pub(super) const FULL: Self = Self { many_elements: 100_000, huge_bytes: 1 << 20, many_arguments: 1000 };
 }
