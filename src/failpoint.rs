@@ -23,9 +23,15 @@
 //! Why not the crate `fail`: it has no action that ends a process as a crash does (a panic ends one thread, and unwinds),
 //! keeps no list of its points that a test could go through, and configures by environment at the start only.
 
+#[cfg(debug_assertions)]
+pub(crate) mod hosts;
+
 /// What a node's environment names its control file by.
 #[cfg(debug_assertions)]
 pub const CONTROL: &str = "RINGFORT_FAILPOINTS";
+/// The environment variable that names a file to look host names up in, in place of the name servers (`failpoint/hosts.rs`).
+#[cfg(debug_assertions)]
+pub const HOSTS: &str = "RINGFORT_FAILPOINTS_HOSTS";
 
 macro_rules! points {
     ($($point:ident $name:literal $what:literal,)*) => {

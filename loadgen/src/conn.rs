@@ -1,15 +1,19 @@
 //! One client connection.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_resp::reply::{Value, frame_len, parse};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::reply::{self, Reply};
 
+/// Time for one address to accept a connection when the caller sets no limit: about when Linux itself gives up.
+const OPEN_MAX: Duration = Duration::from_secs(120);
 /// Bytes asked for in one read.
 const READ_BYTES: usize = 64 * 1024;
 /// Longest reply accepted.
@@ -25,6 +29,15 @@ const AUTH_REPLY_BYTES_MAX: usize = 512;
 /// # Errors
 /// The connection was refused, or the password was: then the text is the server's.
 pub async fn open(address: &str) -> io::Result<TcpStream> {
+    open_within(address, OPEN_MAX).await
+}
+
+/// Connects to the first address of a name that works. Each has `limit` of its own, and the lookup does not count.
+async fn open_within(address: &str, limit: Duration) -> io::Result<TcpStream> {
+    resolver().connect(address, LOOKUP_WAIT_MAX, limit, open_at).await
+}
+
+async fn open_at(address: SocketAddr) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     if let Ok(password) = std::env::var(PASSWORD) {
@@ -62,9 +75,9 @@ impl Conn {
     /// Connects to `address` (host:port).
     ///
     /// # Errors
-    /// The connection was refused, or did not come about within `limit`.
+    /// The connection was refused, or did not come about within `limit` at any address of the host.
     pub async fn connect(address: &str, limit: Duration) -> io::Result<Self> {
-        let stream = timeout(limit, open(address)).await??;
+        let stream = open_within(address, limit).await?;
         Ok(Self { stream, buf: Vec::new(), taken: 0 })
     }
 

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_resp::reply::{self, Value};
 use ringfort_ring::slot::{SLOTS, Slot, slot_of};
 use tokio::time::Instant;
@@ -30,7 +31,10 @@ impl Routes {
         let mut last = io::Error::other("no address to ask");
         for address in addresses {
             match Self::fetch_from(address).await {
-                Ok(routes) => return Ok(routes),
+                Ok(routes) => {
+                    look_up(&routes.addresses).await;
+                    return Ok(routes);
+                }
                 Err(error) => last = error,
             }
         }
@@ -52,6 +56,7 @@ impl Routes {
             && let Some(nodes) = nodes_behind(&mut conn).await
         {
             routes = None;
+            nodes.iter().for_each(|node| resolver().prefetch(node));
             for node in nodes {
                 let Ok(mut conn) = Conn::connect(&node, FETCH_MAX).await else { continue };
                 if let Ok(Some(routes)) = Self::ask(&mut conn, &node).await {
@@ -130,6 +135,15 @@ impl Routes {
             self.addresses.len() - 1
         });
         u16::try_from(index).ok()
+    }
+}
+
+/// Waits for the first lookup of each name, so that a slow name server does not show up as latency of the first requests.
+async fn look_up(addresses: &[String]) {
+    addresses.iter().for_each(|address| resolver().prefetch(address));
+    for address in addresses {
+        // A failure is reported by the connection that needs the name.
+        let _ = resolver().resolve(address, LOOKUP_WAIT_MAX).await;
     }
 }
 

@@ -351,7 +351,9 @@ fn answer_http(shared: &Shared, path: &str) -> Option<Response> {
             Some(Response { status: 200, content_type: metrics::CONTENT_TYPE, body: out.finish() })
         }
         "/health" | "/health/settled" if epoch == 0 => {
-            Some(http::health("loading", Some("no node has given the cluster map yet")))
+            let lookup = ringfort_net::resolver().problems().into_iter().next();
+            let why = lookup.map_or_else(String::new, |problem| format!("; {}", problem.text));
+            Some(http::health("loading", Some(&format!("no node has given the cluster map yet{why}"))))
         }
         "/health" | "/health/settled" => Some(http::health("up", None)),
         "/health/live" => Some(http::health(if epoch == 0 { "loading" } else { "up" }, None)),

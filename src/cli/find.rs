@@ -1,17 +1,20 @@
 //! Where a running cluster is asked: the processes of a config file, or one address. Used by `status` and its like.
 
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use anyhow::Context as _;
+use ringfort_net::{LOOKUP_WAIT_MAX, SLOW_LOOKUP, resolver};
 use serde::de::DeserializeOwned;
 
 use crate::config::{Config, LOCAL_TOML};
 
 use super::client::{Client, Locked};
 use super::shift::Shift;
-use super::{BUILT_IN_CONFIG, config_path};
+use super::{BUILT_IN_CONFIG, config_path, output};
 
 /// Ends every error of a cluster that does not answer.
 pub(super) const IS_IT_RUNNING: &str = "is the cluster running? start it with `ringfort up`";
@@ -108,7 +111,7 @@ pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
     let mut addresses: Vec<String> = config.nodes.iter().map(|node| node.told_client()).collect();
     addresses.extend(config.proxy.as_ref().map(|proxy| proxy.hosts.written("listen", proxy.listen)));
     let answers: Vec<anyhow::Result<T>> =
-        in_parallel(&addresses, |address| ask_by(&mut connect(address)?, "MAP"));
+        in_parallel(&addresses, |address| try_each_address(address, |mut client| ask_by(&mut client, "MAP")));
     let locked = answers.iter().find_map(|answer| answer.as_ref().err()?.downcast_ref::<Locked>());
     if let Some(&locked) = locked
         && answers.iter().all(Result::is_err)
@@ -128,33 +131,41 @@ pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
 }
 
 fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
-    let mut last = None;
-    for address in resolve(at)? {
-        match ask(address, "MAP") {
-            Ok(map) => return Ok(map),
-            Err(error) if error.is::<Locked>() => return Err(error),
-            Err(error) => last = Some(error),
+    resolve(at)?;
+    match try_each_address(at, |mut client| ask_by(&mut client, "MAP")) {
+        Err(error) if !error.is::<Locked>() => {
+            anyhow::bail!("{at} does not answer: {error:#}; {IS_IT_RUNNING}")
         }
+        outcome => outcome,
     }
-    let why = last.map_or_else(|| "the name has no address".to_owned(), |error| format!("{error:#}"));
-    anyhow::bail!("{at} does not answer: {why}; {IS_IT_RUNNING}")
 }
 
-/// The addresses of `HOST:PORT`.
+/// The addresses of `HOST:PORT`. The first slow lookup of the process is reported on stderr while it runs.
 ///
 /// # Errors
-/// It is none.
+/// The address is malformed, or its lookup fails.
 pub(super) fn resolve(at: &str) -> anyhow::Result<Vec<SocketAddr>> {
-    let addresses = at.to_socket_addrs().with_context(|| format!("'{at}' is no HOST:PORT"))?;
-    Ok(addresses.collect())
+    static REPORTED: Once = Once::new();
+    match resolver().resolve_blocking(at, SLOW_LOOKUP) {
+        Err(error) if error.kind() == ErrorKind::InvalidInput => {
+            Err(error).with_context(|| format!("'{at}' is no HOST:PORT"))
+        }
+        Err(error) if error.kind() == ErrorKind::TimedOut => {
+            REPORTED.call_once(|| output::err(&format!("warning: {error}")));
+            Ok(resolver().resolve_blocking(at, LOOKUP_WAIT_MAX)?)
+        }
+        outcome => Ok(outcome?),
+    }
 }
 
-/// Asks `RINGFORT NODE` of a node's client address.
-///
-/// # Errors
-/// It does not answer.
-pub(super) fn ask_node<T: DeserializeOwned>(client: &str) -> anyhow::Result<T> {
-    ask_by(&mut connect(client)?, "NODE")
+/// Looks up all names on which the processes of a config listen, side by side instead of one after the other.
+pub(super) fn look_up_listeners(config: &Config) {
+    let nodes = config.nodes.iter().map(|node| &node.hosts);
+    let hosts = nodes.chain(config.proxy.as_ref().map(|proxy| &proxy.hosts));
+    let names: Vec<String> = hosts.flat_map(|hosts| hosts.names_to_bind()).collect();
+    names.iter().for_each(|name| resolver().prefetch(name));
+    // A failure is reported later, with the key that has the name.
+    names.iter().for_each(|name| drop(resolve(name)));
 }
 
 /// Connects to a node by its client address.
@@ -162,18 +173,26 @@ pub(super) fn ask_node<T: DeserializeOwned>(client: &str) -> anyhow::Result<T> {
 /// # Errors
 /// It does not answer.
 pub(super) fn connect(client: &str) -> anyhow::Result<Client> {
+    try_each_address(client, Ok)
+}
+
+/// Calls `ask` with a connection to each address of `HOST:PORT`, until it succeeds. Each address has its own timeouts.
+///
+/// # Errors
+/// The error of the lookup or of the last address; [`Locked`] at once.
+pub(super) fn try_each_address<T>(at: &str, ask: impl Fn(Client) -> anyhow::Result<T>) -> anyhow::Result<T> {
     let mut last = anyhow::anyhow!("the name has no address");
-    for address in client.to_socket_addrs()? {
-        match Client::connect(address) {
-            Err(error) if !error.is::<Locked>() => last = error,
-            outcome => return outcome,
+    for address in resolve(at)? {
+        match Client::connect(address).and_then(&ask) {
+            Ok(answer) => {
+                resolver().prefer(at, address);
+                return Ok(answer);
+            }
+            Err(error) if error.is::<Locked>() => return Err(error),
+            Err(error) => last = error,
         }
     }
     Err(last)
-}
-
-fn ask<T: DeserializeOwned>(address: SocketAddr, what: &str) -> anyhow::Result<T> {
-    ask_by(&mut Client::connect(address)?, what)
 }
 
 /// Sends `RINGFORT <what>` and reads the JSON of its reply.

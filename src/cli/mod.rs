@@ -93,6 +93,8 @@ enum Command {
 
 /// Runs one subcommand to its end.
 pub fn run(cli: Cli) -> ExitCode {
+    #[cfg(debug_assertions)]
+    crate::failpoint::hosts::install();
     let done = |result: anyhow::Result<()>| result.map(|()| ExitCode::SUCCESS);
     let result = match cli.command {
         Command::Up(args) => done(up::run(args)),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_proxy::logging::{self, Format};
 use ringfort_proxy::server::{faults, open_files};
 use rustix::process::{Resource, Rlimit, Signal, getpid, getrlimit, kill_process, setrlimit};
@@ -102,8 +103,9 @@ pub(super) fn raise_open_files() {
 /// # Errors
 /// The thread that ends faults cannot be started.
 pub(super) fn enable_faults(config: &Config) -> anyhow::Result<()> {
+    config.nodes.iter().for_each(|node| resolver().prefetch(&node.told_peer()));
     let nodes = config.nodes.iter().flat_map(|node| {
-        let addresses = super::find::resolve(&node.told_peer()).unwrap_or_default();
+        let addresses = resolver().resolve_blocking(&node.told_peer(), LOOKUP_WAIT_MAX).unwrap_or_default();
         addresses.into_iter().map(|address| (node.id.0.clone(), address))
     });
     faults::enable(nodes).context("cannot start a thread")

@@ -42,8 +42,10 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let config = Config::load(&args.config)?;
     let proxy = config.proxy.as_ref();
     let proxy = proxy.with_context(|| format!("{} has no [proxy] section", args.config.display()))?;
-    let proxy = proxy.looked_up()?;
+    // The log comes first, so that it can report a slow lookup.
     args.log.start(&config.log)?;
+    config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.told_peer()));
+    let proxy = proxy.looked_up()?;
     let tls = match proxy.tls_listen {
         Some(listen) => config.load_tls(&args.config)?.map(|tls| TlsOptions { listen, tls: Arc::new(tls) }),
         None => None,

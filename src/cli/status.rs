@@ -1,6 +1,7 @@
 //! `ringfort status`: asks the cluster for its map, every node for its groups, and shows both as one.
 
 mod health;
+mod lookups;
 mod merge;
 pub(super) mod recovery;
 mod view;
@@ -8,11 +9,11 @@ mod view;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use super::find::{Target, ask_node, in_parallel};
+use super::find::{Target, ask_by, in_parallel, try_each_address};
 use super::output::{ColorChoice, Style, WIDTH_UNLIMITED, cut, out, terminal_size};
 use crate::clock::{Clock as _, SystemClock};
-use merge::merge;
 pub(super) use merge::{ClusterMap, Moves, NodeState, NodeStatus, PartitionStatus, Status};
+use merge::{check_id, merge};
 
 /// Time between two looks of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,8 +73,16 @@ pub(super) fn look(target: &Target) -> anyhow::Result<Status> {
 /// # Errors
 /// The map contradicts itself.
 pub(super) fn look_at(map: &ClusterMap) -> anyhow::Result<Status> {
-    let answers = in_parallel(&map.nodes, |node| ask_node(&node.client));
+    let answers = in_parallel(&map.nodes, |node| {
+        // A name may still have an address that now belongs to another node.
+        try_each_address(&node.client, |mut client| check_id(node, ask_by(&mut client, "NODE")?))
+    });
     let mut status = merge(map, answers)?;
+    let own = ringfort_net::resolver().problems().into_iter().map(|problem| (problem.host, problem.text));
+    if let Some(problem) = lookups::of_this_machine(map, &status.nodes, own.collect()) {
+        status.problems.push(problem);
+        (status.health, _) = health::judge(&status.partitions, true);
+    }
     status.at_ms = SystemClock.now().wall_ms;
     Ok(status)
 }

@@ -111,6 +111,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let proxy = config.proxy.as_ref().with_context(|| {
         format!("{} has no [proxy] section: add it with listen = \"127.0.0.1:6379\"", file.display())
     })?;
+    super::find::look_up_listeners(&config);
     let listen = proxy.looked_up()?.listen;
     config.load_tls(&file)?;
     config.load_peer_secret()?;

@@ -1,9 +1,10 @@
 //! Names in addresses. A [`SocketAddr`] of the config says where a process listens; what others are told may differ.
 
-use super::{NodeConfig, ProxyConfig, reason};
+use super::{NodeConfig, ProxyConfig};
 use anyhow::Context as _;
+use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 /// Longest host name (RFC 1035, 2.3.4).
 const HOST_BYTES_MAX: usize = 253;
@@ -68,12 +69,20 @@ impl Hosts {
         }
     }
 
+    /// The names, as `HOST:0`, that are looked up to find out where to listen.
+    pub(crate) fn names_to_bind(&self) -> impl Iterator<Item = String> {
+        let is_bound = |key: &str| self.bind.is_none() && !key.ends_with("announce");
+        let bound = self.by_key.iter().filter(move |(key, host)| is_bound(key) && !is_localhost(host));
+        bound.map(|(_, host)| format!("{host}:0"))
+    }
+
     /// Gives each name without `bind` the address that it has on this machine: loopback last, IPv4 before IPv6.
     fn look_up<'a>(
         &self,
         keys: impl IntoIterator<Item = (&'static str, Option<&'a mut SocketAddr>)>,
         advice: &str,
     ) -> anyhow::Result<()> {
+        self.names_to_bind().for_each(|name| resolver().prefetch(&name));
         for (key, address) in keys {
             let (Some(host), Some(address), None) = (self.by_key.get(key), address, self.bind) else {
                 continue;
@@ -81,10 +90,10 @@ impl Hosts {
             if is_localhost(host) {
                 continue;
             }
-            let found = (host.as_str(), 0).to_socket_addrs();
-            let found =
-                found.map_err(|error| anyhow::anyhow!("{host} ('{key}'): {}; {advice}", reason(&error)))?;
+            let found = resolver().resolve_blocking(&format!("{host}:0"), LOOKUP_WAIT_MAX);
+            let found = found.map_err(|error| anyhow::anyhow!("{host} ('{key}'): {error}; {advice}"))?;
             let own = found
+                .into_iter()
                 .filter(|found| UdpSocket::bind(found).is_ok())
                 .min_by_key(|own| (own.ip().is_loopback(), own.is_ipv6()));
             let own =

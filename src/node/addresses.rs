@@ -1,7 +1,8 @@
 //! Keeps this node's addresses in the cluster map as its config file has them.
 
-use super::control::{Control, PROBE_TIMEOUT};
+use super::control::Control;
 use crate::meta::addresses::{are_of, next_write};
+use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_wire::meta::Addresses;
 use ringfort_wire::{ClusterMap, MetaWrite, level};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -77,9 +78,11 @@ impl Control {
     /// Whether another process, with a copy of this data folder, answers where the map has this node.
     async fn has_twin(&self, map: &ClusterMap) -> bool {
         let Some(known) = map.node(&self.node) else { return false };
-        let Ok(Ok((answer, _))) = tokio::time::timeout(PROBE_TIMEOUT, self.probe(&known.peer)).await else {
+        // The probe is made only once, so a slow lookup must not pass for an address at which nobody answers.
+        if resolver().resolve(&known.peer, LOOKUP_WAIT_MAX).await.is_err() {
             return false;
-        };
+        }
+        let Ok((answer, _)) = self.probe(&self.node, &known.peer).await else { return false };
         answer.store_id == self.store_id && answer.config_hash != self.config.hash()
     }
 

@@ -35,8 +35,10 @@ const GREETINGS_MAX: usize = 1024;
 const GREETINGS_RESERVED_MAX: usize = 32;
 /// Least time between two warnings of refused links, µs.
 const WARNING_US: u64 = 5_000_000;
-/// Time for another node to answer a probe.
-pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for another node to greet at each of its addresses, and then to answer a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for a member to greet, at each of its addresses.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Wait between two rounds of probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long an empty node finds no cluster before it takes this for the first start, µs.
@@ -269,9 +271,8 @@ impl Control {
         let map = self.shared.map().ok_or("the cluster has not formed yet")?;
         let known = map.node(node).ok_or_else(|| format!("node {node} is not a member"))?;
         // Only one process can listen there; if it is the one that asks, nobody serves the old folder.
-        let answer = tokio::time::timeout(PROBE_TIMEOUT, self.probe(&known.peer)).await;
-        let answer = answer.ok().and_then(Result::ok).map(|(a, _)| a).filter(|a| a.node == node.0);
-        match answer.map(|a| format!("{:032x}", a.store_id)) {
+        let answer = self.probe(node, &known.peer).await.ok();
+        match answer.map(|(a, _)| format!("{:032x}", a.store_id)) {
             Some(store) if store == *new_store => {}
             Some(store) if store == format!("{:032x}", known.store_id) => {
                 return Err(format!("node {node} still runs with the data folder that the cluster knows"));
@@ -297,9 +298,8 @@ impl Control {
         for node in self.config.nodes.iter().filter(|n| n.id != self.node) {
             let mut answer = Vec::new();
             let address = node.told_peer();
-            let asked =
-                tokio::time::timeout(2 * PROBE_TIMEOUT, self.ask(&address, &question, &mut answer)).await;
-            if matches!(asked, Ok(Ok((Kind::MetaReport, _)))) && !answer.is_empty() {
+            let asked = self.ask(&node.id, &address, 2 * PROBE_TIMEOUT, &question, &mut answer).await;
+            if matches!(asked, Ok((Kind::MetaReport, _))) && !answer.is_empty() {
                 why = Some(format!("node {}: {}", node.id, String::from_utf8_lossy(&answer)));
             }
         }
@@ -326,7 +326,8 @@ impl Control {
         map: &ClusterMap,
         node: &NodeId,
     ) -> std::io::Result<(TcpStream, HelloAck)> {
-        self.shared.directory.connect(map, node, &self.hello(), self.secret.as_ref()).await
+        let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
+        directory.connect_within(CONNECT_TIMEOUT, map, node, &self.hello(), secret).await
     }
 
     /// Has the meta group make a change, and takes the map that shows it.
@@ -337,16 +338,23 @@ impl Control {
         Ok(())
     }
 
-    /// Asks a node one question on a link of its own.
+    /// Asks a node one question on a link of its own. Each of its addresses has `time` to greet, and the answer as long again.
     async fn ask(
         &self,
+        node: &NodeId,
         address: &str,
+        time: Duration,
         question: &[u8],
         answer: &mut Vec<u8>,
     ) -> anyhow::Result<(Kind, HelloAck)> {
-        let (mut stream, ack) = peer::connect(address, self.hello(), self.secret.as_ref()).await?;
-        stream.write_all(question).await?;
-        Ok((read_frame(&mut stream, answer).await?, ack))
+        let check = |ack: &HelloAck| peer::expect_node(ack, node);
+        let (mut stream, ack) =
+            peer::connect_within(time, address, &self.hello(), self.secret.as_ref(), check).await?;
+        let answered = async {
+            stream.write_all(question).await?;
+            read_frame(&mut stream, answer).await
+        };
+        Ok((tokio::time::timeout(time, answered).await??, ack))
     }
 
     /// Waits until this node has a map: its own of an earlier life, one that it mints, or the one of the others.
@@ -388,18 +396,17 @@ impl Control {
             let mut level = FEATURE_LEVEL;
             for node in &others {
                 let address = node.told_peer();
-                let answer = tokio::time::timeout(PROBE_TIMEOUT, self.probe(&address)).await;
-                let answer = match answer {
-                    Ok(Err(error)) if error.downcast_ref().is_some_and(peer::is_refusal) => {
+                let answer = match self.probe(&node.id, &address).await {
+                    Err(error) if error.downcast_ref().is_some_and(peer::is_refusal) => {
                         let said = refusals.insert(node.id.clone(), error.to_string());
                         if said != Some(error.to_string()) {
                             tracing::warn!(node = %self.node, peer = %node.id, %error, "a peer refuses the link");
                         }
                         None
                     }
-                    answer => answer.ok().and_then(Result::ok),
+                    answer => answer.ok(),
                 };
-                let answer = answer.filter(|(answer, _)| answer.node == node.id.0).map(|(answer, known)| {
+                let answer = answer.map(|(answer, known)| {
                     level = level.min(known);
                     answer
                 });
@@ -451,11 +458,11 @@ impl Control {
     }
 
     /// What a node says of itself, and the newest feature level that it knows.
-    pub(super) async fn probe(&self, address: &str) -> anyhow::Result<(ProbeAck, u16)> {
+    pub(super) async fn probe(&self, node: &NodeId, address: &str) -> anyhow::Result<(ProbeAck, u16)> {
         let mut question = Vec::new();
         frame::put(&mut question, Kind::Probe, |_| {});
         let mut answer = Vec::new();
-        let (kind, ack) = self.ask(address, &question, &mut answer).await?;
+        let (kind, ack) = self.ask(node, address, PROBE_TIMEOUT, &question, &mut answer).await?;
         anyhow::ensure!(kind == Kind::ProbeAck, "a probe was answered by something else");
         Ok((ProbeAck::decode(&answer)?, ack.feature_level))
     }
@@ -493,8 +500,8 @@ impl Control {
     async fn follow_from(&self, map: &ClusterMap, node: &NodeId, is_member: bool) -> anyhow::Result<()> {
         let wait = if is_member { Duration::ZERO } else { MAP_WAIT };
         let mut asks_left = if is_member { MEMBER_ASKS } else { 1 };
-        let connected = self.connect(map, node);
-        let (mut stream, _) = tokio::time::timeout(PROBE_TIMEOUT, connected).await??;
+        let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
+        let (mut stream, _) = directory.connect_within(PROBE_TIMEOUT, map, node, &self.hello(), secret).await?;
         let (mut question, mut answer) = (Vec::new(), Vec::new());
         while let Some(known) = self.shared.map() {
             question.clear();

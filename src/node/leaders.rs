@@ -26,7 +26,7 @@ pub(super) fn ask_while_loading(control: &Rc<Control>, map: &ClusterMap) {
 async fn keep_asking(control: Rc<Control>, node: NodeId) {
     let is_loading = || control.shared.state() == NodeState::Loading;
     loop {
-        match tokio::time::timeout(ASK_TIMEOUT, ask(&control, &node)).await.ok().flatten() {
+        match ask(&control, &node).await {
             Some(leads) => control.shared.leaders.hear(&leads),
             None if is_loading() => control.shared.leaders.forget(&node),
             None => {}
@@ -48,6 +48,6 @@ async fn ask(control: &Control, node: &NodeId) -> Option<Leads> {
     let mut bytes = Vec::new();
     frame::put(&mut bytes, Kind::Leads, |_| {});
     stream.write_all(&bytes).await.ok()?;
-    let kind = read_frame(&mut stream, &mut bytes).await.ok()?;
+    let kind = tokio::time::timeout(ASK_TIMEOUT, read_frame(&mut stream, &mut bytes)).await.ok()?.ok()?;
     Leads::decode(&bytes).ok().filter(|_| kind == Kind::Leads)
 }

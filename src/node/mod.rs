@@ -83,6 +83,7 @@ type Ended = (u16, anyhow::Result<()>);
 
 async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     let NodeOptions { config, id, data_dir, workers, tls, rebuild } = options;
+    config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.told_peer()));
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
     let secret = config.load_peer_secret()?;
     config.cluster.io.choose();
@@ -142,7 +143,12 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         never = &mut waiting => match never {},
         () = stop.asked() => return Ok(()),
     };
-    control.refuse_twin(&map, &node.told_peer()).await?;
+    let own_peer = node.told_peer();
+    tokio::select! {
+        checked = control.refuse_twin(&map, &own_peer) => checked?,
+        never = &mut waiting => match never {},
+        () = stop.asked() => return Ok(()),
+    }
     failpoint::hit(Point::NodeMapKept)?;
     shared.set_map(&map);
     if control.folder.has_run() {

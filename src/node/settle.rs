@@ -51,8 +51,7 @@ impl Control {
             ends.clear();
             for leader in statuses.iter().filter_map(|status| status.leader.as_ref()).collect::<BTreeSet<_>>()
             {
-                let asked = tokio::time::timeout(ANSWER_TIMEOUT, self.ask_log_ends(&map, leader)).await;
-                let Ok(Ok(told)) = asked else { continue };
+                let Ok(told) = self.ask_log_ends(&map, leader).await else { continue };
                 let led = statuses.iter().filter(|status| status.leader.as_ref() == Some(leader));
                 ends.extend(led.filter_map(|status| Some((status.id.0, *told.get(&status.id.0)?))));
             }
@@ -82,10 +81,8 @@ impl Control {
         let mut bytes = Vec::new();
         frame::put(&mut bytes, Kind::LogEnds, |_| {});
         stream.write_all(&bytes).await?;
-        anyhow::ensure!(
-            read_frame(&mut stream, &mut bytes).await? == Kind::LogEnds,
-            "an answer of another kind"
-        );
+        let kind = tokio::time::timeout(ANSWER_TIMEOUT, read_frame(&mut stream, &mut bytes)).await??;
+        anyhow::ensure!(kind == Kind::LogEnds, "an answer of another kind");
         Ok(serde_json::from_slice(&bytes)?)
     }
 }

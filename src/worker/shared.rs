@@ -532,7 +532,7 @@ impl View {
                 })
             })
             .collect();
-        serde_json::json!({
+        let mut json = serde_json::json!({
             "id": self.shared.node.0, "state": self.shared.state().as_str(),
             "version": env!("CARGO_PKG_VERSION"), "feature_level": FEATURE_LEVEL, "proxy_level": proxy_level,
             "store_id": format!("{:032x}", self.shared.store_id), "workers": self.shared.workers,
@@ -540,7 +540,11 @@ impl View {
             "commands_per_s": self.shared.commands_per_s.load(Ordering::Relaxed),
             "io": ringfort_proxy::server::sockets::Io::in_use().as_str(),
             "term_meta": term_meta, "epoch": self.shared.epoch(), "groups": groups,
-        })
+        });
+        for problem in ringfort_net::resolver().problems() {
+            json["lookup_problems"][problem.host] = problem.text.into();
+        }
+        json
     }
 }
 

@@ -34,6 +34,8 @@ mod memory;
 mod metrics;
 mod move_faults;
 mod moves;
+#[cfg(debug_assertions)]
+mod names;
 mod news;
 mod operator;
 mod overload;

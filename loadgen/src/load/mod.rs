@@ -258,10 +258,15 @@ async fn join<T>(tasks: Vec<tokio::task::JoinHandle<T>>) -> Vec<T> {
     results
 }
 
-/// Whether the target takes clients like ours.
-fn try_connect(target: &str) -> std::io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    runtime.block_on(crate::conn::open(target)).map(drop)
+/// Whether the target takes clients like ours. All host names are looked up here, before the measurement starts.
+fn try_connect(options: &Options) -> std::io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(crate::conn::open(&options.target))?;
+    if options.is_cluster {
+        // The clients fetch the routes again, and retry if there are none.
+        let _ = runtime.block_on(crate::routes::Routes::fetch(std::slice::from_ref(&options.target)));
+    }
+    Ok(())
 }
 
 /// Runs the parts on their threads; meanwhile collects their counts each second.
@@ -269,8 +274,7 @@ fn drive(
     options: &Options,
     work: fn(Part, Option<open::Clients>, Instant) -> Work,
 ) -> Result<Summary, LoadError> {
-    try_connect(&options.target)
-        .map_err(|source| LoadError::Connect { target: options.target.clone(), source })?;
+    try_connect(options).map_err(|source| LoadError::Connect { target: options.target.clone(), source })?;
     let threads = options.threads.min(options.clients);
     let shared: Vec<Arc<SharedCounts>> = (0..threads).map(|_| Arc::default()).collect();
     let running = AtomicUsize::new(threads);

@@ -3,7 +3,8 @@
 use super::link::hello;
 use super::{Shared, peer};
 use core::time::Duration;
-use ringfort_wire::hello::Channel;
+use ringfort_net::resolver;
+use ringfort_wire::hello::{Channel, HelloAck};
 use ringfort_wire::{ClusterMap, Kind, frame};
 use std::collections::BTreeMap;
 use std::io;
@@ -21,11 +22,15 @@ const MAP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Answers without news after which the next node is asked (2 s): this one may be cut off from the others.
 const QUIET_ANSWERS_MAX: u32 = 5;
 
+const NO_CLUSTER: &str = "the node is in no cluster yet";
+const OTHER_CLUSTER: &str = "the node belongs to another cluster";
+
 /// The newest map, for all workers.
 pub(super) type Maps = watch::Sender<Option<Arc<ClusterMap>>>;
 
 /// Asks one node after the other for maps, each as long as it has news. Never ends.
 pub(super) async fn fetch_maps(shared: &Shared) {
+    shared.options.seeds.iter().for_each(|seed| resolver().prefetch(seed));
     let mut turn = 0;
     // What was said of each address last: the same is not said again.
     let mut said = BTreeMap::new();
@@ -70,8 +75,14 @@ async fn fetch_from(address: &str, shared: &Shared) -> io::Error {
 async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::convert::Infallible> {
     let cluster_id = shared.maps.borrow().as_ref().map_or(0, |map| map.cluster_id);
     let hello = hello(Channel::Control, cluster_id, 0, 0);
-    let (mut stream, _) =
-        timeout(MAP_TIMEOUT, peer::connect(address, hello, shared.options.secret.as_ref())).await??;
+    let secret = shared.options.secret.as_ref();
+    // A name may also have the address of a node that is in no cluster or in another one.
+    let check = |ack: &HelloAck| match ack.cluster_id {
+        0 => Err(io::Error::other(NO_CLUSTER)),
+        id if cluster_id != 0 && id != cluster_id => Err(io::Error::other(OTHER_CLUSTER)),
+        _ => Ok(()),
+    };
+    let (mut stream, _) = peer::connect_within(MAP_TIMEOUT, address, &hello, secret, check).await?;
     let mut body = Vec::new();
     // The first question is answered at once, and no wish ends it: wishes keep coming for as long as the map is old.
     let mut wait_ms = 0;
@@ -98,7 +109,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
                 &shared.maps,
             )?;
         } else if epoch == 0 {
-            return Err(io::Error::other("the node is in no cluster yet"));
+            return Err(io::Error::other(NO_CLUSTER));
         }
         quiet = if body.is_empty() { quiet + 1 } else { 0 };
         wait_ms = MAP_WAIT_MS;
@@ -131,7 +142,7 @@ pub(super) fn take_map(map: ClusterMap, maps: &Maps) -> io::Result<()> {
         is_newer
     });
     if is_other_cluster {
-        return Err(io::Error::other("the node belongs to another cluster"));
+        return Err(io::Error::other(OTHER_CLUSTER));
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use super::peer::{self, invalid};
 use core::pin::pin;
 use core::time::Duration;
 use parking_lot::Mutex;
+use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Hello, HelloAck};
 use ringfort_wire::{ClusterMap, PeerSecret};
@@ -19,8 +20,9 @@ const HEAD_START: Duration = Duration::from_millis(100);
 pub struct Directory(Mutex<BTreeMap<NodeId, String>>);
 
 impl Directory {
-    /// Notes where a node may be.
+    /// Notes where a node may be, and starts to look that name up.
     pub fn note(&self, node: NodeId, address: String) {
+        resolver().prefetch(&address);
         self.0.lock().insert(node, address);
     }
 
@@ -35,14 +37,30 @@ impl Directory {
         hello: &Hello,
         secret: Option<&PeerSecret>,
     ) -> io::Result<(TcpStream, HelloAck)> {
-        let at = |address: String| async move {
-            let (stream, ack) = peer::connect(&address, hello.clone(), secret).await?;
-            peer::expect_node(&ack, node)?;
+        self.connect_within(LOOKUP_WAIT_MAX, map, node, hello, secret).await
+    }
+
+    /// Connects to a member at its noted address or at that of the map, with the timeouts of [`peer::connect_within`].
+    ///
+    /// # Errors
+    /// The node answers at neither address, or refuses the link.
+    pub async fn connect_within(
+        &self,
+        time: Duration,
+        map: &ClusterMap,
+        node: &NodeId,
+        hello: &Hello,
+        secret: Option<&PeerSecret>,
+    ) -> io::Result<(TcpStream, HelloAck)> {
+        let check = |ack: &HelloAck| {
+            peer::expect_node(ack, node)?;
             if ack.cluster_id != map.cluster_id {
                 return Err(invalid("the node is not in this cluster"));
             }
-            Ok((stream, ack))
+            Ok(())
         };
+        let at =
+            |address: String| async move { peer::connect_within(time, &address, hello, secret, check).await };
         let mapped = map.node(node).ok_or_else(|| invalid("the node has left the cluster"))?.peer.clone();
         let noted = self.0.lock().get(node).filter(|noted| **noted != mapped).cloned();
         let Some(noted) = noted else { return at(mapped).await };

@@ -8,7 +8,7 @@
 //! Each fault has an end, which a thread of its own keeps: a tester who dies leaves nothing broken. A process that was not
 //! started with `--faults` has none of this but one load of a pointer that is null.
 
-use super::{now, peer::invalid};
+use super::now;
 use core::fmt::Write as _;
 use core::net::SocketAddr;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::OnceLock;
 use std::time::Instant;
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 
 /// Longest that one fault lasts.
@@ -137,24 +137,16 @@ pub fn hold_sync() {
 }
 
 /// Connects; from a node that is cut off no answer comes.
-pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
+pub(super) async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let Some(faults) = FAULTS.get() else { return TcpStream::connect(address).await };
-    let mut last = invalid("the address resolves to nothing");
-    for address in lookup_host(address).await? {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        let is_cut = |state: &State| state.name(address).is_some_and(|name| state.is_cut(name));
-        let was_cut = is_cut(&faults.state.lock());
-        cut(&socket, was_cut)?;
-        match socket.connect(address).await {
-            Ok(stream) => {
-                // A change meanwhile has not found the socket.
-                cut(&stream, is_cut(&faults.state.lock()))?;
-                return Ok(stream);
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    let is_cut = |state: &State| state.name(address).is_some_and(|name| state.is_cut(name));
+    let was_cut = is_cut(&faults.state.lock());
+    cut(&socket, was_cut)?;
+    let stream = socket.connect(address).await?;
+    // A change meanwhile has not found the socket.
+    cut(&stream, is_cut(&faults.state.lock()))?;
+    Ok(stream)
 }
 
 /// A link was accepted from the node of this name, or from a proxy when it has none. Waits for as long as it is cut off.

@@ -19,7 +19,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// How long connecting and the handshake may take.
+/// How long connecting and the handshake may take at each address of a node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// First pause before connecting again; it doubles up to the longest.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
@@ -151,10 +151,9 @@ async fn connect(worker: &Worker, link: &LinkShell) -> io::Result<(TcpStream, He
     let (cluster_id, level) =
         worker.core.borrow().map().map_or((0, 0), |map| (map.cluster_id, map.feature_level));
     let hello = hello(Channel::Requests, cluster_id, worker.number, link.wanted.link.worker);
-    let (stream, ack) =
-        timeout(CONNECT_TIMEOUT, peer::connect(&link.peer, hello, worker.shared.options.secret.as_ref()))
-            .await??;
-    peer::expect_node(&ack, &link.wanted.node)?;
+    let secret = worker.shared.options.secret.as_ref();
+    let check = |ack: &HelloAck| peer::expect_node(ack, &link.wanted.node);
+    let (stream, ack) = peer::connect_within(CONNECT_TIMEOUT, &link.peer, &hello, secret, check).await?;
     peer::expect_level(&ack, level)?;
     let socket = socket2::SockRef::from(&stream);
     socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;

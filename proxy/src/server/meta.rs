@@ -117,8 +117,10 @@ impl Asker<'_> {
     }
 
     async fn ask(&self, node: &MapNode) -> io::Result<MetaAnswer> {
-        let connected = self.directory.connect(self.map, &node.id, self.hello, self.secret);
-        let (mut stream, _) = timeout(GREETING_TIMEOUT, connected).await??;
+        let (mut stream, _) = self
+            .directory
+            .connect_within(GREETING_TIMEOUT, self.map, &node.id, self.hello, self.secret)
+            .await?;
         let was_in_doubt = self.is_in_doubt.replace(true);
         stream.write_all(&self.question).await?;
         let mut body = Vec::new();

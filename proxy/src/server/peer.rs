@@ -1,7 +1,9 @@
 //! Links to the peer port of a node: the handshake, and frames one at a time. Nodes use it too.
 
 use super::faults;
+use core::net::SocketAddr;
 use core::time::Duration;
+use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{HANDSHAKE_BYTES_MAX, Hello, HelloAck, Initiator, Responder};
 use ringfort_wire::secret::{NONCE_BYTES, Nonce};
@@ -16,14 +18,45 @@ pub const LINK_KEEPALIVE: Duration = Duration::from_secs(15);
 const LINK_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const LINK_KEEPALIVE_RETRIES: u32 = 3;
 
-/// Connects to a node's peer address, says hello, and proves to know the peer secret if there is one. It takes as long as
-/// the other side does: give it a timeout.
+/// Connects to a node's peer address, says hello, and proves to know the peer secret if there is one. It waits for half a
+/// minute or more; [`connect_within`] takes a timeout.
 ///
 /// # Errors
 /// Nobody answers; or the link is refused, by the node or because it does not prove the secret: [`is_refusal`] tells, and
 /// the error is a sentence that says what to do.
 pub async fn connect(
     address: &str,
+    hello: Hello,
+    secret: Option<&PeerSecret>,
+) -> io::Result<(TcpStream, HelloAck)> {
+    connect_within(LOOKUP_WAIT_MAX, address, &hello, secret, |_| Ok(())).await
+}
+
+/// Connects to the first address of a node's name at which the handshake succeeds and `check` accepts the answer.
+///
+/// Each address has `time` of its own. The first lookup of the name is waited for as long again; a slower lookup goes on in
+/// the background, and a later call finds its answer.
+///
+/// # Errors
+/// The name has no known address, or no address works. A [refusal](is_refusal) goes before other errors.
+pub async fn connect_within(
+    time: Duration,
+    address: &str,
+    hello: &Hello,
+    secret: Option<&PeerSecret>,
+    check: impl Fn(&HelloAck) -> io::Result<()>,
+) -> io::Result<(TcpStream, HelloAck)> {
+    let check = &check;
+    let attempt = |address| async move {
+        let (stream, ack) = handshake(address, hello.clone(), secret).await?;
+        check(&ack)?;
+        Ok((stream, ack))
+    };
+    resolver().connect(address, time, time, attempt).await
+}
+
+async fn handshake(
+    address: SocketAddr,
     hello: Hello,
     secret: Option<&PeerSecret>,
 ) -> io::Result<(TcpStream, HelloAck)> {
@@ -56,7 +89,10 @@ pub fn expect_level(ack: &HelloAck, level: u16) -> io::Result<()> {
 }
 
 /// Whether the node that was meant has answered: its address may have gone to another one.
-pub(super) fn expect_node(ack: &HelloAck, node: &NodeId) -> io::Result<()> {
+///
+/// # Errors
+/// Another node has answered.
+pub fn expect_node(ack: &HelloAck, node: &NodeId) -> io::Result<()> {
     if ack.node == node.0 {
         Ok(())
     } else {

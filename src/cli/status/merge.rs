@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 use super::health::{self, Health};
+use super::lookups;
 use super::recovery::{self, Recovery, Waiting};
 use crate::meta::moves::{aim_of, received};
 use crate::shard::scripts::LongScript;
@@ -71,6 +72,8 @@ pub(super) struct NodeAnswer {
     feature_level: u16,
     #[serde(default)]
     proxy_level: Option<u16>,
+    #[serde(default)]
+    lookup_problems: lookups::Problems,
     groups: Vec<Group>,
 }
 
@@ -273,8 +276,9 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         .with_context(|| {
             format!("the map has {} partitions, {} placed", map.partitions, map.placement.len())
         })?;
+    let checked = map.nodes.iter().zip(answers).map(|(node, answer)| check_id(node, answer?));
     let answers: Vec<Result<NodeAnswer, String>> =
-        map.nodes.iter().zip(answers).map(|(node, answer)| check_id(node, answer)).collect();
+        checked.map(|answer| answer.map_err(|error| format!("{error:#}"))).collect();
     let up: Vec<&NodeAnswer> = answers.iter().flatten().collect();
     let leaders: Vec<Option<Leader<'_>>> =
         count.iter().map(|partition| leader_of(Some(partition), &up)).collect();
@@ -349,6 +353,8 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     problems.extend(
         led.filter_map(|group| health::long_script(group.partition?, group.running_script.as_ref()?)),
     );
+    problems
+        .extend(up.iter().filter_map(|answer| lookups::of_node(map, &answer.id, &answer.lookup_problems)));
     let (health, summary) = health::judge(&partitions, !problems.is_empty());
     Ok(Status {
         name: map.name.clone(),
@@ -394,11 +400,9 @@ fn moves(map: &ClusterMap, leaders: &[Option<Leader<'_>>]) -> Moves {
     }
 }
 
-fn check_id(node: &MapNode, answer: anyhow::Result<NodeAnswer>) -> Result<NodeAnswer, String> {
-    let answer = answer.map_err(|error| format!("{error:#}"))?;
-    if answer.id != node.id {
-        return Err(format!("at {} answers node {}", node.client, answer.id));
-    }
+/// Passes an answer on if it comes from `node`.
+pub(super) fn check_id(node: &MapNode, answer: NodeAnswer) -> anyhow::Result<NodeAnswer> {
+    anyhow::ensure!(answer.id == node.id, "at {} answers node {}", node.client, answer.id);
     Ok(answer)
 }
 

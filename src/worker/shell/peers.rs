@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
-/// Time for a connection to be made and greeted.
+/// Time for a connection to be made and greeted, at each address of a peer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without an acknowledgement by the peer's TCP after which a link is given up.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -128,8 +128,8 @@ impl Shell {
     ) -> io::Result<(TcpStream, HelloAck)> {
         let map = self.shared.map().ok_or_else(|| io::Error::other("no cluster map"))?;
         let hello = self.hello(channel, to_worker);
-        let connected = self.shared.directory.connect(&map, node, &hello, self.secret.as_ref());
-        let (stream, ack) = tokio::time::timeout(CONNECT_TIMEOUT, connected).await??;
+        let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
+        let (stream, ack) = directory.connect_within(CONNECT_TIMEOUT, &map, node, &hello, secret).await?;
         peer::expect_level(&ack, self.shared.level())?;
         Ok((stream, ack))
     }
