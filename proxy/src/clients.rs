@@ -3,6 +3,7 @@
 //! Each connection has a record here, which its session writes and CLIENT LIST reads. What concerns a connection of
 //! another worker (CLIENT KILL, lines for a monitor) is noted in its record; then its worker is woken, and looks at it.
 
+mod admissions;
 mod blocking;
 mod pause;
 mod pushes;
@@ -15,6 +16,7 @@ use crate::figures::Shown;
 use crate::scripts::Known;
 use crate::server::open_files;
 use crate::stats::{Snapshot, Stats};
+use admissions::Admissions;
 use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use parking_lot::Mutex;
 use pause::Pause;
@@ -24,6 +26,7 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 
+pub(crate) use admissions::{CLOCK_SKEW_MAX_MS, Grant};
 pub(crate) use blocking::{Blocking, Unblock};
 pub(crate) use pushes::{Cut, Pushes};
 pub use record::Address;
@@ -63,6 +66,7 @@ pub struct Clients {
     base: Mutex<Snapshot>,
     pub(crate) shown: Shown,
     rate: Mutex<Rate>,
+    admissions: Admissions,
     pause: Pause,
     pushes: Pushes,
     /// The connections that said MONITOR.
@@ -168,6 +172,7 @@ impl Clients {
             base: Mutex::default(),
             shown: Shown::default(),
             rate: Mutex::default(),
+            admissions: Admissions::default(),
             pause: Pause::default(),
             pushes: Pushes::default(),
             monitors: Mutex::default(),
@@ -195,6 +200,7 @@ impl Clients {
 
     /// Takes the settings of a newer map.
     pub fn follow(&self, map: &ClusterMap) {
+        self.follow_access(map);
         let Limits { slow_us, slow_log, idle_s, clients } = &self.limits;
         slow_us.store(map.setting_integer(settings::SLOWLOG_LOG_SLOWER_THAN), Relaxed);
         slow_log.store(map.setting_integer(settings::SLOWLOG_MAX_LEN), Relaxed);
@@ -226,7 +232,10 @@ impl Clients {
 
     /// As [`Clients::accept`]; also `None` when the process needs the socket's file for itself.
     pub fn accept_socket(self: &Arc<Self>, socket: impl AsFd, max: u64) -> Option<Place> {
-        self.accept_below(if open_files::is_reserved(socket) { 0 } else { self.max(max) })
+        let mut place = self.accept_below(if open_files::is_reserved(socket) { 0 } else { self.max(max) })?;
+        // A worker's time would not do: it is that of its last turn, which may lie before a long pause of the process.
+        place.accepted_ms = Some(crate::server::wall_us() / 1000);
+        Some(place)
     }
 
     fn accept_below(self: &Arc<Self>, max: u64) -> Option<Place> {
@@ -236,7 +245,7 @@ impl Clients {
             self.turned_away.fetch_add(1, Relaxed);
             return None;
         }
-        Some(Place { clients: Arc::clone(self), id })
+        Some(Place { clients: Arc::clone(self), id, accepted_ms: None })
     }
 
     /// Open connections.
@@ -415,6 +424,8 @@ impl Clients {
 pub struct Place {
     clients: Arc<Clients>,
     id: u64,
+    /// When its socket was accepted, ms since 1970. `None`: it has no socket.
+    accepted_ms: Option<u64>,
 }
 
 impl Place {
@@ -547,6 +558,9 @@ impl WorkerClients {
     pub(crate) fn register(&self, place: &Place, address: &Address) -> Arc<Record> {
         let record = Arc::new(Record::new(place.id, address.clone(), self.worker, self.now_us()));
         self.clients.records.lock().insert(place.id, Arc::clone(&record));
+        if let Some(accepted_ms) = place.accepted_ms {
+            self.clients.admit_if_open(&record, accepted_ms);
+        }
         record
     }
 

@@ -10,6 +10,7 @@
 
 mod client;
 mod control;
+pub mod current_map;
 pub mod directory;
 pub mod errand;
 pub mod faults;
@@ -156,7 +157,7 @@ fn now() -> Instant {
 
 /// µs since 1970; 0 when the clock is before that.
 #[expect(clippy::disallowed_methods, reason = "the one place of this crate that asks for the time of day")]
-fn wall_us() -> u64 {
+pub(crate) fn wall_us() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }

@@ -640,6 +640,9 @@ impl Session {
         if self.connection.is_killed() {
             self.is_cut = true;
         }
+        if self.connection.record.admission.take_revoked() {
+            self.handle_revocation();
+        }
         self.push_redirected();
         let lines = self.connection.take_lines();
         if !lines.is_empty() && self.takes_push(lines.len()) {

@@ -19,7 +19,7 @@ pub mod replace;
 use ringfort_ring::NodeId;
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
-use ringfort_wire::map::WorkerPorts;
+use ringfort_wire::map::{ACCESS_SETTINGS, WorkerPorts};
 use ringfort_wire::meta::{SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
 use ringfort_wire::{ClusterMap, MetaWrite, level};
@@ -97,7 +97,7 @@ impl MetaMachine {
             // Every replica judges the same bytes, so all refuse alike; an error would stop them all for ever.
             let outcome = match serde_json::from_slice(op.body) {
                 Ok(Operation::Change(change)) => self.change(*change),
-                Ok(Operation::Write(MetaWrite::Set(pairs))) => self.set(pairs),
+                Ok(Operation::Write(MetaWrite::Set(pairs))) => self.set(pairs, entry.log_time_ms),
                 Ok(Operation::Write(MetaWrite::TlsClient(node, address))) => {
                     self.tls_client(&node, address.map(|a| a.to_string()))
                 }
@@ -171,7 +171,7 @@ impl MetaMachine {
     }
 
     /// Names and values are not judged here: versions know different settings, but apply alike.
-    fn set(&mut self, pairs: BTreeMap<String, String>) -> Result<(), &'static [u8]> {
+    fn set(&mut self, pairs: BTreeMap<String, String>, log_time_ms: u64) -> Result<(), &'static [u8]> {
         let map = self.map.as_mut().ok_or(NO_MAP)?;
         let mut settings = map.settings.clone();
         settings.extend(pairs);
@@ -180,8 +180,13 @@ impl MetaMachine {
             return Err(b"-ERR the settings are too large\r\n");
         }
         if settings != map.settings {
+            let changes_access =
+                ACCESS_SETTINGS.iter().any(|name| settings.get(*name) != map.settings.get(*name));
             map.settings = settings;
             map.epoch += 1;
+            if changes_access && map.feature_level >= level::BOUNDS {
+                map.record_access_change(log_time_ms);
+            }
         }
         Ok(())
     }
@@ -343,6 +348,23 @@ mod tests {
         let map = machine.map().unwrap();
         assert_eq!((map.epoch, map.setting("timeout"), map.setting("slowlog-max-len")), (3, "6", "7"));
         assert!(!is_done(&mut machine, &entry(1, 2)), "a plan from before is void");
+    }
+
+    #[test]
+    fn a_change_of_the_password_is_recorded_once_every_version_knows_of_that() {
+        for (feature_level, expected) in [(level::BOUNDS - 1, None), (level::BOUNDS, Some(20))] {
+            let map = ClusterMap { feature_level, epoch: 1, ..form::tests::sample_map() };
+            let mut machine = MetaMachine { map: Some(map), pending_snapshot: None };
+            for (name, at_ms) in
+                [("timeout", 10), ("requirepass", 20), ("requirepass", 30), ("maxclients", 40)]
+            {
+                machine.set([(name.to_owned(), "7".to_owned())].into(), at_ms).unwrap();
+            }
+            let json = machine.map().unwrap().to_json();
+            let map = ClusterMap::from_json(&json).unwrap();
+            assert_eq!([1, 2, 3].map(|epoch| map.access_outdated_ms(epoch)), [expected, expected, None]);
+            assert_eq!(String::from_utf8(json).unwrap().contains("access_changes"), expected.is_some());
+        }
     }
 
     #[test]

@@ -307,7 +307,7 @@ impl Control {
     }
 
     /// The greeting of a link for questions.
-    fn hello(&self) -> Hello {
+    pub(super) fn hello(&self) -> Hello {
         Hello {
             feature_level: FEATURE_LEVEL,
             channel: Channel::Control,
@@ -501,7 +501,8 @@ impl Control {
         let wait = if is_member { Duration::ZERO } else { MAP_WAIT };
         let mut asks_left = if is_member { MEMBER_ASKS } else { 1 };
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
-        let (mut stream, _) = directory.connect_within(PROBE_TIMEOUT, map, node, &self.hello(), secret).await?;
+        let (mut stream, _) =
+            directory.connect_within(PROBE_TIMEOUT, map, node, &self.hello(), secret).await?;
         let (mut question, mut answer) = (Vec::new(), Vec::new());
         while let Some(known) = self.shared.map() {
             question.clear();
@@ -550,14 +551,18 @@ impl Control {
         }
     }
 
-    /// Waits for a map that the next start must know in any case: this node has left, or the feature level has risen, at which
-    /// an older version is not to start any more.
+    /// Waits for a map that the next start must know in any case: this node has left, the password has changed, or the
+    /// feature level has risen, at which an older version is not to start any more.
     async fn urgent_map(&self, kept: &ClusterMap) {
         let mut epoch = kept.epoch;
         loop {
             self.shared.newer_than(epoch).await;
             match self.shared.map() {
-                Some(map) if map.node(&self.node).is_some() && map.feature_level == kept.feature_level => {
+                Some(map)
+                    if map.node(&self.node).is_some()
+                        && map.feature_level == kept.feature_level
+                        && map.has_access_of(kept) =>
+                {
                     epoch = map.epoch;
                 }
                 _ => return,

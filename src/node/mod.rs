@@ -3,6 +3,7 @@
 //! The calling thread runs the listeners, the bootstrap and the shutdown; each worker has a thread of its own.
 
 mod addresses;
+mod admissions;
 mod control;
 mod door;
 mod folder;
@@ -150,6 +151,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         () = stop.asked() => return Ok(()),
     }
     failpoint::hit(Point::NodeMapKept)?;
+    let access_confirmed = control.confirm_access();
     shared.set_map(&map);
     if control.folder.has_run() {
         leaders::ask_while_loading(&control, &map);
@@ -207,10 +209,15 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     if let Some(proxy) = &proxy {
         metrics.proxy.get_or_init(|| Arc::clone(proxy.clients()));
     }
-    shared.set_state(NodeState::Up);
-    let replaying = shared.leaders.replaying().len();
-    tracing::info!(node = %id, client = %node.client, peer = %node.peer, workers, replaying, "ready");
+    let serve = async {
+        access_confirmed.await;
+        shared.set_state(NodeState::Up);
+        let replaying = shared.leaders.replaying().len();
+        tracing::info!(node = %id, client = %node.client, peer = %node.peer, workers, replaying, "ready");
+        std::future::pending::<std::convert::Infallible>().await
+    };
     tokio::select! {
+        never = serve => match never {},
         end = ended.recv() => {
             // Without the boot note the next start would quarantine every replica, although the disk has lost nothing.
             if !matches!(&end, Some((_, Err(error))) if error.is::<ReplayFailed>()) {

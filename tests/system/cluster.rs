@@ -197,7 +197,8 @@ impl Cluster {
         self.wait_until_serving();
     }
 
-    fn start_proxy(&mut self) {
+    /// Starts the proxy and waits for nothing.
+    pub(crate) fn start_proxy(&mut self) {
         let log = self.folder.0.join("proxy.log");
         let config = self.config_path();
         let args = ["proxy", "--parent-pipe", "--workers", "1", "--config", text(&config)];

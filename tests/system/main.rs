@@ -3,6 +3,7 @@
 //! Every test starts its own cluster on loopback addresses of its own, so that tests may run side by side.
 
 mod addresses;
+mod admissions;
 mod bad_input;
 mod bootstrap;
 mod caches;

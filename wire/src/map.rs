@@ -1,8 +1,10 @@
 //! The cluster map: who is a member, where each partition's replicas are, at which epoch.
 
+mod access;
 mod functions;
 mod worker_ports;
 
+pub use access::ACCESS_SETTINGS;
 pub use worker_ports::WorkerPorts;
 
 use crate::{GroupId, level};
@@ -181,6 +183,9 @@ pub struct MapGroup {
     /// Of the meta group only: [`ClusterMap::functions`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     functions: Option<Box<crate::functions::Functions>>,
+    /// Of the meta group only: the last changes of who is admitted ([`ClusterMap::access_outdated_ms`]), oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    access_changes: Vec<access::AccessChange>,
 }
 
 /// A replica that stands aside, and where its log ends.
@@ -338,6 +343,7 @@ impl MapGroup {
             loss_accepted_ms: None,
             worker_ports: Vec::new(),
             functions: None,
+            access_changes: Vec::new(),
         }
     }
 

@@ -29,6 +29,11 @@ impl Address {
         };
         Self { peer: text(socket.peer_addr()), local: text(socket.local_addr()), fd: socket.as_raw_fd() }
     }
+
+    /// Whether the client is on this machine.
+    pub(crate) fn is_loopback(&self) -> bool {
+        self.peer.parse().is_ok_and(|peer: core::net::SocketAddr| peer.ip().to_canonical().is_loopback())
+    }
 }
 
 /// What a client says of itself.
@@ -108,6 +113,7 @@ pub(crate) struct Record {
     pub(crate) is_no_touch: AtomicBool,
     pub(crate) is_resp3: AtomicBool,
     pub(crate) is_killed: AtomicBool,
+    pub(crate) admission: super::admissions::Admission,
     input: AtomicU64,
     input_free: AtomicU64,
     output: AtomicU64,
@@ -145,6 +151,7 @@ impl Record {
             is_no_touch: AtomicBool::new(false),
             is_resp3: AtomicBool::new(false),
             is_killed: AtomicBool::new(false),
+            admission: Default::default(),
             input: AtomicU64::new(0),
             input_free: AtomicU64::new(0),
             output: AtomicU64::new(0),

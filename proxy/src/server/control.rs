@@ -1,5 +1,7 @@
 //! Fetching the cluster map.
 
+use super::current_map::survey;
+use super::directory::Directory;
 use super::link::hello;
 use super::{Shared, peer};
 use core::time::Duration;
@@ -104,10 +106,12 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
             return Err(io::Error::other("the node did not answer with a map"));
         }
         if !body.is_empty() {
-            take_map(
-                ClusterMap::from_json_after(&body, known.as_deref()).map_err(io::Error::other)?,
-                &shared.maps,
-            )?;
+            let mut map = ClusterMap::from_json_after(&body, known.as_deref()).map_err(io::Error::other)?;
+            if known.is_none() {
+                // This node may be outdated, and clients are admitted by the password of the first map.
+                map = survey(&Directory::default(), &map, &hello, secret).await.map;
+            }
+            take_map(map, &shared.maps)?;
         } else if epoch == 0 {
             return Err(io::Error::other(NO_CLUSTER));
         }

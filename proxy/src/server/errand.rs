@@ -1,16 +1,22 @@
 //! Carries out a change that a client asks of the meta group.
 
 use super::{meta, random};
+use crate::clients::CLOCK_SKEW_MAX_MS;
 use crate::functions::examine;
 use core::time::Duration;
 use ringfort_wire::functions::Change;
 use ringfort_wire::hello::Hello;
+use ringfort_wire::map::ACCESS_SETTINGS;
 use ringfort_wire::{ClusterMap, MetaWrite, PeerSecret};
 use tokio::sync::Mutex;
 
 const QUEUED: &str = "TRYAGAIN other changes of the functions are under way; nothing was changed";
 const FORGOTTEN: &str =
     "ERR outcome unknown: too many changes of the functions were made at once; see FUNCTION LIST";
+
+/// How long the reply to a change of the password waits, so that the change has taken effect by every machine's clock. See
+/// `clients/admissions.rs`.
+const ACCESS_CHANGE_WAIT: Duration = Duration::from_millis(2 * CLOCK_SKEW_MAX_MS);
 
 /// A process changes the functions once at a time: that takes a thread, an engine's memory and megabytes of JSON.
 static CHANGING_FUNCTIONS: Mutex<()> = Mutex::const_new(());
@@ -35,6 +41,7 @@ pub async fn run(
     if let MetaWrite::Functions(change) = &mut write {
         change.known_epoch = map.epoch;
     }
+    let known_epoch = map.epoch;
     let map = meta::write(&map, hello, secret, &write, time).await?;
     let error = match &write {
         MetaWrite::Functions(change) => map
@@ -43,8 +50,13 @@ pub async fn run(
             .map_or_else(|| Some(FORGOTTEN.to_owned()), |receipt| receipt.error.clone()),
         _ => None,
     };
+    let sets_access = matches!(&write, MetaWrite::Set(pairs) if ACCESS_SETTINGS.iter().any(|name| pairs.contains_key(*name)));
+    let has_changed_access = sets_access && map.access_outdated_ms(known_epoch).is_some();
     // Before an error too: who hears that a library exists can call it.
     take(map)?;
+    if has_changed_access {
+        tokio::time::sleep(ACCESS_CHANGE_WAIT).await;
+    }
     error.map_or(Ok(()), Err)
 }
 

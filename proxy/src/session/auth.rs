@@ -1,15 +1,19 @@
 //! Passwords: who may do what before AUTH, AUTH itself, ACL.
 //!
 //! There is one user, `default`, with the password of the cluster's setting `requirepass`; without one, all may do
-//! everything. As in Redis, a connection stays authenticated when the password changes.
+//! everything. As in Redis, a connection stays authenticated when the password changes, unless an outdated map has
+//! admitted it (`clients/admissions.rs`).
 
 use super::connection::{Connection, Outcome};
-use super::{Args, Host, NO_MAP};
+use super::strangers::Allowance;
+use super::{Args, Host, NO_MAP, Session};
+use crate::clients::Grant;
 use crate::exposure::is_protected;
-use core::net::SocketAddr;
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
+use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::REQUIREPASS;
 
+const SUSPENDED: &str = "LOADING Ringfort is starting: it asks the other nodes for the current cluster map";
 const WRONG: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
                            sure your configuration is correct?";
@@ -23,9 +27,6 @@ impl Connection {
     /// # Errors
     /// The text of the error reply.
     pub(super) fn admit(&mut self, spec: &CommandSpec, host: &dyn Host) -> Outcome {
-        if self.is_authenticated {
-            return Ok(());
-        }
         let Some(map) = host.map() else {
             // Whether there is a password is not known yet; what tells of other clients, or touches them, must wait.
             let is_about_others = match spec.command {
@@ -35,39 +36,53 @@ impl Connection {
             };
             return if is_about_others { Err(NO_MAP.to_owned()) } else { Ok(()) };
         };
-        let is_open = map.setting(REQUIREPASS).is_empty();
-        if !core::mem::replace(&mut self.knows_password, true) {
-            self.is_authenticated = is_open;
+        if self.is_authenticated() {
+            self.knows_password = true;
+            return Ok(());
         }
-        if is_open || spec.flags.contains(&"no_auth") {
+        if self.clients.all().are_admissions_suspended() {
+            return if concerns_only_itself(spec) { Ok(()) } else { Err(SUSPENDED.to_owned()) };
+        }
+        let is_first = !core::mem::replace(&mut self.knows_password, true);
+        let grant = if is_first { Grant::Authenticated } else { Grant::WhileOpen };
+        if map.setting(REQUIREPASS).is_empty() && self.grant(grant, map) || spec.flags.contains(&"no_auth") {
             Ok(())
         } else {
             Err("NOAUTH Authentication required.".to_owned())
         }
     }
 
+    #[inline]
+    pub(super) fn is_authenticated(&self) -> bool {
+        self.record.admission.is_authenticated()
+    }
+
+    /// The map by which clients are admitted. `None`: there is none yet, or the process doubts it.
+    pub(super) fn trusted_map<'a>(&self, host: &'a dyn Host) -> Option<&'a ClusterMap> {
+        host.map().filter(|_| !self.clients.all().are_admissions_suspended())
+    }
+
     /// Whether protected mode keeps the client out. One that was served before stays, as in Redis.
     pub(super) fn is_denied(&self, host: &dyn Host) -> bool {
-        let is_loopback = |peer: SocketAddr| peer.ip().to_canonical().is_loopback();
-        !self.is_authenticated
-            && host.map().is_some_and(|map| is_protected(Some(map)) && map.setting(REQUIREPASS).is_empty())
-            && !self.record.address.peer.parse().is_ok_and(is_loopback)
+        let is_closed = |map| is_protected(Some(map)) && map.setting(REQUIREPASS).is_empty();
+        !self.is_authenticated()
+            && self.trusted_map(host).is_some_and(is_closed)
+            && !self.record.address.is_loopback()
     }
 
     /// Whether HELLO without AUTH must be refused.
     pub(super) fn needs_password(&self, host: &dyn Host) -> bool {
-        !self.is_authenticated && host.map().is_some_and(|map| !map.setting(REQUIREPASS).is_empty())
+        !self.is_authenticated()
+            && self.trusted_map(host).is_some_and(|map| !map.setting(REQUIREPASS).is_empty())
     }
 
     /// AUTH, and the part of HELLO.
     pub(super) fn authenticate(&mut self, user: &[u8], password: &[u8], host: &dyn Host) -> Outcome {
-        let map = host.map().ok_or(NO_MAP)?;
+        host.map().ok_or(NO_MAP)?;
+        let map = self.trusted_map(host).ok_or(SUSPENDED)?;
         let required = map.setting(REQUIREPASS);
-        if user != b"default" || !(required.is_empty() || is_same(required.as_bytes(), password)) {
-            return Err(WRONG.to_owned());
-        }
-        self.is_authenticated = true;
-        Ok(())
+        let is_right = user == b"default" && (required.is_empty() || is_same(required.as_bytes(), password));
+        if is_right && self.grant(Grant::Authenticated, map) { Ok(()) } else { Err(WRONG.to_owned()) }
     }
 
     pub(super) fn auth(&mut self, args: Args<'_>, host: &dyn Host) -> Outcome {
@@ -79,6 +94,46 @@ impl Connection {
             3 => self.authenticate(args.get(1), args.get(2), host),
             _ => Err("ERR syntax error".to_owned()),
         }
+    }
+
+    /// Admits the connection by the settings of `map`. Returns `false` if the process has newer ones that refuse it.
+    fn grant(&self, grant: Grant, map: &ClusterMap) -> bool {
+        self.clients.all().admit(&self.record, grant, map, self.clients.wall_us() / 1000)
+    }
+}
+
+impl Session {
+    /// An outdated map has admitted this connection, and its next command gets NOAUTH. That does not stop what a client
+    /// receives without another command, so such a connection is closed, as Redis does when a user loses a channel.
+    #[cold]
+    pub(super) fn handle_revocation(&mut self) {
+        // An awaited command may be a blocking pop or a subscription in the making. CONFIG SET is neither, and its client
+        // must learn the outcome.
+        let is_config =
+            |ticket| self.replies.asked(ticket).is_some_and(|asked| asked.spec.command == Command::Config);
+        let is_waiting = self.awaited.is_some_and(|ticket| !is_config(ticket));
+        let connection = &self.connection;
+        self.is_cut |=
+            is_waiting || connection.is_subscriber || connection.is_monitor || connection.is_tracking();
+        self.allow(Allowance::Stranger);
+    }
+}
+
+/// Whether a command neither shows nor changes anything but its own connection. Libraries send these when they connect.
+fn concerns_only_itself(spec: &CommandSpec) -> bool {
+    match spec.command {
+        Command::Client => matches!(spec.short_name(), "setname" | "setinfo" | "id"),
+        command => matches!(
+            command,
+            Command::Ping
+                | Command::Echo
+                | Command::Hello
+                | Command::Select
+                | Command::ReadOnly
+                | Command::ReadWrite
+                | Command::Reset
+                | Command::Quit
+        ),
     }
 }
 

@@ -112,7 +112,7 @@ pub fn map_json<'a>(map: &ClusterMap, leader_of: impl Fn(PartitionId) -> Option<
         leader: &group.leader,
     });
     let shown = Shown {
-        map: ClusterMap { settings: BTreeMap::new(), ..map.without_functions() },
+        map: ClusterMap { settings: BTreeMap::new(), ..map.without_functions().without_access_changes() },
         placement: placement.collect(),
         leaders: map.partitions.iter().map(leader_of).collect(),
         open_addresses: crate::exposure::open_addresses(map),

@@ -46,7 +46,6 @@ pub(super) struct Connection {
     /// Whether it has any subscription.
     pub(super) is_subscriber: bool,
     pub(super) cache: super::cache::Cache,
-    pub(super) is_authenticated: bool,
     /// The command that was looked up last: most are followed by another of the same name.
     last_command: Option<&'static CommandSpec>,
     /// Whether it has been seen if there is a password; before the first map nobody knows.
@@ -72,7 +71,6 @@ impl Connection {
             is_monitor: false,
             is_subscriber: false,
             cache: Default::default(),
-            is_authenticated: false,
             last_command: None,
             knows_password: false,
             silence: Silence::No,
@@ -328,7 +326,7 @@ impl Connection {
         self.select(0);
         self.set_readonly(false);
         self.stop_tracking();
-        self.is_authenticated = false;
+        self.record.admission.clear();
         self.knows_password = false;
         self.is_reply_on = self.silence == Silence::All;
         self.silence = Silence::No;

@@ -26,11 +26,13 @@ pub struct Plain {
 }
 
 impl Connection {
-    /// The connection's check: whether it asks nothing of a command but its reply. To be authenticated it has seen a map.
+    /// The connection's check: whether it asks nothing of a command but its reply. If it knows the password setting, it
+    /// has seen a map.
     #[inline]
     pub(super) fn is_plain(&self) -> bool {
         let all = self.clients.all();
-        self.is_authenticated
+        self.knows_password
+            && self.is_authenticated()
             && self.silence == Silence::No
             && !self.is_monitor
             && !self.is_tracking()

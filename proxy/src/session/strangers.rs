@@ -47,7 +47,8 @@ impl Session {
             return self.close_with(DENIED);
         }
         let command = &self.input[self.start..];
-        let allowance = match host.map() {
+        let map = self.connection.trusted_map(host);
+        let allowance = match map {
             Some(_) if !self.connection.needs_password(host) => Allowance::Full,
             Some(_) if command.starts_with(b"*") => Allowance::Stranger,
             _ => Allowance::AnyShape,
@@ -60,7 +61,7 @@ impl Session {
                 self.replies.write(self.connection.protocol(), |w| w.protocol_error(&error));
                 self.close();
             }
-            _ if host.map().is_none() => self.close_with(NO_MAP),
+            _ if map.is_none() => self.close_with(NO_MAP),
             (_, ProtocolError::MultibulkLength) => {
                 self.close_with("ERR Protocol error: unauthenticated multibulk length")
             }

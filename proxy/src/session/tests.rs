@@ -1,3 +1,4 @@
+mod admissions;
 mod guards;
 mod multi;
 mod scripts;

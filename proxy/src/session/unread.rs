@@ -62,7 +62,9 @@ impl Session {
 
     /// Strangers get no more room than the pause leaves them.
     fn is_backed_up(&self) -> bool {
-        OUTPUT_PAUSE_BYTES <= self.replies.output_bytes() && self.connection.is_authenticated && !self.is_cut
+        OUTPUT_PAUSE_BYTES <= self.replies.output_bytes()
+            && self.connection.is_authenticated()
+            && !self.is_cut
     }
 
     pub(super) fn dismiss_if_deadlocked(&mut self) {

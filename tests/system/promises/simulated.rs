@@ -109,6 +109,7 @@ fn full_map(config: &Config) -> ClusterMap {
     first.recovery = recovery(Some(&old[0]));
     second.recovery = recovery(None);
     map.meta.clone_from(first);
+    map.record_access_change(1);
     for (node, tls_first) in [("n2", None), ("n3", Some(7))] {
         map.set_worker_ports(&NodeId(node.to_owned()), Some(WorkerPorts { workers: 2, first: 5, tls_first }));
     }

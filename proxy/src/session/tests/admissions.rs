@@ -1,0 +1,199 @@
+//! Connections that an outdated map has admitted.
+
+use super::*;
+use crate::clients::CLOCK_SKEW_MAX_MS;
+use std::sync::Arc;
+
+const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
+
+/// One process, and the cluster's map, which reaches the process only when the test says so.
+struct Process {
+    clients: Arc<Clients>,
+    host: Fake,
+    current: ClusterMap,
+    now_ms: u64,
+}
+
+impl Process {
+    fn new(password: &str) -> Self {
+        let current = ClusterMap { feature_level: level::BOUNDS, ..testing::map(3, 16) };
+        let mut process = Self { clients: Clients::new(1), host: proxy(), current, now_ms: 1_000_000 };
+        process.set("requirepass", password);
+        process.catch_up();
+        process
+    }
+
+    /// CONFIG SET elsewhere, from its start to its reply.
+    fn set(&mut self, name: &str, value: &str) {
+        self.set_with_skew(name, value, 0);
+    }
+
+    /// `skew_ms`: how far the clock of the meta group's leader is ahead.
+    fn set_with_skew(&mut self, name: &str, value: &str, skew_ms: i64) {
+        self.current.settings.insert(name.to_owned(), value.to_owned());
+        self.current.epoch += 1;
+        self.current.record_access_change(self.now_ms.saturating_add_signed(skew_ms));
+        self.now_ms += 2 * CLOCK_SKEW_MAX_MS;
+        self.clients.worker(0).set_now(self.now_ms * 1000);
+    }
+
+    fn catch_up(&mut self) {
+        self.clients.follow(&self.current);
+        self.host.map = Some(self.current.clone());
+    }
+
+    fn connect_from(&self, peer: &str) -> Session {
+        let address = Address { peer: peer.to_owned(), ..address() };
+        Session::new(Mode::Proxy, self.clients.accept(99).unwrap(), &address, self.clients.worker(0))
+    }
+
+    /// A connection that has sent `first` without an error.
+    fn connect(&self, first: &str) -> Session {
+        let mut session = self.connect_from("127.0.0.1:5");
+        let reply = self.call(&mut session, first);
+        assert!(!reply.starts_with('-'), "{first}: {reply}");
+        session
+    }
+
+    /// The output so far. A command for a partition is answered `+executed`.
+    fn call(&self, session: &mut Session, command: &str) -> String {
+        session.push_input(format!("{command}\r\n").as_bytes());
+        while let Some(ticket) = session.next(&self.host).map(|ask| ask.ticket) {
+            session.answer(ticket, b"+executed\r\n");
+        }
+        let output = String::from_utf8(session.output().to_vec()).unwrap();
+        session.sent(output.len());
+        output
+    }
+
+    fn writes(&self, session: &mut Session) -> bool {
+        match self.call(session, "SET k v").as_str() {
+            "+executed\r\n" => true,
+            NOAUTH => false,
+            other => panic!("{other}"),
+        }
+    }
+}
+
+#[test]
+fn only_connections_from_after_the_change_must_authenticate() {
+    let skew_ms = CLOCK_SKEW_MAX_MS as i64 - 1;
+    for (old, login) in [("", "PING"), ("old", "AUTH old"), ("old", "HELLO 2 AUTH default old")] {
+        for skew_ms in [-skew_ms, 0, skew_ms] {
+            let mut process = Process::new(old);
+            let mut before = process.connect(login);
+            process.set_with_skew("requirepass", "new", skew_ms);
+            let mut after = process.connect(login);
+            process.call(&mut before, login);
+            assert!(process.writes(&mut after) && after.is_plain());
+            process.catch_up();
+            assert!(process.writes(&mut before), "{login} {skew_ms}");
+            assert!(!after.is_plain() && !process.writes(&mut after), "{login} {skew_ms}");
+            after.attend();
+            assert_eq!(process.call(&mut after, "AUTH new"), "+OK\r\n");
+            assert!(process.writes(&mut after));
+        }
+    }
+}
+
+#[test]
+fn the_first_missed_change_counts() {
+    let mut process = Process::new("a");
+    let mut first = process.connect("AUTH a");
+    process.set("requirepass", "b");
+    let mut between = process.connect("AUTH a");
+    process.set("requirepass", "c");
+    process.catch_up();
+    assert!(process.writes(&mut first) && !process.writes(&mut between));
+
+    process.set("requirepass", "d");
+    process.set("requirepass", "c");
+    let mut right = process.connect("AUTH c");
+    process.catch_up();
+    assert!(process.writes(&mut first) && process.writes(&mut right), "the password is the same again");
+
+    process.set("requirepass", "e");
+    let mut late = process.connect("AUTH c");
+    (0..20).for_each(|n| process.set("requirepass", &n.to_string()));
+    process.catch_up();
+    assert!(!process.writes(&mut late), "the map has forgotten the change that counts");
+}
+
+#[test]
+fn a_revoked_connection_receives_nothing_more() {
+    for command in [
+        "MONITOR",
+        "SUBSCRIBE c",
+        "BLPOP k 0",
+        "HELLO 3\r\nCLIENT TRACKING ON",
+        "MULTI\r\nMONITOR\r\nSET k v",
+    ] {
+        let mut process = Process::new("");
+        let mut before = process.connect(command);
+        process.set("requirepass", "new");
+        let mut after = process.connect(command);
+        process.catch_up();
+        assert_eq!(process.clients.worker(0).take_noted().len(), 1);
+        before.attend();
+        after.attend();
+        assert!(!before.is_over(), "{command}");
+        if command.starts_with("MULTI") {
+            let reply = process.call(&mut after, "EXEC");
+            assert!(reply.starts_with('-') && reply.contains("NOAUTH"), "{reply}");
+        } else {
+            assert!(after.is_over(), "{command}");
+        }
+    }
+}
+
+#[test]
+fn a_connection_that_never_authenticated_is_revoked_too() {
+    let mut process = Process::new("a");
+    let mut stranger = process.connect_from("127.0.0.1:5");
+    assert!(!process.writes(&mut stranger));
+    process.set("requirepass", "");
+    process.catch_up();
+    assert!(process.writes(&mut stranger));
+    process.set("requirepass", "b");
+    assert_eq!(process.call(&mut stranger, "MONITOR"), "+OK\r\n");
+    process.catch_up();
+    stranger.attend();
+    assert!(stranger.is_over());
+}
+
+#[test]
+fn protected_mode_revokes_only_other_machines() {
+    let mut process = Process::new("");
+    process.set("protected-mode", "yes");
+    let (mut near, mut far) = (process.connect("PING"), process.connect_from("192.0.2.1:5"));
+    assert!(process.writes(&mut far));
+    process.catch_up();
+    assert!(process.writes(&mut near));
+    assert!(process.call(&mut far, "SET k v").starts_with("-DENIED "));
+}
+
+#[test]
+fn a_worker_whose_map_is_behind_its_process_admits_nobody_by_it() {
+    for (old, login, refusal) in [("", "PING", "-NOAUTH "), ("old", "AUTH old", "-WRONGPASS ")] {
+        let mut process = Process::new(old);
+        process.set("requirepass", "new");
+        process.clients.follow(&process.current);
+        assert!(process.call(&mut process.connect_from("127.0.0.1:5"), login).starts_with(refusal));
+    }
+}
+
+#[test]
+fn a_process_that_doubts_its_map_admits_nobody() {
+    let mut process = Process::new("");
+    process.clients.suspend_admissions(true);
+    let mut session = process.connect("PING\r\nHELLO 2\r\nCLIENT SETNAME a");
+    for command in
+        ["SET k v", "AUTH default a", "HELLO 2 AUTH default a", "CONFIG GET *", "MONITOR", "CLIENT PAUSE 9"]
+    {
+        assert!(process.call(&mut session, command).starts_with("-LOADING "), "{command}");
+    }
+    process.set("requirepass", "new");
+    process.catch_up();
+    process.clients.suspend_admissions(false);
+    assert!(!process.writes(&mut session));
+}

@@ -1,0 +1,51 @@
+//! When the settings that admit clients were changed. A process that gets a map late learns from this which of its
+//! connections it admitted after the change, by settings that no longer held.
+
+use super::ClusterMap;
+use crate::settings::{PROTECTED_MODE, REQUIREPASS};
+use serde::{Deserialize, Serialize};
+
+/// The settings that decide who is admitted.
+pub const ACCESS_SETTINGS: [&str; 2] = [REQUIREPASS, PROTECTED_MODE];
+
+/// Most changes that the map remembers. A process that has missed all of them trusts none of its connections.
+const CHANGES_MAX: usize = 16;
+
+/// One change of the access settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct AccessChange {
+    /// Epoch of the first map that shows the change.
+    epoch: u64,
+    /// Log time of the change, ms since 1970.
+    at_ms: u64,
+}
+
+impl ClusterMap {
+    /// Records that this epoch changes who is admitted. From [`level::BOUNDS`](crate::level::BOUNDS) on.
+    pub fn record_access_change(&mut self, at_ms: u64) {
+        let changes = &mut self.meta.access_changes;
+        changes.drain(..changes.len().saturating_sub(CHANGES_MAX - 1));
+        changes.push(AccessChange { epoch: self.epoch, at_ms });
+    }
+
+    /// When the access settings of the map of `epoch` ceased to hold, ms since 1970.
+    ///
+    /// `None`: no change is recorded after that epoch. `Some(0)`: the first such change may have been forgotten.
+    pub fn access_outdated_ms(&self, epoch: u64) -> Option<u64> {
+        let changes = &self.meta.access_changes;
+        let index = changes.iter().position(|change| change.epoch > epoch)?;
+        Some(if index == 0 && changes.len() >= CHANGES_MAX { 0 } else { changes[index].at_ms })
+    }
+
+    /// Removes the recorded changes, from a copy that is shown to clients.
+    #[must_use]
+    pub fn without_access_changes(mut self) -> Self {
+        self.meta.access_changes.clear();
+        self
+    }
+
+    /// Whether both maps have the same [`ACCESS_SETTINGS`].
+    pub fn has_access_of(&self, other: &Self) -> bool {
+        ACCESS_SETTINGS.iter().all(|name| self.settings.get(*name) == other.settings.get(*name))
+    }
+}
