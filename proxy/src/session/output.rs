@@ -5,6 +5,9 @@ use std::collections::VecDeque;
 
 /// Capacity of the buffer that is kept when it is empty, bytes.
 const KEPT_BYTES: usize = 256 << 10;
+/// Bytes of a buffer beyond which another one is started. A buffer is freed only when all of it is sent, and it is copied whole
+/// when it grows, so that of a client which reads slowly or not at all must stay small.
+const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 enum Part {
@@ -56,7 +59,7 @@ impl Output {
     /// That buffer, and the count to which the caller adds what it appends.
     #[inline]
     pub(super) fn buffer(&mut self) -> (&mut Vec<u8>, &mut usize) {
-        if !matches!(self.parts.back(), Some(Part::Written(_))) {
+        if !matches!(self.parts.back(), Some(Part::Written(last)) if last.len() <= BUFFER_BYTES) {
             self.parts.push_back(Part::Written(Vec::new()));
         }
         match self.parts.back_mut() {
@@ -82,10 +85,6 @@ impl Output {
         self.sent += count;
         self.len -= count;
         if !self.first().is_empty() {
-            // A buffer is freed only when all of it is sent, so one that a slow reader never empties must not grow for ever.
-            if matches!(self.parts.back(), Some(Part::Written(last)) if 4 * KEPT_BYTES < last.len()) {
-                self.parts.push_back(Part::Written(Vec::new()));
-            }
             return;
         }
         self.sent = 0;
@@ -134,6 +133,13 @@ mod tests {
             output.sent(reply.len());
         }
         assert!(output.buffer_bytes() < 20 * KEPT_BYTES);
+    }
+
+    #[test]
+    fn replies_that_nobody_reads_take_little_more_memory_than_their_bytes() {
+        let (mut output, reply) = (Output::default(), vec![0; 2 * BUFFER_BYTES]);
+        (0..9).for_each(|_| output.write(|out| out.extend_from_slice(&reply)));
+        assert_eq!(output.buffer_bytes(), output.len());
     }
 
     #[test]

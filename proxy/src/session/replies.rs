@@ -13,9 +13,9 @@ use std::collections::VecDeque;
 const EXPECTED_BYTES_MAX: usize = 32 << 20;
 /// Size that a session's first replies are taken to have, bytes.
 const FIRST_REPLY_BYTES: usize = 1 << 20;
-/// Size that the reply of a write which returns data is taken to have at least, bytes. A read can wait until its reply has room
-/// but a write cannot, so 64 of them at a time keep replies of 4 MB within what a client may leave unread.
-const WRITE_REPLY_BYTES: usize = EXPECTED_BYTES_MAX / 64;
+/// Most unanswered commands of a session that sends writes which return data. A read can wait until its reply has room but a
+/// write cannot, and so many replies of 4 MB stay within what a client may leave unread.
+const RETURNING_WRITES_MAX: usize = 64;
 /// Most buffers of answers that are kept for the next ones, and the capacity up to which one is, bytes.
 const SPARES_MAX: usize = 64;
 const SPARE_BYTES_MAX: usize = 1 << 10;
@@ -207,7 +207,7 @@ impl ReplyQueue {
     #[inline]
     pub(super) fn expect_one(&mut self, asked: Asked) -> Ticket {
         if may_return_data(asked.spec.command) {
-            self.large_reply_bytes = self.large_reply_bytes.max(WRITE_REPLY_BYTES);
+            self.large_reply_bytes = self.large_reply_bytes.max(EXPECTED_BYTES_MAX / RETURNING_WRITES_MAX);
         }
         self.waiting.push_back(Waiting { asked: Some(asked), reply: None });
         self.last_ticket()

@@ -14,6 +14,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 /// Work of up to so many slices is done at once.
 const SLICES_AT_ONCE: usize = 16;
 
+/// A run that holds more bytes is suspended after its present slice. The worker can bound only the memory of suspended runs, and
+/// the first slices of a script in each of its partitions would otherwise add up to hundreds of megabytes.
+const BYTES_AT_ONCE: usize = 512 << 10;
+
 /// What a run weighs towards the end of a turn beside its units, each of which is about a step.
 const RUN_STEPS: usize = 16;
 
@@ -60,10 +64,14 @@ impl Run {
 
     fn go_on(&mut self, keyspace: &mut Keyspace<'_>, steps: usize, out: &mut Vec<u8>) -> bool {
         let (units_before, spent_before) = (self.engine.units_used(), keyspace.store().take_spent());
+        let (slice_steps, mut steps_left) = (self.calls.steps().max(1), steps);
         let (mut slice, start) = (self.calls.slice(keyspace, steps), out.len());
         let step = loop {
-            match self.engine.step(&mut slice, u32::try_from(steps.max(1)).unwrap_or(u32::MAX), out) {
+            match self.engine.step(&mut slice, u32::try_from(slice_steps).unwrap_or(u32::MAX), out) {
                 Step::Paused if steps == usize::MAX => {}
+                Step::Paused if steps_left > slice_steps && self.engine.bytes_used() <= BYTES_AT_ONCE => {
+                    steps_left -= slice_steps;
+                }
                 step => break step,
             }
         };

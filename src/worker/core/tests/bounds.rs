@@ -257,7 +257,7 @@ fn scripts_in_many_partitions_share_one_bound_on_memory() {
         let runs = node.groups().filter_map(Group::running_script);
         most_bytes = most_bytes.max(runs.map(|run| run.bytes.load(Ordering::Relaxed)).sum());
     }
-    assert!(keys.len() > 3 && (SCRIPT_BYTES..5 * SCRIPT_BYTES / 2).contains(&most_bytes), "{most_bytes}");
+    assert!(keys.len() > 3 && (SCRIPT_BYTES..2 * SCRIPT_BYTES).contains(&most_bytes), "{most_bytes}");
     let replies = leader.take_replies();
     assert_eq!(replies.iter().filter(|(_, reply)| reply.contains("exceeded its memory")).count(), keys.len());
 }
