@@ -164,7 +164,7 @@ impl World {
                         self.invariants.check_digest(node, group)?;
                         tops.push(group.raft().applied_index());
                         is_within &= Invariants::is_within_memory(group, &self.options);
-                        expired = expired.and(Invariants::check_expired(group));
+                        expired = expired.and_then(|()| Invariants::check_expired(group));
                     }
                 }
             }
