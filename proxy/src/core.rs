@@ -383,9 +383,10 @@ impl Proxy {
                 self.gatherings.get(gather).is_some_and(|g| self.clients.get(g.client).is_some())
             }
         };
-        if !self.upstream.is_waited_for(part.id, has_client) {
+        if !self.upstream.is_waited_for(part, has_client) {
             self.upstream.refuse_part(link, part);
-            self.handle_reply(link, &Reply { id: part.id, status: Status::Refused(UNWANTED) }, None, now_us);
+            // `Done`, because a write has been executed although its reply is dropped.
+            self.handle_reply(link, &Reply { id: part.id, status: Status::Done(UNWANTED) }, None, now_us);
             return Ok(None);
         }
         let whole = self.upstream.take_part(link, part)?;

@@ -612,6 +612,14 @@ impl<O> Lane<O> {
         self.reads_sent.get(number).map(|read| &read.call.origin)
     }
 
+    /// Who waits for the reply to a write that was sent.
+    pub(crate) fn writer(&self, session: u64, seq: u64) -> Option<&O> {
+        match &self.write(seq).filter(|_| self.session == Some(session))?.state {
+            WriteState::Open { call, .. } => Some(&call.origin),
+            WriteState::Skipped | WriteState::Answered => None,
+        }
+    }
+
     /// Ends the round: everything unanswered is to be sent again.
     pub(crate) fn go_back(&mut self, is_failure: bool) {
         self.round += 1;

@@ -20,7 +20,7 @@ use core::cell::Cell;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::frame::{self, FRAME_HEADER_BYTES};
 use ringfort_wire::request::{CONNECTION_SHIFT, ReplyPart};
-use ringfort_wire::{ClusterMap, Kind, Reply, Request, Status, WireError};
+use ringfort_wire::{ClusterMap, Kind, Reply, Request, Status, WireError, carried};
 use std::collections::{BTreeSet, VecDeque};
 
 /// First pause of a lane after a failed round, µs; it doubles with each further one.
@@ -417,19 +417,35 @@ impl Upstream {
         starved.into_iter().for_each(|p| self.make_ready(p));
     }
 
-    /// Whether anybody waits for the reply to a request: not for one that is answered, nor for a read that was given up or
-    /// asked again, or whose client is not there. What is no read is always waited for, by its lane.
-    pub(crate) fn is_waited_for(&self, request: u64, is_there: impl FnOnce(Origin) -> bool) -> bool {
-        self.flights.get(flight_key(request)).is_some_and(|flight| match flight.what {
-            What::Read(number) => {
-                self.places[usize::from(flight.lane)].lane.reader(number).copied().is_some_and(is_there)
+    /// Whether anybody waits for the reply that a part belongs to: not if its request is answered, given up or asked again, or
+    /// if its client is not there.
+    pub(crate) fn is_waited_for(&self, part: &ReplyPart<'_>, is_there: impl FnOnce(Origin) -> bool) -> bool {
+        let Some(flight) = self.flights.get(flight_key(part.id)) else { return false };
+        let lane = &self.places[usize::from(flight.lane)].lane;
+        match flight.what {
+            What::Read(number) => lane.reader(number).copied().is_some_and(is_there),
+            // What a script has published is sent on even if its client is gone, and only the first part shows whether there is
+            // any. Other writes of the partition wait behind this reply, so it is worth ending early.
+            What::Write { session, seq } => {
+                let link = self.nodes[flight.link.node].links.get(usize::from(flight.link.worker));
+                link.is_none_or(|link| link.large.is_some())
+                    || carried::is_wrapped(part.bytes)
+                    || lane.writer(session, seq).copied().is_some_and(is_there)
             }
-            What::Open | What::Write { .. } | What::Skip { .. } => true,
-        })
+            What::Open | What::Skip { .. } => true,
+        }
+    }
+
+    /// Notes that the reply to a request is large. If that is a write, its partition must learn soon that the reply has come.
+    fn expect_large_reply(&mut self, request: u64) {
+        if let Some(&Flight { lane, what: What::Write { .. }, .. }) = self.flights.get(flight_key(request)) {
+            self.places[usize::from(lane)].lane.expect_large_reply();
+        }
     }
 
     /// Takes a part of a large reply for which nobody waits, and has the node send no more of it.
     pub(crate) fn refuse_part(&mut self, id: LinkId, part: &ReplyPart<'_>) {
+        self.expect_large_reply(part.id);
         let is_under_way = self.flights.get(flight_key(part.id)).is_some_and(|flight| flight.link == id);
         let Some(link) = self.link_mut(id) else { return };
         link.large.take_if(|large| large.id() == part.id);
@@ -455,9 +471,7 @@ impl Upstream {
         }
         frame::put(&mut link.output, Kind::PartTaken, |_| ());
         let Some(whole) = link.large.take_if(|large| large.is_whole()) else { return Ok(None) };
-        if let Some(&Flight { lane, what: What::Write { .. }, .. }) = self.flights.get(flight_key(part.id)) {
-            self.places[usize::from(lane)].lane.expect_large_reply();
-        }
+        self.expect_large_reply(part.id);
         Ok(Some(whole.into_pieces()))
     }
 

@@ -1065,6 +1065,31 @@ fn is_asked_once_while_signs_come(command: &str, sign: impl Fn(&mut Sim, LinkId)
 }
 
 #[test]
+fn a_write_whose_client_is_gone_is_settled_and_acknowledged_at_the_first_part_of_its_reply() {
+    let mut quiet = Quiet::new(1);
+    quiet.say(0, "APPEND k1 <a>\r\n");
+    assert_eq!(quiet.replies(0, 100_000).len(), 1);
+    let (proxy, client, now_us) = (&mut quiet.0.proxy, quiet.0.clients[0].id, quiet.0.now_us);
+    let last_request = |proxy: &mut Proxy| {
+        proxy.turn(now_us);
+        let (link, mut bytes) = (proxy.links_with_output()[0], Vec::new());
+        proxy.take_link_output(link, &mut bytes);
+        let mut rest = &bytes[..];
+        while let Some(frame) = frame::next(rest).unwrap().filter(|frame| frame.kind != Kind::Request) {
+            rest = &rest[frame.consumed..];
+        }
+        let request = Request::decode(frame::next(rest).unwrap().unwrap().body).unwrap();
+        (link, request.id, (request.kind, request.seq, request.acked))
+    };
+    proxy.client_data(client, b"GETDEL k1\r\n");
+    let (link, id, _) = last_request(proxy);
+    proxy.client_close(client);
+    let part = ReplyPart { id, whole_len: 1 << 20, bytes: b"$" };
+    assert_eq!(proxy.link_part(link, &part, now_us), Ok(None));
+    assert_eq!((proxy.unanswered(), last_request(proxy).2), (0, (RequestKind::Skip, 3, 2)));
+}
+
+#[test]
 fn of_a_large_reply_no_more_is_sent_when_its_client_is_gone() {
     for ask in ["GET k1\r\n", "MGET k1\r\n"] {
         let mut quiet = Quiet::new(2);
