@@ -1,6 +1,6 @@
 //! Checks that every command is charged for the work that it does.
 //!
-//! Each [case](Case) of `measure/work/cases.txt` runs on each [shape](Shape) of data.
+//! Each case of `measure/work/cases.txt` runs on each shape of data.
 //!
 //! | checked | by |
 //! | --- | --- |

@@ -7,7 +7,7 @@
 //! and the growth of all entries under way, less what these delete, stay within the quota. Growth is an upper bound
 //! ([`Store::growth_max`](ringfort_store::Store::growth_max)); a victim that a write under way changed stays. When that has
 //! left the partition above its quota, or nothing more may go, the entries under way are awaited before the next one.
-//! Expired keys are deleted before any other key is evicted: see [`super::expiry`].
+//! Expired keys are deleted before any other key is evicted: see `expiry.rs`.
 
 use super::machine::{PartitionMachine, parse};
 use super::{Batch, ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
