@@ -594,7 +594,9 @@ fn large_replies_shorten_the_pipeline_so_that_the_client_is_not_cut() {
         answered += tickets.len();
         tickets.drain(..).rev().for_each(|ticket| session.answer(ticket, &reply));
         assert!(!session.is_over() && !session.output().is_empty());
-        session.sent(session.output().len());
+        while !session.output().is_empty() {
+            session.sent(session.output().len());
+        }
     }
     // Small replies make it long again.
     see_replies(&mut session, 600, b"$-1\r\n");
