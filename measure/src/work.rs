@@ -9,7 +9,7 @@
 //! | The charge at each feature level is the one in `measure/work/charges.txt`. | the tests |
 //! | A step takes about as much CPU time as one of LPOS, no slice is long, and the default budget ends loops soon. | [`timing`] |
 //!
-//! `ringfort-measure --charges` prints the recorded charges anew. Those of a released level must never change: replicas of two
+//! `ringfort-measure --charges` prints the charges to record. The charges of a released level must never change: replicas of two
 //! versions would end a script at different points.
 
 mod cases;

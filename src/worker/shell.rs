@@ -61,7 +61,7 @@ pub struct ShellOptions {
 }
 
 /// Runs a worker until [`Input::Stop`]; `ready` is called when its snapshots are loaded, and it works when that returns.
-/// Its turns then replay the logs.
+/// The worker's first turns replay the logs of its partitions.
 ///
 /// # Errors
 /// Its data cannot be read, or it cannot go on: the process must stop.

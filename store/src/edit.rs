@@ -106,7 +106,7 @@ impl Store {
             }
             let (kind, form) = collection.close();
             if let Form::Large(_) = form {
-                // Its old entries have moved into a tree.
+                // The collection has outgrown its compact form, and all its old entries were inserted into a tree.
                 self.count_work(old_len * SEARCH / 2);
             }
             self.put_form(place, at, key, (kind, form), expires_at_ms);
@@ -139,7 +139,7 @@ impl Store {
         });
         if let Some(form) = compact {
             if let (_, Form::Compact(run)) = &form {
-                // Its entries have moved out of their tree.
+                // The collection has become compact, and all its entries were copied out of the tree.
                 self.count_work(run.as_run().len());
             }
             self.put_form(place, Some(at), key, form, expires_at_ms);

@@ -59,7 +59,7 @@ const LOOPS: [&str; 14] = [
 /// Measures the cases and loops whose text contains `filter`, and writes a line for each. Returns the number of misses.
 ///
 /// # Errors
-/// Those of `out`.
+/// The report cannot be written to `out`.
 pub fn check(filter: &str, out: &mut impl Write) -> io::Result<usize> {
     let mut many = Data::new(Shape::Many, Scale::FULL);
     let reference_ns = step_ns(&measure(&Case::parse(REFERENCE), &mut many).repeated);

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 /// How long one node may take to greet before another is asked: a paused process still accepts connections.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same until its answer, which waits for disks. Asking again would start the change anew.
+/// How long one node may take to answer, which includes a wait for disks. Asking again would restart the change.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// First pause after a failed attempt; it doubles up to the longest.
 const PAUSE: Duration = Duration::from_millis(10);

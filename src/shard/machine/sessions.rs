@@ -183,7 +183,7 @@ impl Sessions {
             session.bytes -= bytes;
             self.held_bytes -= held_bytes;
         }
-        // The proxy has the replies up to `acked`. If some of those writes are not here, the group has started anew without
+        // The proxy has the replies up to `acked`. If some of those writes are not here, the group has restarted without
         // them: they are lost, the proxy will not send them again, and no late copy of them may be executed.
         session.last = session.last.max(acked.min(seq.saturating_sub(1)));
         let last = session.last;

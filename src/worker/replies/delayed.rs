@@ -6,7 +6,7 @@ use ringfort_wire::GroupId;
 use ringfort_wire::request::{CONNECTION_SHIFT, connection_of};
 use std::collections::BTreeMap;
 
-/// Those reads, until their replies have left.
+/// The reads of one link that are parked, take long or have a large reply. Each stays here until its reply has left.
 #[derive(Debug, Default)]
 pub(super) struct DelayedReads {
     /// By the id of the request, so the reads of one connection stand together.
