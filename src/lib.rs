@@ -5,6 +5,7 @@
 
 pub mod cli;
 pub mod clock;
+mod compat;
 pub mod config;
 pub mod failpoint;
 mod files;

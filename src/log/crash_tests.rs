@@ -112,7 +112,7 @@ impl Life {
         job.run()?;
         self.snapshots.insert(group, index);
         self.files.complete(group, index)?;
-        let mark = Mark { index, term, conf };
+        let mark = SnapshotPoint { index, term, conf };
         self.log.stage_mark(group, &mark, !is_received)?;
         let model = self.staged.entry(group).or_default();
         model.entries = if is_received { BTreeMap::new() } else { model.entries.split_off(&(index + 1)) };

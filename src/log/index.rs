@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::record::{Framed, Record};
 use super::table::ByGroup;
-use super::{HardState, Identity, Mark, Recovered};
+use super::{HardState, Identity, Recovered, SnapshotPoint};
 
 /// Where a record lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl Ledger {
 pub(super) struct Group {
     pub(super) identity: Stored<Identity>,
     pub(super) hard_state: Stored<HardState>,
-    pub(super) mark: Stored<Mark>,
+    pub(super) mark: Stored<SnapshotPoint>,
     pub(super) first: u64,
     pub(super) places: VecDeque<Place>,
     pub(super) terms: VecDeque<(u64, u64)>,
@@ -163,7 +163,7 @@ impl Group {
     }
 
     /// Drops the entries up to `mark.index`, or all without `keep_log`.
-    fn set_mark(&mut self, mark: Mark, keep_log: bool, place: Place, ledger: &mut Ledger) {
+    fn set_mark(&mut self, mark: SnapshotPoint, keep_log: bool, place: Place, ledger: &mut Ledger) {
         while self.first <= mark.index || !keep_log {
             let Some(place) = self.places.pop_front() else { break };
             self.entries_bytes -= u64::from(place.bytes);
@@ -226,7 +226,7 @@ impl Index {
             Record::HardState(state) => ledger.replace(&mut group.hard_state, state, place),
             Record::Identity(identity) => ledger.replace(&mut group.identity, identity, place),
             Record::Mark { index, term, conf, keep_log } => {
-                let mark = Mark { index, term, conf: Bytes::copy_from_slice(conf) };
+                let mark = SnapshotPoint { index, term, conf: Bytes::copy_from_slice(conf) };
                 group.set_mark(mark, keep_log, place, ledger);
             }
             Record::Remove => {}
@@ -240,7 +240,7 @@ impl Index {
 struct Replayed {
     identity: Stored<Identity>,
     hard_state: Stored<HardState>,
-    mark: Stored<Mark>,
+    mark: Stored<SnapshotPoint>,
     entries: BTreeMap<u64, (Place, u64)>,
 }
 
@@ -268,7 +268,7 @@ impl Replay {
             Record::HardState(value) => group.hard_state = Stored { value, place: Some(place) },
             Record::Identity(value) => group.identity = Stored { value, place: Some(place) },
             Record::Mark { index, term, conf, keep_log } => {
-                let value = Mark { index, term, conf: Bytes::copy_from_slice(conf) };
+                let value = SnapshotPoint { index, term, conf: Bytes::copy_from_slice(conf) };
                 group.mark = Stored { value, place: Some(place) };
                 group.entries = match index.checked_add(1) {
                     Some(next) if keep_log => group.entries.split_off(&next),

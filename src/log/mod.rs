@@ -150,7 +150,7 @@ pub struct HardState {
 
 /// The point after which the log of a group starts: the last entry that its snapshot contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Mark {
+pub struct SnapshotPoint {
     /// Index of the last entry before the log; 0 for an empty start.
     pub index: u64,
     /// Term of that entry.
@@ -192,7 +192,7 @@ pub struct Recovered {
     /// Raft's hard state.
     pub hard_state: HardState,
     /// The log starts after this.
-    pub mark: Mark,
+    pub mark: SnapshotPoint,
     /// Index of the last entry, or of the mark when there is none.
     pub last_index: u64,
     /// Runs of terms: index of the first entry of each run, and its term.
@@ -355,7 +355,7 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// [`LogError::Compacted`] when a compaction would go back, [`LogError::Failed`], [`LogError::TooLarge`].
-    pub fn stage_mark(&mut self, group: u16, mark: &Mark, keep_log: bool) -> Result<(), LogError> {
+    pub fn stage_mark(&mut self, group: u16, mark: &SnapshotPoint, keep_log: bool) -> Result<(), LogError> {
         let (old, last) = self.staged_range(group);
         if keep_log && mark.index < old {
             return Err(LogError::Compacted { group, index: mark.index, mark: old });
@@ -743,3 +743,5 @@ fn longest_run(group: &Group, at: u64, hi: u64, bytes_max: usize, forced: bool) 
     }
     Some((run, count))
 }
+
+pub use crate::compat::log::*;

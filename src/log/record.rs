@@ -1,6 +1,6 @@
 //! Encoding and decoding of segment files; the layout is documented in the [module](super) above.
 
-use super::{HardState, Identity, LogEntry, Mark, Standing};
+use super::{HardState, Identity, LogEntry, SnapshotPoint, Standing};
 
 pub(super) const SEGMENT_HEADER_BYTES: usize = 48;
 pub(super) const WRITE_HEADER_BYTES: usize = 32;
@@ -229,7 +229,7 @@ pub(super) fn put_identity(out: &mut Vec<u8>, group: u16, identity: &Identity) {
     });
 }
 
-pub(super) fn put_mark(out: &mut Vec<u8>, group: u16, mark: &Mark, keep_log: bool) {
+pub(super) fn put_mark(out: &mut Vec<u8>, group: u16, mark: &SnapshotPoint, keep_log: bool) {
     put(out, group, if keep_log { KIND_COMPACT } else { KIND_INSTALL }, 0, |out| {
         out.extend_from_slice(&mark.index.to_le_bytes());
         out.extend_from_slice(&mark.term.to_le_bytes());
@@ -331,7 +331,7 @@ mod tests {
             let (mut entry, mut mark) = (Vec::new(), Vec::new());
             let data = bytes::Bytes::new();
             put_entry(&mut entry, 1, &LogEntry { index, term: 1, kind: 0, data: data.clone() }, false);
-            put_mark(&mut mark, 1, &Mark { index, term: 1, conf: data }, true);
+            put_mark(&mut mark, 1, &SnapshotPoint { index, term: 1, conf: data }, true);
             assert_eq!(decode(&entry).is_ok(), index != u64::MAX);
             assert_eq!(decode(&mark).is_ok(), index != u64::MAX);
         }

@@ -69,7 +69,7 @@ fn recovers_what_was_written() {
     let (mut log, recovered) = open(&disk, 4096);
     assert_eq!(recovered, []);
     let identity = Identity { replica: 9, incarnation: 2, standing: Standing::Suspect };
-    let mark = Mark { index: 10, term: 3, conf: Bytes::from_static(b"conf") };
+    let mark = SnapshotPoint { index: 10, term: 3, conf: Bytes::from_static(b"conf") };
     let hard_state = HardState { term: 5, vote: 9, commit: 12 };
     log.stage_identity(4, &identity).unwrap();
     log.stage_mark(4, &mark, false).unwrap();
@@ -144,17 +144,19 @@ fn refuses_entries_that_do_not_fit() {
     // Staged entries count before they are written.
     log.stage_entries(1, &[entry(1, 1, "a"), entry(2, 1, "b")]).unwrap();
     log.stage_entries(1, &[entry(3, 1, "c")]).unwrap();
-    log.stage_mark(1, &Mark { index: 2, ..Mark::default() }, true).unwrap();
+    log.stage_mark(1, &SnapshotPoint { index: 2, ..SnapshotPoint::default() }, true).unwrap();
     assert!(matches!(log.stage_entries(1, &[entry(2, 1, "")]), Err(LogError::Compacted { mark: 2, .. })));
     log.write().unwrap();
     assert_eq!((log.first_index(1), log.last_index(1)), (3, 3));
     assert!(matches!(log.read(1, 2, 4, 99), Err(LogError::Compacted { mark: 2, .. })));
     assert!(matches!(log.read(1, 3, 5, 99), Err(LogError::Beyond { last: 3, .. })));
     assert!(
-        log.stage_mark(1, &Mark { index: 1, ..Mark::default() }, true).is_err(),
+        log.stage_mark(1, &SnapshotPoint { index: 1, ..SnapshotPoint::default() }, true).is_err(),
         "a mark never goes back"
     );
-    assert!(log.stage_mark(1, &Mark { index: u64::MAX, ..Mark::default() }, false).is_err());
+    assert!(
+        log.stage_mark(1, &SnapshotPoint { index: u64::MAX, ..SnapshotPoint::default() }, false).is_err()
+    );
 }
 
 #[test]
@@ -388,7 +390,8 @@ fn works_in_a_folder_and_syncs_on_another_thread() {
         log.stage_entries(1, &[entry(index, 1, &"x".repeat(50))]).unwrap();
         log.stage_hard_state(1, &HardState { term: 1, vote: 2, commit: index }).unwrap();
         if index % 8 == 0 {
-            log.stage_mark(1, &Mark { index: index - 2, term: 1, conf: Bytes::new() }, true).unwrap();
+            log.stage_mark(1, &SnapshotPoint { index: index - 2, term: 1, conf: Bytes::new() }, true)
+                .unwrap();
         }
         log.write().unwrap();
         maintain(&mut log).unwrap();
@@ -411,7 +414,7 @@ fn works_in_a_folder_and_syncs_on_another_thread() {
 pub(super) struct ModelGroup {
     pub(super) identity: Identity,
     pub(super) hard_state: HardState,
-    pub(super) mark: Mark,
+    pub(super) mark: SnapshotPoint,
     pub(super) entries: BTreeMap<u64, LogEntry>,
 }
 
@@ -509,13 +512,15 @@ impl Simulation {
             }
             5..7 => {
                 let index = group.mark.index + self.rng.next() % (group.last() - group.mark.index + 2);
-                group.mark = Mark { index, term: self.rng.next(), conf: Bytes::from_static(b"compacted") };
+                group.mark =
+                    SnapshotPoint { index, term: self.rng.next(), conf: Bytes::from_static(b"compacted") };
                 group.entries = group.entries.split_off(&(index + 1));
                 self.log.stage_mark(id, &group.mark, true)
             }
             7 => {
                 let index = self.rng.next() % 100;
-                group.mark = Mark { index, term: self.rng.next(), conf: Bytes::from_static(b"installed") };
+                group.mark =
+                    SnapshotPoint { index, term: self.rng.next(), conf: Bytes::from_static(b"installed") };
                 group.entries.clear();
                 self.log.stage_mark(id, &group.mark, false)
             }

@@ -635,7 +635,7 @@ mod tests {
             group: 1,
             identity: crate::log::Identity::default(),
             hard_state: HardState { term: 5, vote: 2, commit: 0 },
-            mark: crate::log::Mark { index: 10, term: 2, conf: Bytes::new() },
+            mark: crate::log::SnapshotPoint { index: 10, term: 2, conf: Bytes::new() },
             last_index: 20,
             terms: vec![(11, 3), (18, 5)],
         };

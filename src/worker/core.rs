@@ -56,7 +56,7 @@ use super::status::WorkerStatus;
 use super::watchers::Watchers;
 use crate::clock::{Clock, Now};
 use crate::failpoint::{self, Point};
-use crate::log::{Disk, Log, LogEntry, LogError, LogOptions, Mark, SnapshotFiles, SyncJob};
+use crate::log::{Disk, Log, LogEntry, LogError, LogOptions, SnapshotFiles, SnapshotPoint, SyncJob};
 use crate::shard::limits::Limits;
 use crate::shard::membership::Membership;
 use crate::shard::raft::{EntryReader, Message, TICK_MS};
@@ -500,7 +500,7 @@ impl<D: Disk> WorkerCore<D> {
                 failpoint::hit(Point::SnapshotMark)?;
                 // Only now may the log before it go.
                 let members = Membership::decode(&header.conf)?;
-                let mark = Mark { index: header.index, term: header.term, conf: header.conf };
+                let mark = SnapshotPoint { index: header.index, term: header.term, conf: header.conf };
                 self.log.borrow_mut().stage_mark(id, &mark, true)?;
                 let garbage = group.compacted(header.index, header.term, members.unwrap_or_default());
                 self.jobs.push(Job::Free(Box::new(garbage)));

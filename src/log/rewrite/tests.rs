@@ -8,7 +8,7 @@ fn outgrow_first_segment(log: &mut Log<MemDisk>) {
     for index in 1..=40 {
         put(log, 1, &[entry(index, 1, &"x".repeat(100))]).unwrap();
     }
-    log.stage_mark(1, &Mark { index: 40, term: 1, conf: Bytes::new() }, true).unwrap();
+    log.stage_mark(1, &SnapshotPoint { index: 40, term: 1, conf: Bytes::new() }, true).unwrap();
     log.write().unwrap();
     sync(log);
     log.maintain().unwrap();
@@ -23,7 +23,7 @@ fn a_job_makes_durable_what_replaced_a_segment_and_then_deletes_it() {
     }
     sync(&mut log);
     assert!(4 < segments(&disk).len());
-    log.stage_mark(1, &Mark { index: 20, term: 1, conf: Bytes::new() }, true).unwrap();
+    log.stage_mark(1, &SnapshotPoint { index: 20, term: 1, conf: Bytes::new() }, true).unwrap();
     log.write().unwrap();
     maintain(&mut log).unwrap();
     disk.fail_next_sync();
@@ -48,7 +48,7 @@ fn a_dead_segment_that_is_not_durable_is_no_torn_tail() {
             for index in 1..=10 {
                 put(&mut log, 1, &[entry(index, 1, "data")]).unwrap();
             }
-            log.stage_mark(1, &Mark { index: 10, term: 1, conf: Bytes::new() }, true).unwrap();
+            log.stage_mark(1, &SnapshotPoint { index: 10, term: 1, conf: Bytes::new() }, true).unwrap();
             log.write().unwrap();
             maintain(&mut log).unwrap();
             let job = log.sync_job().unwrap();
@@ -82,7 +82,7 @@ fn rewrites_what_pins_an_old_segment() {
     for index in 1..=500_u64 {
         put(&mut log, 1, &[entry(index, 1, &"x".repeat(100))]).unwrap();
         if index % 10 == 0 {
-            log.stage_mark(1, &Mark { index, term: 1, conf: Bytes::new() }, true).unwrap();
+            log.stage_mark(1, &SnapshotPoint { index, term: 1, conf: Bytes::new() }, true).unwrap();
             log.write().unwrap();
         }
         maintain(&mut log).unwrap();
@@ -111,7 +111,7 @@ fn what_is_replaced_or_dead_while_it_is_read_is_not_copied() {
     log.maintain().unwrap();
     assert!(log.rewrite_job().is_none(), "one at a time");
     put(&mut log, 9, &[entry(2, 2, "replaces")]).unwrap();
-    log.stage_mark(8, &Mark { index: 1, term: 1, conf: Bytes::new() }, true).unwrap();
+    log.stage_mark(8, &SnapshotPoint { index: 1, term: 1, conf: Bytes::new() }, true).unwrap();
     log.stage_remove_group(7).unwrap();
     log.write().unwrap();
     log.rewrite_read(job.run()).unwrap();
@@ -141,7 +141,7 @@ fn an_entry_that_cannot_be_read_and_is_dead_by_then_is_no_error() {
     outgrow_first_segment(&mut log);
     let read = log.rewrite_job().expect("the first segment is mostly dead").run();
     assert!(matches!(read, Err(LogError::Unreadable { group: 9, index: 1, .. })), "{read:?}");
-    log.stage_mark(9, &Mark { index: 1, term: 1, conf: Bytes::new() }, true).unwrap();
+    log.stage_mark(9, &SnapshotPoint { index: 1, term: 1, conf: Bytes::new() }, true).unwrap();
     log.write().unwrap();
     log.rewrite_read(read).unwrap();
     sync(&mut log);
@@ -160,7 +160,7 @@ fn a_segment_with_an_entry_that_cannot_be_read_is_kept_until_that_is_compacted()
         put(&mut log, 1, &[entry(index, 1, &"x".repeat(100))]).unwrap();
     }
     let compact = |log: &mut Log<MemDisk>, group: u16, index: u64| {
-        log.stage_mark(group, &Mark { index, term: 2, conf: Bytes::new() }, true).unwrap();
+        log.stage_mark(group, &SnapshotPoint { index, term: 2, conf: Bytes::new() }, true).unwrap();
         log.write().unwrap();
         sync(log);
     };

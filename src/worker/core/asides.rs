@@ -11,7 +11,7 @@
 use super::members::{Found, judge};
 use super::start::{machine_index, new_machine};
 use super::{HOUSEKEEPING_TICKS, WorkerCore, no_room, snapshots::Restore};
-use crate::log::{Disk, HardState, Identity, LogError, Mark, Recovered, SnapshotHeader, Standing};
+use crate::log::{Disk, HardState, Identity, LogError, Recovered, SnapshotHeader, SnapshotPoint, Standing};
 use crate::meta::recover;
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
@@ -327,7 +327,7 @@ impl<D: Disk> WorkerCore<D> {
         let mut log = self.log.borrow_mut();
         log.stage_remove_group(id.0)?;
         log.stage_identity(id.0, &Identity { replica, incarnation, standing: Standing::Active })?;
-        log.stage_mark(id.0, &Mark { index, term, conf }, false)?;
+        log.stage_mark(id.0, &SnapshotPoint { index, term, conf }, false)?;
         log.stage_hard_state(id.0, &HardState { term, vote: 0, commit: index })?;
         let from = old.map_or(0, |old| old.identity.replica);
         tracing::warn!(

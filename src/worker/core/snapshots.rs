@@ -4,7 +4,8 @@ use super::start::machine_index;
 use super::{HOUSEKEEPING_TICKS, Job, WorkerCore, no_room};
 use crate::failpoint::{self, Point};
 use crate::log::{
-    Disk, IncomingSnapshot, LogError, Mark, SnapshotHeader, SnapshotJob, SnapshotReader, SnapshotWriter,
+    Disk, IncomingSnapshot, LogError, SnapshotHeader, SnapshotJob, SnapshotPoint, SnapshotReader,
+    SnapshotWriter,
 };
 use crate::meta::MetaMachine;
 use crate::shard::machine::MachineRestorer;
@@ -337,7 +338,7 @@ impl<D: Disk> WorkerCore<D> {
         let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
         group.snapshot_abort();
         self.jobs.push(Job::Free(Box::new(group.install(machine))));
-        self.log.borrow_mut().stage_mark(id, &Mark { index, term, conf }, false)?;
+        self.log.borrow_mut().stage_mark(id, &SnapshotPoint { index, term, conf }, false)?;
         failpoint::pass(Point::SnapshotInstalled);
         Ok(())
     }

@@ -8,7 +8,7 @@ use super::plain::ShortWay;
 use super::reads::ReadBatch;
 use super::time::Time;
 use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Restore};
-use crate::log::{Disk, HardState, Identity, Log, Mark, Recovered, SnapshotFiles, Standing};
+use crate::log::{Disk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
 use crate::shard::raft::Start;
@@ -245,7 +245,7 @@ impl<D: Disk> WorkerCore<D> {
             // A crash between the snapshot and the log's mark leaves a snapshot that is ahead of the mark.
             if header.index > mark.index {
                 let keep_log = log.term(id.0, header.index) == Some(header.term);
-                mark = Mark { index: header.index, term: header.term, conf: header.conf };
+                mark = SnapshotPoint { index: header.index, term: header.term, conf: header.conf };
                 log.stage_mark(id.0, &mark, keep_log)?;
                 if keep_log {
                     let keep = terms.iter().rposition(|&(start, _)| start <= mark.index + 1).unwrap_or(0);
