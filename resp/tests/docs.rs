@@ -1,52 +1,56 @@
-//! `docs/commands.md` is written from the table of commands: this fails when the file is not what the table says.
+//! Generates `docs/commands.md` from the command table, and fails if the committed page differs.
 //!
-//! `UPDATE_DOCS=1 cargo test -p ringfort-resp --test docs` writes it anew.
+//! `UPDATE_DOCS=1 cargo test -p ringfort-resp --test docs` rewrites the page.
 
 use core::fmt::Write as _;
-use ringfort_resp::commands::{find, refusal, syntax};
+use ringfort_resp::commands::{find, refusal, syntax, write_command_docs};
+use ringfort_resp::{CommandSpec, Protocol, ReplyWriter};
 use std::collections::BTreeMap;
 
-/// Commands that are there, but not quite as in Redis.
+/// Supported commands that differ from Redis 7.2, each with a note on the difference.
 const PARTLY: &[(&str, &str)] = &[
     ("acl|users", "always `default`, the one user"),
     ("acl|whoami", "always `default`, the one user"),
     ("asking", "does nothing: slots do not migrate one by one"),
-    ("auth", "one user, `default`, with the password of the setting `requirepass`"),
+    ("auth", "there is one user, `default`, and `requirepass` sets its password"),
     ("bitfield", "offsets below 2^28"),
     ("bitfield_ro", "offsets below 2^28"),
     ("bitop", "keys of one slot"),
     ("blmove", "keys of one slot; see [blocking commands](blocking.md)"),
     ("brpoplpush", "keys of one slot; see [blocking commands](blocking.md)"),
-    ("client|kill", "the connections of the process that is asked; MAXAGE as in Redis 7.4"),
-    ("client|list", "the connections of the process that is asked; argv-mem, multi-mem and oll are 0"),
-    ("client|no-evict", "shown by CLIENT LIST; no client is evicted anyway"),
-    ("client|no-touch", "a write counts as a use all the same"),
-    ("client|pause", "the clients of the process that is asked; CLIENT UNPAUSE is never held up"),
+    ("client|kill", "only connections of the same process; has MAXAGE of Redis 7.4"),
+    ("client|list", "only connections of the same process; argv-mem, multi-mem and oll are 0"),
+    ("client|no-evict", "only sets the flag in CLIENT LIST, because clients are never evicted"),
+    ("client|no-touch", "writes still count as a use of the key"),
+    ("client|pause", "only clients of the same process; CLIENT UNPAUSE is never paused"),
     ("client|tracking", "not inside MULTI; REDIRECT within one process; see [caching.md](caching.md)"),
-    ("client|unblock", "the connections of the process that is asked"),
-    ("cluster|count-failure-reports", "always 0: the voters of each partition find out by themselves"),
+    ("client|unblock", "only connections of the same process"),
+    ("cluster|count-failure-reports", "always 0: each partition detects failures through Raft"),
     ("cluster|links", "direction, node and events only; a proxy has none"),
+    ("cluster|myshardid", "the id of the leading node, because each partition has its own set of nodes"),
     (
-        "cluster|myshardid",
-        "the id of the node that leads; the nodes of a shard differ from partition to partition",
+        "cluster|nodes",
+        "a node that leads any partition is a master of those slots; a proxy shows itself as the only node",
     ),
-    ("cluster|nodes", "a node that leads any partition is a master with the slots that it leads"),
-    ("cluster|replicas", "the nodes that lead nothing themselves"),
+    ("cluster|replicas", "lists only nodes that lead no partition"),
     ("cluster|shards", "replication-offset is 0; a partition without a known leader has health `fail`"),
     ("cluster|slaves", "as CLUSTER REPLICAS"),
-    ("cluster|slots", "nodes that lead anything are named as replicas only after READONLY"),
+    (
+        "cluster|slots",
+        "a node that leads any partition is listed as a replica only after READONLY; a proxy shows itself as the only node",
+    ),
     ("command|list", "there are no modules to filter by"),
-    ("config|get", "the settings that Ringfort has, under Redis's names; see configuration.md"),
-    ("config|rewrite", "always refused: what CONFIG SET changes belongs to the cluster, not to a file"),
-    ("config|set", "for the whole cluster; see configuration.md"),
+    ("config|get", "Ringfort's [settings](configuration.md#settings-of-the-cluster), under Redis's names"),
+    ("config|rewrite", "always refused: the cluster stores its settings itself"),
+    ("config|set", "changes the [settings](configuration.md#settings-of-the-cluster) of the whole cluster"),
     ("copy", "keys of one slot; another database through a proxy only"),
-    ("dbsize", "the sum over the partitions, asked at about the same time"),
-    ("del", "over several partitions not one step"),
+    ("dbsize", "the sum over all partitions; not atomic"),
+    ("del", "not atomic across partitions"),
     (
         "dump",
-        "not compressed, up to 48 MiB; Redis since 5.0 and Valkey restore it; a stream needs Redis 7.0, with consumers 7.2",
+        "uncompressed, up to 48 MiB; Valkey and Redis 5.0 or newer can restore it; a stream needs Redis 7.0, or 7.2 if it has consumers",
     ),
-    ("eval", "keys of one slot, and a budget; see [scripts](scripts.md)"),
+    ("eval", "keys of one slot; work and memory are limited; see [scripts](scripts.md)"),
     ("eval_ro", "as EVAL"),
     ("evalsha", "as EVAL"),
     ("evalsha_ro", "as EVAL"),
@@ -57,64 +61,68 @@ const PARTLY: &[(&str, &str)] = &[
     ("fcall_ro", "as FCALL"),
     ("function|kill", "as SCRIPT KILL"),
     ("function|load", "up to 1 MiB each and 4 MiB in all; not inside MULTI"),
-    ("exec", "the keys of all its commands lie in one slot"),
-    ("flushall", "partition by partition, not one step"),
+    ("exec", "all keys of the transaction must be in one slot"),
+    ("flushall", "not atomic across partitions"),
     ("flushdb", "as FLUSHALL"),
     ("georadius", "keys of one slot; without STORE or STOREDIST counted as GEORADIUS_RO"),
     ("georadiusbymember", "keys of one slot; without STORE or STOREDIST counted as GEORADIUSBYMEMBER_RO"),
     ("geosearchstore", "keys of one slot; the last digits of a stored distance may differ from Redis's"),
     ("getbit", "offsets below 2^28"),
-    ("hrandfield", "a negative count down to -1048576"),
+    ("hrandfield", "a negative count is limited to -1048576"),
+    ("hscan", "also takes NOVALUES, as in Redis 7.4"),
     (
         "info",
-        "of the process that is asked; a proxy shows the cluster's keys, [memory and hits](metrics.md#info)",
+        "describes one process, but a proxy shows the whole cluster's keys, [memory and hits](metrics.md#info)",
     ),
-    ("lastsave", "the present time: nothing that was answered waits to be saved"),
+    ("lastsave", "the current time, because every acknowledged write is already in the log"),
     (
         "keys",
-        "through a proxy over the whole cluster, partition by partition; on a node over the partitions that it leads",
+        "a proxy searches the whole cluster, partition by partition; a node searches the partitions that it leads",
     ),
-    ("latency|doctor", "says where to look instead: no events are watched"),
-    ("latency|graph", "no events are watched"),
-    ("latency|histogram", "of the process that is asked; up to powers of two of µs, from decoding to answer"),
-    ("latency|history", "always empty: no events are watched"),
-    ("latency|latest", "always empty: no events are watched"),
-    ("latency|reset", "always 0: no events are watched"),
+    ("latency|doctor", "there is no latency monitor; the reply names alternatives"),
+    ("latency|graph", "there is no latency monitor"),
+    (
+        "latency|histogram",
+        "covers one process; buckets are powers of two in µs, timed from decoding to reply",
+    ),
+    ("latency|history", "always empty: there is no latency monitor"),
+    ("latency|latest", "always empty: there is no latency monitor"),
+    ("latency|reset", "always 0: there is no latency monitor"),
     ("lcs", "keys of one slot"),
     ("lmove", "keys of one slot"),
     ("lmpop", "keys of one slot"),
-    ("lolwut", "art of its own"),
-    ("memory|usage", "the bytes that Ringfort counts for key, value and expiry; SAMPLES has no effect"),
-    ("mget", "over several partitions not one step; through a node keys of one slot"),
-    ("monitor", "the commands of the process that is asked"),
+    ("lolwut", "prints different art"),
+    (
+        "memory|usage",
+        "the [logical bytes](configuration.md#memory) of key, value and expiry; SAMPLES has no effect",
+    ),
+    ("mget", "not atomic across partitions; on a node's port, keys of one slot"),
+    ("monitor", "shows only commands sent to the same process"),
     ("move", "through a proxy only"),
-    ("mset", "over several partitions not one step; through a node keys of one slot"),
+    ("mset", "not atomic across partitions; on a node's port, keys of one slot"),
     ("msetnx", "keys of one slot"),
     (
         "object|encoding",
-        "of a string as after a SET: APPEND and the like leave no trace; a list that has shrunk may be `listpack` again sooner",
+        "a string reports the encoding that SET would give it, even after APPEND; a shrinking list may return to `listpack` sooner",
     ),
     ("pfadd", "`hll-sparse-max-bytes` is always 3000"),
-    (
-        "pfcount",
-        "keys of one slot; a read that counts anew each time, where Redis keeps the count in the value",
-    ),
+    ("pfcount", "keys of one slot; computes the count each time, where Redis caches it in the value"),
     ("pfmerge", "keys of one slot"),
-    ("randomkey", "of a random partition that has keys; on a node of those that it leads"),
+    ("randomkey", "picks a random partition that has keys; a node picks among those that it leads"),
     (
         "readonly",
-        "a follower answers within `replica-max-staleness-ms` (guarantees.md); a proxy asks leaders all the same",
+        "followers answer reads with [bounded staleness](guarantees.md#reads-of-followers); a proxy still reads from leaders",
     ),
     ("rename", "keys of one slot"),
     ("renamenx", "keys of one slot"),
     ("restore", "payloads of up to 32 MiB (listpacks 2 MiB), of Redis up to 8 and Valkey up to 9"),
     ("role", "always a master without replicas: roles belong to partitions, see `ringfort status`"),
     ("rpoplpush", "keys of one slot"),
-    ("scan", "through a proxy over the whole cluster; on a node over the partitions that it leads"),
+    ("scan", "a proxy scans the whole cluster; a node scans the partitions that it leads"),
     ("sdiff", "keys of one slot"),
     ("sdiffstore", "keys of one slot"),
     ("script|debug", "only NO: there is no debugger"),
-    ("script|kill", "read-only scripts; the others end at their budget"),
+    ("script|kill", "kills only read-only scripts; others stop when their budget runs out"),
     ("script|load", "up to 1 MiB each and 8 MiB in all; not inside MULTI"),
     ("select", "databases 0 to 15 through a proxy; a node's port has database 0 only"),
     ("setbit", "offsets below 2^28"),
@@ -123,42 +131,54 @@ const PARTLY: &[(&str, &str)] = &[
     ("sinterstore", "keys of one slot"),
     (
         "slowlog|get",
-        "of the process that is asked; times from decoding to answer, at most 100 entries a second and worker",
+        "covers one process; timed from decoding to reply; each worker adds at most 100 entries per second",
     ),
     ("smove", "keys of one slot"),
-    ("sort", "as SORT_RO, and counted as that without STORE; keys of one slot"),
+    ("sort", "as SORT_RO, and counted as SORT_RO without STORE; keys of one slot"),
     ("sort_ro", "patterns of BY and GET need the hash tag of the key before their `*`; ALPHA compares bytes"),
-    ("srandmember", "a negative count down to -1048576"),
+    ("srandmember", "a negative count is limited to -1048576"),
     ("sunion", "keys of one slot"),
     ("sunionstore", "keys of one slot"),
-    ("swapdb", "through a proxy only; partition by partition, not one step"),
-    ("unlink", "over several partitions not one step"),
-    ("wait", "at once for up to half of the replicas; for more it [asks all partitions](blocking.md#wait)"),
+    ("swapdb", "through a proxy only; not atomic across partitions"),
+    ("unlink", "not atomic across partitions"),
+    (
+        "wait",
+        "returns at once for up to half of the replicas; for more it [waits for all partitions](blocking.md#wait)",
+    ),
     (
         "waitaof",
         "answers at once, with half of the replicas; counts disks under `durability = \"fsync\"` only",
     ),
-    ("watch", "keys of the transaction's partition; now and then EXEC answers nil though none has changed"),
+    (
+        "watch",
+        "keys of the transaction's partition; EXEC [occasionally answers nil](transactions.md#watch) although no key has changed",
+    ),
     (
         "xadd",
         "an entry of up to 40 MiB; `*` takes the partition's time; trims as XTRIM; `maxmemory` counts the field names of each entry",
     ),
-    ("xautoclaim", "claims no more than fits a reply of 44 MiB"),
-    ("xclaim", "claims no more than fits a reply of 44 MiB"),
-    ("xinfo|stream", "there is no radix tree: its two numbers follow from the size of the stream"),
+    ("xautoclaim", "claims only as many entries as fit in a reply of 44 MiB"),
+    ("xclaim", "claims only as many entries as fit in a reply of 44 MiB"),
+    (
+        "xinfo|stream",
+        "there is no radix tree, so the two `radix-tree` fields are derived from the stream's size",
+    ),
     (
         "xread",
-        "no `+` as ID (Redis 7.4); over several slots [not one step](blocking.md#differences-from-redis); a reply ends at 44 MiB, as with a smaller COUNT",
+        "no `+` as ID (Redis 7.4); [not atomic](blocking.md#differences-from-redis) across slots; a reply ends at 44 MiB, as if COUNT were smaller",
     ),
-    ("xreadgroup", "as XREAD; the names of group and consumer, times the streams, take at most 64 MiB"),
-    ("xtrim", "`~` removes multiples of 100 entries, or of as many as make 4 KiB on average"),
+    (
+        "xreadgroup",
+        "as XREAD; the length of the group and consumer names, times the number of streams, is limited to 64 MiB",
+    ),
+    ("xtrim", "`~` removes whole blocks: 100 entries, or as many as fill 4 KiB on average"),
     ("zdiff", "keys of one slot"),
     ("zdiffstore", "keys of one slot"),
     ("zinter", "keys of one slot"),
     ("zintercard", "keys of one slot"),
     ("zinterstore", "keys of one slot"),
     ("zmpop", "keys of one slot"),
-    ("zrandmember", "a negative count down to -1048576"),
+    ("zrandmember", "a negative count is limited to -1048576"),
     ("zrangestore", "keys of one slot"),
     ("zunion", "keys of one slot"),
     ("zunionstore", "keys of one slot"),
@@ -186,25 +206,36 @@ const GROUPS: &[(&str, &str)] = &[
 const HEAD: &str = "\
 # Commands
 
-Every command and subcommand of Redis 7.2, and what Ringfort has beyond.
-This page is written from the table of commands by a test (`resp/tests/docs.rs`); COMMAND DOCS tells the same to clients.
+Ringfort matches the commands and replies of Redis 7.2, and adds [some of later versions](#beyond-redis-72), such as the expiring hash fields of Redis 7.4.
+HELLO and INFO report version 7.4.0, because redis-py enables its cache only from that version on.
 
-Where nothing else is said, a command behaves as in Redis, for values up to 32 MiB and keys up to 65,535 bytes.
-\"Partly\" says what differs, \"no\" what to do instead.
-A node's port is Redis Cluster: a command whose keys lie in several slots answers CROSSSLOT, one for another node MOVED.
-A proxy takes DEL, EXISTS, MGET, MSET, TOUCH and UNLINK over any keys.
-One command that stores or takes out a million members (SUNIONSTORE, SPOP, LREM) takes about a second. Its own partition waits meanwhile; the others go on.
+This page lists every command and subcommand of Redis 7.2.
+A test generates it from the command table (`resp/tests/docs.rs`), which also answers COMMAND DOCS.
+
+| support | meaning |
+| --- | --- |
+| yes | The command behaves as in Redis, for values up to 32 MiB and keys up to 65,535 bytes. |
+| partly | The note says what differs. |
+| no | The note says why, or what to use instead. |
+
+A node's port behaves like Redis Cluster: it answers CROSSSLOT if a command's keys are in several slots, and MOVED if another node leads them.
+A proxy accepts DEL, EXISTS, MGET, MSET, TOUCH and UNLINK with any keys.
+
+A command that stores or removes a million members (SUNIONSTORE, SPOP, LREM) takes about a second.
+Its own partition waits meanwhile, and the others keep serving.
 
 ";
 
 const FIELDS: &str = "
 ### Fields that expire
 
-- A hash with such a field takes a few hundred [bytes more](configuration.md#memory), and its fields have no order.
-- OBJECT ENCODING says `listpackex` while it is small and has an expiry, and `hashtable` otherwise.
-- An expired field is absent at once, also for HLEN. Its memory and the event `hexpired` follow: a partition removes up to 160,000 fields, of up to 2,560 hashes, per second.
-- Until then a read of that hash may take as long as a write.
-- DUMP writes the format of Redis 7.4, which Valkey does not read. RESTORE reads both, and cuts expiries to the year 4199.
+- A hash with an expiring field takes a few hundred [bytes more](configuration.md#memory), and its fields have no order.
+- OBJECT ENCODING reports `listpackex` while the hash is small and has an expiring field, and `hashtable` otherwise.
+- An expired field is absent at once, also for HLEN.
+  Its memory is freed and the event `hexpired` is sent later: each second, a partition removes up to 160,000 fields from up to 2,560 hashes.
+- Until the field is removed, a read of that hash may take as long as a write.
+- DUMP writes the format of Redis 7.4, which Valkey does not read.
+  RESTORE reads both formats, and caps expiry times at the year 4199.
 ";
 
 fn redis_commands() -> BTreeMap<&'static str, Vec<&'static str>> {
@@ -220,13 +251,23 @@ fn reason<'a>(list: &[(&str, &'a str)], name: &str) -> Option<&'a str> {
     list.iter().find(|(listed, _)| *listed == name).map(|(_, reason)| *reason)
 }
 
-/// One row: name or syntax, whether it is there, what is to be said.
+/// The version that introduced a command, as COMMAND DOCS reports it, without the patch number.
+fn first_version(spec: &CommandSpec) -> String {
+    let mut docs = Vec::new();
+    write_command_docs(spec, &mut ReplyWriter::new(&mut docs, Protocol::Resp2));
+    let docs = String::from_utf8(docs).expect("COMMAND DOCS is text");
+    // The field's name is followed by the length of its value, then by the value.
+    let version = docs.lines().skip_while(|line| *line != "since").nth(2).expect("a field `since`");
+    version.rsplit_once('.').expect("a patch number").0.to_owned()
+}
+
+/// The table row of one Redis command: its name or syntax, whether it is supported, and a note.
 fn line(name: &str) -> String {
     let container = name.split('|').next().expect("a name");
     let Some(spec) = find(name.as_bytes()) else {
         let shown = name.replace('|', " ").to_ascii_uppercase();
         let why = refusal(name).or_else(|| refusal(container));
-        let why = why.unwrap_or_else(|| panic!("{name} is neither there nor refused with a reason"));
+        let why = why.unwrap_or_else(|| panic!("{name} is neither supported nor refused with a reason"));
         return format!("| `{shown}` | no | {why} |\n");
     };
     let shown = syntax(spec).replace('|', "\\|");
@@ -240,7 +281,7 @@ fn page() -> String {
     let redis = redis_commands();
     let mut page = HEAD.to_owned();
     for (group, title) in GROUPS {
-        write!(page, "## {title}\n\n| command | here | |\n| --- | --- | --- |\n")
+        write!(page, "## {title}\n\n| command | support | note |\n| --- | --- | --- |\n")
             .expect("a String takes every write");
         // The rows of subcommands stand for their container.
         let names = redis[group].iter();
@@ -257,9 +298,9 @@ fn page() -> String {
     }) {
         if !redis.values().flatten().any(|name| *name == spec.name) {
             let from = match spec.name {
-                "delifeq" => "Valkey 9",
-                name if name.starts_with("ringfort") => "Ringfort",
-                _ => "Redis 8",
+                "delifeq" => "Valkey 9".to_owned(),
+                name if name.starts_with("ringfort") => "Ringfort".to_owned(),
+                _ => format!("Redis {}", first_version(spec)),
             };
             writeln!(page, "| `{}` | {from} |", syntax(spec).replace('|', "\\|"))
                 .expect("a String takes every write");
@@ -283,10 +324,10 @@ fn the_page_is_what_the_table_says() {
 }
 
 #[test]
-fn what_is_said_is_said_of_something() {
+fn every_note_and_group_exists() {
     let redis = redis_commands();
     for (name, _) in PARTLY {
-        assert!(find(name.as_bytes()).is_some(), "{name} is not there, so not partly");
+        assert!(find(name.as_bytes()).is_some(), "{name} has a note but is not in the command table");
     }
     for group in redis.keys() {
         assert!(GROUPS.iter().any(|(known, ..)| known == group), "group {group}");

@@ -1,4 +1,6 @@
-//! The rows, sorted by name.
+//! The table of all settings that CONFIG GET shows.
+//!
+//! A test compares each description with its row in `docs/configuration.md`, so change both together.
 
 use super::{Kind, Setting};
 use crate::level;
@@ -14,38 +16,39 @@ const POLICIES: &[&str] = &[
     "noeviction",
 ];
 
-/// Numbers of elements.
+/// The kind of a setting that counts the elements of a collection.
 const ENTRIES: Kind = Kind::Integer { min: 0, max: i64::MAX };
 
-// Why a setting is fixed.
-const FILE: &str = "it is in the config file and the arguments of the process";
+// Reasons why a setting is fixed. CONFIG SET includes them in its error.
+const FILE: &str = "it is set by the config file or the command line";
 const LIMIT: &str = "it is one of Ringfort's fixed limits";
 const LOG: &str = "Ringfort keeps data in its replicated log; see 'durability' in the config file";
 const NO_ACL: &str = "Ringfort has one user";
-const NO_PART: &str = "Ringfort has no such part";
-const RAFT: &str = "replication is Raft's, and needs no such setting";
-const TYPES: &str = "Ringfort does not have this data type yet";
+const NO_PART: &str = "Ringfort has no such feature";
+const RAFT: &str = "Ringfort replicates with Raft, which needs no such setting";
+const TYPES: &str = "the encoding of this data type cannot be tuned";
 
+/// A setting that CONFIG SET can change at every feature level.
 const fn own(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
     Setting { name, kept_as: name, kind, default, fixed: None, level: level::FIRST, doc }
 }
 
-/// A bound of the compact form of a collection.
+/// A size limit of a collection's compact encoding.
 const fn compact(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
     Setting { level: level::COLLECTIONS, ..own(name, kind, default, doc) }
 }
 
-/// An older name of such a setting.
+/// The older `ziplist` name of the `listpack` setting `kept_as`.
 const fn older(name: &'static str, kept_as: &'static str, kind: Kind, default: &'static str) -> Setting {
-    Setting { kept_as, ..compact(name, kind, default, "older name of the setting with 'listpack'") }
+    Setting { kept_as, ..compact(name, kind, default, "Older name of the matching `listpack` setting.") }
 }
 
-/// The same for what came with lists.
+/// Makes `setting` require the feature level of lists and sorted sets.
 const fn later(setting: Setting) -> Setting {
     Setting { level: level::LISTS, ..setting }
 }
 
-/// A setting that came with scripts.
+/// A setting that requires the feature level of scripts.
 const fn of_scripts(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
     Setting { level: level::SCRIPTS, ..own(name, kind, default, doc) }
 }
@@ -54,9 +57,10 @@ const BUSY_REPLY: Setting = of_scripts(
     "busy-reply-threshold",
     Kind::Integer { min: 0, max: i64::MAX },
     "5000",
-    "ms of a script after which its partition answers BUSY; 0 = never",
+    "A partition answers BUSY once a script has run for this many ms. 0 = never.",
 );
 
+/// A Redis setting that CONFIG GET shows but CONFIG SET cannot change, for the reason `why`.
 const fn fixed(name: &'static str, default: &'static str, why: &'static str) -> Setting {
     Setting { fixed: Some(why), ..own(name, Kind::Text, default, "") }
 }
@@ -86,25 +90,30 @@ pub static ALL: &[Setting] = &[
     fixed("databases", "16", "a proxy has databases 0 to 15, a node's own port only 0"),
     fixed("dbfilename", "dump.rdb", LOG),
     fixed("dir", "", FILE),
-    compact("hash-max-listpack-entries", ENTRIES, "512", "most fields of a hash that takes little room"),
+    compact(
+        "hash-max-listpack-entries",
+        ENTRIES,
+        "512",
+        "Maximum number of fields of a hash in the compact (`listpack`) encoding.",
+    ),
     compact(
         "hash-max-listpack-value",
         Kind::Memory,
         "64",
-        "longest field or value of a hash that takes little room, bytes",
+        "Maximum bytes of a field or value of a hash in the compact (`listpack`) encoding.",
     ),
     older("hash-max-ziplist-entries", "hash-max-listpack-entries", ENTRIES, "512"),
     older("hash-max-ziplist-value", "hash-max-listpack-value", Kind::Memory, "64"),
     fixed("hll-sparse-max-bytes", "3000", TYPES),
     fixed("hz", "10", NO_PART),
-    fixed("io-threads", "1", "give the process --workers N"),
+    fixed("io-threads", "1", "start the process with --workers N instead"),
     fixed("latency-monitor-threshold", "0", NO_PART),
-    own("latency-tracking", Kind::Bool, "yes", "whether latencies are counted for each command"),
+    own("latency-tracking", Kind::Bool, "yes", "Whether to record the latency of each command."),
     own(
         "latency-tracking-info-percentiles",
         Kind::Percentiles,
         "50 99 99.9",
-        "percentiles that INFO latencystats shows",
+        "The percentiles that INFO latencystats shows.",
     ),
     fixed("lazyfree-lazy-eviction", "no", NO_PART),
     fixed("lazyfree-lazy-expire", "no", NO_PART),
@@ -115,37 +124,42 @@ pub static ALL: &[Setting] = &[
         "lfu-decay-time",
         Kind::Integer { min: 0, max: 2_147_483_647 },
         "1",
-        "minutes in which the access counter of OBJECT FREQ loses one; 0 = never",
+        "The access counter of OBJECT FREQ drops by one every this many minutes. 0 = never.",
     ),
     own(
         "lfu-log-factor",
         Kind::Integer { min: 0, max: 2_147_483_647 },
         "10",
-        "how slowly the access counter of OBJECT FREQ grows",
+        "The higher this is, the more slowly the access counter of OBJECT FREQ grows.",
     ),
     fixed("list-compress-depth", "0", TYPES),
     fixed("list-max-listpack-size", "-2", TYPES),
     fixed("list-max-ziplist-size", "-2", TYPES),
     fixed("logfile", "", "logs go to stderr"),
-    fixed("loglevel", "notice", "`ringfort log-level` changes it, for each module"),
-    Setting { name: "lua-time-limit", doc: "older name of 'busy-reply-threshold'", ..BUSY_REPLY },
+    fixed("loglevel", "notice", "use `ringfort log-level` instead"),
+    Setting { name: "lua-time-limit", doc: "Older name of `busy-reply-threshold`.", ..BUSY_REPLY },
     own(
         "maxclients",
         Kind::Integer { min: 1, max: 4_294_967_295 },
         "10000",
-        "most client connections of one process",
+        "Maximum number of client connections of one process.",
     ),
-    own("maxmemory", Kind::Memory, "0", "limit of the distinct data of the cluster, bytes; 0 = none"),
-    own("maxmemory-policy", Kind::Enum(POLICIES), "noeviction", "what gives way at the limit"),
+    own(
+        "maxmemory",
+        Kind::Memory,
+        "0",
+        "Maximum bytes of data in the cluster, with replicas counted once. 0 = no limit.",
+    ),
+    own("maxmemory-policy", Kind::Enum(POLICIES), "noeviction", "The eviction policy."),
     own(
         "maxmemory-samples",
         Kind::Integer { min: 1, max: 2_147_483_647 },
         "5",
-        "keys looked at for one victim of LRU or LFU at most, times 16; above 64 no more",
+        "LRU and LFU examine at most 16 times this many keys per eviction. Values above 64 act as 64.",
     ),
     fixed("min-replicas-max-lag", "10", RAFT),
     fixed("min-replicas-to-write", "0", RAFT),
-    of_scripts("notify-keyspace-events", Kind::Text, "", "which keyspace events are published"),
+    of_scripts("notify-keyspace-events", Kind::Text, "", "The classes of keyspace events to publish."),
     fixed("port", "6379", FILE),
     Setting {
         level: level::TRANSACTIONS,
@@ -153,7 +167,7 @@ pub static ALL: &[Setting] = &[
             "protected-mode",
             Kind::Bool,
             "no",
-            "whether only loopback is served while there is no password; overrides the file",
+            "Serve only loopback clients while there is no password. Overrides the config file.",
         )
     },
     fixed("proto-max-bulk-len", "33554432", LIMIT),
@@ -164,46 +178,56 @@ pub static ALL: &[Setting] = &[
         "replica-max-staleness-ms",
         Kind::Integer { min: 0, max: 3_600_000 },
         "1000",
-        "age up to which a follower answers reads of READONLY clients at once; 0 = each asks the leader",
+        "How stale a follower's answer to a READONLY client may be. With 0, every read checks with the leader.",
     ),
     fixed("replica-priority", "100", RAFT),
     fixed("replica-read-only", "yes", RAFT),
     fixed("replica-serve-stale-data", "no", RAFT),
     fixed("replicaof", "", RAFT),
-    own("requirepass", Kind::Text, "", "password of the user default; empty = none"),
+    own("requirepass", Kind::Text, "", "The password of the user `default`. Empty = no password."),
     fixed("save", "", LOG),
     of_scripts(
         "script-bytes",
         Kind::Memory,
         "268435456",
-        "bytes that one run of a script may allocate altogether",
+        "Total bytes that one run of a script may allocate.",
     ),
     of_scripts(
         "script-units",
         Kind::Integer { min: 1000, max: 10_000_000_000 },
         "50000000",
-        "work that one run of a script may do",
+        "Units of work that one run of a script may use.",
     ),
     compact(
         "set-max-intset-entries",
         ENTRIES,
         "512",
-        "most members of a set of integers that takes little room",
+        "Maximum number of members of a set of integers in the compact (`intset`) encoding.",
     ),
-    compact("set-max-listpack-entries", ENTRIES, "128", "most members of another set that takes little room"),
+    compact(
+        "set-max-listpack-entries",
+        ENTRIES,
+        "128",
+        "Maximum number of members of a set in the compact (`listpack`) encoding.",
+    ),
     compact(
         "set-max-listpack-value",
         Kind::Memory,
         "64",
-        "longest member of a set that takes little room, bytes",
+        "Maximum bytes of a member of a set in the compact (`listpack`) encoding.",
     ),
     own(
         "slowlog-log-slower-than",
         Kind::Integer { min: -1, max: i64::MAX },
         "10000",
-        "µs from which on a command is in the slow log; 0 = all, -1 = none",
+        "Commands that take at least this many µs enter the slow log. 0 = all, -1 = none.",
     ),
-    own("slowlog-max-len", Kind::Integer { min: 0, max: i64::MAX }, "128", "entries that the slow log keeps"),
+    own(
+        "slowlog-max-len",
+        Kind::Integer { min: 0, max: i64::MAX },
+        "128",
+        "Maximum number of entries in the slow log.",
+    ),
     fixed("stop-writes-on-bgsave-error", "yes", LOG),
     fixed("stream-node-max-bytes", "4096", TYPES),
     fixed("stream-node-max-entries", "100", TYPES),
@@ -213,7 +237,7 @@ pub static ALL: &[Setting] = &[
         "timeout",
         Kind::Integer { min: 0, max: 2_147_483_647 },
         "0",
-        "seconds after which a silent client is cut; 0 = never",
+        "Disconnect a client that has been idle for this many seconds. 0 = never.",
     ),
     fixed("tls-port", "0", FILE),
     fixed("tracking-table-max-keys", "0", "each worker tracks up to 1048576 keys"),
@@ -222,13 +246,13 @@ pub static ALL: &[Setting] = &[
         "zset-max-listpack-entries",
         ENTRIES,
         "128",
-        "most members of a sorted set that takes little room",
+        "Maximum number of members of a sorted set in the compact (`listpack`) encoding.",
     )),
     later(compact(
         "zset-max-listpack-value",
         Kind::Memory,
         "64",
-        "longest member of a sorted set that takes little room, bytes",
+        "Maximum bytes of a member of a sorted set in the compact (`listpack`) encoding.",
     )),
     later(older("zset-max-ziplist-entries", "zset-max-listpack-entries", ENTRIES, "128")),
     later(older("zset-max-ziplist-value", "zset-max-listpack-value", Kind::Memory, "64")),
