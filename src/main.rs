@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use clap::Parser as _;
 use ringfort::cli::{Cli, run};
 
-/// Each worker allocates and frees on its own thread, millions of small things a second: the system's allocator spends
-/// several times as long on that (`scripts/bench`).
+/// Each worker makes millions of small allocations per second on its own thread. The system allocator takes several
+/// times as long for that (`scripts/bench`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,4 +1,4 @@
-//! The binary's command line: exit codes, and errors as one clear line each on stderr.
+//! Tests of the binary's command line: exit codes, and errors as one line each on stderr.
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -19,7 +19,7 @@ fn assert_fails(args: &[&str], lines: &[&str]) {
     assert_eq!(output.status.code(), Some(1), "{args:?}");
 }
 
-/// A file of its own for each test; removed at the end.
+/// A temporary file for one test, removed on drop.
 struct TempFile(PathBuf);
 
 impl TempFile {

@@ -1,4 +1,5 @@
-//! `ringfort apply`: makes the cluster what a config file says, and shows how far it is. `ringfort abort`: gives that up.
+//! `ringfort apply` changes the cluster to match a config file and shows the progress. `ringfort abort` reverts that
+//! change.
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -14,26 +15,26 @@ use super::status::Moves;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
 
-/// In the error reply to a plan that was made from an older map.
+/// Part of the meta group's error reply to a plan that was made from an outdated map.
 pub(super) const PLAN_AGAIN: &str = "plan again";
-/// Attempts: each from a new plan, when the members change at the same time.
+/// Maximum number of attempts if the membership changes concurrently. Each attempt makes a new plan.
 const ATTEMPTS: usize = 3;
-/// Looks at one node's map for each look at everything: on a terminal, and where the progress goes to a file.
+/// Number of cheap polls of one node's map between two full status polls: on a terminal, and with redirected output.
 const GLANCES: (u32, u32) = (4, 20);
 
-/// What is read of a map between two looks at everything.
+/// The part of the cluster map that is read between two full status polls.
 #[derive(Debug, serde::Deserialize)]
 struct Glance {
     change: Option<serde::de::IgnoredAny>,
 }
 
-/// Make the cluster what a config file says.
+/// Apply a config file to the running cluster.
 ///
-/// It prints the plan, has the cluster agree on it, and shows how far it is until it is done. Clients go on meanwhile. It may be
-/// interrupted: the cluster goes on by itself, and the same command shows the progress again. A file that has changed since
-/// replaces the change that is under way; `ringfort abort` goes back to what was before it.
+/// Prints the plan, submits it to the cluster and shows the progress until it is done. Clients are served throughout.
+/// You can interrupt the command: the cluster continues by itself, and running the command again shows the progress.
+/// Applying a different file replaces the change in progress; `ringfort abort` reverts it.
 ///
-/// Start the nodes of the file that are new before or after it: nothing moves to them until they have joined.
+/// New nodes can be started before or after this command: nothing moves to them until they have joined.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -43,10 +44,10 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     proposal: Proposal,
-    /// Remove more than one node, too
+    /// Allow the removal of more than one node
     #[arg(long)]
     yes: bool,
-    /// Return when the cluster has agreed, and do not wait for the moves
+    /// Return once the cluster has accepted the change, without waiting for the moves
     #[arg(long)]
     no_wait: bool,
     /// When to use colours
@@ -54,10 +55,10 @@ pub(super) struct Args {
     color: ColorChoice,
 }
 
-/// Give up the change of the members that is under way.
+/// Abort the membership change in progress.
 ///
-/// What has moved moves back, and nodes that were added leave again: the cluster becomes what it was before the change. That is
-/// a change as well: `ringfort status` shows how far it is.
+/// Replicas that have moved are moved back, and nodes that were added leave again, so the cluster returns to its state
+/// before the change. That takes time too: `ringfort status` shows the progress.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -67,7 +68,7 @@ pub(super) struct AbortArgs {
     /// The file that describes the cluster [default: configs/local.toml, else data/demo/local.toml]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Return when the cluster has agreed, and do not wait for the moves
+    /// Return once the cluster has accepted the abort, without waiting for the moves
     #[arg(long)]
     no_wait: bool,
 }
@@ -76,15 +77,17 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let mut attempt = 1;
     let (made, epoch) = loop {
         let made = Made::of(&args.proposal)?;
+        // A retry makes a new plan but does not print it again.
         if attempt == 1 {
             made.show(Style::of_stdout(args.color));
         }
         if made.plan.is_empty() {
-            // Nothing to ask for: but a change that was asked for before may be under way.
+            // There is nothing to submit, but an earlier change may still be in progress, so wait for that one.
             let epoch = made.map.planned_epoch;
             break (made, epoch);
         }
         let removed = made.removed();
+        // Several missing nodes more likely mean the wrong file than an intended removal.
         anyhow::ensure!(
             removed.len() < 2 || args.yes,
             "the file lacks {} nodes of the cluster ({}): add --yes if all of them are to leave",
@@ -116,7 +119,7 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
     wait(&config, &target, map.planned_epoch, true)
 }
 
-/// Asks the meta group for what was planned. The epoch at which it agreed, or the text of its error reply.
+/// Submits a plan to the meta group. Returns the epoch at which it was accepted, or the text of the error reply.
 ///
 /// # Errors
 /// The peer secret cannot be read.
@@ -126,7 +129,8 @@ pub(super) fn propose(made: &Made) -> anyhow::Result<Result<u64, String>> {
     Ok(map.map(|map| map.planned_epoch))
 }
 
-/// Shows the progress of the change that was planned at `epoch` until it is done; `is_new`: it has just been asked for.
+/// Shows the progress of the change that was planned at `epoch` until it is done. `is_new` is true if this process
+/// submitted the change.
 fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::Result<()> {
     let is_terminal = std::io::stdout().is_terminal();
     let started_us = SystemClock.now().boot_us;
@@ -134,7 +138,7 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
     let mut bytes_first = None;
     loop {
         let Some((map, status)) = looks.take(ask(config, target))? else { continue };
-        // A node may answer with the map from before.
+        // A lagging node may answer with a map from before the change. That map must not be mistaken for completion.
         let is_old = map.planned_epoch < epoch;
         let seconds = SystemClock.now().boot_us.saturating_sub(started_us) as f64 / 1e6;
         if !is_old && map.change.is_none() {
@@ -166,8 +170,8 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
     }
 }
 
-/// Waits until it is time to look at everything again, which takes every node and proxy some time that their clients miss.
-/// Meanwhile one node's map alone tells whether the change is still under way.
+/// Waits until the next full status poll, which costs every node and proxy time that they could spend on clients.
+/// Meanwhile it polls only one node's map, and returns early if the change has ended or that node does not answer.
 fn pause(map: &ClusterMap, glances: u32) {
     let mut members = map.nodes.iter().filter(|node| !node.is_leaving);
     let mut client = members.find_map(|node| connect(&node.client).ok());
@@ -180,14 +184,15 @@ fn pause(map: &ClusterMap, glances: u32) {
     }
 }
 
-/// The new nodes that have not joined.
+/// Returns a suffix for the progress line that names the new nodes which have not joined yet. Empty if there are none.
 pub(super) fn waits(map: &ClusterMap) -> String {
     let absent: Vec<&str> =
         map.nodes.iter().filter(|n| n.store_id == 0 && !n.is_leaving).map(|n| n.id.0.as_str()).collect();
     if absent.is_empty() { String::new() } else { format!("; waiting for {} to start", absent.join(", ")) }
 }
 
-/// `[=====>    ] 12 of 48 replicas, 2 under way, 1.2 MiB left, 3.1 MiB/s, 4 s left`; less of it where `width` has no room.
+/// Formats a progress line such as `[=====>    ] 12 of 48 replicas, 2 in progress, 1.2 MiB left, 3.1 MiB/s, 4 s left`.
+/// Parts are omitted to fit `width`.
 pub(super) fn progress(moves: &Moves, sent: u64, seconds: f64, waits: &str, width: usize) -> String {
     let rate = if seconds > 0.0 { sent as f64 / seconds } else { 0.0 };
     let (speed, time) = if rate > 0.0 {

@@ -1,4 +1,4 @@
-//! `ringfort check-config`: says whether a config file is right.
+//! `ringfort check-config` validates a config file.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,8 @@ use super::process;
 
 /// Check a config file without starting anything.
 ///
-/// Prints one line when the file is right; otherwise each problem with file, line, key and what to do, and exits with 1.
+/// Prints one line if the file is valid. Otherwise prints each problem with its file, line, key and remedy, and exits
+/// with 1.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  ringfort check-config configs/production.toml")]
 pub(super) struct Args {
@@ -22,10 +23,10 @@ pub(super) struct Args {
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let config = Config::load(&args.file)?;
-    // A certificate that will soon expire is said in the log.
+    // Start logging first: the warning about a certificate that expires soon goes to the log.
     process::LogArgs::default().start(&LogConfig::default())?;
     let tls = config.load_tls(&args.file)?;
-    // The secret is only on the machines that run the cluster.
+    // A missing secret is not an error, because it may exist only on the machines that run the cluster.
     let is_here = |file: &std::path::Path| file.try_exists().unwrap_or(true);
     let missing = config.cluster.peer_secret_file.as_deref().filter(|file| !is_here(file));
     if missing.is_none() {

@@ -1,4 +1,4 @@
-//! A small blocking client: one connection, one command at a time, everything with a deadline.
+//! A small blocking RESP client: one connection, one command at a time, and a timeout on every step.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -10,16 +10,16 @@ use ringfort_resp::reply::{FrameScanner, Value, parse};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 
-/// Environment variable with the cluster's password (`requirepass`). A cluster without one takes any.
+/// Environment variable with the cluster's password (`requirepass`). A cluster without a password accepts any value.
 const PASSWORD: &str = "RINGFORT_PASSWORD";
 
-/// Longest a connect, a write or a whole reply may take.
+/// Timeout for connecting, for a write, and for receiving a whole reply.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Longest reply that is read; the map of 256 nodes and 1024 partitions takes some 200 KB.
+/// Maximum size of a reply. The map of 256 nodes and 1024 partitions takes about 200 KB.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// The other side runs, and does not let this program in.
+/// The server is running but denies access.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(super) enum Locked {
     #[error("a password is asked for: set {PASSWORD}")]
@@ -35,15 +35,15 @@ pub(super) enum Locked {
 /// A connection to a node or proxy.
 pub(super) struct Client {
     stream: TcpStream,
-    /// Bytes that have come and are not yet a whole reply.
+    /// Received bytes that do not form a whole reply yet.
     input: Vec<u8>,
 }
 
 impl Client {
-    /// Connects; authenticates with the password of the environment variable [`PASSWORD`] if there is one.
+    /// Connects, and authenticates if the environment variable [`PASSWORD`] is set.
     ///
     /// # Errors
-    /// Nobody listens at `address`, does not accept in time, or wants another password.
+    /// Nothing listens at `address`, the connection times out, or access is denied.
     pub(super) fn connect(address: SocketAddr) -> anyhow::Result<Self> {
         let plain = |error: std::io::Error| anyhow::anyhow!(reason(&error));
         let stream = TcpStream::connect_timeout(&address, TIMEOUT).map_err(plain)?;
@@ -58,7 +58,7 @@ impl Client {
     /// Sends one command and reads its reply.
     ///
     /// # Errors
-    /// The connection broke, the reply is late, too long, malformed, or an error reply.
+    /// The connection broke, or the reply is late, too long, malformed or an error reply.
     pub(super) fn call(&mut self, args: &[&str]) -> anyhow::Result<Value> {
         self.stream.write_all(&encode(args)).map_err(|error| anyhow::anyhow!(reason(&error)))?;
         match self.read_reply()? {
@@ -84,6 +84,7 @@ impl Client {
                 self.input.len() < REPLY_BYTES_MAX,
                 "its reply is longer than {REPLY_BYTES_MAX} bytes"
             );
+            // The deadline covers the whole reply, so a server that trickles bytes cannot extend it.
             let left_us = until_us.saturating_sub(SystemClock.now().boot_us);
             anyhow::ensure!(0 < left_us, "no reply within {} s", TIMEOUT.as_secs());
             self.stream.set_read_timeout(Some(Duration::from_micros(left_us)))?;
@@ -116,7 +117,7 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
 
-    /// A server that answers one connection with `pieces`, one per command, and closes it at the next command.
+    /// Starts a server that accepts one connection, answers each command with the next of `pieces`, and then closes it.
     fn server(pieces: &'static [&'static [u8]]) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();

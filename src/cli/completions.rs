@@ -1,4 +1,4 @@
-//! `ringfort completions`: what a shell needs to complete the command line.
+//! `ringfort completions` prints a shell's completion script.
 
 use clap::CommandFactory as _;
 use clap_complete::Shell;
@@ -6,9 +6,9 @@ use clap_complete::Shell;
 use super::Cli;
 use super::output::out;
 
-/// Print the completion script of a shell.
+/// Print the completion script for a shell.
 ///
-/// Load it once to try it, or put it where the shell looks for such scripts.
+/// Source the script to try it, or install it in the shell's completion folder.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

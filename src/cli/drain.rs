@@ -1,4 +1,5 @@
-//! `ringfort drain`: has a node lead nothing, so that it can be stopped without a pause. `ringfort undrain`: ends that.
+//! `ringfort drain` moves all leaderships off a node, so that it can be stopped without a pause. `ringfort undrain`
+//! reverses that.
 
 use std::io::IsTerminal as _;
 
@@ -9,11 +10,12 @@ use super::looks::Looks;
 use super::output::{bar, out, out_in_place};
 use super::status::{NodeState, NodeStatus, Status, look};
 
-/// Have a node give up everything that it leads, before it is stopped.
+/// Move all leaderships off a node, so that it can be stopped.
 ///
-/// Its replicas stay, receive everything and vote. The partitions that it is preferred to lead, and the meta group, are led by
-/// the other nodes that hold them, spread evenly, until `ringfort undrain`, also across restarts. If no other node can lead a
-/// partition, the drained one does all the same. To empty a node, take it out of the config file instead (`ringfort apply`).
+/// The node keeps its replicas, which still receive every write and vote. Its leaderships, including that of the meta
+/// group, are spread evenly over the other replicas until `ringfort undrain`, even across restarts. A drained node
+/// still leads a partition that no other node can lead. To move the data off a node, remove it from the config file
+/// instead (`ringfort apply`).
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -25,14 +27,14 @@ pub(super) struct Args {
     node: String,
     #[command(flatten)]
     target: Target,
-    /// Return when the cluster has agreed, and do not wait until the node leads nothing
+    /// Return once the cluster has accepted the request, without waiting for the transfers
     #[arg(long)]
     no_wait: bool,
 }
 
-/// Have a drained node lead again as before.
+/// Let a drained node lead again.
 ///
-/// Its leaderships come back one after the other, each with a pause of a few milliseconds for its partition.
+/// Its leaderships return one at a time. Each transfer pauses its partition for a few milliseconds.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -86,7 +88,7 @@ pub(super) fn undrain(args: UndrainArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Has the cluster note it; what it was like just before.
+/// Sends `RINGFORT <command> <node>` to a running node. Returns the cluster's status from just before the command.
 fn ask(target: &Target, command: &str, node: &str) -> anyhow::Result<Status> {
     let status = look(target)?;
     judge(&status.nodes, node)?;
@@ -95,7 +97,7 @@ fn ask(target: &Target, command: &str, node: &str) -> anyhow::Result<Status> {
     Ok(status)
 }
 
-/// Whether there is such a node.
+/// Fails, suggesting the closest id, unless `node` is one of `nodes`.
 fn judge(nodes: &[NodeStatus], node: &str) -> anyhow::Result<()> {
     let ids = || nodes.iter().map(|node| node.id.0.as_str());
     if ids().any(|id| id == node) {
@@ -106,14 +108,14 @@ fn judge(nodes: &[NodeStatus], node: &str) -> anyhow::Result<()> {
     anyhow::bail!("there is no node '{node}'; did you mean '{nearest}'? The nodes are {all}")
 }
 
-/// How many groups a node leads, the meta group among them.
+/// Counts the groups that a node leads, including the meta group.
 fn leads(status: &Status, node: &str) -> usize {
     let partitions = status.nodes.iter().find(|known| known.id.0 == node).map_or(0, |known| known.leaders);
     let has_meta = status.meta_leader.as_ref().is_some_and(|leader| leader.0 == node);
     partitions + usize::from(has_meta)
 }
 
-/// `[=======>                      ] 5 of 22 handed over`.
+/// Formats a progress line such as `[=======>                      ] 5 of 22 handed over`.
 fn progress(first: usize, left: usize) -> String {
     let done = first - left;
     format!("{} {done} of {first} handed over", bar(done as u64, first as u64))

@@ -1,4 +1,5 @@
-//! Where a running cluster is asked: the processes of a config file, or one address. Used by `status` and its like.
+//! Locates a running cluster, through the addresses in a config file or a single address, for `status` and similar
+//! subcommands.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -16,10 +17,10 @@ use super::client::{Client, Locked};
 use super::shift::Shift;
 use super::{BUILT_IN_CONFIG, config_path, output};
 
-/// Ends every error of a cluster that does not answer.
+/// Hint at the end of every error about a cluster that does not answer.
 pub(super) const IS_IT_RUNNING: &str = "is the cluster running? start it with `ringfort up`";
 
-/// Which cluster is asked.
+/// The arguments that select a cluster.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Target {
     /// The file that describes the cluster [default: configs/local.toml, else data/demo/local.toml]
@@ -30,30 +31,31 @@ pub(super) struct Target {
     pub(super) at: Option<String>,
 }
 
-/// What the cluster is to become, and where to find it.
+/// The arguments of `plan` and `apply`: the desired configuration, and where to find the cluster.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Proposal {
-    /// The file that describes the cluster as it is to be
+    /// The config file that describes the desired cluster
     #[arg(value_name = "FILE")]
     pub(super) file: PathBuf,
-    /// Client address of any node, or of a proxy; without it all of the file are asked
+    /// Client address of any node or proxy [default: all addresses in the file]
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) at: Option<String>,
-    /// Move the ports of the file as `up --port N` does [default: as the `up` that runs this file in data/CLUSTER]
+    /// Offset the file's ports as `up --port N` does [default: the offset of the `up` that runs this file in
+    /// data/CLUSTER]
     #[arg(long, value_name = "N")]
     port: Option<NonZeroU16>,
 }
 
 impl Proposal {
-    /// What the file asks for.
+    /// Loads the desired configuration.
     ///
     /// # Errors
-    /// It cannot be read or is wrong.
+    /// The file is unreadable or invalid.
     pub(super) fn config(&self) -> anyhow::Result<Config> {
         load(&self.file, self.port)
     }
 
-    /// Where the cluster is found.
+    /// Returns where to find the cluster: at `--at` if given, otherwise at the file's addresses.
     pub(super) fn target(&self) -> Target {
         let config = self.at.is_none().then(|| self.file.clone());
         Target { config, at: self.at.clone() }
@@ -61,10 +63,10 @@ impl Proposal {
 }
 
 impl Target {
-    /// The config file and its name in messages.
+    /// Loads the config file. Returns it with its name for messages.
     ///
     /// # Errors
-    /// The file cannot be read or is wrong.
+    /// The file is unreadable or invalid.
     pub(super) fn file(&self) -> anyhow::Result<(Config, String)> {
         match config_path(self.config.clone(), None) {
             Some(path) => Ok((load(&path, None)?, path.display().to_string())),
@@ -72,10 +74,11 @@ impl Target {
         }
     }
 
-    /// Asks `RINGFORT MAP` of the one address, or of all of the file, and returns the one that `order` (the epoch) puts last.
+    /// Sends `RINGFORT MAP` to the `--at` address, or to all addresses in the file. Returns the map with the greatest
+    /// `order`, usually its epoch.
     ///
     /// # Errors
-    /// Nobody answers; the sentence says what to do.
+    /// No process answers. The message says what to do.
     pub(super) fn map<T: DeserializeOwned + Send, K: Ord>(
         &self,
         order: impl Fn(&T) -> K,
@@ -88,7 +91,7 @@ impl Target {
     }
 }
 
-/// Reads a file, with its ports where `port`, or else the `up` that runs it, puts them.
+/// Loads a config file and offsets its ports by `port` or, without one, like the `up` that is running the file.
 fn load(file: &Path, port: Option<NonZeroU16>) -> anyhow::Result<Config> {
     let config = Config::load(file)?;
     let shift = match port {
@@ -98,11 +101,11 @@ fn load(file: &Path, port: Option<NonZeroU16>) -> anyhow::Result<Config> {
     shift.apply(config)
 }
 
-/// Asks `RINGFORT MAP` of all processes of a config, which is called `file` in messages, and returns the one that `order`
-/// puts last.
+/// Sends `RINGFORT MAP` to all processes of `config` and returns the map with the greatest `order`. `file` names the
+/// config in messages.
 ///
 /// # Errors
-/// Nobody answers; the sentence says what to do.
+/// No process answers. The message says what to do.
 pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
     config: &Config,
     file: &str,
@@ -118,7 +121,7 @@ pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
     {
         return Err(locked.into());
     }
-    // Who listens but cannot answer has more to say than "connection refused".
+    // An error from a process that listens but cannot answer is more useful than "connection refused".
     let refused = |error: &anyhow::Error| error.to_string() == "connection refused";
     let speaking = addresses.iter().zip(&answers).find_map(|(address, answer)| match answer {
         Err(error) if !refused(error) => Some(format!(" ({address}: {error:#})")),
@@ -140,7 +143,7 @@ fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
     }
 }
 
-/// The addresses of `HOST:PORT`. The first slow lookup of the process is reported on stderr while it runs.
+/// Resolves `HOST:PORT`. The first slow lookup of this process prints a warning on stderr while it is still running.
 ///
 /// # Errors
 /// The address is malformed, or its lookup fails.
@@ -158,28 +161,29 @@ pub(super) fn resolve(at: &str) -> anyhow::Result<Vec<SocketAddr>> {
     }
 }
 
-/// Looks up all names on which the processes of a config listen, side by side instead of one after the other.
+/// Resolves all host names that the processes of `config` listen on, in parallel.
 pub(super) fn look_up_listeners(config: &Config) {
     let nodes = config.nodes.iter().map(|node| &node.hosts);
     let hosts = nodes.chain(config.proxy.as_ref().map(|proxy| &proxy.hosts));
     let names: Vec<String> = hosts.flat_map(|hosts| hosts.names_to_bind()).collect();
     names.iter().for_each(|name| resolver().prefetch(name));
-    // A failure is reported later, with the key that has the name.
+    // A failure is reported later, together with the config key that holds the name.
     names.iter().for_each(|name| drop(resolve(name)));
 }
 
 /// Connects to a node by its client address.
 ///
 /// # Errors
-/// It does not answer.
+/// The node does not answer.
 pub(super) fn connect(client: &str) -> anyhow::Result<Client> {
     try_each_address(client, Ok)
 }
 
-/// Calls `ask` with a connection to each address of `HOST:PORT`, until it succeeds. Each address has its own timeouts.
+/// Connects to each address of `HOST:PORT` in turn and calls `ask`, until that succeeds. Each address has its own
+/// timeouts.
 ///
 /// # Errors
-/// The error of the lookup or of the last address; [`Locked`] at once.
+/// The lookup's error, or that of the last address. [`Locked`] is returned without trying further addresses.
 pub(super) fn try_each_address<T>(at: &str, ask: impl Fn(Client) -> anyhow::Result<T>) -> anyhow::Result<T> {
     let mut last = anyhow::anyhow!("the name has no address");
     for address in resolve(at)? {
@@ -195,17 +199,17 @@ pub(super) fn try_each_address<T>(at: &str, ask: impl Fn(Client) -> anyhow::Resu
     Err(last)
 }
 
-/// Sends `RINGFORT <what>` and reads the JSON of its reply.
+/// Sends `RINGFORT <what>` and parses the reply as JSON.
 ///
 /// # Errors
-/// There is no reply, or not such a one.
+/// There is no reply, or it is not the expected JSON.
 pub(super) fn ask_by<T: DeserializeOwned>(client: &mut Client, what: &str) -> anyhow::Result<T> {
     let value = client.call(&["RINGFORT", what])?;
     let json = value.as_bytes().with_context(|| format!("RINGFORT {what} gave no text"))?;
     serde_json::from_slice(json).with_context(|| format!("RINGFORT {what} gave JSON of another version"))
 }
 
-/// Calls `ask` for every item, each on a thread of its own: one dead node costs one time-out, not one each.
+/// Calls `ask` for every item on its own thread, so that several dead nodes cost one timeout in total.
 pub(super) fn in_parallel<I: Sync, T: Send>(items: &[I], ask: impl Fn(&I) -> T + Sync) -> Vec<T> {
     std::thread::scope(|scope| {
         let ask = &ask;

@@ -1,4 +1,4 @@
-//! `ringfort log-level`: what the log of running processes shows.
+//! `ringfort log-level` shows or changes the log levels of running processes.
 
 use anyhow::Context as _;
 use ringfort_proxy::logging::check_levels;
@@ -7,11 +7,12 @@ use super::client::Locked;
 use super::find::{Target, connect, in_parallel, resolve};
 use super::output::{Cell, ColorChoice, Style, out, table};
 
-/// Show or change what the logs of running nodes and of the proxy show.
+/// Show or change the log levels of running nodes and the proxy.
 ///
-/// Without --at it does so for every node of the file and its proxy. A change lasts until the process ends.
+/// Without --at, this applies to every node in the file and to its proxy. A change lasts until the process exits.
 ///
-/// LEVELS is one of off, error, warn, info, debug, trace, and MODULE=LEVEL for single modules, joined by commas.
+/// LEVELS is a comma-separated list of a level (off, error, warn, info, debug, trace) and MODULE=LEVEL for single
+/// modules.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -20,7 +21,7 @@ Examples:
   ringfort log-level info,ringfort::shard=debug    only one module says more
   ringfort log-level info --at 127.0.0.1:7001      only one process")]
 pub(super) struct Args {
-    /// What to show from now on; left out: print what is shown
+    /// The new levels; omit to print the current ones
     #[arg(value_name = "LEVELS")]
     levels: Option<String>,
     #[command(flatten)]
@@ -45,12 +46,13 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if !rows.is_empty() {
         out(&table(&rows, &[], Style::of_stdout(ColorChoice::Never)));
     }
+    // A password error is the same for every process, so print it once.
     failures.dedup();
     anyhow::ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }
 
-/// Name and client address of the processes that are asked.
+/// Returns the name and client address of each process to contact.
 fn processes(target: &Target) -> anyhow::Result<Vec<(String, String)>> {
     if let Some(at) = &target.at {
         resolve(at)?;
@@ -62,7 +64,7 @@ fn processes(target: &Target) -> anyhow::Result<Vec<(String, String)>> {
     Ok(all)
 }
 
-/// Changes the levels of one process if asked to; what they are then.
+/// Sets the log levels of one process if `levels` is given. Returns its current levels.
 fn ask(address: &str, levels: Option<&str>) -> anyhow::Result<String> {
     let mut client = connect(address)?;
     if let Some(levels) = levels {

@@ -1,25 +1,26 @@
-//! Looking at a cluster again and again, which may be away for a moment.
+//! Polls a cluster repeatedly, and tolerates it being unreachable for a short time.
 
 use std::time::Duration;
 
 use super::process::pause;
 
-/// Time between two looks.
+/// Time between two polls.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Looks in a row that may fail before they are given up: 10 s.
+/// Number of consecutive polls that may fail before giving up, which is about 10 s.
 const FAILED_MAX: u32 = 40;
 
-/// How many looks in a row have failed.
+/// Counts consecutive failed polls.
 #[derive(Debug, Default)]
 pub(super) struct Looks {
     failed: u32,
 }
 
 impl Looks {
-    /// What was seen; `None` when nothing was, after a pause: look again.
+    /// Records the result of a poll and returns its value. After a tolerated failure it sleeps and returns `None`, and
+    /// the caller polls again.
     ///
     /// # Errors
-    /// That of the last of too many looks that failed.
+    /// Too many polls in a row have failed. The error is the last poll's.
     pub(super) fn take<T>(&mut self, seen: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
         if seen.is_err() && self.failed < FAILED_MAX {
             self.failed += 1;
@@ -30,7 +31,7 @@ impl Looks {
         seen.map(Some)
     }
 
-    /// Waits until the next look.
+    /// Sleeps until the next poll.
     pub(super) fn pause() {
         pause(INTERVAL);
     }

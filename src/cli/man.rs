@@ -1,4 +1,4 @@
-//! `ringfort man`: the manual pages.
+//! `ringfort man` writes the manual pages.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ Examples:
   ringfort man ~/.local/share/man/man1
   man ringfort-status")]
 pub(super) struct Args {
-    /// The folder, made when missing
+    /// Output folder, created if missing
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 }

@@ -1,4 +1,4 @@
-//! Changes that a command asks of the meta group, at the peer ports of its nodes.
+//! Sends changes to the meta group, through the peer ports of its nodes.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaWrite, PeerSecret};
 
 use crate::config::Config;
 
-/// Time for one request, whoever has to be asked.
+/// Timeout for one request, however many nodes have to be tried.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The way to the meta group.
+/// A blocking client of the meta group.
 pub(super) struct MetaGroup {
     runtime: tokio::runtime::Runtime,
     secret: Option<PeerSecret>,
@@ -19,7 +19,7 @@ pub(super) struct MetaGroup {
 }
 
 impl MetaGroup {
-    /// With the peer secret of a config file; `command` is what the nodes hear of who asks.
+    /// Creates a client with the peer secret of `config`. The nodes see `command` as the caller's name.
     ///
     /// # Errors
     /// The secret cannot be read.
@@ -38,10 +38,10 @@ impl MetaGroup {
         Ok(Self { runtime, secret: config.load_peer_secret()?, hello })
     }
 
-    /// Has it make a change; a map that shows it.
+    /// Submits a change, and returns a map that includes it.
     ///
     /// # Errors
-    /// The text of the error reply: it is refused, or was not confirmed in time.
+    /// The text of the error reply: the change was refused, or was not confirmed in time.
     pub(super) fn write(&self, map: &ClusterMap, change: &MetaWrite) -> Result<ClusterMap, String> {
         self.runtime.block_on(meta::write(map, &self.hello, self.secret.as_ref(), change, ASK_TIMEOUT))
     }

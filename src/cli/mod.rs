@@ -1,6 +1,7 @@
 //! The command line: one file per subcommand.
 //!
-//! Exit codes: 0 done, 1 failed, 2 usage (of `plan` also: changes). An error is one clear line on stderr, `error: ...`.
+//! The exit code is 0 for success, 1 for failure and 2 for wrong usage. `plan` also exits with 2 if there are changes.
+//! An error is one line on stderr that starts with `error: `.
 
 mod apply;
 mod check_config;
@@ -32,7 +33,7 @@ use clap::builder::styling::{AnsiColor, Styles};
 use clap::{Parser, Subcommand};
 use ringfort_proxy::logging::{self, Format};
 
-/// The config file that is used when none is named.
+/// The config file that is used without `--config`.
 const DEFAULT_CONFIG: &str = "configs/local.toml";
 
 /// Name of the built-in config in messages.
@@ -49,7 +50,7 @@ pub struct Cli {
     command: Command,
 }
 
-/// Colours of the help, on a terminal without NO_COLOR.
+/// Colours of the help text, used on a terminal unless NO_COLOR is set.
 const STYLES: Styles = Styles::styled()
     .header(AnsiColor::Green.on_default().bold())
     .usage(AnsiColor::Green.on_default().bold())
@@ -91,7 +92,7 @@ enum Command {
     Man(man::Args),
 }
 
-/// Runs one subcommand to its end.
+/// Runs the selected subcommand, prints its error if it fails, and returns the exit code.
 pub fn run(cli: Cli) -> ExitCode {
     #[cfg(debug_assertions)]
     crate::failpoint::hosts::install();
@@ -120,6 +121,7 @@ pub fn run(cli: Cli) -> ExitCode {
         Ok(code) => code,
         Err(error) => {
             for line in format!("{error:#}").lines() {
+                // A program that parses a JSON log must not meet a plain-text line at its end.
                 if logging::format() == Some(Format::Json) && tracing::enabled!(tracing::Level::ERROR) {
                     tracing::error!("{line}");
                 } else {
@@ -131,18 +133,18 @@ pub fn run(cli: Cli) -> ExitCode {
     }
 }
 
-/// The config file to use: the one named, else [`DEFAULT_CONFIG`], else the built-in text where `up` has put it; `None` when
-/// neither is there.
+/// Chooses the config file: `named`, else [`DEFAULT_CONFIG`], else the copy of the built-in config that `up` wrote.
+/// Returns `None` if none is named and neither file exists.
 fn config_path(named: Option<PathBuf>, data_dir: Option<&Path>) -> Option<PathBuf> {
     named.or_else(|| [DEFAULT_CONFIG.into(), built_in_path(data_dir)].into_iter().find(|path| path.exists()))
 }
 
-/// Where `up` puts the built-in text, for the user to edit.
+/// Returns the path where `up` writes the built-in config for the user to edit.
 fn built_in_path(data_dir: Option<&Path>) -> PathBuf {
     data_dir.map_or_else(|| default_data_dir(BUILT_IN_CLUSTER), Path::to_path_buf).join("local.toml")
 }
 
-/// Where the data of a cluster lies when no folder is named; each node has a folder of its id in it.
+/// Returns a cluster's default data folder. Each node has a subfolder named after its id.
 fn default_data_dir(cluster: &str) -> PathBuf {
     Path::new("data").join(cluster)
 }

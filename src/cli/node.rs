@@ -1,4 +1,4 @@
-//! `ringfort node`: one cache node.
+//! `ringfort node` runs one cache node.
 
 use std::io::Write as _;
 use std::num::NonZeroU8;
@@ -14,8 +14,9 @@ use super::{default_data_dir, process};
 
 /// Run one node of a cluster.
 ///
-/// The node reads the file to know its own addresses and to find its peers. It forms a new cluster when all nodes of the
-/// file are empty; otherwise it goes on with the data of its folder. SIGTERM or Ctrl-C hands its leaderships over, then stops.
+/// The node takes its own addresses and those of its peers from the file. If all nodes in the file are empty, they form
+/// a new cluster; otherwise the node resumes from its data folder. On SIGTERM or Ctrl-C it transfers its leaderships,
+/// then stops.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -29,16 +30,17 @@ pub(super) struct Args {
     /// Which [[node]] of the file this is
     #[arg(long, value_name = "NODE")]
     id: String,
-    /// Folder of the node's data, made when missing [default: data/CLUSTER/NODE]
+    /// The node's data folder, created if missing [default: data/CLUSTER/NODE]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Worker threads, 1 to 255 [default: one per core]
     #[arg(long, value_name = "N")]
     workers: Option<NonZeroU8>,
-    /// Set a damaged data folder aside, as damaged-ID within it, and be seeded from the other nodes; for one start
+    /// Move damaged data to damaged-ID inside the data folder and copy the data from the other nodes; use for one start
+    /// only
     #[arg(long)]
     rebuild: bool,
-    /// Enable RINGFORT FAULT, which cuts links and fills the disk on command: for tests only
+    /// Enable RINGFORT FAULT, which simulates broken links and a full disk; for tests only
     #[arg(long)]
     faults: bool,
     #[command(flatten)]
@@ -71,7 +73,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let flags = format!("--config {} --data-dir {}", args.config.display(), data_dir.display());
     ringfort_script::before_abort(move || {
         if let Some(advice) = crate::shard::skip::advice(&flags) {
-            // Not through the log: the process ends before another thread could write it.
+            // Bypass the logger: the process aborts before the logging thread could write the line.
             let _ = writeln!(std::io::stderr(), "error: {advice}");
         }
     });

@@ -1,39 +1,39 @@
-//! Lines on stdout and stderr, tables, colours. A reader that has gone away (`ringfort status | head`) is no error.
+//! Terminal output: lines, tables and colours. A closed pipe (`ringfort status | head`) is not an error.
 
 use std::io::IsTerminal as _;
 use std::os::fd::AsFd;
 
 use super::program;
 
-/// Writes `text` and a line end to stdout. Whether anybody still reads it.
+/// Writes `text` and a newline to stdout. Returns `false` if the write fails, for example because the pipe is closed.
 pub(super) fn out(text: &str) -> bool {
     write_line(&mut std::io::stdout().lock(), text.as_bytes())
 }
 
-/// Characters of a bar.
+/// Width of a progress bar, in characters.
 const BAR: u64 = 30;
 
-/// `[=======>                      ]`: how much of something is done; full when there is nothing to do.
+/// Formats a progress bar such as `[=======>                      ]`. The bar is full if `of` is 0.
 pub(super) fn bar(done: u64, of: u64) -> String {
     let full = (BAR * done).checked_div(of).unwrap_or(BAR) as usize;
     let head = if full < BAR as usize { ">" } else { "" };
     format!("[{:<width$}]", format!("{}{head}", "=".repeat(full)), width = BAR as usize)
 }
 
-/// Replaces the line of the terminal that stdout is.
+/// Overwrites the current line of the terminal on stdout.
 pub(super) fn out_in_place(line: &str) {
     use std::io::Write as _;
     let mut stdout = std::io::stdout().lock();
-    // Nobody may read it any more: that hinders nothing.
+    // A closed stdout must not stop the command.
     let _ = write!(stdout, "\r{line}\x1b[K").and_then(|()| stdout.flush());
 }
 
-/// Writes `text` and a line end to stderr.
+/// Writes `text` and a newline to stderr.
 pub(super) fn err(text: &str) {
     write_line(&mut std::io::stderr().lock(), text.as_bytes());
 }
 
-/// Writes a line of bytes that another program said to stdout or stderr.
+/// Copies a line of a child process's output to stdout or stderr.
 pub(super) fn relay(line: &[u8], to_stderr: bool) {
     if to_stderr {
         write_line(&mut std::io::stderr().lock(), line);
@@ -42,7 +42,7 @@ pub(super) fn relay(line: &[u8], to_stderr: bool) {
     }
 }
 
-/// One write, so that lines of several writers do not mix.
+/// Writes the line and its newline in one call, so that lines from several writers do not interleave.
 fn write_line(to: &mut impl std::io::Write, line: &[u8]) -> bool {
     let mut bytes = Vec::with_capacity(line.len() + 1);
     bytes.extend_from_slice(line);
@@ -50,10 +50,10 @@ fn write_line(to: &mut impl std::io::Write, line: &[u8]) -> bool {
     to.write_all(&bytes).and_then(|()| to.flush()).is_ok()
 }
 
-/// Width that is reckoned with when stdout is no terminal: nothing is left out.
+/// The width assumed when stdout is not a terminal, large enough that nothing is omitted.
 pub(super) const WIDTH_UNLIMITED: usize = 1000;
 
-/// How a piece of text looks on a terminal.
+/// The colour or emphasis of a piece of text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Paint {
     Plain,
@@ -64,7 +64,7 @@ pub(super) enum Paint {
     Green,
 }
 
-/// When colours are used.
+/// The value of `--color`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum ColorChoice {
     /// On a terminal, unless NO_COLOR is set
@@ -94,7 +94,7 @@ impl Style {
         let is_coloured = match choice {
             ColorChoice::Always => true,
             ColorChoice::Never => false,
-            // https://no-color.org: any value that is not empty.
+            // https://no-color.org: any non-empty value disables colours.
             ColorChoice::Auto => {
                 std::io::stdout().is_terminal()
                     && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
@@ -103,7 +103,7 @@ impl Style {
         Self { is_coloured }
     }
 
-    /// `text` in its paint.
+    /// Wraps `text` in the ANSI codes for `paint`, if colours are enabled.
     pub(super) fn paint(self, paint: Paint, text: &str) -> String {
         let code = match paint {
             Paint::Plain => return text.to_owned(),
@@ -140,7 +140,7 @@ impl Cell {
     }
 }
 
-/// Blanks between two columns.
+/// Spaces between two columns.
 const GAP: usize = 2;
 
 fn column_widths(rows: &[Vec<Cell>]) -> Vec<usize> {
@@ -149,13 +149,13 @@ fn column_widths(rows: &[Vec<Cell>]) -> Vec<usize> {
     (0..columns).map(|column| width(column).unwrap_or(0)).collect()
 }
 
-/// How wide [`table`] is, in characters.
+/// Returns the width of the [`table`] for `rows`, in characters.
 fn table_width(rows: &[Vec<Cell>]) -> usize {
     let widths = column_widths(rows);
     widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1)
 }
 
-/// A table with aligned columns; columns listed in `right` are right-aligned. The first row is the head.
+/// Formats a table with aligned columns. The columns listed in `right` are right-aligned. The first row is the header.
 pub(super) fn table(rows: &[Vec<Cell>], right: &[usize], style: Style) -> String {
     let widths = column_widths(rows);
     let line = |row: &Vec<Cell>| {
@@ -176,14 +176,15 @@ pub(super) fn table(rows: &[Vec<Cell>], right: &[usize], style: Style) -> String
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// A column of a table of `T`s: its head, whether it is right-aligned, its cell for one of them.
+/// A column in a table of `T`s: its header, its alignment, and a function that makes an item's cell.
 pub(super) struct Column<T> {
     pub(super) head: &'static str,
     pub(super) is_right: bool,
     pub(super) cell: fn(&T) -> Cell,
 }
 
-/// A table with a line for each of `items`. When it is wider than `width`, the columns `left_out` are, one after the other.
+/// Formats a table with one row per item. While it is wider than `width`, the columns in `left_out` are dropped, in
+/// that order.
 pub(super) fn fitted_table<T>(
     columns: &[Column<T>],
     left_out: &[&str],
@@ -204,7 +205,7 @@ pub(super) fn fitted_table<T>(
     String::new()
 }
 
-/// At most `width` characters of a line; what is cut ends with `...`.
+/// Truncates a line to `width` characters. A truncated line ends with `...`.
 pub(super) fn cut(line: &str, width: usize) -> String {
     if line.chars().count() <= width {
         return line.to_owned();
@@ -213,8 +214,8 @@ pub(super) fn cut(line: &str, width: usize) -> String {
     format!("{kept}...")
 }
 
-/// A sentence behind a label, as it is to be written to `to`: one line for programs; on a terminal wrapped, and with commands
-/// as they can be typed.
+/// Formats `label` and `text` for the stream `to`. On a terminal the text is wrapped, and quoted commands get the
+/// program's real path. Otherwise it stays one line, for programs to parse.
 pub(super) fn labelled(label: &str, text: &str, to: impl AsFd) -> String {
     match size_of(to) {
         Some((width, _)) => format!("{label}{}", wrap(&program::spelled_out(text), label.len(), width)),
@@ -222,8 +223,8 @@ pub(super) fn labelled(label: &str, text: &str, to: impl AsFd) -> String {
     }
 }
 
-/// Breaks a text that begins in column `indent` into lines of `width`, which go on in that column. Words, and commands
-/// between backticks, stay whole.
+/// Wraps a text that starts in column `indent` to `width` columns, and indents the following lines to match. Words, and
+/// commands between backticks, are never split.
 pub(super) fn wrap(text: &str, indent: usize, width: usize) -> String {
     let mut is_quoted = false;
     let words = text.split(|c| {
@@ -242,12 +243,12 @@ pub(super) fn wrap(text: &str, indent: usize, width: usize) -> String {
     lines.join(&format!("\n{:indent$}", ""))
 }
 
-/// Columns of the terminal that stdout is, or [`WIDTH_UNLIMITED`].
+/// Returns the width of the terminal on stdout, or [`WIDTH_UNLIMITED`] if stdout is not a terminal.
 pub(super) fn width() -> usize {
     terminal_size().map_or(WIDTH_UNLIMITED, |(width, _)| width)
 }
 
-/// Columns and rows of the terminal that stdout is; `None` when it is none.
+/// Returns the columns and rows of the terminal on stdout, or `None` if stdout is not a terminal.
 pub(super) fn terminal_size() -> Option<(usize, usize)> {
     size_of(std::io::stdout())
 }
@@ -257,7 +258,7 @@ fn size_of(terminal: impl AsFd) -> Option<(usize, usize)> {
     (size.ws_col != 0 && size.ws_row != 0).then(|| (size.ws_col.into(), size.ws_row.into()))
 }
 
-/// `1234567` as `1,234,567`.
+/// Formats `1234567` as `1,234,567`.
 pub(super) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
@@ -270,7 +271,7 @@ pub(super) fn grouped(number: u64) -> String {
     text
 }
 
-/// Bytes for people: `1.5 GiB`.
+/// Formats a size in binary units, such as `1.5 GiB`.
 pub(super) fn bytes(count: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     if count < 1024 {

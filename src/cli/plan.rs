@@ -1,4 +1,4 @@
-//! `ringfort plan`: what it takes to make the cluster what a config file says. Changes nothing.
+//! `ringfort plan` shows what applying a config file would do, and changes nothing.
 
 mod view;
 
@@ -17,20 +17,21 @@ use crate::meta::plan::{Facts, GroupFacts, NodeFacts, Plan, Refusal, Wanted, pla
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 
-/// Attempts to make a plan, and the time between two.
+/// Maximum number of attempts to plan while the refusals are transient.
 const ATTEMPTS: usize = 10;
+/// Time between two attempts to plan.
 const AGAIN: Duration = Duration::from_millis(250);
 /// Exit code when the file asks for changes.
 const CHANGES: u8 = 2;
 
-/// Show what it takes to make the cluster what a config file says; change nothing.
+/// Show what applying a config file would do, without changing anything.
 ///
-/// It compares the nodes of the file, their weights, zones and addresses, `replicas` and how replicas move with what the
-/// cluster has agreed on, and prints what would move where, what that costs, and warnings.
+/// Compares the file's nodes, their weights, zones and addresses, `replicas` and the limits on moves with the running
+/// cluster. Prints what would move where, what that costs, and any warnings.
 ///
-/// HOLDS and LEADS count partitions of which the node holds a replica, and that it is to lead; PEAK is what it receives while
-/// what it gives up may still be there. Exits with 0 when there is nothing to do, with 2 when there are changes, with 1 when they
-/// are refused or the cluster does not answer.
+/// HOLDS counts the partitions of which a node has a replica, and LEADS those that it should lead. PEAK is the data
+/// that the node receives while the replicas that it gives up may still be there. Exits with 0 if there is nothing to
+/// do, 2 if there are changes, and 1 if they are refused or the cluster does not answer.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -58,7 +59,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(if made.plan.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(CHANGES) })
 }
 
-/// A plan, and what it was made of.
+/// A plan together with its inputs.
 pub(super) struct Made {
     pub(super) config: Config,
     pub(super) map: ClusterMap,
@@ -68,10 +69,10 @@ pub(super) struct Made {
 }
 
 impl Made {
-    /// Asks the cluster and plans how it becomes what the file says; again, when it is refused for what may pass in a moment.
+    /// Queries the cluster and plans the change to the proposed file. Retries if all refusals are transient.
     ///
     /// # Errors
-    /// The file is wrong, the cluster does not answer, or the change is refused.
+    /// The file is invalid, the cluster does not answer, or the change is refused.
     pub(super) fn of(proposal: &Proposal) -> anyhow::Result<Self> {
         let file = &proposal.file;
         let config = proposal.config()?;
@@ -92,7 +93,7 @@ impl Made {
         }
     }
 
-    /// Plans how a cluster of which this was heard becomes what `config` says; `file` is its name.
+    /// Plans the change from the given map and status to `config`. `file` names the config in messages.
     ///
     /// # Errors
     /// The change is refused.
@@ -101,7 +102,7 @@ impl Made {
         Self::with(config, wanted, file, heard)
     }
 
-    /// The same for a membership that no file describes; `config` is only used to reach the cluster.
+    /// Plans the change to a membership that no file describes. `config` is only used to reach the cluster.
     ///
     /// # Errors
     /// The change is refused.
@@ -111,7 +112,7 @@ impl Made {
         file: &str,
         (mut map, status): (ClusterMap, Status),
     ) -> Result<Self, Vec<Refusal>> {
-        // The map goes on counting a node that `up` has added again among those that left.
+        // The map still lists a node that `up` has added again among the former nodes.
         for member in &map.nodes {
             map.former_nodes.remove(&member.id);
         }
@@ -119,28 +120,28 @@ impl Made {
         Ok(Self { config, map, wanted, plan, file: file.to_owned() })
     }
 
-    /// Prints it for people.
+    /// Prints the plan as text.
     pub(super) fn show(&self, style: Style) {
         out(&self.text(style, width()));
     }
 
-    /// The same as text.
+    /// Formats the plan as text.
     pub(super) fn text(&self, style: Style, width: usize) -> String {
         let Self { config, map, plan, file, .. } = self;
         view::for_people(plan, map, config.cluster.moving, file, style, width)
     }
 
-    /// The nodes that are to leave.
+    /// Returns the ids of the nodes that the plan removes.
     pub(super) fn removed(&self) -> Vec<&str> {
         let removed = self.plan.changes.iter().filter(|change| change.node.is_some() && change.to.is_none());
         removed.filter_map(|change| change.node.as_ref()).map(|id| id.0.as_str()).collect()
     }
 }
 
-/// The newest map of the cluster of `config`, and what its nodes say.
+/// Fetches the newest map of the cluster of `config`, and the status that its nodes report.
 ///
 /// # Errors
-/// Nobody answers.
+/// No node answers.
 pub(super) fn ask(config: &Config, target: &Target) -> anyhow::Result<(ClusterMap, Status)> {
     match &target.config {
         Some(file) => ask_all_of(config, &file.display().to_string()),
@@ -148,30 +149,32 @@ pub(super) fn ask(config: &Config, target: &Target) -> anyhow::Result<(ClusterMa
     }
 }
 
-/// The same of the processes of `config`, which is called `file` in messages.
+/// Fetches the newest map and the status through all processes of `config`. `file` names the config in messages.
 ///
 /// # Errors
-/// Nobody answers.
+/// No node answers.
 pub(super) fn ask_all_of(config: &Config, file: &str) -> anyhow::Result<(ClusterMap, Status)> {
     heard(map_of(config, file, |map| newest_of(config, map))?)
 }
 
-/// A new node of the file may still belong to another cluster.
+/// Sort key for maps: the right cluster name first, then the epoch. A new node in the file may still belong to another
+/// cluster.
 fn newest_of(config: &Config, map: &serde_json::Value) -> (bool, Option<u64>) {
     (map["name"] == config.cluster.name.as_str(), map["epoch"].as_u64())
 }
 
+/// Parses a reply to `RINGFORT MAP` and fetches the status of the nodes in that map.
 fn heard(json: serde_json::Value) -> anyhow::Result<(ClusterMap, Status)> {
     let map = ClusterMap::from_json(json.to_string().as_bytes()).map_err(anyhow::Error::msg)?;
     let asked = status::ClusterMap::deserialize(&json).context("the map is of another version")?;
     let status = look_at(&asked)?;
-    // A proxy tells the last map that it heard of.
+    // A proxy answers with its cached map even if every node is down.
     let is_alive = status.nodes.iter().any(|node| node.state != NodeState::Down);
     anyhow::ensure!(is_alive, "no node of cluster {} answers; {IS_IT_RUNNING}", map.name);
     Ok((map, status))
 }
 
-/// What the nodes told, as the plan needs it.
+/// Converts the status into the planner's input.
 fn facts(status: &Status) -> Facts {
     let partition = |partition: &status::PartitionStatus| GroupFacts {
         leader: partition.leader.clone(),

@@ -1,4 +1,4 @@
-//! What every long-running subcommand does to its own process: log, limit of open files, tie to its parent.
+//! Process setup shared by the long-running subcommands: logging, the limit of open files, and exiting with the parent.
 
 use std::ffi::OsString;
 use std::io::Read as _;
@@ -13,10 +13,10 @@ use rustix::process::{Resource, Rlimit, Signal, getpid, getrlimit, kill_process,
 
 use crate::config::{Config, LogConfig};
 
-/// Environment variable that sets what the log shows.
+/// Environment variable that sets the log levels.
 const LOG_VARIABLE: &str = "RINGFORT_LOG";
 
-/// How long a process whose parent is gone may take to stop in order. Longer than the 20 s that `up` itself grants.
+/// Time that an orphaned process gets for a graceful shutdown. It is longer than the 20 s that `up` itself allows.
 const ORPHAN_STOP: Duration = Duration::from_secs(25);
 
 /// Number of workers when none is given: one per core.
@@ -24,15 +24,15 @@ pub(super) fn default_workers() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// How a long-running subcommand logs.
+/// The logging flags of a long-running subcommand.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Log")]
 pub(super) struct LogArgs {
-    /// What the log shows: off, error, warn, info, debug, trace, or per module, such as
-    /// info,ringfort::shard=debug [default: RINGFORT_LOG, else level of [log], else info]
+    /// Log levels: off, error, warn, info, debug, trace, or per module, such as info,ringfort::shard=debug [default:
+    /// RINGFORT_LOG, else level of [log], else info]
     #[arg(long, value_name = "LEVELS", value_parser = levels)]
     pub(super) log_level: Option<String>,
-    /// Form of its lines on stderr: text or json [default: format of [log], else text]
+    /// Format of the log on stderr: text or json [default: format of [log], else text]
     #[arg(long, value_name = "FORMAT", value_parser = format_parser(), hide_possible_values = true)]
     pub(super) log_format: Option<Format>,
 }
@@ -46,10 +46,10 @@ fn format_parser() -> impl TypedValueParser<Value = Format> {
 }
 
 impl LogArgs {
-    /// Starts the log as the arguments, [`LOG_VARIABLE`] and the file ask, in this order.
+    /// Starts logging. The flags take precedence over [`LOG_VARIABLE`], which takes precedence over the config file.
     ///
     /// # Errors
-    /// The variable holds no levels.
+    /// The environment variable is not a valid list of levels.
     pub(super) fn start(&self, file: &LogConfig) -> anyhow::Result<()> {
         let variable = std::env::var(LOG_VARIABLE).ok().filter(|text| !text.is_empty());
         let levels = match (&self.log_level, variable) {
@@ -63,12 +63,12 @@ impl LogArgs {
         logging::start(self.format(file), &levels).map_err(anyhow::Error::msg)
     }
 
-    /// The form of the lines.
+    /// Returns the log format: the flag's, or else the config file's.
     pub(super) fn format(&self, file: &LogConfig) -> Format {
         self.log_format.unwrap_or(file.format)
     }
 
-    /// The same as arguments for a child.
+    /// Returns these flags as arguments for a child process.
     pub(super) fn arguments(&self) -> Vec<OsString> {
         let mut arguments: Vec<OsString> = Vec::new();
         if let Some(levels) = &self.log_level {
@@ -81,7 +81,8 @@ impl LogArgs {
     }
 }
 
-/// Raises the soft limit of open files to the hard one, and fits `maxclients` to it: each client is a file.
+/// Raises the soft limit of open files to the hard limit, and caps `maxclients` accordingly, since each client needs a
+/// descriptor.
 pub(super) fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
@@ -98,10 +99,10 @@ pub(super) fn raise_open_files() {
     }
 }
 
-/// Lets RINGFORT FAULT cut this process off from the nodes of the file, and fill its disk.
+/// Enables RINGFORT FAULT, which can disconnect this process from the nodes in `config` and simulate a full disk.
 ///
 /// # Errors
-/// The thread that ends faults cannot be started.
+/// The thread that expires faults cannot be started.
 pub(super) fn enable_faults(config: &Config) -> anyhow::Result<()> {
     config.nodes.iter().for_each(|node| resolver().prefetch(&node.told_peer()));
     let nodes = config.nodes.iter().flat_map(|node| {
@@ -111,24 +112,24 @@ pub(super) fn enable_faults(config: &Config) -> anyhow::Result<()> {
     faults::enable(nodes).context("cannot start a thread")
 }
 
-/// Gives this process the name by which `ps` and the load generator's nemesis know it. A child of `up` is started from
-/// `/proc/self/exe`, and would be called `exe`.
+/// Sets the process name by which `ps` and the load generator's nemesis find this process. A child of `up` is started
+/// from `/proc/self/exe` and would otherwise be called `exe`.
 pub(super) fn take_name() {
     if let Err(error) = rustix::thread::set_name(c"ringfort") {
         tracing::debug!(%error, "the process keeps its name");
     }
 }
 
-/// Stops this process when its stdin ends, so that a child never outlives the `up` that holds the other end, not even
-/// after `kill -9`: first in order by SIGTERM, then, if that hangs, by SIGKILL.
+/// Stops this process when its stdin closes, so that a child never outlives the `up` that holds the pipe, even after
+/// `kill -9`. The process sends itself SIGTERM, and SIGKILL if the shutdown hangs.
 ///
 /// # Errors
-/// The thread that watches cannot be started.
+/// The thread that reads stdin cannot be started.
 pub(super) fn stop_with_parent() -> anyhow::Result<()> {
     let watch = || {
         let mut stdin = std::io::stdin().lock();
         let mut ignored = [0; 256];
-        // Whatever comes is ignored; an error on stdin is its end as well.
+        // Input is discarded. A read error counts as the end of stdin.
         while matches!(stdin.read(&mut ignored), Ok(1..)) {}
         tracing::warn!("the process that started this one is gone: stopping");
         let _ = kill_process(getpid(), Signal::TERM);

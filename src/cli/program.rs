@@ -1,4 +1,4 @@
-//! What a person types to run this program, from the folder in which it was started.
+//! Finds the command that runs this program from the current folder, for hints that a user can copy.
 
 use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -7,7 +7,8 @@ use std::sync::OnceLock;
 
 const NAME: &str = "ringfort";
 
-/// Returns `ringfort` if the PATH leads to this program, else its path. The first answer stays: a build may replace the file.
+/// Returns `ringfort` if PATH resolves to this program, and otherwise its path. The result is cached, because a build
+/// may replace the file.
 pub(super) fn typed() -> &'static str {
     static TYPED: OnceLock<String> = OnceLock::new();
     TYPED.get_or_init(|| match (std::env::current_exe(), std::env::current_dir()) {
@@ -16,12 +17,12 @@ pub(super) fn typed() -> &'static str {
     })
 }
 
-/// Returns `text` with each quoted command of this program as it can be typed.
+/// Replaces `ringfort` in each quoted command of `text` with the result of [`typed`].
 pub(super) fn spelled_out(text: &str) -> String {
     text.replace("`ringfort ", &format!("`{} ", typed()))
 }
 
-/// Returns `path` as one word of a shell.
+/// Quotes `path` as one shell word, if it needs quoting.
 pub(super) fn word(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/._-+".contains(c));

@@ -1,4 +1,4 @@
-//! `ringfort proxy`: one proxy.
+//! `ringfort proxy` runs one proxy.
 
 use std::num::NonZeroU8;
 use std::path::PathBuf;
@@ -12,10 +12,10 @@ use crate::config::Config;
 
 use super::process;
 
-/// Run one proxy: any Redis client, one address, the whole cluster.
+/// Run one proxy, which serves the whole cluster to any Redis client at one address.
 ///
-/// It listens on [proxy] listen of the file and finds the cluster through the peer addresses of the nodes. Any number of
-/// proxies may run; they hold no data.
+/// The proxy binds the address in [proxy] listen and finds the cluster through the nodes' peer addresses. Proxies hold
+/// no data, so you can run any number of them.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -28,7 +28,7 @@ pub(super) struct Args {
     /// Worker threads, 1 to 255 [default: one per core]
     #[arg(long, value_name = "N")]
     workers: Option<NonZeroU8>,
-    /// Enable RINGFORT FAULT, which cuts links and fills the disk on command: for tests only
+    /// Enable RINGFORT FAULT, which simulates broken links and a full disk; for tests only
     #[arg(long)]
     faults: bool,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let config = Config::load(&args.config)?;
     let proxy = config.proxy.as_ref();
     let proxy = proxy.with_context(|| format!("{} has no [proxy] section", args.config.display()))?;
-    // The log comes first, so that it can report a slow lookup.
+    // Start logging first, so that a slow lookup can be reported.
     args.log.start(&config.log)?;
     config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.told_peer()));
     let proxy = proxy.looked_up()?;

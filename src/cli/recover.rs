@@ -1,4 +1,4 @@
-//! `ringfort recover`: starts partitions anew that have lost their majority for good.
+//! `ringfort recover` restarts partitions that have permanently lost their majority.
 
 mod skip;
 
@@ -16,26 +16,28 @@ use super::status::{NodeState, PartitionStatus, Status, look};
 use crate::clock::{Clock as _, SystemClock};
 use crate::shard::skip::Place;
 
-/// How long a group must have been without a leader: an election takes far less, and its group needs nobody's help.
+/// How long a partition must be leaderless to count as lost. An election takes far less, so it is not mistaken for a
+/// loss.
 const LEADERLESS_US: u64 = 5_000_000;
-/// Time between two looks at who leads.
+/// Time between two polls of the partitions' leaders.
 const LOOK: Duration = Duration::from_millis(200);
-/// Longest wait for the partitions to start anew; replicas that are left need a few seconds to say what they hold.
+/// Timeout for the partitions to restart. The surviving replicas need a few seconds to report where their logs end.
 const WAIT_US: u64 = 60_000_000;
-/// Time between two requests.
+/// Time between two rounds of recovery requests.
 const POLL: Duration = Duration::from_secs(1);
 
-/// Start partitions anew that have lost most of their replicas for good.
+/// Restart partitions that have permanently lost their majority.
 ///
-/// Without --accept-loss it only shows which partitions have had no leader for 5 s, and where their replicas are. With it, each of them
-/// starts anew from the replica that is left and whose log ends last; if none is left, it starts empty. What only lost
-/// replicas held is gone, and a node that comes back later with such a replica drops it: start every node first that still
-/// can be started.
+/// Without --accept-loss, this only lists the partitions that have had no leader for 5 s, and where their replicas are.
+/// With it, each of them restarts from the surviving replica with the most recent log, or empty if none survives.
+/// Writes that only the lost replicas held are gone, and a node that returns later with such a replica drops it. So
+/// first start every node that can still be started.
 ///
-/// The meta group must have a majority; it is asked at its peer ports, with the secret of the file.
+/// The meta group must have a majority. It is contacted at its peer ports, with the file's peer secret.
 ///
-/// --skip is for a log entry that stops every replica; the last words of such a node give the command. It needs no running
-/// node: run it for the folder of each node of the partition, then restart them. It is refused while a majority is well.
+/// --skip is for a log entry that crashes every replica; a node that crashes this way prints the command to run. It
+/// needs no running node: run it on the data folder of each node of the partition, then restart them. It is refused
+/// while a majority is healthy.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -50,10 +52,10 @@ pub(super) struct Args {
     /// Only this partition
     #[arg(long, value_name = "PARTITION")]
     partition: Option<u16>,
-    /// Start them anew, and accept that writes are lost
+    /// Restart the partitions, and accept the loss of writes
     #[arg(long)]
     accept_loss: bool,
-    /// Leave out this log entry of the partition, or only this operation of it
+    /// Skip this log entry of the partition, or only operation N of it
     #[arg(long, value_name = "INDEX[:N]", requires_all = ["partition", "data_dir"], conflicts_with = "accept_loss")]
     skip: Option<Place>,
     /// With --skip: the data folder of one node
@@ -87,6 +89,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     }
     let meta_group = MetaGroup::of(&target.file()?.0, "recover")?;
     let mut map: ClusterMap = target.map(|map: &ClusterMap| map.epoch)?;
+    // A partition has restarted once its incarnation changes. Each request names the old incarnation, so repeating it
+    // cannot restart the partition twice.
     let wanted: Vec<(u16, u32)> = lost
         .iter()
         .filter_map(|p| Some((p.id.0, map.groups.get(usize::from(p.id.0))?.incarnation)))
@@ -121,10 +125,11 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The partitions, of those that were asked for, that have no leader in any look of [`LEADERLESS_US`], and the last look.
+/// Finds the partitions (or just `only`) that have no leader in any poll for [`LEADERLESS_US`]. Returns the last status
+/// and their numbers.
 ///
 /// # Errors
-/// The meta group has no leader either, or nobody answers.
+/// The meta group has no leader either, or no node answers.
 fn leaderless(target: &Target, only: Option<u16>) -> anyhow::Result<(Status, Vec<u16>)> {
     let started_us = SystemClock.now().boot_us;
     let mut lost: Option<Vec<u16>> = None;

@@ -1,4 +1,5 @@
-//! `--port N`: all ports of a file move by the same distance. A running `up` leaves a note of it for the other subcommands.
+//! `--port N` adds one offset to all ports of a config file. A running `up` records the offset so that other
+//! subcommands can find the cluster.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -9,37 +10,39 @@ use anyhow::Context as _;
 use super::default_data_dir;
 use crate::config::{Config, reason};
 
-/// Name of the note in the data folder.
+/// Name of the file in the data folder that records the offset.
 const NOTE: &str = "up.json";
 
-/// What is added to every port of a file.
+/// The offset that is added to every port of a config file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct Shift(i32);
 
+/// The content of `up.json`.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Note {
-    /// The `up` that wrote it: the note counts while that runs.
+    /// Process id of the `up` that wrote the file. The file is valid only while that process runs.
     pid: u32,
-    /// The file that it follows, as a canonical path.
+    /// Canonical path of the config file that this `up` follows.
     file: PathBuf,
     shift: Shift,
 }
 
 impl Shift {
-    /// The ports stay.
+    /// Leaves the ports unchanged.
     pub(super) const NONE: Self = Self(0);
 
-    /// Returns the shift that puts the proxy of `config` on `port`.
+    /// Returns the offset that puts the proxy of `config` on `port`.
     ///
     /// # Errors
-    /// It has no proxy.
+    /// The config has no proxy.
     pub(super) fn to(port: NonZeroU16, config: &Config) -> anyhow::Result<Self> {
         let proxy =
             config.proxy.as_ref().context("--port is the proxy's, and the file has no [proxy] section")?;
         Ok(Self(i32::from(port.get()) - i32::from(proxy.listen.port())))
     }
 
-    /// Returns the shift of the `up` that runs `file` in the default data folder, if one does.
+    /// Returns the offset of the `up` that is running `file` in the default data folder, or [`Self::NONE`] if there is
+    /// none.
     pub(super) fn noted(file: &Path, config: &Config) -> Self {
         let read = || {
             let bytes = std::fs::read(default_data_dir(&config.cluster.name).join(NOTE)).ok()?;
@@ -50,10 +53,10 @@ impl Shift {
         read().unwrap_or_default()
     }
 
-    /// Notes that this process runs `file` with this shift.
+    /// Records in `data_dir` that this process runs `file` with this offset. An offset of zero removes the record.
     ///
     /// # Errors
-    /// The disk does not take it.
+    /// The record cannot be written or removed.
     pub(super) fn note(self, file: &Path, data_dir: &Path) -> anyhow::Result<()> {
         let path = data_dir.join(NOTE);
         let write = || {
@@ -66,10 +69,10 @@ impl Shift {
         write().map_err(|error| anyhow::anyhow!("cannot write {}: {}", path.display(), reason(&error)))
     }
 
-    /// Returns `config` with its ports moved.
+    /// Returns `config` with the offset added to all ports.
     ///
     /// # Errors
-    /// One would be no port any more.
+    /// A port would leave the range 1 to 65535.
     pub(super) fn apply(self, mut config: Config) -> anyhow::Result<Config> {
         for address in addresses(&mut config) {
             address.set_port(self.moved(address.port())?);

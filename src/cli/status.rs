@@ -1,4 +1,4 @@
-//! `ringfort status`: asks the cluster for its map, every node for its groups, and shows both as one.
+//! `ringfort status` fetches the cluster map and each node's replicas, and merges them into one report.
 
 mod health;
 mod lookups;
@@ -15,15 +15,15 @@ use crate::clock::{Clock as _, SystemClock};
 pub(super) use merge::{ClusterMap, Moves, NodeState, NodeStatus, PartitionStatus, Status};
 use merge::{check_id, merge};
 
-/// Time between two looks of `--watch`.
+/// Time between two refreshes with `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Show nodes, groups, leaders and keys of a running cluster.
 ///
-/// It asks the nodes of the file, or the one address given with --at, which tells of all others.
+/// Queries the nodes in the file, or all nodes known to the address given with --at.
 ///
-/// LEADS and HOLDS count partitions that the node leads, and of which it holds a replica; LAG is the most log entries that one of
-/// its replicas lacks. Columns that a narrow terminal has no room for are left out.
+/// LEADS counts the partitions that a node leads, and HOLDS those of which it has a replica. LAG is the largest number
+/// of log entries by which one of its replicas is behind. Columns are dropped to fit a narrow terminal.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -35,10 +35,10 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     target: Target,
-    /// Look again every second, in place, until Ctrl-C
+    /// Refresh every second, in place, until Ctrl-C
     #[arg(long)]
     watch: bool,
-    /// Print JSON; with --watch one line for each look
+    /// Print JSON; with --watch, one line per refresh
     #[arg(long)]
     json: bool,
     /// When to use colours
@@ -60,21 +60,21 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Asks all nodes.
+/// Fetches the newest map and queries all its nodes.
 ///
 /// # Errors
-/// Nobody answers.
+/// No process answers.
 pub(super) fn look(target: &Target) -> anyhow::Result<Status> {
     look_at(&target.map(|map: &ClusterMap| map.epoch)?)
 }
 
-/// Asks the nodes of a map.
+/// Queries the nodes of `map` and merges their replies. A node that does not answer is reported as down.
 ///
 /// # Errors
-/// The map contradicts itself.
+/// The map is inconsistent.
 pub(super) fn look_at(map: &ClusterMap) -> anyhow::Result<Status> {
     let answers = in_parallel(&map.nodes, |node| {
-        // A name may still have an address that now belongs to another node.
+        // A host name may still resolve to an address that now belongs to another node.
         try_each_address(&node.client, |mut client| check_id(node, ask_by(&mut client, "NODE")?))
     });
     let mut status = merge(map, answers)?;
@@ -87,8 +87,8 @@ pub(super) fn look_at(map: &ClusterMap) -> anyhow::Result<Status> {
     Ok(status)
 }
 
-/// Looks again and again until Ctrl-C: in place on a terminal, else one text after the other. A cluster that does not
-/// answer is shown as such, and asked again.
+/// Refreshes the status until Ctrl-C: in place on a terminal, otherwise one report after another. If the cluster does
+/// not answer, the error is shown and polling continues.
 fn watch(args: Args) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let looking = async {
@@ -110,12 +110,12 @@ fn watch(args: Args) -> anyhow::Result<()> {
             stopped = tokio::signal::ctrl_c() => Ok(stopped?),
         }
     });
-    // A look may still wait for its time-outs.
+    // Do not wait for a poll that is still blocked on its timeouts.
     runtime.shutdown_background();
     result
 }
 
-/// Shows one look. Whether anybody still reads it.
+/// Prints one refresh. Returns `false` once stdout is closed.
 fn show(args: &Args, status: anyhow::Result<Status>, is_first: bool) -> anyhow::Result<bool> {
     if args.json {
         let line = match status {
@@ -138,8 +138,8 @@ fn show(args: &Args, status: anyhow::Result<Status>, is_first: bool) -> anyhow::
     Ok(written.and_then(|()| stdout.flush()).is_ok())
 }
 
-/// The bytes that put `text` at the top of a terminal of `height` lines in place of what is there. Each line clears its own
-/// rest and the last one what is below, so that nothing flickers.
+/// Returns the escape sequences that draw `text` over the top of a terminal with `height` lines. To avoid flicker, only
+/// the first call clears the screen; later ones erase the rest of each line and everything below the text.
 fn in_place(text: &str, height: usize, is_first: bool) -> String {
     let mut bytes = String::from(if is_first { "\x1b[2J\x1b[H" } else { "\x1b[H" });
     for line in text.lines().take(height.saturating_sub(1)) {
@@ -149,7 +149,7 @@ fn in_place(text: &str, height: usize, is_first: bool) -> String {
     bytes + "\x1b[J"
 }
 
-/// A cluster of two nodes, one of which is down.
+/// Returns the status of a cluster with two nodes, one of which is down.
 #[cfg(test)]
 pub(super) fn sample() -> Status {
     let (map, answers) = merge::tests::two_nodes_one_down();

@@ -1,4 +1,4 @@
-//! `ringfort transfer`: moves the leadership of a partition to another of its nodes.
+//! `ringfort transfer` moves the leadership of a partition to another of its replicas.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use super::process::pause;
 use super::status::{NodeState, PartitionStatus, Status, look};
 use crate::clock::{Clock as _, SystemClock};
 
-/// Longest wait for the new leader: a leader hands over after it has led for 5 s.
+/// Timeout for the new leader to take over. A leader transfers its leadership only after it has led for 5 s.
 const WAIT_US: u64 = 10_000_000;
-/// Time between two looks.
+/// Time between two status polls.
 const POLL: Duration = Duration::from_millis(100);
 
 /// Move the leadership of a partition to another node.
 ///
-/// The node must hold a replica that is up to date. It becomes the partition's preferred leader: it leads from now on
-/// whenever it can, until the next transfer. No acknowledged write is lost; commands wait for a few milliseconds.
+/// The node must have an up-to-date replica. It becomes the partition's preferred leader, and leads whenever it can
+/// until the next transfer. No acknowledged write is lost; commands wait for a few milliseconds.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -63,7 +63,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     }
 }
 
-/// The present leader, if the transfer can be asked for.
+/// Checks that the leadership can be transferred to `node`, and returns the id of the current leader.
 fn judge(status: &Status, number: u16, node: &str) -> anyhow::Result<String> {
     let partition = partition(status, number)?;
     let names = |ids: Vec<&str>| ids.join(", ");

@@ -1,10 +1,11 @@
-//! `ringfort up`: a whole cluster on this machine, watched over by this process.
+//! `ringfort up` runs a whole cluster on this machine, with this process as its supervisor.
 //!
 //! ```text
 //! Run --Ctrl-C--> StopProxy --proxy ended--> StopNodes --nodes ended--> exit 0
 //!                     \------- Ctrl-C again -------\--> Kill ---------> exit 1
 //! ```
-//! The phase lies in one `watch` channel: each child's task ([`child::supervise`]) acts when the phase reaches its own.
+//! The current phase is published on one `watch` channel. Each child's task ([`child::supervise`]) stops its process
+//! when the channel reaches that child's phase.
 
 mod child;
 mod decide;
@@ -38,20 +39,21 @@ use follow::Follower;
 use logs::LogTo;
 use ringfort_ring::NodeId;
 
-/// The running executable, whatever has become of its file: all children are of one version, also during a build.
+/// Path of the running executable, valid even if its file was replaced. All children therefore run the same version,
+/// even during a build.
 const OWN_EXECUTABLE: &str = "/proc/self/exe";
 
-/// What stands before the supervisor's own lines.
+/// Prefix of the supervisor's own output lines.
 const LABEL: &str = "[up] ";
 
-/// Run a whole cluster on this machine: every node of the file and a proxy, each a process of its own.
+/// Run a whole cluster on this machine: every node in the file and a proxy, each in its own process.
 ///
-/// A process that dies is started again. Ctrl-C stops all of them in order; Ctrl-C again kills at once. The data stays, and
-/// the next `up` goes on with it.
+/// A process that dies is restarted. Ctrl-C stops all of them gracefully, and a second Ctrl-C kills them. The data is
+/// kept for the next `up`.
 ///
-/// It follows the file: a [[node]] block that is added and saved is started, the plan is printed and carried out; a node that
-/// is taken out is emptied, then stopped. A file that is wrong changes nothing. To take out several nodes at a time, run
-/// `ringfort apply` with --yes.
+/// Changes to the file take effect when you save it. For a new [[node]] block, the node is started, and the plan is
+/// printed and applied. A removed node is emptied, then stopped. An invalid file changes nothing. To remove several
+/// nodes at once, run `ringfort apply` with --yes.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -63,13 +65,13 @@ pub(super) struct Args {
     /// The file that describes the cluster [default: configs/local.toml, or a built-in copy of it]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Folder of the data, made when missing; each node has a folder in it [default: data/CLUSTER]
+    /// Data folder, created if missing, with a subfolder per node [default: data/CLUSTER]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Port of the proxy; all other ports of the file move by the same distance
+    /// Port of the proxy; all other ports in the file move by the same offset
     #[arg(long, value_name = "N")]
     port: Option<NonZeroU16>,
-    /// Let `ringfort check --nemesis` cut links and fill disks: for tests only
+    /// Let `ringfort check --nemesis` simulate broken links and full disks; for tests only
     #[arg(long)]
     faults: bool,
     #[command(flatten)]
@@ -80,27 +82,27 @@ pub(super) struct Args {
     log_to: LogTo,
 }
 
-/// What is run: checked, and with the folder locked.
+/// Everything needed to run the cluster, after the checks have passed and the data folder is locked.
 struct Plan {
-    /// What the file asks for, with what makes the cluster the one that it is.
+    /// The user's config, with the cluster's immutable settings in place of the file's.
     config: Config,
-    /// With what the processes start.
+    /// The config that the processes start with.
     running: Config,
     /// The user's file. The processes read [`prepare::own_file`].
     file: PathBuf,
-    /// What the file was like when it was read.
+    /// The file's metadata when it was read, to detect later changes.
     stamp: follow::Stamp,
     data_dir: PathBuf,
-    /// How the ports of the user's file are moved.
+    /// The offset added to the ports of the user's file.
     shift: Shift,
     /// Whether the children log to files in the data folder.
     has_log_files: bool,
-    /// The file of this program at its start.
+    /// Path of this program when it started.
     program: PathBuf,
     listen: std::net::SocketAddr,
-    /// Whether the children take RINGFORT FAULT.
+    /// Whether the children accept RINGFORT FAULT.
     faults: bool,
-    /// How the children log.
+    /// The logging flags for the children.
     log: process::LogArgs,
 }
 
@@ -116,11 +118,12 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     config.load_tls(&file)?;
     config.load_peer_secret()?;
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name));
+    // Take the lock before reading the nodes' maps or writing any file, so that two `up`s cannot share a folder.
     let _lock = prepare::lock(&data_dir)?;
     let decide::Start { file: config, running, kept } = start(config, &file, &data_dir)?;
     ports::check_ports(&running, &file)?;
     if args.log.format(&config.log) == Format::Json {
-        // The supervisor's own lines are among the children's, so they must have the same form.
+        // The supervisor's lines are mixed with the children's, so they must be JSON too.
         args.log.start(&config.log)?;
     }
     if let Some(problem) = prepare::lack_of_room(&data_dir) {
@@ -137,12 +140,12 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         Plan { config, running, file, stamp, data_dir, shift, has_log_files, program, listen, faults, log };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(run_cluster(&plan));
-    // A probe of the proxy may still wait for its time-out.
+    // Do not wait for a probe of the proxy that is still blocked on its timeout.
     runtime.shutdown_background();
     result
 }
 
-/// What to start, given the file and the cluster that the data folder holds.
+/// Decides what to start, from the config file and the cluster that is already in the data folder, if any.
 fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide::Start> {
     let Some(map) = prepare::newest_map(data_dir)? else {
         return Ok(decide::Start { running: config.clone(), file: config, kept: Vec::new() });
@@ -178,8 +181,10 @@ async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
     }
     say("stopping the proxy, then the nodes; Ctrl-C again kills them at once");
     let mut killed = false;
+    // Stop the proxy first, so that the nodes can still answer its requests in flight.
     phase.send_replace(Phase::StopProxy);
     killed |= ended(vec![proxy], &mut stop_signals, &phase).await;
+    // After a kill the phase is already past `StopNodes`, and must not move back.
     if !killed {
         phase.send_replace(Phase::StopNodes);
     }
@@ -211,7 +216,8 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     }
 }
 
-/// Waits until all `children` have ended; a signal meanwhile kills them. Whether that happened.
+/// Waits until all `children` have exited, and kills them if another stop signal arrives. Returns whether they were
+/// killed.
 async fn ended(children: Vec<Child>, stop_signals: &mut StopSignals, phase: &watch::Sender<Phase>) -> bool {
     let all = async {
         for child in children {
@@ -265,7 +271,7 @@ fn arguments(subcommand: &str, plan: &Plan) -> Vec<OsString> {
     args
 }
 
-/// Says what the supervisor itself does.
+/// Prints a message of the supervisor itself.
 fn say(text: &str) {
     if logging::format() == Some(Format::Json) {
         tracing::info!(process = "up", "{text}");
@@ -274,12 +280,12 @@ fn say(text: &str) {
     }
 }
 
-/// Shows a text of several lines.
+/// Prints a text of several lines, without the label unless the log is JSON.
 fn show(text: &str) {
     if logging::format() == Some(Format::Json) { say(text) } else { _ = out(text) }
 }
 
-/// Ctrl-C, SIGTERM, and the end of the terminal.
+/// The signals that stop the cluster: SIGINT, SIGTERM and SIGHUP.
 struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
@@ -304,7 +310,7 @@ impl StopSignals {
     }
 }
 
-/// `time` for people: `200 ms`, `1.6 s`, `5 s`.
+/// Formats a duration such as `200 ms`, `1.6 s` or `5 s`.
 fn readable(time: Duration) -> String {
     match time.as_millis() {
         millis if millis < 1_000 => format!("{millis} ms"),

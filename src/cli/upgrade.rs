@@ -1,4 +1,4 @@
-//! `ringfort upgrade`: ends the upgrade of a cluster, once everybody runs the new version.
+//! `ringfort upgrade` finishes a rolling upgrade once every process runs the new version.
 
 use anyhow::Context as _;
 use ringfort_wire::level;
@@ -7,11 +7,11 @@ use super::find::{Target, connect};
 use super::output::out;
 use super::status::{NodeState, Status, look};
 
-/// Show how far the upgrade to another version has come, and finish it.
+/// Show the progress of a rolling upgrade, and finish it.
 ///
-/// While processes are replaced one by one, the cluster stays at the feature level that all of them know, and each can go back to
-/// the version that it had. Finishing raises the level: what the new version brings can be used then, and older versions take
-/// part no more. `ringfort up` finishes by itself, unless the new level is still a draft.
+/// While processes are replaced one by one, the cluster stays at the feature level that all of them support, and each
+/// can be rolled back. Finishing raises the level: the new version's features become available, and older versions can
+/// no longer join. `ringfort up` finishes an upgrade by itself, unless the new level is still a draft.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -21,7 +21,7 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     target: Target,
-    /// Raise the feature level; there is no way back to an older version then
+    /// Raise the feature level; you cannot return to an older version afterwards
     #[arg(long)]
     finish: bool,
 }
@@ -51,19 +51,19 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How far an upgrade has come.
+/// The state of a rolling upgrade.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Upgrade {
-    /// None is under way.
+    /// No upgrade is in progress.
     Done,
-    /// Everybody knows this level, and the cluster is not at it.
+    /// Every process supports this level, and the cluster is still below it.
     Ready(u16),
-    /// Some know a newer level; these do not, or cannot be asked.
+    /// Some nodes support a newer level. The strings describe the processes that do not, or that are down.
     Waits(Vec<String>),
 }
 
 impl Upgrade {
-    /// As a status shows it.
+    /// Derives the state of the upgrade from the cluster's status.
     pub(super) fn of(status: &Status) -> Self {
         let newest = status.nodes.iter().filter_map(|node| node.feature_level).max().unwrap_or(0);
         if newest <= status.feature_level {
@@ -90,7 +90,7 @@ impl Upgrade {
         Self::Ready(known.min().unwrap_or(newest))
     }
 
-    /// What is to be done next; `None` when nothing is.
+    /// Describes the next step, or returns `None` if no upgrade is in progress.
     pub(super) fn sentence(&self) -> Option<String> {
         match self {
             Self::Done => None,
@@ -103,7 +103,7 @@ impl Upgrade {
     }
 }
 
-/// What an operator must know about a level that is a draft, as the end of a sentence. Empty for a final level.
+/// Returns a warning about a draft level, to append to a sentence. Empty for a final level.
 fn draft_warning(level: u16) -> String {
     match level::draft_of(level) {
         0 => String::new(),
@@ -113,10 +113,10 @@ fn draft_warning(level: u16) -> String {
     }
 }
 
-/// Has the meta group raise the level.
+/// Asks the meta group, through any running node, to raise the feature level.
 ///
 /// # Errors
-/// No node serves, or the leader of the meta group knows of somebody who does not know the level.
+/// No node is up, or the meta group's leader knows of a process that does not support the level.
 pub(super) fn raise(status: &Status, level: u16) -> anyhow::Result<()> {
     let serving = status.nodes.iter().find(|node| node.state == NodeState::Up).context("no node serves")?;
     connect(&serving.client)?.call(&["RINGFORT", "UPGRADE", &level.to_string()])?;
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
     use crate::cli::status::sample;
 
-    /// What each node and its proxies know of a cluster at level 1.
+    /// Returns the upgrade state of a cluster at level 1, given the levels that each node and its proxies support.
     fn upgrade(known: [(Option<u16>, Option<u16>); 2]) -> Upgrade {
         let mut status = sample();
         for (node, (known, proxy)) in status.nodes.iter_mut().zip(known) {

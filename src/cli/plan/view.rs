@@ -1,4 +1,4 @@
-//! [`Plan`] -> what people read: pure.
+//! Formats a [`Plan`] as text. Does no I/O.
 
 use crate::cli::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
 use crate::meta::plan::{Difference, MetaMove, NodeChange, NodePlan, Plan};
@@ -22,10 +22,10 @@ const COLUMNS: [Column<NodePlan>; 6] = [
     Column { head: "PEAK", is_right: true, cell: peak },
 ];
 
-/// What is left out, one after the other, when the table is wider than the terminal.
+/// Columns that are dropped, in this order, while the table is wider than the terminal.
 const LEFT_OUT: [&str; 2] = ["KEYS", "PEAK"];
 
-/// The whole text; lines are at most `width` wide where that can be had.
+/// Formats the whole plan, keeping lines within `width` where possible.
 pub(super) fn for_people(
     plan: &Plan,
     map: &ClusterMap,
@@ -61,7 +61,7 @@ pub(super) fn for_people(
     lines.join("\n")
 }
 
-/// `+ n4  127.0.0.1:7004`, `- n3  127.0.0.1:7003`, `~ n2  weight 1 -> 2`.
+/// Formats one difference: `+ n4  127.0.0.1:7004`, `- n3  127.0.0.1:7003` or `~ n2  weight 1 -> 2`.
 fn line(difference: &Difference, style: Style, width: usize) -> String {
     let Difference { node, key, from, to } = difference;
     let whose = node.as_ref().map_or("cluster", |id| id.0.as_str());
@@ -82,7 +82,7 @@ fn line(difference: &Difference, style: Style, width: usize) -> String {
     format!("  {}", style.paint(paint, &cut(&text, width.saturating_sub(2))))
 }
 
-/// What it comes to, each line with its label.
+/// Returns the plan's totals as pairs of label and text.
 fn facts(plan: &Plan, moving: Moving) -> Vec<(&'static str, String)> {
     let total = |of: fn(&NodePlan) -> usize| plan.nodes.iter().map(of).sum::<usize>();
     let (replicas, partitions) = (total(|node| node.after.replicas), total(|node| node.after.leaders));
@@ -162,7 +162,7 @@ fn peak(node: &NodePlan) -> Cell {
     }
 }
 
-/// `12 s`, `5 min`, `1 h 10 min`.
+/// Formats an estimate such as `about 12 s`, `about 5 min` or `about 2 h 10 min`.
 fn duration(seconds: u64) -> String {
     match seconds {
         0..120 => format!("about {seconds} s"),

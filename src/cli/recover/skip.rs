@@ -1,4 +1,5 @@
-//! `ringfort recover --skip`. It works on a data folder, because all nodes may be dead, and the meta group with them.
+//! `ringfort recover --skip` marks a log entry to be skipped. It works on a data folder, because all nodes may be down,
+//! including the meta group.
 
 use std::path::Path;
 
@@ -38,10 +39,11 @@ pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: Place) 
     Ok(())
 }
 
-/// Whether the partition has a leader, and most of its nodes run.
+/// Whether the partition has a leader and a majority of its nodes is up. An unreachable cluster counts as `false`.
 fn is_well(target: &Target, partition: u16) -> anyhow::Result<bool> {
     let status = match look(target) {
         Ok(status) => status,
+        // A cluster that denies access is running, so it must not be taken for dead.
         Err(error) if error.is::<Locked>() => return Err(error),
         Err(_) => return Ok(false),
     };

@@ -1,4 +1,4 @@
-//! What is not as it should be, in sentences: pure.
+//! Rates the cluster's health and describes its problems in sentences. Does no I/O.
 
 use serde::Serialize;
 
@@ -8,19 +8,19 @@ use crate::shard::scripts::LongScript;
 use ringfort_ring::{NodeId, PartitionId};
 use std::collections::BTreeSet;
 
-/// How well the cluster is.
+/// The overall health of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(in crate::cli) enum Health {
     /// There is no problem.
     Ok,
-    /// Every partition has a leader; something else is missing.
+    /// Every partition has a leader, but there is some other problem.
     Degraded,
     /// Some partition has no leader: its keys cannot be read or written.
     Down,
 }
 
-/// How well the cluster is, and the state of all partitions in a sentence.
+/// Returns the cluster's health and a one-sentence summary of its partitions.
 pub(super) fn judge(partitions: &[PartitionStatus], has_problems: bool) -> (Health, String) {
     let count = partitions.len();
     let seats = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
@@ -51,7 +51,8 @@ fn lacks_replica(partition: &PartitionStatus) -> bool {
     partition.leader.is_some() && partition.in_sync < partition.replicas.len()
 }
 
-/// What becomes of the replicas of nodes that are away, a sentence each; `awaited`: the nodes on which some are to be.
+/// Explains what happens to the replicas of each absent node. `awaited` holds the nodes on which the map still wants
+/// replicas.
 pub(super) fn absences(
     nodes: &[NodeStatus],
     replicas: usize,
@@ -83,7 +84,7 @@ pub(super) fn replay(node: &NodeId, partitions: &[u16]) -> Option<String> {
         .then(|| format!("{node} still replays the log of {}", partitions_named(partitions)))
 }
 
-/// Tells of a script that has held its partition for a second or more.
+/// Describes a script that has blocked its partition for a second or more. Returns `None` for a shorter run.
 pub(super) fn long_script(partition: PartitionId, script: &LongScript) -> Option<String> {
     let (name, seconds) = (&script.name, script.ms / 1000);
     let end = if script.is_killable {
@@ -94,7 +95,7 @@ pub(super) fn long_script(partition: PartitionId, script: &LongScript) -> Option
     (seconds != 0).then(|| format!("script {name} has held partition {} for {seconds} s: {end}", partition.0))
 }
 
-/// Every problem in a sentence, the worst first.
+/// Describes each problem in one sentence, the most severe first.
 pub(super) fn problems(
     nodes: &[NodeStatus],
     partitions: &[PartitionStatus],

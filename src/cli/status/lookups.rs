@@ -1,10 +1,10 @@
-//! Sentences about slow and failed lookups of host names, one for each machine: pure.
+//! Summarises slow and failed host name lookups, in one sentence per machine. Does no I/O.
 
 use super::merge::{ClusterMap, NodeStatus};
 use ringfort_ring::NodeId;
 use std::collections::BTreeMap;
 
-/// A sentence for each host name whose lookup is slow or fails.
+/// Maps each host name whose lookup is slow or fails to a description of the problem.
 pub(super) type Problems = BTreeMap<String, String>;
 
 /// Summarises the problems that a node reports.
@@ -22,7 +22,8 @@ pub(super) fn of_this_machine(
     summary(map, &problems).map(|summary| format!("on this machine, {summary}"))
 }
 
-/// Only the names of members count: the name of a node that has left may well be gone.
+/// Describes the first problem and counts the rest. Only the names of current members count, since the name of a
+/// removed node may have been deleted.
 fn summary(map: &ClusterMap, problems: &Problems) -> Option<String> {
     let is_member = |host: &str| {
         let mut addresses = map.nodes.iter().flat_map(|node| [&node.client, &node.peer]);

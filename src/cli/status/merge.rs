@@ -1,4 +1,4 @@
-//! The cluster's map and the answers of its nodes -> [`Status`]: pure.
+//! Merges the cluster map and the nodes' replies into a [`Status`]. Does no I/O.
 
 use anyhow::Context as _;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId, Seats};
@@ -21,10 +21,10 @@ pub(in crate::cli) struct ClusterMap {
     pub(super) partitions: u16,
     pub(super) nodes: Vec<MapNode>,
     pub(super) placement: Vec<Seats>,
-    /// What an older node does not tell.
+    /// The shard group of each partition. Empty in the reply of an older node.
     #[serde(default)]
     pub(super) groups: Vec<MapGroup>,
-    /// The change of the members that is under way.
+    /// The membership change in progress, if any.
     #[serde(default)]
     pub(super) change: Option<MapChange>,
     #[serde(default)]
@@ -44,7 +44,7 @@ pub(super) struct MapNode {
     pub(super) zone: String,
     #[serde(default)]
     pub(super) is_drained: bool,
-    /// Whether the cluster counts it as down.
+    /// Whether the meta group considers the node down.
     #[serde(default)]
     pub(super) is_down: bool,
 }
@@ -56,16 +56,16 @@ pub(super) struct NodeAnswer {
     state: NodeState,
     commands_per_s: u64,
     workers: u16,
-    /// What an older node does not tell.
+    /// Memory of the node's machine. An older node does not report it.
     #[serde(default)]
     memory_bytes: Option<u64>,
-    /// Whether its disk is so full that it refuses writes; not told by an older node.
+    /// Whether the node's disk is so full that it refuses writes. An older node does not report it.
     #[serde(default)]
     is_disk_full: bool,
-    /// Whether its disk is so slow that others are to lead; not told by an older node.
+    /// Whether the node's disk is so slow that other nodes should lead. An older node does not report it.
     #[serde(default)]
     is_disk_slow: bool,
-    /// What 0.1.0 does not tell.
+    /// The node's Ringfort version. 0.1.0 does not report it, hence the default.
     #[serde(default = "first_version")]
     version: String,
     #[serde(default = "first_level")]
@@ -94,7 +94,7 @@ struct Group {
     term: u64,
     keys: u64,
     bytes: u64,
-    /// What it knows of the others while it leads.
+    /// The progress of the other replicas, while this one leads.
     followers: Vec<Follower>,
     /// Replicas that do not vote yet.
     #[serde(default)]
@@ -118,40 +118,40 @@ struct Follower {
 pub(in crate::cli) struct Status {
     pub(in crate::cli) name: String,
     pub(in crate::cli) epoch: u64,
-    /// The feature level of the cluster; `ringfort upgrade` raises it.
+    /// The cluster's feature level, which `ringfort upgrade` raises.
     pub(in crate::cli) feature_level: u16,
-    /// How well it is.
+    /// The overall health.
     pub(in crate::cli) health: Health,
-    /// The state of the partitions as a sentence.
+    /// The state of the partitions, in one sentence.
     pub(in crate::cli) summary: String,
-    /// Everything that is not as it should be, a sentence each.
+    /// One sentence per problem.
     pub(in crate::cli) problems: Vec<String>,
-    /// Addresses beyond loopback that serve anybody.
+    /// Non-loopback addresses that serve clients without a password.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(in crate::cli) open_addresses: Vec<String>,
     /// The node that leads the meta group, which owns the map and the settings.
     pub(in crate::cli) meta_leader: Option<NodeId>,
-    /// Nodes whose replicas of it hold what its leader holds.
+    /// Nodes whose replicas of the meta group are in sync with its leader.
     #[serde(skip)]
     pub(in crate::cli) meta_live: Vec<NodeId>,
     /// Keys of the partitions that have a leader, as the leader counts them.
     pub(in crate::cli) keys: u64,
-    /// Logical bytes of the same.
+    /// Logical bytes of the partitions that have a leader, as the leader counts them.
     pub(in crate::cli) bytes: u64,
     pub(in crate::cli) nodes: Vec<NodeStatus>,
     pub(in crate::cli) partitions: Vec<PartitionStatus>,
     pub(in crate::cli) moves: Moves,
-    /// New replicas that are being seeded.
+    /// Number of new replicas that are still copying their data and do not vote yet.
     pub(in crate::cli) learners: usize,
-    /// Partitions of which replicas stand aside.
+    /// Partitions with quarantined replicas.
     pub(in crate::cli) waiting: Vec<Waiting>,
-    /// The last time that each partition started anew.
+    /// The most recent recovery of each partition that had one.
     pub(in crate::cli) recoveries: Vec<Recovery>,
-    /// When this was asked, ms since 1970.
+    /// When the status was fetched, in ms since 1970.
     pub(in crate::cli) at_ms: u64,
 }
 
-/// One node.
+/// The status of one node.
 #[derive(Debug, Serialize)]
 pub(in crate::cli) struct NodeStatus {
     pub(in crate::cli) id: NodeId,
@@ -159,55 +159,56 @@ pub(in crate::cli) struct NodeStatus {
     pub(in crate::cli) peer: String,
     pub(in crate::cli) zone: String,
     pub(in crate::cli) state: NodeState,
-    /// Whether it is to lead nothing that another node can lead.
+    /// Whether the node is drained, so that it leads only what no other node can lead.
     pub(in crate::cli) drained: bool,
-    /// Why it is down.
+    /// Why the node counts as down.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::cli) problem: Option<String>,
-    /// Whether nothing was heard of it for `down_after`, so that its replicas are on other nodes, or on their way there, as far
-    /// as there is room.
+    /// Whether the node has been silent for `down_after`, so that its replicas have moved or are moving to other nodes,
+    /// as far as there is room.
     pub(in crate::cli) is_replaced: bool,
-    /// Whether its disk is so full that it refuses writes.
+    /// Whether the node's disk is so full that it refuses writes.
     pub(in crate::cli) is_disk_full: bool,
-    /// Whether its disk is so slow that others are to lead.
+    /// Whether the node's disk is so slow that other nodes should lead.
     pub(in crate::cli) is_disk_slow: bool,
-    /// The version of Ringfort that it runs; `None` when it is down.
+    /// The node's Ringfort version, or `None` if it is down.
     pub(in crate::cli) version: Option<String>,
-    /// The newest feature level that this version knows.
+    /// The newest feature level that the node supports, or `None` if it is down.
     pub(in crate::cli) feature_level: Option<u16>,
-    /// The newest that all proxies know which are linked to it; `None` without any.
+    /// The newest feature level that all proxies connected to the node support, or `None` if none is connected.
     pub(in crate::cli) proxy_level: Option<u16>,
-    /// Partitions that it leads.
+    /// Number of partitions that the node leads.
     pub(in crate::cli) leaders: usize,
-    /// Partitions placed on it.
+    /// Number of partitions placed on the node.
     pub(in crate::cli) replicas: usize,
-    /// Keys in all its replicas; `None` when it is down.
+    /// Keys in all of the node's replicas, or `None` if it is down.
     pub(in crate::cli) keys: Option<u64>,
-    /// Logical bytes of the same.
+    /// Logical bytes in all of the node's replicas, or `None` if it is down.
     pub(in crate::cli) bytes: Option<u64>,
-    /// Commands that it executed in the last second; `None` when it is down.
+    /// Commands that the node executed in the last second, or `None` if it is down.
     pub(in crate::cli) ops_per_second: Option<u64>,
-    /// Most log entries that one of its replicas lacks, as the leaders know; `None` when no leader knows of it.
+    /// The largest number of log entries by which one of the node's replicas is behind, according to the leaders.
+    /// `None` if no leader reports on the node.
     pub(in crate::cli) lag: Option<u64>,
-    /// Its workers.
+    /// Number of the node's worker threads.
     #[serde(skip)]
     pub(in crate::cli) workers: Option<u16>,
-    /// Memory of its machine.
+    /// Memory of the node's machine.
     #[serde(skip)]
     pub(in crate::cli) memory_bytes: Option<u64>,
 }
 
-/// What a node does.
+/// Where a node is in its life cycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(in crate::cli) enum NodeState {
-    /// It serves.
+    /// The node serves clients.
     Up,
-    /// It reads its data.
+    /// The node is loading its data from disk.
     Loading,
-    /// It hands its leaderships over.
+    /// The node is transferring its leaderships before it stops.
     Leaving,
-    /// It does not answer.
+    /// The node does not answer.
     Down,
 }
 
@@ -222,38 +223,38 @@ impl NodeState {
     }
 }
 
-/// One partition.
+/// The status of one partition.
 #[derive(Debug, Serialize)]
 pub(in crate::cli) struct PartitionStatus {
     pub(in crate::cli) id: PartitionId,
     /// First and last slot.
     slots: [u16; 2],
-    /// The node that leads it in the highest term that any node tells of.
+    /// The node that claims leadership with the highest term.
     pub(in crate::cli) leader: Option<NodeId>,
     pub(in crate::cli) replicas: Vec<NodeId>,
-    /// How many of the replicas hold what the leader holds, but for what is on its way; 0 without a leader.
+    /// Number of replicas that have the leader's log, apart from entries in flight. 0 without a leader.
     pub(in crate::cli) in_sync: usize,
-    /// Replicas that do not.
+    /// The nodes whose replicas are not in sync.
     pub(in crate::cli) lagging: Vec<NodeId>,
     pub(in crate::cli) preferred: NodeId,
-    /// Keys, as the leader counts them; 0 without one.
+    /// Number of keys, as the leader counts them. 0 without a leader.
     pub(in crate::cli) keys: u64,
-    /// Logical bytes of the same.
+    /// Logical bytes, as the leader counts them. 0 without a leader.
     pub(in crate::cli) bytes: u64,
 }
 
-/// Progress of a change of the placement, in replicas that some node has to receive.
+/// Progress of a placement change, counted in replicas that have to be copied to a node.
 #[derive(Debug, Default, Clone, Serialize)]
 pub(in crate::cli) struct Moves {
-    /// All of them; 0 when no change is under way.
+    /// Replicas that the change copies in total. 0 if no change is in progress.
     pub(in crate::cli) total: u64,
-    /// Those that take part.
+    /// Replicas that have been copied and have joined their groups.
     pub(in crate::cli) done: u64,
-    /// Those that are received just now.
+    /// Replicas that are being copied now.
     pub(in crate::cli) active: u64,
-    /// Logical bytes that are to be received.
+    /// Logical bytes that remain to be copied.
     pub(in crate::cli) bytes_left: u64,
-    /// What that takes if one node receives all, at the rate of the config file.
+    /// Estimated time left if one node receives everything at the configured `move_rate`.
     pub(in crate::cli) seconds_left: u64,
 }
 
@@ -266,10 +267,10 @@ impl core::fmt::Display for Moves {
     }
 }
 
-/// Joins the map with one answer per node of it, in the same order.
+/// Merges the map with `answers`, which has one entry per node in the map's order.
 ///
 /// # Errors
-/// The map contradicts itself, so it comes from another version.
+/// The map is inconsistent, which means that it comes from another version.
 pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) -> anyhow::Result<Status> {
     let count = PartitionCount::new(map.partitions)
         .filter(|count| usize::from(count.get()) == map.placement.len())
@@ -283,6 +284,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     let leaders: Vec<Option<Leader<'_>>> =
         count.iter().map(|partition| leader_of(Some(partition), &up)).collect();
 
+    // Each partition is described from its leader's point of view.
     let partition = |((id, seats), leader): ((PartitionId, &Seats), &Option<Leader<'_>>)| {
         let (first, last) = count.slots(id);
         PartitionStatus {
@@ -338,6 +340,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     let waiting = recovery::waiting(&map.groups);
     let aims = map.groups.iter().map(aim_of);
     let awaited: BTreeSet<NodeId> = aims.flat_map(|seats| seats.replicas).collect();
+    // Collect the problems last, since they are derived from the nodes and partitions above.
     let mut problems = health::problems(&nodes, &partitions, meta_leader.is_some());
     let replicas = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
     problems.extend(health::absences(&nodes, replicas, &awaited, map.moving.down_after_s));
@@ -378,7 +381,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     })
 }
 
-/// How far a change of the members has come.
+/// Computes the progress of the membership change, if there is one.
 fn moves(map: &ClusterMap, leaders: &[Option<Leader<'_>>]) -> Moves {
     let Some(change) = &map.change else { return Moves::default() };
     let (mut active, mut left, mut bytes_left) = (0, 0, 0);
@@ -400,7 +403,7 @@ fn moves(map: &ClusterMap, leaders: &[Option<Leader<'_>>]) -> Moves {
     }
 }
 
-/// Passes an answer on if it comes from `node`.
+/// Returns `answer` if it comes from `node`, and an error if another node answered at that address.
 pub(super) fn check_id(node: &MapNode, answer: NodeAnswer) -> anyhow::Result<NodeAnswer> {
     anyhow::ensure!(answer.id == node.id, "at {} answers node {}", node.client, answer.id);
     Ok(answer)
@@ -412,7 +415,7 @@ struct Leader<'a> {
 }
 
 impl Leader<'_> {
-    /// How many entries the replica on `node` lacks; `None` when this leader knows of none there.
+    /// Returns by how many entries the replica on `node` is behind, or `None` if this leader knows no replica there.
     fn lag_of(&self, node: &NodeId) -> Option<u64> {
         if self.node == node {
             return Some(0);
@@ -421,7 +424,8 @@ impl Leader<'_> {
     }
 }
 
-/// How many replicas hold what this leader holds. A node that has just gone counts as gone before its leader knows.
+/// Counts the replicas that are in sync, including the leader. A node that did not answer is excluded even if its
+/// leader has not noticed yet.
 fn in_sync(leader: &Leader<'_>, up: &[&NodeAnswer]) -> usize {
     1 + leader.group.followers.iter().filter(|follower| is_in_sync(&follower.node, Some(leader), up)).count()
 }
@@ -434,8 +438,8 @@ fn is_in_sync(node: &NodeId, leader: Option<&Leader<'_>>, up: &[&NodeAnswer]) ->
     })
 }
 
-/// The replica that says it leads `partition` (`None`: the meta group); of several the one with the highest term, as the
-/// others were deposed.
+/// Finds the leader of `partition`, or of the meta group for `None`. If several replicas claim to lead, the highest
+/// term wins, since the others have been deposed.
 fn leader_of<'a>(partition: Option<PartitionId>, nodes: &[&'a NodeAnswer]) -> Option<Leader<'a>> {
     let all = nodes.iter().flat_map(|node| node.groups.iter().map(|group| Leader { node: &node.id, group }));
     all.filter(|leader| leader.group.partition == partition && leader.group.role == "leader")
@@ -460,7 +464,7 @@ pub(super) mod tests {
         .expect("the shape of RINGFORT MAP")
     }
 
-    /// `groups`: partition, role, term, keys.
+    /// Builds a node's reply. Each of `groups` is a partition, a role, a term and a number of keys.
     fn answer(id: &str, groups: &[(Option<u16>, &str, u64, u64)]) -> NodeAnswer {
         let group = |(partition, role, term, keys): &(Option<u16>, &str, u64, u64)| {
             json!({"partition": partition, "role": role, "leader": null, "term": term, "commit": 1, "applied": 1,

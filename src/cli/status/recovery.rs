@@ -1,4 +1,4 @@
-//! Groups that started anew, and replicas that stand aside: pure.
+//! Describes recovered partitions and quarantined replicas. Does no I/O.
 
 use ringfort_ring::NodeId;
 use ringfort_wire::map::MapGroup;
@@ -7,35 +7,37 @@ use serde::Serialize;
 use crate::meta::partitions_named;
 use crate::meta::recover::unheard;
 
-/// How a partition came to start anew.
+/// How a partition was restarted after a loss.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(in crate::cli) struct Recovery {
     pub(in crate::cli) partition: u16,
-    /// When, ms since 1970.
+    /// When the partition restarted, in ms since 1970.
     pub(in crate::cli) at_ms: u64,
     pub(in crate::cli) incarnation: u32,
-    /// The node whose replica held the most; `None`: nothing was left, and the partition began empty.
+    /// The node whose replica was the recovery source. `None` if no replica was left and the partition restarted empty.
     pub(in crate::cli) from: Option<NodeId>,
-    /// How many replicas had said where their logs end, how many of those may lack their last second, and how many there
-    /// were.
+    /// Number of replicas that had reported where their logs end.
     pub(in crate::cli) heard: u16,
+    /// Number of the reporting replicas that may have lost their last second of writes.
     pub(in crate::cli) suspects: u16,
+    /// Number of replicas that the partition had.
     pub(in crate::cli) replicas: u16,
     /// Whether an operator accepted the loss.
     pub(in crate::cli) is_loss_accepted: bool,
 }
 
-/// A partition of which replicas stand aside.
+/// A partition with quarantined replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(in crate::cli) struct Waiting {
     pub(in crate::cli) partition: u16,
-    /// Where they are.
+    /// The nodes of the quarantined replicas.
     pub(in crate::cli) aside: Vec<NodeId>,
-    /// The nodes whose replicas have not said where their logs end; when there is a leader nobody waits for them.
+    /// The nodes whose replicas have not reported where their logs end. Nothing waits for them if the partition has a
+    /// leader.
     pub(in crate::cli) unheard: Vec<NodeId>,
 }
 
-/// The last recovery of each partition that had one.
+/// Returns the last recovery of each partition that had one.
 pub(in crate::cli) fn recoveries(groups: &[MapGroup]) -> Vec<Recovery> {
     let of = |(partition, group): (u16, &MapGroup)| {
         let recovery = group.recovery.as_ref()?;
@@ -53,7 +55,7 @@ pub(in crate::cli) fn recoveries(groups: &[MapGroup]) -> Vec<Recovery> {
     (0..).zip(groups).filter_map(of).collect()
 }
 
-/// The partitions of which replicas stand aside.
+/// Returns the partitions with quarantined replicas.
 pub(in crate::cli) fn waiting(groups: &[MapGroup]) -> Vec<Waiting> {
     let all = (0..).zip(groups).filter(|(_, group)| !group.asides.is_empty());
     all.map(|(partition, group)| Waiting {
@@ -64,7 +66,7 @@ pub(in crate::cli) fn waiting(groups: &[MapGroup]) -> Vec<Waiting> {
     .collect()
 }
 
-/// A sentence for those that wait alike.
+/// Describes the quarantined replicas. Partitions in the same situation share one sentence.
 pub(in crate::cli) fn problems(waiting: &[Waiting]) -> Vec<String> {
     let names = |nodes: &[NodeId]| nodes.iter().map(|id| id.0.as_str()).collect::<Vec<_>>().join(", ");
     alike(
@@ -81,7 +83,7 @@ pub(in crate::cli) fn problems(waiting: &[Waiting]) -> Vec<String> {
     )
 }
 
-/// A sentence for those that started anew alike, at most so many ms apart.
+/// Describes the recoveries. Those with the same source, outcome and rounded age share one sentence.
 pub(in crate::cli) fn sentences(recoveries: &[Recovery], now_ms: u64) -> Vec<String> {
     let key = |r: &Recovery| {
         let from = r.from.as_ref().map(|id| id.0.clone());
@@ -104,7 +106,7 @@ pub(in crate::cli) fn sentences(recoveries: &[Recovery], now_ms: u64) -> Vec<Str
     )
 }
 
-/// One sentence for all items of the same key, in the order of their first ones.
+/// Groups `items` by `key` and makes one sentence per group, in order of first appearance.
 fn alike<T, K: PartialEq>(
     items: &[T],
     key: impl Fn(&T) -> K,
@@ -122,7 +124,7 @@ fn alike<T, K: PartialEq>(
     kinds.iter().map(|(kind, partitions)| sentence(kind, &partitions_named(partitions))).collect()
 }
 
-/// `40 s`, `5 min`, `7 h`, `3 days`.
+/// Formats an age such as `40 s`, `5 min`, `7 h` or `3 days`.
 fn ago(ms: u64) -> String {
     let s = ms / 1000;
     match s {

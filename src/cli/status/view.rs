@@ -1,4 +1,4 @@
-//! [`Status`] -> what people read: pure.
+//! Formats a [`Status`] as text. Does no I/O.
 
 use super::health::Health;
 use super::merge::{NodeState, NodeStatus, Status};
@@ -21,10 +21,10 @@ const COLUMNS: [Column<NodeStatus>; 11] = [
     Column { head: "LAG", is_right: true, cell: |node| number(node.lag, grouped) },
 ];
 
-/// What is left out, one after the other, when the table is wider than the terminal.
+/// Columns that are dropped, in this order, while the table is wider than the terminal.
 const LEFT_OUT: [&str; 4] = ["PEER", "ZONE", "HOLDS", "LAG"];
 
-/// The whole text; lines are at most `width` wide where that can be had.
+/// Formats the whole status, keeping lines within `width` where possible.
 pub(super) fn for_people(status: &Status, style: Style, width: usize) -> String {
     let nodes = status.nodes.len();
     let about = format!(
@@ -93,7 +93,7 @@ pub(super) fn for_people(status: &Status, style: Style, width: usize) -> String 
     lines.join("\n")
 }
 
-/// What the nodes run, and the level of the cluster.
+/// Formats the nodes' versions and the cluster's feature level. Empty if no node answered.
 fn versions(status: &Status) -> String {
     let versions: BTreeSet<&str> = status.nodes.iter().filter_map(|node| node.version.as_deref()).collect();
     let versions = versions.into_iter().collect::<Vec<_>>().join(" and ");
@@ -120,7 +120,7 @@ fn state(node: &NodeStatus) -> Cell {
     }
 }
 
-/// The peer address; only its port when the machine is the one of the client address.
+/// Formats the peer address, omitting the host if it is the same as in the client address.
 fn peer(node: &NodeStatus) -> Cell {
     let split =
         |address: &str| address.rsplit_once(':').map(|(host, port)| (host.to_owned(), port.to_owned()));

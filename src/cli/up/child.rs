@@ -1,4 +1,5 @@
-//! One child process: started, listened to, started again when it dies, stopped when its phase has come or it is dismissed.
+//! Supervises one child process: starts it, relays its output, restarts it when it dies, and stops it when its phase
+//! comes or it is dismissed.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -17,20 +18,20 @@ use crate::config::reason;
 use super::relay::Relay;
 use super::{readable, say};
 
-/// First wait before a dead child is started again; it doubles with each early death.
+/// Initial delay before a dead child is restarted. It doubles each time the child dies early.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 
-/// Longest wait before a dead child is started again.
+/// Maximum delay before a dead child is restarted.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// A child that lived this long was well: the wait starts from [`BACKOFF_MIN`] again.
+/// A child that ran this long counts as healthy, and its restart delay is reset to [`BACKOFF_MIN`].
 const WELL_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a child may take to stop after SIGTERM before it is killed: twice what a node needs whose own proxy has clients that
-/// do not take their replies, and which finds nobody to lead in its place.
+/// Time that a child gets after SIGTERM before it is killed. This is twice a node's worst case, in which clients of its
+/// built-in proxy do not read their replies and no other node can take its leaderships.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How far the supervisor is, in order.
+/// The supervisor's phases, in the order in which they occur.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     /// Everything runs.
@@ -39,24 +40,24 @@ pub(super) enum Phase {
     StopProxy,
     /// The nodes stop.
     StopNodes,
-    /// What is left is killed.
+    /// The remaining children are killed.
     Kill,
 }
 
-/// What is started.
+/// How to start a child process.
 #[derive(Debug, Clone)]
 pub(super) struct ChildSpec {
-    /// Its name in messages and before each of its lines.
+    /// The child's name, used in messages and as the prefix of its output lines.
     pub(super) label: String,
     pub(super) program: PathBuf,
     /// What the process list shows in place of `program`.
     pub(super) arg0: PathBuf,
     pub(super) args: Vec<OsString>,
-    /// Folder of the file that takes its stderr; `None`: that is passed on.
+    /// Folder for the file that receives the child's stderr. With `None`, it is relayed to this process's stderr.
     pub(super) log_dir: Option<PathBuf>,
 }
 
-/// A child process, which a task watches over.
+/// Handle of a child process that a task supervises.
 pub(super) struct Child {
     label: String,
     pid: watch::Receiver<Option<u32>>,
@@ -64,7 +65,7 @@ pub(super) struct Child {
 }
 
 impl Child {
-    /// Starts it, and keeps it running until the phase reaches `stop_at` or it is dismissed.
+    /// Starts the child and keeps it running until the phase reaches `stop_at` or the child is dismissed.
     pub(super) fn start(spec: ChildSpec, stop_at: Phase, phase: watch::Receiver<Phase>) -> Self {
         let (pid, pids) = watch::channel(None);
         let (dismissed, is_dismissed) = watch::channel(false);
@@ -77,28 +78,28 @@ impl Child {
         &self.label
     }
 
-    /// Its process id, while it runs.
+    /// Returns the child's process id, or `None` while it is not running.
     pub(super) fn pid(&self) -> Option<u32> {
         *self.pid.borrow()
     }
 
-    /// Has it stop, alone and for good.
+    /// Stops this child permanently, without affecting the others.
     pub(super) fn dismiss(&self) {
         self.dismissed.send_replace(true);
     }
 
-    /// Returns when it has been stopped.
+    /// Waits until the child has stopped permanently.
     ///
     /// # Cancel safety
-    /// It can be asked again.
+    /// Cancelling loses nothing, and the method can be called again.
     pub(super) async fn ended(&self) {
-        // The task holds the other end for as long as it watches.
+        // The supervising task drops the sender when it ends.
         let mut pid = self.pid.clone();
         while pid.changed().await.is_ok() {}
     }
 }
 
-/// When a child is to end.
+/// The conditions under which a child is stopped.
 struct End {
     phase: watch::Receiver<Phase>,
     stop_at: Phase,
@@ -110,7 +111,7 @@ impl End {
         *self.is_dismissed.borrow() || self.stop_at <= *self.phase.borrow()
     }
 
-    /// Returns once it has come.
+    /// Waits until the child should stop.
     async fn comes(&mut self) {
         tokio::select! {
             () = reached(&mut self.phase, |phase| self.stop_at <= *phase) => {}
@@ -118,7 +119,7 @@ impl End {
         }
     }
 
-    /// Returns once even a child that stops is killed.
+    /// Waits until the child should be killed, even if it is already shutting down.
     async fn is_kill(&mut self) {
         reached(&mut self.phase, |phase| Phase::Kill <= *phase).await;
     }
@@ -142,6 +143,7 @@ async fn supervise(spec: ChildSpec, mut end: End, pid: watch::Sender<Option<u32>
                 let id = pid.send_replace(None);
                 match status {
                     Some(status) => {
+                        // Relay the child's last lines first, so that they appear before the report of its death.
                         child.drain().await;
                         format!("(pid {}) {}", id.unwrap_or(0), status.map_or_else(|e| reason(&e), how))
                     }
@@ -164,10 +166,10 @@ async fn supervise(spec: ChildSpec, mut end: End, pid: watch::Sender<Option<u32>
     }
 }
 
-/// Returns once the value is a wanted one.
+/// Waits until the channel's value satisfies `is_wanted`.
 async fn reached<T>(value: &mut watch::Receiver<T>, is_wanted: impl FnMut(&T) -> bool) {
     if value.wait_for(is_wanted).await.is_err() {
-        // Who could say so is gone without a word. Do nothing rather than stop.
+        // The sender was dropped without asking for a stop, so keep the child running.
         std::future::pending::<()>().await;
     }
 }
@@ -175,7 +177,8 @@ async fn reached<T>(value: &mut watch::Receiver<T>, is_wanted: impl FnMut(&T) ->
 /// A started process.
 struct Running {
     process: tokio::process::Child,
-    /// Its stdin: when this end closes, however that comes, the child stops ([`crate::cli::process::stop_with_parent`]).
+    /// The child's stdin. The child stops when this pipe closes for any reason
+    /// ([`crate::cli::process::stop_with_parent`]).
     _tie: Option<tokio::process::ChildStdin>,
     relays: [JoinHandle<()>; 2],
 }
@@ -185,7 +188,7 @@ impl Running {
         let mut process = Command::new(&spec.program)
             .arg0(&spec.arg0)
             .args(&spec.args)
-            // A group of its own, so that Ctrl-C of the terminal reaches only the supervisor.
+            // Use a separate process group, so that Ctrl-C in the terminal reaches only the supervisor.
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -203,9 +206,9 @@ impl Running {
         Ok(Self { process, _tie, relays })
     }
 
-    /// SIGTERM, then SIGKILL after [`STOP_TIMEOUT`] or when the phase says so.
+    /// Sends SIGTERM, then SIGKILL after [`STOP_TIMEOUT`] or when the phase reaches [`Phase::Kill`].
     async fn stop(mut self, label: &str, end: &mut End) {
-        // The process is not reaped before `wait` below returns, so its id is still its own.
+        // The process is not reaped until `wait` below returns, so its id cannot have been reused.
         let pid = self.process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         if let Some(pid) = pid {
             let _ = kill_process(pid, Signal::TERM);
@@ -226,10 +229,10 @@ impl Running {
         say(&format!("{label} {}", if in_order { "stopped" } else { "was killed" }));
     }
 
-    /// Waits for the last lines of a process that has ended.
+    /// Waits until the last output of an exited process has been relayed.
     async fn drain(self) {
         for relay in self.relays {
-            // A grandchild may hold the pipe open: do not wait for that.
+            // A grandchild may keep the pipe open, so limit the wait.
             let _ = timeout(Duration::from_secs(1), relay).await;
         }
     }
@@ -267,7 +270,7 @@ mod tests {
             .block_on(async { timeout(Duration::from_secs(30), test).await.expect("within 30 s") })
     }
 
-    /// The id of the process that runs once it is another than `old`.
+    /// Waits until the child runs with a process id other than `old`, and returns that id.
     async fn next_pid(child: &mut Child, old: Option<u32>) -> u32 {
         let pid = child.pid.wait_for(|pid| pid.is_some() && *pid != old).await.expect("supervised");
         pid.expect("is_some was asked for")

@@ -1,7 +1,8 @@
-//! From the user's file, the processes that run and the cluster's map to what `ringfort up` does next: pure.
+//! Decides what `ringfort up` does next, from the user's file, the running processes and the cluster map. Does no I/O.
 //!
-//! The processes that are to run are those of the file's nodes and of the members that have not left yet. So nothing has to be
-//! remembered: after a crash of `up` itself, or a change that somebody else made, the same comparison gives what is left to do.
+//! A process should run for each node in the file and for each member that has not left yet. The decision needs no
+//! other state, so the same comparison finds the remaining work after a crash of `up` or a change that someone else
+//! made.
 
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
@@ -10,10 +11,11 @@ use std::net::SocketAddr;
 
 use crate::config::{ClusterConfig, Config, Durability, Hosts, NodeConfig, Place, TlsConfig};
 
-/// A key that stays as it is, and why.
+/// A config key whose new value is ignored, and the reason.
 pub(super) type Kept = (Place, String);
 
-/// What the file asks for, with everything as it runs that cannot change while the processes run; and what that is.
+/// Resets the settings in `file` that cannot change at run time to their `running` values. Returns the result and the
+/// ignored keys.
 pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Kept>) {
     let mut kept = keep_identity(&running.cluster, &mut file.cluster);
     let mut say = |place, text: &str| kept.push((place, text.to_owned()));
@@ -60,6 +62,7 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Kept>) {
     file.log.clone_from(&running.log);
     for node in &mut file.nodes {
         let Some(now) = running.node(&node.id) else { continue };
+        // A node's client and peer addresses may change at run time only if its host names stay the same.
         let at = if node.hosts == now.hosts { &*node } else { now };
         let new = NodeConfig {
             client: at.client,
@@ -78,7 +81,8 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Kept>) {
     (file, kept)
 }
 
-/// Keeps what makes the cluster the one that it is.
+/// Resets the settings in `new` that are fixed when a cluster forms: name, partitions and durability. Returns those
+/// that differed.
 fn keep_identity(now: &ClusterConfig, new: &mut ClusterConfig) -> Vec<Kept> {
     let mut kept = Vec::new();
     if now.name != new.name {
@@ -101,7 +105,7 @@ fn keep_identity(now: &ClusterConfig, new: &mut ClusterConfig) -> Vec<Kept> {
     kept
 }
 
-/// The files without the lines on which they are named.
+/// Returns the TLS settings without their line numbers, so that moving a line does not count as a change.
 fn paths(tls: Option<&TlsConfig>) -> impl PartialEq {
     tls.map(|tls| {
         let ca = tls.ca_file.as_ref().map(|file| file.path.clone());
@@ -109,19 +113,19 @@ fn paths(tls: Option<&TlsConfig>) -> impl PartialEq {
     })
 }
 
-/// What to start when a cluster with this map is in the data folder.
+/// What to start when the data folder already holds a cluster.
 pub(super) struct Start {
-    /// What the file asks for, with what makes the cluster the one that it is.
+    /// The user's config, with the cluster's immutable settings in place of the file's.
     pub(super) file: Config,
-    /// With what the processes start: members that the file lacks are among them, for they may have to be emptied, and nodes
-    /// whose addresses have changed are still where the others look for them.
+    /// The config that the processes start with. It includes members that are missing from the file, because their data
+    /// may have to move. Nodes whose addresses changed keep the old ones, where the other nodes expect them.
     pub(super) running: Config,
-    /// What of the file does not count.
+    /// The keys of the file that are ignored.
     pub(super) kept: Vec<Kept>,
 }
 
-/// Compares the file with the map that was seen last. `is_taken` tells whether something else listens on an address: a node
-/// cannot run there.
+/// Compares the file with the last known map. `is_taken` reports whether another process listens on an address, so that
+/// no node can run there.
 pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(SocketAddr) -> bool) -> Start {
     let durability = if map.fsync { Durability::Fsync } else { Durability::Buffered };
     let now = ClusterConfig {
@@ -132,14 +136,17 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
     };
     let kept = keep_identity(&now, &mut file.cluster);
     let mut running = file.clone();
-    // One that comes back is started when its old folder is out of the way.
+    // A former node that returns is started later, after its old data has been deleted.
     running.nodes.retain(|node| map.node(&node.id).is_some() || !map.former_nodes.contains(&node.id));
+    // Start members at the addresses in the map, if those are free. They move to the file's addresses later, one at a
+    // time.
     for node in running.nodes.iter_mut().filter(|node| node.hosts == Hosts::default()) {
         let Some((client, peer)) = map.node(&node.id).and_then(addresses) else { continue };
         if (client == node.client || !is_taken(client)) && (peer == node.peer || !is_taken(peer)) {
             (node.client, node.peer) = (client, peer);
         }
     }
+    // Also start members that the file no longer lists, since their replicas may still have to move.
     for member in map.nodes.iter().filter(|member| file.node(&member.id).is_none()) {
         let mut hosts = Hosts::default();
         let (Ok(client), Ok(peer)) = (hosts.read("client", &member.client), hosts.read("peer", &member.peer))
@@ -166,7 +173,8 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
             zone: member.zone.clone(),
         });
     }
-    // Such as a node in place of another one at its addresses: then that one cannot run any more.
+    // The merged config can be invalid, for example if a new node reuses a removed member's addresses. Then run only
+    // the file's nodes.
     let is_sound = Config::parse(&running.to_toml(), "it").is_ok();
     Start { running: if is_sound { running } else { file.clone() }, file, kept }
 }
@@ -175,20 +183,20 @@ fn addresses(member: &MapNode) -> Option<(SocketAddr, SocketAddr)> {
     Some((member.client.parse().ok()?, member.peer.parse().ok()?))
 }
 
-/// What is to be done.
+/// The differences between the file, the running processes and the map.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Todo {
-    /// Nodes of the file that do not run.
+    /// Nodes in the file that are not running.
     pub(super) start: Vec<NodeConfig>,
-    /// Processes of nodes that are no members, or none any more.
+    /// Running nodes that are neither members nor in the file.
     pub(super) stop: Vec<NodeId>,
-    /// A node that is to be at other addresses, as it is then.
+    /// The next node to move to other addresses, with its new configuration.
     pub(super) readdress: Option<NodeConfig>,
     /// Members that are not in the file.
     pub(super) remove: Vec<NodeId>,
 }
 
-/// Compares the file, what runs, and the map.
+/// Compares the file, the running processes and the map.
 pub(super) fn todo(file: &Config, running: &Config, map: &ClusterMap) -> Todo {
     let start = file.nodes.iter().filter(|node| running.node(&node.id).is_none());
     let stop = running.nodes.iter().map(|node| &node.id);
@@ -196,7 +204,7 @@ pub(super) fn todo(file: &Config, running: &Config, map: &ClusterMap) -> Todo {
     let moving = file.nodes.iter().filter(|node| {
         running.node(&node.id).is_some_and(|now| (now.client, now.peer) != (node.client, node.peer))
     });
-    // Who is to take the place of another one goes after it.
+    // Prefer a node whose new addresses are free. One that takes over another node's address has to move after it.
     let readdress = moving.min_by_key(|node| {
         let others = running.nodes.iter().filter(|other| other.id != node.id);
         others.flat_map(|other| [other.client, other.peer]).any(|at| at == node.client || at == node.peer)

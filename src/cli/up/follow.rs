@@ -1,10 +1,11 @@
-//! `ringfort up` follows its file: nodes that come are started and added, nodes that go are emptied and stopped.
+//! Keeps the cluster of `ringfort up` in line with its config file. Added nodes are started and join; removed nodes are
+//! emptied and stopped.
 //!
 //! ```text
-//! the file, stable for 500 ms --right--> Due --the cluster agrees--> Underway --nothing left--> Settled
-//!      \--wrong: said, once               \--refused: said; the next save tries again---------^
+//! the file, stable for 500 ms --valid--> Due --accepted--> Underway --all moves done--> Settled
+//!        \--invalid: reported once          \--refused: reported; the next save retries----^
 //! ```
-//! What is to be done is compared anew at every look ([`decide::todo`]), so a look that fails is made good by the next one.
+//! Every poll recomputes the remaining work ([`decide::todo`]), so the next poll makes up for a failed one.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -33,71 +34,73 @@ use crate::config::{Config, ConfigError, NodeConfig, Place};
 use crate::meta::plan::{Refusal, Wanted};
 use crate::node::{delete_data, kept_map};
 
-/// Time between two looks at the file.
+/// Time between two checks of the file.
 const POLL: Duration = Duration::from_millis(250);
-/// How long the file must stay as it is before it counts: an editor may still be writing.
+/// How long the file must be unchanged before it is read, since an editor may still be writing.
 const STABLE_US: u64 = 500_000;
-/// Time between two looks at the cluster while something is to be done.
+/// Time between two polls of the cluster while there is work to do.
 const LOOK: Duration = Duration::from_millis(500);
-/// The same while nothing is: then only what happens by itself is told, and each look wakes every node.
+/// Time between two polls of the cluster while idle. These polls only feed announcements, and each one wakes every
+/// node.
 const CALM: Duration = Duration::from_secs(10);
-/// Looks for which a refusal that comes from the state of the cluster may pass by itself: replicas catch up.
+/// Number of polls to wait for a refusal caused by the cluster's state to clear, for example while replicas catch up.
 const ATTEMPTS: u32 = 10;
-/// Time between two lines of progress.
+/// Minimum time between two progress lines.
 const PROGRESS_US: u64 = 2_000_000;
-/// Begins the errors of the meta group after which nothing, or all, may be done: the same is asked for again.
+/// Prefixes of the meta group's errors that leave the outcome unknown. The request is then repeated.
 const IN_DOUBT: [&str; 2] = ["CLUSTERDOWN", "ERR outcome unknown"];
 
-/// What a cluster was heard to be.
+/// The cluster's map and status from one poll.
 type Heard = (ClusterMap, Status);
 
-/// Keeps the nodes of the file running and the cluster as the file says.
+/// Keeps the file's nodes running and applies changes of the file to the cluster.
 pub(super) struct Follower<'a> {
     up: &'a Plan,
     phase: watch::Receiver<Phase>,
     children: BTreeMap<NodeId, Child>,
-    /// The file's last right content, with what cannot change as it is.
+    /// The file's last valid content, with the running values for settings that cannot change.
     file: Config,
-    /// What the processes run with.
+    /// The config that the processes run with.
     running: Config,
     state: State,
     watch: FileWatch,
-    /// Epoch of the newest map that was heard of.
+    /// Epoch of the newest map received so far.
     epoch: u64,
     news: News,
-    /// What hinders; the same is said once.
+    /// The last reported reason for waiting, kept so that it is printed only once.
     said: String,
-    /// What was wrong with the file last.
+    /// The last reported error in the file, kept so that it is printed only once.
     wrong: String,
-    /// Whether the operator has been told that the cluster is not raised to a draft level.
+    /// Whether the operator has been told that the cluster is not raised to a draft feature level.
     has_announced_draft: bool,
 }
 
-/// How far the cluster is towards the file.
+/// The progress of applying the file.
 enum State {
-    /// It is to be asked for what the file says.
+    /// The file has yet to be submitted to the cluster.
     Due {
-        /// How often it was refused.
+        /// Number of transient refusals so far.
         attempts: u32,
         /// Whether the plan has been shown.
         is_shown: bool,
-        /// Whether it is the file as it was at the start, of which nothing needs to be said if it has nothing new.
+        /// Whether this is the file as it was at startup, for which an empty plan is not reported.
         is_first: bool,
     },
-    /// The cluster has agreed.
+    /// The cluster has accepted the change and is carrying it out.
     Underway {
-        /// The epoch at which it did.
+        /// The epoch at which the change was accepted.
         epoch: u64,
         started_us: u64,
-        /// Bytes that were to be moved.
+        /// The highest number of bytes left to move that was seen, used as the total.
         bytes: u64,
-        /// When progress was told last, and what.
+        /// When the last progress line was printed.
         told_us: u64,
+        /// The last progress line.
         told: String,
     },
-    /// There is nothing to ask for until the file changes.
+    /// There is nothing to submit until the file changes.
     Settled {
-        /// Whether the cluster is not what the file says.
+        /// Whether the cluster still differs from the file.
         is_refused: bool,
     },
 }
@@ -120,7 +123,7 @@ impl<'a> Follower<'a> {
             let child = Child::start(node_spec(up, &node.id), Phase::StopNodes, phase.clone());
             (node.id.clone(), child)
         };
-        // Read before a node that starts now may write another one.
+        // Read the map before starting the nodes, which may overwrite it.
         let news =
             News::new(prepare::newest_map(&up.data_dir).ok().flatten().as_ref(), SystemClock.now().wall_ms);
         Self {
@@ -139,17 +142,17 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// The processes, ordered by node.
+    /// Returns the node processes, ordered by node id.
     pub(super) fn children(&self) -> impl Iterator<Item = &Child> {
         self.children.values()
     }
 
-    /// Ends the following and gives the processes back.
+    /// Stops following the file and returns the node processes.
     pub(super) fn into_children(self) -> Vec<Child> {
         self.children.into_values().collect()
     }
 
-    /// Follows the file for as long as it is polled.
+    /// Follows the file until the future is dropped.
     pub(super) async fn run(&mut self) {
         loop {
             let is_busy = self.is_busy();
@@ -161,13 +164,14 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Whether the cluster is to be looked at: something is to be done, or somebody else may do it.
+    /// Whether the cluster needs frequent polls: a change is pending, or a running node is not in the file and someone
+    /// else may remove it.
     fn is_busy(&self) -> bool {
         let is_in_file = |node: &NodeConfig| self.file.node(&node.id).is_some();
         !matches!(self.state, State::Settled { .. }) || !self.running.nodes.iter().all(is_in_file)
     }
 
-    /// Takes the file's new content, if it is right.
+    /// Reloads the file, and schedules a change if it is valid and differs.
     fn take(&mut self) {
         let path = &self.up.file;
         let shown = path.display();
@@ -179,7 +183,7 @@ impl<'a> Follower<'a> {
         };
         let config = read();
         if self.watch.has_changed() {
-            return; // what was read may be half of it
+            return; // the file was being written, so the read may be partial
         }
         let config = match config {
             Ok(config) => config,
@@ -206,12 +210,13 @@ impl<'a> Follower<'a> {
         self.state = State::DUE;
     }
 
-    /// Looks only for what is to be told. What hinders now is for whom it hinders.
+    /// Polls the cluster only to print announcements. Errors are ignored, since no change is waiting.
     async fn listen(&mut self) {
         let _ = self.hear().await;
     }
 
-    /// The newest map and the status; what is new in them is told. `None`: they came from a node that is behind.
+    /// Fetches the newest map and the status, prints announcements, and finishes an upgrade that is ready. Returns
+    /// `None` if the map is older than one seen before.
     async fn hear(&mut self) -> anyhow::Result<Option<Heard>> {
         let (config, name) = (self.running.clone(), self.file_name());
         let (map, status) = blocking(move || ask_all_of(&config, &name)).await?;
@@ -223,8 +228,8 @@ impl<'a> Follower<'a> {
         Ok(Some((map, self.finish_upgrade(status).await?)))
     }
 
-    /// Raises the feature level once all processes have started, since they are all of one version. A draft level is left to the
-    /// operator: the next build could not open the data any more.
+    /// Raises the feature level once all processes have started, since they all run the same version. A draft level is
+    /// left to the operator, because the next build could no longer open the data.
     async fn finish_upgrade(&mut self, mut status: Status) -> anyhow::Result<Status> {
         let upgrade = Upgrade::of(&status);
         let Upgrade::Ready(known) = upgrade else { return Ok(status) };
@@ -245,7 +250,7 @@ impl<'a> Follower<'a> {
         Ok(status)
     }
 
-    /// One look at the cluster, and the next step.
+    /// Polls the cluster once and takes the next step.
     async fn look(&mut self) {
         let (map, status) = match self.hear().await {
             Ok(Some(heard)) => heard,
@@ -265,7 +270,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Stops the processes of nodes that are no members.
+    /// Stops the processes of nodes that are not members.
     async fn stop(&mut self, ids: &[NodeId], map: &ClusterMap) {
         for id in ids {
             let folder = self.up.data_dir.join(&id.0);
@@ -283,12 +288,14 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Has the cluster become what the file says: processes first, then addresses, then all else at once.
+    /// Takes the next step towards the file: starts new processes, then changes addresses one node at a time, then
+    /// submits all other changes together.
     async fn propose(&mut self, todo: Todo, mut heard: Heard) {
         if let Some((id, kept)) = self.left_over(&heard.0) {
             return self.clear(&id, &kept, &heard.0).await;
         }
-        // Elsewhere the id of a node that left is refused, as its process or folder may be around. Here both are known to be gone.
+        // A former node's id is normally refused, since its process or data may still exist. Here both are known to be
+        // gone.
         heard.0.former_nodes.retain(|id| self.file.node(id).is_none());
         if let Err(error) = self.start(todo.start) {
             return self.refused(&format!("{error:#}"));
@@ -302,7 +309,7 @@ impl<'a> Follower<'a> {
         let made = match made {
             Ok(Ok(made)) => made,
             Ok(Err(refusals)) => {
-                // What no key of the file causes, the state of the cluster does.
+                // A refusal that points at no key of the file is caused by the cluster's state, and may clear.
                 let may_pass = refusals.iter().all(|refusal| refusal.place == Place::File);
                 if may_pass && attempts < ATTEMPTS {
                     self.state = State::Due { attempts: attempts + 1, is_shown, is_first };
@@ -313,6 +320,7 @@ impl<'a> Follower<'a> {
             Err(error) => return self.refused(&format!("{error:#}")),
         };
         if made.plan.is_empty() {
+            // The map already matches the file, but its moves may be unfinished, for example after a restart of `up`.
             if made.map.change.is_some() {
                 self.state = State::underway(made.map.planned_epoch);
                 return;
@@ -329,6 +337,7 @@ impl<'a> Follower<'a> {
             self.state = State::Due { attempts, is_shown: true, is_first };
         }
         let removed = made.removed();
+        // As in `ringfort apply`, removing several nodes needs an explicit --yes.
         if removed.len() > 1 {
             let (file, ids) = (self.file_name(), removed.join(", "));
             let port = match self.up.shift {
@@ -347,6 +356,7 @@ impl<'a> Follower<'a> {
                 self.epoch = self.epoch.max(epoch);
                 self.state = State::underway(epoch);
             }
+            // The map changed since the plan was made. Stay in `Due`, so that the next poll plans again.
             Ok(Err(error)) if error.contains(PLAN_AGAIN) => {}
             Ok(Err(error)) if IN_DOUBT.iter().any(|start| error.starts_with(start)) => self.hindered(&error),
             Ok(Err(error)) => self.refused(&error),
@@ -354,17 +364,19 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// A node that is to be added and whose folder is a member's, with the map that it has kept.
+    /// Finds a node that should be added but whose folder still holds a member's data. Returns its id and the map
+    /// stored there.
     fn left_over(&self, map: &ClusterMap) -> Option<(NodeId, ClusterMap)> {
         let mut new = self.file.nodes.iter().map(|node| &node.id).filter(|id| map.node(id).is_none());
         new.find_map(|id| Some((id.clone(), kept_map(&self.up.data_dir.join(&id.0))?)))
     }
 
-    /// Deletes the data of a node that has left, so that it can join as a new one. The others have all that it held.
+    /// Deletes the data of a former node, so that it can join as a new one. Its replicas moved to other nodes when it
+    /// left.
     async fn clear(&mut self, id: &NodeId, kept: &ClusterMap, map: &ClusterMap) {
         let is_ours = kept.cluster_id == map.cluster_id;
         if is_ours && map.epoch < kept.epoch {
-            // It may be a member, of which those who answered have not heard yet.
+            // The node may be a member that the answering nodes do not know of yet, so its data must not be deleted.
             return self.hindered(&format!("{id} has a newer map than the nodes that answer"));
         }
         self.end(id).await;
@@ -382,7 +394,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Starts the processes of nodes that run from now on.
+    /// Starts the processes of newly added nodes.
     fn start(&mut self, nodes: Vec<NodeConfig>) -> anyhow::Result<()> {
         if nodes.is_empty() {
             return Ok(());
@@ -391,6 +403,7 @@ impl<'a> Follower<'a> {
             ports::check_node_ports(node, None, &self.up.file)?;
         }
         let before = self.running.clone();
+        // Write the processes' config file first, since a new node reads its addresses from it.
         self.running.nodes.extend(nodes.iter().cloned());
         if let Err(error) = self.write_own_file() {
             self.running = before;
@@ -403,7 +416,8 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Moves a node to its new addresses: nothing else may be missing meanwhile, and the next one has to wait.
+    /// Restarts a node at its new addresses. This waits until all other nodes and replicas are healthy, so only one
+    /// node is down at a time.
     async fn readdress(&mut self, node: NodeConfig, heard: Heard) {
         let id = node.id.clone();
         let Some(old) = self.running.node(&id).cloned() else { return };
@@ -419,7 +433,8 @@ impl<'a> Follower<'a> {
             member.client = node.told_client();
             member.peer = node.told_peer();
         }
-        // The others can agree without it, unless the meta group is on few nodes.
+        // With fewer than three replicas, the meta group has no majority without this node. It must then accept the
+        // change before the node stops.
         let is_told_first = map.meta.replica_on(&id).is_some() && map.meta.seats.len() < 3;
         let (config, name) = (self.running.clone(), self.file_name());
         let made = match blocking(move || Ok(Made::with(config, wanted, &name, heard))).await {
@@ -450,6 +465,7 @@ impl<'a> Follower<'a> {
             });
         }
         let written = self.write_own_file();
+        // Restart the node even if the change failed. It then runs at its old addresses.
         self.begin(&id);
         match told.and_then(|epoch| written.map(|()| epoch)) {
             Ok(epoch) => {
@@ -460,10 +476,11 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Says how far the cluster is.
+    /// Prints the progress of the change, and settles when it is done or has been replaced.
     fn tell_progress(&mut self, map: &ClusterMap, status: &Status) {
         let file = self.file_name();
         let State::Underway { epoch, started_us, bytes, told_us, told } = &mut self.state else { return };
+        // This map is from before the change was accepted.
         if map.planned_epoch < *epoch {
             return;
         }
@@ -521,7 +538,7 @@ impl<'a> Follower<'a> {
         self.up.file.display().to_string()
     }
 
-    /// Something is in the way that may pass by itself.
+    /// Reports a transient obstacle, unless it is the one reported last.
     fn hindered(&mut self, problem: &str) {
         if problem != self.said {
             say(&format!("waiting: {problem}"));
@@ -529,6 +546,7 @@ impl<'a> Follower<'a> {
         }
     }
 
+    /// Reports a refusal, and gives up until the file is saved again.
     fn refused(&mut self, problem: &str) {
         problem.lines().for_each(say);
         say(&format!(
@@ -539,7 +557,7 @@ impl<'a> Follower<'a> {
     }
 }
 
-/// Says what of the file at `path` does not count.
+/// Prints which keys of the file at `path` are ignored.
 pub(super) fn say_kept(path: &Path, kept: Vec<Kept>) {
     ConfigError::at(path, kept).lines().iter().for_each(|line| say(line));
 }
@@ -548,7 +566,7 @@ fn lines_of(path: &Path, refusals: Vec<Refusal>) -> String {
     ConfigError::at(path, refusals.into_iter().map(|refusal| (refusal.place, refusal.text))).to_string()
 }
 
-/// Why node `id` may not be stopped now.
+/// Returns why node `id` cannot be stopped safely now, or `None` if it can.
 fn lacking(status: &Status, id: &NodeId) -> Option<String> {
     let down = status.nodes.iter().find(|node| node.id != *id && node.state != NodeState::Up);
     let thin = status.partitions.iter().find(|partition| {
@@ -558,25 +576,25 @@ fn lacking(status: &Status, id: &NodeId) -> Option<String> {
     of_node.or_else(|| Some(format!("partition {} is not whole", thin?.id.0)))
 }
 
-/// Does what blocks beside everything else.
+/// Runs blocking work on another thread, so that the children stay supervised.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<T> {
     spawn_blocking(work).await?
 }
 
-/// What tells one content of a file from another without reading it; `None`: there is none.
+/// File metadata that changes whenever the content does. `None` if the file does not exist.
 pub(super) type Stamp = Option<[i64; 6]>;
 
-/// Looks at a file.
+/// Reads a file's [`Stamp`].
 pub(super) fn stamp(path: &Path) -> Stamp {
     let about = std::fs::metadata(path).ok()?;
     let (ino, size) = (about.ino().cast_signed(), about.size().cast_signed());
     Some([about.mtime(), about.mtime_nsec(), about.ctime(), about.ctime_nsec(), ino, size])
 }
 
-/// Notices that a file has another content, and has had it for a while. Polling sees what editors do to a file, such as
-/// another one in its place, on every file system.
+/// Detects that a file has changed and then stayed unchanged for a while. It polls, which works on every file system
+/// and also notices an editor that replaces the file.
 struct FileWatch {
     path: PathBuf,
     seen: Stamp,
@@ -585,15 +603,15 @@ struct FileWatch {
 }
 
 impl FileWatch {
-    /// `taken` is what it was when it was read last.
+    /// Creates a watch. `taken` is the file's stamp when it was last read.
     fn new(path: PathBuf, taken: Stamp) -> Self {
         Self { path, seen: taken, since_us: 0, taken }
     }
 
-    /// Returns when the file is another one than it was, and stable.
+    /// Waits until the file differs from the version last read and is stable.
     ///
     /// # Cancel safety
-    /// Nothing is lost: what was seen is kept.
+    /// Cancelling loses nothing, since all state is kept in `self`.
     async fn changed(&mut self) {
         loop {
             let (now_us, stamp) = (SystemClock.now().boot_us, stamp(&self.path));
@@ -608,7 +626,7 @@ impl FileWatch {
         }
     }
 
-    /// Whether it has changed since [`Self::changed`] returned.
+    /// Whether the file has changed since [`Self::changed`] returned.
     fn has_changed(&self) -> bool {
         stamp(&self.path) != self.taken
     }

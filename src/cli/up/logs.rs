@@ -1,4 +1,4 @@
-//! A child's log in a file of the data folder, and which of its lines a person is shown.
+//! Writes a child's log to a file in the data folder, and selects the lines to show on the terminal.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use ringfort_proxy::logging::Format;
 
-/// Size at which a file is renamed to `NAME.log.1`, in place of the one before.
+/// Size at which a log file is rotated to `NAME.log.1`, replacing the previous one.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-/// Time for which a message is not shown again: most come once for each partition.
+/// Time for which repeats of a message are suppressed. Most messages occur once per partition.
 const REPEAT_US: u64 = 60_000_000;
-/// Most messages of a process that are shown within that time.
+/// Maximum number of different messages shown per process within [`REPEAT_US`].
 const SHOWN_MAX: usize = 64;
 
-/// Where the lines of the processes go.
+/// The value of `--log-to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum LogTo {
     Auto,
@@ -23,7 +23,8 @@ pub(super) enum LogTo {
 }
 
 impl LogTo {
-    /// Whether they go to files. Who redirects an output, or asks for JSON, has a program read it.
+    /// Whether the logs go to files. `Auto` assumes that redirected or JSON output is read by a program, and keeps it
+    /// on stderr.
     pub(super) fn is_files(self, format: Format) -> bool {
         match self {
             Self::Auto => format == Format::Text && io::stdout().is_terminal() && io::stderr().is_terminal(),
@@ -33,7 +34,7 @@ impl LogTo {
     }
 }
 
-/// A file of lines, of bounded size.
+/// A log file that is rotated at a maximum size.
 pub(super) struct LogFile {
     path: PathBuf,
     bytes_max: u64,
@@ -53,7 +54,7 @@ impl LogFile {
     /// Appends a line.
     ///
     /// # Errors
-    /// The disk does not take it; the next line tries again.
+    /// The file cannot be opened, rotated or written. The next call tries again.
     pub(super) fn append(&mut self, line: &[u8]) -> io::Result<()> {
         let (mut file, mut len) = self.open.take().map_or_else(|| open(&self.path), Ok)?;
         if self.bytes_max <= len {
@@ -72,16 +73,16 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
     Ok((file, len))
 }
 
-/// Picks the lines of one process that need a person: pure.
+/// Selects the lines of one process that need the user's attention. Does no I/O.
 #[derive(Default)]
 pub(super) struct Sieve {
-    /// When each message, without its fields, was shown.
+    /// When each message was last shown, keyed by its text without fields.
     shown_us: BTreeMap<String, u64>,
 }
 
 impl Sieve {
-    /// Returns what is shown of a line: a warning, an error, or what is no line of a log, such as a panic. While the whole
-    /// cluster stops, warnings only say that the others are gone.
+    /// Returns the text to show for a warning, an error, or a line that is not in log format, such as a panic. Warnings
+    /// are dropped while the cluster stops, since they only report that the other nodes are gone.
     pub(super) fn pick(&mut self, line: &str, is_stopping: bool, now_us: u64) -> Option<String> {
         let text = match level_and_message(line) {
             Some((level, message)) if level == "ERROR" => format!("error: {message}"),
@@ -92,7 +93,7 @@ impl Sieve {
         self.is_new(&text, now_us).then_some(text)
     }
 
-    /// Whether a message is to be shown now.
+    /// Whether a message should be shown now. If so, its repeats are suppressed for [`REPEAT_US`].
     pub(super) fn is_new(&mut self, text: &str, now_us: u64) -> bool {
         self.shown_us.retain(|_, at_us| now_us.saturating_sub(*at_us) < REPEAT_US);
         let message = text.split('=').next().unwrap_or_default();
@@ -105,7 +106,7 @@ impl Sieve {
     }
 }
 
-/// Reads `TIME LEVEL MODULE: MESSAGE`, or the same as JSON.
+/// Parses a log line in the form `TIME LEVEL MODULE: MESSAGE`, or in JSON.
 fn level_and_message(line: &str) -> Option<(String, String)> {
     if line.starts_with('{') {
         let event: serde_json::Value = serde_json::from_str(line).ok()?;

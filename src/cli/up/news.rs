@@ -1,4 +1,4 @@
-//! What became of replicas and data folders since the start, one line for each: pure.
+//! Announces replaced data folders, quarantined replicas and recoveries since `up` started, each once. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,25 +7,25 @@ use ringfort_wire::ClusterMap;
 
 use crate::cli::status::recovery::{self, Recovery, Waiting};
 
-/// What has been told already.
+/// Remembers what has already been announced.
 #[derive(Debug, Default)]
 pub(super) struct News {
-    /// The data folder of each node that the cluster knew last; 0: it had not joined.
+    /// The last known store id of each node, or 0 if it had not joined.
     folders: BTreeMap<NodeId, u128>,
-    /// When this program started, ms since 1970.
+    /// When this program started, in ms since 1970.
     since_ms: u64,
-    /// Partitions and their incarnations.
+    /// The announced recoveries, as partition and incarnation.
     recovered: BTreeSet<(u16, u32)>,
     waiting: Vec<Waiting>,
 }
 
 impl News {
-    /// From now on; `map` is the newest that the data folders hold.
+    /// Starts announcing from `since_ms`. `map` is the newest map in the data folders.
     pub(super) fn new(map: Option<&ClusterMap>, since_ms: u64) -> Self {
         Self { folders: map.map(folders).unwrap_or_default(), since_ms, ..Self::default() }
     }
 
-    /// A sentence for each thing that is new in a newer map.
+    /// Returns one sentence for each event in `map` that has not been announced yet.
     pub(super) fn sentences(&mut self, map: &ClusterMap, now_ms: u64) -> Vec<String> {
         let mut told = Vec::new();
         let folders = folders(map);
@@ -84,7 +84,7 @@ mod tests {
             assert!(told[0].contains(wanted), "{told:?}");
             assert!(news.sentences(&map, 3_000).is_empty());
         }
-        // Who starts later is told nothing of it.
+        // An `up` that starts later does not announce these events.
         assert!(News::new(Some(&map), 2_000).sentences(&map, 3_000).is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Whether the ports of a file are free, and what to do when they are not.
+//! Checks that the ports of a config file are free, and suggests a remedy if they are not.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -10,15 +10,15 @@ use ringfort_proxy::server::listen_among;
 use crate::cli::shift::Shift;
 use crate::config::{Config, NodeConfig, reason};
 
-/// Distances at which free ports are looked for: round ones, so that the ports of the file can still be recognised.
+/// Offsets at which to search for free ports. They are round, so that the file's ports stay recognisable.
 const DISTANCES: [u16; 6] = [10_000, 20_000, 1_000, 2_000, 3_000, 4_000];
 
-/// Whether something else listens on an address now.
+/// Whether `address` cannot be bound now, usually because another process listens on it.
 pub(super) fn is_taken(address: SocketAddr) -> bool {
     TcpListener::bind(address).is_err()
 }
 
-/// Opens every port of the file for a moment, all at once.
+/// Checks that all ports of the file are free, by briefly binding all of them at once.
 pub(super) fn check_ports(config: &Config, file: &Path) -> anyhow::Result<()> {
     let taken = taken(ports(config), file)?;
     if taken.is_empty() {
@@ -28,7 +28,7 @@ pub(super) fn check_ports(config: &Config, file: &Path) -> anyhow::Result<()> {
     anyhow::bail!("{}\nor move all ports: `ringfort up --port {port}`", complaint(&taken, file))
 }
 
-/// A value for `--port` at which all ports are free now.
+/// Finds a value for `--port` at which all ports are free now.
 fn free_port(config: &Config) -> Option<NonZeroU16> {
     let now = NonZeroU16::new(config.proxy.as_ref()?.listen.port())?;
     DISTANCES.into_iter().filter_map(|distance| now.checked_add(distance)).find(|port| {
@@ -37,7 +37,7 @@ fn free_port(config: &Config) -> Option<NonZeroU16> {
     })
 }
 
-/// The same with the ports of one node, but for those that it has already.
+/// Checks that one node's ports are free, except those that it already uses as `old`.
 pub(super) fn check_node_ports(
     node: &NodeConfig,
     old: Option<&NodeConfig>,
@@ -49,10 +49,10 @@ pub(super) fn check_node_ports(
     Ok(())
 }
 
-/// The ports on which something else listens.
+/// Returns the ports on which another process listens.
 ///
 /// # Errors
-/// One cannot be opened for another reason.
+/// A port cannot be bound for another reason.
 fn taken(ports: impl IntoIterator<Item = Port>, file: &Path) -> anyhow::Result<Vec<Port>> {
     let (mut open, mut taken) = (Vec::new(), Vec::new());
     let ports: Vec<Port> = ports.into_iter().collect();
@@ -90,16 +90,16 @@ fn complaint(taken: &[Port], file: &Path) -> String {
 
 struct Port {
     address: SocketAddr,
-    /// The key of the file that names it.
+    /// The config key that sets the port.
     key: &'static str,
-    /// Whose key it is.
+    /// The section of that key, such as `[proxy]` or `node n1`.
     of: String,
 }
 
 fn ports(config: &Config) -> Vec<Port> {
     let mut ports = Vec::new();
     if let Some(proxy) = &config.proxy {
-        // Who starts with a name that cannot be looked up says so.
+        // A failed lookup is reported by the process that starts with that name.
         let proxy = proxy.looked_up().unwrap_or_else(|_| proxy.clone());
         ports.extend(proxy.addresses().map(|(key, address)| Port { address, key, of: "[proxy]".to_owned() }));
     }

@@ -1,4 +1,4 @@
-//! What is checked before anything is started: the file, the folder, the room on its disk.
+//! Prepares a start of `up`: loads the config file, locks the data folder and checks the free disk space.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Write as _};
@@ -16,13 +16,13 @@ use crate::node::{owner, read_map};
 use crate::worker::core::DISK_FREE_MIN;
 use ringfort_wire::ClusterMap;
 
-/// The config that was named, else `configs/local.toml`, else the built-in text, which is written to the data folder for
-/// the user unless it is there from an earlier start. Returns it with its file and what that was like.
+/// Loads the named config, else `configs/local.toml`, else the built-in one, which is first written to the data folder
+/// unless an earlier start did that. Returns the config, its path and its stamp.
 pub(super) fn config(
     named: Option<PathBuf>,
     data_dir: Option<&Path>,
 ) -> anyhow::Result<(Config, PathBuf, Stamp)> {
-    // Looked at before it is read: what is written meanwhile is noticed later.
+    // Take the stamp before reading, so that a concurrent write is noticed later.
     let load = |path: PathBuf| -> anyhow::Result<_> {
         let stamp = stamp(&path);
         Ok((Config::load(&path)?, path, stamp))
@@ -32,7 +32,7 @@ pub(super) fn config(
     }
     let path = built_in_path(data_dir);
     path.parent().map_or(Ok(()), make_folder)?;
-    // Written aside and renamed, so that a crash leaves no half of it.
+    // Write a temporary file and rename it, so that a crash cannot leave a partial config.
     let aside = path.with_extension("toml.new");
     std::fs::write(&aside, LOCAL_TOML)
         .and_then(|()| std::fs::rename(&aside, &path))
@@ -40,7 +40,7 @@ pub(super) fn config(
     load(path)
 }
 
-/// Makes the data folder and takes its lock, which ends with the returned file.
+/// Creates and locks the data folder. The lock is held until the returned file is dropped.
 pub(super) fn lock(data_dir: &Path) -> anyhow::Result<File> {
     make_folder(data_dir)?;
     let path = data_dir.join("up.lock");
@@ -48,6 +48,7 @@ pub(super) fn lock(data_dir: &Path) -> anyhow::Result<File> {
         .read(true)
         .write(true)
         .create(true)
+        // Do not truncate yet: the file may hold the process id of the current lock holder.
         .truncate(false)
         .open(&path)
         .map_err(|error| anyhow::anyhow!("cannot write {}: {}", path.display(), reason(&error)))?;
@@ -66,13 +67,13 @@ pub(super) fn lock(data_dir: &Path) -> anyhow::Result<File> {
     Ok(file)
 }
 
-/// The file in the data folder that the processes are started with: what `up` has taken from the user's file, and nodes that
-/// have not left yet.
+/// Returns the path of the generated config that the processes start with. It holds the accepted parts of the user's
+/// file, plus the nodes that have not left yet.
 pub(super) fn own_file(data_dir: &Path) -> PathBuf {
     data_dir.join("up.toml")
 }
 
-/// The newest cluster map that the nodes of a data folder have kept; `None` when no cluster has formed in it.
+/// Returns the newest cluster map stored by the nodes in `data_dir`, or `None` if no cluster has formed there.
 ///
 /// # Errors
 /// The folder cannot be listed, or this build can read none of the maps, for example because they are of another draft.
@@ -80,7 +81,7 @@ pub(super) fn newest_map(data_dir: &Path) -> anyhow::Result<Option<ClusterMap>> 
     let (mut maps, mut first_error) = (Vec::new(), None);
     for name in files::list(data_dir, |_| true)? {
         let folder = data_dir.join(&name);
-        // A node's folder has the node's name. Anything else is foreign, also a copy of such a folder.
+        // A node's folder is named after the node. Ignore everything else, including copies of such a folder.
         if !owner(&folder).is_ok_and(|node| node.is_some_and(|node| node.0 == name)) {
             continue;
         }
@@ -95,10 +96,10 @@ pub(super) fn newest_map(data_dir: &Path) -> anyhow::Result<Option<ClusterMap>> 
     }
 }
 
-/// Writes what the processes are to be started with.
+/// Writes the generated config that the processes start with.
 ///
 /// # Errors
-/// It contradicts itself, or the disk does not take it.
+/// The config is invalid, or the file cannot be written.
 pub(super) fn write_own_file(data_dir: &Path, config: &Config) -> anyhow::Result<()> {
     let text = config.to_toml();
     Config::parse(&text, "it")?;
@@ -116,7 +117,7 @@ fn make_folder(folder: &Path) -> anyhow::Result<()> {
     })
 }
 
-/// Says so if the disk of the data folder has too little room for writes.
+/// Returns a warning if the data folder's disk has so little free space that writes will be refused.
 pub(super) fn lack_of_room(data_dir: &Path) -> Option<String> {
     let disk = rustix::fs::statvfs(data_dir).ok()?;
     too_little(disk.f_bavail.saturating_mul(disk.f_frsize), data_dir)
@@ -132,7 +133,7 @@ fn too_little(free_bytes: u64, data_dir: &Path) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// A folder of its own for each test; removed at the end.
+    /// A temporary folder for one test, removed on drop.
     struct Folder(PathBuf);
 
     impl Folder {

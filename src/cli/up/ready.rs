@@ -1,4 +1,4 @@
-//! When the cluster serves, and what its user is told then.
+//! Waits until the cluster serves requests, and formats the banner that is shown then.
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -16,17 +16,19 @@ use crate::cli::status::ClusterMap;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::{Config, Durability};
 
-/// Time between two questions.
+/// Time between two readiness probes.
 const POLL: Duration = Duration::from_millis(50);
 
-/// Time between two words about the wait.
+/// Time between two messages that `up` is still waiting.
 const PATIENCE_US: u64 = 5_000_000;
 
-/// Columns of the banner, and the one in which its commands begin.
+/// Width of the banner, in columns.
 const WIDTH: usize = 80;
+/// Column in which the banner's commands start.
 const INDENT: usize = 20;
 
-/// Returns once every partition answers through the proxy at `listen`. Calls `grumble` with the problem now and then.
+/// Waits until every partition answers through the proxy at `listen`. Calls `grumble` with the current problem every
+/// few seconds.
 pub(super) async fn wait(listen: SocketAddr, grumble: impl Fn(&str)) {
     let mut grumble_at_us = SystemClock.now().boot_us + PATIENCE_US;
     loop {
@@ -44,29 +46,30 @@ pub(super) async fn wait(listen: SocketAddr, grumble: impl Fn(&str)) {
     }
 }
 
-/// The warning for a cluster that serves anybody. One that does not let this program ask needs none.
+/// Returns a warning if the cluster serves remote clients without a password. Returns `None` if the map cannot be
+/// fetched, as when access is denied.
 pub(super) async fn open_warning(listen: SocketAddr) -> Option<String> {
     let ask = move || ask_by::<ClusterMap>(&mut Client::connect(listen)?, "MAP");
     let map = tokio::task::spawn_blocking(ask).await.ok()?.ok()?;
     ringfort_proxy::exposure::warning(&map.open_addresses)
 }
 
-/// Where clients on this machine reach what listens at an address.
+/// Returns the address at which local clients reach a listener, replacing a wildcard with loopback.
 fn reached_at(listen: SocketAddr) -> SocketAddr {
     let host = if listen.ip().is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { listen.ip() };
     SocketAddr::new(host, listen.port())
 }
 
-/// Asks the proxy for the number of keys, which every partition's leader has to answer.
+/// Sends DBSIZE to the proxy, which needs an answer from every partition's leader.
 fn probe(listen: SocketAddr) -> anyhow::Result<()> {
     match Client::connect(listen).and_then(|mut client| client.call(&["DBSIZE"])) {
-        // A cluster with a password (`requirepass`) says no more to a stranger, but who asks for it is ready.
+        // An unauthenticated client can learn nothing more, so a cluster that demands a password counts as ready.
         Err(error) if error.is::<Locked>() => Ok(()),
         reply => reply?.as_integer().context("DBSIZE gave no number").map(drop),
     }
 }
 
-/// What the banner tells of.
+/// The contents of the banner.
 pub(super) struct Banner<'a> {
     pub(super) config: &'a Config,
     pub(super) file: &'a Path,
@@ -75,7 +78,7 @@ pub(super) struct Banner<'a> {
     pub(super) listen: SocketAddr,
     /// Names and process ids of the nodes.
     pub(super) pids: &'a [(String, Option<u32>)],
-    /// This program as it can be typed.
+    /// The command that runs this program.
     pub(super) program: &'a str,
     /// Whether `status` finds this cluster without an argument.
     pub(super) is_default: bool,
@@ -84,7 +87,7 @@ pub(super) struct Banner<'a> {
 }
 
 impl Banner<'_> {
-    /// Where to connect and what to try.
+    /// Formats the banner: where to connect and what to try next.
     pub(super) fn text(&self, style: Style) -> String {
         let Self { config, listen, pids, program, .. } = self;
         let target = reached_at(*listen);
@@ -92,7 +95,7 @@ impl Banner<'_> {
         let title = format!("cluster \"{}\" is ready on {target}", cluster.name);
         let mut text = format!("\n{}\n\n", style.paint(Paint::Green, &title));
         let mut line = |what: &str, command: String| {
-            // A command is to be copied: a long one gets a line of its own.
+            // Commands are meant to be copied, so a long one gets its own line instead of being wrapped.
             let fits = command.lines().all(|line| INDENT + line.trim_start().chars().count() <= WIDTH);
             let gap = if fits { " ".repeat(INDENT - 2 - what.len()) } else { "\n    ".to_owned() };
             let _ = writeln!(text, "  {}{gap}{command}", style.paint(Paint::Dim, what));
@@ -134,7 +137,7 @@ impl Banner<'_> {
         format!("{text}\n  {}\n\n  {shape}{gap}{pids}\n", wrap(&self.durability(), 2, WIDTH))
     }
 
-    /// What an acknowledged write survives when all its replicas are on one machine.
+    /// Explains what an acknowledged write survives when all replicas are on one machine.
     fn durability(&self) -> String {
         match self.config.cluster.durability {
             Durability::Buffered => format!(
@@ -150,7 +153,7 @@ impl Banner<'_> {
     }
 }
 
-/// An address as redis-cli takes it.
+/// Formats an address as arguments of redis-cli.
 fn redis_address(address: SocketAddr) -> String {
     let (host, port) = (address.ip(), address.port());
     if host == Ipv4Addr::LOCALHOST { format!("-p {port}") } else { format!("-h {host} -p {port}") }

@@ -1,4 +1,4 @@
-//! What a child says, line by line: passed on with its name, or kept in a file.
+//! Relays a child's output line by line, either prefixed with its name or into a log file.
 
 use std::path::Path;
 
@@ -13,14 +13,14 @@ use crate::cli::output::{err, labelled, relay};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 
-/// Longest line that is passed on in one piece; a longer one is cut into several.
+/// Maximum length of a relayed line. A longer line is split.
 const LINE_BYTES_MAX: usize = 4096;
 
-/// Where one output of a child goes.
+/// The destination of one of a child's output streams.
 pub(super) enum Relay {
     Stdout,
     Stderr,
-    /// To a file, and what needs a person to stderr as well.
+    /// A log file. Warnings and errors also go to stderr.
     File {
         file: LogFile,
         sieve: Sieve,
@@ -33,7 +33,7 @@ impl Relay {
         Self::File { file: LogFile::new(folder, label), sieve: Sieve::default(), phase }
     }
 
-    /// Takes lines until the output ends.
+    /// Relays lines until the stream ends.
     pub(super) async fn run(mut self, from: Option<impl AsyncRead + Unpin>, label: String) {
         let Some(from) = from else { return };
         let mut lines = Lines::default();
@@ -70,12 +70,12 @@ impl Relay {
     }
 }
 
-/// Cuts bytes into lines of at most [`LINE_BYTES_MAX`].
+/// Splits bytes into lines of at most [`LINE_BYTES_MAX`].
 #[derive(Default)]
 struct Lines {
-    /// What has come of the line.
+    /// The bytes of the current line so far.
     line: Vec<u8>,
-    /// Whether the piece before was cut off at the longest line, so that this one goes on with its line.
+    /// Whether the previous piece reached the maximum length, so that the current one continues its line.
     is_cut: bool,
 }
 
@@ -108,17 +108,18 @@ impl Lines {
 
 struct Line<'a> {
     bytes: &'a [u8],
-    /// Whether it is only a part of a line that was too long.
+    /// Whether this is only a piece of a line that was too long.
     is_piece: bool,
 }
 
 impl Line<'_> {
-    /// The line with `[n1] ` before it.
+    /// Returns the line with a prefix such as `[n1] `.
     fn text(&self, label: &str) -> Vec<u8> {
         [b"[", label.as_bytes(), b"] ", self.bytes].concat()
     }
 
-    /// A line of the child's log with its name; anything else it says as the message of an object.
+    /// Returns the line as JSON with a `process` field. Output that is not a whole JSON object becomes the message of
+    /// an error.
     fn json(&self, label: &str) -> Vec<u8> {
         let whole = if self.is_piece { None } else { self.bytes.strip_prefix(b"{") };
         if let Some(rest) = whole.filter(|rest| rest.len() > 1 && rest.ends_with(b"}")) {
@@ -161,7 +162,7 @@ mod tests {
         lines.take(&[b"{\"message\":\"", &[b'x'; LINE_BYTES_MAX][..], b"\"}\n{}\n"].concat(), &mut emit);
         let of = |level: &str, message: &str| serde_json::json!({"process": "n1", "level": level, "message": message});
         assert_eq!(all[..3], [of("INFO", "ready"), of("ERROR", "error: \"x\""), of("ERROR", "")]);
-        // A line that had to be cut is told in pieces.
+        // A line that had to be split is relayed in pieces.
         assert!(all[3]["message"].as_str().unwrap().starts_with("{\"message\":\"xxx"));
         assert_eq!(all[4..], [of("ERROR", &format!("{}\"}}", "x".repeat(12))), of("ERROR", "{}")]);
     }
