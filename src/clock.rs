@@ -1,27 +1,27 @@
-//! The one place that asks for the time; everywhere else clippy refuses it.
+//! The only place in this package that reads the time. Clippy rejects it everywhere else.
 //!
-//! Cores take [`Now`] as an argument, shells hold a [`Clock`].
+//! Sans-I/O cores take [`Now`] as an argument, and the shells around them hold a [`Clock`].
 
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 /// One reading of both clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Now {
-    /// Microseconds since the machine's boot (`CLOCK_BOOTTIME`): never goes back and counts time in suspend, so a lease
-    /// cannot outlive a sleep of the machine. Timers and leases use it.
+    /// Microseconds since the machine booted (`CLOCK_BOOTTIME`), for timers and leases. It never goes back and includes
+    /// time in suspend, so a lease cannot outlive a suspend of the machine.
     pub boot_us: u64,
-    /// Milliseconds since 1970 (`CLOCK_REALTIME`): may jump either way. Only expiry times and log time use it,
-    /// and the choice of when workers that rest wake, on which nothing relies.
+    /// Milliseconds since 1970 (`CLOCK_REALTIME`), which may jump in either direction. Used only for expiry times, for
+    /// log time, and to choose when idle workers wake, on which nothing relies.
     pub wall_ms: u64,
 }
 
-/// Tells the time.
+/// A source of the current time.
 pub trait Clock {
-    /// Reads both clocks. Costs two vDSO calls (about 50 ns), so a turn reads it once and hands it on.
+    /// Reads both clocks. This costs two vDSO calls (about 50 ns), so a turn reads it once and passes the value on.
     fn now(&self) -> Now;
 }
 
-/// The clocks of the machine.
+/// The machine's real clocks.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;
 
@@ -34,7 +34,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// `time` in units of `per_second`; a time before the clock's zero counts as zero.
+/// Converts `time` to units of which a second has `per_second`. A negative time becomes zero.
 fn scaled(time: Timespec, per_second: u64) -> u64 {
     let (Ok(seconds), Ok(nanos)) = (u64::try_from(time.tv_sec), u64::try_from(time.tv_nsec)) else {
         return 0;

@@ -1,4 +1,4 @@
-//! The TOML file of a cluster -> [`Config`]: read once, checked once, typed.
+//! Parses and validates a cluster's TOML file into a typed [`Config`].
 //!
 //! Unknown keys are refused. All problems of a file are reported together, one line each, with file, line and key:
 //!
@@ -33,37 +33,37 @@ use ringfort_store::Policy;
 use ringfort_wire::map::Moving;
 use twox_hash::XxHash3_64;
 
-/// `configs/local.toml`, built in for a binary that runs elsewhere. It is a copy: people edit that file, and each edit
-/// would have the program compiled again.
+/// A built-in copy of `configs/local.toml`, for a binary that runs outside the repository. It is a separate file
+/// because users edit the original, and each edit would otherwise trigger a rebuild.
 pub const LOCAL_TOML: &str = include_str!("config/built_in.toml");
 
-/// Largest config file that is read. A node takes some 200 bytes, so this is room for thousands.
+/// Maximum size of a config file. A node takes about 200 bytes, so this leaves room for thousands.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Most nodes of a cluster: the meta group sends the whole map at once, and P is at most 1024.
+/// Maximum number of nodes. The meta group sends the whole map at once, and there are at most 1024 partitions.
 pub const NODES_MAX: usize = 256;
 
-/// Longest cluster name and node id: both are names of folders.
+/// Maximum length of a cluster name or node id. Both are used as folder names.
 pub const NAME_BYTES_MAX: usize = 64;
 
-/// Longest zone name.
+/// Maximum length of a zone name.
 pub const ZONE_BYTES_MAX: usize = 64;
 
-/// Largest weight of a node; 64 tokens each, so the ring stays small.
+/// Maximum weight of a node. Each unit of weight is 64 tokens, and the limit keeps the ring small.
 pub const WEIGHT_MAX: u32 = ringfort_ring::WEIGHT_MAX;
 
-/// A whole cluster as its file describes it.
+/// A cluster's configuration, as described by its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// What holds for the whole cluster.
+    /// The settings for the whole cluster.
     pub cluster: ClusterConfig,
-    /// TLS for clients; `None` without a `[tls]` section. There is one exactly when there is a TLS address.
+    /// TLS for clients, or `None` without a `[tls]` section. It is present exactly when a TLS address is configured.
     pub tls: Option<TlsConfig>,
     /// The stand-alone proxy; `None` without a `[proxy]` section.
     pub proxy: Option<ProxyConfig>,
-    /// The log of every process.
+    /// The logging settings of every process.
     pub log: LogConfig,
-    /// The nodes in the order of the file; at least one, ids and addresses distinct.
+    /// The nodes, in file order. There is at least one, and their ids and addresses are distinct.
     pub nodes: Vec<NodeConfig>,
 }
 
@@ -72,22 +72,22 @@ pub struct Config {
 pub struct ClusterConfig {
     /// Name of the cluster; never changes. Letters, digits, `-`, `_` and `.`, so that it can name a folder.
     pub name: String,
-    /// P; never changes.
+    /// Number of partitions. It never changes.
     pub partitions: PartitionCount,
     /// Replicas of each partition, 1 or 3, at most the number of nodes.
     pub replicas: u16,
     /// What an acknowledged write survives.
     pub durability: Durability,
-    /// Limit of the distinct data of the whole cluster, in bytes; 0 = no limit.
+    /// Limit on the data of the whole cluster, counting replicas once, in bytes. 0 means no limit.
     pub maxmemory_bytes: u64,
-    /// What gives way at the limit.
+    /// The eviction policy.
     pub maxmemory_policy: Policy,
-    /// How replicas are moved.
+    /// Limits on replica moves, and the time after which an absent node is replaced.
     pub moving: Moving,
-    /// File that holds the secret which the peers prove to each other; given when an address is not loopback. A
-    /// relative path counts from the folder of the config file.
+    /// File with the shared secret with which peers authenticate each other. Required if any address is not loopback. A
+    /// relative path is relative to the config file's folder.
     pub peer_secret_file: Option<PathBuf>,
-    /// How a process reads and writes its clients' sockets. Processes need not agree on it.
+    /// The I/O backend for client sockets. Processes need not agree on it.
     pub io: Io,
     /// Whether only loopback clients are served while there is no password. CONFIG SET overrides it.
     pub protected_mode: bool,
@@ -96,15 +96,15 @@ pub struct ClusterConfig {
 /// What an acknowledged write survives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// In the log file before the acknowledgement, synced every second: survives crashes of processes and the loss of a
-    /// minority of machines.
+    /// A write is in the log file before it is acknowledged, and the file is synced every second. It survives process
+    /// crashes and the loss of a minority of machines.
     Buffered,
-    /// Synced before the acknowledgement: survives loss of power everywhere.
+    /// A write is synced before it is acknowledged. It survives a power loss on all machines.
     Fsync,
 }
 
 impl Durability {
-    /// The word of the config file.
+    /// Returns the value as it is spelled in the config file.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Buffered => "buffered",
@@ -113,49 +113,49 @@ impl Durability {
     }
 }
 
-/// The `[tls]` section: TLS for clients, on whatever machine the file is read.
+/// The `[tls]` section, which configures TLS for clients. Each machine reads the named files from its own disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// PEM: the server's certificate, then those that lead to its authority.
+    /// PEM file with the server's certificate, followed by its intermediate certificates.
     pub cert_file: FileKey,
-    /// PEM: its private key.
+    /// PEM file with the server's private key.
     pub key_file: FileKey,
-    /// PEM: the authorities that sign clients' certificates; given unless clients are not asked.
+    /// PEM file with the authorities that sign client certificates. Required unless `auth_clients` is `no`.
     pub ca_file: Option<FileKey>,
-    /// Whether clients must show a certificate.
+    /// Whether clients must present a certificate.
     pub auth_clients: AuthClients,
 }
 
-/// A file that a key names. A relative path counts from the folder of the config file.
+/// A config key that names a file. A relative path is relative to the config file's folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileKey {
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
-    /// Line of the key, from 1.
+    /// Line number of the key, starting at 1.
     pub line: usize,
 }
 
 /// The `[proxy]` section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProxyConfig {
-    /// Where clients connect.
+    /// The address for plaintext clients.
     pub listen: SocketAddr,
-    /// Where they connect by TLS.
+    /// The address for TLS clients.
     pub tls_listen: Option<SocketAddr>,
-    /// Where it answers `/metrics` and `/health`.
+    /// The HTTP address of `/metrics` and `/health`.
     pub metrics: Option<SocketAddr>,
-    /// The names in these addresses.
+    /// The host names given in these addresses.
     pub hosts: Hosts,
-    /// Its further addresses, `announce`, `tls_announce` and `cluster`.
+    /// The additional listen addresses, and the keys `announce`, `tls_announce` and `cluster`.
     pub front: Front,
 }
 
 /// The `[log]` section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogConfig {
-    /// What is shown, see [`ringfort_proxy::logging`].
+    /// The log levels; see [`ringfort_proxy::logging`].
     pub level: String,
-    /// The form of a line.
+    /// The format of log lines.
     pub format: Format,
 }
 
@@ -168,44 +168,44 @@ impl Default for LogConfig {
 /// One `[[node]]` section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeConfig {
-    /// Its id, never reused. Same letters as the cluster's name.
+    /// The node's id, which is never reused. It allows the same characters as the cluster's name.
     pub id: NodeId,
-    /// Where it listens for cluster-aware clients; they are told [`Self::told_client`].
+    /// The listen address for cluster-aware clients. The advertised address is [`Self::told_client`].
     pub client: SocketAddr,
-    /// The same by TLS. On all nodes or on none.
+    /// The listen address for cluster-aware TLS clients. Set on all nodes or on none.
     pub tls_client: Option<SocketAddr>,
     /// The port of the first worker, at the IP of `client`; each further worker has the next one.
     pub worker_port: Option<u16>,
-    /// The same by TLS, at the IP of `tls_client`; only with that and `worker_port`.
+    /// The TLS port of the first worker, at the IP of `tls_client`. Requires `tls_client` and `worker_port`.
     pub tls_worker_port: Option<u16>,
-    /// Where it listens for other nodes and proxies; they are told [`Self::told_peer`].
+    /// The listen address for other nodes and proxies. The advertised address is [`Self::told_peer`].
     pub peer: SocketAddr,
-    /// Where the node also serves as a proxy.
+    /// The address at which the node also serves as a proxy.
     pub proxy: Option<SocketAddr>,
-    /// Where it does by TLS; only with `proxy`.
+    /// The TLS address of the node's built-in proxy. Requires `proxy`.
     pub tls_proxy: Option<SocketAddr>,
-    /// Where it answers `/metrics` and `/health`.
+    /// The HTTP address of `/metrics` and `/health`.
     pub metrics: Option<SocketAddr>,
-    /// The names in these addresses, and `bind`.
+    /// The host names given in these addresses, and `bind`.
     pub hosts: Hosts,
-    /// Its share of replicas and leaders relative to the others; 0 = holds nothing.
+    /// The node's share of replicas and leaders, relative to the other nodes. With 0 it holds nothing.
     pub weight: u32,
-    /// Its failure domain; empty = the nodes without a zone share one.
+    /// The node's failure domain. All nodes with an empty zone share one.
     pub zone: String,
 }
 
 impl NodeConfig {
-    /// The node as the placement sees it.
+    /// Returns the node's id, weight and zone as input for placement.
     pub fn spec(&self) -> NodeSpec {
         NodeSpec { id: self.id.clone(), weight: self.weight, zone: self.zone.clone() }
     }
 }
 
 impl Config {
-    /// Reads and checks the file at `path`.
+    /// Reads and validates the file at `path`. Relative paths in it are resolved against its folder.
     ///
     /// # Errors
-    /// The file cannot be read or is wrong; see [`ConfigError`].
+    /// The file is unreadable or invalid; see [`ConfigError`].
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
         let text = read_text(path)?;
@@ -218,22 +218,24 @@ impl Config {
         Ok(config)
     }
 
-    /// Checks `text`; `file_name` only appears in errors.
+    /// Parses and validates `text`. `file_name` is used only in errors.
     ///
     /// # Errors
-    /// Every problem of the text, one line each.
+    /// The text is invalid. The error has one line for each problem.
     pub fn parse(text: &str, file_name: &str) -> Result<Self, ConfigError> {
         read::config(text).map_err(|problems| ConfigError::new(file_name, problems))
     }
 
-    /// The node with this id.
+    /// Returns the node with this id.
     pub fn node(&self, id: &NodeId) -> Option<&NodeConfig> {
         self.nodes.iter().find(|node| node.id == *id)
     }
 
-    /// Fingerprint of what the nodes of a cluster must agree on before they form it: `[cluster]` without `io`, `protected_mode`
-    /// and the secret's path, and of each node id, client, peer, proxy, weight, zone and TLS addresses. Independent of comments, order
-    /// and file name, of the stand-alone proxy, of the log, of certificates, of metrics addresses and of workers' ports.
+    /// Returns a fingerprint of the settings that all nodes must agree on before they form a cluster.
+    ///
+    /// It covers `[cluster]` except `io`, `protected_mode` and the secret's path, and each node's id, weight, zone and
+    /// client, peer, proxy and TLS addresses. It ignores comments, order, the file name, the stand-alone proxy,
+    /// logging, certificates, metrics addresses and worker ports.
     pub fn hash(&self) -> u64 {
         let mut bytes = Vec::new();
         let cluster = &self.cluster;
@@ -244,7 +246,7 @@ impl Config {
         put(&mut bytes, cluster.durability.as_str());
         put(&mut bytes, &cluster.maxmemory_bytes.to_string());
         put(&mut bytes, cluster.maxmemory_policy.name());
-        // With the defaults the hash is that of a version which knows none of these.
+        // Omit default values, so that the hash matches that of versions without these keys.
         if cluster.moving != Moving::default() {
             let Moving { bytes_per_s, at_once, down_after_s } = cluster.moving;
             put(&mut bytes, &format!("moving {bytes_per_s} {at_once} {down_after_s}"));
@@ -258,7 +260,7 @@ impl Config {
             put(&mut bytes, &node.proxy.map(|at| node.hosts.written("proxy", at)).unwrap_or_default());
             put(&mut bytes, &node.weight.to_string());
             put(&mut bytes, &node.zone);
-            // Without TLS the hash is that of a version which knows none.
+            // Add nothing without TLS, so that the hash matches that of versions without it.
             let tls_proxy = node.tls_proxy.map(|at| node.hosts.written("tls_proxy", at));
             for address in [node.told_tls_client(), tls_proxy].into_iter().flatten() {
                 put(&mut bytes, &format!("tls {address}"));
@@ -268,7 +270,7 @@ impl Config {
     }
 }
 
-/// Appends one field with its length before it, so that no two lists of fields give the same bytes.
+/// Appends a length-prefixed field, so that different lists of fields never produce the same bytes.
 fn put(bytes: &mut Vec<u8>, field: &str) {
     bytes.extend_from_slice(&(field.len() as u64).to_le_bytes());
     bytes.extend_from_slice(field.as_bytes());
@@ -284,6 +286,7 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
     use std::io::Read as _;
     let file = std::fs::File::open(path).map_err(|error| format!("cannot be read: {}", reason(&error)))?;
     let mut bytes = Vec::new();
+    // Read one byte past the limit to detect a larger file, without reading an endless one such as /dev/zero.
     file.take(FILE_BYTES_MAX + 1)
         .read_to_end(&mut bytes)
         .map_err(|error| format!("cannot be read: {}", reason(&error)))?;
@@ -293,21 +296,21 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// The text of an I/O error without Rust's `(os error N)`.
+/// Returns the message of an I/O error in lower case, without Rust's `(os error N)`.
 pub(crate) fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     let cut = text.find(" (os error").unwrap_or(text.len());
     text[..cut].to_lowercase()
 }
 
-/// What is wrong with a config file: one line per problem, in the order of the file.
+/// The problems of a config file, one line each, in file order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigError {
     lines: Vec<String>,
 }
 
 impl ConfigError {
-    /// One line per problem, each `FILE:LINE: what is wrong; what to do`.
+    /// Returns one line per problem, in the form `FILE:LINE: what is wrong; what to do`.
     pub fn lines(&self) -> &[String] {
         &self.lines
     }

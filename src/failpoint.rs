@@ -1,41 +1,45 @@
-//! Failpoints: named steps of the work with disk and network at which a test makes a running node die, or its disk fail.
+//! Failpoints: named steps in the disk and network code at which a test can crash a running node or inject an I/O
+//! error.
 //!
-//! They exist in debug builds only (`cfg(debug_assertions)`), which is what tests run; in a release build each of these
-//! functions is empty and the names are not in the binary. They do nothing unless the environment names a control file
-//! ([`CONTROL`]), whose lines a node reads at its start and then, every few milliseconds, when they change:
+//! They exist only in debug builds (`cfg(debug_assertions)`), which is what tests run. In a release build these
+//! functions are empty and the names are not in the binary. They do nothing unless the environment names a control file
+//! ([`CONTROL`]). A node reads that file at startup and checks it for changes every few milliseconds:
 //!
 //! | line | effect |
 //! | --- | --- |
-//! | `NAME=crash` | SIGKILL for the own process when it comes to the step |
-//! | `NAME=eio`, `NAME=enospc`, `NAME=eacces` | the step fails with that error, as often as it is come to |
-//! | `limit.NAME=N` | another value of a constant ([`limit`]); read at the start only |
-//! | `limit.fatal_command=N` | a panic when the command of that number is applied |
-//! | `limit.journal=1` | all that changes the data folder is noted in `FILE.journal` ([`note`]) |
+//! | `NAME=crash` | the process kills itself with SIGKILL when it reaches the step |
+//! | `NAME=eio`, `NAME=enospc`, `NAME=eacces` | the step fails with that error every time it is reached |
+//! | `limit.NAME=N` | overrides a constant ([`limit`]); read only at startup |
+//! | `limit.fatal_command=N` | applying the command with that number panics |
+//! | `limit.journal=1` | every change to the data folder is recorded in `FILE.journal` ([`note`]) |
 //!
-//! Beside the control file, `FILE.heard` is what a running process has taken of it last, so that a test can wait for it;
-//! `FILE.hits` gets a line `NAME` when a step is first come to in a process, and `NAME!` when it
-//! first has an effect. From the journal a test builds the folder as a loss of power at any moment may leave it. Its lines
-//! are `MICROSECONDS OPERATION ARGUMENTS`, the time being that of CLOCK_BOOTTIME: `create PATH`, `write PATH OFFSET HEX`,
-//! `cut PATH BYTES`, `rename FROM TO` and `remove PATH` are noted when they are done; `sync PATH NUMBER` and
-//! `sync-folder PATH NUMBER` before, `synced PATH NUMBER` and `synced-folder PATH NUMBER` after. So the journal never takes
-//! for durable what is not.
+//! The process writes these files beside the control file:
 //!
-//! Why not the crate `fail`: it has no action that ends a process as a crash does (a panic ends one thread, and unwinds),
-//! keeps no list of its points that a test could go through, and configures by environment at the start only.
+//! - `FILE.heard` holds the content that the process loaded last, so that a test can wait for a change to take effect.
+//! - `FILE.hits` gets a line `NAME` when a process first reaches a step, and `NAME!` when the step first fails.
+//! - `FILE.journal` lets a test rebuild the data folder as a power loss at any moment might leave it.
+//!
+//! A journal line is `MICROSECONDS OPERATION ARGUMENTS`, timed by CLOCK_BOOTTIME. `create PATH`, `write PATH OFFSET
+//! HEX`, `cut PATH BYTES`, `rename FROM TO` and `remove PATH` are recorded after the operation. A sync is recorded
+//! twice: `sync PATH NUMBER` or `sync-folder PATH NUMBER` before it, and `synced PATH NUMBER` or `synced-folder PATH
+//! NUMBER` after it. So the journal never shows data as durable that is not.
+//!
+//! The `fail` crate does not fit: it cannot end a process as a crash does (a panic unwinds and ends one thread), it
+//! keeps no list of points for a test to iterate over, and it reads its settings from the environment only at startup.
 
 #[cfg(debug_assertions)]
 pub(crate) mod hosts;
 
-/// What a node's environment names its control file by.
+/// The environment variable that names a node's control file.
 #[cfg(debug_assertions)]
 pub const CONTROL: &str = "RINGFORT_FAILPOINTS";
-/// The environment variable that names a file to look host names up in, in place of the name servers (`failpoint/hosts.rs`).
+/// The environment variable that names a hosts file to use instead of the name servers (`failpoint/hosts.rs`).
 #[cfg(debug_assertions)]
 pub const HOSTS: &str = "RINGFORT_FAILPOINTS_HOSTS";
 
 macro_rules! points {
     ($($point:ident $name:literal $what:literal,)*) => {
-        /// A step at which a node may be made to fail.
+        /// A step at which a test can make a node fail.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Point {
             $(#[doc = $what] $point,)*
@@ -43,10 +47,10 @@ macro_rules! points {
 
         #[cfg(debug_assertions)]
         impl Point {
-            /// All of them.
+            /// Every failpoint.
             pub const ALL: &[Self] = &[$(Self::$point,)*];
 
-            /// Its name in control files.
+            /// Returns the failpoint's name in control files.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self {
@@ -65,88 +69,88 @@ points! {
     LogAppend "log.append" "A write is about to be appended.",
     LogAppendTorn "log.append.torn" "Half of a write is in the file.",
     LogAppended "log.appended" "A write is in the page cache, and nothing was acknowledged yet.",
-    LogRead "log.read" "Entries that are not in memory any more are about to be read.",
+    LogRead "log.read" "Entries that are no longer in memory are about to be read.",
     LogSync "log.sync" "Written segments are about to be synced.",
-    LogSyncFolder "log.sync.folder" "Data are synced, and the names of new segments are about to be.",
-    LogSynced "log.synced" "Everything is synced, and nobody knows yet.",
+    LogSyncFolder "log.sync.folder" "The data is synced, and the folder with the new segments is about to be.",
+    LogSynced "log.synced" "The log is synced, and the worker has not been notified.",
     LogSegmentRemove "log.segment.remove" "A dead segment is about to be removed.",
     LogSegmentRemoved "log.segment.removed" "A dead segment is removed, and the folder not synced yet.",
-    LogRewrite "log.rewrite" "Copies of live records are about to be written, out of an old segment.",
+    LogRewrite "log.rewrite" "The live records of an old segment are about to be copied.",
     LogRewritten "log.rewritten" "Copies of live records are written, and the old segment is still there.",
     LogBegin "log.begin" "The first segment of a log is created and empty.",
     LogBegun "log.begun" "The header of a log's first segment is written and not synced.",
-    LogCut "log.cut" "Recovery is about to cut a torn tail.",
-    LogCutDone "log.cut.done" "Recovery has cut a torn tail and not synced.",
-    LogTail "log.tail" "Recovery is about to write once more what was perhaps never synced.",
+    LogCut "log.cut" "Recovery is about to truncate a torn tail.",
+    LogCutDone "log.cut.done" "Recovery has truncated a torn tail and not synced.",
+    LogTail "log.tail" "Recovery is about to rewrite the tail that may never have been synced.",
     LogRecovered "log.recovered" "Recovery has synced what it found.",
     LogHardState "log.hard-state" "A term, vote or commit index is about to be staged.",
     // Snapshots: src/log/snapshot.rs, src/worker/core.
     SnapshotCreate "snapshot.create" "The temporary file of a snapshot is about to be created.",
     SnapshotWriteTorn "snapshot.write.torn" "Half of a piece of a snapshot is in its file.",
     SnapshotSync "snapshot.sync" "A snapshot is about to be synced.",
-    SnapshotRename "snapshot.rename" "A synced snapshot is about to get its name.",
-    SnapshotRenamed "snapshot.renamed" "A snapshot has its name, and the folder is not synced.",
-    SnapshotDurable "snapshot.durable" "A snapshot is durable, and nobody knows yet.",
-    SnapshotRemove "snapshot.remove" "A snapshot that is not wanted any more is about to be removed.",
-    SnapshotMark "snapshot.mark" "A snapshot is the current one, and the log's mark is about to be staged.",
+    SnapshotRename "snapshot.rename" "A synced snapshot is about to be renamed to its final name.",
+    SnapshotRenamed "snapshot.renamed" "A snapshot has its final name, and the folder is not synced.",
+    SnapshotDurable "snapshot.durable" "A snapshot is durable, and the worker has not been notified.",
+    SnapshotRemove "snapshot.remove" "An obsolete snapshot is about to be removed.",
+    SnapshotMark "snapshot.mark" "A snapshot is the current one, and the log's snapshot point is about to be staged.",
     SnapshotReceive "snapshot.receive" "A snapshot is announced by a leader.",
-    SnapshotReceived "snapshot.received" "All bytes of a snapshot have come.",
-    SnapshotAcknowledge "snapshot.acknowledge" "A received snapshot is durable, and its sender does not know yet.",
+    SnapshotReceived "snapshot.received" "All bytes of a snapshot have arrived.",
+    SnapshotAcknowledge "snapshot.acknowledge" "A received snapshot is durable, and not yet acknowledged to its sender.",
     SnapshotInstall "snapshot.install" "Raft has accepted a snapshot.",
-    SnapshotInstalled "snapshot.installed" "A snapshot is in memory, and the log's mark is staged.",
+    SnapshotInstalled "snapshot.installed" "A snapshot is in memory, and the log's snapshot point is staged.",
     SnapshotSend "snapshot.send" "A leader is about to send a piece of a snapshot.",
     SnapshotSent "snapshot.sent" "A leader has sent all of a snapshot and waits for the acknowledgement.",
     // The data folder: src/node/folder.rs.
     FolderMade "folder.made" "The data folder is there, and the store id is about to be written.",
     FolderWorkers "folder.workers" "The folders of the workers are there, and not synced.",
-    NodeFileTorn "node.json.torn" "Half of node.json's successor is in its temporary file.",
-    NodeFileRename "node.json.rename" "The successor of node.json is about to take its place.",
-    NodeFileRenamed "node.json.renamed" "The successor of node.json has taken its place; the folder is not synced.",
-    MapFileTorn "cluster.json.torn" "Half of cluster.json's successor is in its temporary file.",
-    MapFileRename "cluster.json.rename" "The successor of cluster.json is about to take its place.",
-    MapFileRenamed "cluster.json.renamed" "The successor of cluster.json has taken its place; the folder is not synced.",
-    BootFileTorn "boot.torn" "Half of the successor of the file boot is in its temporary file.",
-    BootFileRename "boot.rename" "The successor of the file boot is about to take its place.",
-    BootFileRenamed "boot.renamed" "The successor of the file boot has taken its place; the folder is not synced.",
-    RehomeBegin "rehome.begin" "The folders for another number of workers are made.",
-    RehomeCopied "rehome.copied" "One group is copied for another number of workers.",
-    RehomeSynced "rehome.synced" "All is copied for another number of workers, and the old logs still count.",
-    RehomeSwitched "rehome.switched" "The logs for another number of workers count, and the old ones are still there.",
+    NodeFileTorn "node.json.torn" "Half of the new node.json is in its temporary file.",
+    NodeFileRename "node.json.rename" "The new node.json is about to replace the old one.",
+    NodeFileRenamed "node.json.renamed" "The new node.json has replaced the old one; the folder is not synced.",
+    MapFileTorn "cluster.json.torn" "Half of the new cluster.json is in its temporary file.",
+    MapFileRename "cluster.json.rename" "The new cluster.json is about to replace the old one.",
+    MapFileRenamed "cluster.json.renamed" "The new cluster.json has replaced the old one; the folder is not synced.",
+    BootFileTorn "boot.torn" "Half of the new boot file is in its temporary file.",
+    BootFileRename "boot.rename" "The new boot file is about to replace the old one.",
+    BootFileRenamed "boot.renamed" "The new boot file has replaced the old one; the folder is not synced.",
+    RehomeBegin "rehome.begin" "The folders for a new number of workers are created.",
+    RehomeCopied "rehome.copied" "One group is copied for a new number of workers.",
+    RehomeSynced "rehome.synced" "All groups are copied for a new number of workers; the old logs are still current.",
+    RehomeSwitched "rehome.switched" "The logs for a new number of workers are current, and the old ones are still there.",
     RehomeRemove "rehome.remove" "An old generation of logs is about to be removed.",
-    // The life of a node: src/node/mod.rs, control.rs.
+    // Node startup and shutdown: src/node/mod.rs, control.rs.
     ClusterFormed "cluster.formed" "The node has formed the cluster, and its map is not on disk.",
-    ClusterJoined "cluster.joined" "The node knows the map of the cluster that it joins, and has not kept it.",
-    NodeMapKept "node.map-kept" "The map is on disk, and no replica has begun.",
-    NodeStarted "node.started" "All replicas have begun, and the files node.json and boot do not say so.",
-    StopLeft "stop.left" "A planned stop has handed all leaderships over.",
+    ClusterJoined "cluster.joined" "The node knows the map of the cluster that it joins, and has not stored it.",
+    NodeMapKept "node.map-kept" "The map is on disk, and no replica has started.",
+    NodeStarted "node.started" "All replicas have started, and node.json and the boot file do not record that yet.",
+    StopLeft "stop.left" "A planned stop has transferred all leaderships.",
     StopSync "stop.sync" "A planned stop is about to sync the log for the last time.",
-    StopNote "stop.note" "A planned stop is about to be noted.",
+    StopNote "stop.note" "A planned stop is about to be recorded.",
     // Links: src/node, src/worker/shell.rs.
     PeerAccept "peer.accept" "A link to the peer port was accepted.",
-    PeerConnected "peer.connected" "A link to a peer was greeted.",
-    PeerSendTorn "peer.send.torn" "Half of a peer's frames have left.",
-    PeerReceive "peer.receive" "Bytes of a peer have come.",
-    PeerReceived "peer.received" "Frames of a peer are taken in, and nothing is persisted.",
-    LinkReceive "link.receive" "Bytes of a proxy have come.",
-    LinkReplyTorn "link.reply.torn" "Half of the replies to a proxy have left.",
+    PeerConnected "peer.connected" "A link to a peer has completed its handshake.",
+    PeerSendTorn "peer.send.torn" "Half of a peer's frames are sent.",
+    PeerReceive "peer.receive" "Bytes from a peer have arrived.",
+    PeerReceived "peer.received" "Frames from a peer are processed, and nothing is persisted.",
+    LinkReceive "link.receive" "Bytes from a proxy have arrived.",
+    LinkReplyTorn "link.reply.torn" "Half of the replies to a proxy are sent.",
     ClientAccept "client.accept" "A client of the node's own port was accepted.",
-    ClientReceive "client.receive" "Bytes of a client have come.",
-    ClientReplyTorn "client.reply.torn" "Half of the replies to a client have left.",
+    ClientReceive "client.receive" "Bytes from a client have arrived.",
+    ClientReplyTorn "client.reply.torn" "Half of the replies to a client are sent.",
 }
 
 #[cfg(debug_assertions)]
 pub use armed::{hit, limit, note, note_sync, note_write, torn, watch};
 
-/// Steps in a build without failpoints: nothing ever fails.
+/// The no-op versions for release builds.
 #[cfg(not(debug_assertions))]
 mod none {
     use super::Point;
     use std::io;
 
-    /// Comes to a step.
+    /// Does nothing in a release build.
     ///
     /// # Errors
-    /// None in this build.
+    /// Never fails in this build.
     #[inline(always)]
     pub fn hit(_point: Point) -> io::Result<()> {
         Ok(())
@@ -155,7 +159,7 @@ mod none {
     /// Writes all of `bytes`.
     ///
     /// # Errors
-    /// Those of `write`.
+    /// `write` fails.
     #[inline(always)]
     pub fn torn<T>(_point: Point, bytes: &[u8], write: impl FnOnce(&[u8]) -> io::Result<T>) -> io::Result<T> {
         write(bytes)
@@ -167,18 +171,18 @@ mod none {
         default
     }
 
-    /// Notes nothing.
+    /// Does nothing in a release build.
     #[inline(always)]
     pub fn note(_line: impl FnOnce() -> String) {}
 
-    /// Notes nothing.
+    /// Does nothing in a release build.
     #[inline(always)]
     pub fn note_write(_path: &std::path::Path, _offset: u64, _bytes: &[u8]) {}
 
-    /// Syncs, and notes nothing.
+    /// Calls `sync`. A release build keeps no journal.
     ///
     /// # Errors
-    /// Those of `sync`.
+    /// `sync` fails.
     #[inline(always)]
     pub fn note_sync(
         _what: &str,
@@ -188,10 +192,10 @@ mod none {
         sync()
     }
 
-    /// Does nothing.
+    /// Does nothing in a release build.
     ///
     /// # Errors
-    /// None in this build.
+    /// Never fails in this build.
     #[inline(always)]
     pub fn watch() -> io::Result<()> {
         Ok(())
@@ -201,7 +205,7 @@ mod none {
 #[cfg(not(debug_assertions))]
 pub use none::{hit, limit, note, note_sync, note_write, torn, watch};
 
-/// Comes to a step that cannot fail, at which the process may only be made to die.
+/// Marks a step that cannot return an error. A test can only crash the process here.
 #[inline]
 pub fn pass(point: Point) {
     let _ = hit(point);
@@ -222,17 +226,17 @@ mod armed {
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
 
-    /// Wait between two looks at the control file.
+    /// Time between two reads of the control file.
     const POLL: Duration = Duration::from_millis(5);
 
-    /// What a step does.
+    /// What happens when a step is reached.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub(super) enum Action {
         Crash,
         Fail(Errno),
     }
 
-    /// What the control file says.
+    /// The parsed control file.
     #[derive(Debug, Default, PartialEq, Eq)]
     pub(super) struct Settings {
         pub(super) actions: BTreeMap<Point, Action>,
@@ -275,7 +279,7 @@ mod armed {
         told: Vec<String>,
     }
 
-    /// Set once the environment has named a control file.
+    /// Set by [`watch`] if the environment names a control file.
     static WATCHED: OnceLock<Watched> = OnceLock::new();
 
     impl Watched {
@@ -304,10 +308,10 @@ mod armed {
         Settings::parse(&std::fs::read_to_string(control)?).map_err(io::Error::other)
     }
 
-    /// Reads the control file, if the environment names one, and follows its changes on a thread of its own.
+    /// Reads the control file, if the environment names one, and starts a thread that reloads it when it changes.
     ///
     /// # Errors
-    /// It cannot be read, or says what is no failpoint.
+    /// The file is unreadable or has an invalid line.
     pub fn watch() -> io::Result<()> {
         let Some(control) = std::env::var_os(CONTROL) else { return Ok(()) };
         let watched = Watched::open(control.into())?;
@@ -324,7 +328,7 @@ mod armed {
                     && let Ok(settings) = Settings::parse(&wish)
                 {
                     *watched.settings.lock() = settings;
-                    // The test may wait for this.
+                    // Acknowledge only after the settings are in effect: a test may be waiting for this file.
                     let _ = std::fs::write(&heard_file, &wish);
                     heard = wish;
                 }
@@ -345,6 +349,7 @@ mod armed {
         match action {
             Action::Crash => {
                 let _ = kill_process(getpid(), Signal::KILL);
+                // Nothing after the step may run while the signal is being delivered.
                 loop {
                     std::thread::park();
                 }
@@ -353,10 +358,10 @@ mod armed {
         }
     }
 
-    /// Comes to a step.
+    /// Marks a step, and performs the action that the control file sets for it.
     ///
     /// # Errors
-    /// The one that a test asks for.
+    /// The error that the test injects.
     pub fn hit(point: Point) -> io::Result<()> {
         match action(point) {
             Some((action, watched)) => act(point, action, watched),
@@ -364,32 +369,33 @@ mod armed {
         }
     }
 
-    /// Writes `bytes`, or only the first half of them when a test asks for the process to die, or for an error, there.
+    /// Writes `bytes`. If the control file sets an action for `point`, writes only the first half and then performs the
+    /// action.
     ///
     /// # Errors
-    /// Those of `write`, and the one that a test asks for.
+    /// `write` fails, or the test injects an error.
     pub fn torn<T>(point: Point, bytes: &[u8], write: impl FnOnce(&[u8]) -> io::Result<T>) -> io::Result<T> {
         let Some((action, watched)) = action(point) else { return write(bytes) };
         let written = write(&bytes[..bytes.len() / 2])?;
         act(point, action, watched).map(|()| written)
     }
 
-    /// Returns the value that a test gives the constant `name`, else `default`.
+    /// Returns the control file's override for the constant `name`, or `default`.
     pub fn limit(name: &str, default: u64) -> u64 {
         WATCHED.get().and_then(|w| w.settings.lock().limits.get(name).copied()).unwrap_or(default)
     }
 
-    /// Notes an operation on the data folder in the journal, if there is one.
+    /// Records an operation on the data folder in the journal, if the journal is enabled.
     pub fn note(line: impl FnOnce() -> String) {
         let Some(journal) = WATCHED.get().and_then(|watched| watched.journal.as_ref()) else { return };
         let line = line();
         let mut journal = journal.lock();
-        // Read under the lock: the times in the journal never go back.
+        // Read the clock under the lock, so that the times in the journal never go back.
         let now_us = SystemClock.now().boot_us;
         let _ = journal.write_all(format!("{now_us} {line}\n").as_bytes());
     }
 
-    /// Notes that bytes were written to a file of the data folder.
+    /// Records in the journal that `bytes` were written to a file of the data folder.
     pub fn note_write(path: &Path, offset: u64, bytes: &[u8]) {
         note(|| {
             let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -397,12 +403,12 @@ mod armed {
         });
     }
 
-    /// Syncs a file or a folder, noting that before and after.
+    /// Syncs a file or a folder, and records the start and the end of the sync in the journal.
     ///
     /// # Errors
-    /// Those of `sync`.
+    /// `sync` fails.
     pub fn note_sync(what: &str, path: &Path, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        /// Tells syncs apart: several threads may sync one folder at the same time.
+        /// Pairs the start and end of a sync, since several threads may sync one folder at the same time.
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         note(|| format!("{what} {} {number}", path.display()));

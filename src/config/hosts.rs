@@ -1,4 +1,5 @@
-//! Names in addresses. A [`SocketAddr`] of the config says where a process listens; what others are told may differ.
+//! Host names in addresses. A [`SocketAddr`] in the config is where a process listens, which may differ from the
+//! address that it advertises.
 
 use super::{NodeConfig, ProxyConfig};
 use anyhow::Context as _;
@@ -6,14 +7,14 @@ use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
-/// Longest host name (RFC 1035, 2.3.4).
+/// Maximum length of a host name (RFC 1035, 2.3.4).
 const HOST_BYTES_MAX: usize = 253;
-/// Keys whose address is told to others.
+/// The keys whose addresses are advertised to clients or peers.
 const TOLD: [&str; 5] = ["client", "tls_client", "peer", "announce", "tls_announce"];
 
-/// The hosts of one section that are not the IP address on which it listens.
+/// The hosts written in one section that differ from the IP address on which it listens.
 ///
-/// Reading a file looks no name up: without `bind`, a name stands as `0.0.0.0` until its process starts.
+/// Parsing a file resolves no names. Without `bind`, a name is represented by `0.0.0.0` until its process starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hosts {
     pub(super) bind: Option<IpAddr>,
@@ -25,7 +26,8 @@ impl Hosts {
         Self { bind, by_key: BTreeMap::new() }
     }
 
-    /// Takes the `HOST:PORT` of a key, and returns where to listen for it. The error follows the key's name.
+    /// Parses the `HOST:PORT` of a key, remembers its host, and returns the listen address. The error text is meant to
+    /// follow the key's name.
     pub(crate) fn read(&mut self, key: &'static str, text: &str) -> Result<SocketAddr, String> {
         let wrong = |why: &str| format!("is '{}': {why}", super::read::printable(text));
         let malformed = || wrong("write HOST:PORT, for example 127.0.0.1:7001, [::1]:7001 or cache-1:7001");
@@ -50,17 +52,18 @@ impl Hosts {
         Ok(SocketAddr::new(ip, port))
     }
 
-    /// The `HOST:PORT` of a key that listens at `address`, if the file gives it another host.
+    /// Returns the `HOST:PORT` written for a key that listens at `address`, or `None` if the file gives that IP address
+    /// itself.
     pub(crate) fn named(&self, key: &str, address: SocketAddr) -> Option<String> {
         Some(format!("{}:{}", self.by_key.get(key)?, address.port()))
     }
 
-    /// The `HOST:PORT` of a key that listens at `address`, as the file has it.
+    /// Returns the `HOST:PORT` written in the file for a key that listens at `address`.
     pub(crate) fn written(&self, key: &str, address: SocketAddr) -> String {
         self.named(key, address).unwrap_or_else(|| address.to_string())
     }
 
-    /// Tells machines apart, as far as a file can: by the host of a node's `peer`.
+    /// Identifies a node's machine by the host of its `peer` address, which is the best that the file allows.
     pub(super) fn machine(&self, peer: SocketAddr) -> String {
         match self.by_key.get("peer") {
             Some(host) if is_localhost(host) => Ipv4Addr::LOCALHOST.to_string(),
@@ -69,14 +72,15 @@ impl Hosts {
         }
     }
 
-    /// The names, as `HOST:0`, that are looked up to find out where to listen.
+    /// Returns the names, as `HOST:0`, that must be resolved to find the listen addresses.
     pub(crate) fn names_to_bind(&self) -> impl Iterator<Item = String> {
         let is_bound = |key: &str| self.bind.is_none() && !key.ends_with("announce");
         let bound = self.by_key.iter().filter(move |(key, host)| is_bound(key) && !is_localhost(host));
         bound.map(|(_, host)| format!("{host}:0"))
     }
 
-    /// Gives each name without `bind` the address that it has on this machine: loopback last, IPv4 before IPv6.
+    /// Resolves each name to an address of this machine, unless `bind` is set. Prefers non-loopback addresses, then
+    /// IPv4.
     fn look_up<'a>(
         &self,
         keys: impl IntoIterator<Item = (&'static str, Option<&'a mut SocketAddr>)>,
@@ -92,6 +96,7 @@ impl Hosts {
             }
             let found = resolver().resolve_blocking(&format!("{host}:0"), LOOKUP_WAIT_MAX);
             let found = found.map_err(|error| anyhow::anyhow!("{host} ('{key}'): {error}; {advice}"))?;
+            // An address belongs to this machine if a socket can be bound to it.
             let own = found
                 .into_iter()
                 .filter(|found| UdpSocket::bind(found).is_ok())
@@ -111,22 +116,22 @@ impl Hosts {
 }
 
 impl NodeConfig {
-    /// Where clients are told to find it.
+    /// Returns the address advertised to clients.
     pub fn told_client(&self) -> String {
         self.hosts.written("client", self.client)
     }
 
-    /// Where TLS clients are told to find it.
+    /// Returns the address advertised to TLS clients, if there is one.
     pub fn told_tls_client(&self) -> Option<String> {
         Some(self.hosts.written("tls_client", self.tls_client?))
     }
 
-    /// Where nodes and proxies are told to find it.
+    /// Returns the address advertised to nodes and proxies.
     pub fn told_peer(&self) -> String {
         self.hosts.written("peer", self.peer)
     }
 
-    /// The node with the addresses on which it listens, on this machine and now.
+    /// Returns a copy with the host names resolved to this machine's current listen addresses.
     pub(crate) fn looked_up(&self) -> anyhow::Result<Self> {
         let mut node = self.clone();
         let keys = [
@@ -143,7 +148,7 @@ impl NodeConfig {
 }
 
 impl ProxyConfig {
-    /// The proxy with the addresses on which it listens, on this machine and now.
+    /// Returns a copy with the host names resolved to this machine's current listen addresses.
     pub(crate) fn looked_up(&self) -> anyhow::Result<Self> {
         let mut proxy = self.clone();
         let keys = [
@@ -160,7 +165,7 @@ fn is_localhost(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost")
 }
 
-/// Whether this is a host's name. One that ends in a number is a mistyped IP address.
+/// Whether `host` is a valid host name. A name whose last label is a number is taken for a mistyped IP address.
 fn is_name(host: &str) -> bool {
     let mut labels = host.strip_suffix('.').unwrap_or(host).rsplit('.');
     let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');

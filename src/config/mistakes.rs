@@ -1,9 +1,11 @@
-//! Names what editors, word processors and web pages do to a file, where the parser would only say what it expected.
+//! Diagnoses the damage that editors, word processors and web pages do to a file, where the TOML parser would only say
+//! what it expected.
 
 use super::read::Problem;
 
-/// The text of a file.
+/// Decodes a file as UTF-8. The error names the likely encoding.
 pub(super) fn decode(bytes: Vec<u8>) -> Result<String, Problem> {
+    // UTF-16 starts with a byte order mark, or has a zero byte beside each ASCII character.
     if matches!(
         bytes[..],
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..]
@@ -23,7 +25,7 @@ pub(super) fn decode(bytes: Vec<u8>) -> Result<String, Problem> {
     })
 }
 
-/// Why the parser stopped at `line`, if the cause is a known one.
+/// Explains why the parser stopped at `line`, if the cause is a known one.
 pub(super) fn explain(text: &str, line: usize) -> Option<Problem> {
     let first = |is_it: fn(&str) -> bool, what: &str| {
         let at = text.lines().position(|line| is_it(without_comment(line).trim()))?;

@@ -1,4 +1,5 @@
-//! Where something stands in a config file: for problems that only show beside the cluster that runs.
+//! Finds the line of a key in a config file, for problems that appear only when the file is compared with a running
+//! cluster.
 
 use std::path::Path;
 
@@ -8,20 +9,20 @@ use toml::de::{DeTable, DeValue};
 use super::read::{Problem, line_of};
 use super::{ConfigError, read_text};
 
-/// A place in a config file.
+/// A location in a config file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
     /// The file as a whole.
     File,
     /// A key of `[cluster]`.
     Cluster(&'static str),
-    /// A key of the `[[node]]` of this id.
+    /// A key of the `[[node]]` with this id.
     Node(NodeId, &'static str),
 }
 
 impl ConfigError {
-    /// Problems of the file at `path`, each with its line: that of the key; of its section when the file leaves the key
-    /// to its default; none when the section is not there either.
+    /// Builds an error from problems of the file at `path`. Each gets the line of its key, or of its section if the key
+    /// is omitted, or no line if the section is missing too.
     pub fn at(path: &Path, problems: impl IntoIterator<Item = (Place, String)>) -> Self {
         let file = path.display().to_string();
         let text = read_text(path).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Where the proxies of a file listen, and what they show to cluster-aware clients.
+//! The addresses on which a config's proxies listen, and those that they advertise to cluster-aware clients.
 
 use super::{Config, NodeConfig, ProxyConfig};
 use ringfort_proxy::face::Face;
@@ -6,14 +6,14 @@ use ringfort_proxy::server::Front;
 use std::net::SocketAddr;
 
 impl ProxyConfig {
-    /// Every address on which it listens, with its key.
+    /// Returns every listen address of the proxy, with its key.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         let plain = [&self.listen].into_iter().chain(&self.front.more_listen).map(|at| ("listen", *at));
         let tls = self.tls_listen.iter().chain(&self.front.more_tls_listen).map(|at| ("tls_listen", *at));
         plain.chain(tls).chain(self.metrics.map(|at| ("metrics", at)))
     }
 
-    /// Its front, which announces the names on which it listens unless the file announces something else.
+    /// Returns the proxy's [`Front`]. It advertises the host names that it listens on, unless the file sets `announce`.
     pub(crate) fn named_front(&self) -> Front {
         let mut front = self.front.clone();
         let Face { announce, tls_announce, .. } = &mut front.face;
@@ -26,7 +26,7 @@ impl ProxyConfig {
 }
 
 impl Config {
-    /// The front of the proxy within a node.
+    /// Returns the [`Front`] of a node's built-in proxy.
     pub(crate) fn front_within(&self, node: &NodeConfig) -> Front {
         let face = Face {
             announce: node.proxy.and_then(|at| node.hosts.named("proxy", at)),
@@ -36,7 +36,8 @@ impl Config {
         Front { face, ..Front::default() }
     }
 
-    /// Who sends cluster-aware TLS clients to which address, as far as the file tells.
+    /// Returns each process with the address that it advertises to cluster-aware TLS clients, as far as the file
+    /// determines it.
     pub(crate) fn told_by_tls(&self) -> Vec<(String, String)> {
         let of_proxy = |Front { face, .. }, at: SocketAddr| {
             let told = face.address(&at.to_string(), true);

@@ -1,4 +1,4 @@
-//! TOML text -> [`Config`], collecting every problem with its line.
+//! Parses TOML text into a [`Config`], collecting every problem with its line number.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ const PROXY: &str = "[proxy]";
 const LOG: &str = "[log]";
 const NODE: &str = "[[node]]";
 
-/// Every key there is: section, its keys.
+/// Every section with its valid keys.
 pub const KEYS: [(&str, &[&str]); 6] = [
     (TOP, &["cluster", "tls", "proxy", "log", "node"]),
     (
@@ -72,28 +72,28 @@ const DEFAULT_PARTITIONS: u16 = 64;
 const DEFAULT_REPLICAS: u16 = 3;
 const DEFAULT_MAXMEMORY_BYTES: u64 = 1 << 30;
 
-/// Most addresses in one list, as in Redis's `bind`.
+/// Maximum number of addresses in one list, as in Redis's `bind`.
 const LISTEN_MAX: usize = 16;
 
-/// Slowest rate of moves, bytes per second: below, a partition of some hundred MB takes minutes.
+/// Minimum `move_rate`, in bytes per second. Below it, moving a partition of a few hundred MB takes minutes.
 const MOVE_RATE_MIN: u64 = 1 << 20;
-/// Fastest, beyond any network: keeps sums small.
+/// Maximum `move_rate`. It is faster than any network, and keeps sums small.
 const MOVE_RATE_MAX: u64 = 1 << 40;
-/// Most replicas that a node receives at the same time.
+/// Maximum number of replicas that a node receives at the same time.
 const MOVES_AT_ONCE_MAX: u16 = 64;
-/// A restart must not count as a loss, and a month is as good as never.
+/// Valid range of `down_after`, in seconds. A restart must not count as a loss, and a month effectively means never.
 const DOWN_AFTER_S: core::ops::RangeInclusive<u64> = 10..=30 * 86_400;
 
-/// One thing that is wrong.
+/// One problem in a config file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Problem {
-    /// Line of the file, from 1.
+    /// Line number, starting at 1.
     pub(super) line: usize,
     /// What is wrong and what to do, one line.
     pub(super) text: String,
 }
 
-/// Checks the whole text.
+/// Parses and validates a whole file.
 pub(super) fn config(text: &str) -> Result<Config, Vec<Problem>> {
     let root = match DeTable::parse(text) {
         Ok(root) => root,
@@ -111,32 +111,32 @@ pub(super) fn config(text: &str) -> Result<Config, Vec<Problem>> {
     }
 }
 
-/// A value and the line it stands on.
+/// A value with its line number.
 #[derive(Clone, Copy)]
 struct At<T> {
     line: usize,
     value: T,
 }
 
-/// An optional value, if it is there.
+/// Returns the value of an optional key, or `None` if it is absent or invalid.
 fn given<T>(value: Option<At<Option<T>>>) -> Option<At<T>> {
     let At { line, value } = value?;
     Some(At { line, value: value? })
 }
 
-/// Another port at the IP of an address.
+/// Combines the IP of `address` with `port`, keeping the port's line number.
 fn with_port(address: Option<At<SocketAddr>>, port: Option<At<u16>>) -> Option<At<SocketAddr>> {
     Some(At { line: port?.line, value: SocketAddr::new(address?.value.ip(), port?.value) })
 }
 
-/// An address with what it is for.
+/// A listen address and its purpose, for the checks across all addresses.
 struct Address {
     line: usize,
     /// For example `client of n1`.
     label: String,
-    /// The machine it is opened on, as far as the file tells: the host of its node's peer address.
+    /// The machine that binds the address, identified by the host of its node's peer address. `None` if unknown.
     machine: Option<String>,
-    /// As the file has it.
+    /// The address as written in the file.
     written: String,
     is_tls: bool,
     value: SocketAddr,
@@ -155,7 +155,7 @@ impl<'a, 't> Section<'a, 't> {
     }
 }
 
-/// Walks the file. Methods that return `None` for something that is present have noted a problem.
+/// Walks the parsed file. A method that returns `None` for a key that is present has recorded a problem.
 struct Reader<'t> {
     text: &'t str,
     problems: Vec<Problem>,
@@ -185,6 +185,7 @@ impl Reader<'_> {
         let nodes = self.nodes(&root);
         self.check_tls(&root);
         self.check_addresses(cluster.as_ref());
+        // Give up only after all sections are read, so that one run reports every problem.
         let (cluster, nodes) = (cluster?, nodes?);
         self.check_replicas(&root, cluster.replicas, nodes.len());
         Some(Config { cluster, tls, proxy, log: log?, nodes })
@@ -396,7 +397,7 @@ impl Reader<'_> {
         Some(At { line: id.line, value })
     }
 
-    /// An optional `HOST:PORT`.
+    /// Reads an optional `HOST:PORT`.
     fn address(
         &mut self,
         section: &Section<'_, '_>,
@@ -406,7 +407,7 @@ impl Reader<'_> {
         self.maybe(section, key, |value| hosts.read(key, &string(value)?))
     }
 
-    /// Keeps an address for the checks of all of them.
+    /// Records an address for the checks across all addresses.
     fn note_address(
         &mut self,
         key: &str,
@@ -422,7 +423,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Notes addresses that two listeners cannot share, and the first one that needs a secret.
+    /// Reports addresses that conflict, and the first non-loopback address if there is no peer secret.
     fn check_addresses(&mut self, cluster: Option<&ClusterConfig>) {
         let mut addresses = std::mem::take(&mut self.addresses);
         addresses.sort_by_key(|address| address.line);
@@ -446,7 +447,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Notes a TLS address without section [tls], and such a section without an address.
+    /// Reports a TLS address without a `[tls]` section, or a `[tls]` section without a TLS address.
     fn check_tls(&mut self, root: &Section<'_, '_>) {
         let first = self.addresses.iter().filter(|address| address.is_tls).min_by_key(|address| address.line);
         let first = first.map(|address| (address.line, address.label.clone()));
@@ -536,7 +537,7 @@ impl Reader<'_> {
         }
     }
 
-    /// As [`Self::optional`]; `None` within when it is not there.
+    /// Reads a key that has no default. The inner value is `None` if the key is absent.
     fn maybe<T>(
         &mut self,
         section: &Section<'_, '_>,
@@ -574,7 +575,8 @@ pub(super) fn line_of(text: &str, offset: usize) -> usize {
     1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
-/// What was probably meant by `key`: a near key of the section, the section that has this key, or the list of keys.
+/// Suggests a fix for an unknown key: a similar key in its section, the section that has this key, or the list of valid
+/// keys.
 fn hint(key: &str, section: &str, known: &[&str]) -> String {
     let near = known
         .iter()
@@ -593,7 +595,7 @@ fn hint(key: &str, section: &str, known: &[&str]) -> String {
     }
 }
 
-/// Two listeners cannot have both. Two machines may each have the same address of their own, such as 127.0.0.1.
+/// Whether two listeners conflict. Different machines may each use the same local address, such as 127.0.0.1.
 fn clash(a: &Address, b: &Address) -> bool {
     let is_own = |address: SocketAddr| address.ip().is_unspecified() || is_loopback(address);
     let covers = |any: SocketAddr, other: SocketAddr| {
@@ -637,7 +639,7 @@ fn zone(value: &DeValue<'_>) -> Result<String, String> {
     Ok(text)
 }
 
-/// One address or a list: returns the first, and puts the others into `more`.
+/// Parses one address or a list. Returns the first address and appends the others to `more`.
 fn listens(
     key: &'static str,
     value: &DeValue<'_>,
@@ -680,7 +682,7 @@ fn port(value: &DeValue<'_>) -> Result<u16, String> {
         .ok_or_else(|| format!("is {port}: use a port from 1 to 65535"))
 }
 
-/// The path of a file that must be named.
+/// Parses a non-empty file path.
 fn file(value: &DeValue<'_>) -> Result<PathBuf, String> {
     match string(value)? {
         path if path.is_empty() => Err("is empty: name a file".to_owned()),
@@ -737,7 +739,7 @@ fn io(value: &DeValue<'_>) -> Result<Io, String> {
     }
 }
 
-/// TOML's words for on and off, or Redis's.
+/// Parses a boolean, written as in TOML or as Redis's `"yes"` and `"no"`.
 fn switch(value: &DeValue<'_>) -> Result<bool, String> {
     match (value, value.as_str()) {
         (DeValue::Boolean(true), _) | (_, Some("yes")) => Ok(true),
@@ -765,7 +767,8 @@ fn log_format(value: &DeValue<'_>) -> Result<Format, String> {
     Format::parse(&name).ok_or_else(|| format!("is '{}': use \"text\" or \"json\"", printable(&name)))
 }
 
-/// Bytes as a number, or text with Redis's units: `k` = 1000, `kb` = 1024, and so on for `m` and `g`.
+/// Parses a size: a number of bytes, or text with Redis's units (`k` = 1000, `kb` = 1024, and likewise for `m` and
+/// `g`).
 fn memory(value: &DeValue<'_>) -> Result<u64, String> {
     if matches!(value, DeValue::Integer(_)) {
         return integer(value);
@@ -804,7 +807,7 @@ fn moves_at_once(value: &DeValue<'_>) -> Result<u16, String> {
     in_range.ok_or_else(|| format!("is {count}: use 1 to {MOVES_AT_ONCE_MAX} for each node"))
 }
 
-/// Seconds as a number, or text with `s`, `m`, `h` or `d`.
+/// Parses a duration: a number of seconds, or text with the unit `s`, `m`, `h` or `d`.
 fn down_after(value: &DeValue<'_>) -> Result<u32, String> {
     let seconds = if matches!(value, DeValue::Integer(_)) {
         Some(integer(value)?)
@@ -849,7 +852,7 @@ fn kind(value: &DeValue<'_>) -> &'static str {
     }
 }
 
-/// At most 64 characters of `text`, on one line.
+/// Returns at most 64 characters of `text` on one line, for quoting in a message.
 pub(super) fn printable(text: &str) -> String {
     text.chars().take(64).flat_map(char::escape_debug).filter(|c| *c != '\\').collect()
 }

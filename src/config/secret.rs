@@ -1,4 +1,4 @@
-//! The file that holds the peer secret.
+//! Loads the peer secret from its file.
 
 use super::{Config, reason};
 use ringfort_wire::PeerSecret;
@@ -8,14 +8,14 @@ use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// Permissions of others than the owner and the group.
+/// The permission bits for users other than the owner and the group.
 const OTHERS: u32 = 0o007;
 
 impl Config {
-    /// Reads the peer secret; `None` when the config names none.
+    /// Reads the peer secret. Returns `None` if the config names no secret file.
     ///
     /// # Errors
-    /// The file cannot be read, or is open to everyone, or its secret is too short or too long: one line.
+    /// The file is unreadable or accessible to all users, or the secret is too short or too long.
     pub fn load_peer_secret(&self) -> anyhow::Result<Option<PeerSecret>> {
         self.cluster.peer_secret_file.as_deref().map(read).transpose()
     }
@@ -35,7 +35,7 @@ fn read(path: &Path) -> anyhow::Result<PeerSecret> {
         mode & 0o777
     );
     let mut bytes = Vec::new();
-    // Room for a line end; what is longer is refused by its length.
+    // Read the maximum, a CRLF and one more byte, so that a longer secret is refused instead of truncated.
     file.take(SECRET_BYTES_MAX as u64 + 3).read_to_end(&mut bytes).map_err(unreadable)?;
     PeerSecret::new(&bytes).map_err(|error| anyhow::anyhow!("{shown}: {error}"))
 }

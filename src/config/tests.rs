@@ -1,6 +1,6 @@
 use super::*;
 
-/// A right file; tests change one line of it.
+/// A valid file, of which each test changes one line.
 const GOOD: &str = "\
 [cluster]
 name = \"demo\"
@@ -30,7 +30,7 @@ fn good() -> Config {
     Config::parse(GOOD, "x.toml").expect("GOOD is a right file")
 }
 
-/// The one line of error that GOOD gives with `from` replaced by `to`.
+/// Returns the error for GOOD with `from` replaced by `to`.
 fn error(from: &str, to: &str) -> String {
     assert!(GOOD.contains(from), "{from:?} is not in GOOD");
     lines(&GOOD.replacen(from, to, 1)).join("\n")
@@ -56,7 +56,7 @@ fn every_file_under_configs_loads() {
 #[test]
 fn built_in_file_is_a_copy_of_the_local_one() {
     let local = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/configs/local.toml")).unwrap();
-    // Who has followed the README has added a node at its end.
+    // A user who followed the README has appended a node to the file.
     assert!(local.starts_with(LOCAL_TOML), "configs/local.toml and src/config/built_in.toml differ");
 }
 
@@ -78,7 +78,7 @@ fn built_in_file_is_three_nodes_and_a_proxy() {
 fn defaults_of_the_built_in_file_are_the_defaults_of_the_code() {
     let local = Config::parse(LOCAL_TOML, "local.toml").unwrap().cluster;
     let bare = good().cluster;
-    // Files from before that key must go on serving other machines.
+    // The key defaults to false, so that files written before it existed keep serving other machines.
     assert!(local.protected_mode);
     assert_eq!(ClusterConfig { protected_mode: false, ..local }, bare);
 }
@@ -395,7 +395,7 @@ fn relative_paths_count_from_the_folder_of_the_file() {
     assert_eq!(tls.ca_file.unwrap().path, folder.0.join("c/ca.crt"));
 }
 
-/// A folder that is removed at the end.
+/// A temporary folder, removed on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -421,7 +421,7 @@ impl Drop for Folder {
 mod tls {
     use super::*;
 
-    /// GOOD with a section [tls] of these lines, served everywhere.
+    /// Returns GOOD with a `[tls]` section of these lines, and TLS addresses for the proxy and all nodes.
     fn text(lines: &str) -> String {
         let mut text =
             GOOD.replace("[proxy]", &format!("[tls]\n{lines}\n[proxy]\ntls_listen = \"127.0.0.1:6380\""));

@@ -1,25 +1,25 @@
-//! The files that `[tls]` names.
+//! Loads the certificate and key files named in `[tls]`.
 
 use super::{Config, ConfigError, FileKey, TlsConfig};
 use ringfort_proxy::tls::{Tls, TlsFile, TlsFiles};
 use std::path::{Path, PathBuf};
 
 impl TlsConfig {
-    /// The keys that name files.
+    /// Returns the keys that name files.
     pub(super) fn keys(&mut self) -> impl Iterator<Item = &mut FileKey> {
         let Self { cert_file, key_file, ca_file, .. } = self;
         [Some(cert_file), Some(key_file), ca_file.as_mut()].into_iter().flatten()
     }
 
-    /// The paths of its files.
+    /// Returns the paths of the certificate, key and authority files.
     pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         self.keys().map(|key| &mut key.path)
     }
 
-    /// Reads and checks the files; `config_file` is for the errors.
+    /// Reads and validates the files. `config_file` is used only in errors.
     ///
     /// # Errors
-    /// One line: which key of the config file names what, and what is wrong with it.
+    /// A file is unreadable or invalid. The message names its config key and line.
     fn load(&self, config_file: &Path) -> Result<Tls, ConfigError> {
         let path = |key: &FileKey| key.path.clone();
         let files = TlsFiles {
@@ -40,10 +40,11 @@ impl TlsConfig {
 }
 
 impl Config {
-    /// Reads and checks the files that `[tls]` names; `None` without one. `config_file` is for the errors.
+    /// Reads and validates the files named in `[tls]`. Returns `None` without that section. `config_file` is used only
+    /// in errors.
     ///
     /// # Errors
-    /// A file cannot be read, or is not what it should be.
+    /// A file is unreadable or invalid.
     pub fn load_tls(&self, config_file: &Path) -> Result<Option<Tls>, ConfigError> {
         self.tls.as_ref().map(|tls| tls.load(config_file)).transpose()
     }

@@ -1,14 +1,15 @@
-//! What a file may say, but is rarely meant.
+//! Warnings about settings that are valid but rarely intended.
 
 use super::Config;
 use ringfort_proxy::exposure::Exposure;
 use ringfort_proxy::tls::AuthClients;
 
-/// Below this `maxmemory` a unit was probably left out. Redis asks at the same size.
+/// A `maxmemory` below this size probably lacks its unit. Redis warns at the same size.
 const MAXMEMORY_LIKELY_MIN: u64 = 1 << 20;
 
 impl Config {
-    /// Where other machines can connect as clients, and whether they need a password.
+    /// Returns the client addresses that other machines can reach without a certificate, and whether protected mode is
+    /// on.
     pub fn exposure(&self) -> Exposure {
         let needs_certificate = self.tls.as_ref().is_some_and(|tls| tls.auth_clients == AuthClients::Yes);
         let is_for_anybody = |key| match key {
@@ -27,7 +28,7 @@ impl Config {
         }
     }
 
-    /// A question about a `maxmemory` that seems to lack its unit.
+    /// Returns a warning if `maxmemory` seems to lack its unit.
     pub fn maxmemory_warning(&self) -> Option<String> {
         let bytes = self.cluster.maxmemory_bytes;
         (1..MAXMEMORY_LIKELY_MIN).contains(&bytes).then(|| {

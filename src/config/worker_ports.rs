@@ -1,18 +1,19 @@
-//! `worker_port` names only the first of a node's ports: how many follow is known when the node starts.
+//! Finds how many consecutive ports a node's workers can use. `worker_port` names only the first, since the number of
+//! workers is known only when the node starts.
 
 use super::{Config, NodeConfig};
 use std::net::SocketAddr;
 
-/// How many workers find a port.
+/// The number of workers for which a node has free ports.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct PortRoom {
     pub(crate) workers: u16,
-    /// Why no more do.
+    /// What limits the number, as text for a message.
     pub(crate) why: String,
 }
 
 impl NodeConfig {
-    /// Where the first worker listens, without and with TLS, by the key that says so.
+    /// Returns the first worker's plaintext and TLS addresses, each with its config key.
     pub(crate) fn first_worker_addresses(&self) -> [(&'static str, Option<SocketAddr>); 2] {
         let at = |address: Option<SocketAddr>, port: Option<u16>| Some(SocketAddr::new(address?.ip(), port?));
         [
@@ -21,7 +22,7 @@ impl NodeConfig {
         ]
     }
 
-    /// Every address that the file gives the node, with its key.
+    /// Returns every listen address of the node, with its key.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> + use<> {
         let named = [
             ("client", Some(self.client)),
@@ -39,7 +40,8 @@ impl NodeConfig {
 }
 
 impl Config {
-    /// The ports that the workers of `node` have before the file's next address; `None` without a `worker_port`.
+    /// Counts the ports available to the workers of `node` before the next address in the file. Returns `None` without
+    /// a `worker_port`.
     pub(crate) fn port_room(&self, node: &NodeConfig) -> Option<PortRoom> {
         let mut rooms = Vec::new();
         for (key, first) in node.first_worker_addresses() {

@@ -1,5 +1,5 @@
-//! [`Config`] -> TOML text, for the processes that `ringfort up` starts: they read what it has taken from the user's file,
-//! whatever is in that file by now.
+//! Serialises a [`Config`] to TOML for the processes that `ringfort up` starts. They read what `up` has accepted from
+//! the user's file, whatever that file contains by then.
 
 use super::{ClusterConfig, Config, FileKey, Hosts, LogConfig, NodeConfig, ProxyConfig, TlsConfig};
 use ringfort_proxy::server::sockets::Io;
@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 impl Config {
-    /// The config as text that gives the same config again; paths are absolute.
+    /// Returns TOML text that parses to the same config, with paths made absolute.
     pub fn to_toml(&self) -> String {
         let Self { cluster, tls, proxy, log, nodes } = self;
         let mut text = Text::default();
@@ -57,7 +57,7 @@ impl Text {
         self.number("move_rate", *bytes_per_s);
         self.number("moves_at_once", (*at_once).into());
         self.number("down_after", (*down_after_s).into());
-        // Left out where it can be: older versions refuse the key.
+        // Omit these keys at their defaults, because older versions reject them.
         if *io != Io::default() {
             self.string("io", io.as_str());
         }
@@ -158,7 +158,7 @@ impl Text {
     }
 
     fn string(&mut self, key: &str, value: &str) {
-        // What JSON writes for text, TOML reads as a basic string.
+        // A JSON string is also a valid TOML basic string.
         self.line(&format!("{key} = {}", serde_json::json!(value)));
     }
 
