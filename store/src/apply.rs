@@ -3,8 +3,11 @@
 use ringfort_resp::{Command, ReplyWriter};
 
 use crate::{
-    LargeValue, Name, REPLY_BYTES_MAX, Store, Task, changes::Cause, commands, keyspace::Reader, long::Begun,
-    record::Record, types::Set,
+    LargeValue, Name, REPLY_BYTES_MAX, Store, Task, commands,
+    keyspace::{Reader, changes::Cause},
+    record::Record,
+    task::Begun,
+    types::Set,
 };
 
 /// Parts of what nothing refers to any more that each apply frees for each of its arguments, and one more for so many bytes of

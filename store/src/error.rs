@@ -4,9 +4,9 @@ use ringfort_rdb::{PayloadError, ReadError};
 use ringfort_resp::{ReplyWriter, ScanError, timeout::TimeoutError};
 
 use crate::{
-    commands::{BitError, GeoError, streams::StreamError},
-    hyperloglog::SketchError,
+    commands::{BitError, GeoError, stream::StreamError},
     record::WrongType,
+    types::hyperloglog::SketchError,
 };
 
 /// A command that changed nothing; its text is the reply.

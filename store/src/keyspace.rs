@@ -1,7 +1,19 @@
 //! The keyspace: the slots' tables and the counters over them.
 
+pub(crate) mod bucket;
+pub(crate) mod changes;
+pub(crate) mod counts;
+pub(crate) mod databases;
+pub(crate) mod edit;
+pub(crate) mod expiry;
 mod in_place;
+pub(crate) mod location;
+pub(crate) mod lookups;
+pub(crate) mod poppable;
 mod reader;
+pub(crate) mod reclaim;
+pub(crate) mod slots;
+pub(crate) mod watch_versions;
 
 pub(crate) use reader::Reader;
 
@@ -12,23 +24,26 @@ use ringfort_ring::{SLOTS, slot_of};
 
 use crate::{
     ExpiredKey, KEY_BYTES_MAX, MemoryLimit, VALUE_BYTES_MAX,
-    arena::Tidiness,
-    changes::{Changes, Event},
-    databases::{Database, Databases, Named, Totals},
     error::CommandError,
-    evict::Newcomers,
-    large::{Body, Large},
-    long::{BYTES_PER_STEP, CHANGE, LOOKUP, WRITE},
-    lookups::Counters,
-    memory::Usage,
-    packed::reserve_more,
-    reclaim::Reclaim,
-    record::{Content, EXPIRY_MS_MAX, Name, Record, hash_key, overwrite, set_expiry},
-    slots::{At, SlotTables},
+    eviction::{Newcomers, memory::Usage},
+    keyspace::{
+        changes::{Changes, Event},
+        databases::{Database, Databases, Named, Totals},
+        location::Located,
+        lookups::Counters,
+        reclaim::Reclaim,
+        slots::{At, SlotTables},
+    },
+    record::{
+        Content, EXPIRY_MS_MAX, Name, Record, arena::Tidiness, hash_key, overwrite, packed::reserve_more,
+        set_expiry,
+    },
     snapshot::Snapshot,
-    spot::Located,
-    types::Thresholds,
-    work::WorkCounters,
+    task::{BYTES_PER_STEP, CHANGE, LOOKUP, WRITE, work::WorkCounters},
+    types::{
+        Thresholds,
+        large::{Body, Large},
+    },
 };
 
 /// The keyspace of the slots of one partition.

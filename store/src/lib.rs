@@ -14,62 +14,32 @@
 //! What is deliberately absent: types other than strings, hashes, sets, lists, sorted sets and streams.
 
 mod apply;
-mod arena;
-mod bucket;
-mod changes;
 mod commands;
-mod compact;
-mod counts;
-mod databases;
-mod edit;
-mod element;
 mod error;
-mod evict;
-mod expiry;
-mod extended;
-mod fields;
-mod geo;
-mod growth;
-mod hyperloglog;
+mod eviction;
 mod keyspace;
-mod large;
-mod long;
-mod lookups;
-mod marks;
-mod memory;
 mod number;
-mod packed;
-mod reclaim;
 mod record;
-mod restore;
-mod score;
-mod scored;
-mod slots;
 mod snapshot;
-mod spot;
-mod stream;
-mod supply;
+mod task;
 mod tree;
 mod types;
-mod value;
-mod varint;
-mod work;
 
 pub use apply::{ApplyContext, ExpiredKey, ReadContext};
-pub use changes::{Change, Event, EventClass};
-pub use commands::streams::parse_stream_id;
-pub use evict::{Evictor, Victim};
-pub use expiry::ExpiredBatch;
+pub use commands::stream::parse_stream_id;
+pub use eviction::memory::{MemoryLimit, Policy};
+pub use eviction::{Evictor, Victim};
+pub use keyspace::changes::{Change, Event, EventClass};
+pub use keyspace::expiry::ExpiredBatch;
+pub use keyspace::lookups::Lookups;
+pub use keyspace::poppable::Supply;
 pub use keyspace::{Reach, Spot, Store};
-pub use long::Task;
-pub use lookups::Lookups;
-pub use memory::{MemoryLimit, Policy};
 pub use record::{DATABASES, LargeValue, Name};
-pub use restore::{RestoreError, Restorer};
+pub use snapshot::restore::{RestoreError, Restorer};
 pub use snapshot::snapshot_bytes;
-pub use stream::{GroupState, StreamId};
-pub use supply::Supply;
+pub use task::Task;
 pub use types::Thresholds;
+pub use types::stream::{GroupState, StreamId};
 
 /// Longest key that a write accepts, bytes. Longer ones are refused, so that a record's header stays small and an index
 /// or a reply of keys stays bounded; reads of longer keys find nothing.

@@ -1,5 +1,7 @@
 //! Numbers as Redis reads them.
 
+pub(crate) mod extended;
+
 /// Longest decimal form of an `i64`, its sign included.
 const DIGITS_MAX: usize = 20;
 

@@ -1,5 +1,9 @@
 //! One key and its value in one piece of memory.
 
+pub(crate) mod arena;
+pub(crate) mod packed;
+pub(crate) mod varint;
+
 use core::cell::Cell;
 use std::sync::Arc;
 
@@ -7,13 +11,16 @@ use twox_hash::XxHash3_64;
 
 use crate::{
     KEY_BYTES_MAX, VALUE_BYTES_MAX,
-    compact::Run,
-    element::Malformed,
-    fields::{LargeHash, is_due},
-    large::{Large, Larges},
-    packed::{Packed, SHARED_BYTES_MIN, lengthen, reserve_more},
-    types::{Hash, List, Set, SortedSet, integer},
-    value::Value,
+    record::packed::{Packed, SHARED_BYTES_MIN, lengthen, reserve_more},
+    types::{
+        Hash, List, Set, SortedSet,
+        compact::Run,
+        element::Malformed,
+        integer,
+        large::{Large, Larges},
+        large_hash::{LargeHash, is_due},
+        value::Value,
+    },
 };
 
 /// Seed of the key hash: fixed, because digests and snapshots order by it on every replica.
@@ -141,10 +148,10 @@ pub(crate) struct WrongType;
 /// | then | k | key |
 /// | then | rest | value |
 ///
-/// The value of a collection is a [run](crate::compact) of its elements, or when it is large the number of a [`Large`], little
+/// The value of a collection is a [run](crate::types::compact) of its elements, or when it is large the number of a [`Large`], little
 /// endian.
 ///
-/// Beside the body stands the mark of its use (see [`Usage`](crate::memory::Usage)), which is no part of its content.
+/// Beside the body stands the mark of its use (see [`Usage`](crate::eviction::memory::Usage)), which is no part of its content.
 ///
 /// # Invariants
 /// The body has exactly this form, the key is at most [`KEY_BYTES_MAX`] and the value at most [`VALUE_BYTES_MAX`] long. A

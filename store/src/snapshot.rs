@@ -17,7 +17,7 @@
 //! | | 7 | 0 or 8 | expiry, milliseconds since 1970 |
 //! | | then | 0 or 1 | database, if it is not 0 |
 //! | | then | k | key |
-//! | | then | v | value: of a compact collection as [there](crate::compact) |
+//! | | then | v | value: of a compact collection as [there](crate::types::compact) |
 //! | | then | 0 or 8 | of a large collection: its stamp, and behind that its [parts](parts) |
 //! | end | 0 | 2 | [`END`], which is no slot |
 //! | | 2 | 8 | number of records |
@@ -27,6 +27,7 @@
 //! change is serialised at once, but of its large collections only the roots are taken: whoever writes copies what it changes.
 
 mod parts;
+pub(crate) mod restore;
 
 use std::collections::VecDeque;
 
@@ -34,10 +35,12 @@ use ringfort_resp::level;
 
 use crate::{
     DATABASES, Store,
-    databases::{Databases, Named},
-    reclaim::Reclaim,
+    keyspace::{
+        databases::{Databases, Named},
+        reclaim::Reclaim,
+        slots::SlotTables,
+    },
     record::LOGICAL_OVERHEAD_BYTES,
-    slots::SlotTables,
 };
 
 pub(crate) use parts::{PART_HEAD_BYTES, PartsReader, PartsWriter};

@@ -19,8 +19,8 @@
 mod build;
 mod by_hash;
 mod by_id;
+mod by_index;
 mod by_key;
-mod by_place;
 mod by_score;
 mod free;
 mod leaf;
@@ -35,8 +35,8 @@ use core::fmt;
 
 pub(crate) use by_hash::{Builder, ByHash, Iter, OutOfOrder, Text, Value};
 pub(crate) use by_id::ById;
+pub(crate) use by_index::ByPlace;
 pub(crate) use by_key::{ByKey, Row};
-pub(crate) use by_place::ByPlace;
 pub(crate) use by_score::{ByScore, Cut, place_of};
 pub(crate) use free::Remains;
 pub(crate) use leaf::Leaf;

@@ -8,18 +8,30 @@
 //! let is_new = store.edit(place, key, |hash: &mut HashMut| Ok(hash.insert(Element::new(field), Element::new(value))))?;
 //! ```
 
+pub(crate) mod compact;
+pub(crate) mod element;
+pub(crate) mod geo;
 mod hash;
+pub(crate) mod hyperloglog;
+pub(crate) mod large;
+pub(crate) mod large_hash;
+pub(crate) mod large_sorted_set;
 mod list;
+pub(crate) mod score;
 mod set;
 mod sorted_set;
+pub(crate) mod stream;
+pub(crate) mod value;
 
 use crate::{
-    compact::{ENTRIES_MAX, Run, RunBuf},
-    element::{Digits, Element},
-    large::Body,
     number::parse_i64,
     record::{Kind, WrongType},
     tree::{Builder, ByHash, Tree, Value},
+    types::{
+        compact::{ENTRIES_MAX, Run, RunBuf},
+        element::{Digits, Element},
+        large::Body,
+    },
 };
 
 pub(crate) use hash::{Hash, HashIter, HashMut};

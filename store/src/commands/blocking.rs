@@ -4,15 +4,15 @@ use ringfort_resp::{Command, ReplyWriter, timeout};
 
 use super::{
     Done,
-    elements::{parse_several, write_element},
-    list_moves, lists, sorted_sets,
+    collection::{parse_several, write_element},
+    list::{self, moves},
+    zset,
 };
 use crate::{
     Store,
-    element::Element,
     error::CommandError,
-    long::Begun,
-    types::{ListMut, SortedSetMut},
+    task::Begun,
+    types::{ListMut, SortedSetMut, element::Element},
 };
 
 /// Any of them.
@@ -28,19 +28,19 @@ pub(super) fn pop(
     // Redis looks at the timeout behind all other arguments, and before the keys.
     match (command, args) {
         (Command::BLMPop, [timeout, args @ ..]) => {
-            parse_several(args, name, lists::End::parse)?;
+            parse_several(args, name, list::End::parse)?;
             check(timeout)?;
-            list_moves::lmpop(store, now_ms, args, reply)
+            moves::lmpop(store, now_ms, args, reply)
         }
         (Command::BZMPop, [timeout, args @ ..]) => {
-            parse_several(args, name, sorted_sets::End::parse)?;
+            parse_several(args, name, zset::End::parse)?;
             check(timeout)?;
-            sorted_sets::zmpop(store, now_ms, args, reply)
+            zset::zmpop(store, now_ms, args, reply)
         }
         (Command::BLMove | Command::BRPopLPush, [args @ .., timeout]) => {
-            args.iter().skip(2).try_for_each(|end| lists::End::parse(end).map(drop))?;
+            args.iter().skip(2).try_for_each(|end| list::End::parse(end).map(drop))?;
             check(timeout)?;
-            list_moves::lmove(store, now_ms, args, reply).map(|()| None)
+            moves::lmove(store, now_ms, args, reply).map(|()| None)
         }
         (_, [keys @ .., timeout]) => {
             check(timeout)?;
@@ -69,7 +69,7 @@ fn pop_first(store: &mut Store, command: Command, keys: &[&[u8]], reply: &mut Re
 }
 
 fn pop_item(list: &mut ListMut, command: Command, key: &[u8], reply: &mut ReplyWriter<'_>) -> bool {
-    let end = if command == Command::BLPop { lists::End::Left } else { lists::End::Right };
+    let end = if command == Command::BLPop { list::End::Left } else { list::End::Right };
     end.pop(list, |item| {
         reply.array(2);
         reply.bulk(key);
@@ -81,7 +81,7 @@ fn pop_member(set: &mut SortedSetMut, command: Command, key: &[u8], reply: &mut 
     let view = set.as_sorted_set();
     let n = if command == Command::BZPopMin { 0 } else { view.len().saturating_sub(1) };
     let Some((member, score)) = view.nth(n) else { return false };
-    let member = lists::copy(member);
+    let member = list::copy(member);
     reply.array(3);
     reply.bulk(key);
     reply.bulk(&member);
@@ -91,7 +91,7 @@ fn pop_member(set: &mut SortedSetMut, command: Command, key: &[u8], reply: &mut 
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::Session;
+    use crate::commands::testing::Session;
 
     #[test]
     fn what_is_there_is_taken_and_nobody_waits() {

@@ -12,10 +12,14 @@ pub(crate) use text::GeoError;
 
 use super::{
     Done, is_option,
-    sorted_sets::{self, Adding},
+    zset::{self, Adding},
 };
 use crate::{
-    Store, element::Element, error::CommandError, geo::Point, keyspace::Reader, long::Begun, types::SortedSet,
+    Store,
+    error::CommandError,
+    keyspace::Reader,
+    task::Begun,
+    types::{SortedSet, element::Element, geo::Point},
 };
 use text::{parse_point, parse_unit, write_distance, write_point};
 
@@ -35,7 +39,7 @@ pub(super) fn geoadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     }
     let scores =
         places.iter().map(|[longitude, latitude, _]| parse_point(longitude, latitude).map(Point::score));
-    sorted_sets::add(store, key, adding, places, scores.collect::<Result<_, _>>()?, reply)
+    zset::add(store, key, adding, places, scores.collect::<Result<_, _>>()?, reply)
 }
 
 /// `GEOPOS key [member ...]`, `GEOHASH key [member ...]`.
@@ -71,7 +75,7 @@ pub(super) fn geodist(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Reply
         [key, from, to, unit] => (key, from, to, parse_unit(unit)?),
         _ => return Err(CommandError::Syntax),
     };
-    let set = sorted_sets::find(reader, key)?;
+    let set = zset::find(reader, key)?;
     reader.store().count_work(2 * set.search_steps() + TEXT_STEPS);
     match point_of(set, from).zip(point_of(set, to)) {
         _ if !reader.expired.is_empty() => {}
@@ -87,7 +91,7 @@ fn point_of(set: SortedSet<'_>, member: &[u8]) -> Option<Point> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::Session;
+    use crate::commands::testing::Session;
 
     /// The stored distance has all its digits: they are part of what the log means.
     #[test]

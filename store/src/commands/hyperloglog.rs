@@ -6,10 +6,10 @@ use super::Done;
 use crate::{
     Store,
     error::CommandError,
-    hyperloglog::{Hit, Sketch, SketchBuf, Union},
     keyspace::Reader,
-    long::{BYTES_PER_STEP, Begun, Call, Inputs, SEARCH},
     record::Record,
+    task::{BYTES_PER_STEP, Begun, Call, Inputs, SEARCH},
+    types::hyperloglog::{Hit, Sketch, SketchBuf, Union},
 };
 
 /// Most elements that are added without a look at the pace.
@@ -129,7 +129,7 @@ async fn unite(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<(Union, bool),
 mod tests {
     use ringfort_resp::Command;
 
-    use super::super::testing::Session;
+    use crate::commands::testing::Session;
 
     #[test]
     fn elements_are_counted_once() {

@@ -1,49 +1,31 @@
 //! Command execution: one file per family. Each function checks its arguments, acts and writes one reply; one that
 //! returns an error has written nothing and changed nothing but for removing expired keys that it touched.
 
-mod bitfield;
-mod bits;
+mod bitmap;
 mod blocking;
-mod dump;
-mod element_scan;
-mod elements;
-mod expire;
-mod field_expiry;
-mod float;
+mod collection;
+mod generic;
 mod geo;
-mod hashes;
+mod hash;
 mod hyperloglog;
-mod introspect;
-mod keys;
-mod lcs;
-mod list_moves;
-mod list_search;
-mod lists;
-mod random;
-mod ranges;
-mod scan;
+mod list;
 mod server;
 mod set;
-mod set_algebra;
-mod sets;
-mod sort;
-mod sorted_algebra;
-mod sorted_ranges;
-mod sorted_sets;
-pub(crate) mod streams;
-mod strings;
+pub(crate) mod stream;
+mod string;
+mod zset;
 
 use ringfort_resp::{Command, ReplyWriter};
 
-pub(crate) use bitfield::Accesses as BitAccesses;
-pub(crate) use bits::{BitError, parse_bit_offset};
-pub(crate) use dump::{open_payload, open_stream};
+pub(crate) use bitmap::bitfield::Accesses as BitAccesses;
+pub(crate) use bitmap::{BitError, parse_bit_offset};
+pub(crate) use generic::CopyOptions;
+pub(crate) use generic::dump::{open_payload, open_stream};
+pub(crate) use generic::sort::Query as SortQuery;
 pub(crate) use geo::{GeoError, Query as GeoQuery};
-pub(crate) use keys::CopyOptions;
-pub(crate) use sort::Query as SortQuery;
-pub(crate) use sorted_ranges::Query as RangeQuery;
+pub(crate) use zset::ranges::Query as RangeQuery;
 
-use crate::{ApplyContext, Store, error::CommandError, keyspace::Reader, long::Begun};
+use crate::{ApplyContext, Store, error::CommandError, keyspace::Reader, task::Begun};
 
 type Done = Result<(), CommandError>;
 
@@ -78,42 +60,42 @@ pub(crate) fn write(
 ) -> Begun {
     let now_ms = ctx.log_time_ms;
     let done = match command {
-        Command::Set => set::set(store, now_ms, args, reply),
-        Command::SetNx => set::setnx(store, now_ms, args, reply),
-        Command::SetEx => set::setex(store, now_ms, args, reply),
-        Command::PSetEx => set::psetex(store, now_ms, args, reply),
-        Command::GetSet => set::getset(store, now_ms, args, reply),
-        Command::GetDel => set::getdel(store, now_ms, args, reply),
-        Command::GetEx => set::getex(store, now_ms, args, reply),
-        Command::DelIfEq => set::delifeq(store, now_ms, args, reply),
-        Command::MSet => strings::mset(store, args, reply),
-        Command::MSetNx => strings::msetnx(store, now_ms, args, reply),
-        Command::Incr => strings::incr(store, now_ms, args, reply),
-        Command::IncrBy => strings::incrby(store, now_ms, args, reply),
-        Command::Decr => strings::decr(store, now_ms, args, reply),
-        Command::DecrBy => strings::decrby(store, now_ms, args, reply),
-        Command::IncrByFloat => float::incrbyfloat(store, now_ms, args, reply),
-        Command::SetRange => ranges::setrange(store, now_ms, args, reply),
-        Command::Append => strings::append(store, now_ms, args, reply),
-        Command::Del | Command::Unlink => keys::del(store, now_ms, args, reply),
-        Command::Rename => keys::rename(store, now_ms, args, reply),
-        Command::RenameNx => keys::renamenx(store, now_ms, args, reply),
-        Command::Copy => keys::copy(store, now_ms, args, reply),
-        Command::Move => keys::move_key(store, now_ms, args, reply),
-        Command::Expire => expire::expire(store, now_ms, args, reply),
-        Command::PExpire => expire::pexpire(store, now_ms, args, reply),
-        Command::ExpireAt => expire::expireat(store, now_ms, args, reply),
-        Command::PExpireAt => expire::pexpireat(store, now_ms, args, reply),
-        Command::Persist => expire::persist(store, now_ms, args, reply),
+        Command::Set => string::set::set(store, now_ms, args, reply),
+        Command::SetNx => string::set::setnx(store, now_ms, args, reply),
+        Command::SetEx => string::set::setex(store, now_ms, args, reply),
+        Command::PSetEx => string::set::psetex(store, now_ms, args, reply),
+        Command::GetSet => string::set::getset(store, now_ms, args, reply),
+        Command::GetDel => string::set::getdel(store, now_ms, args, reply),
+        Command::GetEx => string::set::getex(store, now_ms, args, reply),
+        Command::DelIfEq => string::set::delifeq(store, now_ms, args, reply),
+        Command::MSet => string::mset(store, args, reply),
+        Command::MSetNx => string::msetnx(store, now_ms, args, reply),
+        Command::Incr => string::incr(store, now_ms, args, reply),
+        Command::IncrBy => string::incrby(store, now_ms, args, reply),
+        Command::Decr => string::decr(store, now_ms, args, reply),
+        Command::DecrBy => string::decrby(store, now_ms, args, reply),
+        Command::IncrByFloat => string::float::incrbyfloat(store, now_ms, args, reply),
+        Command::SetRange => string::ranges::setrange(store, now_ms, args, reply),
+        Command::Append => string::append(store, now_ms, args, reply),
+        Command::Del | Command::Unlink => generic::del(store, now_ms, args, reply),
+        Command::Rename => generic::rename(store, now_ms, args, reply),
+        Command::RenameNx => generic::renamenx(store, now_ms, args, reply),
+        Command::Copy => generic::copy(store, now_ms, args, reply),
+        Command::Move => generic::move_key(store, now_ms, args, reply),
+        Command::Expire => generic::expire::expire(store, now_ms, args, reply),
+        Command::PExpire => generic::expire::pexpire(store, now_ms, args, reply),
+        Command::ExpireAt => generic::expire::expireat(store, now_ms, args, reply),
+        Command::PExpireAt => generic::expire::pexpireat(store, now_ms, args, reply),
+        Command::Persist => generic::expire::persist(store, now_ms, args, reply),
         Command::FlushAll | Command::FlushDb => server::flush(store, command, args, reply),
         Command::SwapDb => server::swapdb(store, args, reply),
-        Command::HSetNx => hashes::hsetnx(store, args, reply),
-        Command::HIncrBy => hashes::hincrby(store, args, reply),
-        Command::HIncrByFloat => hashes::hincrbyfloat(store, args, reply),
-        Command::SMove => sets::smove(store, now_ms, args, reply),
-        Command::LSet => lists::lset(store, args, reply),
-        Command::LTrim => lists::ltrim(store, args, reply),
-        Command::LMove | Command::RPopLPush => list_moves::lmove(store, now_ms, args, reply),
+        Command::HSetNx => hash::hsetnx(store, args, reply),
+        Command::HIncrBy => hash::hincrby(store, args, reply),
+        Command::HIncrByFloat => hash::hincrbyfloat(store, args, reply),
+        Command::SMove => set::smove(store, now_ms, args, reply),
+        Command::LSet => list::lset(store, args, reply),
+        Command::LTrim => list::ltrim(store, args, reply),
+        Command::LMove | Command::RPopLPush => list::moves::lmove(store, now_ms, args, reply),
         _ => return begin(store, ctx, command, args, reply),
     };
     done.map(|()| None)
@@ -130,8 +112,8 @@ fn begin(
 ) -> Begun {
     let now_ms = ctx.log_time_ms;
     match command {
-        Command::HSet | Command::HMSet => hashes::hset(store, command, args, reply),
-        Command::HDel => hashes::hdel(store, args, reply),
+        Command::HSet | Command::HMSet => hash::hset(store, command, args, reply),
+        Command::HDel => hash::hdel(store, args, reply),
         Command::HExpire
         | Command::HPExpire
         | Command::HExpireAt
@@ -139,30 +121,30 @@ fn begin(
         | Command::HPersist
         | Command::HGetEx
         | Command::HGetDel
-        | Command::HSetEx => field_expiry::write(store, command, args, reply),
-        Command::SAdd => sets::sadd(store, args, reply),
-        Command::SRem => sets::srem(store, args, reply),
-        Command::SPop => sets::spop(store, ctx.seed, args, reply),
+        | Command::HSetEx => hash::field_expiry::write(store, command, args, reply),
+        Command::SAdd => set::sadd(store, args, reply),
+        Command::SRem => set::srem(store, args, reply),
+        Command::SPop => set::spop(store, ctx.seed, args, reply),
         Command::SInterStore | Command::SUnionStore | Command::SDiffStore => {
-            set_algebra::write(store, command, args, reply)
+            set::algebra::write(store, command, args, reply)
         }
         Command::LPush | Command::RPush | Command::LPushX | Command::RPushX => {
-            lists::push(store, command, args, reply)
+            list::push(store, command, args, reply)
         }
-        Command::LPop | Command::RPop => lists::pop(store, command, args, reply),
-        Command::LInsert => list_search::linsert(store, args, reply),
-        Command::LRem => list_search::lrem(store, args, reply),
-        Command::LMPop => list_moves::lmpop(store, now_ms, args, reply),
-        Command::ZAdd | Command::ZIncrBy => sorted_sets::zadd(store, command, args, reply),
-        Command::ZRem => sorted_sets::zrem(store, args, reply),
-        Command::ZPopMin | Command::ZPopMax => sorted_sets::pop(store, command, args, reply),
-        Command::ZMPop => sorted_sets::zmpop(store, now_ms, args, reply),
-        Command::ZRangeStore => sorted_ranges::zrangestore(store, args, reply),
+        Command::LPop | Command::RPop => list::pop(store, command, args, reply),
+        Command::LInsert => list::search::linsert(store, args, reply),
+        Command::LRem => list::search::lrem(store, args, reply),
+        Command::LMPop => list::moves::lmpop(store, now_ms, args, reply),
+        Command::ZAdd | Command::ZIncrBy => zset::zadd(store, command, args, reply),
+        Command::ZRem => zset::zrem(store, args, reply),
+        Command::ZPopMin | Command::ZPopMax => zset::pop(store, command, args, reply),
+        Command::ZMPop => zset::zmpop(store, now_ms, args, reply),
+        Command::ZRangeStore => zset::ranges::zrangestore(store, args, reply),
         Command::ZRemRangeByRank | Command::ZRemRangeByScore | Command::ZRemRangeByLex => {
-            sorted_ranges::zremrange(store, now_ms, command, args, reply)
+            zset::ranges::zremrange(store, now_ms, command, args, reply)
         }
         Command::ZUnionStore | Command::ZInterStore | Command::ZDiffStore => {
-            sorted_algebra::write(store, command, args, reply)
+            zset::algebra::write(store, command, args, reply)
         }
         Command::BLPop
         | Command::BRPop
@@ -172,9 +154,9 @@ fn begin(
         | Command::BZPopMin
         | Command::BZPopMax
         | Command::BZMPop => blocking::pop(store, now_ms, command, args, reply),
-        Command::SetBit => bits::setbit(store, args, reply).map(|()| None),
-        Command::BitField => bitfield::bitfield(store, now_ms, args, reply).map(|()| None),
-        Command::BitOp => bits::bitop(store, now_ms, args, reply),
+        Command::SetBit => bitmap::setbit(store, args, reply).map(|()| None),
+        Command::BitField => bitmap::bitfield::bitfield(store, now_ms, args, reply).map(|()| None),
+        Command::BitOp => bitmap::bitop(store, now_ms, args, reply),
         Command::PfAdd => hyperloglog::pfadd(store, args, reply),
         Command::PfMerge => hyperloglog::pfmerge(store, args, reply),
         Command::GeoAdd => geo::geoadd(store, args, reply),
@@ -189,9 +171,9 @@ fn begin(
         | Command::XReadGroup
         | Command::XAck
         | Command::XClaim
-        | Command::XAutoClaim => streams::write(store, command, args, reply),
-        Command::Sort => sort::sort(store, args, reply),
-        Command::Restore => dump::restore(store, now_ms, args, reply),
+        | Command::XAutoClaim => stream::write(store, command, args, reply),
+        Command::Sort => generic::sort::sort(store, args, reply),
+        Command::Restore => generic::dump::restore(store, now_ms, args, reply),
         _ => Err(CommandError::NotServed),
     }
 }
@@ -204,60 +186,62 @@ pub(crate) fn read(
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
     match command {
-        Command::Get => strings::get(reader, args, reply),
-        Command::MGet => strings::mget(reader, args, reply),
-        Command::StrLen => ranges::strlen(reader, args, reply),
-        Command::GetRange | Command::SubStr => ranges::getrange(reader, args, reply),
-        Command::Lcs => lcs::lcs(reader, args, reply),
-        Command::Exists | Command::Touch => keys::exists(reader, args, reply),
-        Command::Type => keys::type_of(reader, args, reply),
-        Command::Ttl => expire::ttl(reader, args, reply),
-        Command::PTtl => expire::pttl(reader, args, reply),
-        Command::ExpireTime => expire::expiretime(reader, args, reply),
-        Command::PExpireTime => expire::pexpiretime(reader, args, reply),
-        Command::Object => introspect::object(reader, args, reply),
-        Command::Memory => introspect::memory(reader, args, reply),
+        Command::Get => string::get(reader, args, reply),
+        Command::MGet => string::mget(reader, args, reply),
+        Command::StrLen => string::ranges::strlen(reader, args, reply),
+        Command::GetRange | Command::SubStr => string::ranges::getrange(reader, args, reply),
+        Command::Lcs => string::lcs::lcs(reader, args, reply),
+        Command::Exists | Command::Touch => generic::exists(reader, args, reply),
+        Command::Type => generic::type_of(reader, args, reply),
+        Command::Ttl => generic::expire::ttl(reader, args, reply),
+        Command::PTtl => generic::expire::pttl(reader, args, reply),
+        Command::ExpireTime => generic::expire::expiretime(reader, args, reply),
+        Command::PExpireTime => generic::expire::pexpiretime(reader, args, reply),
+        Command::Object => generic::introspect::object(reader, args, reply),
+        Command::Memory => generic::introspect::memory(reader, args, reply),
         Command::DbSize => server::dbsize(reader, args, reply),
         Command::Keyspace => server::keyspace(reader, reply),
-        Command::Scan => scan::scan(reader, args, reply),
-        Command::Keys => scan::keys(reader, args, reply),
-        Command::RandomKey => scan::random_key(reader, args, reply),
-        Command::SlotCount => scan::slot_count(reader, args, reply),
-        Command::SlotKeys => scan::slot_keys(reader, args, reply),
+        Command::Scan => generic::scan::scan(reader, args, reply),
+        Command::Keys => generic::scan::keys(reader, args, reply),
+        Command::RandomKey => generic::scan::random_key(reader, args, reply),
+        Command::SlotCount => generic::scan::slot_count(reader, args, reply),
+        Command::SlotKeys => generic::scan::slot_keys(reader, args, reply),
         Command::HGet | Command::HMGet | Command::HLen | Command::HStrLen | Command::HExists => {
-            hashes::read(reader, command, args, reply)
+            hash::read(reader, command, args, reply)
         }
-        Command::HGetAll | Command::HKeys | Command::HVals => hashes::read_all(reader, command, args, reply),
-        Command::HRandField => hashes::hrandfield(reader, args, reply),
+        Command::HGetAll | Command::HKeys | Command::HVals => hash::read_all(reader, command, args, reply),
+        Command::HRandField => hash::hrandfield(reader, args, reply),
         Command::HTtl | Command::HPTtl | Command::HExpireTime | Command::HPExpireTime => {
-            field_expiry::read(reader, command, args, reply)
+            hash::field_expiry::read(reader, command, args, reply)
         }
-        Command::SIsMember | Command::SMIsMember | Command::SCard => sets::read(reader, command, args, reply),
-        Command::SMembers => sets::smembers(reader, args, reply),
-        Command::SRandMember => sets::srandmember(reader, args, reply),
-        Command::SInter | Command::SUnion | Command::SDiff => set_algebra::read(reader, command, args, reply),
-        Command::SInterCard => set_algebra::sintercard(reader, args, reply),
-        Command::LLen | Command::LIndex => lists::read(reader, command, args, reply),
-        Command::LRange => lists::lrange(reader, args, reply),
-        Command::LPos => list_search::lpos(reader, args, reply),
+        Command::SIsMember | Command::SMIsMember | Command::SCard => set::read(reader, command, args, reply),
+        Command::SMembers => set::smembers(reader, args, reply),
+        Command::SRandMember => set::srandmember(reader, args, reply),
+        Command::SInter | Command::SUnion | Command::SDiff => {
+            set::algebra::read(reader, command, args, reply)
+        }
+        Command::SInterCard => set::algebra::sintercard(reader, args, reply),
+        Command::LLen | Command::LIndex => list::read(reader, command, args, reply),
+        Command::LRange => list::lrange(reader, args, reply),
+        Command::LPos => list::search::lpos(reader, args, reply),
         Command::ZCard | Command::ZScore | Command::ZMScore | Command::ZRank | Command::ZRevRank => {
-            sorted_sets::read(reader, command, args, reply)
+            zset::read(reader, command, args, reply)
         }
-        Command::ZRandMember => sorted_sets::zrandmember(reader, args, reply),
+        Command::ZRandMember => zset::zrandmember(reader, args, reply),
         Command::ZRange
         | Command::ZRevRange
         | Command::ZRangeByScore
         | Command::ZRevRangeByScore
         | Command::ZRangeByLex
-        | Command::ZRevRangeByLex => sorted_ranges::zrange(reader, command, args, reply),
-        Command::ZCount | Command::ZLexCount => sorted_ranges::zcount(reader, command, args, reply),
+        | Command::ZRevRangeByLex => zset::ranges::zrange(reader, command, args, reply),
+        Command::ZCount | Command::ZLexCount => zset::ranges::zcount(reader, command, args, reply),
         Command::ZUnion | Command::ZInter | Command::ZDiff | Command::ZInterCard => {
-            sorted_algebra::read(reader, command, args, reply)
+            zset::algebra::read(reader, command, args, reply)
         }
-        Command::GetBit => bits::getbit(reader, args, reply),
-        Command::BitCount => bits::bitcount(reader, args, reply),
-        Command::BitPos => bits::bitpos(reader, args, reply),
-        Command::BitFieldRo => bitfield::bitfield_ro(reader, args, reply),
+        Command::GetBit => bitmap::getbit(reader, args, reply),
+        Command::BitCount => bitmap::bitcount(reader, args, reply),
+        Command::BitPos => bitmap::bitpos(reader, args, reply),
+        Command::BitFieldRo => bitmap::bitfield::bitfield_ro(reader, args, reply),
         Command::PfCount => hyperloglog::pfcount(reader, args, reply),
         Command::GeoPos | Command::GeoHash => geo::locate(reader, command, args, reply),
         Command::GeoDist => geo::geodist(reader, args, reply),
@@ -269,10 +253,12 @@ pub(crate) fn read(
         | Command::XRevRange
         | Command::XRead
         | Command::XPending
-        | Command::XInfo => streams::read(reader, command, args, reply),
-        Command::SortRo => sort::sort_ro(reader, args, reply),
-        Command::Dump => dump::dump(reader, args, reply),
-        Command::HScan | Command::SScan | Command::ZScan => element_scan::scan(reader, command, args, reply),
+        | Command::XInfo => stream::read(reader, command, args, reply),
+        Command::SortRo => generic::sort::sort_ro(reader, args, reply),
+        Command::Dump => generic::dump::dump(reader, args, reply),
+        Command::HScan | Command::SScan | Command::ZScan => {
+            collection::scan::scan(reader, command, args, reply)
+        }
         _ => Err(CommandError::NotServed),
     }
 }

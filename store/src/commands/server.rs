@@ -76,7 +76,7 @@ fn checked_database(number: i32) -> Result<u8, CommandError> {
 mod tests {
     use ringfort_resp::Command;
 
-    use super::super::testing::{self, Session};
+    use crate::commands::testing::{self, Session};
     use crate::{ApplyContext, Name, Store};
 
     #[test]

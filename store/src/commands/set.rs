@@ -1,443 +1,296 @@
-//! SET and its kin: SETNX, SETEX, PSETEX, GETSET, GETDEL, GETEX, DELIFEQ.
+//! Sets: SADD, SISMEMBER and their kin. What joins several sets, and SSCAN, have files of their own.
 
-use ringfort_resp::ReplyWriter;
+pub(super) mod algebra;
+
+use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
-    Done, is_option,
-    strings::{check_value_len, write_string},
+    Done,
+    collection::{
+        check_reply_len, parse_count,
+        random::{Draw, Wanted, distinct, entries_at},
+        remove_each, write_element,
+    },
 };
 use crate::{
-    Event, Store,
+    Store,
     error::CommandError,
-    number::parse_i64,
-    record::{Content, Record},
+    keyspace::{
+        Reader,
+        changes::{Cause, Event},
+    },
+    record::Record,
+    task::{Begun, CHANGE},
+    types::{Collection as _, Set, SetMut, compact::Elements, element::Element},
 };
 
-/// `SET key value [NX | XX | IFEQ comparison] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
-pub(super) fn set(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let [key, value, options @ ..] = args else { return Err(CommandError::Arity("set")) };
-    let options = SetOptions::parse(options)?;
-    let expiry =
-        options.expiry.map(|(unit, number)| unit.expires_at_ms(number, now_ms, "set")).transpose()?;
-    check_value_len(value.len())?;
-    let place = store.place_for_write(key)?;
-
-    let at = store.touch_at(place, key, now_ms);
-    let old = at.map(|at| store.record(place, at));
-    let is_allowed = match options.condition {
-        Condition::None => true,
-        Condition::Nx => old.is_none(),
-        Condition::Xx => old.is_some(),
-        Condition::IfEq(comparison) => old.map(Record::string).transpose()? == Some(comparison),
-    };
-    let kept = if options.is_keepttl { old.and_then(Record::expires_at_ms) } else { None };
-    if options.is_get {
-        store.count_lookup(old.is_some());
-        write_string(old, reply)?;
-    } else if is_allowed {
-        reply.ok();
-    } else {
-        reply.null();
-    }
-    if is_allowed {
-        match expiry {
-            // Born expired: nobody can see it, so it is not stored, but it does replace what was there.
-            Some(at) if at <= now_ms => {
-                if !store.remove(place, key) {
-                    // To a watcher it came and went.
-                    store.changes.push(Event::Expired, place.name(key));
-                }
-            }
-            _ => {
-                store.put_at(place, at, Content::new(place.name(key), value, expiry.or(kept)));
-                if expiry.is_some() {
-                    store.changes.push(Event::Expire, place.name(key));
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-/// `SETNX key value`: whether it was set.
-pub(super) fn setnx(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let [key, value] = args else { return Err(CommandError::Arity("setnx")) };
-    check_value_len(value.len())?;
-    let place = store.place_for_write(key)?;
-    let is_free = store.touch(place, key, now_ms).is_none();
-    if is_free {
-        store.put(place, Content::new(place.name(key), value, None));
-    }
-    reply.integer(i64::from(is_free));
-    Ok(())
-}
-
-/// `SETEX key seconds value`.
-pub(super) fn setex(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    set_with_expiry(store, now_ms, args, (Unit::Ex, "setex"), reply)
-}
-
-/// `PSETEX key milliseconds value`.
-pub(super) fn psetex(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    set_with_expiry(store, now_ms, args, (Unit::Px, "psetex"), reply)
-}
-
-/// `GETSET key value`: the old value.
-pub(super) fn getset(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let [key, value] = args else { return Err(CommandError::Arity("getset")) };
-    check_value_len(value.len())?;
-    let place = store.place_for_write(key)?;
-    write_string(store.touch_to_read(place, key, now_ms), reply)?;
-    store.put(place, Content::new(place.name(key), value, None));
-    Ok(())
-}
-
-/// `GETDEL key`: the value, which is gone.
-pub(super) fn getdel(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let [key] = args else { return Err(CommandError::Arity("getdel")) };
-    let place = store.place(key)?;
-    write_string(store.touch_to_read(place, key, now_ms), reply)?;
-    store.remove(place, key);
-    Ok(())
-}
-
-/// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`: the value; its expiry is changed.
-pub(super) fn getex(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let [key, options @ ..] = args else { return Err(CommandError::Arity("getex")) };
-    let change = parse_getex_options(options)?;
-    let place = store.place(key)?;
-    let Some(record) = store.touch_to_read(place, key, now_ms) else {
-        reply.null();
-        return Ok(());
-    };
-    let (value, old_expiry) = (record.string()?, record.expires_at_ms());
-    let expiry = match change {
-        ExpiryChange::Keep => old_expiry,
-        ExpiryChange::Persist => None,
-        ExpiryChange::Set(unit, number) => Some(unit.expires_at_ms(number, now_ms, "getex")?),
-    };
-    reply.bulk(value);
-    if expiry.is_some_and(|at| at <= now_ms) {
-        store.remove(place, key);
-    } else if expiry != old_expiry {
-        store.set_expiry(place, key, expiry);
-    }
-    Ok(())
-}
-
-/// `DELIFEQ key value`: whether the key had that value, and is gone. Valkey's command.
-pub(super) fn delifeq(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let [key, value] = args else { return Err(CommandError::Arity("delifeq")) };
-    let place = store.place(key)?;
-    let is_equal = store.touch(place, key, now_ms).map(Record::string).transpose()? == Some(value);
-    if is_equal {
-        store.remove(place, key);
-    }
-    reply.integer(i64::from(is_equal));
-    Ok(())
-}
-
-fn set_with_expiry(
-    store: &mut Store,
-    now_ms: u64,
+/// `SISMEMBER key member`, `SMISMEMBER key member [member ...]`, `SCARD key`. A set that is not there is empty.
+pub(super) fn read(
+    reader: &mut Reader<'_>,
+    command: Command,
     args: &[&[u8]],
-    (unit, name): (Unit, &'static str),
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
-    let [key, number, value] = args else { return Err(CommandError::Arity(name)) };
-    let expires_at_ms = unit.expires_at_ms(number, now_ms, name)?;
-    check_value_len(value.len())?;
-    let place = store.place_for_write(key)?;
-    // Lies ahead, for both units count from now.
-    store.put(place, Content::new(place.name(key), value, Some(expires_at_ms)));
-    store.changes.push(Event::Expire, place.name(key));
-    reply.ok();
+    let arity = CommandError::Arity(command.spec().name);
+    let [key, members @ ..] = args else { return Err(arity) };
+    if let (Command::SMIsMember, [_, ..]) = (command, members) {
+        return reader.walk(&[key], members, reply, async |inputs, call| {
+            let set = inputs.first().set()?;
+            call.answer_each(set.search_steps(), |member, reply| reply.integer(set.contains(member).into()))
+                .await
+        });
+    }
+    let set = find(reader, key)?;
+    if !reader.expired.is_empty() {
+        return Ok(());
+    }
+    reader.store().count_work(members.len() * set.search_steps());
+    let contains = |member: &[u8]| i64::from(set.contains(Element::new(member)));
+    match (command, members) {
+        (Command::SIsMember, [member]) => reply.integer(contains(member)),
+        (Command::SCard, []) => reply.integer(set.len() as i64),
+        _ => return Err(arity),
+    }
     Ok(())
 }
 
-/// When SET acts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Condition<'a> {
-    None,
-    Nx,
-    Xx,
-    /// The key has this value (Valkey).
-    IfEq(&'a [u8]),
+/// `SMEMBERS key`.
+pub(super) fn smembers(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key] = args else { return Err(CommandError::Arity("smembers")) };
+    reader.walk(&[key], &[], reply, async |inputs, call| {
+        let set = inputs.first().set()?;
+        check_reply_len(set.bytes_len())?;
+        call.reply.set(set.len());
+        call.write_all(set.len(), set.iter(), write_element).await
+    })
 }
 
-/// How SET gives an expiry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Unit {
-    Ex,
-    Px,
-    ExAt,
-    PxAt,
+/// `SRANDMEMBER key [count]`.
+pub(super) fn srandmember(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let ([key] | [key, _]) = args else { return Err(CommandError::Syntax) };
+    let (draw, random) = (Draw::parse(&args[1..], "")?, reader.random());
+    reader.walk(&[key], &[], reply, async move |inputs, call| {
+        let (set, alone) = (inputs.first().set()?, |member| (member, ()));
+        call.pace.spend(set.search_steps()).await;
+        draw.write(random, set.len(), |n| set.nth(n).map(alone), set.iter().map(alone), |(), _| {}, call)
+            .await
+    })
 }
 
-/// What GETEX does to the expiry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ExpiryChange<'a> {
-    Keep,
-    Persist,
-    Set(Unit, &'a [u8]),
-}
-
-/// The options of SET.
-#[derive(Debug, Clone, Copy)]
-struct SetOptions<'a> {
-    condition: Condition<'a>,
-    is_get: bool,
-    is_keepttl: bool,
-    expiry: Option<(Unit, &'a [u8])>,
-}
-
-impl<'a> SetOptions<'a> {
-    /// Reads the options as Redis 7.0 does: in any order, each as often as one likes (the last expiry counts), but only
-    /// one of NX and XX, and only one of the five forms of expiry. As in Valkey, IFEQ stands once, without NX and XX.
-    fn parse(args: &[&'a [u8]]) -> Result<Self, CommandError> {
-        let mut options = Self { condition: Condition::None, is_get: false, is_keepttl: false, expiry: None };
-        let mut args = args.iter();
-        while let Some(arg) = args.next() {
-            if is_option(arg, "nx") && matches!(options.condition, Condition::None | Condition::Nx) {
-                options.condition = Condition::Nx;
-            } else if is_option(arg, "xx") && matches!(options.condition, Condition::None | Condition::Xx) {
-                options.condition = Condition::Xx;
-            } else if is_option(arg, "ifeq") && options.condition == Condition::None {
-                options.condition = Condition::IfEq(args.next().ok_or(CommandError::Syntax)?);
-            } else if is_option(arg, "get") {
-                options.is_get = true;
-            } else if is_option(arg, "keepttl") && options.expiry.is_none() {
-                options.is_keepttl = true;
-            } else {
-                let unit = Unit::parse(arg).ok_or(CommandError::Syntax)?;
-                let is_first_form = options.expiry.is_none_or(|(other, _)| other == unit);
-                if options.is_keepttl || !is_first_form {
-                    return Err(CommandError::Syntax);
-                }
-                let number = args.next().ok_or(CommandError::Syntax)?;
-                options.expiry = Some((unit, number));
-            }
+/// `SADD key member [member ...]`: how many are new.
+pub(super) fn sadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    let [key, members @ ..] = args else { return Err(CommandError::Arity("sadd")) };
+    let (place, cost) =
+        (store.place_for_write(key)?, |set: &SetMut| members.len() * (CHANGE + set.scan_steps()));
+    store.edit_in_turns((place, key), members, reply, cost, async |set, call| {
+        let [first, ..] = call.args else { return Err(CommandError::Arity("sadd")) };
+        set.expect(Element::new(first), call.args.len());
+        let mut added = 0;
+        for member in call.args {
+            let member = Element::new(member);
+            added += i64::from(set.insert(member));
+            call.pace.spend_on(CHANGE + set.scan_steps(), member).await;
         }
-        Ok(options)
-    }
+        call.reply.integer(added);
+        Ok(())
+    })
 }
 
-/// Reads the options as Redis does: each as often as one likes (the last expiry counts), but only one of the five forms.
-fn parse_getex_options<'a>(args: &[&'a [u8]]) -> Result<ExpiryChange<'a>, CommandError> {
-    let mut change = ExpiryChange::Keep;
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
-        if is_option(arg, "persist") && matches!(change, ExpiryChange::Keep | ExpiryChange::Persist) {
-            change = ExpiryChange::Persist;
-            continue;
-        }
-        let unit = Unit::parse(arg).ok_or(CommandError::Syntax)?;
-        match change {
-            ExpiryChange::Keep => {}
-            ExpiryChange::Set(other, _) if other == unit => {}
-            ExpiryChange::Persist | ExpiryChange::Set(..) => return Err(CommandError::Syntax),
-        }
-        change = ExpiryChange::Set(unit, args.next().ok_or(CommandError::Syntax)?);
-    }
-    Ok(change)
+/// `SREM key member [member ...]`: how many were there.
+pub(super) fn srem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    remove_each(store, "srem", args, reply, CHANGE, SetMut::remove)
 }
 
-impl Unit {
-    fn parse(arg: &[u8]) -> Option<Self> {
-        let forms = [("ex", Self::Ex), ("px", Self::Px), ("exat", Self::ExAt), ("pxat", Self::PxAt)];
-        forms.into_iter().find(|(name, _)| is_option(arg, name)).map(|(_, unit)| unit)
+/// `SMOVE source destination member`: whether the source had it.
+pub(super) fn smove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [source, target, member] = args else { return Err(CommandError::Arity("smove")) };
+    let (from, to) = (store.place(source)?, store.place_for_write(target)?);
+    let member = Element::new(member);
+    let Some(record) = store.touch(from, source, now_ms) else {
+        reply.integer(0);
+        return Ok(());
+    };
+    let set = record.set()?;
+    let (has_member, search_steps) = (set.contains(member), set.search_steps());
+    store.count_work(search_steps);
+    store.touch(to, target, now_ms).map(Record::set).transpose()?;
+    if has_member && source != target {
+        store.changes.cause = Cause::Event(Event::SRem);
+        store.edit(from, source, |set: &mut SetMut| Ok(set.remove(member)))?;
+        store.changes.cause = Cause::Event(Event::SAdd);
+        store.edit(to, target, |set: &mut SetMut| {
+            set.expect(member, 1);
+            Ok(set.insert(member))
+        })?;
     }
+    reply.integer(has_member.into());
+    Ok(())
+}
 
-    /// The expiry as milliseconds since 1970; `name` is the command's.
-    fn expires_at_ms(self, number: &[u8], now_ms: u64, name: &'static str) -> Result<u64, CommandError> {
-        let invalid = CommandError::ExpireTime(name);
-        let number = parse_i64(number).ok_or(CommandError::NotInteger)?;
-        if number <= 0 {
-            return Err(invalid);
+/// `SPOP key [count]`: random members, which are removed; the same ones on every replica, by the seed of the operation.
+pub(super) fn spop(store: &mut Store, seed: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    let (key, count) = match args {
+        [key] => (key, None),
+        [key, count] => (key, Some(parse_count(count)?)),
+        _ => return Err(CommandError::Syntax),
+    };
+    let cost = |set: &SetMut| count.unwrap_or(1).min(set.as_set().len()) * 2 * CHANGE;
+    store.edit_in_turns((store.place(key)?, key), &[], reply, cost, async move |set, call| {
+        let (view, mut random) = (set.as_set(), seed);
+        let (len, popped_len) = (view.len(), Wanted::Distinct(count.unwrap_or(1)).count(view.len())?);
+        let numbers = distinct(&mut random, len, popped_len, &mut call.pace).await;
+        let members = entries_at(numbers, len, |n| view.nth(n), view.iter(), &mut call.pace).await;
+        match count {
+            Some(_) => call.reply.set(popped_len),
+            None if len == 0 => call.reply.null(),
+            None => {}
         }
-        let now_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);
-        let at = match self {
-            Self::Ex => number.checked_mul(1000).and_then(|ms| ms.checked_add(now_ms)),
-            Self::Px => number.checked_add(now_ms),
-            Self::ExAt => number.checked_mul(1000),
-            Self::PxAt => Some(number),
-        };
-        at.and_then(|at| u64::try_from(at).ok()).ok_or(invalid)
-    }
+        let mut popped = Vec::new();
+        call.write_all(
+            popped_len,
+            members.into_iter().inspect(|member| member.push(&mut popped)),
+            write_element,
+        )
+        .await?;
+        if len != 0 && popped_len == len {
+            call.garbage.extend(set.clear());
+            return Ok(());
+        }
+        for member in Elements::new(&popped) {
+            set.remove(member);
+            call.pace.spend_on(CHANGE + set.scan_steps(), member).await;
+        }
+        Ok(())
+    })
+}
+
+/// The set of a key; an empty one if there is none.
+fn find<'a>(reader: &mut Reader<'a>, key: &[u8]) -> Result<Set<'a>, CommandError> {
+    Ok(reader.get(key)?.map(Record::set).transpose()?.unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::Session;
+    use std::collections::BTreeSet;
+
+    use ringfort_resp::{Command, Protocol};
+
+    use crate::commands::testing::{Session, apply};
 
     #[test]
-    fn get_and_set() {
+    fn members_are_added_found_and_removed() {
         Session::new().script(
-            "GET k -> $-1
-             SET k v -> +OK
-             GET k -> $1|v
-             SET k w -> +OK
-             GET k -> $1|w
-             DBSIZE -> :1",
+            "SADD s b a b -> :2
+             SADD s a c -> :1
+             SCARD s -> :3
+             SMEMBERS s -> *3|$1|b|$1|a|$1|c
+             SISMEMBER s a -> :1
+             SISMEMBER s x -> :0
+             SMISMEMBER s x c -> *2|:0|:1
+             SREM s a x b -> :2
+             SREM s c -> :1
+             EXISTS s -> :0
+             SADD i 10 9 -1 -> :3
+             SMEMBERS i -> *3|$2|-1|$1|9|$2|10
+             SADD five 1 01 +1 -0 1.0 -> :5",
         );
     }
 
     #[test]
-    fn set_conditions() {
-        Session::new().script(
-            "SET k v XX -> $-1
-             SET k v NX -> +OK
-             SET k w nx -> $-1
-             SET k w xX -> +OK
-             SET k x GET -> $1|w
-             SET k y NX GET -> $1|x
-             GET k -> $1|x
-             SET n y NX GET -> $-1
-             GET n -> $1|y
-             SET m y XX GET -> $-1
-             EXISTS m -> :0
-             SET k v NX XX -> -ERR syntax error
-             SET k v XX NX -> -ERR syntax error
-             SET k v BAD -> -ERR syntax error
-             SET k v EX -> -ERR syntax error",
-        );
-    }
-
-    #[test]
-    fn set_expiries() {
-        Session::new().script(
-            "SET k v EX 100 -> +OK
-             TTL k -> :100
-             SET k v PX 1500 -> +OK
-             PTTL k -> :1500
-             SET k v EXAT 1700000100 -> +OK
-             TTL k -> :100
-             SET k v PXAT 1700000000001 -> +OK
-             PTTL k -> :1
-             SET k w KEEPTTL -> +OK
-             PTTL k -> :1
-             SET k v -> +OK
-             TTL k -> :-1
-             SET k v EX 1 EX 2 -> +OK
-             TTL k -> :2
-             SET k v EX 1 PX 2 -> -ERR syntax error
-             SET k v EX 1 KEEPTTL -> -ERR syntax error
-             SET k v KEEPTTL EX 1 -> -ERR syntax error
-             SET k v EX 0 -> -ERR invalid expire time in 'set' command
-             SET k v PXAT -1 -> -ERR invalid expire time in 'set' command
-             SET k v EX x -> -ERR value is not an integer or out of range
-             SET k v EX 9223372036854775807 -> -ERR invalid expire time in 'set' command
-             SET k v PX 9223372036854775807 -> -ERR invalid expire time in 'set' command
-             SET k v PXAT 9223372036854775807 -> +OK
-             TTL k -> :9223370336854776",
-        );
-    }
-
-    #[test]
-    fn set_in_the_past_leaves_no_key() {
+    fn a_set_that_is_not_there_is_empty() {
         let mut session = Session::new();
-        session.script(
+        let script = "SCARD s -> :0
+             SISMEMBER s a -> :0
+             SMISMEMBER s a b -> *2|:0|:0
+             SRANDMEMBER s 3 -> *0
+             SREM s a -> :0
+             SMOVE s t a -> :0
+             DBSIZE -> :0";
+        session.script(script);
+        session.script("SMEMBERS s -> *0\nSPOP s 3 -> *0\nSPOP s -> $-1\nSRANDMEMBER s -> $-1");
+        session.protocol = Protocol::Resp3;
+        session.script(script);
+        session.script("SMEMBERS s -> ~0\nSPOP s 3 -> ~0\nSPOP s -> _\nSRANDMEMBER s -> _");
+    }
+
+    #[test]
+    fn a_member_moves() {
+        Session::new().script(
+            "SADD s a b -> :2
+             SMOVE s s a -> :1
+             SMOVE s t x -> :0
+             EXISTS t -> :0
+             SMOVE s t a -> :1
+             SADD s a -> :1
+             SMOVE s t a -> :1
+             SMEMBERS s -> *1|$1|b
+             SMOVE s t b -> :1
+             EXISTS s -> :0
+             SMEMBERS t -> *2|$1|a|$1|b
+             SET k v -> +OK
+             SMOVE x k a -> :0
+             SMOVE t k x -> -WRONGTYPE Operation against a key holding the wrong kind of value
+             SMOVE k t a -> -WRONGTYPE Operation against a key holding the wrong kind of value",
+        );
+    }
+
+    #[test]
+    fn arguments_are_looked_at_before_the_key() {
+        Session::new().script(
             "SET k v -> +OK
-             SET k w PXAT 1 GET -> $1|v
-             GET k -> $-1
-             DBSIZE -> :0
-             SET k w EXAT 1700000000 -> +OK
-             DBSIZE -> :0",
+             SPOP k x -> -ERR value is out of range, must be positive
+             SPOP k -1 -> -ERR value is out of range, must be positive
+             SPOP k 1 2 -> -ERR syntax error
+             SPOP k 1 -> -WRONGTYPE Operation against a key holding the wrong kind of value
+             SRANDMEMBER k x -> -ERR value is not an integer or out of range
+             SRANDMEMBER k 1 2 -> -ERR syntax error
+             SRANDMEMBER k -> -WRONGTYPE Operation against a key holding the wrong kind of value
+             SADD k a -> -WRONGTYPE Operation against a key holding the wrong kind of value",
         );
     }
 
-    #[test]
-    fn set_if_equal() {
-        Session::new().script(
-            "SET k v IFEQ v -> $-1
-             EXISTS k -> :0
-             SET k v IFEQ v GET -> $-1
-             SET k v -> +OK
-             SET k w IFEQ x -> $-1
-             SET k w IFEQ x GET -> $1|v
-             SET k w ifeq v EX 10 -> +OK
-             TTL k -> :10
-             SET k x GET IFEQ w KEEPTTL -> $1|w
-             TTL k -> :10
-             GET k -> $1|x
-             SET k y IFEQ -> -ERR syntax error
-             SET k y IFEQ x NX -> -ERR syntax error
-             SET k y XX IFEQ x -> -ERR syntax error
-             SET k y IFEQ x IFEQ x -> -ERR syntax error
-             GETEX k IFEQ x -> -ERR syntax error
-             GET k -> $1|x",
-        );
+    /// The members in a reply.
+    fn members(reply: &str) -> BTreeSet<String> {
+        reply.split('|').skip(1).filter(|word| !word.starts_with('$')).map(str::to_owned).collect()
     }
 
     #[test]
-    fn delete_if_equal() {
-        let mut session = Session::new();
-        session.script(
-            "DELIFEQ k v -> :0
-             SET k v -> +OK
-             DELIFEQ k w -> :0
-             DELIFEQ k V -> :0
-             GET k -> $1|v
-             DELIFEQ k v -> :1
-             DELIFEQ k v -> :0
-             DELIFEQ k -> -ERR wrong number of arguments for 'delifeq' command
-             SET k v PX 5 -> +OK",
-        );
-        session.now_ms += 5;
-        session.script("DELIFEQ k v -> :0\nSET k w IFEQ v -> $-1\nDBSIZE -> :0");
+    fn what_is_popped_is_gone_compact_and_large() {
+        for len in [20, 2000] {
+            let mut session = Session::new();
+            let all: Vec<String> = (0..len).map(|n| format!("m{n}")).collect();
+            let args: Vec<&[u8]> =
+                core::iter::once(&b"s"[..]).chain(all.iter().map(|m| m.as_bytes())).collect();
+            session.run_args(Command::SAdd, &args);
+            let all = members(&session.run("SMEMBERS s"));
+            let (one, popped) = (session.run("SPOP s"), members(&session.run("SPOP s 7")));
+            let one = one.split('|').nth(1).unwrap().to_owned();
+            let left = members(&session.run("SMEMBERS s"));
+            assert_eq!((popped.len(), left.len()), (7, len - 8));
+            assert!(!popped.contains(&one) && popped.is_disjoint(&left) && !left.contains(&one));
+            assert_eq!(popped.iter().chain(&left).chain([&one]).cloned().collect::<BTreeSet<_>>(), all);
+            assert_eq!(members(&session.run(&format!("SPOP s {len}"))), left);
+            assert_eq!(session.run("EXISTS s"), ":0");
+        }
     }
 
     #[test]
-    fn setnx_setex_psetex() {
-        Session::new().script(
-            "SETNX k v -> :1
-             SETNX k w -> :0
-             SETEX k 10 x -> +OK
-             TTL k -> :10
-             PSETEX k 1500 y -> +OK
-             PTTL k -> :1500
-             GET k -> $1|y
-             SETEX k 0 x -> -ERR invalid expire time in 'setex' command
-             PSETEX k -1 x -> -ERR invalid expire time in 'psetex' command
-             SETEX k x x -> -ERR value is not an integer or out of range
-             SETEX k 9223372036854775807 x -> -ERR invalid expire time in 'setex' command",
-        );
-    }
-
-    #[test]
-    fn getset_getdel() {
-        Session::new().script(
-            "GETSET k v -> $-1
-             EXPIRE k 10 -> :1
-             GETSET k w -> $1|v
-             TTL k -> :-1
-             GETDEL k -> $1|w
-             GETDEL k -> $-1",
-        );
-    }
-
-    #[test]
-    fn getex_changes_the_expiry() {
-        Session::new().script(
-            "GETEX k EX 0 -> $-1
-             SET k v -> +OK
-             GETEX k -> $1|v
-             TTL k -> :-1
-             GETEX k EX 1 EX 10 -> $1|v
-             TTL k -> :10
-             GETEX k -> $1|v
-             TTL k -> :10
-             GETEX k PERSIST PERSIST -> $1|v
-             TTL k -> :-1
-             GETEX k PXAT 1700000000005 -> $1|v
-             PTTL k -> :5
-             GETEX k EX 0 -> -ERR invalid expire time in 'getex' command
-             GETEX k EX 1 PX 1 -> -ERR syntax error
-             GETEX k EX 1 PERSIST -> -ERR syntax error
-             GETEX k PERSIST EX 1 -> -ERR syntax error
-             GETEX k KEEPTTL -> -ERR syntax error
-             GETEX k EXAT 1700000000 -> $1|v
-             EXISTS k -> :0",
-        );
+    fn random_members_are_each_there_once_or_as_many_as_asked_for() {
+        for len in [5, 1000] {
+            let mut session = Session::new();
+            for n in 0..len {
+                apply(&mut session.store, Command::SAdd, &[b"s", format!("m{n}").as_bytes()]);
+            }
+            let all = members(&session.run("SMEMBERS s"));
+            for count in [1, 3, len - 1, len, len + 5] {
+                let drawn = session.run(&format!("SRANDMEMBER s {count}"));
+                assert!(drawn.starts_with(&format!("*{}", count.min(len))));
+                assert!(members(&drawn).len() == count.min(len) && members(&drawn).is_subset(&all));
+                let drawn = session.run(&format!("SRANDMEMBER s -{count}"));
+                assert!(drawn.starts_with(&format!("*{count}")) && members(&drawn).is_subset(&all));
+            }
+            let drawn: BTreeSet<String> = (0..200).map(|_| session.read("SRANDMEMBER s").0).collect();
+            assert!(len.min(100) <= drawn.len(), "{} different ones", drawn.len());
+        }
     }
 }

@@ -1,7 +1,11 @@
 //! Strings that are changed where they stand: a bit of a long one costs no more than a bit of a short one.
 
 use super::{Place, Store};
-use crate::{error::CommandError, packed::lengthen, record::Content, slots::At};
+use crate::{
+    error::CommandError,
+    keyspace::slots::At,
+    record::{Content, packed::lengthen},
+};
 
 /// A string that is about to be written, or the place for one. Holds until the store changes.
 #[derive(Debug, Clone, Copy)]

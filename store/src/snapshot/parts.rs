@@ -7,20 +7,22 @@
 //!
 //! The entries of a stream are the items of its image (`stream/image.rs`).
 //! A part has at most [`PART_BYTES_MAX`], unless it is one entry. Where parts end follows from the entries alone.
-//! [Fields that expire](crate::fields) have entries of their own.
+//! [Fields that expire](crate::types::large_hash) have entries of their own.
 
 use core::fmt;
 
 use crate::{
     VALUE_BYTES_MAX,
-    databases::Named,
-    element::{Element, Malformed, check},
-    fields::{HashBuilder, TIMED_HEAD_BYTES},
-    large::{Body, Digest, Large},
+    keyspace::databases::Named,
     record::{Kind, Name, digest_seed},
-    scored::ScoredBuilder,
-    stream::ImageReader,
     tree::{Appender, Builder},
+    types::{
+        element::{Element, Malformed, check},
+        large::{Body, Digest, Large},
+        large_hash::{HashBuilder, TIMED_HEAD_BYTES},
+        large_sorted_set::ScoredBuilder,
+        stream::ImageReader,
+    },
 };
 
 /// Most bytes of a part with more than one entry.

@@ -15,7 +15,7 @@ pub(crate) use build::{Builder, OutOfOrder};
 pub(crate) use iter::Iter;
 
 use super::{Child, Inner, Leaf, Node, Order, Path, Sum, Tree};
-use crate::element::{self, Element};
+use crate::types::element::{self, Element};
 
 /// Most bytes of a leaf's content, if it has more than one entry: with the counts in front of it, 2 KiB.
 const LEAF_BYTES_MAX: usize = 2048 - 18;

@@ -2,7 +2,7 @@
 //! they need not repeat its names, and each can be cut out without a change to the others.
 
 use super::{Child, Inner, Leaf, Node, Order, Path, Sum, Tree, row::leaf_of};
-use crate::stream::{Entry, StreamId};
+use crate::types::stream::{Entry, StreamId};
 
 /// Bytes up to which a leaf is appended to: with the counts in front of it, 2 KiB.
 const LEAF_BYTES_MAX: usize = 2048 - 18;

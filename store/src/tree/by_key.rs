@@ -7,7 +7,7 @@ use super::{
     InRow, Inner, Leaf, Order, Path, Sum, Tree,
     row::{self, joined_bytes_max},
 };
-use crate::element::Element;
+use crate::types::element::Element;
 
 /// By the bytes of a key.
 pub(crate) enum ByKey {}

@@ -11,7 +11,7 @@ use super::{
     Appender, InRow, Leaf, Order, OutOfOrder, Path, Sum, Tree,
     row::{self, entry_len, joined_bytes_max},
 };
-use crate::{
+use crate::types::{
     element::{self, Digits, Element},
     score,
 };

@@ -9,7 +9,7 @@ pub(crate) use build::Appender;
 pub(crate) use iter::{Forward, Reversed};
 
 use super::{Child, Leaf, Node, Order, Path, Siblings, Sum, Tree};
-use crate::element::{self, Element};
+use crate::types::element::{self, Element};
 
 /// An order whose leaves are entries of so many elements one behind the other, as in a compact collection.
 pub(crate) trait InRow: Order {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::{by_hash::Item, *};
-use crate::element::{Digits, Element, TEXT_SEED};
+use crate::types::element::{Digits, Element, TEXT_SEED};
 
 /// A text in canonical order.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,13 +2,15 @@
 
 use super::{Collection, Form, Thresholds, has_bytes, has_room, is_longer, tree_of};
 use crate::{
-    compact::{ENTRIES_MAX, Elements, Run, RunBuf},
-    element::{Digits, Element},
-    fields::{Field, LargeHash, is_due},
-    large::{Body, Fields},
-    long::SEARCH,
     record::{Kind, WrongType},
+    task::SEARCH,
     tree::{self, Text},
+    types::{
+        compact::{ENTRIES_MAX, Elements, Run, RunBuf},
+        element::{Digits, Element},
+        large::{Body, Fields},
+        large_hash::{Field, LargeHash, is_due},
+    },
 };
 
 /// Elements of an entry: field and value.

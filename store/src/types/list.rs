@@ -4,12 +4,14 @@ use core::ops::Range;
 
 use super::{Collection, Form, Thresholds, integer};
 use crate::{
-    compact::{Run, RunBuf},
-    element::Element,
-    large::{Body, Items},
-    long::SEARCH,
     record::{Kind, WrongType},
+    task::SEARCH,
     tree::{Appender, Forward, Reversed},
+    types::{
+        compact::{Run, RunBuf},
+        element::Element,
+        large::{Body, Items},
+    },
 };
 
 /// Elements of an entry.

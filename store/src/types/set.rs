@@ -2,12 +2,14 @@
 
 use super::{Collection, Form, Thresholds, has_room, is_longer, tree_of};
 use crate::{
-    compact::{Elements, Run, RunBuf},
-    element::Element,
-    large::{Body, Members},
-    long::SEARCH,
     record::{Kind, WrongType},
+    task::SEARCH,
     tree,
+    types::{
+        compact::{Elements, Run, RunBuf},
+        element::Element,
+        large::{Body, Members},
+    },
 };
 
 /// Elements of an entry.

@@ -4,14 +4,16 @@ use core::{cmp::Ordering, ops::Range};
 
 use super::{Collection, Form, HashIter, Thresholds, has_bytes, has_room, is_longer};
 use crate::{
-    compact::{Run, RunBuf},
-    element::{Element, Malformed},
-    large::Body,
-    long::{BYTES_PER_STEP, CHANGE, Pace, SEARCH},
     record::{Kind, WrongType},
-    score,
-    scored::{Scored, ScoredBuilder},
+    task::{BYTES_PER_STEP, CHANGE, Pace, SEARCH},
     tree::{Appender, Builder, ByScore, Cut, Forward, Reversed, place_of},
+    types::{
+        compact::{Run, RunBuf},
+        element::{Element, Malformed},
+        large::Body,
+        large_sorted_set::{Scored, ScoredBuilder},
+        score,
+    },
 };
 
 /// Elements of an entry: member and score.

@@ -7,11 +7,13 @@ use super::{
     text::{parse_box, parse_circle, parse_point},
 };
 use crate::{
-    commands::{is_option, lists::parse},
+    commands::{is_option, list::parse},
     error::CommandError,
-    geo::{Area, Point, Shape},
     tree::Cut,
-    types::SortedSet,
+    types::{
+        SortedSet,
+        geo::{Area, Point, Shape},
+    },
 };
 
 /// What a search is asked for.

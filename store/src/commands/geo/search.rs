@@ -10,15 +10,13 @@ use super::{
 };
 use crate::{
     Store,
-    commands::{Done, elements::write_element},
-    element::Element,
+    commands::{Done, collection::write_element},
     error::CommandError,
-    geo::Point,
     keyspace::Reader,
-    long::{Begun, Call, Inputs, Pace},
     record::Record,
+    task::{Begun, Call, Inputs, Pace},
     tree::Cut,
-    types::{Entry, SortedSet, SortedSetMut},
+    types::{Entry, SortedSet, SortedSetMut, element::Element, geo::Point},
 };
 
 /// Steps to tell whether a member lies in the area.

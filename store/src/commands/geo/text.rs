@@ -5,8 +5,10 @@ use ringfort_resp::{Protocol, ReplyWriter};
 use crate::{
     commands::is_option,
     error::CommandError,
-    geo::{Point, Shape},
-    score,
+    types::{
+        geo::{Point, Shape},
+        score,
+    },
 };
 
 const UNITS_M: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];

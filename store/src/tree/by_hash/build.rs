@@ -8,8 +8,8 @@ use super::{
     pack::{Pack, Span},
 };
 use crate::{
-    element::Element,
     tree::{Tree, build::Edge},
+    types::element::Element,
 };
 
 /// Bytes of the entries of each leaf that is built, unless one entry has more: from half of what there is room for to all,

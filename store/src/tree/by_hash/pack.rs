@@ -4,8 +4,8 @@ use core::{cmp::Ordering, ops::Range};
 
 use super::{Item, LEAF_BYTES_MAX, Value, groups, places};
 use crate::{
-    element::Element,
     tree::{ByHash, Child, Leaf, Node, Siblings, Sum},
+    types::element::Element,
 };
 
 /// An entry that is to be packed.

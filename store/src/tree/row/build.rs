@@ -2,8 +2,8 @@
 
 use super::{InRow, leaf_of, siblings};
 use crate::{
-    element::Element,
     tree::{ByPlace, Leaf, Sum, Tree, build::Edge},
+    types::element::Element,
 };
 
 /// A tree to which entries are appended.

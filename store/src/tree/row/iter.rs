@@ -2,9 +2,8 @@
 
 use super::{InRow, behind, entry_len};
 use crate::{
-    compact::Elements,
-    element::Element,
     tree::{ByPlace, Leaf, Tree, walk::Leaves},
+    types::{compact::Elements, element::Element},
 };
 
 /// The elements of the entries from some place on.

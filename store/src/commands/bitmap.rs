@@ -1,0 +1,323 @@
+//! Strings as rows of bits, the highest bit of the first byte first: SETBIT, GETBIT, BITCOUNT, BITPOS, BITOP.
+
+pub(super) mod bitfield;
+
+use core::ops::Range;
+
+use ringfort_resp::ReplyWriter;
+
+use super::{Done, is_option, list::parse};
+use crate::{
+    Store, VALUE_BYTES_MAX,
+    error::CommandError,
+    keyspace::Reader,
+    number::parse_i64,
+    record::{Content, Record},
+    task::{BYTES_PER_STEP, Begun, Call, Inputs, SEARCH},
+};
+
+/// Bits of the longest value.
+pub(super) const BITS_MAX: usize = 8 * VALUE_BYTES_MAX;
+/// Bytes that are worked on between two looks at the pace.
+const PIECE_BYTES: usize = 32 << 10;
+
+/// Why a command on bits was refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum BitError {
+    #[error("ERR bit offset is not an integer or out of range")]
+    Offset,
+    #[error("ERR bit is not an integer or out of range")]
+    BitToSet,
+    #[error("ERR The bit argument must be 1 or 0.")]
+    BitToFind,
+    #[error("ERR BITOP NOT must be called with a single source key.")]
+    SeveralNegated,
+    #[error(
+        "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
+    )]
+    FieldType,
+    #[error("ERR Invalid OVERFLOW type specified")]
+    Overflow,
+    #[error("ERR BITFIELD_RO only supports the GET subcommand")]
+    ReadOnly,
+}
+
+/// Reads the number of a bit, which is given in units of so many bits.
+pub(crate) fn parse_bit_offset(text: &[u8], unit: usize) -> Result<usize, BitError> {
+    let offset = parse_i64(text).and_then(|n| usize::try_from(n).ok()?.checked_mul(unit));
+    offset.filter(|offset| *offset < BITS_MAX).ok_or(BitError::Offset)
+}
+
+/// `SETBIT key offset 0|1`: the bit that was there.
+pub(super) fn setbit(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key, offset, bit] = args else { return Err(CommandError::Arity("setbit")) };
+    let offset = parse_bit_offset(offset, 1)?;
+    let new = parse_i64(bit).and_then(as_bit).ok_or(BitError::BitToSet)?;
+    let (found, value) = store.touch_string(key)?;
+    let old = bit_at(value.unwrap_or_default(), offset);
+    if old != Some(new) {
+        store.edit_string(found, offset / 8 + 1, |value| {
+            let (byte, mask) = (&mut value[offset / 8], 0x80 >> (offset % 8));
+            *byte = if new { *byte | mask } else { *byte & !mask };
+            true
+        });
+    }
+    reply.integer(i64::from(old == Some(true)));
+    Ok(())
+}
+
+/// `GETBIT key offset`.
+pub(super) fn getbit(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key, offset] = args else { return Err(CommandError::Arity("getbit")) };
+    let offset = parse_bit_offset(offset, 1)?;
+    let value = reader.get(key)?.map_or(Ok(&[][..]), Record::string)?;
+    if reader.expired.is_empty() {
+        reply.integer(i64::from(bit_at(value, offset) == Some(true)));
+    }
+    Ok(())
+}
+
+/// `BITCOUNT key [start end [BYTE | BIT]]`. As in Redis 7.2, the range of a key that is not there is not looked at.
+pub(super) fn bitcount(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key, range @ ..] = args else { return Err(CommandError::Arity("bitcount")) };
+    let bits = match (reader.get(key)?.map(Record::string).transpose()?, range) {
+        (None, _) => 0..0,
+        (Some(value), []) => 0..8 * value.len(),
+        (Some(value), [start, end] | [start, end, _]) => match (parse(start)?, parse(end)?) {
+            (start, end) if end < start && start < 0 => 0..0,
+            ends => bits_between(ends, parse_unit(range.get(2))?, value),
+        },
+        _ => return Err(CommandError::Syntax),
+    };
+    reader.walk_strings(&[key], reply, async move |inputs, call| {
+        call.pace.expect(bits.len() / 8 / BYTES_PER_STEP).await;
+        let mut ones = 0;
+        for piece in pieces(bits.clone(), 8 * PIECE_BYTES) {
+            ones += inputs.string(call.args[0], |value| count(value.unwrap_or_default(), &piece))?;
+            call.pace.spend(piece.len() / 8 / BYTES_PER_STEP).await;
+        }
+        call.reply.integer(ones as i64);
+        Ok(())
+    })
+}
+
+/// `BITPOS key 0|1 [start [end [BYTE | BIT]]]`: the first such bit, or -1. Without an end, zeroes follow the value.
+pub(super) fn bitpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key, bit, range @ ..] = args else { return Err(CommandError::Arity("bitpos")) };
+    let wanted = as_bit(parse(bit)?).ok_or(BitError::BitToFind)?;
+    let (bits, has_zeroes_behind) = match reader.get(key)?.map(Record::string).transpose()? {
+        None => (0..0, true),
+        Some(_) if 3 < range.len() => return Err(CommandError::Syntax),
+        Some(value) => {
+            let index = |n: usize, default| range.get(n).map_or(Ok(default), |index| parse(index));
+            let (start, unit, end) = (index(0, 0)?, parse_unit(range.get(2))?, index(1, -1)?);
+            let bits = bits_between((start, end), unit, value);
+            (bits.clone(), range.len() < 2 && !bits.is_empty())
+        }
+    };
+    reader.walk_strings(&[key], reply, async move |inputs, call| {
+        for piece in pieces(bits.clone(), 8 * PIECE_BYTES) {
+            if let Some(at) = inputs.string(call.args[0], |value| find(value?, &piece, wanted))? {
+                call.pace.spend((at - piece.start) / 8 / BYTES_PER_STEP).await;
+                call.reply.integer(at as i64);
+                return Ok(());
+            }
+            call.pace.spend(piece.len() / 8 / BYTES_PER_STEP).await;
+        }
+        call.reply.integer(if has_zeroes_behind && !wanted { bits.end as i64 } else { -1 });
+        Ok(())
+    })
+}
+
+/// `BITOP AND|OR|XOR|NOT destination key [key ...]`: the length of the result, which does not expire. An empty one is no key.
+pub(super) fn bitop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    let [name, target, keys @ ..] = args else { return Err(CommandError::Arity("bitop")) };
+    let operation = Operation::parse(name, keys.len())?;
+    let (place, target) = (store.place_for_write(target)?, target.to_vec());
+    store.touch(place, &target, now_ms);
+    let join = async move |inputs: Inputs<'_>, call: &mut Call<'_>| operation.join(inputs, call).await;
+    store.compute_of_strings(keys, keys, reply, join, move |store, value| {
+        if value.is_empty() {
+            store.remove(place, &target);
+        } else {
+            store.put(place, Content::new(place.name(&target), &value, None));
+        }
+    })
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    And,
+    Or,
+    Xor,
+    Not,
+}
+
+impl Operation {
+    fn parse(name: &[u8], keys_len: usize) -> Result<Self, CommandError> {
+        match name {
+            name if is_option(name, "and") => Ok(Self::And),
+            name if is_option(name, "or") => Ok(Self::Or),
+            name if is_option(name, "xor") => Ok(Self::Xor),
+            name if is_option(name, "not") && keys_len == 1 => Ok(Self::Not),
+            name if is_option(name, "not") => Err(BitError::SeveralNegated.into()),
+            _ => Err(CommandError::Syntax),
+        }
+    }
+
+    /// Joins the values of the call's keys. Zeroes follow the shorter ones.
+    async fn join(self, inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Vec<u8>, CommandError> {
+        let mut lens = Vec::with_capacity(call.args.len());
+        for key in call.args {
+            lens.push(inputs.string(key, |value| value.map_or(0, <[u8]>::len))?);
+            call.pace.spend(SEARCH).await;
+        }
+        let [shortest, longest] = [lens.iter().min(), lens.iter().max()].map(|len| len.copied().unwrap_or(0));
+        call.pace.expect(lens.iter().sum::<usize>() / BYTES_PER_STEP).await;
+        let (mut joined, mut operation) = (vec![0; longest], if self == Self::And { Self::Or } else { self });
+        for (key, len) in call.args.iter().zip(lens) {
+            for piece in pieces(0..if self == Self::And { shortest } else { len }, PIECE_BYTES) {
+                inputs.string(key, |value| {
+                    let source = value.and_then(|value| value.get(piece.clone())).unwrap_or_default();
+                    operation.apply(&mut joined[piece.clone()], source);
+                })?;
+                call.pace.spend(SEARCH + piece.len() / BYTES_PER_STEP).await;
+            }
+            operation = self;
+        }
+        call.reply.integer(longest as i64);
+        Ok(joined)
+    }
+
+    fn apply(self, target: &mut [u8], source: &[u8]) {
+        let pairs = target.iter_mut().zip(source);
+        match self {
+            Self::And => pairs.for_each(|(to, from)| *to &= from),
+            Self::Or => pairs.for_each(|(to, from)| *to |= from),
+            Self::Xor => pairs.for_each(|(to, from)| *to ^= from),
+            Self::Not => pairs.for_each(|(to, from)| *to = !from),
+        }
+    }
+}
+
+fn as_bit(number: i64) -> Option<bool> {
+    matches!(number, 0 | 1).then_some(number == 1)
+}
+
+/// Reads how many bits an index stands for.
+fn parse_unit(name: Option<&&[u8]>) -> Result<usize, CommandError> {
+    match name {
+        Some(name) if is_option(name, "bit") => Ok(1),
+        Some(name) if !is_option(name, "byte") => Err(CommandError::Syntax),
+        _ => Ok(8),
+    }
+}
+
+/// The bits between two indexes. Both belong to them; negative ones count from the end, back to the first at most.
+fn bits_between((start, end): (i64, i64), unit: usize, value: &[u8]) -> Range<usize> {
+    let len = (8 * value.len() / unit) as i64;
+    let from_front = |index: i64| if index < 0 { (len + index).max(0) } else { index };
+    let (start, end) = (from_front(start), from_front(end).min(len - 1));
+    if end < start { 0..0 } else { start as usize * unit..(end as usize + 1) * unit }
+}
+
+fn pieces(all: Range<usize>, len: usize) -> impl Iterator<Item = Range<usize>> {
+    all.clone().step_by(len).map(move |start| start..all.end.min(start + len))
+}
+
+fn bit_at(value: &[u8], offset: usize) -> Option<bool> {
+    value.get(offset / 8).map(|byte| byte & (0x80 >> (offset % 8)) != 0)
+}
+
+/// The ones among some bits of a value.
+fn count(value: &[u8], bits: &Range<usize>) -> u64 {
+    let bytes = value.get(bits.start / 8..bits.end.div_ceil(8)).unwrap_or_default();
+    let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else { return 0 };
+    let (words, rest) = bytes.as_chunks();
+    let words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
+    let all: u64 = words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum();
+    let (before, behind) = (first & !(0xff >> (bits.start % 8)), last & (0x7f >> ((bits.end - 1) % 8)));
+    all - u64::from(before.count_ones() + behind.count_ones())
+}
+
+/// The first of some bits of a value that is the wanted one.
+fn find(value: &[u8], bits: &Range<usize>, wanted: bool) -> Option<usize> {
+    let whole = bits.start.div_ceil(8);
+    let words = value.get(whole..bits.end / 8).unwrap_or_default().as_chunks::<8>().0;
+    let unwanted = [if wanted { 0 } else { 0xff }; 8];
+    let passed = words.iter().take_while(|word| **word == unwanted).count();
+    let mut rest = (bits.start..bits.end.min(8 * whole)).chain(8 * whole + 64 * passed..bits.end);
+    rest.find(|offset| bit_at(value, *offset) == Some(wanted))
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_resp::Command;
+
+    use crate::Store;
+    use crate::commands::testing::{Session, apply};
+
+    #[test]
+    fn bits_are_set_counted_and_found_over_several_pieces() {
+        Session::new().script(
+            "SETBIT b 262146 1 -> :0
+             EXPIRE b 100 -> :1
+             SETBIT b 600001 1 -> :0
+             SETBIT b 262147 1 -> :0
+             TTL b -> :100
+             BITCOUNT b 3 -1 BIT -> :3
+             BITCOUNT b 262147 600000 BIT -> :1
+             BITPOS b 1 262148 -1 BIT -> :600001
+             BITOP NOT n b -> :75001
+             BITPOS n 0 -> :262146
+             BITOP XOR b b n -> :75001
+             TTL b -> :-1
+             BITPOS b 0 -> :600008
+             BITPOS b 0 0 -1 -> :-1
+             BITOP AND n b none -> :75001
+             BITCOUNT n -> :0
+             BITOP OR n none -> :0
+             EXISTS n -> :0
+             GETBIT b 268435455 -> :0
+             SETBIT b 268435456 1 -> -ERR bit offset is not an integer or out of range",
+        );
+    }
+
+    #[test]
+    fn a_long_value_is_copied_only_for_its_readers_and_seldom_to_grow() {
+        let mut store = Session::new().store;
+        let set = |store: &mut Store, byte: usize| {
+            apply(store, Command::SetBit, &[b"b", (8 * byte).to_string().as_bytes(), b"1"]);
+        };
+        set(&mut store, 100_000);
+        let counted =
+            allocation_counter::measure(|| (99_900..100_100).for_each(|byte| set(&mut store, byte)));
+        assert!(counted.bytes_total < 200_000, "{counted:?}");
+        let read = |store: &Store| store.record_of(b"b".into()).unwrap().large_value().unwrap();
+        let before = read(&store);
+        set(&mut store, 0);
+        assert_eq!((before.as_ref()[0], read(&store).as_ref()[0]), (0, 0x80));
+    }
+
+    #[test]
+    fn the_zeroes_before_a_bit_count_as_work() {
+        let mut session = Session::of_tag();
+        for (offset, steps) in [(512_000, 2000), (1_024_000, 1000), (7, 0)] {
+            session.run(&format!("SETBIT t {offset} 1"));
+            assert_eq!(session.store.take_spent() / 100 * 100, steps);
+        }
+    }
+
+    #[test]
+    fn a_snapshot_lacks_the_bits_that_were_set_behind_its_beginning() {
+        let (mut session, mut bytes) = (Session::of_tag(), Vec::new());
+        session.run("SETBIT {t} 0 1");
+        let (slot, digest) = (session.store.first_slot(), session.store.digest());
+        session.store.snapshot_begin();
+        session.run("SETBIT {t} 1 1");
+        session.store.snapshot_next(usize::MAX, &mut bytes);
+        let mut restorer = Store::restorer(slot, slot);
+        restorer.push(&bytes).unwrap();
+        assert_eq!(restorer.finish().unwrap().digest(), digest);
+    }
+}

@@ -1,0 +1,224 @@
+//! Integers of any width at any bit of a string: BITFIELD, BITFIELD_RO.
+
+use ringfort_resp::ReplyWriter;
+
+use super::{BITS_MAX, BitError, parse_bit_offset};
+use crate::{
+    Store,
+    commands::{Done, c_str, is_option, list::parse},
+    error::CommandError,
+    keyspace::Reader,
+    number::parse_i64,
+    record::Record,
+};
+
+/// `BITFIELD key [GET type offset | SET type offset value | INCRBY type offset increment | OVERFLOW WRAP|SAT|FAIL] ...`.
+pub(crate) fn bitfield(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key, args @ ..] = args else { return Err(CommandError::Arity("bitfield")) };
+    let accesses = Accesses::parse(args)?;
+    store.count_work(args.len());
+    let Some(len_min) = accesses.written_len() else {
+        let record = store.touch_to_read(store.place(key)?, key, now_ms);
+        accesses.read(record.map_or(Ok(&[][..]), Record::string)?, reply);
+        return Ok(());
+    };
+    let (found, _) = store.touch_string(key)?;
+    store.edit_string(found, len_min, |value| accesses.write(value, reply));
+    Ok(())
+}
+
+/// `BITFIELD_RO key [GET type offset ...]`.
+pub(crate) fn bitfield_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key, args @ ..] = args else { return Err(CommandError::Arity("bitfield_ro")) };
+    let accesses = Accesses::parse(args)?;
+    if accesses.written_len().is_some() {
+        return Err(BitError::ReadOnly.into());
+    }
+    reader.store().count_work(args.len());
+    let value = reader.get(key)?.map_or(Ok(&[][..]), Record::string)?;
+    if reader.expired.is_empty() {
+        accesses.read(value, reply);
+    }
+    Ok(())
+}
+
+/// What BITFIELD is asked for, in its order.
+#[derive(Debug)]
+pub(crate) struct Accesses(Vec<(Field, Action, Overflow)>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Action {
+    Get,
+    Set(i64),
+    Add(i64),
+}
+
+/// What becomes of a number that does not fit its field.
+#[derive(Debug, Clone, Copy)]
+enum Overflow {
+    Wrap,
+    Saturate,
+    Fail,
+}
+
+/// Up to 64 bits, the highest one first.
+#[derive(Debug, Clone, Copy)]
+struct Field {
+    offset: usize,
+    width: usize,
+    is_signed: bool,
+}
+
+impl Accesses {
+    /// Reads what stands behind the key.
+    pub(crate) fn parse(mut args: &[&[u8]]) -> Result<Self, CommandError> {
+        let (mut all, mut overflow) = (Vec::with_capacity(args.len() / 3), Overflow::Wrap);
+        while let [name, rest @ ..] = args {
+            let (field, action, rest) = match rest {
+                [kind, offset, rest @ ..] if is_option(name, "get") => {
+                    (Field::parse(kind, offset)?, Action::Get, rest)
+                }
+                [kind, offset, number, rest @ ..] if is_option(name, "set") => {
+                    (Field::parse(kind, offset)?, Action::Set(parse(number)?), rest)
+                }
+                [kind, offset, number, rest @ ..] if is_option(name, "incrby") => {
+                    (Field::parse(kind, offset)?, Action::Add(parse(number)?), rest)
+                }
+                [mode, rest @ ..] if is_option(name, "overflow") => {
+                    (overflow, args) = (Overflow::parse(mode)?, rest);
+                    continue;
+                }
+                _ => return Err(CommandError::Syntax),
+            };
+            if action != Action::Get && BITS_MAX < field.offset + field.width {
+                return Err(BitError::Offset.into());
+            }
+            all.push((field, action, overflow));
+            args = rest;
+        }
+        Ok(Self(all))
+    }
+
+    /// Bytes up to the end of the last field that is written; `None`: all are read.
+    pub(crate) fn written_len(&self) -> Option<usize> {
+        self.0.iter().filter(|(_, action, _)| *action != Action::Get).map(|(field, ..)| field.end()).max()
+    }
+
+    fn read(&self, value: &[u8], reply: &mut ReplyWriter<'_>) {
+        reply.array(self.0.len());
+        self.0.iter().for_each(|(field, ..)| reply.integer(field.get(value)));
+    }
+
+    /// Returns whether any of them changed the value, which is long enough.
+    fn write(&self, value: &mut [u8], reply: &mut ReplyWriter<'_>) -> bool {
+        let mut is_changed = false;
+        reply.array(self.0.len());
+        for &(field, action, overflow) in &self.0 {
+            let old = field.get(value);
+            let wanted = match action {
+                Action::Get => i128::from(old),
+                Action::Set(number) if field.is_signed => i128::from(number),
+                // As in Redis, a negative number is too large.
+                Action::Set(number) => i128::from(number.cast_unsigned()),
+                Action::Add(number) => i128::from(old) + i128::from(number),
+            };
+            let Some(new) = field.fit(wanted, overflow) else {
+                reply.null();
+                continue;
+            };
+            if new != old {
+                field.flip(value, new ^ old);
+                is_changed = true;
+            }
+            reply.integer(if matches!(action, Action::Set(_)) { old } else { new });
+        }
+        is_changed
+    }
+}
+
+impl Overflow {
+    fn parse(name: &[u8]) -> Result<Self, BitError> {
+        match name {
+            name if is_option(name, "wrap") => Ok(Self::Wrap),
+            name if is_option(name, "sat") => Ok(Self::Saturate),
+            name if is_option(name, "fail") => Ok(Self::Fail),
+            _ => Err(BitError::Overflow),
+        }
+    }
+}
+
+impl Field {
+    /// Reads a type such as `i16`, and an offset in bits or, behind `#`, in such fields.
+    fn parse(kind: &[u8], offset: &[u8]) -> Result<Self, BitError> {
+        let (is_signed, width) = match c_str(kind).split_first().map(|(sign, width)| (sign, parse_i64(width)))
+        {
+            Some((b'i', Some(width @ 1..=64))) => (true, width as usize),
+            Some((b'u', Some(width @ 1..=63))) => (false, width as usize),
+            _ => return Err(BitError::FieldType),
+        };
+        let (offset, unit) = offset.strip_prefix(b"#").map_or((offset, 1), |number| (number, width));
+        Ok(Self { offset: parse_bit_offset(offset, unit)?, width, is_signed })
+    }
+
+    /// The number of the byte behind it.
+    fn end(self) -> usize {
+        (self.offset + self.width).div_ceil(8)
+    }
+
+    /// Its number; zeroes follow the value.
+    fn get(self, value: &[u8]) -> i64 {
+        let bytes = (self.offset / 8..self.end()).map(|at| value.get(at).copied().unwrap_or(0));
+        let window = bytes.fold(0, |window, byte| window << 8 | i128::from(byte));
+        self.wrap(window >> (8 * self.end() - self.offset - self.width))
+    }
+
+    /// Turns those of its bits over that are set in `bits`.
+    fn flip(self, value: &mut [u8], bits: i64) {
+        let window = (bits as u128) << (128 - self.width) >> (self.offset % 8);
+        value[self.offset / 8..self.end()]
+            .iter_mut()
+            .zip(window.to_be_bytes())
+            .for_each(|(byte, bits)| *byte ^= bits);
+    }
+
+    /// What the lowest bits of a number mean in it.
+    fn wrap(self, number: i128) -> i64 {
+        let spare = 64 - self.width;
+        if self.is_signed {
+            (number as i64) << spare >> spare
+        } else {
+            ((number as u64) << spare >> spare) as i64
+        }
+    }
+
+    fn fit(self, number: i128, overflow: Overflow) -> Option<i64> {
+        let max = (1 << (self.width - usize::from(self.is_signed))) - 1;
+        let nearest = number.clamp(if self.is_signed { -max - 1 } else { 0 }, max);
+        match overflow {
+            Overflow::Wrap => Some(self.wrap(number)),
+            Overflow::Fail if nearest != number => None,
+            Overflow::Saturate | Overflow::Fail => Some(nearest as i64),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::testing::Session;
+
+    #[test]
+    fn numbers_wrap_saturate_or_fail() {
+        Session::new().script(
+            "BITFIELD b GET u8 0 -> *1|:0
+             EXISTS b -> :0
+             BITFIELD b OVERFLOW FAIL SET u4 #3 16 -> *1|$-1
+             STRLEN b -> :2
+             BITFIELD b SET i64 3 9223372036854775807 INCRBY i64 3 1 -> *2|:0|:-9223372036854775808
+             BITFIELD_RO b GET u8 0 GET i2 3 -> *2|:16|:-2
+             BITFIELD b OVERFLOW SAT SET i8 #1 -9223372036854775808 INCRBY i8 8 -1 -> *2|:0|:-128
+             BITFIELD_RO b SET u8 0 1 -> -ERR BITFIELD_RO only supports the GET subcommand
+             BITFIELD b SET u2 268435455 1 -> -ERR bit offset is not an integer or out of range
+             BITFIELD b GET u8 #2305843009213693952 -> -ERR bit offset is not an integer or out of range",
+        );
+    }
+}

@@ -1,0 +1,263 @@
+//! HSCAN, SSCAN and ZSCAN.
+//!
+//! The cursor of a large collection is one more than the position of the last element, its position being the first 53 bits of
+//! its hash: as many as JavaScript's numbers hold exactly. It depends on the element alone, so it stays good whatever happens
+//! to others, to the leader, or to the process. A compact collection comes at once, as in Redis.
+
+use ringfort_resp::{Command, DoubleText, Glob, GlobProgress, ReplyWriter, ScanArgs, ScanError, level};
+
+use super::write_element;
+use crate::{
+    commands::{
+        Done,
+        generic::scan::{SCAN_BYTES_MAX, SCAN_KEYS_MAX, compile_steps},
+    },
+    error::CommandError,
+    keyspace::Reader,
+    task::{Call, PARSED_BYTES_PER_STEP, Pace, SEARCH},
+    types::{
+        element::{Digits, Element},
+        large::Body,
+        large_hash::is_due,
+        score,
+        value::Value,
+    },
+};
+
+/// Bits of a hash that are no part of a position.
+const POSITION_SHIFT: u32 = u64::BITS - 53;
+
+/// Bytes that a pattern is compared with between two looks at the pace.
+const PIECE_COMPARISONS: usize = 16 << 10;
+
+/// An element, and what stands behind it.
+type Entry<'a> = (Element<'a>, Behind<'a>);
+
+/// What stands behind an element.
+#[derive(Debug, Clone, Copy)]
+enum Behind<'a> {
+    /// Nothing: it is a member of a set.
+    Nothing,
+    /// The value of a field.
+    Value(Element<'a>),
+    /// The score of a member, which is a string here.
+    Score(f64),
+    /// The field has expired: it counts as work, and is left out.
+    Due,
+}
+
+/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`, `SSCAN` and `ZSCAN`: the next cursor, and some elements.
+pub(crate) fn scan(
+    reader: &mut Reader<'_>,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Done {
+    let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
+    // An entry of an older level keeps its syntax error, and the values of fields that expire.
+    let is_at_level = |level| !reader.is_logged() || level <= reader.store().level;
+    let (knows_flag, has_timed_flag) =
+        (command == Command::HScan && is_at_level(level::SCRIPTS), is_at_level(level::BOUNDS));
+    let without_flag = knows_flag.then(|| without_novalues(args)).flatten();
+    let (args, has_values) = (without_flag.as_deref().unwrap_or(args), without_flag.is_none());
+    if let Err(error @ ScanError::Cursor) = ScanArgs::parse_of_elements(args) {
+        return Err(error.into());
+    }
+    reader.walk(&[key], args, reply, async move |inputs, call| {
+        let args = ScanArgs::parse_of_elements(call.args);
+        let behind = |value, has_values| if has_values { Behind::Value(value) } else { Behind::Nothing };
+        match (command, inputs.first()) {
+            (_, Value::Missing) => write(0, &[], call).await,
+            (Command::HScan, value @ Value::Large(Body::Hash(hash))) if hash.first_expiry().is_some() => {
+                let (args, thresholds) = (args?, inputs.thresholds());
+                let entries = hash.by_hash(start(&args)).map(|(field, value, expiry)| {
+                    let is_due = is_due(expiry, inputs.now_ms);
+                    (field, if is_due { Behind::Due } else { behind(value, has_values || !has_timed_flag) })
+                });
+                // One that could be compact comes at once, as in Redis.
+                write_batch(&args, !value.hash()?.is_within(&thresholds), entries, call).await
+            }
+            (Command::HScan, value) => {
+                let (hash, args) = (value.hash()?, args?);
+                let entries =
+                    hash.iter_from(start(&args)).map(|(field, value)| (field, behind(value, has_values)));
+                write_batch(&args, hash.is_large(), entries, call).await
+            }
+            (Command::ZScan, value) => {
+                let (set, args) = (value.sorted_set()?, args?);
+                let entries =
+                    set.iter_from(start(&args)).map(|(member, score)| (member, Behind::Score(score)));
+                write_batch(&args, set.is_large(), entries, call).await
+            }
+            (_, value) => {
+                let (set, args) = (value.set()?, args?);
+                let entries = set.iter_from(start(&args)).map(|member| (member, Behind::Nothing));
+                write_batch(&args, set.is_large(), entries, call).await
+            }
+        }
+    })
+}
+
+/// The cursor and the other options, if NOVALUES is among them.
+fn without_novalues<'a>(args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+    let is_flag = |word: &[u8]| word.eq_ignore_ascii_case(b"novalues");
+    args.iter().find(|word| is_flag(word))?;
+    let (mut kept, mut words) = (vec![args[0]], args[1..].iter().copied());
+    while let Some(name) = words.find(|word| !is_flag(word)) {
+        kept.push(name);
+        kept.extend(words.next());
+    }
+    (kept.len() < args.len()).then_some(kept)
+}
+
+/// The least hash at which a scan goes on.
+fn start(args: &ScanArgs<'_>) -> u64 {
+    args.cursor.map_or(u64::MAX, |cursor| cursor.number() << POSITION_SHIFT)
+}
+
+/// Writes those that match of the next entries: all if the collection is compact, else as many as `args` say, or some more,
+/// for those of one position come together.
+async fn write_batch<'a>(
+    args: &ScanArgs<'_>,
+    is_large: bool,
+    entries: impl Iterator<Item = Entry<'a>>,
+    call: &mut Call<'_>,
+) -> Done {
+    if is_large && args.cursor.is_none() {
+        return write(0, &[], call).await;
+    }
+    let glob = args.pattern.map(Glob::new);
+    call.pace.spend(SEARCH + args.pattern.map_or(0, compile_steps)).await;
+    let mut left = args.count.min(SCAN_KEYS_MAX);
+    let (mut found, mut bytes, mut next) = (Vec::new(), 0, 0);
+    for (element, value) in entries {
+        let behind = (element.hash() >> POSITION_SHIFT) + 1;
+        call.pace.spend_on(3, element).await;
+        let value_bytes = match value {
+            Behind::Nothing | Behind::Due => 0,
+            Behind::Value(value) => value.encoded_len(),
+            Behind::Score(_) => score::ENCODED_BYTES_MAX,
+        };
+        let entry_bytes = element.encoded_len() + value_bytes;
+        let is_full = !found.is_empty() && SCAN_BYTES_MAX < bytes + entry_bytes;
+        if is_large && next != behind && (left == 0 || is_full) {
+            return write(next, &found, call).await;
+        }
+        next = behind;
+        left = left.saturating_sub(1);
+        let is_wanted = match (value, &glob) {
+            (Behind::Due, _) => false,
+            (_, Some(glob)) => is_match(glob, element, &mut call.pace).await,
+            (_, None) => true,
+        };
+        if is_wanted {
+            bytes += entry_bytes;
+            found.push((element, value));
+        }
+    }
+    write(0, &found, call).await
+}
+
+/// Matches an element piece by piece: it may have megabytes, and the pattern may pass over each byte a thousand times.
+async fn is_match(glob: &Glob, element: Element<'_>, pace: &mut Pace) -> bool {
+    let (mut digits, mut progress) = (Digits::default(), GlobProgress::default());
+    let text = element.text(&mut digits);
+    loop {
+        let before = progress.comparisons();
+        let outcome = glob.resume(text, &mut progress, PIECE_COMPARISONS);
+        pace.spend((progress.comparisons() - before).div_ceil(PARSED_BYTES_PER_STEP)).await;
+        if let Some(is_match) = outcome {
+            return is_match;
+        }
+    }
+}
+
+async fn write(next: u64, found: &[Entry<'_>], call: &mut Call<'_>) -> Done {
+    let is_alone = found.iter().all(|(_, behind)| matches!(behind, Behind::Nothing));
+    call.reply.array(2);
+    call.reply.bulk(next.to_string().as_bytes());
+    call.reply.array(if is_alone { found.len() } else { 2 * found.len() });
+    call.write_all(found.len(), found.iter(), |(element, behind), reply| {
+        write_element(*element, reply);
+        match behind {
+            Behind::Nothing | Behind::Due => {}
+            Behind::Value(value) => write_element(*value, reply),
+            Behind::Score(score) => reply.bulk(DoubleText::new(*score).as_bytes()),
+        }
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use ringfort_resp::Command;
+
+    use crate::commands::testing::{Session, apply};
+
+    /// Next cursor and elements.
+    fn call(session: &Session, line: &str) -> (u64, Vec<String>) {
+        let reply = session.read(line).0;
+        let mut words = reply.split('|').filter(|word| !word.starts_with(['$', '*'])).map(str::to_owned);
+        (words.next().unwrap().parse().unwrap(), words.collect())
+    }
+
+    #[test]
+    fn a_compact_collection_comes_at_once_whatever_the_cursor() {
+        let mut session = Session::new();
+        session.script("SADD s b a c -> :3\nHSET h f1 v1 g v2 -> :2\nSADD i 3 1 2 -> :3");
+        for cursor in ["0", "5", "18446744073709551615"] {
+            assert_eq!(session.run(&format!("SSCAN s {cursor} COUNT 1")), "*2|$1|0|*3|$1|b|$1|a|$1|c");
+            assert_eq!(session.run(&format!("HSCAN h {cursor}")), "*2|$1|0|*4|$2|f1|$2|v1|$1|g|$2|v2");
+        }
+        session.script(
+            "SSCAN i 0 MATCH [23] -> *2|$1|0|*2|$1|2|$1|3
+             HSCAN h 0 MATCH f* -> *2|$1|0|*2|$2|f1|$2|v1
+             HSCAN h 0 NOVALUES MATCH f* -> *2|$1|0|*1|$2|f1
+             HSCAN h 0 MATCH novalues -> *2|$1|0|*0
+             SSCAN s 0 NOVALUES -> -ERR syntax error
+             SSCAN none 0 FOO -> *2|$1|0|*0
+             SSCAN none x -> -ERR invalid cursor
+             SSCAN s 0 FOO -> -ERR syntax error
+             SSCAN s 0 TYPE set -> -ERR syntax error
+             SSCAN h 0 FOO -> -WRONGTYPE Operation against a key holding the wrong kind of value",
+        );
+    }
+
+    #[test]
+    fn what_stays_is_found_whatever_happens_to_others() {
+        let mut session = Session::new();
+        for n in 0..1000 {
+            apply(&mut session.store, Command::HSet, &[b"h", format!("stay{n}").as_bytes(), b"v"]);
+        }
+        for count in [7, 100, 5000] {
+            let (mut cursor, mut seen, mut calls) = (0, BTreeSet::new(), 0);
+            loop {
+                let (next, found) = call(&session, &format!("HSCAN h {cursor} COUNT {count}"));
+                assert!(next == 0 || cursor < next, "the cursor moves on");
+                seen.extend(found.into_iter().step_by(2));
+                calls += 1;
+                for n in 0..20 {
+                    apply(
+                        &mut session.store,
+                        Command::HSet,
+                        &[b"h", format!("new{calls}.{n}").as_bytes(), b"v"],
+                    );
+                    apply(
+                        &mut session.store,
+                        Command::HDel,
+                        &[b"h", format!("new{}.{n}", calls / 2).as_bytes()],
+                    );
+                }
+                cursor = next;
+                if cursor == 0 {
+                    break;
+                }
+            }
+            assert!((0..1000).all(|n| seen.contains(&format!("stay{n}"))));
+            assert!(calls <= 1 + 20_000 / count, "{calls} calls of {count}");
+        }
+        assert_eq!(call(&session, "HSCAN h 18446744073709551615"), (0, vec![]));
+    }
+}

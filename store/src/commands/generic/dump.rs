@@ -1,0 +1,399 @@
+//! DUMP and RESTORE, in Redis's format ([`ringfort_rdb`]).
+
+use ringfort_rdb::{
+    self as rdb, PayloadError, ReadError,
+    payload::{Checksum, Parts, StreamPieces},
+    write::{self, code},
+};
+use ringfort_resp::{ReplyWriter, level};
+
+use crate::{
+    MADE_BYTES_MAX, REPLY_BYTES_MAX, Store, Thresholds, VALUE_BYTES_MAX,
+    commands::{
+        Done, is_option,
+        list::{End, parse},
+        stream,
+    },
+    error::CommandError,
+    keyspace::{Place, Reader},
+    record::{Content, EXPIRY_MS_MAX, Kind},
+    task::{BYTES_PER_STEP, Begun, CHANGE, Call, Inputs, Pace},
+    types::{
+        Collection, Form, HashMut, ListMut, SetMut, SortedSetMut,
+        element::{Digits, Element},
+        large::Body,
+        large_hash::{FIELD_EXPIRY_MS_MAX, Field},
+        stream::Stream,
+        value::Value,
+    },
+};
+
+/// Bytes that enter a checksum at a time.
+const CHUNK_BYTES: usize = 16 << 10;
+
+/// Most bytes of one part of a payload when it is no longer compressed: a field and its value.
+const PART_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+
+const NO_EXPIRING_FIELDS: CommandError = CommandError::NotRestored("fields that expire");
+const DUPLICATE: CommandError = CommandError::Payload(PayloadError::Value(ReadError::Duplicate));
+
+/// `DUMP key`: a payload that every Redis since 5.0 and every Valkey restores; nil without the key. Fields that expire take
+/// Redis 7.4.
+pub(crate) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key] = args else { return Err(CommandError::Arity("dump")) };
+    reader.walk(&[key], &[], reply, async |inputs, call| {
+        let Some(mut payload) = serialize(inputs.first(), inputs.now_ms, &mut call.pace).await? else {
+            call.reply.null();
+            return Ok(());
+        };
+        payload.extend_from_slice(&write::version_of(payload[0]).to_le_bytes());
+        let checksum = checksum(&payload, &mut call.pace).await;
+        payload.extend_from_slice(&checksum.to_bytes());
+        call.reply.bulk(&payload);
+        call.check_reply_len().map_err(|_| CommandError::DumpTooLong)
+    })
+}
+
+/// The type and the content of a value.
+async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Option<Vec<u8>>, CommandError> {
+    fn text(element: Element<'_>, out: &mut Vec<u8>) {
+        write::text(element.text(&mut Digits::default()), out);
+    }
+    let (len, bytes) = value.size();
+    pace.expect(len + bytes / BYTES_PER_STEP).await;
+    let out = match value {
+        Value::Missing | Value::Stored(Kind::Stream, _) => return Ok(None),
+        Value::Large(Body::Stream(stream)) => stream::serialize(stream, pace).await,
+        Value::Stored(Kind::String, string) => {
+            let mut out = vec![code::STRING];
+            write::text(string, &mut out);
+            Ok(out)
+        }
+        Value::Stored(Kind::List, _) | Value::Large(Body::List(_)) => {
+            serialize_all(&[code::LIST], len, value.list()?.iter_at(0), text, pace).await
+        }
+        Value::Stored(Kind::Set | Kind::Integers, _) | Value::Large(Body::Set(_)) => {
+            serialize_all(&[code::SET], len, value.set()?.iter(), text, pace).await
+        }
+        Value::Large(Body::Hash(hash)) if hash.first_expiry().is_some() => {
+            pace.spend(value.hash()?.at(now_ms).due_steps()).await;
+            let first = hash.by_time(hash.lasting().sum().len, now_ms).find_map(|(.., expiry)| expiry);
+            let entry = |(field, value, expiry): Field<'_>, out: &mut Vec<u8>| {
+                if let Some(first) = first {
+                    write::len(expiry.map_or(0, |at| 1 + at - first), out);
+                }
+                text(field, out);
+                text(value, out);
+            };
+            let head = first.map_or_else(
+                || vec![code::HASH],
+                |first| [&[code::EXPIRING_HASH_REDIS][..], &first.to_le_bytes()].concat(),
+            );
+            serialize_all(&head, value.hash()?.at(now_ms).len(), hash.iter(now_ms), entry, pace).await
+        }
+        Value::Stored(Kind::Hash, _) | Value::Large(Body::Hash(_)) => {
+            let elements = value.hash()?.iter().flat_map(<[_; 2]>::from);
+            serialize_all(&[code::HASH], len, elements, text, pace).await
+        }
+        Value::Stored(Kind::SortedSet, _) | Value::Large(Body::SortedSet(_)) => {
+            let entry = |(member, score), out: &mut Vec<u8>| {
+                text(member, out);
+                write::score(score, out);
+            };
+            // The greatest first, as Redis writes them: whoever reads them puts each in front.
+            serialize_all(&[code::SORTED_SET], len, value.sorted_set()?.range(0..len, true), entry, pace)
+                .await
+        }
+    };
+    out.map(Some)
+}
+
+async fn serialize_all<T>(
+    head: &[u8],
+    len: usize,
+    parts: impl Iterator<Item = T>,
+    write_part: impl Fn(T, &mut Vec<u8>),
+    pace: &mut Pace,
+) -> Result<Vec<u8>, CommandError> {
+    let mut out = head.to_vec();
+    write::len(len as u64, &mut out);
+    for part in parts {
+        let before = out.len();
+        write_part(part, &mut out);
+        if REPLY_BYTES_MAX < out.len() {
+            return Err(CommandError::DumpTooLong);
+        }
+        pace.spend(1 + (out.len() - before) / BYTES_PER_STEP).await;
+    }
+    Ok(out)
+}
+
+async fn checksum(bytes: &[u8], pace: &mut Pace) -> Checksum {
+    let mut checksum = Checksum::default();
+    for chunk in bytes.chunks(CHUNK_BYTES) {
+        checksum.write(chunk);
+        pace.spend(chunk.len() / BYTES_PER_STEP).await;
+    }
+    checksum
+}
+
+/// The options of RESTORE.
+#[derive(Debug, Clone, Copy, Default)]
+struct Options {
+    is_replace: bool,
+    is_absolute: bool,
+    idle_s: Option<u64>,
+    frequency: Option<u8>,
+}
+
+impl Options {
+    fn parse(mut args: &[&[u8]]) -> Result<Self, CommandError> {
+        let mut options = Self::default();
+        while let [option, rest @ ..] = args {
+            args = rest;
+            match rest {
+                _ if is_option(option, "replace") => options.is_replace = true,
+                _ if is_option(option, "absttl") => options.is_absolute = true,
+                [seconds, rest @ ..] if options.frequency.is_none() && is_option(option, "idletime") => {
+                    options.idle_s = Some(parse(seconds)?.try_into().map_err(|_| CommandError::IdleTime)?);
+                    args = rest;
+                }
+                [count, rest @ ..] if options.idle_s.is_none() && is_option(option, "freq") => {
+                    options.frequency = Some(parse(count)?.try_into().map_err(|_| CommandError::Frequency)?);
+                    args = rest;
+                }
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`.
+pub(crate) fn restore(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    let [key, ttl, payload, options @ ..] = args else { return Err(CommandError::Arity("restore")) };
+    let options = Options::parse(options)?;
+    let (place, key) = (store.place_for_write(key)?, key.to_vec());
+    if store.touch(place, &key, now_ms).is_some() && !options.is_replace {
+        return Err(CommandError::BusyKey);
+    }
+    let ttl_ms = u64::try_from(parse(ttl)?).map_err(|_| CommandError::NegativeTtl)?;
+    let expires_at_ms =
+        (ttl_ms != 0).then_some(if options.is_absolute { ttl_ms } else { now_ms.saturating_add(ttl_ms) });
+    if Some(EXPIRY_MS_MAX) < expires_at_ms {
+        return Err(CommandError::ExpireTime("restore"));
+    }
+    store.compute(&[], &[payload], reply, deserialize, move |store, value| {
+        if expires_at_ms.is_some_and(|at| at <= now_ms) {
+            value.into_large().into_iter().for_each(|body| store.garbage.push_large(body));
+            store.remove(place, &key);
+            return;
+        }
+        value.put(store, place, &key, expires_at_ms);
+        if let Some(record) = store.find(place, &key) {
+            record.set_mark(store.usage.restored_mark(record.mark(), options.idle_s, options.frequency));
+        }
+    })
+}
+
+/// Begins to read a payload, unless it could only be refused after a long time.
+pub(crate) fn open_payload(payload: &[u8]) -> Result<Parts<'_>, CommandError> {
+    let parts = Parts::new(payload, PART_BYTES_MAX)?;
+    parts.indivisible().map_or(Ok(parts), |what| Err(CommandError::NotRestored(what)))
+}
+
+/// Begins to read a payload, if it is that of a stream.
+pub(crate) fn open_stream(payload: &[u8]) -> Option<(Parts<'_>, StreamPieces<'_>)> {
+    let parts = Parts::new(payload, PART_BYTES_MAX).ok()?;
+    parts.stream().map(|pieces| (parts, pieces))
+}
+
+/// The value of the payload that is the only argument.
+async fn deserialize(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored, CommandError> {
+    let payload = call.args.first().copied().unwrap_or_default();
+    call.pace.expect(payload.len() / BYTES_PER_STEP).await;
+    if let Some((parts, pieces)) = open_stream(payload)
+        && level::SCRIPTS <= inputs.look(|reader| reader.store().level)
+    {
+        parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
+        let stream = stream::deserialize(pieces, call).await?;
+        call.reply.ok();
+        return Ok(Restored::Stream(stream));
+    }
+    let mut parts = open_payload(payload)?;
+    let has_timed = level::SCRIPTS <= inputs.look(|reader| reader.store().level);
+    if !has_timed && parts.is_expiring_table() {
+        return Err(NO_EXPIRING_FIELDS);
+    }
+    parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
+    let first = parts.next().unwrap_or_else(|| Err(ReadError::Empty.into()))?;
+    if !has_timed && matches!(&first, rdb::Value::Hash(hash) if hash.has_expiries()) {
+        return Err(NO_EXPIRING_FIELDS);
+    }
+    let (mut value, mut bytes) = (Restored::new(&first, inputs.thresholds())?, 0);
+    for part in [Ok(first)].into_iter().chain(parts) {
+        let added = async { value.add(part?, &mut bytes, &mut call.pace).await }.await;
+        if let Err(error) = added {
+            call.garbage.extend(value.into_large());
+            return Err(error);
+        }
+    }
+    call.reply.ok();
+    Ok(value)
+}
+
+/// A value that is being restored.
+enum Restored {
+    String(Vec<u8>),
+    List(ListMut),
+    Set(SetMut),
+    Hash(HashMut),
+    SortedSet(SortedSetMut),
+    Stream(Stream),
+}
+
+impl Restored {
+    /// An empty one of the type of a part.
+    fn new(part: &rdb::Value, thresholds: Thresholds) -> Result<Self, CommandError> {
+        Ok(match part {
+            rdb::Value::String(_) => Self::String(Vec::new()),
+            rdb::Value::List(_) => Self::List(ListMut::building()),
+            rdb::Value::Set(_) => Self::Set(Collection::new(thresholds, Vec::new())),
+            rdb::Value::Hash(_) => Self::Hash(Collection::new(thresholds, Vec::new())),
+            rdb::Value::SortedSet(_) => Self::SortedSet(Collection::new(thresholds, Vec::new())),
+            rdb::Value::Stream(_) => return Err(CommandError::NotRestored("streams")),
+        })
+    }
+
+    /// Adds a part; `bytes` counts those of all texts.
+    async fn add(&mut self, part: rdb::Value, bytes: &mut usize, pace: &mut Pace) -> Done {
+        let mut count = |text: &[u8], steps: usize| {
+            *bytes += 1 + text.len();
+            match () {
+                () if VALUE_BYTES_MAX < text.len() => Err(CommandError::ValueTooLong),
+                () if MADE_BYTES_MAX < *bytes => Err(CommandError::RestoreTooLarge),
+                () => Ok(pace.spend(steps + text.len() / BYTES_PER_STEP)),
+            }
+        };
+        match (self, part) {
+            (Self::String(string), rdb::Value::String(text)) => {
+                count(&text, 1)?.await;
+                *string = text;
+            }
+            (Self::List(list), rdb::Value::List(items)) => {
+                for item in &items {
+                    count(item, CHANGE / 2)?.await;
+                    End::Right.push(list, item);
+                }
+            }
+            (Self::Set(set), rdb::Value::Set(members)) => {
+                for member in &members {
+                    count(member, CHANGE)?.await;
+                    set.insert(Element::new(member)).then_some(()).ok_or(DUPLICATE)?;
+                }
+            }
+            (Self::Hash(hash), rdb::Value::Hash(fields)) => {
+                for (field, value, expiry) in fields.iter() {
+                    count(field, CHANGE)?.await;
+                    count(value, expiry.map_or(1, |_| 2 * CHANGE))?.await;
+                    let expiry = expiry.map(|at| at.min(FIELD_EXPIRY_MS_MAX));
+                    hash.insert_with_expiry(Element::new(field), Element::new(value), expiry)
+                        .then_some(())
+                        .ok_or(DUPLICATE)?;
+                }
+            }
+            (Self::SortedSet(set), rdb::Value::SortedSet(entries)) => {
+                for (member, score) in entries.iter() {
+                    count(member, 2 * CHANGE)?.await;
+                    let len = set.as_sorted_set().len();
+                    set.update(Element::new(member), |_| Some(score));
+                    (len < set.as_sorted_set().len()).then_some(()).ok_or(DUPLICATE)?;
+                }
+            }
+            _ => unreachable!("the parts of a payload are of one type"),
+        }
+        Ok(())
+    }
+
+    /// What goes into a record: a collection, or else a string.
+    fn close(self) -> Result<(Kind, Form), Vec<u8>> {
+        match self {
+            Self::String(string) => Err(string),
+            Self::List(list) => Ok(list.built().close()),
+            Self::Set(set) => Ok(set.close()),
+            Self::Hash(hash) => Ok(hash.close()),
+            Self::SortedSet(set) => Ok(set.close()),
+            Self::Stream(stream) => Ok((Kind::Stream, Form::Large(stream.into_body()))),
+        }
+    }
+
+    fn put(self, store: &mut Store, place: Place, key: &[u8], expires_at_ms: Option<u64>) {
+        match self.close() {
+            Ok(form) => store.put_form(place, store.find_at(place, key), key, form, expires_at_ms),
+            Err(string) => store.put(place, Content::new(place.name(key), &string, expires_at_ms)),
+        }
+    }
+
+    fn into_large(self) -> Option<Body> {
+        self.close().ok()?.1.into_large()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_rdb::{Dialect, Hash, Value, dump, write};
+    use ringfort_resp::Command;
+
+    use crate::commands::testing::{START_MS, Session};
+
+    fn restore(session: &mut Session, ttl: &str, payload: &[u8], options: &str) -> String {
+        let mut args = vec![&b"k"[..], ttl.as_bytes(), payload];
+        args.extend(options.split_whitespace().map(str::as_bytes));
+        String::from_utf8(session.run_args(Command::Restore, &args)).unwrap().trim_end().to_owned()
+    }
+
+    #[test]
+    fn options_say_what_is_replaced_and_when_it_expires() {
+        let (mut session, payload) = (Session::new(), dump(&Value::String(b"v".into()), Dialect::Redis));
+        assert_eq!(restore(&mut session, "5000", &payload, "IDLETIME 70"), "+OK");
+        session.script("OBJECT IDLETIME k -> :70 \n PTTL k -> :5000 \n GET k -> $1|v \n DUMP none -> $-1");
+        assert_eq!(restore(&mut session, "0", &payload, ""), "-BUSYKEY Target key name already exists.");
+        assert_eq!(restore(&mut session, "0", &payload, "REPLACE"), "+OK");
+        session.script("PTTL k -> :-1");
+        assert_eq!(restore(&mut session, &START_MS.to_string(), &payload, "REPLACE ABSTTL"), "+OK");
+        session.script("DBSIZE -> :0");
+    }
+
+    #[test]
+    fn a_payload_that_is_refused_replaces_nothing() {
+        let mut session = Session::new();
+        session.run("SET k old");
+        let mut expiring = Hash::default();
+        expiring.push(b"f", b"v", Some(START_MS + 1));
+        expiring.push(b"f", b"v", None);
+        let far_apart = (0..1000).chain([0]).map(|n| n.to_string()).collect();
+        for (value, error) in [
+            (Value::Set(far_apart), "-ERR Bad data format"),
+            (Value::List(Default::default()), "-ERR Bad data format"),
+            (Value::Hash(expiring), "-ERR Bad data format"),
+        ] {
+            let mut payload = dump(&value, Dialect::Redis);
+            assert_eq!(restore(&mut session, "0", &payload, "REPLACE"), error);
+            let version_at = payload.len() - 10;
+            payload[version_at] = 77;
+            assert_eq!(
+                restore(&mut session, "0", &payload, "REPLACE"),
+                "-ERR DUMP payload version or checksum are wrong"
+            );
+        }
+        let mut damaged = dump(&Value::String(b"v".into()), Dialect::Redis);
+        damaged[2] ^= 1;
+        assert!(restore(&mut session, "0", &damaged, "REPLACE").ends_with("checksum are wrong"));
+        // A set as a listpack of 3 MiB.
+        let mut packed = vec![20];
+        write::text(&vec![1; 3 << 20], &mut packed);
+        write::seal(11, &mut packed);
+        assert!(restore(&mut session, "0", &packed, "REPLACE").contains("copy the value in parts"));
+        session.script("GET k -> $3|old");
+    }
+}

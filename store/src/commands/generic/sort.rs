@@ -1,0 +1,349 @@
+//! SORT and SORT_RO.
+//!
+//! Texts are compared by their bytes, whatever the locale: replicas must agree. As in a Redis Cluster since 7.4, the keys that
+//! BY and GET make must lie in the slot of the sorted key, by a hash tag in front of the `*`.
+
+use core::{cmp::Ordering, ops::Range};
+
+use ringfort_rdb::Texts;
+use ringfort_resp::{Command, ReplyWriter};
+use ringfort_ring::slot_of;
+
+use crate::{
+    KEY_BYTES_MAX, MADE_BYTES_MAX, Store,
+    commands::{
+        Done, c_str,
+        collection::write_optional,
+        is_option,
+        list::{End, parse},
+    },
+    error::CommandError,
+    keyspace::Reader,
+    task::{BYTES_PER_STEP, Begun, Call, Inputs, PARSED_BYTES_PER_STEP, Pace, SEARCH},
+    types::{
+        Collection as _, ListMut,
+        element::{Digits, Element},
+        score,
+        value::Value,
+    },
+};
+
+/// Steps to append an element to a list.
+const APPEND: usize = 4;
+
+/// What SORT is asked for.
+#[derive(Debug, Default)]
+pub(crate) struct Query<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) target: Option<&'a [u8]>,
+    /// What is told of each element; nothing: the element itself.
+    pub(crate) gets: Vec<Pattern<'a>>,
+    /// What elements are compared by.
+    by: Pattern<'a>,
+    /// Offset and count.
+    limit: Option<(i64, i64)>,
+    is_descending: bool,
+    is_alpha: bool,
+}
+
+/// How BY and GET get from an element to a text.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Pattern<'a> {
+    /// It is the element.
+    #[default]
+    Own,
+    /// There is none: the pattern has no `*`.
+    Nothing,
+    /// It is the string, or a field of the hash, whose key has the element between two texts.
+    Key { before: &'a [u8], behind: &'a [u8], field: Option<&'a [u8]> },
+}
+
+impl<'a> Pattern<'a> {
+    /// Reads `before*behind->field`, of the option `name`.
+    fn parse(text: &'a [u8], key: &[u8], name: &'static str) -> Result<Self, CommandError> {
+        let Some(star) = c_str(text).iter().position(|byte| *byte == b'*') else { return Ok(Self::Nothing) };
+        let (before, rest) = (&text[..star], &text[star + 1..]);
+        let mut tag = before.iter().skip_while(|byte| **byte != b'{').skip(1);
+        let has_tag = tag.position(|byte| *byte == b'}').is_some_and(|len| len != 0);
+        if !has_tag || slot_of(before) != slot_of(key) {
+            return Err(CommandError::PatternSlot(name));
+        }
+        Ok(match c_str(rest).windows(3).position(|part| part.starts_with(b"->")) {
+            Some(arrow) => Self::Key { before, behind: &rest[..arrow], field: Some(&rest[arrow + 2..]) },
+            None => Self::Key { before, behind: rest, field: None },
+        })
+    }
+
+    /// Has `take` take the text of an element. Returns what that does, and the steps of it all.
+    fn follow<T>(
+        self,
+        element: Element<'_>,
+        inputs: Inputs<'_>,
+        take: impl FnOnce(Option<Element<'_>>) -> T,
+    ) -> (T, usize) {
+        let take = |found: Option<Element<'_>>, steps: usize| {
+            (take(found), steps + found.map_or(0, |found| found.encoded_len()) / BYTES_PER_STEP)
+        };
+        match self {
+            Self::Own => take(Some(element), 1),
+            Self::Key { before, behind, field } if before.len() + behind.len() <= KEY_BYTES_MAX => inputs
+                .look(|reader| {
+                    let key = [before, element.text(&mut Digits::default()), behind].concat();
+                    let mut steps = SEARCH;
+                    let found = reader.get(&key).ok().flatten().and_then(|record| match field {
+                        Some(field) => {
+                            let hash = record.hash().ok()?.at(inputs.now_ms);
+                            steps += hash.search_steps();
+                            hash.get(Element::new(field))
+                        }
+                        None => record.string().ok().map(Element::new),
+                    });
+                    take(found, steps + (key.len() + field.map_or(0, <[u8]>::len)) / BYTES_PER_STEP)
+                }),
+            Self::Key { .. } | Self::Nothing => take(None, 1),
+        }
+    }
+}
+
+impl<'a> Query<'a> {
+    /// Reads `key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`.
+    pub(crate) fn parse(command: Command, args: &[&'a [u8]]) -> Result<Self, CommandError> {
+        let [key, options @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
+        let (mut query, mut options) = (Self { key, ..Self::default() }, options);
+        while let [option, rest @ ..] = options {
+            options = rest;
+            match rest {
+                _ if is_option(option, "asc") => query.is_descending = false,
+                _ if is_option(option, "desc") => query.is_descending = true,
+                _ if is_option(option, "alpha") => query.is_alpha = true,
+                [offset, count, rest @ ..] if is_option(option, "limit") => {
+                    (query.limit, options) = (Some((parse(offset)?, parse(count)?)), rest);
+                }
+                [target, rest @ ..] if command == Command::Sort && is_option(option, "store") => {
+                    (query.target, options) = (Some(*target), rest);
+                }
+                [text, rest @ ..] if is_option(option, "by") => {
+                    let by = Pattern::parse(text, key, "BY")?;
+                    // As in Redis, a later BY does not undo one that asks for no order.
+                    (query.by, options) = (if query.by == Pattern::Nothing { query.by } else { by }, rest);
+                }
+                [text, rest @ ..] if is_option(option, "get") => {
+                    query.gets.push(if c_str(text) == b"#" {
+                        Pattern::Own
+                    } else {
+                        Pattern::parse(text, key, "GET")?
+                    });
+                    options = rest;
+                }
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        if query.gets.is_empty() {
+            query.gets.push(Pattern::Own);
+        }
+        Ok(query)
+    }
+
+    /// The numbers of those of so many sorted elements that are asked for.
+    pub(crate) fn numbers(&self, len: usize) -> Range<usize> {
+        let (offset, count) = self.limit.unwrap_or((0, -1));
+        let start = usize::try_from(offset).unwrap_or(0).min(len);
+        start..start + usize::try_from(count).unwrap_or(usize::MAX).min(len - start)
+    }
+
+    /// The elements that are asked for, in their order.
+    async fn elements<'v>(&self, inputs: Inputs<'v>, pace: &mut Pace) -> Result<Elements<'v>, CommandError> {
+        let value = inputs.first();
+        let (len, bytes) = value.size();
+        let numbers = self.numbers(len);
+        // A set has no order of its own: what is stored of it is sorted all the same, as in Redis.
+        let is_forced = self.by == Pattern::Nothing && self.target.is_some() && value.set().is_ok();
+        if self.by == Pattern::Nothing && !is_forced {
+            return Ok(Box::new(walk(value, numbers.start, self.is_descending)?.take(numbers.len())));
+        }
+        let elements = walk(value, 0, false)?;
+        pace.expect(len).await;
+        let turn = |order: Ordering| if self.is_descending { order.reverse() } else { order };
+        let mut items = Vec::with_capacity(len);
+        if self.is_alpha && matches!(self.by, Pattern::Key { .. }) {
+            let (texts, bytes) = self.weights(elements, inputs, pace).await?;
+            let mut weighed = Vec::with_capacity(len);
+            for item in texts.iter().zip(walk(value, 0, false)?) {
+                weighed.push(item);
+                pace.spend(1).await;
+            }
+            pace.sort(&mut weighed, bytes, |a, b| turn(a.0.cmp(b.0))).await;
+            for (_, element) in weighed {
+                items.push((0.0, element));
+                pace.spend(1).await;
+            }
+        } else {
+            let by = if self.is_alpha { Pattern::Nothing } else { self.by };
+            for element in elements {
+                let parse = |found: Element<'_>| (number(found), found.encoded_len() / PARSED_BYTES_PER_STEP);
+                let ((number, parse_steps), steps) =
+                    by.follow(element, inputs, |found| found.map_or((Some(0.0), 0), parse));
+                pace.spend(steps + parse_steps).await;
+                items.push((number.ok_or(CommandError::SortScore)?, element));
+            }
+            pace.sort(&mut items, bytes, |a, b| {
+                turn(score::compare(a.0, b.0).then_with(|| a.1.cmp_text(b.1)))
+            })
+            .await;
+        }
+        Ok(Box::new(numbers.map(move |n| items[n].1)))
+    }
+
+    /// The texts that BY finds, and their bytes. Each stands behind one more byte, so that none at all is less than an empty one.
+    async fn weights(
+        &self,
+        elements: Elements<'_>,
+        inputs: Inputs<'_>,
+        pace: &mut Pace,
+    ) -> Result<(Texts, usize), CommandError> {
+        let (mut texts, mut bytes) = (Texts::default(), 0);
+        for element in elements {
+            let copy = |found: Element<'_>| [b"+", found.text(&mut Digits::default())].concat();
+            let (text, steps) = self.by.follow(element, inputs, |found| found.map(copy).unwrap_or_default());
+            bytes += text.len();
+            if MADE_BYTES_MAX < bytes {
+                return Err(CommandError::SortTooLarge);
+            }
+            texts.push(&text);
+            pace.spend(steps).await;
+        }
+        Ok((texts, bytes))
+    }
+}
+
+type Elements<'a> = Box<dyn Iterator<Item = Element<'a>> + 'a>;
+
+/// The elements of a list, a set or a sorted set in its own order, but for the first `passed`. A set cannot be reversed.
+fn walk(value: Value<'_>, passed: usize, is_reversed: bool) -> Result<Elements<'_>, CommandError> {
+    let (len, _) = value.size();
+    if let Ok(list) = value.list() {
+        return Ok(if is_reversed {
+            Box::new(list.iter_before(len - passed))
+        } else {
+            Box::new(list.iter_at(passed))
+        });
+    }
+    if let Ok(set) = value.set() {
+        return Ok(Box::new(set.iter_at(passed)));
+    }
+    let numbers = if is_reversed { 0..len - passed } else { passed..len };
+    Ok(Box::new(value.sorted_set()?.range(numbers, is_reversed).map(|(member, _)| member)))
+}
+
+/// The number that an element says.
+fn number(element: Element<'_>) -> Option<f64> {
+    match element {
+        Element::Integer(integer) => Some(integer as f64),
+        Element::Text(text) => score::parse_weight(text),
+    }
+}
+
+/// `SORT_RO key [options]`.
+pub(crate) fn sort_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let query = Query::parse(Command::SortRo, args)?;
+    reader.walk(&[query.key], args, reply, write_sorted)?;
+    if query.gets.iter().chain([&query.by]).any(|pattern| matches!(pattern, Pattern::Key { .. })) {
+        reader.needs_keyspace();
+    }
+    Ok(())
+}
+
+/// `SORT key [options]`; with STORE, how long the list is that the destination holds now.
+pub(crate) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    let query = Query::parse(Command::Sort, args)?;
+    match query.target {
+        Some(target) => store.compute_into(target, &[query.key], args, reply, list_of_sorted),
+        None => store.compute(&[query.key], args, reply, write_sorted, |_, ()| {}),
+    }
+}
+
+async fn write_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Done {
+    let query = Query::parse(Command::Sort, call.args)?;
+    let len = query.numbers(inputs.first().size().0).len() * query.gets.len();
+    call.pace.expect(len).await;
+    call.reserve(len);
+    call.reply.array(len);
+    for element in query.elements(inputs, &mut call.pace).await? {
+        for get in &query.gets {
+            let ((), steps) = get.follow(element, inputs, |found| write_optional(found, &mut call.reply));
+            call.check_reply_len().map_err(|_| CommandError::ItemsTooLong)?;
+            call.pace.spend(steps).await;
+        }
+    }
+    Ok(())
+}
+
+async fn list_of_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<ListMut, CommandError> {
+    let query = Query::parse(Command::Sort, call.args)?;
+    let mut list = ListMut::building();
+    let bytes_max = MADE_BYTES_MAX.max(inputs.first().size().1);
+    for element in query.elements(inputs, &mut call.pace).await? {
+        for get in &query.gets {
+            let ((), steps) = get.follow(element, inputs, |found| {
+                End::Right.push(&mut list, found.unwrap_or(Element::Text(b"")).text(&mut Digits::default()));
+            });
+            if bytes_max < list.as_list().bytes_len() {
+                call.garbage.extend(list.into_large());
+                return Err(CommandError::SortTooLarge);
+            }
+            call.pace.spend(APPEND + steps).await;
+        }
+    }
+    call.reply.integer(list.as_list().len() as i64);
+    Ok(list.built())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::testing::Session;
+
+    #[test]
+    fn numbers_and_texts_are_sorted() {
+        Session::new().script(
+            "RPUSH l 10 9 1.5 -3 -> :4
+             SORT l -> *4|$2|-3|$3|1.5|$1|9|$2|10
+             SORT_RO l ALPHA DESC LIMIT 1 2 -> *2|$2|10|$3|1.5
+             SORT l BY nosort DESC LIMIT 1 -1 -> *3|$3|1.5|$1|9|$2|10
+             SORT l LIMIT 0 1 STORE l -> :1
+             LRANGE l 0 -1 -> *1|$2|-3
+             SORT none STORE l -> :0
+             EXISTS l -> :0
+             SADD s b a -> :2
+             SORT s -> -ERR One or more scores can't be converted into double
+             SORT s BY nosort STORE l -> :2
+             LRANGE l 0 -1 -> *2|$1|a|$1|b
+             SORT_RO s STORE l -> -ERR syntax error",
+        );
+    }
+
+    #[test]
+    fn patterns_lead_to_keys_of_the_same_slot() {
+        let mut session = Session::new();
+        session.script(
+            "RPUSH {u}ids 1 2 3 -> :3
+             MSET {u}age:1 40 {u}age:2 30 -> +OK
+             HSET {u}:1 name ann -> :1
+             SORT {u}ids BY {u}age:* GET # GET {u}:*->name -> *6|$1|3|$-1|$1|2|$-1|$1|1|$3|ann
+             SORT {u}ids BY {u}:*->name ALPHA DESC -> *3|$1|1|$1|2|$1|3
+             SORT {u}ids GET {u}age:* STORE {u}to -> :3
+             LRANGE {u}to 0 -1 -> *3|$2|40|$2|30|$0",
+        );
+        for pattern in ["age:*", "{v}*", "*{u}", "{u*}", "{}{u}*"] {
+            assert!(
+                session
+                    .run(&format!("SORT {{u}}ids BY {pattern}"))
+                    .starts_with("-ERR BY option of SORT denied")
+            );
+            assert!(
+                session
+                    .run(&format!("SORT {{u}}ids GET {pattern}"))
+                    .starts_with("-ERR GET option of SORT denied")
+            );
+        }
+    }
+}

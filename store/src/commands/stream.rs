@@ -1,0 +1,82 @@
+//! The commands of streams. Each looks at its arguments and its key in the order in which Redis 7.2 does, so that of two mistakes
+//! the same one is told.
+
+mod add;
+mod claim;
+mod error;
+mod group;
+mod growth;
+mod ids;
+mod info;
+mod payload;
+mod pending;
+mod range;
+mod read;
+mod replies;
+#[cfg(test)]
+mod tests;
+
+use ringfort_resp::{Command, ReplyWriter};
+
+pub(crate) use error::StreamError;
+pub(crate) use growth::{growth_max, restored_bytes};
+pub use ids::parse_stream_id;
+pub(super) use payload::{deserialize, serialize};
+
+use super::{Done, list::parse};
+use crate::{Store, error::CommandError, keyspace::Reader, task::Begun};
+
+/// Executes one that may change a stream.
+pub(super) fn write(
+    store: &mut Store,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Begun {
+    match command {
+        Command::XAdd => add::xadd(store, args, reply).map(|()| None),
+        Command::XTrim => add::xtrim(store, args, reply).map(|()| None),
+        Command::XSetId => add::xsetid(store, args, reply).map(|()| None),
+        Command::XDel => add::xdel(store, args, reply),
+        Command::XGroup => group::xgroup(store, args, reply),
+        Command::XReadGroup => read::xreadgroup(store, args, reply),
+        Command::XAck => pending::xack(store, args, reply),
+        Command::XClaim => claim::xclaim(store, args, reply),
+        Command::XAutoClaim => claim::xautoclaim(store, args, reply),
+        _ => Err(CommandError::NotServed),
+    }
+}
+
+/// Executes one that changes nothing.
+#[inline(never)]
+pub(super) fn read(
+    reader: &mut Reader<'_>,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Done {
+    match command {
+        Command::XLen => range::xlen(reader, args, reply),
+        Command::XRange | Command::XRevRange => range::xrange(reader, command, args, reply),
+        Command::XRead => read::xread(reader, args, reply),
+        Command::XPending => pending::xpending(reader, args, reply),
+        Command::XInfo => info::xinfo(reader, args, reply),
+        _ => Err(CommandError::NotServed),
+    }
+}
+
+/// Reads a number of which a negative one counts as 0.
+fn parse_clamped(text: &[u8]) -> Result<u64, CommandError> {
+    parse(text).map(|number| number.try_into().unwrap_or(0))
+}
+
+/// A limit of which 0 means none.
+fn or_all(count: u64) -> usize {
+    if count == 0 { usize::MAX } else { count as usize }
+}
+
+/// The name of the subcommand, such as `xinfo|groups`.
+fn subcommand(command: Command, args: &[&[u8]]) -> Result<&'static str, CommandError> {
+    let spec = command.spec().judge(args.iter().copied());
+    spec.map(|spec| spec.name).map_err(|error| CommandError::Quoting(error.as_bytes().into()))
+}

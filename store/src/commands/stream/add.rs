@@ -1,0 +1,231 @@
+//! What changes the entries of a stream: XADD, XTRIM, XDEL, XSETID.
+
+use ringfort_resp::{Command, ReplyWriter};
+
+use super::{
+    StreamError,
+    ids::{self, Wanted},
+    or_all,
+    replies::write_id,
+};
+use crate::{
+    Event, Store,
+    commands::{Done, c_str, is_option, list::parse},
+    error::CommandError,
+    task::{Begun, CHANGE, SEARCH, SPLIT},
+    types::{
+        large::Body,
+        stream::{Entry, Stream, StreamId},
+    },
+};
+
+/// Most entries that `~` removes without a LIMIT, as in Redis.
+const DEFAULT_LIMIT: u64 = 10_000;
+
+/// What trimming keeps.
+#[derive(Debug, Clone, Copy)]
+enum Bound {
+    MaxLen(u64),
+    MinId(StreamId),
+}
+
+/// The options of XADD and XTRIM.
+#[derive(Debug, Default)]
+struct Options {
+    bound: Option<Bound>,
+    is_approximate: bool,
+    limit: Option<u64>,
+    needs_stream: bool,
+    id: Option<Wanted>,
+}
+
+impl Options {
+    /// Takes them off the arguments, up to XADD's ID.
+    fn take(command: Command, args: &mut &[&[u8]]) -> Result<Self, CommandError> {
+        let (mut options, is_add) = (Self::default(), command == Command::XAdd);
+        while options.id.is_none()
+            && let Some(&word) = args.split_off_first()
+        {
+            match *args {
+                _ if is_add && word == b"*" => options.id = Some(Wanted::Any),
+                [_, ..] if is_option(word, "maxlen") || is_option(word, "minid") => {
+                    options.take_bound(word, args)?
+                }
+                [limit, rest @ ..] if is_option(word, "limit") => {
+                    options.limit = Some(parse(limit)?.try_into().map_err(|_| StreamError::NegativeLimit)?);
+                    *args = rest;
+                }
+                _ if !is_add => return Err(CommandError::Syntax),
+                _ if is_option(word, "nomkstream") => options.needs_stream = true,
+                _ => options.id = Some(Wanted::parse(word)?),
+            }
+        }
+        match (options.bound, options.limit) {
+            (None, Some(1..)) => Err(StreamError::LimitWithoutBound.into()),
+            (None, _) if !is_add => Err(StreamError::NoBound.into()),
+            (_, Some(_)) if !options.is_approximate => Err(StreamError::ExactLimit.into()),
+            _ => Ok(options),
+        }
+    }
+
+    fn take_bound(&mut self, name: &[u8], args: &mut &[&[u8]]) -> Done {
+        if self.bound.is_some() {
+            return Err(StreamError::TwoBounds.into());
+        }
+        if let [sign, _, ..] = *args
+            && let sign @ (b"~" | b"=") = c_str(sign)
+        {
+            self.is_approximate = sign == b"~";
+            args.split_off_first();
+        }
+        let text = args.split_off_first().ok_or(CommandError::Syntax)?;
+        self.bound = Some(match is_option(name, "minid") {
+            true => Bound::MinId(ids::exact(text)?),
+            false => Bound::MaxLen(parse(text)?.try_into().map_err(|_| StreamError::NegativeMaxLen)?),
+        });
+        Ok(())
+    }
+
+    /// Trims a stream; returns how many entries went, and what is to be freed little by little.
+    fn trim(&self, stream: &mut Stream) -> (u64, Option<Body>) {
+        let mut excess = match self.bound {
+            None => 0,
+            Some(Bound::MaxLen(len)) => stream.len().saturating_sub(len),
+            Some(Bound::MinId(id)) => stream.entries.rank(id),
+        };
+        if self.is_approximate {
+            excess = excess.min(or_all(self.limit.unwrap_or(DEFAULT_LIMIT)) as u64);
+            if excess < stream.len() {
+                excess -= excess % stream.block_len();
+            }
+        }
+        (excess, if excess == 0 { None } else { stream.remove_first(excess) })
+    }
+}
+
+/// Steps of work to remove so many of the first entries: few go one by one, and many by a cut.
+fn trim_steps(trimmed: u64) -> usize {
+    (trimmed as usize * CHANGE).min(SPLIT)
+}
+
+/// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value [field value ...]`: the ID.
+pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let Some(key) = args.split_off_first() else { return Err(CommandError::Arity("xadd")) };
+    let options = Options::take(Command::XAdd, &mut args)?;
+    let wanted = match options.id.filter(|_| !args.is_empty() && args.len().is_multiple_of(2)) {
+        None => return Err(CommandError::Arity("xadd")),
+        Some(Wanted::Exactly(StreamId::MIN)) => return Err(StreamError::IdZero.into()),
+        Some(wanted) => wanted,
+    };
+    let (place, now_ms) = (store.place_for_write(key)?, store.usage.log_time_ms);
+    let at = store.touch_at(place, key, now_ms);
+    let stream = at.map(|at| store.record(place, at).value()).unwrap_or_default().stream()?;
+    if stream.is_none() && options.needs_stream {
+        reply.null();
+        return Ok(());
+    }
+    let id = wanted.after(stream.map_or(StreamId::MIN, |stream| stream.last_id), now_ms)?;
+    let mut memory = core::mem::take(&mut store.memory);
+    let entry = Entry::new(id, args.iter().copied(), &mut memory).ok_or(StreamError::EntryTooLarge)?;
+    let add = |stream: &mut Stream| {
+        stream.push(&entry);
+        options.trim(stream)
+    };
+    let (trimmed, garbage) = if let Some(at) = at {
+        store.changes.push(Event::XAdd, place.name(key));
+        store.update_stream(place, at, add).unwrap_or_default()
+    } else {
+        let mut stream = Stream::default();
+        let added = add(&mut stream);
+        store.put_stream(place, key, stream, Event::XAdd);
+        added
+    };
+    // The entry is encoded, and then copied into its leaf.
+    store.count_work(CHANGE + trim_steps(trimmed));
+    store.count_bytes(2 * entry.sum().bytes as usize);
+    if trimmed != 0 {
+        store.changes.push(Event::XTrim, place.name(key));
+        garbage.into_iter().for_each(|part| store.garbage.push_large(part));
+    }
+    store.keep_memory(memory);
+    write_id(id, reply);
+    Ok(())
+}
+
+/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`: how many entries went.
+pub(super) fn xtrim(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let key = args.split_off_first().ok_or(CommandError::Arity("xtrim"))?;
+    let options = Options::take(Command::XTrim, &mut args)?;
+    let (mut trimmed, mut garbage) = (0, None);
+    if store.touch_stream(key)?.is_some() {
+        store.edit_stream(key, |stream| {
+            (trimmed, garbage) = options.trim(stream);
+            (trimmed != 0).then_some(Event::XTrim)
+        })?;
+    }
+    garbage.into_iter().for_each(|part| store.garbage.push_large(part));
+    store.count_work(trim_steps(trimmed));
+    reply.integer(trimmed as i64);
+    Ok(())
+}
+
+/// `XDEL key id [id ...]`: how many entries went.
+pub(super) fn xdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    let [key, ids @ ..] = args else { return Err(CommandError::Arity("xdel")) };
+    if store.touch_stream(key)?.is_none() {
+        reply.integer(0);
+        return Ok(None);
+    }
+    let ids = ids::all_exact(ids)?;
+    store.edit_streams_in_turns(&[key], &[], reply, ids.len() * CHANGE, async move |stream, call| {
+        let mut deleted = 0;
+        for &id in &ids {
+            let is_deleted = stream.entries.remove_id(id);
+            if is_deleted {
+                stream.max_deleted_id = stream.max_deleted_id.max(id);
+                deleted += 1;
+            }
+            call.pace.spend(if is_deleted { CHANGE } else { SEARCH / 2 }).await;
+        }
+        call.reply.integer(deleted);
+        (deleted != 0).then_some(Event::XDel)
+    })
+}
+
+/// `XSETID key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]`.
+pub(super) fn xsetid(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let [key, id, options @ ..] = args else { return Err(CommandError::Arity("xsetid")) };
+    let (id, mut added, mut deleted) = (ids::exact(id)?, None, None);
+    for option in options.chunks(2) {
+        match option {
+            [name, count] if is_option(name, "entriesadded") => {
+                added = Some(u64::try_from(parse(count)?).map_err(|_| StreamError::NegativeAdded)?);
+            }
+            [name, text] if is_option(name, "maxdeletedid") => {
+                deleted = Some(ids::exact(text)?).filter(|deleted| *deleted != StreamId::MIN);
+                if Some(id) < deleted {
+                    return Err(StreamError::BelowGivenDeleted.into());
+                }
+            }
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    let stream = store.touch_stream(key)?.ok_or(CommandError::NoSuchKey)?;
+    if id < stream.max_deleted_id {
+        return Err(StreamError::BelowDeleted.into());
+    }
+    if stream.entries.last().is_some_and(|last| id < last.id) {
+        return Err(StreamError::BelowLastEntry.into());
+    }
+    if added.is_some_and(|added| added < stream.len()) {
+        return Err(StreamError::AddedBelowLen.into());
+    }
+    store.edit_stream(key, |stream| {
+        stream.last_id = id;
+        stream.entries_added = added.unwrap_or(stream.entries_added);
+        stream.max_deleted_id = deleted.unwrap_or(stream.max_deleted_id);
+        Some(Event::XSetId)
+    })?;
+    reply.ok();
+    Ok(())
+}

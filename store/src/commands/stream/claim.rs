@@ -1,0 +1,196 @@
+//! XCLAIM and XAUTOCLAIM. What does not fit the reply is not claimed.
+
+use ringfort_resp::ReplyWriter;
+
+use super::{
+    StreamError,
+    error::{no_key_or_group, quoting},
+    group::Visit,
+    ids,
+    replies::{REPLY_ID_BYTES_MAX, entry_steps, write_id},
+};
+use crate::{
+    Store,
+    commands::{Done, is_option},
+    error::CommandError,
+    number::parse_i64,
+    task::{Begun, CHANGE, Call},
+    types::stream::{Group, Stream, StreamId},
+};
+
+/// Steps in which an entry is found and changes its consumer.
+const CLAIM: usize = 4 * CHANGE;
+/// XAUTOCLAIM's COUNT: without one, the greatest, and how many pending entries it looks at for each. All as in Redis.
+const DEFAULT_COUNT: usize = 100;
+const COUNT_MAX: i64 = i64::MAX / 16;
+const LOOKS_PER_COUNT: usize = 10;
+
+/// Which entries are claimed, and what becomes of them.
+#[derive(Debug, Default)]
+struct Terms {
+    idle_ms_min: u64,
+    is_forced: bool,
+    is_id_only: bool,
+    delivered_ms: Option<u64>,
+    deliveries: Option<u64>,
+    last_id: StreamId,
+}
+
+/// What became of an ID.
+#[derive(Debug, PartialEq, Eq)]
+enum Outcome {
+    Claimed,
+    Passed,
+    /// Its entry is gone, so it is pending no more.
+    Deleted,
+    NoRoom,
+}
+
+impl Terms {
+    fn new(idle: &[u8], command: &str) -> Result<Self, CommandError> {
+        let idle_ms_min = number(idle, "min-idle-time", command)?.try_into().unwrap_or(0);
+        Ok(Self { idle_ms_min, ..Self::default() })
+    }
+
+    /// Reads the options of XCLAIM.
+    fn parse(&mut self, mut args: &[&[u8]], now_ms: u64) -> Done {
+        let mut idle_or_time = None;
+        while let Some(name) = args.split_off_first() {
+            let mut value_of = |option| if is_option(name, option) { args.split_off_first() } else { None };
+            if is_option(name, "force") {
+                self.is_forced = true;
+            } else if is_option(name, "justid") {
+                self.is_id_only = true;
+            } else if let Some(idle) = value_of("idle") {
+                idle_or_time = (now_ms as i64).checked_sub(number(idle, "IDLE option", "XCLAIM")?);
+            } else if let Some(time) = value_of("time") {
+                idle_or_time = Some(number(time, "TIME option", "XCLAIM")?);
+            } else if let Some(count) = value_of("retrycount") {
+                self.deliveries = number(count, "RETRYCOUNT option", "XCLAIM")?.try_into().ok();
+            } else if let Some(id) = value_of("lastid") {
+                self.last_id = ids::exact(id)?;
+            } else {
+                return Err(quoting("ERR Unrecognized XCLAIM option '{}'", &[name]));
+            }
+        }
+        self.delivered_ms = idle_or_time.and_then(|ms| ms.try_into().ok()).filter(|ms| *ms <= now_ms);
+        Ok(())
+    }
+
+    /// Claims an entry and writes it, if `reserved` bytes of the reply stay free.
+    async fn claim(
+        &self,
+        stream: &mut Stream,
+        visit: &mut Visit<'_>,
+        id: StreamId,
+        reserved: usize,
+        call: &mut Call<'_>,
+    ) -> Outcome {
+        let entry = stream.entries.entry(id);
+        call.pace.spend(if entry.is_some() { CLAIM } else { CLAIM / 2 }).await;
+        if !call
+            .has_room_for(reserved + entry.filter(|_| !self.is_id_only).map_or(0, |it| it.reply_bytes_max()))
+        {
+            return Outcome::NoRoom;
+        }
+        let Some(entry) = entry else {
+            stream.groups.remove_pending(&visit.group, id);
+            return Outcome::Deleted;
+        };
+        let now_ms = visit.now_ms();
+        let before = match stream.groups.pending(&visit.group, id) {
+            Some(pending) if self.idle_ms_min <= pending.idle_ms(now_ms) => pending.deliveries,
+            None if self.is_forced => 1,
+            _ => return Outcome::Passed,
+        };
+        let deliveries = self.deliveries.unwrap_or_else(|| before.wrapping_add(u64::from(!self.is_id_only)));
+        visit.take(&mut stream.groups, id, self.delivered_ms.unwrap_or(now_ms), deliveries);
+        if self.is_id_only {
+            write_id(id, &mut call.reply);
+        } else {
+            call.write_entry(&entry).await;
+        }
+        Outcome::Claimed
+    }
+}
+
+fn number(text: &[u8], what: &str, command: &str) -> Result<i64, CommandError> {
+    parse_i64(text)
+        .ok_or_else(|| quoting("ERR Invalid {} argument for {}", &[what.as_bytes(), command.as_bytes()]))
+}
+
+fn find<'a>(store: &'a mut Store, key: &[u8], name: &[u8]) -> Result<(&'a Stream, Group), CommandError> {
+    // The group and the consumer are stored again, whatever is claimed.
+    store.count_work(2 * CHANGE);
+    let found = store.touch_stream(key)?.and_then(|stream| Some((stream, stream.groups.group(name)?)));
+    found.ok_or_else(|| no_key_or_group(key, name))
+}
+
+/// `XCLAIM key group consumer min-idle-time id [id ...] [IDLE ms] [TIME ms] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]`.
+pub(super) fn xclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    let [key, group, consumer, idle, rest @ ..] = args else { return Err(CommandError::Arity("xclaim")) };
+    let now_ms = store.usage.log_time_ms;
+    let (stream, _) = find(store, key, group)?;
+    let mut terms = Terms::new(idle, "XCLAIM")?;
+    let ids: Vec<_> = rest.iter().map_while(|text| ids::exact(text).ok()).collect();
+    terms.parse(&rest[ids.len()..], now_ms)?;
+    let cost = ids.len() * (CLAIM + entry_steps(stream));
+    store.edit_streams_in_turns(&[key], &[group, consumer], reply, cost, async move |stream, call| {
+        let (mut visit, mut len) = (Visit::begin(stream, *call.args.first_chunk()?, now_ms)?, 0);
+        visit.group.last_id = visit.group.last_id.max(terms.last_id);
+        for &id in &ids {
+            len += usize::from(terms.claim(stream, &mut visit, id, 0, call).await == Outcome::Claimed);
+        }
+        call.write_head(|reply| reply.array(len));
+        visit.end(stream)
+    })
+}
+
+/// `XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]`: where to go on, the entries, the deleted IDs.
+pub(super) fn xautoclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    let [key, name, consumer, idle, start, options @ ..] = args else {
+        return Err(CommandError::Arity("xautoclaim"));
+    };
+    let (mut terms, start) = (Terms::new(idle, "XAUTOCLAIM")?, ids::start(start)?);
+    let (mut options, mut count) = (options.iter(), DEFAULT_COUNT);
+    while let Some(option) = options.next() {
+        if is_option(option, "justid") {
+            terms.is_id_only = true;
+        } else {
+            let text = options.next().filter(|_| is_option(option, "count")).ok_or(CommandError::Syntax)?;
+            count = parse_i64(text).filter(|n| (1..=COUNT_MAX).contains(n)).ok_or(StreamError::ClaimCount)?
+                as usize;
+        }
+    }
+    let now_ms = store.usage.log_time_ms;
+    let (stream, group) = find(store, key, name)?;
+    let looks = stream.groups.pending_from(&group, None, start).0.min(count * LOOKS_PER_COUNT);
+    let cost = looks * CLAIM + looks.min(count) * entry_steps(stream);
+    store.edit_streams_in_turns(&[key], &[name, consumer], reply, cost, async move |stream, call| {
+        let mut visit = Visit::begin(stream, *call.args.first_chunk()?, now_ms)?;
+        let first =
+            |stream: &Stream, from| stream.groups.pending_from(&group, None, from).1.next().map(|it| it.id);
+        let (mut next, mut len, mut deleted) = (first(stream, start), 0, Vec::new());
+        for _ in 0..looks {
+            let Some(id) = next.filter(|_| len + deleted.len() < count) else { break };
+            match terms.claim(stream, &mut visit, id, deleted.len() * REPLY_ID_BYTES_MAX, call).await {
+                Outcome::Claimed => len += 1,
+                Outcome::Passed => {}
+                Outcome::Deleted => deleted.push(id),
+                Outcome::NoRoom => break,
+            }
+            next = id.successor().and_then(|from| first(stream, from));
+        }
+        call.write_head(|reply| {
+            reply.array(3);
+            write_id(next.unwrap_or_default(), reply);
+            reply.array(len);
+        });
+        call.reply.array(deleted.len());
+        for id in deleted {
+            write_id(id, &mut call.reply);
+            call.pace.spend(1).await;
+        }
+        visit.end(stream)
+    })
+}

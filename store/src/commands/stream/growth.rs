@@ -1,0 +1,86 @@
+//! How much the commands of streams may make the keyspace [grow](crate::eviction::growth).
+
+use ringfort_rdb::{payload::StreamPieces, stream::Piece};
+use ringfort_resp::Command;
+
+use super::{ids, read::Query};
+use crate::{
+    MADE_BYTES_MAX, Name, Store,
+    commands::is_option,
+    eviction::growth::{COLLECTION_BYTES_MAX, SAMPLE_BYTES},
+    record::{LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES},
+    types::{
+        element::Element,
+        stream::{LOGICAL_ENTRY_BYTES, LOGICAL_ROW_BYTES, LOGICAL_STREAM_BYTES, Stream},
+    },
+};
+
+/// Most bytes of the length of a text, or of the number of an entry's fields.
+const LENGTH_BYTES_MAX: u64 = 5;
+const PENDING_BYTES: u64 = 2 * LOGICAL_ROW_BYTES;
+
+/// Most logical bytes that a write adds.
+pub(crate) fn growth_max(store: &Store, database: u8, command: Command, args: &[&[u8]]) -> u64 {
+    let find = |key: &[u8]| store.stream_at(Name { key, database }, 0);
+    // One with an expiry may be gone by then.
+    let stream_bytes = |key: &[u8]| match store.exists_at(Name { key, database }, u64::MAX) {
+        true => 0,
+        false => LOGICAL_OVERHEAD_BYTES + key.len() as u64 + COLLECTION_BYTES_MAX + LOGICAL_STREAM_BYTES,
+    };
+    match (command, args) {
+        (Command::XAdd, [key, texts @ ..]) => stream_bytes(key) + entry_bytes(texts.iter().copied()),
+        (Command::XGroup, [word, key, name, ..]) if is_option(word, "create") => {
+            stream_bytes(key) + row_bytes(name)
+        }
+        (Command::XGroup, [word, _, _, name]) if is_option(word, "createconsumer") => 2 * row_bytes(name),
+        (Command::XClaim | Command::XAutoClaim, [_, _, name, rest @ ..]) => {
+            let is_forced = rest.iter().any(|word| is_option(word, "force"));
+            2 * row_bytes(name) + if is_forced { rest.len() as u64 * PENDING_BYTES } else { 0 }
+        }
+        (Command::XReadGroup, _) => {
+            let Ok(query @ Query { names: Some([group, name]), .. }) = Query::parse(command, args, 0) else {
+                return 0;
+            };
+            let bytes = |stream: &Stream, id: &[u8]| {
+                let group = stream.groups.group(group)?;
+                let is_history = ids::exact(id).is_ok_and(|id| id.successor().is_some());
+                let len = if query.is_noack || is_history { 0 } else { stream.len_after(group.last_id) };
+                Some(2 * row_bytes(name) + len.min(query.count as u64) * PENDING_BYTES)
+            };
+            let (keys, ids) = query.keys_and_ids();
+            keys.iter().zip(ids).filter_map(|(key, id)| bytes(find(key)?, id)).sum()
+        }
+        _ => 0,
+    }
+}
+
+/// Most bytes of the stream of a payload, and of an expiry. Of a long one the first pieces stand for the rest.
+pub(crate) fn restored_bytes(mut pieces: StreamPieces<'_>) -> u64 {
+    let (all, mut bytes) = (pieces.bytes_left() as u64, 0);
+    // Deleted entries come to nothing, but take their time.
+    while bytes.max(all - pieces.bytes_left() as u64) < SAMPLE_BYTES
+        && let Some(piece) = pieces.next()
+    {
+        bytes += match piece {
+            Ok(Piece::Entries(entries)) => {
+                1 + entries.iter().map(|(_, texts)| entry_bytes(texts)).sum::<u64>()
+            }
+            Ok(Piece::Counters { .. }) => LOGICAL_STREAM_BYTES,
+            Ok(Piece::Group(group)) => row_bytes(&group.name),
+            Ok(Piece::Consumer(consumer)) => 2 * row_bytes(&consumer.name),
+            Ok(Piece::Pending(_) | Piece::Owned(_)) => LOGICAL_ROW_BYTES,
+            Err(_) => return 0, // it will be refused
+        };
+    }
+    LOGICAL_EXPIRY_BYTES
+        + (bytes * all / (all - pieces.bytes_left() as u64).max(1)).min(MADE_BYTES_MAX as u64)
+}
+
+fn entry_bytes<'a>(texts: impl Iterator<Item = &'a [u8]>) -> u64 {
+    let texts: usize = texts.map(|text| Element::Text(text).encoded_len()).sum();
+    LOGICAL_ENTRY_BYTES + LENGTH_BYTES_MAX + texts as u64
+}
+
+fn row_bytes(name: &[u8]) -> u64 {
+    LOGICAL_ROW_BYTES + name.len() as u64
+}

@@ -1,0 +1,189 @@
+//! Streams for DUMP and RESTORE, piece by piece.
+
+use ringfort_rdb::{
+    PayloadError, ReadError, StreamEntries, StreamPending, Texts,
+    payload::StreamPieces,
+    stream::Piece,
+    write::{self, stream as form},
+};
+
+use super::StreamError;
+use crate::{
+    MADE_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX,
+    commands::Done,
+    error::CommandError,
+    task::{BYTES_PER_STEP, CHANGE, Call, Pace, Pause, SEARCH},
+    types::{
+        element::Digits,
+        stream::{Consumer, Entry, Group, Groups, Pending, Stream, StreamId},
+    },
+};
+
+/// Most entries that are written in one piece, and the bytes that end it before.
+const BATCH_LEN: usize = 100;
+const BATCH_BYTES: u64 = 16 << 10;
+/// Bytes of a payload that are read in a step. They may be compressed, and all of deleted entries.
+const READ_BYTES_PER_STEP: usize = 8;
+/// The consumer of a pending entry until one names it.
+const NOBODY: u64 = 0;
+
+const INCONSISTENT: CommandError = CommandError::Payload(PayloadError::Value(ReadError::Damaged("a stream")));
+
+/// The type and the content of a stream, in the oldest form that loses nothing.
+///
+/// # Errors
+/// It fits no reply.
+pub(in crate::commands) async fn serialize(
+    stream: &Stream,
+    pace: &mut Pace,
+) -> Result<Vec<u8>, CommandError> {
+    pace.expect(stream.sum().len as usize * SEARCH).await;
+    let (mut out, mut blocks) = (Vec::new(), 0);
+    let mut entries = stream.entries.entries_at(0).peekable();
+    while entries.peek().is_some() {
+        let (mut batch, mut bytes) = (StreamEntries::default(), 0);
+        while let Some(entry) = entries.next_if(|_| batch.len() < BATCH_LEN && bytes < BATCH_BYTES) {
+            let mut texts = Texts::default();
+            entry
+                .fields()
+                .1
+                .flat_map(<[_; 2]>::from)
+                .for_each(|it| texts.push(it.text(&mut Digits::default())));
+            batch.push(entry.id, &texts);
+            bytes += entry.sum().bytes;
+        }
+        blocks += form::blocks(&batch, &mut out);
+        spend(&out, batch.len() * SEARCH + bytes as usize / BYTES_PER_STEP, pace)?.await;
+    }
+    let mut head = vec![form::code(stream.groups.has_consumers())];
+    write::len(blocks, &mut head);
+    out.splice(..0, head);
+    form::counters(
+        stream.len(),
+        [stream.last_id, stream.first_id(), stream.max_deleted_id],
+        stream.entries_added,
+        &mut out,
+    );
+    let (len, groups) = stream.groups.all();
+    write::len(len as u64, &mut out);
+    for (name, group) in groups {
+        form::group(name, group.last_id, group.entries_read, &mut out);
+        spend(&out, 4 * SEARCH, pace)?.await;
+        serialize_group(&stream.groups, &group, &mut out, pace).await?;
+    }
+    Ok(out)
+}
+
+async fn serialize_group(groups: &Groups, group: &Group, out: &mut Vec<u8>, pace: &mut Pace) -> Done {
+    let (len, all) = groups.pending_from(group, None, StreamId::MIN);
+    write::len(len as u64, out);
+    for pending in all {
+        form::pending(pending.id, pending.delivered_ms, pending.deliveries, out);
+        spend(out, 1, pace)?.await;
+    }
+    let (len, consumers) = groups.consumers(group);
+    write::len(len as u64, out);
+    for (name, consumer) in consumers {
+        form::consumer(name, consumer.seen_ms, consumer.active_ms, out);
+        spend(out, 2 * SEARCH, pace)?.await;
+        let (len, owned) = groups.pending_from(group, Some(&consumer), StreamId::MIN);
+        write::len(len as u64, out);
+        for pending in owned {
+            out.extend_from_slice(&pending.id.to_be_bytes());
+            spend(out, SEARCH, pace)?.await;
+        }
+    }
+    Ok(())
+}
+
+fn spend(out: &[u8], steps: usize, pace: &mut Pace) -> Result<Pause, CommandError> {
+    if out.len() <= REPLY_BYTES_MAX { Ok(pace.spend(steps)) } else { Err(CommandError::DumpTooLong) }
+}
+
+/// The stream of a payload.
+///
+/// # Errors
+/// It is damaged, too large, or breaks an invariant of streams.
+pub(in crate::commands) async fn deserialize(
+    pieces: StreamPieces<'_>,
+    call: &mut Call<'_>,
+) -> Result<Stream, CommandError> {
+    let mut builder = Builder::default();
+    if let Err(error) = builder.add_all(pieces, &mut call.pace).await {
+        call.garbage.push(builder.stream.into_body());
+        return Err(error);
+    }
+    Ok(builder.stream)
+}
+
+/// A stream that is being restored.
+#[derive(Default)]
+struct Builder {
+    stream: Stream,
+    /// Those to which the next pieces belong.
+    group: Option<Group>,
+    consumer: u64,
+    /// Pending entries that no consumer has named yet.
+    unowned: u64,
+}
+
+impl Builder {
+    async fn add_all(&mut self, mut pieces: StreamPieces<'_>, pace: &mut Pace) -> Done {
+        let (mut memory, mut left) = (Vec::new(), pieces.bytes_left());
+        while let Some(piece) = pieces.next() {
+            match piece? {
+                Piece::Entries(entries) => {
+                    for (id, texts) in entries.iter() {
+                        let entry = Entry::new(id, texts, &mut memory).ok_or(StreamError::EntryTooLarge)?;
+                        self.stream.push(&entry);
+                        pace.spend(CHANGE + entry.sum().bytes as usize / BYTES_PER_STEP).await;
+                    }
+                }
+                other => self.add(other).ok_or(INCONSISTENT)?,
+            }
+            if (MADE_BYTES_MAX as u64) < self.stream.logical_bytes() {
+                return Err(CommandError::RestoreTooLarge);
+            }
+            pace.spend(2 * CHANGE + (left - pieces.bytes_left()) / READ_BYTES_PER_STEP).await;
+            left = pieces.bytes_left();
+        }
+        if self.unowned == 0 && self.stream.is_consistent() { Ok(()) } else { Err(INCONSISTENT) }
+    }
+
+    /// Adds a piece that stands behind the entries; `None` when it contradicts those before.
+    fn add(&mut self, piece: Piece) -> Option<()> {
+        let (stream, check) = (&mut self.stream, |holds: bool| holds.then_some(()));
+        let groups = &mut stream.groups;
+        match piece {
+            Piece::Entries(_) => return None,
+            Piece::Counters { last_id, max_deleted_id, entries_added } => {
+                (stream.last_id, stream.max_deleted_id, stream.entries_added) =
+                    (last_id, max_deleted_id, entries_added);
+            }
+            Piece::Group(group) => {
+                check(group.name.len() <= VALUE_BYTES_MAX && groups.group(&group.name).is_none())?;
+                self.group = Some(groups.add_group(&group.name, group.last_delivered_id, group.entries_read));
+            }
+            Piece::Pending(StreamPending { id, delivered_ms, deliveries, .. }) => {
+                let pending = Pending { id, consumer: NOBODY, delivered_ms, deliveries };
+                check(groups.put_pending(&self.group?, &pending).is_none())?;
+                self.unowned += 1;
+            }
+            Piece::Consumer(read) => {
+                let consumer = Consumer { active_ms: read.active_ms, ..groups.new_consumer(read.seen_ms) };
+                check(
+                    read.name.len() <= VALUE_BYTES_MAX
+                        && groups.put_consumer(&self.group?, &read.name, &consumer),
+                )?;
+                self.consumer = consumer.number;
+            }
+            Piece::Owned(id) => {
+                let pending =
+                    groups.pending(&self.group?, id).filter(|pending| pending.consumer == NOBODY)?;
+                groups.put_pending(&self.group?, &Pending { consumer: self.consumer, ..pending });
+                self.unowned -= 1;
+            }
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,264 @@
+//! XREAD and XREADGROUP. Neither waits here: BLOCK is checked and has no effect, as within MULTI.
+//!
+//! A reply that would be too large has fewer entries, as with a smaller COUNT: the reader asks again anyway.
+
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+
+use super::{
+    StreamError,
+    error::quoting,
+    group::Visit,
+    ids, or_all, parse_clamped,
+    replies::{entry_steps, write_id},
+};
+use crate::{
+    Store, VALUE_BYTES_MAX,
+    commands::{Done, c_str, is_option},
+    error::CommandError,
+    keyspace::Reader,
+    number::parse_i64,
+    task::{BYTES_PER_STEP, Begun, CHANGE, Call, SEARCH},
+    types::stream::{Pending, Stream, StreamId},
+};
+
+/// Steps in which an entry becomes pending.
+const DELIVERY: usize = 2 * CHANGE;
+/// Most bytes of the names of group and consumer, times the streams: each has them copied and compared. Any names do for one.
+const NAMES_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+
+/// The arguments.
+#[derive(Debug, Default)]
+pub(super) struct Query<'a> {
+    pub(super) count: usize,
+    /// The names of group and consumer.
+    pub(super) names: Option<[&'a [u8]; 2]>,
+    pub(super) is_noack: bool,
+    /// Keys, and as many IDs.
+    pub(super) streams: &'a [&'a [u8]],
+}
+
+impl<'a> Query<'a> {
+    pub(super) fn parse(
+        command: Command,
+        mut args: &'a [&'a [u8]],
+        now_ms: u64,
+    ) -> Result<Self, CommandError> {
+        let (mut query, has_group) =
+            (Self { count: usize::MAX, ..Self::default() }, command == Command::XReadGroup);
+        loop {
+            args = match args {
+                [name, timeout, rest @ ..] if is_option(name, "block") => {
+                    check_timeout(timeout, now_ms).map(|()| rest)?
+                }
+                [name, count, rest @ ..] if is_option(name, "count") => {
+                    query.count = or_all(parse_clamped(count)?);
+                    rest
+                }
+                [name, group, consumer, rest @ ..] if is_option(name, "group") => {
+                    query.names = Some([group, consumer]);
+                    has_group.then_some(rest).ok_or(StreamError::GroupInRead)?
+                }
+                [name, rest @ ..] if is_option(name, "noack") => {
+                    query.is_noack = true;
+                    has_group.then_some(rest).ok_or(StreamError::NoAckInRead)?
+                }
+                [name, streams @ ..] if is_option(name, "streams") && !streams.is_empty() => {
+                    let names_bytes: usize = query.names.iter().flatten().map(|name| name.len()).sum();
+                    return match streams.len() % 2 {
+                        0 if NAMES_BYTES_MAX < streams.len() / 2 * names_bytes => {
+                            Err(StreamError::NamesTooLong.into())
+                        }
+                        0 => Ok(Self { streams, ..query }),
+                        _ if has_group => Err(StreamError::UnbalancedGroupRead.into()),
+                        _ => Err(StreamError::UnbalancedRead.into()),
+                    };
+                }
+                _ => return Err(CommandError::Syntax),
+            };
+        }
+    }
+
+    pub(super) fn keys_and_ids(&self) -> (&'a [&'a [u8]], &'a [&'a [u8]]) {
+        self.streams.split_at(self.streams.len() / 2)
+    }
+}
+
+fn check_timeout(text: &[u8], now_ms: u64) -> Result<(), StreamError> {
+    match parse_i64(text).ok_or(StreamError::TimeoutNotInteger)? {
+        ..0 => Err(StreamError::TimeoutNegative),
+        ms => ms.checked_add_unsigned(now_ms).map(drop).ok_or(StreamError::TimeoutTooLong),
+    }
+}
+
+/// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]`.
+pub(super) fn xread(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    let query = Query::parse(Command::XRead, args, reader.now_ms())?;
+    let count = query.count;
+    reader.walk(query.keys_and_ids().0, query.streams, reply, async move |inputs, call| {
+        let ((keys, ids), mut served) = (call.args.split_at(inputs.values.len()), 0);
+        for ((key, id), value) in keys.iter().zip(ids).zip(inputs.values) {
+            let stream = value.stream()?;
+            let from = match c_str(id) {
+                b"$" => None,
+                b">" => return Err(StreamError::NewInRead.into()),
+                _ => ids::exact(id)?.successor(),
+            };
+            let Some((stream, from)) = stream.zip(from).filter(|(stream, from)| *from <= stream.last_id)
+            else {
+                continue;
+            };
+            let (start, mut len) = (call.reply.len(), 0);
+            for entry in stream.entries.rising(from).take(count) {
+                if !call.has_room_for(entry.reply_bytes_max()) {
+                    break;
+                }
+                call.write_entry(&entry).await;
+                len += 1;
+            }
+            if len != 0 {
+                call.write_at(start, |reply| write_stream_head(key, len, reply));
+                served += 1;
+            }
+            call.pace.spend(SEARCH).await;
+        }
+        call.write_head(|reply| write_head(served, reply));
+        Ok(())
+    })
+}
+
+/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]`.
+pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    let now_ms = store.usage.log_time_ms;
+    let query = Query::parse(Command::XReadGroup, args, now_ms)?;
+    let Query { count, is_noack, .. } = query;
+    let (names, (keys, ids)) = (query.names.ok_or(StreamError::MissingGroup)?, query.keys_and_ids());
+    let (mut histories, mut cost, mut longest) = (Vec::with_capacity(keys.len()), 0_usize, 0);
+    for (key, id) in keys.iter().zip(ids) {
+        let (history, steps) = check(store, key, names[0], id, count)?;
+        histories.push(history);
+        // Of a key that is named twice, what was just delivered is pending too.
+        longest = steps.max(longest);
+        cost = cost.saturating_add(if history.is_some() { longest } else { steps });
+    }
+    let (mut next, mut served) = (0, 0);
+    store.edit_streams_in_turns(keys, &[&names, keys].concat(), reply, cost, async move |stream, call| {
+        let (&names, keys) = call.args.split_first_chunk()?;
+        let (mut visit, start) = (Visit::begin(stream, names, now_ms)?, call.reply.len());
+        let len = match histories[next] {
+            None => deliver_new(stream, &mut visit, count, is_noack, call).await,
+            Some(from) => deliver_again(stream, &visit, from, count, call).await,
+        };
+        if let Some(len) = len {
+            call.write_at(start, |reply| write_stream_head(keys[next], len, reply));
+            served += 1;
+        }
+        next += 1;
+        if next == keys.len() {
+            call.write_head(|reply| write_head(served, reply));
+        }
+        // Group and consumer are searched and stored by their names, for each stream again.
+        call.pace.spend(3 * CHANGE + 2 * (names[0].len() + names[1].len()) / BYTES_PER_STEP).await;
+        visit.end(stream)
+    })
+}
+
+/// Checks one stream of XREADGROUP. Returns where the pending entries begin, if these are asked for, and the steps that it takes.
+fn check(
+    store: &mut Store,
+    key: &[u8],
+    name: &[u8],
+    id: &[u8],
+    count: usize,
+) -> Result<(Option<StreamId>, usize), CommandError> {
+    let Some((stream, group)) = store.touch_stream(key)?.and_then(|it| Some((it, it.groups.group(name)?)))
+    else {
+        let text = "NOGROUP No such key '{}' or consumer group '{}' in XREADGROUP with GROUP option";
+        return Err(quoting(text, &[key, name]));
+    };
+    let history = match c_str(id) {
+        b"$" => return Err(StreamError::LastInGroupRead.into()),
+        b">" => None,
+        // As in Redis, the greatest ID means `>`.
+        _ => ids::exact(id)?.successor(),
+    };
+    let len = match history {
+        _ if count == 1 => 1,
+        None => stream.len_after(group.last_id) as usize,
+        Some(from) => stream.groups.pending_from(&group, None, from).0,
+    };
+    Ok((history, CHANGE + len.min(count) * (DELIVERY + entry_steps(stream))))
+}
+
+/// Writes entries that the group has not had yet; returns how many, if any.
+async fn deliver_new(
+    stream: &mut Stream,
+    visit: &mut Visit<'_>,
+    count: usize,
+    is_noack: bool,
+    call: &mut Call<'_>,
+) -> Option<usize> {
+    let (from, mut len) = (visit.group.last_id.successor().filter(|from| *from <= stream.last_id)?, 0);
+    for entry in stream.entries.rising(from).take(count) {
+        if !call.has_room_for(entry.reply_bytes_max()) {
+            break;
+        }
+        stream.advance(&mut visit.group, entry.id);
+        if !is_noack {
+            visit.take(&mut stream.groups, entry.id, visit.now_ms(), 1);
+            call.pace.spend(DELIVERY).await;
+        }
+        call.write_entry(&entry).await;
+        len += 1;
+    }
+    (len != 0).then_some(len)
+}
+
+/// Writes the consumer's pending entries; returns how many. `None`: there is no room for any, and 0 would say that it has none.
+async fn deliver_again(
+    stream: &mut Stream,
+    visit: &Visit<'_>,
+    from: StreamId,
+    count: usize,
+    call: &mut Call<'_>,
+) -> Option<usize> {
+    let (mut from, mut len) = (Some(from), 0);
+    while len < count {
+        let next = from
+            .and_then(|from| stream.groups.pending_from(&visit.group, Some(&visit.consumer), from).1.next());
+        let entry = next.and_then(|pending| stream.entries.entry(pending.id));
+        if !call.has_room_for(entry.map_or(0, |entry| entry.reply_bytes_max())) {
+            return (len != 0).then_some(len);
+        }
+        let Some(pending) = next else { break };
+        if let Some(entry) = entry {
+            let (delivered_ms, deliveries) = (visit.now_ms(), pending.deliveries.wrapping_add(1));
+            stream.groups.put_pending(&visit.group, &Pending { delivered_ms, deliveries, ..pending });
+            call.write_entry(&entry).await;
+        } else {
+            call.reply.array(2);
+            write_id(pending.id, &mut call.reply);
+            call.reply.null_array();
+        }
+        call.pace.spend(DELIVERY).await;
+        (from, len) = (pending.id.successor(), len + 1);
+    }
+    Some(len)
+}
+
+/// What stands before so many streams.
+fn write_head(len: usize, reply: &mut ReplyWriter<'_>) {
+    match reply.protocol() {
+        _ if len == 0 => reply.null_array(),
+        Protocol::Resp2 => reply.array(len),
+        Protocol::Resp3 => reply.map(len),
+    }
+}
+
+/// What stands before so many entries of one.
+fn write_stream_head(key: &[u8], len: usize, reply: &mut ReplyWriter<'_>) {
+    if reply.protocol() == Protocol::Resp2 {
+        reply.array(2);
+    }
+    reply.bulk(key);
+    reply.array(len);
+}

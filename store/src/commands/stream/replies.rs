@@ -1,0 +1,91 @@
+//! IDs and entries in replies.
+
+use ringfort_resp::ReplyWriter;
+
+use crate::{
+    REPLY_BYTES_MAX,
+    commands::{Done, collection::write_element},
+    error::CommandError,
+    task::{BYTES_PER_STEP, Call, Pause},
+    types::stream::{ENTRY_BYTES_MAX, Entry, Stream, StreamId},
+};
+
+/// Longest text of an ID.
+const ID_BYTES_MAX: usize = 41;
+/// Most bytes of an ID in a reply.
+pub(super) const REPLY_ID_BYTES_MAX: usize = ID_BYTES_MAX + 7;
+/// Bytes at which a reply that may have fewer entries ends: the largest entry fits, and the heads still to come do.
+const FILLED_BYTES_MAX: usize = ENTRY_BYTES_MAX.midpoint(REPLY_BYTES_MAX);
+/// Steps in which an entry of a few short fields is written.
+const ENTRY_STEPS: usize = 3;
+
+pub(super) fn write_id(id: StreamId, reply: &mut ReplyWriter<'_>) {
+    let mut text = [b'-'; ID_BYTES_MAX];
+    let mut put_before = |mut at: usize, mut number: u64| loop {
+        at -= 1;
+        text[at] = b'0' + (number % 10) as u8;
+        number /= 10;
+        if number == 0 {
+            return at;
+        }
+    };
+    let dash = put_before(ID_BYTES_MAX, id.seq) - 1;
+    let start = put_before(dash, id.ms);
+    reply.bulk(&text[start..]);
+}
+
+/// About the steps in which an entry of this stream is written.
+pub(super) fn entry_steps(stream: &Stream) -> usize {
+    ENTRY_STEPS + (stream.entries.sum().bytes / stream.len().max(1)) as usize / BYTES_PER_STEP
+}
+
+impl Call<'_> {
+    /// Whether so many more bytes go into a reply that ends early rather than be refused.
+    pub(super) fn has_room_for(&self, bytes: usize) -> bool {
+        self.reply.len() - self.start + bytes <= FILLED_BYTES_MAX
+    }
+
+    /// Writes an entry, and counts it.
+    #[inline]
+    pub(super) fn write_entry(&mut self, entry: &Entry<'_>) -> Pause {
+        let (len, fields) = entry.fields();
+        self.reply.array(2);
+        write_id(entry.id, &mut self.reply);
+        self.reply.array(2 * len);
+        for (name, value) in fields {
+            write_element(name, &mut self.reply);
+            write_element(value, &mut self.reply);
+        }
+        self.pace.spend(1 + len + entry.sum().bytes as usize / BYTES_PER_STEP)
+    }
+
+    /// Writes entries as an array.
+    ///
+    /// # Errors
+    /// They do not fit a reply.
+    pub(super) async fn write_entries<'e>(&mut self, entries: impl Iterator<Item = Entry<'e>>) -> Done {
+        let (start, mut len) = (self.reply.len(), 0);
+        for entry in entries {
+            self.write_entry(&entry).await;
+            self.check_reply_len().map_err(|_| CommandError::ItemsTooLong)?;
+            len += 1;
+        }
+        self.write_at(start, |reply| reply.array(len));
+        Ok(())
+    }
+
+    /// As [`Call::write`], with an error that names no cursor.
+    pub(super) fn write_part(
+        &mut self,
+        write: impl FnOnce(&mut ReplyWriter<'_>),
+    ) -> Result<Pause, CommandError> {
+        self.write(write).map_err(|_| CommandError::ItemsTooLong)
+    }
+
+    /// Has `head` write what stands before all that came since the buffer had `start` bytes.
+    pub(super) fn write_at(&mut self, start: usize, head: impl FnOnce(&mut ReplyWriter<'_>)) {
+        let tail = self.reply.len();
+        head(&mut self.reply);
+        self.reply.put_before(start, tail);
+    }
+}

@@ -1,0 +1,515 @@
+//! How much a command may make the keyspace grow: what a leader makes room for before it proposes one.
+
+use ringfort_rdb::Value;
+use ringfort_resp::{Command, level};
+
+use crate::{
+    MADE_BYTES_MAX, Name, Store, VALUE_BYTES_MAX,
+    commands::{
+        BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, open_payload, open_stream,
+        parse_bit_offset, stream,
+    },
+    number::parse_i64,
+    record::{Kind, LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES, Record},
+    types::{
+        COMPACT_BYTES_MAX, Hash, Set,
+        element::{Digits, Element},
+        hyperloglog,
+        large_hash::{LOGICAL_EXPIRY_BYTES_MAX, LOGICAL_TIMED_BYTES},
+        score::ENCODED_BYTES_MAX,
+    },
+};
+
+/// Longest text of an integer that INCR and its kin write, bytes.
+const NUMBER_BYTES_MAX: u64 = 20;
+/// Longest text of any number that INCRBYFLOAT writes.
+const FLOAT_BYTES_MAX: usize = 5000;
+/// Most that it adds to the digits of two numbers: a carry, a point and what stands behind it.
+const FRACTION_BYTES_MAX: usize = 20;
+/// Most that an element costs beside its text, compact or large.
+const ELEMENT_BYTES_MAX: u64 = 16;
+/// The same of an element of a list, beside its bytes as they are encoded.
+const ITEM_BYTES_MAX: u64 = 2;
+/// The same of a score or a member, beside its text twice.
+const SCORED_BYTES_MAX: u64 = 24;
+/// Entries of a range that are walked over to tell its size.
+const WALKED_MAX: usize = 1000;
+/// Bytes of the entries of a payload that are read to tell its size.
+pub(crate) const SAMPLE_BYTES: u64 = 128 << 10;
+/// Most that a collection costs beside its record and elements.
+pub(crate) const COLLECTION_BYTES_MAX: u64 = 128;
+
+impl Store {
+    /// Most logical bytes by which a command makes the keyspace grow, as far as its arguments and the present keys tell.
+    /// Only an estimate for a RESTORE of many entries, a part of a large collection, and what SORT finds by GET.
+    pub fn growth_max(&self, command: Command, args: &[&[u8]]) -> u64 {
+        self.growth_max_in(0, command, args)
+    }
+
+    /// The same in any database.
+    pub fn growth_max_in(&self, database: u8, command: Command, args: &[&[u8]]) -> u64 {
+        Estimator { store: self, database }.growth_max(command, args)
+    }
+}
+
+/// Tells growth by the keys of one database.
+struct Estimator<'a> {
+    store: &'a Store,
+    database: u8,
+}
+
+impl Estimator<'_> {
+    fn growth_max(&self, command: Command, args: &[&[u8]]) -> u64 {
+        let pair = |key: &[u8], value_len: &dyn Fn(u64) -> u64| {
+            let old = self.record_of(key);
+            let (old_bytes, old_value_len) =
+                old.map_or((0, 0), |record| (record.logical_bytes(), record.stored().len() as u64));
+            let overhead = LOGICAL_OVERHEAD_BYTES + LOGICAL_EXPIRY_BYTES;
+            let new_value_len = value_len(old_value_len);
+            if new_value_len > VALUE_BYTES_MAX as u64 {
+                return 0; // it will be refused
+            }
+            (overhead + key.len() as u64 + new_value_len).saturating_sub(old_bytes)
+        };
+        let len = |arg: &[u8]| arg.len() as u64;
+        match (command, args) {
+            (Command::Set | Command::SetNx | Command::GetSet, [key, value, ..])
+            | (Command::SetEx | Command::PSetEx, [key, _, value]) => pair(key, &|_| len(value)),
+            (Command::Append, [key, suffix]) => pair(key, &|old| old + len(suffix)),
+            (Command::SetRange, [key, offset, patch]) => {
+                let offset = parse_i64(offset).and_then(|n| u64::try_from(n).ok()).unwrap_or(0);
+                let end = if patch.is_empty() { 0 } else { offset.saturating_add(len(patch)) };
+                pair(key, &|old| old.max(end))
+            }
+            (Command::SetBit, [key, offset, _]) => parse_bit_offset(offset, 1)
+                .map_or(0, |offset| pair(key, &|old| old.max(offset as u64 / 8 + 1))),
+            (Command::BitField, [key, accesses @ ..]) => {
+                let end = BitAccesses::parse(accesses).ok().and_then(|accesses| accesses.written_len());
+                end.map_or(0, |end| pair(key, &|old| old.max(end as u64)))
+            }
+            (Command::BitOp, [_, target, sources @ ..]) => {
+                let longest =
+                    sources.iter().filter_map(|key| self.record_of(key)?.string().ok()).map(len).max();
+                longest.map_or(0, |longest| pair(target, &|_| longest))
+            }
+            (Command::PfAdd, [key, elements @ ..]) => {
+                pair(key, &|old| hyperloglog::len_max(old as usize, elements) as u64)
+            }
+            (Command::PfMerge, [key, ..]) => pair(key, &|_| hyperloglog::DENSE_BYTES as u64),
+            (Command::GeoSearchStore | Command::GeoRadius | Command::GeoRadiusByMember, _) => {
+                self.found_growth_max(command, args).unwrap_or(0)
+            }
+            (Command::MSet | Command::MSetNx, pairs) => {
+                pairs.as_chunks::<2>().0.iter().map(|[key, value]| pair(key, &|_| len(value))).sum()
+            }
+            (Command::Copy, [source, key, options @ ..]) => {
+                let Ok(options) = CopyOptions::parse(options, self.database, level::NEWEST) else { return 0 };
+                self.sources_growth_max(&[source], Name { key, database: options.database })
+            }
+            // A guess: the next entry makes up for what a script adds beyond its arguments.
+            (_, [_, _, rest @ ..]) if command.is_script() => {
+                rest.iter().map(|arg| len(arg) + LOGICAL_OVERHEAD_BYTES).sum()
+            }
+            (
+                Command::XAdd
+                | Command::XTrim
+                | Command::XDel
+                | Command::XSetId
+                | Command::XGroup
+                | Command::XReadGroup
+                | Command::XAck
+                | Command::XClaim
+                | Command::XAutoClaim,
+                _,
+            ) => stream::growth_max(self.store, self.database, command, args),
+            (Command::Move | Command::SwapDb, _) => 0,
+            (Command::SUnionStore, [target, sources @ ..]) => self.joined_growth_max(sources, target),
+            // The result is a part of the smallest source, or of the first one.
+            (Command::SInterStore, [target, sources @ ..]) => {
+                let bytes = |key: &&&[u8]| self.record_of(key).map_or(0, Record::logical_bytes);
+                let smallest = sources.iter().min_by_key(bytes);
+                self.joined_growth_max(smallest.map_or(&[], core::slice::from_ref), target)
+            }
+            (Command::SDiffStore, [target, first, ..]) => {
+                self.joined_growth_max(core::slice::from_ref(first), target)
+            }
+            (Command::HIncrByFloat, [key, field, by]) => {
+                let hash = self.record_of(key).and_then(|record| record.hash().ok());
+                let (old, mut digits) =
+                    (hash.and_then(|hash| hash.get(Element::new(field))), Digits::default());
+                let len = sum_len_max(old.map_or(&[], |old| old.text(&mut digits)), by);
+                self.elements_growth_max(key, &[field, &vec![b'0'; len]])
+            }
+            (
+                Command::HExpire
+                | Command::HPExpire
+                | Command::HExpireAt
+                | Command::HPExpireAt
+                | Command::HGetEx,
+                [key, words @ ..],
+            ) => self.record_of(key).map_or(0, |_| self.expiries_growth_max(key, words)),
+            (Command::HSetEx, [key, words @ ..]) => {
+                self.elements_growth_max(key, words) + self.expiries_growth_max(key, words)
+            }
+            (Command::IncrByFloat, [key, by]) => {
+                let old = self.record_of(key).and_then(|record| record.string().ok());
+                let len = sum_len_max(old.unwrap_or_default(), by) as u64;
+                pair(key, &|old| old.max(len))
+            }
+            (Command::Incr | Command::IncrBy | Command::Decr | Command::DecrBy, [key, ..]) => {
+                pair(key, &|old| old.max(NUMBER_BYTES_MAX))
+            }
+            (Command::ZAdd | Command::ZIncrBy | Command::GeoAdd, [key, scored @ ..]) => {
+                self.entries_growth_max(key, scored, true)
+            }
+            (
+                Command::ZUnionStore | Command::ZInterStore | Command::ZDiffStore,
+                [target, count, keys @ ..],
+            ) => {
+                let count = parse_i64(count).and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
+                let sources = keys[..count.min(keys.len())].iter().map(|key| self.scored_bytes_max(key));
+                self.replacing_growth_max(
+                    target,
+                    match command {
+                        Command::ZUnionStore => sources.sum(),
+                        Command::ZInterStore => sources.min().unwrap_or(0),
+                        _ => sources.take(1).sum(),
+                    },
+                )
+            }
+            (Command::ZRangeStore, [target, source, query @ ..]) => {
+                let set =
+                    self.record_of(source).and_then(|record| record.sorted_set().ok()).unwrap_or_default();
+                let numbers = RangeQuery::parse(command, query).map_or(0..0, |query| query.numbers(set));
+                let bytes = if numbers.len() <= WALKED_MAX {
+                    let entries = set.range(numbers.clone(), false).take(numbers.len());
+                    entries.map(|(member, _)| scored_entry_bytes(1, member.encoded_len())).sum()
+                } else {
+                    share(self.scored_bytes_max(source), numbers.len(), set.len())
+                };
+                self.replacing_growth_max(target, bytes)
+            }
+            (Command::Sort, _) => {
+                let Ok(query @ SortQuery { target: Some(target), .. }) = SortQuery::parse(command, args)
+                else {
+                    return 0;
+                };
+                let (len, bytes) = self.record_of(query.key).map(Record::value).unwrap_or_default().size();
+                let count = query.numbers(len).len();
+                let each = share(bytes as u64, count, len) + count as u64 * ITEM_BYTES_MAX;
+                self.replacing_growth_max(
+                    target,
+                    each.saturating_mul(query.gets.len() as u64).min(each.max(MADE_BYTES_MAX as u64)),
+                )
+            }
+            // It will be refused.
+            (Command::Restore, [key, _, _])
+                if self
+                    .record_of(key)
+                    .is_some_and(|old| old.expires_at_ms().or_else(|| old.field_expiry()).is_none()) =>
+            {
+                0
+            }
+            (Command::Restore, [key, _, payload, ..]) => {
+                let stream = open_stream(payload).map(|(_, pieces)| stream::restored_bytes(pieces));
+                self.replacing_growth_max(key, stream.unwrap_or_else(|| restored_bytes(payload)))
+            }
+            (
+                Command::LMove | Command::RPopLPush | Command::BLMove | Command::BRPopLPush,
+                [source, target, ..],
+            ) => {
+                let list = self.record_of(source).and_then(|record| record.list().ok()).unwrap_or_default();
+                let ends = [Some(0), list.len().checked_sub(1)].map(|n| n.and_then(|n| list.nth(n)));
+                let mut digits = [Digits::default(); 2];
+                let texts = ends.iter().flatten().zip(&mut digits).map(|(end, digits)| end.text(digits));
+                texts.map(|text| self.elements_growth_max(target, &[text])).max().unwrap_or(0)
+            }
+            (_, [key, elements @ ..]) if command.spec().may_need_memory() => {
+                self.elements_growth_max(key, elements)
+            }
+            (Command::SMove, [_, target, member]) => self.elements_growth_max(target, &[member]),
+            (Command::Rename | Command::RenameNx, [source, target]) => {
+                self.record_of(source).map_or(0, |_| len(target).saturating_sub(len(source)))
+            }
+            // An expiry at most.
+            (_, [key, ..]) => {
+                let key = self.record_of(key).filter(|record| record.expires_at_ms().is_none());
+                key.map_or(0, |_| LOGICAL_EXPIRY_BYTES)
+            }
+            (_, []) => 0,
+        }
+    }
+
+    /// The same where `target` comes to hold the members of these sets, or some of them.
+    fn joined_growth_max(&self, sources: &[&[u8]], target: &[u8]) -> u64 {
+        let target = Name { key: target, database: self.database };
+        self.sources_growth_max(sources, target) + self.joining_growth_max(sources)
+    }
+
+    /// The same where `target` comes to hold no more than what all of these keys hold.
+    fn sources_growth_max(&self, sources: &[&[u8]], target: Name<'_>) -> u64 {
+        let bytes = |key: &[u8]| self.record_of(key).map(Record::logical_bytes);
+        let stored: u64 = sources.iter().filter_map(|key| bytes(key)).sum();
+        if stored == 0 {
+            return 0;
+        }
+        let new_bytes = stored + LOGICAL_EXPIRY_BYTES + target.key.len() as u64;
+        new_bytes.saturating_sub(self.store.record_of(target).map_or(0, Record::logical_bytes))
+    }
+
+    /// The same where the fields among these words get an expiry, which makes their hash large.
+    fn expiries_growth_max(&self, key: &[u8], words: &[&[u8]]) -> u64 {
+        let compact =
+            self.record_of(key).and_then(|record| record.hash().ok()).filter(|hash| !hash.is_large());
+        let grown = compact.map_or(0, |hash| COLLECTION_BYTES_MAX + hash.len() as u64 * ELEMENT_BYTES_MAX);
+        let added: u64 = words.iter().map(|field| field.len() as u64 + LOGICAL_EXPIRY_BYTES_MAX).sum();
+        LOGICAL_TIMED_BYTES + grown + added
+    }
+
+    /// What more it costs when the members of compact sets come into a large one.
+    fn joining_growth_max(&self, sources: &[&[u8]]) -> u64 {
+        let compact = |key: &&[u8]| self.record_of(key).filter(|record| !record.is_large())?.set().ok();
+        let members: usize = sources.iter().filter_map(compact).map(Set::len).sum();
+        let is_large = sources.iter().any(|key| self.record_of(key).is_some_and(Record::is_large));
+        if members <= self.store.thresholds().set_entries as usize && !is_large {
+            return 0;
+        }
+        COLLECTION_BYTES_MAX + members as u64 * ELEMENT_BYTES_MAX
+    }
+
+    /// The growth by a search of places; `None`: it stores nothing.
+    fn found_growth_max(&self, command: Command, args: &[&[u8]]) -> Option<u64> {
+        let source = GeoQuery::source(command, args).ok()?;
+        let set = self.record_of(source)?.sorted_set().ok()?;
+        let (query, target) = GeoQuery::parse(command, args, set).ok()?;
+        Some(self.replacing_growth_max(
+            target?,
+            share(self.scored_bytes_max(source), query.len_max(set), set.len()),
+        ))
+    }
+
+    /// Most bytes of a sorted set of all that a key holds.
+    fn scored_bytes_max(&self, key: &[u8]) -> u64 {
+        let Some(record) = self.record_of(key) else { return 0 };
+        let set = record.set().map(|set| (set.len(), set.bytes_len()));
+        let (len, bytes) =
+            set.or_else(|_| record.sorted_set().map(|set| (set.len(), set.bytes_len()))).unwrap_or((0, 0));
+        scored_entry_bytes(len, bytes)
+    }
+
+    /// The same where `target` comes to hold a collection whose entries have at most so many bytes.
+    fn replacing_growth_max(&self, target: &[u8], bytes: u64) -> u64 {
+        if bytes == 0 {
+            return 0;
+        }
+        let old_bytes = self.record_of(target).map_or(0, Record::logical_bytes);
+        let new_bytes = LOGICAL_OVERHEAD_BYTES + target.len() as u64 + COLLECTION_BYTES_MAX + bytes;
+        new_bytes.saturating_sub(old_bytes)
+    }
+
+    /// The same where these elements, and maybe more that are none, come to the collection of a key.
+    fn elements_growth_max(&self, key: &[u8], elements: &[&[u8]]) -> u64 {
+        self.entries_growth_max(key, elements, false)
+    }
+
+    /// The same; `is_scored`: they are scores and members of a sorted set.
+    fn entries_growth_max(&self, key: &[u8], elements: &[&[u8]], is_scored: bool) -> u64 {
+        let cost = |text: &&[u8]| match is_scored {
+            true => 2 * text.len() as u64 + SCORED_BYTES_MAX,
+            false => text.len() as u64 + ELEMENT_BYTES_MAX,
+        };
+        let added: u64 = elements.iter().map(cost).sum();
+        let new_bytes = LOGICAL_OVERHEAD_BYTES + key.len() as u64 + COLLECTION_BYTES_MAX;
+        let Some(record) = self.record_of(key) else { return new_bytes + added };
+        let (hash, set) = (record.hash().map_or(0, Hash::len), record.set().map_or(0, Set::len));
+        let list = record.list().unwrap_or_default();
+        let scored = record.sorted_set().unwrap_or_default();
+        let entries = if record.is_large() { 0 } else { hash.max(set).max(list.len()).max(scored.len()) };
+        let is_long = COMPACT_BYTES_MAX < record.stored().len() + added as usize;
+        let may_pass = match record.kind() {
+            Kind::List => list.becomes_large(elements.iter().map(|text| text.len()).sum()),
+            kind => self.store.thresholds().may_pass(kind, entries, elements),
+        };
+        // What it has costs more when it becomes large.
+        let joins = entries != 0 && (is_long || may_pass);
+        let again = if is_scored { scored.bytes_len() as u64 } else { 0 };
+        let grown = if joins { COLLECTION_BYTES_MAX + entries as u64 * ELEMENT_BYTES_MAX + again } else { 0 };
+        // Where it has expired, another one is made.
+        added + if record.expires_at_ms().is_some() { grown.max(new_bytes) } else { grown }
+    }
+
+    fn record_of(&self, key: &[u8]) -> Option<Record<'_>> {
+        self.store.record_of(Name { key, database: self.database })
+    }
+}
+
+/// Most bytes of so many members of a sorted set, which have so many as they are encoded, and of their scores: large, it has all
+/// of them twice.
+fn scored_entry_bytes(len: usize, bytes: usize) -> u64 {
+    2 * (bytes + len * ENCODED_BYTES_MAX) as u64 + len as u64 * ELEMENT_BYTES_MAX
+}
+
+/// What `count` of `len` entries have of their bytes, generously: they may be the longer ones.
+fn share(bytes: u64, count: usize, len: usize) -> u64 {
+    bytes.min(SAMPLE_BYTES + 2 * bytes.div_ceil(len.max(1) as u64) * count as u64)
+}
+
+/// Most bytes of the entries of a payload, and of an expiry. Of a long one the first entries stand for the rest.
+fn restored_bytes(payload: &[u8]) -> u64 {
+    let Ok(mut parts) = open_payload(payload) else { return 0 };
+    let cost = |text: &[u8]| Element::new(text).encoded_len();
+    let (mut bytes, mut trees) = (0, LOGICAL_TIMED_BYTES);
+    while bytes < SAMPLE_BYTES
+        && let Some(part) = parts.next()
+    {
+        bytes += match part {
+            Ok(Value::String(text)) => text.len() as u64,
+            Ok(Value::List(items)) => items.iter().map(|item| cost(item) as u64 + ITEM_BYTES_MAX).sum(),
+            Ok(Value::Set(set)) => set.iter().map(|member| cost(member) as u64 + ELEMENT_BYTES_MAX).sum(),
+            Ok(Value::Hash(hash)) => hash
+                .iter()
+                .map(|(field, value, expiry)| {
+                    let timed = expiry.map_or(0, |_| {
+                        core::mem::take(&mut trees) + field.len() as u64 + LOGICAL_EXPIRY_BYTES_MAX
+                    });
+                    (cost(field) + cost(value)) as u64 + ELEMENT_BYTES_MAX + timed
+                })
+                .sum(),
+            Ok(Value::SortedSet(set)) => {
+                set.iter().map(|(member, _)| scored_entry_bytes(1, cost(member))).sum()
+            }
+            Ok(Value::Stream(_)) | Err(_) => return 0, // it will be refused
+        };
+    }
+    let read = (payload.len() - parts.bytes_left()) as u64;
+    LOGICAL_EXPIRY_BYTES + (bytes * payload.len() as u64 / read).min(MADE_BYTES_MAX as u64)
+}
+
+/// Most bytes of the text of a sum of two numbers. One with an exponent may have any number of digits.
+fn sum_len_max(a: &[u8], b: &[u8]) -> usize {
+    let is_plain = |text: &[u8]| text.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-' | b'+'));
+    if is_plain(a) && is_plain(b) { a.len().max(b.len()) + FRACTION_BYTES_MAX } else { FLOAT_BYTES_MAX }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_resp::Command;
+
+    use crate::{VALUE_BYTES_MAX, commands::testing::Session};
+
+    #[test]
+    fn growth_is_never_above_its_bound() {
+        let mut session = Session::new();
+        for line in [
+            "SET k 12345 EX 10",
+            "SET k 1 KEEPTTL",
+            "APPEND k 0123456789",
+            "SETRANGE k 40 xyz",
+            "SETRANGE n 9 x",
+            "COPY k c",
+            "COPY k c REPLACE",
+            "SETEX s 10 value",
+            "PSETEX s 10000 v",
+            "SETNX k v",
+            "GETSET g value",
+            "MSET m 1 n 2 o 333333333333",
+            "MSETNX p 1 q 2",
+            "INCR i",
+            "INCRBY i 999999999999",
+            "DECR j",
+            "INCRBYFLOAT f 0.1",
+            "INCRBYFLOAT f 12345678901234567890123456789",
+            "APPEND new x",
+            "SETBIT b 9000 1",
+            "BITFIELD b SET u8 #2000 1 GET u8 #9000",
+            "BITOP OR to k b",
+            "PFADD seen a b c",
+            "PFADD seen d",
+        ] {
+            let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            let command = ringfort_resp::commands::lookup(words[0]).unwrap().command;
+            let bound = session.store.growth_max(command, &words[1..]);
+            let before = session.store.logical_bytes();
+            assert!(!session.run(line).starts_with('-'), "{line}");
+            let grown = session.store.logical_bytes().saturating_sub(before);
+            assert!(grown <= bound && bound <= grown + 60, "{line}: {grown} of {bound}");
+        }
+        // Nobody gives way to what will be refused.
+        for (offset, patch) in [(i64::MAX, "x"), (i64::MAX, ""), (VALUE_BYTES_MAX as i64, "x")] {
+            let args = [&b"k"[..], &offset.to_string().into_bytes(), patch.as_bytes()];
+            let bound = session.store.growth_max(Command::SetRange, &args);
+            assert!(bound < 60, "{offset} {patch}: {bound}");
+        }
+    }
+
+    #[test]
+    fn so_it_is_for_collections_as_they_become_large() {
+        let mut session = Session::new();
+        let many = |from: i32, to: i32| (from..to).map(|n| format!(" m{n}")).collect::<String>();
+        let fields = |from: i32, to: i32| (from..to).map(|n| format!(" f{n} v")).collect::<String>();
+        for line in [
+            "HSET h f v".to_owned(),
+            "HSET h f a-longer-value".into(),
+            "HMSET h f w g v".into(),
+            "HSETNX h i 12345678901".into(),
+            "HINCRBY h n 1".into(),
+            "HINCRBY h n 1234567890123".into(),
+            "HINCRBYFLOAT h n 0.12345678901234567".into(),
+            "HINCRBYFLOAT e n 1e4900".into(),
+            "HINCRBYFLOAT e n 1".into(),
+            format!("HSET h{}", fields(0, 300)),
+            format!("HSET h{}", fields(300, 600)),
+            "HSET h last v".into(),
+            "HSET long f ".to_owned() + &"x".repeat(65),
+            "SADD s 1 2 3".into(),
+            "SADD s x".into(),
+            format!("SADD s{}", many(0, 100)),
+            format!("SADD t{}", many(100, 200)),
+            "SUNIONSTORE u s t".into(),
+            "SUNIONSTORE u s s".into(),
+            "SINTERSTORE i u s".into(),
+            "SDIFFSTORE d u t".into(),
+            format!("SADD s{}", many(0, 200)),
+            "SUNIONSTORE s s t u".into(),
+            format!("RPUSH l{}", many(0, 1000)),
+            format!("RPUSH l{}", many(0, 1000)),
+            "LPUSH l x".into(),
+            "LSET l 7 a-longer-element".into(),
+            "LINSERT l BEFORE m7 x".into(),
+            "RPOPLPUSH l k".into(),
+            "LMOVE l k LEFT LEFT".into(),
+            "ZADD z 1 a 2.5 b".into(),
+            "ZADD z 0.1 a".into(),
+            "ZINCRBY z 0.1 c".into(),
+            format!("ZADD z{}", (0..60).map(|n| format!(" 0.{n} m{n}")).collect::<String>()),
+            format!("ZADD z{}", (0..100).map(|n| format!(" 0.{n} n{n}")).collect::<String>()),
+            "ZADD z 0.1 n7".into(),
+            "ZADD other 1 ".to_owned() + &"x".repeat(65),
+            "ZADD other 1 ".to_owned() + &"x".repeat(300),
+            "ZUNIONSTORE y 2 z s WEIGHTS 0.1 0.2".into(),
+            "ZUNIONSTORE y 1 other".into(),
+            "ZINTERSTORE x 2 z z".into(),
+            "ZDIFFSTORE x 2 z other".into(),
+            "ZRANGESTORE w z 3 9".into(),
+            "ZRANGESTORE w z 0 -1".into(),
+            format!("GEOADD g{}", (0..128).map(|n| format!(" 1 1 {n}")).collect::<String>()),
+            "GEOADD g 1 1 a".into(),
+            "GEORADIUS g 1 1 1 km STOREDIST near".into(),
+            format!("PFADD seen{}", many(0, 2000)),
+            "PFMERGE merged seen".into(),
+            "BRPOPLPUSH l taken 0".into(),
+            "COPY z another-copy".into(),
+            "COPY l copy".into(),
+            "COPY s another".into(),
+            "COPY h other".into(),
+        ] {
+            let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            let command = ringfort_resp::commands::lookup(words[0]).unwrap().command;
+            let bound = session.store.growth_max(command, &words[1..]);
+            let before = session.store.logical_bytes();
+            assert!(!session.run(&line).starts_with('-'), "{line}");
+            let grown = session.store.logical_bytes().saturating_sub(before);
+            assert!(grown <= bound, "{line}: {grown} of {bound}");
+        }
+    }
+}

@@ -1,0 +1,614 @@
+//! What has changed, for whoever watches keys: keyspace events, clients' caches, clients that wait for elements.
+//!
+//! The list is of this replica alone, and never reaches the state, a digest or a reply. The same events set the
+//! [marks](crate::keyspace::watch_versions) of WATCH, which do: to add or drop an event of a command takes a feature level.
+
+use ringfort_resp::Command;
+
+use crate::{Name, Store, keyspace::watch_versions::Marks};
+
+/// One change of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
+    /// What happened.
+    pub event: Event,
+    /// The key; empty when all keys went.
+    pub key: Vec<u8>,
+    /// Its database.
+    pub database: u8,
+    /// Whether the key was not there before.
+    pub is_new: bool,
+    /// The index of its entry, as [`Store::set_index`] has it.
+    pub index: u64,
+    /// That of its operation within the entry, as [`Store::set_position`] has it.
+    pub position: usize,
+    /// Counts the entry's changes of all classes, so it is the same on all replicas that watch any.
+    pub number: u64,
+}
+
+/// What happens to keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Event {
+    /// A string was set.
+    Set,
+    /// A string became longer.
+    Append,
+    /// A part of a string was overwritten.
+    SetRange,
+    /// An integer was added.
+    IncrBy,
+    /// A number was added.
+    IncrByFloat,
+    /// Fields were set.
+    HSet,
+    /// Fields were removed.
+    HDel,
+    /// An integer was added to a field.
+    HIncrBy,
+    /// A number was added to a field.
+    HIncrByFloat,
+    /// Fields are to expire.
+    HExpire,
+    /// Fields are not to expire any more.
+    HPersist,
+    /// Fields have expired.
+    HExpired,
+    /// Members were added.
+    SAdd,
+    /// Members were removed.
+    SRem,
+    /// Random members were removed.
+    SPop,
+    /// An intersection was stored.
+    SInterStore,
+    /// A union was stored.
+    SUnionStore,
+    /// A difference was stored.
+    SDiffStore,
+    /// Elements were put in front of a list.
+    LPush,
+    /// Elements were put at the end of a list.
+    RPush,
+    /// The first elements of a list were removed.
+    LPop,
+    /// The last elements of a list were removed.
+    RPop,
+    /// An element of a list was replaced.
+    LSet,
+    /// An element was put beside another one.
+    LInsert,
+    /// Equal elements of a list were removed.
+    LRem,
+    /// A list was cut to a part of it.
+    LTrim,
+    /// Members of a sorted set were added, or have new scores.
+    ZAdd,
+    /// A number was added to a score.
+    ZIncr,
+    /// Members of a sorted set were removed.
+    ZRem,
+    /// Members were removed by their numbers.
+    ZRemRangeByRank,
+    /// Members were removed by their scores.
+    ZRemRangeByScore,
+    /// Members were removed by their texts.
+    ZRemRangeByLex,
+    /// The members with the least scores were removed.
+    ZPopMin,
+    /// The members with the greatest scores were removed.
+    ZPopMax,
+    /// A part of a sorted set was stored.
+    ZRangeStore,
+    /// A union of sorted sets was stored.
+    ZUnionStore,
+    /// An intersection of sorted sets was stored.
+    ZInterStore,
+    /// A difference of sorted sets was stored.
+    ZDiffStore,
+    /// What GEOSEARCHSTORE found was stored.
+    GeoSearchStore,
+    /// What GEORADIUS found was stored.
+    GeoRadiusStore,
+    /// Bits of a string were set.
+    SetBit,
+    /// A HyperLogLog was added to.
+    PfAdd,
+    /// An entry was appended to a stream.
+    XAdd,
+    /// The first entries of a stream were removed.
+    XTrim,
+    /// Entries were removed by their IDs.
+    XDel,
+    /// The last ID of a stream was set.
+    XSetId,
+    /// A consumer group was made.
+    XGroupCreate,
+    /// A group was moved to another ID.
+    XGroupSetId,
+    /// A group was removed.
+    XGroupDestroy,
+    /// A consumer was made.
+    XGroupCreateConsumer,
+    /// A consumer was removed.
+    XGroupDelConsumer,
+    /// What SORT made was stored.
+    SortStore,
+    /// The key was made of a payload.
+    Restore,
+    /// The key was deleted.
+    Del,
+    /// The key was renamed; this is its old name.
+    RenameFrom,
+    /// A key was renamed; this is its new name.
+    RenameTo,
+    /// A copy was made; this is its name.
+    CopyTo,
+    /// The key went to another database.
+    MoveFrom,
+    /// The key came from another database.
+    MoveTo,
+    /// The key is to expire.
+    Expire,
+    /// The key is not to expire any more.
+    Persist,
+    /// The key has expired.
+    Expired,
+    /// The key had to make room.
+    Evicted,
+    /// All keys of the database are gone, by a flush or a swap; Redis has no event for it.
+    Flush,
+}
+
+/// Kinds of events, each a bit of what [`Store::watch`] takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u16)]
+pub enum EventClass {
+    /// What any key can meet (`g`).
+    Generic = 1,
+    /// Strings (`$`).
+    String = 1 << 1,
+    /// Sets (`s`).
+    Set = 1 << 2,
+    /// Hashes (`h`).
+    Hash = 1 << 3,
+    /// Keys that expired (`x`).
+    Expired = 1 << 4,
+    /// Keys that were evicted (`e`).
+    Evicted = 1 << 5,
+    /// Lists (`l`).
+    List = 1 << 6,
+    /// Sorted sets (`z`).
+    SortedSet = 1 << 7,
+    /// Streams (`t`).
+    Stream = 1 << 8,
+}
+
+impl EventClass {
+    /// All of them, some more than once.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Event::ALL.into_iter().map(|(.., class)| class)
+    }
+
+    /// Its letter in `notify-keyspace-events`.
+    pub fn letter(self) -> u8 {
+        b"g$shxelzt"[(self as u16).ilog2() as usize]
+    }
+}
+
+impl Event {
+    /// Every event with its name and class in Redis.
+    const ALL: [(Self, &'static str, EventClass); 64] = [
+        (Self::Set, "set", EventClass::String),
+        (Self::Append, "append", EventClass::String),
+        (Self::SetRange, "setrange", EventClass::String),
+        (Self::IncrBy, "incrby", EventClass::String),
+        (Self::IncrByFloat, "incrbyfloat", EventClass::String),
+        (Self::HSet, "hset", EventClass::Hash),
+        (Self::HDel, "hdel", EventClass::Hash),
+        (Self::HIncrBy, "hincrby", EventClass::Hash),
+        (Self::HIncrByFloat, "hincrbyfloat", EventClass::Hash),
+        (Self::HExpire, "hexpire", EventClass::Hash),
+        (Self::HPersist, "hpersist", EventClass::Hash),
+        (Self::HExpired, "hexpired", EventClass::Hash),
+        (Self::SAdd, "sadd", EventClass::Set),
+        (Self::SRem, "srem", EventClass::Set),
+        (Self::SPop, "spop", EventClass::Set),
+        (Self::SInterStore, "sinterstore", EventClass::Set),
+        (Self::SUnionStore, "sunionstore", EventClass::Set),
+        (Self::SDiffStore, "sdiffstore", EventClass::Set),
+        (Self::LPush, "lpush", EventClass::List),
+        (Self::RPush, "rpush", EventClass::List),
+        (Self::LPop, "lpop", EventClass::List),
+        (Self::RPop, "rpop", EventClass::List),
+        (Self::LSet, "lset", EventClass::List),
+        (Self::LInsert, "linsert", EventClass::List),
+        (Self::LRem, "lrem", EventClass::List),
+        (Self::LTrim, "ltrim", EventClass::List),
+        (Self::ZAdd, "zadd", EventClass::SortedSet),
+        (Self::ZIncr, "zincr", EventClass::SortedSet),
+        (Self::ZRem, "zrem", EventClass::SortedSet),
+        (Self::ZRemRangeByRank, "zremrangebyrank", EventClass::SortedSet),
+        (Self::ZRemRangeByScore, "zremrangebyscore", EventClass::SortedSet),
+        (Self::ZRemRangeByLex, "zremrangebylex", EventClass::SortedSet),
+        (Self::ZPopMin, "zpopmin", EventClass::SortedSet),
+        (Self::ZPopMax, "zpopmax", EventClass::SortedSet),
+        (Self::ZRangeStore, "zrangestore", EventClass::SortedSet),
+        (Self::ZUnionStore, "zunionstore", EventClass::SortedSet),
+        (Self::ZInterStore, "zinterstore", EventClass::SortedSet),
+        (Self::ZDiffStore, "zdiffstore", EventClass::SortedSet),
+        (Self::GeoSearchStore, "geosearchstore", EventClass::SortedSet),
+        (Self::GeoRadiusStore, "georadiusstore", EventClass::SortedSet),
+        (Self::SetBit, "setbit", EventClass::String),
+        (Self::PfAdd, "pfadd", EventClass::String),
+        (Self::XAdd, "xadd", EventClass::Stream),
+        (Self::XTrim, "xtrim", EventClass::Stream),
+        (Self::XDel, "xdel", EventClass::Stream),
+        (Self::XSetId, "xsetid", EventClass::Stream),
+        (Self::XGroupCreate, "xgroup-create", EventClass::Stream),
+        (Self::XGroupSetId, "xgroup-setid", EventClass::Stream),
+        (Self::XGroupDestroy, "xgroup-destroy", EventClass::Stream),
+        (Self::XGroupCreateConsumer, "xgroup-createconsumer", EventClass::Stream),
+        (Self::XGroupDelConsumer, "xgroup-delconsumer", EventClass::Stream),
+        (Self::SortStore, "sortstore", EventClass::List),
+        (Self::Restore, "restore", EventClass::Generic),
+        (Self::Del, "del", EventClass::Generic),
+        (Self::RenameFrom, "rename_from", EventClass::Generic),
+        (Self::RenameTo, "rename_to", EventClass::Generic),
+        (Self::CopyTo, "copy_to", EventClass::Generic),
+        (Self::MoveFrom, "move_from", EventClass::Generic),
+        (Self::MoveTo, "move_to", EventClass::Generic),
+        (Self::Expire, "expire", EventClass::Generic),
+        (Self::Persist, "persist", EventClass::Generic),
+        (Self::Expired, "expired", EventClass::Expired),
+        (Self::Evicted, "evicted", EventClass::Evicted),
+        (Self::Flush, "flush", EventClass::Generic),
+    ];
+
+    /// Its name, as subscribers see it.
+    pub fn name(self) -> &'static str {
+        Self::ALL[self as usize].1
+    }
+
+    /// Its class.
+    pub fn class(self) -> EventClass {
+        Self::ALL[self as usize].2
+    }
+
+    /// What a command does to the values that it writes.
+    fn of(command: Command) -> Self {
+        match command {
+            Command::Append => Self::Append,
+            Command::SetRange => Self::SetRange,
+            Command::Incr | Command::IncrBy | Command::Decr | Command::DecrBy => Self::IncrBy,
+            Command::IncrByFloat => Self::IncrByFloat,
+            Command::Rename | Command::RenameNx => Self::RenameTo,
+            Command::Copy => Self::CopyTo,
+            Command::Move => Self::MoveTo,
+            Command::HSet | Command::HMSet | Command::HSetNx => Self::HSet,
+            Command::HDel => Self::HDel,
+            Command::HIncrBy => Self::HIncrBy,
+            Command::HIncrByFloat => Self::HIncrByFloat,
+            Command::SAdd => Self::SAdd,
+            Command::SRem => Self::SRem,
+            Command::SPop => Self::SPop,
+            Command::SInterStore => Self::SInterStore,
+            Command::SUnionStore => Self::SUnionStore,
+            Command::SDiffStore => Self::SDiffStore,
+            Command::LPush | Command::LPushX => Self::LPush,
+            Command::RPush | Command::RPushX => Self::RPush,
+            Command::LPop | Command::BLPop => Self::LPop,
+            Command::RPop | Command::BRPop => Self::RPop,
+            Command::LSet => Self::LSet,
+            Command::LInsert => Self::LInsert,
+            Command::LRem => Self::LRem,
+            Command::LTrim => Self::LTrim,
+            Command::ZIncrBy => Self::ZIncr,
+            Command::ZAdd | Command::GeoAdd => Self::ZAdd,
+            Command::ZRem => Self::ZRem,
+            Command::ZRemRangeByRank => Self::ZRemRangeByRank,
+            Command::ZRemRangeByScore => Self::ZRemRangeByScore,
+            Command::ZRemRangeByLex => Self::ZRemRangeByLex,
+            Command::ZPopMin | Command::BZPopMin => Self::ZPopMin,
+            Command::ZPopMax | Command::BZPopMax => Self::ZPopMax,
+            Command::ZRangeStore => Self::ZRangeStore,
+            Command::ZUnionStore => Self::ZUnionStore,
+            Command::ZInterStore => Self::ZInterStore,
+            Command::ZDiffStore => Self::ZDiffStore,
+            Command::GeoSearchStore => Self::GeoSearchStore,
+            Command::GeoRadius | Command::GeoRadiusByMember => Self::GeoRadiusStore,
+            Command::SetBit | Command::BitField => Self::SetBit,
+            Command::PfAdd | Command::PfMerge => Self::PfAdd,
+            Command::Sort => Self::SortStore,
+            Command::Restore => Self::Restore,
+            _ => Self::Set,
+        }
+    }
+}
+
+/// What the operation that is being applied does to the values that it writes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Cause {
+    /// What this command does to all of them.
+    Command(Command),
+    /// This.
+    Event(Event),
+    /// One and then the other.
+    Both(Event, Event),
+}
+
+/// The changes since they were last taken.
+#[derive(Debug)]
+pub(crate) struct Changes {
+    /// Whether any class is wanted or there are marks: the one thing that a write asks.
+    is_observed: bool,
+    wanted: u16,
+    marks: Option<Box<Marks>>,
+    /// Of the entry that is being applied.
+    pub(crate) index: u64,
+    position: usize,
+    /// The entry of the last change that was observed, and its number there.
+    last: (u64, u64),
+    pub(crate) cause: Cause,
+    list: Vec<Change>,
+}
+
+impl Default for Changes {
+    fn default() -> Self {
+        Self {
+            is_observed: false,
+            wanted: 0,
+            marks: None,
+            index: 0,
+            position: 0,
+            last: (0, 0),
+            cause: Cause::Event(Event::Set),
+            list: Vec::new(),
+        }
+    }
+}
+
+impl Changes {
+    /// A value was written.
+    #[inline]
+    pub(crate) fn push_written(&mut self, name: Name<'_>) {
+        if self.is_observed {
+            let event = match self.cause {
+                Cause::Command(command) => Event::of(command),
+                Cause::Event(event) => event,
+                Cause::Both(first, second) => {
+                    self.observe(first, name);
+                    second
+                }
+            };
+            self.observe(event, name);
+        }
+    }
+
+    /// The same, perhaps under a new key.
+    #[inline]
+    pub(crate) fn push_put(&mut self, name: Name<'_>, is_new: bool) {
+        if self.is_observed {
+            let first = self.list.len();
+            self.push_written(name);
+            if let Some(change) = self.list.get_mut(first) {
+                change.is_new = is_new;
+            }
+        }
+    }
+
+    /// Something else happened.
+    #[inline]
+    pub(crate) fn push(&mut self, event: Event, name: Name<'_>) {
+        if self.is_observed {
+            self.observe(event, name);
+        }
+    }
+
+    /// Something happened to a stream that was there. As in Redis, WATCH sees only what changes its entries.
+    pub(crate) fn push_of_stream(&mut self, event: Event, name: Name<'_>) {
+        if matches!(event, Event::XAdd | Event::XTrim | Event::XDel) {
+            self.push(event, name);
+        } else {
+            self.push_wanted(event, name);
+        }
+    }
+
+    /// All keys of a database went; `has_keys`: others came in their place.
+    pub(crate) fn push_turnover(&mut self, database: u8, has_keys: bool) {
+        if let Some(marks) = &mut self.marks {
+            marks.turn_over(database, has_keys, self.index);
+        }
+        self.push_wanted(Event::Flush, Name { key: b"", database });
+    }
+
+    #[inline]
+    pub(crate) fn marks(&self) -> Option<&Marks> {
+        self.marks.as_deref()
+    }
+
+    pub(crate) fn set_marks(&mut self, marks: Option<Marks>) {
+        self.marks = marks.map(Box::new);
+        self.want(self.wanted);
+    }
+
+    fn want(&mut self, classes: u16) {
+        self.wanted = classes;
+        self.is_observed = classes != 0 || self.marks.is_some();
+    }
+
+    #[cold]
+    fn observe(&mut self, event: Event, name: Name<'_>) {
+        if let Some(marks) = &mut self.marks {
+            marks.mark(name, self.index);
+        }
+        self.push_wanted(event, name);
+    }
+
+    fn push_wanted(&mut self, event: Event, Name { key, database }: Name<'_>) {
+        let Self { index, position, .. } = *self;
+        let number = if self.last.0 == index { self.last.1 + 1 } else { 0 };
+        self.last = (index, number);
+        if self.wanted & event.class() as u16 != 0 {
+            self.list.push(Change {
+                event,
+                key: key.to_vec(),
+                database,
+                is_new: false,
+                index,
+                position,
+                number,
+            });
+        }
+    }
+}
+
+impl Store {
+    /// Says which changes are wanted from now on: an [`EventClass`] a bit, 0 for none. Those are kept until they are taken, so
+    /// whoever wants some takes them after each operation.
+    pub fn watch(&mut self, classes: u16) {
+        self.changes.want(classes);
+    }
+
+    /// Says which operation of its entry is applied next.
+    #[inline]
+    pub fn set_position(&mut self, position: usize) {
+        self.changes.position = position;
+    }
+
+    /// The classes of changes that are wanted.
+    pub fn wants(&self) -> u16 {
+        self.changes.wanted
+    }
+
+    /// Takes the changes since the last time, in their order.
+    pub fn take_changes(&mut self) -> Vec<Change> {
+        core::mem::take(&mut self.changes.list)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::testing::Session;
+
+    fn changes(session: &mut Session) -> String {
+        let change = |change: Change| format!("{} {}", change.event.name(), change.key.escape_ascii());
+        session.store.take_changes().into_iter().map(change).collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn every_event_has_its_row() {
+        assert!(Event::ALL.iter().enumerate().all(|(i, (event, ..))| *event as usize == i));
+    }
+
+    #[test]
+    fn tells_what_redis_tells() {
+        let mut session = Session::new();
+        session.run("SET before v");
+        session.store.watch(u16::MAX);
+        for (line, expected) in [
+            ("SET k v", "set k"),
+            ("SET k v NX", ""),
+            ("SET k v EX 10", "set k, expire k"),
+            ("SET k v KEEPTTL", "set k"),
+            ("SET k v PXAT 1", "del k"),
+            ("SETEX k 10 v", "set k, expire k"),
+            ("MSET a 1 b 2", "set a, set b"),
+            ("INCR a", "incrby a"),
+            ("DECRBY a 7", "incrby a"),
+            ("INCRBYFLOAT a 1", "incrbyfloat a"),
+            ("APPEND a 1", "append a"),
+            ("SETRANGE a 0 7", "setrange a"),
+            ("RENAME a c", "rename_from a, rename_to c"),
+            ("COPY c d", "copy_to d"),
+            ("EXPIRE d 10", "expire d"),
+            ("PERSIST d", "persist d"),
+            ("GETEX d EX 5", "expire d"),
+            ("GETDEL d", "del d"),
+            ("EXPIRE c 0", "del c"),
+            ("GET b", ""),
+            ("DEL b x", "del b"),
+            ("SETBIT bits 0 0", "setbit bits"),
+            ("SETBIT bits 1 0", ""),
+            ("BITFIELD bits SET u8 8 1 SET u8 0 1", "setbit bits"),
+            ("BITOP NOT bits bits", "set bits"),
+            ("BITOP NOT bits none", "del bits"),
+            ("PFADD seen a", "pfadd seen"),
+            ("PFADD seen a", ""),
+            ("PFMERGE seen", "pfadd seen"),
+            ("GEOADD map 1 1 a", "zadd map"),
+            ("GEORADIUS map 1 1 1 km STORE map", "georadiusstore map"),
+            ("GEOSEARCHSTORE map map FROMMEMBER a BYRADIUS 1 m", "geosearchstore map"),
+            ("BZPOPMAX map 0", "zpopmax map, del map"),
+            ("RPUSH jobs a", "rpush jobs"),
+            ("BLPOP jobs 0", "lpop jobs, del jobs"),
+            ("HSET h f 1 g 2", "hset h"),
+            ("HSETNX h f 1", ""),
+            ("HINCRBY h f 1", "hincrby h"),
+            ("HINCRBYFLOAT h f 1", "hincrbyfloat h"),
+            ("HDEL h x", ""),
+            ("HDEL h f", "hdel h"),
+            ("HDEL h g", "hdel h, del h"),
+            ("SADD s 1 2 3", "sadd s"),
+            ("SADD s 1", ""),
+            ("SREM s 1", "srem s"),
+            ("SMOVE s t 2", "srem s, sadd t"),
+            ("SMOVE s t x", ""),
+            ("SMOVE s t 3", "srem s, del s, sadd t"),
+            ("SUNIONSTORE u t s", "sunionstore u"),
+            ("SINTERSTORE u t s", "del u"),
+            ("SDIFFSTORE u t s", "sdiffstore u"),
+            ("SPOP u", "spop u"),
+            ("SPOP u 5", "spop u, del u"),
+            ("RPUSH l a b c d e f", "rpush l"),
+            ("LPUSH l x", "lpush l"),
+            ("RPUSHX m x", ""),
+            ("LPOP l", "lpop l"),
+            ("RPOP l 1", "rpop l"),
+            ("LSET l 0 x", "lset l"),
+            ("LINSERT l BEFORE x y", "linsert l"),
+            ("LINSERT l BEFORE none y", ""),
+            ("LREM l 0 none", ""),
+            ("LREM l 0 y", "lrem l"),
+            ("LTRIM l 0 2", "ltrim l"),
+            ("LTRIM l 0 -1", "ltrim l"),
+            ("LTRIM none 0 -1", ""),
+            ("RPOPLPUSH l l", "lpush l, rpop l"),
+            ("LMOVE l m LEFT RIGHT", "rpush m, lpop l"),
+            ("LMPOP 1 l RIGHT", "rpop l"),
+            ("RPOPLPUSH l m", "lpush m, rpop l, del l"),
+            ("LTRIM m 5 6", "ltrim m, del m"),
+            ("ZADD z 1 a 2 b 3 c 4 d 5 e 6 f", "zadd z"),
+            ("ZADD z 1 a", ""),
+            ("ZADD z INCR 1 a", "zincr z"),
+            ("ZINCRBY z 1 a", "zincr z"),
+            ("ZREM z x a", "zrem z"),
+            ("ZPOPMIN z", "zpopmin z"),
+            ("ZMPOP 1 z MAX", "zpopmax z"),
+            ("ZREMRANGEBYRANK z 7 8", ""),
+            ("ZREMRANGEBYRANK z 0 0", "zremrangebyrank z"),
+            ("ZUNIONSTORE y 1 z", "zunionstore y"),
+            ("ZINTERSTORE y 1 none", "del y"),
+            ("ZDIFFSTORE y 1 z", "zdiffstore y"),
+            ("ZRANGESTORE y z 0 0", "zrangestore y"),
+            ("ZREMRANGEBYSCORE z 0 4", "zremrangebyscore z"),
+            ("ZREMRANGEBYLEX z - +", "zremrangebylex z, del z"),
+            ("MOVE y 1", "move_from y, move_to y"),
+            ("SWAPDB 1 2", "flush , flush "),
+            ("FLUSHDB", "flush "),
+            ("SET k v PX 5", "set k, expire k"),
+        ] {
+            session.run(line);
+            assert_eq!(changes(&mut session), expected, "{line}");
+        }
+        session.now_ms += 5;
+        session.run("SET k v NX");
+        assert_eq!(changes(&mut session), "expired k, set k");
+        session.store.watch(EventClass::Generic as u16);
+        session.script("SET k w -> +OK\nDEL k -> :1");
+        assert_eq!(changes(&mut session), "del k", "what nobody wants is not kept");
+        session.store.watch(0);
+        session.run("SET k v");
+        assert_eq!(changes(&mut session), "");
+    }
+}

@@ -1,0 +1,176 @@
+//! The databases of a partition. Each has tables of its own, and no record says in which it stands: so to empty one or to swap two
+//! moves a pointer, and a walk over one meets no key of another.
+
+use crate::{
+    DATABASES, Name, Policy,
+    keyspace::{counts::KeyCounts, slots::SlotTables},
+    record::{Record, hash_key},
+};
+
+/// The databases by their numbers. One that was never written to costs nothing; nothing else tells it from an empty one.
+#[derive(Debug)]
+pub(crate) struct Databases {
+    slots_len: usize,
+    all: [Option<Box<Database>>; DATABASES as usize],
+}
+
+/// The keys of one database.
+#[derive(Debug)]
+pub(crate) struct Database {
+    pub(crate) tables: SlotTables,
+    pub(crate) counts: KeyCounts,
+    pub(crate) totals: Totals,
+}
+
+/// Sums over records.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    pub(crate) keys: usize,
+    pub(crate) expires: usize,
+    pub(crate) logical_bytes: u64,
+}
+
+/// A record, and the database in which it stands.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Named<'a> {
+    pub(crate) database: u8,
+    pub(crate) record: Record<'a>,
+}
+
+impl Databases {
+    /// Makes empty databases of so many slots.
+    pub(crate) fn new(slots_len: usize) -> Self {
+        Self { slots_len, all: Default::default() }
+    }
+
+    /// Number of slots.
+    pub(crate) fn slots_len(&self) -> usize {
+        self.slots_len
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, number: u8) -> Option<&Database> {
+        self.all.get(usize::from(number))?.as_deref()
+    }
+
+    /// A database that is to be written to.
+    #[inline]
+    pub(crate) fn open(&mut self, number: u8) -> &mut Database {
+        self.all[usize::from(number)].get_or_insert_with(|| Database::new(self.slots_len))
+    }
+
+    /// Leaves an empty database in the place of this one.
+    pub(crate) fn take(&mut self, number: u8) -> Option<Box<Database>> {
+        self.all.get_mut(usize::from(number))?.take()
+    }
+
+    pub(crate) fn swap(&mut self, one: u8, other: u8) {
+        self.all.swap(one.into(), other.into());
+    }
+
+    /// Those that may have keys, and their numbers.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u8, &Database)> {
+        (0..DATABASES).filter_map(|number| Some((number, self.get(number)?)))
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Database> {
+        self.all.iter_mut().filter_map(Option::as_deref_mut)
+    }
+
+    /// The sums over the records of a database.
+    pub(crate) fn totals(&self, number: u8) -> Totals {
+        self.get(number).map(|database| database.totals).unwrap_or_default()
+    }
+
+    /// The first `max` keys of all databases that expire no later than `until_ms`, each behind its expiry, the soonest first.
+    pub(crate) fn soonest(&self, until_ms: u64, max: usize) -> Vec<(u64, Named<'_>)> {
+        let mut found = Vec::new();
+        for (database, Database { tables, .. }) in self.iter() {
+            let soonest = tables.soonest(until_ms, max).into_iter();
+            found.extend(soonest.map(|next| (next.expires_at_ms, Named { database, record: next.record })));
+        }
+        found.sort_by_key(|(expires_at_ms, _)| *expires_at_ms);
+        found.truncate(max);
+        found
+    }
+
+    /// The database of the n-th of the keys that `count` counts, when all are lined up: its number, itself, and n within it.
+    pub(crate) fn of_nth(
+        &self,
+        mut nth: usize,
+        count: impl Fn(Totals) -> usize,
+    ) -> Option<(u8, &Database, usize)> {
+        for (number, database) in self.iter() {
+            match nth.checked_sub(count(database.totals)) {
+                Some(rest) => nth = rest,
+                None => return Some((number, database, nth)),
+            }
+        }
+        None
+    }
+}
+
+impl Database {
+    #[cold]
+    #[inline(never)]
+    fn new(slots_len: usize) -> Box<Self> {
+        let (tables, counts) = (SlotTables::new(slots_len, hash_key), KeyCounts::new(slots_len));
+        Box::new(Self { tables, counts, totals: Totals::default() })
+    }
+
+    /// Counts `new` in place of `old`, here and in the sums over `all` databases.
+    #[inline]
+    pub(crate) fn recount(&mut self, all: &mut Totals, old: Totals, new: Totals) {
+        self.totals.replace(old, new);
+        all.replace(old, new);
+    }
+
+    /// A random record of the slot of the n-th key: with a random n each is as likely as any other. O(log slots).
+    pub(crate) fn random_near(&self, nth: usize, random: impl FnMut() -> usize) -> Option<Record<'_>> {
+        self.tables.random_of(self.counts.table_of(nth as u32), random)
+    }
+}
+
+impl Totals {
+    /// Those of no record.
+    pub(crate) const NONE: Self = Self::of_bytes(0);
+
+    /// Those of one key.
+    #[inline]
+    pub(crate) fn of_key(logical_bytes: u64, expires_at_ms: Option<u64>) -> Self {
+        Self { keys: 1, expires: usize::from(expires_at_ms.is_some()), logical_bytes }
+    }
+
+    /// Those of one record.
+    #[inline]
+    pub(crate) fn of(record: Record<'_>) -> Self {
+        Self::of_key(record.logical_bytes(), record.expires_at_ms())
+    }
+
+    /// Those of the elements of a large collection.
+    pub(crate) const fn of_bytes(logical_bytes: u64) -> Self {
+        Self { keys: 0, expires: 0, logical_bytes }
+    }
+
+    /// Number of the keys that a policy may evict.
+    pub(crate) fn candidates(self, policy: Policy) -> usize {
+        if policy.is_volatile() { self.expires } else { self.keys }
+    }
+
+    /// Counts `new` in place of `old`.
+    #[inline]
+    pub(crate) fn replace(&mut self, old: Self, new: Self) {
+        self.keys = self.keys + new.keys - old.keys;
+        self.expires = self.expires + new.expires - old.expires;
+        self.logical_bytes = self.logical_bytes + new.logical_bytes - old.logical_bytes;
+    }
+}
+
+impl<'a> Named<'a> {
+    pub(crate) fn name(self) -> Name<'a> {
+        Name { key: self.record.key(), database: self.database }
+    }
+}
+
+#[cfg(test)]
+mod tests;

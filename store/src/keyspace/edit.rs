@@ -1,0 +1,201 @@
+//! How a command changes a collection: it is taken out of its record, changed, and put back.
+
+use crate::{
+    Event, Store,
+    error::CommandError,
+    keyspace::{Place, changes::Cause, slots::At},
+    record::{Content, Kind, Record},
+    task::{BYTES_PER_STEP, CHANGE, SEARCH},
+    types::{
+        Collection, Form,
+        compact::{Run, RunBuf},
+        large::Large,
+    },
+};
+
+/// Memory that is kept for the next compact collection.
+const MEMORY_KEPT_BYTES: usize = 1 << 16;
+
+/// A command opens its collection once, or a second time to store the copy that its task has changed. What happens once for a
+/// command, in however many turns it runs, belongs to the first pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pass {
+    /// Removes some due fields, and counts the work of opening the collection.
+    First,
+    Second,
+}
+
+impl Store {
+    /// Has `change` change the collection of a key, which is empty if there is none. One that is left without elements is no key
+    /// any more; the expiry stays what it was.
+    ///
+    /// # Errors
+    /// The key holds another type; or that of `change`, which has changed nothing then.
+    pub(crate) fn edit<C: Collection, T>(
+        &mut self,
+        place: Place,
+        key: &[u8],
+        change: impl FnOnce(&mut C) -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
+        self.count_work(SEARCH / 2);
+        self.edit_with(place, key, Pass::First, change)
+    }
+
+    /// As [`Store::edit`], for a caller that counts the work of `change` itself.
+    pub(crate) fn edit_with<C: Collection, T>(
+        &mut self,
+        place: Place,
+        key: &[u8],
+        pass: Pass,
+        change: impl FnOnce(&mut C) -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
+        let now_ms = self.usage.log_time_ms;
+        let at = match pass {
+            Pass::First => self.touch_at(place, key, now_ms),
+            // The first pass has removed the key if it had expired, and nothing was applied since.
+            Pass::Second => self.find_at(place, key),
+        };
+        let record = at.map(|at| self.record(place, at));
+        record.map_or(Ok(()), |record| C::check(record.kind()))?;
+        record.into_iter().for_each(|record| self.count_use(record));
+        match at.filter(|_| record.is_some_and(Record::is_large)) {
+            Some(at) => {
+                if pass == Pass::First {
+                    self.count_work(CHANGE);
+                    if record.is_some_and(|record| record.has_due_fields(now_ms)) {
+                        self.sweep(place, key, at, now_ms);
+                    }
+                }
+                self.edit_large(place, key, at, change)
+            }
+            None => self.edit_compact(place, key, at, pass, change),
+        }
+    }
+
+    fn edit_compact<C: Collection, T>(
+        &mut self,
+        place: Place,
+        key: &[u8],
+        at: Option<At>,
+        pass: Pass,
+        change: impl FnOnce(&mut C) -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
+        let memory = core::mem::take(&mut self.memory);
+        let (mut collection, expires_at_ms) = match at.map(|at| self.record(place, at)) {
+            None => (C::new(*self.thresholds(), memory), None),
+            Some(record) => {
+                let run = RunBuf::of(Run::new(record.stored()), memory);
+                (C::open(record.kind(), Form::Compact(run), *self.thresholds()), record.expires_at_ms())
+            }
+        };
+        let (old_len, old_bytes) = at.map_or((0, 0), |at| self.record(place, at).value().size());
+        if pass == Pass::First {
+            self.count_work(collection.scan_steps() + old_bytes / BYTES_PER_STEP);
+        }
+        let done = change(&mut collection);
+        debug_assert!(done.is_ok() || !collection.is_changed(), "a command that is refused changes nothing");
+        if collection.is_changed() {
+            if at.is_some() && collection.is_empty() {
+                self.changes.push_written(place.name(key));
+            } else if let Cause::Both(_, Event::HDel) = self.changes.cause
+                && at.is_none()
+            {
+                // HSETEX with a time that is past: the key came and went.
+                self.changes.push_written(place.name(key));
+                self.changes.push(Event::Del, place.name(key));
+            }
+            let (kind, form) = collection.close();
+            if let Form::Large(_) = form {
+                // The collection has outgrown its compact form, and all its old entries were inserted into a tree.
+                self.count_work(old_len * SEARCH / 2);
+            }
+            self.put_form(place, at, key, (kind, form), expires_at_ms);
+        } else {
+            self.keep(collection.close().1);
+        }
+        done
+    }
+
+    fn edit_large<C: Collection, T>(
+        &mut self,
+        place: Place,
+        key: &[u8],
+        at: At,
+        change: impl FnOnce(&mut C) -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
+        let (thresholds, expires_at_ms) = (*self.thresholds(), self.record(place, at).expires_at_ms());
+        let (mut done, mut is_changed, mut is_empty) = (Err(CommandError::WrongType), false, false);
+        let (mut compact, now_ms) = (None, self.usage.log_time_ms);
+        self.update_large(place, at, |body| {
+            let mut collection = C::open(body.kind(), Form::Large(core::mem::take(body)), thresholds);
+            collection.set_time(now_ms);
+            done = change(&mut collection);
+            (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
+            match collection.close() {
+                (_, Form::Large(changed)) => *body = changed,
+                small => compact = Some(small),
+            }
+            is_changed
+        });
+        if let Some(form) = compact {
+            if let (_, Form::Compact(run)) = &form {
+                // The collection has become compact, and all its entries were copied out of the tree.
+                self.count_work(run.as_run().len());
+            }
+            self.put_form(place, Some(at), key, form, expires_at_ms);
+        } else if is_changed {
+            self.changes.push_written(place.name(key));
+        }
+        if is_empty {
+            self.remove(place, key);
+        }
+        done
+    }
+
+    /// Has a key hold this collection and nothing else, without an expiry; removes the key when it is empty.
+    pub(crate) fn put_collection(&mut self, place: Place, key: &[u8], collection: impl Collection) {
+        self.put_form(place, self.find_at(place, key), key, collection.close(), None);
+    }
+
+    /// The same with an expiry, where the record of the key was just found, or none.
+    pub(crate) fn put_form(
+        &mut self,
+        place: Place,
+        at: Option<At>,
+        key: &[u8],
+        (kind, form): (Kind, Form),
+        expires_at_ms: Option<u64>,
+    ) {
+        if form.is_empty() {
+            self.remove(place, key);
+            return self.keep(form);
+        }
+        match form {
+            Form::Compact(run) => {
+                let (name, value) = (place.name(key), run.as_bytes());
+                self.put_at(place, at, Content { name, kind, is_large: false, value, expires_at_ms });
+                self.keep(Form::Compact(run));
+            }
+            Form::Large(body) => {
+                self.put_large(place, at, key, Large { stamp: self.stamp, body }, expires_at_ms);
+            }
+        }
+    }
+
+    /// Keeps the memory of a compact collection for the next one.
+    fn keep(&mut self, form: Form) {
+        if let Form::Compact(run) = form {
+            self.keep_memory(run.into_memory());
+        }
+    }
+
+    /// Gives back what was taken of `memory`, unless it has grown large.
+    pub(crate) fn keep_memory(&mut self, memory: Vec<u8>) {
+        if memory.capacity() <= MEMORY_KEPT_BYTES {
+            self.memory = memory;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,195 @@
+//! Batches of expired keys and fields, which a leader proposes for deletion.
+//!
+//! [`Store::due`] returns the keys in one canonical order, and for that it reads every key that expires in the same millisecond.
+//! A batch takes keys as it finds them, so its cost depends on its own size only.
+
+use core::ops::ControlFlow;
+
+use crate::{ExpiredKey, Name, Store, record::Record, types::large_hash::SWEPT_MAX};
+
+/// Most bytes of key names in one batch. The last name may pass it.
+const NAME_BYTES_MAX: usize = 256 << 10;
+
+/// Expired keys, and hashes with expired fields.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ExpiredBatch {
+    /// The arguments for [`Store::expire`], the oldest expiry first. A hash is repeated as often as it must be swept.
+    pub keys: Vec<ExpiredKey>,
+    /// Logical bytes that the deletions free. For fields it is an upper bound.
+    pub freed_bytes: u64,
+    /// Whether expired keys or fields may remain after these deletions.
+    pub has_more: bool,
+}
+
+/// A batch that is being filled.
+struct Search {
+    batch: ExpiredBatch,
+    now_ms: u64,
+    /// Keys and fields for which the batch still has room.
+    deletions_left: u64,
+    /// Segments, of some 60 records each, that may still be searched.
+    segments_left: usize,
+    name_bytes: usize,
+}
+
+impl Store {
+    /// Whether a key or field may have expired at `now_ms`. `false` is certain. O(databases).
+    #[inline]
+    pub fn may_have_expired(&self, now_ms: u64) -> bool {
+        (self.expires_len() != 0 || self.counters.timed_fields_added != 0)
+            && self.databases().iter().any(|(_, keys)| keys.tables.first_expiry_bound() <= now_ms)
+    }
+
+    /// Collects about `deletions_max` keys and fields that have expired at `now_ms`, from all databases. O(`deletions_max`).
+    ///
+    /// An empty batch can have [more](ExpiredBatch::has_more): its search then corrected outdated bounds, and the next one gets
+    /// further.
+    pub fn expired_batch(&self, now_ms: u64, deletions_max: usize) -> ExpiredBatch {
+        let mut search = Search {
+            batch: ExpiredBatch::default(),
+            now_ms,
+            deletions_left: deletions_max as u64,
+            segments_left: deletions_max.div_ceil(2),
+            name_bytes: 0,
+        };
+        let outcome = self.databases().iter().try_for_each(|(database, keys)| {
+            search.visit(keys.tables.due_keys(now_ms), |search, key| search.add_key(database, key))?;
+            search.visit(keys.tables.due_fields(now_ms), |search, hash| search.add_fields(database, hash))
+        });
+        let mut batch = search.batch;
+        batch.has_more = outcome.is_break();
+        batch.keys.sort_by_key(|key| key.expires_at_ms);
+        batch
+    }
+
+    /// Counts the keys and fields that got an expiry. A key no longer counts once a command deletes it or takes its expiry away.
+    /// The count belongs to this replica alone, so only a difference between two readings has a meaning.
+    pub fn expiries_added(&self) -> u64 {
+        self.expires_len() as u64 + self.counters.expired + self.counters.timed_fields_added
+    }
+}
+
+impl Search {
+    fn visit<'a>(
+        &mut self,
+        segments: impl Iterator<Item = impl Iterator<Item = Record<'a>>>,
+        add: impl Fn(&mut Self, Record<'a>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        for mut records in segments {
+            let Some(left) = self.segments_left.checked_sub(1) else { return ControlFlow::Break(()) };
+            self.segments_left = left;
+            records.try_for_each(|record| add(self, record))?;
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn add_key(&mut self, database: u8, record: Record<'_>) -> ControlFlow<()> {
+        // A hash whose fields have all expired goes as a whole, under the condition of the present time.
+        let at_ms = record.expires_at_ms().filter(|at_ms| *at_ms <= self.now_ms).unwrap_or(self.now_ms);
+        self.push(Name { key: record.key(), database }, at_ms, 1)?;
+        self.batch.freed_bytes += record.logical_bytes();
+        ControlFlow::Continue(())
+    }
+
+    fn add_fields(&mut self, database: u8, record: Record<'_>) -> ControlFlow<()> {
+        // The search for keys has already found a hash that is past its own expiry.
+        let is_found = record.expires_at_ms().is_some_and(|at_ms| at_ms <= self.now_ms);
+        let Some(hash) = record.timed_hash().filter(|_| !is_found) else { return ControlFlow::Continue(()) };
+        if hash.is_over(self.now_ms) {
+            return self.add_key(database, record);
+        }
+        let (due, mut swept) = (hash.due_len(self.now_ms), 0);
+        let outcome = (0..due.div_ceil(SWEPT_MAX)).try_for_each(|_| {
+            let fields = SWEPT_MAX.min(due - swept);
+            self.push(Name { key: record.key(), database }, self.now_ms, fields)?;
+            swept += fields;
+            ControlFlow::Continue(())
+        });
+        self.batch.freed_bytes += hash.logical_bytes_of_first(swept);
+        outcome
+    }
+
+    /// Adds one operation that deletes so many keys or fields, unless the batch is full.
+    fn push(&mut self, name: Name<'_>, at_ms: u64, deletions: u64) -> ControlFlow<()> {
+        if self.deletions_left == 0 || self.name_bytes >= NAME_BYTES_MAX {
+            return ControlFlow::Break(());
+        }
+        self.deletions_left = self.deletions_left.saturating_sub(deletions);
+        self.name_bytes += name.key.len();
+        self.batch.keys.push(ExpiredKey::new(name, at_ms));
+        ControlFlow::Continue(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::testing::{START_MS, Session};
+
+    /// Deletes one batch, and returns it with the bytes that it really freed.
+    fn delete_batch(store: &mut Store, now_ms: u64, deletions_max: usize) -> (ExpiredBatch, u64) {
+        let (batch, before) = (store.expired_batch(now_ms, deletions_max), store.logical_bytes());
+        for key in &batch.keys {
+            assert!(store.expire(key.name(), key.expires_at_ms), "{key:?} has expired");
+        }
+        (batch, before - store.logical_bytes())
+    }
+
+    #[test]
+    fn batches_take_all_expired_keys_and_fields_of_all_databases_and_nothing_else() {
+        const KEYS: u64 = 40;
+        let mut session = Session::new();
+        for database in [0, 3, 15] {
+            session.store.select(database);
+            for n in 0..KEYS {
+                session.run(&format!("SET {{a}}dead{n} v PX 10"));
+                session.run(&format!("SET {{a}}live{n} v PX 11"));
+            }
+            let fields: String = (1..=300).map(|n| format!(" dead{n} {}", "v".repeat(n))).collect();
+            for (hash, ms) in [("mixed", 10), ("over", 10), ("both", 5)] {
+                session.run(&format!("HSETEX {hash} PX {ms} FIELDS 300{fields}"));
+            }
+            session.script("HSET mixed live v -> :1\nHSET both live v -> :1\nPEXPIRE both 10 -> :1");
+        }
+        let (store, now_ms) = (&mut session.store, START_MS + 10);
+        assert_eq!(store.expiries_added(), 3 * (2 * KEYS + 3 * 300 + 1));
+        assert!(!store.may_have_expired(START_MS + 4) && store.may_have_expired(START_MS + 5));
+        loop {
+            let before = store.expired_keys() + store.expired_fields();
+            let (batch, freed) = delete_batch(store, now_ms, 100);
+            assert!(
+                (freed..=freed + 10 * (100 + SWEPT_MAX)).contains(&batch.freed_bytes),
+                "{freed}: {batch:?}"
+            );
+            // A hash that goes as a whole counts once, whatever its size.
+            let whole = 300 * batch.keys.iter().filter(|key| key.key == b"over").count() as u64;
+            assert!(store.expired_keys() + store.expired_fields() - before - whole < 100 + SWEPT_MAX);
+            if !batch.has_more {
+                break;
+            }
+        }
+        assert_eq!((store.len() as u64, store.expired_fields()), (3 * (KEYS + 1), 3 * 600));
+        assert_eq!(store.due(now_ms, 9), []);
+        store.check_invariants();
+    }
+
+    #[test]
+    fn a_batch_is_bounded_in_bytes_of_names_and_in_segments_searched() {
+        let mut session = Session::new();
+        for n in 0..6 {
+            session.run(&format!("SET {n}{} v PX 10", "k".repeat(60_000)));
+        }
+        let batch = session.store.expired_batch(START_MS + 10, 4096);
+        assert_eq!((batch.keys.len(), batch.has_more), (5, true));
+
+        let mut session = Session::new();
+        for n in 0..30 {
+            session.run(&format!("SET {n} v PX 10"));
+            session.run(&format!("SET {n} v PX 20"));
+        }
+        let searches = (1..).find(|_| !session.store.expired_batch(START_MS + 10, 6).has_more);
+        assert!(searches > Some(5), "{searches:?}");
+        assert!(!session.store.may_have_expired(START_MS + 10));
+    }
+}

@@ -1,0 +1,180 @@
+//! Ways through the records that follow no key: by expiry, round the segments, and at random.
+
+use super::{At, BOXED, Expiring, Hand, SlotTables};
+use crate::{
+    keyspace::{
+        bucket::{Bucket, CELLS},
+        expiry::NEVER,
+    },
+    record::{
+        Record,
+        arena::{RUN_MAX, Ref},
+    },
+};
+
+/// Cells that one step of a walk passes.
+const WALK_CELLS: usize = 1024;
+/// Segments that one search for due fields looks at.
+const DUE_SEGMENTS_MAX: usize = 512;
+/// Cells that are tried in search of a random record before the segments are walked.
+const DRAWS_MAX: usize = 64;
+
+impl SlotTables {
+    /// The first `max` keys that expire no later than `until_ms`, ordered by expiry, slot, hash and key. Searches each
+    /// segment whose bound has come; O(1) if none has.
+    pub(crate) fn soonest(&self, until_ms: u64, max: usize) -> Vec<Expiring<'_>> {
+        let mut found: Vec<Expiring<'_>> = Vec::new();
+        let mut until_ms = until_ms;
+        for (bound, id) in self.expiries.in_order() {
+            if until_ms < bound || max == 0 {
+                break;
+            }
+            self.prefetch_segment(id);
+            let slot = usize::from(self.segments[id as usize].slot);
+            let mut least = NEVER;
+            for record in self.records_of_segment(id) {
+                let Some(expires_at_ms) = record.expires_at_ms() else { continue };
+                least = least.min(expires_at_ms);
+                if expires_at_ms <= until_ms {
+                    found.push(Expiring { expires_at_ms, slot, hash: self.hash_of(record), record });
+                }
+            }
+            self.expiries.set(id, least);
+            if max <= found.len() {
+                found.sort_unstable_by_key(Expiring::order);
+                found.truncate(max);
+                until_ms = found.last().map_or(0, |last| last.expires_at_ms);
+            }
+        }
+        found.sort_unstable_by_key(Expiring::order);
+        found
+    }
+
+    /// Number of the hashes with fields that expire.
+    pub(crate) fn timed_len(&self) -> usize {
+        self.timed_len
+    }
+
+    /// A hash has come or changed that has fields that expire, or had some.
+    pub(crate) fn note_fields(&mut self, at: At, was_timed: bool) {
+        let first = self.record(at).field_expiry();
+        self.timed_len = self.timed_len + usize::from(first.is_some()) - usize::from(was_timed);
+        self.field_expiries.lower(at.segment, first.unwrap_or(NEVER));
+    }
+
+    /// Hashes with fields that are due, segment by segment, the longest overdue first.
+    pub(crate) fn with_due_fields(&self, now_ms: u64) -> impl Iterator<Item = Record<'_>> {
+        let due = self.field_expiries.in_order().take_while(move |(bound, _)| *bound <= now_ms);
+        due.take(DUE_SEGMENTS_MAX).flat_map(move |(_, id)| {
+            self.prefetch_segment(id);
+            let least = self.records_of_segment(id).filter_map(Record::field_expiry).min();
+            self.field_expiries.set(id, least.unwrap_or(NEVER));
+            self.records_of_segment(id).filter(move |record| record.has_due_fields(now_ms))
+        })
+    }
+
+    /// A random one of the keys that expire in the first segment behind number `after` that has any, or in the first of all;
+    /// and that segment's number. `None`: no key expires.
+    pub(crate) fn expiring_after(
+        &self,
+        after: Option<u32>,
+        mut random: impl FnMut() -> usize,
+    ) -> Option<(u32, Record<'_>)> {
+        let id = self.next_expiring(after.map_or(0, |after| after + 1))?;
+        let expiring = || self.records_of_segment(id).filter(|record| record.expires_at_ms().is_some());
+        Some((id, expiring().nth(random() % expiring().count().max(1))?))
+    }
+
+    /// The next record in a walk over all segments, which never ends; `of_expiring`: of those that expire. `None`: much was
+    /// passed and none found.
+    pub(crate) fn walk(&self, hand: &mut Hand, of_expiring: bool) -> Option<Record<'_>> {
+        for _ in 0..WALK_CELLS {
+            let run = self.segments.get(hand.segment as usize).map_or(&[][..], |segment| self.run(segment));
+            let Some(bucket) = run.get(hand.cell as usize / CELLS) else {
+                let segment = if of_expiring {
+                    self.next_expiring(hand.segment + 1)?
+                } else {
+                    (hand.segment + 1) % self.segments.len().max(1) as u32
+                };
+                *hand = Hand { segment, cell: 0, has_wrapped: hand.has_wrapped || segment <= hand.segment };
+                continue;
+            };
+            let i = hand.cell as usize % CELLS;
+            if i == 0 {
+                self.prefetch_records(bucket);
+            }
+            hand.cell += 1;
+            let record = bucket.cell(i).map(|cell| self.item(cell.item));
+            let record = record.filter(|record| !of_expiring || record.expires_at_ms().is_some());
+            if record.is_some() {
+                return record;
+            }
+        }
+        None
+    }
+
+    /// The first segment from a number on that has keys that expire, or the first of all.
+    fn next_expiring(&self, from: u32) -> Option<u32> {
+        let mut from = from;
+        loop {
+            let id = self.expiries.next_from(from).or_else(|| self.expiries.next_from(0))?;
+            if self.records_of_segment(id).any(|record| record.expires_at_ms().is_some()) {
+                return Some(id);
+            }
+            self.expiries.set(id, NEVER);
+            from = id + 1;
+        }
+    }
+
+    fn prefetch_records(&self, bucket: &Bucket) {
+        for (_, cell) in bucket.cells() {
+            if cell.item & BOXED == 0 {
+                self.arena.prefetch_record(Ref::from_number(cell.item));
+            }
+        }
+    }
+
+    pub(super) fn records_of_segment(&self, id: u32) -> impl Iterator<Item = Record<'_>> {
+        let run = self.run(&self.segments[id as usize]);
+        run.iter().flat_map(Bucket::cells).map(|(_, cell)| self.item(cell.item))
+    }
+
+    pub(super) fn prefetch_segment(&self, id: u32) {
+        self.run(&self.segments[id as usize]).iter().for_each(|bucket| self.prefetch_records(bucket));
+    }
+
+    /// One of the records of a slot, each as likely as any other unless many hashes begin alike; `random` gives random
+    /// numbers. `None`: it is empty.
+    pub(crate) fn random_of(&self, slot: usize, mut random: impl FnMut() -> usize) -> Option<Record<'_>> {
+        let (slot, len) = (&self.slots[slot], self.len_of(slot));
+        if len == 0 {
+            return None;
+        }
+        let mut draw = || {
+            let (id, buckets_max) = match &slot.directory {
+                None => (slot.only?, 1),
+                Some(directory) => {
+                    let i = random() % directory.entries.len();
+                    // Each segment by its first entry alone, else those of many entries came more often.
+                    let is_first = i == 0 || directory.entries[i - 1] != directory.entries[i];
+                    (is_first.then_some(directory.entries[i])?, RUN_MAX)
+                }
+            };
+            let run = self.run(&self.segments[id as usize]);
+            let cell = random() % (run.len().max(buckets_max) * CELLS);
+            run.get(cell / CELLS)?.cell(cell % CELLS)
+        };
+        let cell = (0..DRAWS_MAX).find_map(|_| draw());
+        match cell {
+            Some(cell) => Some(self.item(cell.item)),
+            None => {
+                let from = (random() as u64) << 32;
+                let segments =
+                    slot.segment_ids(&self.segments, from).chain(slot.segment_ids(&self.segments, 0));
+                let mut runs = segments.map(|id| self.run(&self.segments[id as usize]));
+                let cell = runs.find_map(|run| run.iter().flat_map(Bucket::cells).next());
+                cell.map(|(_, cell)| self.item(cell.item))
+            }
+        }
+    }
+}

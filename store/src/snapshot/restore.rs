@@ -1,0 +1,549 @@
+//! Snapshot bytes -> store. The format is described in `snapshot.rs`.
+
+use ringfort_resp::level;
+
+use crate::{
+    DATABASES, KEY_BYTES_MAX, MemoryLimit, Name, Store, VALUE_BYTES_MAX,
+    keyspace::Place,
+    record::{Content, EXPIRY_MS_MAX, Kind},
+    snapshot::{
+        END, EXPIRES, IN_DATABASE, IN_PARTS, PART_HEAD_BYTES, PartsReader, RECORD_HEAD_BYTES, version,
+    },
+};
+
+const HEAD_BYTES: usize = 5;
+const SLOT_BYTES: usize = 2;
+const BLOCK_HEAD_BYTES: usize = SLOT_BYTES + 4;
+const END_BYTES: usize = SLOT_BYTES + 16;
+const STAMP_BYTES: usize = 8;
+/// Bytes of the next piece that are first looked at for the end of a part that began in the one before; then twice as many, ...
+const REST_BYTES_MIN: usize = 256;
+
+/// Why bytes are no snapshot of this partition. The store under construction is lost; ask for another snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RestoreError {
+    /// Of another feature level than was said, or of one that this program does not know.
+    #[error("snapshot has format version {0}, which is not that of its feature level")]
+    Version(u8),
+    /// Of another partition.
+    #[error("snapshot is of slots {first} to {last}")]
+    OtherSlots {
+        /// Its first slot.
+        first: u16,
+        /// Its last slot.
+        last: u16,
+    },
+    /// A slot that is not of this partition, comes twice or has no record.
+    #[error("snapshot has an invalid block for slot {0}")]
+    Slot(u16),
+    /// A record of an unknown kind, too long, of another slot, or of a key that came before.
+    #[error("snapshot has an invalid record in slot {0}")]
+    Record(u16),
+    /// The count or the digest at the end is not that of the records.
+    #[error("snapshot's content does not match its digest")]
+    Digest,
+    /// Bytes after the end.
+    #[error("snapshot goes on after its end")]
+    Trailing,
+    /// The end is missing.
+    #[error("snapshot is cut off")]
+    Truncated,
+    /// An earlier piece was invalid.
+    #[error("snapshot was invalid before")]
+    Failed,
+}
+
+/// Builds a store out of a snapshot's bytes, in pieces of any size.
+///
+/// Keeps at most one incomplete record or part of a large collection beside the piece at hand; what the bytes claim sizes no allocation above a kilobyte.
+///
+/// ```text
+///        head            slot, count > 0            last record
+/// Head --------> Block ----------------> Records ----------------> Block
+///                  | END, count, digest
+///                  +-------------------> End        any --(error)--> Failed
+/// ```
+///
+/// While `parts` has a large collection, all that comes belongs to it.
+#[derive(Debug)]
+pub struct Restorer {
+    store: Store,
+    version: u8,
+    /// The oldest one that the head may state in its place.
+    version_min: u8,
+    state: State,
+    /// Whether the next record is the first of its slot.
+    is_first: bool,
+    /// A large collection that is being built, and its slot.
+    parts: Option<(u16, Box<PartsReader>)>,
+    /// Bytes that are not a whole part yet.
+    rest: Vec<u8>,
+    digest: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Head,
+    Block,
+    Records { slot: u16, left: u32 },
+    End,
+    Failed,
+}
+
+impl Store {
+    /// Makes a restorer of a snapshot of the slots `first..=last`, of any version.
+    ///
+    /// # Panics
+    /// When `first..=last` is no range of slots.
+    pub fn restorer(first: u16, last: u16) -> Restorer {
+        Restorer { version_min: version(level::FIRST), ..Self::restorer_at(first, last, level::NEWEST) }
+    }
+
+    /// The same of one that has the form of a feature level.
+    ///
+    /// # Panics
+    /// When `first..=last` is no range of slots.
+    pub fn restorer_at(first: u16, last: u16, level: u16) -> Restorer {
+        Restorer {
+            store: Self::new(first, last),
+            version: version(level),
+            version_min: version(level),
+            state: State::Head,
+            is_first: false,
+            parts: None,
+            rest: Vec::new(),
+            digest: 0,
+        }
+    }
+}
+
+impl Restorer {
+    /// The limit and the log time of the state that the snapshot is of: the keys count as used then.
+    pub fn set_limit(&mut self, limit: MemoryLimit, log_time_ms: u64) {
+        self.store.usage.limit = limit;
+        self.store.usage.log_time_ms = log_time_ms;
+    }
+
+    /// Takes the next piece.
+    ///
+    /// # Errors
+    /// The bytes are no snapshot of this partition; every later call fails as well.
+    pub fn push(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
+        let mut piece = piece;
+        // Only the part that began in the piece before is put together anew.
+        let mut rest = core::mem::take(&mut self.rest);
+        let mut more = REST_BYTES_MIN;
+        while !rest.is_empty() && !piece.is_empty() {
+            let had = rest.len();
+            rest.extend_from_slice(&piece[..more.min(piece.len())]);
+            if let Some(len) = self.part_or_fail(&rest)? {
+                // It was not whole before.
+                piece = &piece[len - had..];
+                rest.clear();
+            } else {
+                piece = &piece[rest.len() - had..];
+                more = rest.len();
+            }
+        }
+        if rest.is_empty() {
+            while let Some(len) = self.part_or_fail(piece)? {
+                piece = &piece[len..];
+            }
+            rest.extend_from_slice(piece);
+        }
+        self.rest = rest;
+        Ok(())
+    }
+
+    fn part_or_fail(&mut self, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
+        self.part(bytes).inspect_err(|_| self.state = State::Failed)
+    }
+
+    /// Ends the restoration.
+    ///
+    /// # Errors
+    /// The end did not come, or a piece was invalid.
+    pub fn finish(self) -> Result<Store, RestoreError> {
+        match self.state {
+            State::End => {
+                // Restoring is no work of the turn that applies the next entry.
+                self.store.take_spent();
+                Ok(self.store)
+            }
+            State::Failed => Err(RestoreError::Failed),
+            State::Head | State::Block | State::Records { .. } => Err(RestoreError::Truncated),
+        }
+    }
+
+    /// Consumes one whole part at the start of `bytes`; its length, or `None` when it is not whole yet.
+    fn part(&mut self, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
+        match self.state {
+            State::Failed => Err(RestoreError::Failed),
+            _ if self.parts.is_some() => self.large_part(bytes),
+            State::Head => self.head(bytes),
+            State::Block => self.block(bytes),
+            State::Records { slot, left } => self.record(slot, left, bytes),
+            State::End if bytes.is_empty() => Ok(None),
+            State::End => Err(RestoreError::Trailing),
+        }
+    }
+
+    fn head(&mut self, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
+        match bytes.first() {
+            Some(&version) if (self.version_min..=self.version).contains(&version) => self.version = version,
+            Some(&version) => return Err(RestoreError::Version(version)),
+            None => {}
+        }
+        let Some(head) = bytes.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
+        let first = u16::from_le_bytes([head[1], head[2]]);
+        let last = u16::from_le_bytes([head[3], head[4]]);
+        if (first, last) != (self.store.first_slot(), self.store.last_slot()) {
+            return Err(RestoreError::OtherSlots { first, last });
+        }
+        self.state = State::Block;
+        Ok(Some(HEAD_BYTES))
+    }
+
+    fn block(&mut self, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
+        let Some(slot) = bytes.first_chunk().map(|b| u16::from_le_bytes(*b)) else { return Ok(None) };
+        if slot == END {
+            return self.end(bytes);
+        }
+        let is_ours = (self.store.first_slot()..=self.store.last_slot()).contains(&slot);
+        if !is_ours || self.store.slot_len(slot) != 0 {
+            return Err(RestoreError::Slot(slot));
+        }
+        let Some(head) = bytes.first_chunk::<BLOCK_HEAD_BYTES>() else { return Ok(None) };
+        let left = u32::from_le_bytes([head[2], head[3], head[4], head[5]]);
+        if left == 0 {
+            return Err(RestoreError::Slot(slot));
+        }
+        self.is_first = true;
+        self.state = State::Records { slot, left };
+        Ok(Some(BLOCK_HEAD_BYTES))
+    }
+
+    fn record(&mut self, slot: u16, left: u32, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
+        let Some(&[flags, k0, k1, v0, v1, v2, v3]) = bytes.first_chunk::<RECORD_HEAD_BYTES>() else {
+            return Ok(None);
+        };
+        let invalid = RestoreError::Record(slot);
+        let key_len = usize::from(u16::from_le_bytes([k0, k1]));
+        let value_len = u32::from_le_bytes([v0, v1, v2, v3]) as usize;
+        let Some(kind) = Kind::from_bits(flags & !(EXPIRES | IN_PARTS | IN_DATABASE)) else {
+            return Err(invalid);
+        };
+        let is_known = self.version != 1 || flags & !EXPIRES == 0;
+        let is_in_parts = flags & IN_PARTS != 0;
+        if !is_known
+            || KEY_BYTES_MAX < key_len
+            || VALUE_BYTES_MAX < value_len
+            || is_in_parts && value_len != 0
+        {
+            return Err(invalid);
+        }
+        let expiry_len = if flags & EXPIRES == 0 { 0 } else { 8 };
+        let database_len = usize::from(flags & IN_DATABASE != 0);
+        let value_len = if is_in_parts { STAMP_BYTES } else { value_len };
+        let len = RECORD_HEAD_BYTES + expiry_len + database_len + key_len + value_len;
+        let Some(body) = bytes.get(RECORD_HEAD_BYTES..len) else { return Ok(None) };
+        let (expiry, body) = body.split_at(expiry_len);
+        let (database, body) = body.split_at(database_len);
+        let (key, value) = body.split_at(key_len);
+        let is_canonical = database.iter().all(|database| (1..DATABASES).contains(database));
+        let name = Name { key, database: database.first().copied().unwrap_or(0) };
+        let expires_at_ms = expiry.first_chunk().map(|b| u64::from_le_bytes(*b));
+        if !is_canonical || expires_at_ms.is_some_and(|at| EXPIRY_MS_MAX < at) {
+            return Err(invalid);
+        }
+        let place = self.place_of_new(slot, name)?;
+        // The block does not say how many records each database has; most partitions use one.
+        if core::mem::take(&mut self.is_first)
+            && self.store.len() / 2 <= self.store.databases().totals(name.database).keys
+        {
+            self.store.reserve(place, left);
+        }
+        self.state = if left == 1 { State::Block } else { State::Records { slot, left: left - 1 } };
+        match value.first_chunk::<STAMP_BYTES>() {
+            Some(stamp) if is_in_parts => {
+                let parts = PartsReader::new(name, kind, expires_at_ms, u64::from_le_bytes(*stamp));
+                self.parts = Some((slot, Box::new(parts.map_err(|_| invalid)?)));
+            }
+            _ => {
+                kind.check(value).map_err(|_| invalid)?;
+                let content = Content { name, kind, is_large: false, value, expires_at_ms };
+                self.digest = self.digest.wrapping_add(content.digest());
+                self.store.put(place, content);
+            }
+        }
+        Ok(Some(len))
+    }
+
+    /// Consumes a part of a large collection.
+    fn large_part(&mut self, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
+        let Some((slot, parts)) = &mut self.parts else { return Ok(None) };
+        let invalid = RestoreError::Record(*slot);
+        let Some(head) = bytes.first_chunk::<PART_HEAD_BYTES>() else { return Ok(None) };
+        let len = PartsReader::part_len(*head).map_err(|_| invalid.clone())?;
+        let Some(part) = bytes.get(PART_HEAD_BYTES..PART_HEAD_BYTES + len) else { return Ok(None) };
+        if len != 0 {
+            parts.read(part).map_err(|_| invalid)?;
+        } else if let Some((slot, parts)) = self.parts.take() {
+            let (place, expires_at_ms) = (self.place_of_new(slot, parts.name())?, parts.expires_at_ms());
+            let (key, large, digest) = parts.finish().map_err(|_| invalid)?;
+            self.digest = self.digest.wrapping_add(digest);
+            self.store.put_large(place, None, &key, large, expires_at_ms);
+        }
+        Ok(Some(PART_HEAD_BYTES + len))
+    }
+
+    /// Where a record belongs whose key did not come before.
+    fn place_of_new(&self, slot: u16, name: Name<'_>) -> Result<Place, RestoreError> {
+        let invalid = RestoreError::Record(slot);
+        if ringfort_ring::slot_of(name.key).0 != slot {
+            return Err(invalid);
+        }
+        let place = self.store.locate(name).map_err(|_| invalid.clone())?;
+        if self.store.find(place, name.key).is_some() { Err(invalid) } else { Ok(place) }
+    }
+
+    fn end(&mut self, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
+        let Some(end) = bytes.first_chunk::<END_BYTES>() else { return Ok(None) };
+        let (keys, digest) = end[SLOT_BYTES..].split_at(8);
+        let is_same = keys == (self.store.len() as u64).to_le_bytes() && digest == self.digest.to_le_bytes();
+        if !is_same {
+            return Err(RestoreError::Digest);
+        }
+        self.state = State::End;
+        Ok(Some(END_BYTES))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use core::ops::Range;
+
+    use crate::{
+        Thresholds,
+        commands::testing::Session,
+        tree::Appender,
+        types::{
+            HashMut, ListMut, SetMut, SortedSetMut,
+            element::Element,
+            large::{Body, Large},
+            score,
+        },
+    };
+
+    const LAST: u16 = 16383;
+
+    fn sample() -> (Vec<u8>, u64) {
+        let mut session = Session::new();
+        session.script("MSET a 1 {t}b 2 {t}c 3 -> +OK\nSET d 4 EX 100 -> +OK\nAPPEND e 55555 -> :5");
+        for (i, thresholds) in [Thresholds::default(), LARGE].into_iter().enumerate() {
+            session.store.set_thresholds(thresholds);
+            for (first, n) in [(8, 3), (1000, 2)] {
+                let key = format!("{{t}}{first}").into_bytes();
+                let name = Name { key: &key, database: i as u8 * 9 };
+                add(&mut session.store, name, first..first + n);
+            }
+        }
+        add_lists(&mut session.store, [&b"l"[..], b"{t}l"], &[b"first", b"10", b"first"]);
+        let mut bytes = Vec::new();
+        session.store.snapshot_begin_at(3);
+        assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
+        (bytes, session.store.digest())
+    }
+
+    /// With these every collection is large.
+    const LARGE: Thresholds = Thresholds {
+        hash_entries: 0,
+        hash_value_bytes: 0,
+        set_integers: 0,
+        set_entries: 0,
+        set_value_bytes: 0,
+        sorted_set_entries: 0,
+        sorted_set_value_bytes: 0,
+    };
+
+    /// Makes a set of integers and a hash with each of them.
+    fn add(store: &mut Store, name: Name<'_>, numbers: Range<i64>) {
+        let texts: Vec<_> = numbers.map(|n| n.to_string()).collect();
+        let elements = || texts.iter().map(|text| Element::new(text.as_bytes()));
+        let place = store.locate(name).unwrap();
+        let fill = |set: &mut SetMut| Ok(elements().filter(|member| set.insert(*member)).count());
+        store.edit(place, name.key, fill).unwrap();
+        let key = [name.key, b"h"].concat();
+        let place = store.locate(Name { key: &key, ..name }).unwrap();
+        let fill = |hash: &mut HashMut| Ok(elements().filter(|field| hash.insert(*field, *field)).count());
+        store.edit(place, &key, fill).unwrap();
+        let key = [name.key, b"z"].concat();
+        let place = store.locate(Name { key: &key, ..name }).unwrap();
+        let score = |member: Element<'_>| Some(-score::of(member) / 8.0);
+        let fill = |set: &mut SortedSetMut| {
+            elements().for_each(|member| set.update(member, |_| score(member)));
+            Ok(())
+        };
+        store.edit(place, &key, fill).unwrap();
+    }
+
+    /// Makes a compact list and a large one.
+    fn add_lists(store: &mut Store, [compact, large]: [&[u8]; 2], texts: &[&[u8]]) {
+        let place = store.locate(Name::of_first(compact)).unwrap();
+        let mut items = Appender::default();
+        let fill = |list: &mut ListMut| {
+            for (n, text) in texts.iter().enumerate() {
+                list.insert(n, Element::new(text));
+                items.push(Element::new(text));
+            }
+            Ok(())
+        };
+        store.edit(place, compact, fill).unwrap();
+        let place = store.locate(Name::of_first(large)).unwrap();
+        store.put_large(place, None, large, Large { stamp: 7, body: Body::List(items.finish()) }, Some(9));
+    }
+
+    fn restore(bytes: &[u8]) -> Result<Store, RestoreError> {
+        let mut restorer = Store::restorer_at(0, LAST, 3);
+        restorer.push(bytes)?;
+        restorer.finish()
+    }
+
+    #[test]
+    fn restores_from_pieces_of_any_size() {
+        let (bytes, digest) = sample();
+        for size in 1..=bytes.len() {
+            let mut restorer = Store::restorer_at(0, LAST, 3);
+            for piece in bytes.chunks(size) {
+                restorer.push(piece).unwrap();
+            }
+            let store = restorer.finish().unwrap();
+            store.check_invariants();
+            assert_eq!(store.digest(), digest);
+        }
+    }
+
+    #[test]
+    fn every_cut_and_every_changed_byte_is_an_error() {
+        let (bytes, _) = sample();
+        for len in 0..bytes.len() {
+            assert_eq!(restore(&bytes[..len]).err(), Some(RestoreError::Truncated));
+        }
+        for at in 0..bytes.len() {
+            for bit in 0..8 {
+                let mut changed = bytes.clone();
+                changed[at] ^= 1 << bit;
+                assert!(restore(&changed).is_err(), "byte {at}, bit {bit}");
+            }
+        }
+        assert_eq!(restore(&[&bytes[..], b"x"].concat()).err(), Some(RestoreError::Trailing));
+    }
+
+    #[test]
+    fn names_what_is_wrong() {
+        assert_eq!(restore(&[9]).err(), Some(RestoreError::Version(9)));
+        assert_eq!(restore(&[2, 0, 0, 1, 0]).err(), Some(RestoreError::OtherSlots { first: 0, last: 1 }));
+        let head = [2, 0, 0, 0xff, 0x3f];
+        let with = |rest: &[u8]| restore(&[&head[..], rest].concat()).err();
+        assert_eq!(with(&[0, 0x40, 1, 0, 0, 0]), Some(RestoreError::Slot(16384)));
+        assert_eq!(with(&[7, 0, 0, 0, 0, 0]), Some(RestoreError::Slot(7)));
+        let record = |kind: u8, expiry: &[u8]| {
+            let slot = ringfort_ring::slot_of(b"a").0;
+            let head = [kind, 1, 0, 1, 0, 0, 0];
+            let once = [&head[..], expiry, b"av"].concat();
+            (slot, [&slot.to_le_bytes()[..], &[2, 0, 0, 0], &once, &once].concat())
+        };
+        for (slot, bytes) in [record(0, b""), record(1, b""), record(0x80, &[0xff; 8])] {
+            assert_eq!(with(&bytes), Some(RestoreError::Record(slot)));
+        }
+        assert_eq!(with(&[&END.to_le_bytes()[..], &[1; 16]].concat()), Some(RestoreError::Digest));
+    }
+
+    #[test]
+    fn collections_that_are_malformed_are_refused() {
+        let slot = ringfort_ring::slot_of(b"a").0;
+        let with = |kind: u8, value_len: u8, rest: &[u8]| {
+            let head = [&[2, 0, 0, 0xff, 0x3f][..], &slot.to_le_bytes(), &[1, 0, 0, 0]].concat();
+            let error = restore(&[&head[..], &[kind, 1, 0, value_len, 0, 0, 0, b'a'], rest].concat()).err();
+            assert!(
+                matches!(error, Some(RestoreError::Truncated | RestoreError::Record(_))),
+                "{kind} {rest:?}: {error:?}"
+            );
+            error == Some(RestoreError::Truncated)
+        };
+        // Sets: no member, one, an integer as a text; integers in order, and not.
+        assert!(!with(2, 2, &[0, 0]));
+        assert!(with(2, 4, &[1, 0, 1, b'x']));
+        assert!(!with(2, 5, &[1, 0, 2, b'1', b'0']));
+        assert!(with(6, 6, &[2, 0, 1, b'1', 1, b'2']));
+        assert!(!with(6, 6, &[2, 0, 1, b'2', 1, b'1']));
+        assert!(!with(6, 6, &[2, 0, 1, b'1', 1, b'1']));
+        assert!(!with(6, 4, &[1, 0, 1, b'x']));
+        // Hashes: a field without a value, and one with it.
+        assert!(!with(4, 4, &[1, 0, 1, b'x']));
+        assert!(with(4, 6, &[1, 0, 1, b'x', 1, b'y']));
+        // Lists: no element, and the same one twice.
+        assert!(!with(1, 2, &[0, 0]));
+        assert!(with(1, 6, &[2, 0, 1, b'x', 1, b'x']));
+        // Sorted sets: no score, one that is none, one; members in order, out of it, and twice.
+        assert!(!with(3, 4, &[1, 0, 1, b'x']));
+        assert!(!with(3, 6, &[1, 0, 1, b'x', 1, 0x40]) && !with(3, 7, &[1, 0, 1, b'x', 2, 0x7f, 0xf8]));
+        assert!(with(3, 6, &[1, 0, 1, b'x', 1, b'1']));
+        assert!(with(3, 10, &[2, 0, 1, b'x', 1, b'1', 1, b'y', 1, b'1']));
+        assert!(!with(3, 10, &[2, 0, 1, b'y', 1, b'1', 1, b'x', 1, b'1']));
+        assert!(!with(3, 10, &[2, 0, 1, b'x', 1, b'1', 1, b'x', 1, b'2']));
+        // Large ones: no entry, one, the same twice, a part that is too long; strings and integers are none.
+        let stamp = [7; 8];
+        let parts = |kind, parts: &[u8]| with(IN_PARTS | kind, 0, &[&stamp, parts].concat());
+        assert!(!parts(2, &[0, 0, 0, 0]));
+        assert!(parts(2, &[2, 0, 0, 0, 1, b'x', 0, 0, 0, 0]));
+        assert!(!parts(2, &[4, 0, 0, 0, 1, b'x', 1, b'x']));
+        assert!(!parts(4, &[2, 0, 0, 0, 1, b'x']));
+        assert!(!parts(4, &[0xff, 0xff, 0xff, 0xff]));
+        assert!(!parts(1, &[0, 0, 0, 0]));
+        assert!(parts(1, &[4, 0, 0, 0, 1, b'x', 1, b'x', 0, 0, 0, 0]));
+        assert!(parts(3, &[4, 0, 0, 0, 1, b'x', 1, b'1', 0, 0, 0, 0]));
+        assert!(!parts(3, &[8, 0, 0, 0, 1, b'x', 1, b'1', 1, b'x', 1, b'2', 0, 0, 0, 0]));
+        assert!(!parts(0, &[]) && !parts(6, &[]));
+    }
+
+    #[test]
+    fn the_form_is_that_of_the_level() {
+        let mut session = Session::new();
+        session.script("SET a 1 -> +OK");
+        let [old, new] = [2, 3].map(|level| {
+            let mut bytes = Vec::new();
+            session.store.snapshot_begin_at(level);
+            assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
+            bytes
+        });
+        assert_eq!((old[0], new[0], &old[1..]), (1, 2, &new[1..]));
+        for (bytes, level, version) in [(&old, 3, 1), (&new, 2, 2)] {
+            let mut restorer = Store::restorer_at(0, LAST, level);
+            assert_eq!(restorer.push(bytes), Err(RestoreError::Version(version)));
+        }
+        let mut restorer = Store::restorer_at(0, LAST, 1);
+        restorer.push(&old).unwrap();
+        assert_eq!(restorer.finish().unwrap().digest(), session.store.digest());
+    }
+
+    #[test]
+    fn a_failed_restorer_stays_failed() {
+        let mut restorer = Store::restorer_at(0, LAST, 3);
+        assert_eq!(restorer.push(&[9]), Err(RestoreError::Version(9)));
+        assert_eq!(restorer.push(&sample().0), Err(RestoreError::Failed));
+        assert_eq!(restorer.finish().err(), Some(RestoreError::Failed));
+    }
+
+    #[test]
+    fn claimed_lengths_allocate_almost_nothing() {
+        let mut restorer = Store::restorer_at(0, LAST, 3);
+        let claims = [2, 0, 0, 0xff, 0x3f, 7, 0, 0xff, 0xff, 0xff, 0xff, 0, 0xff, 0xff, 0, 0, 0, 2];
+        restorer.push(&claims).unwrap();
+        for _ in 0..100 {
+            restorer.push(&[0; 10]).unwrap();
+        }
+        assert!(restorer.rest.capacity() < 4096);
+    }
+}

@@ -1,0 +1,223 @@
+//! Commands that take long run in several turns, so that they hold nobody up.
+//!
+//! The part of a command that grows with a collection is written once, as an `async` closure that counts its work with a
+//! [`Pace`]. There is no executor and no waker: `await` only marks where it can stop. When the work is short, the closure runs at
+//! once, on what the store has, and allocates nothing. Else it becomes a [`Task`], which has its own roots of the trees and its
+//! own copy of the arguments, and does one slice with each [`Task::go_on`].
+//!
+//! | the command | calls | and its task |
+//! | --- | --- | --- |
+//! | reads values | [`Reader::walk`](crate::keyspace::Reader::walk) | sees them as they were, whatever is written meanwhile |
+//! | makes a value of others | [`Store::compute`] | stores it in its last turn |
+//! | changes a collection | [`Store::edit_in_turns`] | changes a copy, which takes the original's place in its last turn |
+//! | changes streams | [`Store::edit_streams_in_turns`] | does the same with each |
+//!
+//! # Invariants
+//! - Between two turns the store holds nothing half done.
+//! - Where a command stops changes neither its reply, its result nor its [work](Store::work), so replicas need not agree on that.
+
+mod inputs;
+mod pace;
+mod streams;
+mod strings;
+#[cfg(test)]
+mod tests;
+pub(crate) mod work;
+
+use core::{
+    cell::RefCell,
+    fmt,
+    pin::{Pin, pin},
+    task::{Context, Poll, Waker},
+};
+use std::rc::Rc;
+
+use ringfort_rdb::Texts;
+use ringfort_resp::{Protocol, ReplyWriter};
+
+use crate::{
+    Store,
+    error::CommandError,
+    keyspace::{Place, edit::Pass},
+    record::Record,
+    types::{Collection, large::Body},
+};
+
+pub(crate) use inputs::Inputs;
+pub(crate) use pace::{
+    BYTES_PER_STEP, CHANGE, LOOKUP, PARSED_BYTES_PER_STEP, Pace, Pause, SEARCH, SPLIT, WRITE,
+};
+
+/// Work of up to so many turns is done at once: a task costs copies, and turns of the worker.
+const TURNS_AT_ONCE: usize = 16;
+
+/// Steps of work for which one leaf of garbage is freed: nobody builds leaves faster than they go.
+const STEPS_PER_FREED_LEAF: usize = CHANGE / 2;
+
+/// What is left of a command that was not refused; `None`: its reply is written.
+pub(crate) type Begun = Result<Option<Task>, CommandError>;
+
+/// A command that needs more turns.
+#[must_use]
+pub struct Task {
+    future: Pin<Box<dyn Future<Output = Vec<u8>>>>,
+    /// A future cannot borrow what is somebody else's between two turns. So the store is moved here for a turn, in exchange
+    /// for an empty one.
+    lent: Rc<RefCell<Store>>,
+    steps: usize,
+    needs_keyspace: bool,
+}
+
+/// What a command works with.
+pub(crate) struct Call<'a> {
+    /// The arguments that it handed in.
+    pub(crate) args: &'a [&'a [u8]],
+    /// What is written here is taken back when the command is refused.
+    pub(crate) reply: ReplyWriter<'a>,
+    pub(crate) pace: Pace,
+    /// What is to be freed little by little.
+    pub(crate) garbage: Vec<Body>,
+    /// Where its reply begins.
+    pub(crate) start: usize,
+}
+
+impl Task {
+    fn new(
+        args: &[&[u8]],
+        protocol: Protocol,
+        steps: usize,
+        body: impl AsyncFnOnce(&RefCell<Store>, &mut Call<'_>) -> Result<(), CommandError> + 'static,
+    ) -> Self {
+        let lent = Rc::new(RefCell::new(Store::new(0, 0)));
+        let (store, args) = (Rc::clone(&lent), args.iter().collect::<Texts>());
+        let future = async move {
+            let (args, mut out) = (args.iter().collect::<Vec<_>>(), Vec::new());
+            let mut reply = ReplyWriter::new(&mut out, protocol);
+            let mut call = Call::new(&args, &mut reply, Pace::of_turns(steps));
+            if let Err(error) = body(&store, &mut call).await {
+                call.reply.truncate(0);
+                error.write(&mut call.reply);
+            }
+            // A command that runs at once is charged the same two amounts: its steps, and the bytes of its reply.
+            store.borrow().count_task(call.pace.spent() + call.reply.len() / BYTES_PER_STEP);
+            call.garbage.into_iter().for_each(|part| store.borrow_mut().garbage.push_large(part));
+            out
+        };
+        Self { future: Box::pin(future), lent, steps, needs_keyspace: true }
+    }
+
+    /// One that calls `slice` in each turn, until that returns the reply. Nothing else may be applied meanwhile.
+    pub fn from_slices(steps: usize, mut slice: impl FnMut(&mut Store) -> Option<Vec<u8>> + 'static) -> Self {
+        let lent = Rc::new(RefCell::new(Store::new(0, 0)));
+        let store = Rc::clone(&lent);
+        let future =
+            core::future::poll_fn(move |_| slice(&mut store.borrow_mut()).map_or(Poll::Pending, Poll::Ready));
+        Self { future: Box::pin(future), lent, steps, needs_keyspace: true }
+    }
+
+    /// Does the work of one turn, on the store that began it. Returns the reply when that was the last one.
+    ///
+    /// # Panics
+    /// When it is done already.
+    pub fn go_on(&mut self, store: &mut Store) -> Option<Vec<u8>> {
+        store.count_spent(self.steps);
+        store.free_garbage(self.steps);
+        core::mem::swap(store, &mut self.lent.borrow_mut());
+        let reply = poll(self.future.as_mut());
+        core::mem::swap(store, &mut self.lent.borrow_mut());
+        reply
+    }
+
+    /// Whether nothing may be applied until it is done: it writes, or looks for keys as it goes.
+    pub fn needs_keyspace(&self) -> bool {
+        self.needs_keyspace
+    }
+}
+
+impl fmt::Debug for Task {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Task")
+    }
+}
+
+impl<'a> Call<'a> {
+    #[inline]
+    pub(crate) fn new(args: &'a [&'a [u8]], reply: &'a mut ReplyWriter<'_>, pace: Pace) -> Self {
+        Self { args, start: reply.len(), reply: reply.reborrow(), pace, garbage: Vec::new() }
+    }
+}
+
+/// Runs a future up to its next pause, or to its end.
+#[inline]
+fn poll<T>(future: Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Option<T> {
+    match future.poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => Some(output),
+        Poll::Pending => None,
+    }
+}
+
+/// Runs a future to its end.
+#[inline]
+pub(crate) fn at_once<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    loop {
+        if let Some(output) = poll(future.as_mut()) {
+            return output;
+        }
+    }
+}
+
+impl Store {
+    /// Frees as much garbage as so many steps of work may have made.
+    fn free_garbage(&mut self, steps: usize) {
+        self.garbage.step(steps.div_ceil(STEPS_PER_FREED_LEAF));
+    }
+
+    /// As [`Store::edit`], for a change that may take long: about as many steps as `cost` says.
+    ///
+    /// # Errors
+    /// As there.
+    #[inline]
+    pub(crate) fn edit_in_turns<C: Collection + 'static>(
+        &mut self,
+        (place, key): (Place, &[u8]),
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        cost: impl FnOnce(&C) -> usize,
+        change: impl AsyncFnOnce(&mut C, &mut Call<'_>) -> Result<(), CommandError> + 'static,
+    ) -> Begun {
+        let steps_max = self.steps.saturating_mul(TURNS_AT_ONCE);
+        let mut call = Call::new(args, reply, Pace::UNLIMITED);
+        let long = self.edit_with(place, key, Pass::First, |collection: &mut C| {
+            match steps_max < cost(collection) {
+                true => Ok(Some(change)),
+                false => at_once(change(collection, &mut call)).map(|()| None),
+            }
+        });
+        self.count_work(call.pace.spent());
+        let long = long.inspect_err(|_| call.reply.truncate(call.start))?;
+        call.garbage.into_iter().for_each(|part| self.garbage.push_large(part));
+        Ok(long.map(|change| self.edit_later((place, key), args, reply.protocol(), change)))
+    }
+
+    #[cold]
+    fn edit_later<C: Collection + 'static>(
+        &self,
+        (place, key): (Place, &[u8]),
+        args: &[&[u8]],
+        protocol: Protocol,
+        change: impl AsyncFnOnce(&mut C, &mut Call<'_>) -> Result<(), CommandError> + 'static,
+    ) -> Task {
+        let value = self.find(place, key).map(Record::value).unwrap_or_default();
+        let (mut copy, key) = (value.open::<C>(*self.thresholds()), key.to_vec());
+        copy.set_time(self.usage.log_time_ms);
+        Task::new(args, protocol, self.steps, async move |store, call| {
+            change(&mut copy, call).await?;
+            let old = store
+                .borrow_mut()
+                .edit_with(place, &key, Pass::Second, |old: &mut C| Ok(core::mem::replace(old, copy)))?;
+            call.garbage.extend(old.into_large());
+            Ok(())
+        })
+    }
+}

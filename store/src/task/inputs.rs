@@ -1,0 +1,198 @@
+//! Work that follows from the values of some keys. It changes nothing, so it is simply tried: when it turns out to be long, it
+//! begins anew as a task.
+
+use core::{cell::RefCell, pin::pin};
+use std::collections::BTreeMap;
+
+use ringfort_resp::{Protocol, ReplyWriter};
+
+use super::{Begun, Call, Pace, TURNS_AT_ONCE, Task, poll};
+use crate::{
+    Store, Thresholds,
+    error::CommandError,
+    keyspace::Reader,
+    record::Record,
+    types::{
+        Collection,
+        value::{Kept, Value},
+    },
+};
+
+/// What a command reads.
+#[derive(Clone, Copy)]
+pub(crate) struct Inputs<'a> {
+    /// Of its keys, in their order.
+    pub(crate) values: &'a [Value<'a>],
+    keyspace: Keyspace<'a>,
+    database: u8,
+    pub(crate) now_ms: u64,
+}
+
+#[derive(Clone, Copy)]
+enum Keyspace<'a> {
+    Here(&'a Store),
+    Lent(&'a RefCell<Store>),
+}
+
+impl<'a> Inputs<'a> {
+    /// The value of the first key.
+    pub(crate) fn first(&self) -> Value<'a> {
+        self.values.first().copied().unwrap_or_default()
+    }
+
+    /// Has `look` look at other keys; those past their expiry are absent. A read that does so says
+    /// [`Reader::needs_keyspace`].
+    pub(crate) fn look<T>(&self, look: impl FnOnce(&mut Reader<'_>) -> T) -> T {
+        let at =
+            |store: &Store| look(&mut Reader::new(store, self.database, self.now_ms, true).hiding_expired());
+        match self.keyspace {
+            Keyspace::Here(store) => at(store),
+            Keyspace::Lent(store) => at(&store.borrow()),
+        }
+    }
+
+    /// Up to where collections are compact.
+    pub(crate) fn thresholds(&self) -> Thresholds {
+        self.look(|reader| *reader.store().thresholds())
+    }
+}
+
+impl<'a> Reader<'a> {
+    /// Has `body` write the reply of a read of these keys, now or as [`Reader::task`]; not if one is past its expiry.
+    ///
+    /// # Errors
+    /// A key is of another partition; or that of `body`.
+    pub(crate) fn walk(
+        &mut self,
+        keys: &[&[u8]],
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<(), CommandError> + 'static,
+    ) -> Result<(), CommandError> {
+        let values: &[Value<'_>] = match keys {
+            [key] => &[self.value(key)?],
+            keys => &self.values(keys)?,
+        };
+        if !self.expired.is_empty() {
+            return Ok(());
+        }
+        let (done, _) = self.try_at_once(values, args, reply, &body);
+        done.unwrap_or_else(|| {
+            let task = self.defer(values, args, reply.protocol(), body, |_, ()| {});
+            self.task = Some(Task { needs_keyspace: false, ..task });
+            Ok(())
+        })
+    }
+
+    /// Says that what [`Reader::walk`] has left to do [looks](Inputs::look) at other keys.
+    pub(crate) fn needs_keyspace(&mut self) {
+        self.task.iter_mut().for_each(|task| task.needs_keyspace = true);
+    }
+
+    fn value(&mut self, key: &[u8]) -> Result<Value<'a>, CommandError> {
+        Ok(self.get(key)?.map(Record::value).unwrap_or_default())
+    }
+
+    fn values(&mut self, keys: &[&[u8]]) -> Result<Vec<Value<'a>>, CommandError> {
+        keys.iter().map(|key| self.value(key)).collect()
+    }
+
+    /// Returns what `body` returns, unless it takes long, and the steps that it counted.
+    fn try_at_once<T>(
+        &self,
+        values: &[Value<'_>],
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        body: &impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError>,
+    ) -> (Option<Result<T, CommandError>>, usize) {
+        let (keyspace, database, now_ms) = (Keyspace::Here(self.store()), self.database, self.now_ms());
+        let mut call = Call::new(args, reply, Pace::of_trial(self.steps.saturating_mul(TURNS_AT_ONCE)));
+        let work_before = self.store().work();
+        let made = poll(pin!(body(Inputs { values, keyspace, database, now_ms }, &mut call)));
+        self.store().count_work(call.pace.spent());
+        if made.is_none() {
+            // The task starts over, and a replica with larger slices does the work only once.
+            self.store().discard_work_since(work_before);
+        }
+        if !matches!(made, Some(Ok(_))) {
+            call.reply.truncate(call.start);
+        }
+        (made, call.pace.spent())
+    }
+
+    #[cold]
+    fn defer<T>(
+        &self,
+        values: &[Value<'_>],
+        args: &[&[u8]],
+        protocol: Protocol,
+        body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError> + 'static,
+        finish: impl FnOnce(&mut Store, T) + 'static,
+    ) -> Task {
+        let (database, now_ms, (kept, places)) = (self.database, self.now_ms(), keep(values));
+        Task::new(args, protocol, self.steps, async move |store, call| {
+            let values: Vec<_> = places.iter().map(|at| kept[*at].value()).collect();
+            let made =
+                body(Inputs { values: &values, keyspace: Keyspace::Lent(store), database, now_ms }, call)
+                    .await;
+            call.garbage.extend(kept.into_iter().filter_map(Kept::into_large));
+            made.map(|made| finish(&mut store.borrow_mut(), made))
+        })
+    }
+}
+
+/// Keeps values, and tells where each is: a key that is named a thousand times is copied once.
+fn keep(values: &[Value<'_>]) -> (Vec<Kept>, Vec<usize>) {
+    let (mut kept, mut seen) = (Vec::new(), BTreeMap::new());
+    let place = |value: &Value<'_>| {
+        *seen.entry(value.address()).or_insert_with(|| {
+            kept.push(value.keep());
+            kept.len() - 1
+        })
+    };
+    let places = values.iter().map(place).collect();
+    (kept, places)
+}
+
+impl Store {
+    /// Has `body` make something of the values of these keys and write the reply, and `finish` store it.
+    ///
+    /// # Errors
+    /// A key is of another partition; or that of `body`.
+    pub(crate) fn compute<T>(
+        &mut self,
+        keys: &[&[u8]],
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError> + 'static,
+        finish: impl FnOnce(&mut Self, T) + 'static,
+    ) -> Begun {
+        let now_ms = self.usage.log_time_ms;
+        for key in keys {
+            self.touch(self.place(key)?, key, now_ms);
+        }
+        let mut reader = Reader::new(self, self.database, now_ms, true).in_turns(self.steps);
+        let values = reader.values(keys)?;
+        let (made, spent) = reader.try_at_once(&values, args, reply, &body);
+        let Some(made) = made else {
+            return Ok(Some(reader.defer(&values, args, reply.protocol(), body, finish)));
+        };
+        self.free_garbage(spent);
+        finish(self, made?);
+        Ok(None)
+    }
+
+    /// The same for a collection that `target` is to hold in place of whatever it holds, without an expiry.
+    pub(crate) fn compute_into<C: Collection>(
+        &mut self,
+        target: &[u8],
+        keys: &[&[u8]],
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<C, CommandError> + 'static,
+    ) -> Begun {
+        let (place, target) = (self.place_for_write(target)?, target.to_vec());
+        self.touch(place, &target, self.usage.log_time_ms);
+        self.compute(keys, args, reply, body, move |store, made| store.put_collection(place, &target, made))
+    }
+}

@@ -1,0 +1,123 @@
+//! How a command changes streams. It checks everything before, so that the change itself cannot fail.
+
+use std::collections::BTreeMap;
+
+use ringfort_resp::{Protocol, ReplyWriter};
+
+use super::{Begun, Call, Pace, SEARCH, TURNS_AT_ONCE, Task, at_once};
+use crate::{
+    Event, Name, Store,
+    error::CommandError,
+    keyspace::{Place, changes::Cause, slots::At},
+    record::Record,
+    types::{
+        large::{Body, Large},
+        stream::Stream,
+    },
+};
+
+impl Store {
+    /// The stream of a key that is about to be written.
+    ///
+    /// # Errors
+    /// The key holds another type, or is of another partition.
+    pub(crate) fn touch_stream(&mut self, key: &[u8]) -> Result<Option<&Stream>, CommandError> {
+        // Every caller goes on to search for a group or an entry.
+        self.count_work(SEARCH);
+        let record = self.touch(self.place(key)?, key, self.usage.log_time_ms);
+        Ok(record.map(Record::value).unwrap_or_default().stream()?)
+    }
+
+    /// Has a key that is not there hold a stream.
+    pub(crate) fn put_stream(&mut self, place: Place, key: &[u8], stream: Stream, event: Event) {
+        self.changes.cause = Cause::Event(event);
+        self.put_large(place, None, key, Large { stamp: self.stamp, body: stream.into_body() }, None);
+    }
+
+    /// Has `change` change the stream that stands there. The caller tells of it.
+    #[inline]
+    pub(crate) fn update_stream<T>(
+        &mut self,
+        place: Place,
+        at: At,
+        change: impl FnOnce(&mut Stream) -> T,
+    ) -> Option<T> {
+        let mut done = None;
+        self.update_large(place, at, |body| {
+            if let Body::Stream(stream) = body {
+                done = Some(change(stream));
+            }
+            done.is_some()
+        });
+        done
+    }
+
+    /// Has `change` change the stream that was just found under a key, and tells of the event that it returns.
+    ///
+    /// # Errors
+    /// The key is of another partition.
+    pub(crate) fn edit_stream(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(&mut Stream) -> Option<Event>,
+    ) -> Result<(), CommandError> {
+        let place = self.place(key)?;
+        if let Some(event) = self.find_at(place, key).and_then(|at| self.update_stream(place, at, change)?) {
+            self.changes.push_of_stream(event, place.name(key));
+        }
+        Ok(())
+    }
+
+    /// The same for each of some keys in their order, where all together take about `cost` steps.
+    ///
+    /// # Errors
+    /// A key is of another partition.
+    pub(crate) fn edit_streams_in_turns(
+        &mut self,
+        keys: &[&[u8]],
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        cost: usize,
+        mut change: impl AsyncFnMut(&mut Stream, &mut Call<'_>) -> Option<Event> + 'static,
+    ) -> Begun {
+        if self.steps.saturating_mul(TURNS_AT_ONCE) < cost {
+            return Ok(Some(self.edit_streams_later(keys, args, reply.protocol(), change)));
+        }
+        let mut call = Call::new(args, reply, Pace::UNLIMITED);
+        for key in keys {
+            self.edit_stream(key, |stream| at_once(change(stream, &mut call)))?;
+        }
+        self.count_work(call.pace.spent());
+        Ok(None)
+    }
+
+    #[cold]
+    fn edit_streams_later(
+        &self,
+        keys: &[&[u8]],
+        args: &[&[u8]],
+        protocol: Protocol,
+        mut change: impl AsyncFnMut(&mut Stream, &mut Call<'_>) -> Option<Event> + 'static,
+    ) -> Task {
+        let (database, now_ms) = (self.database, self.usage.log_time_ms);
+        let keys: Vec<_> = keys.iter().map(|key| key.to_vec()).collect();
+        Task::new(args, protocol, self.steps, async move |store, call| {
+            // A key that is named twice has one copy.
+            let (mut copies, mut events) = (BTreeMap::new(), Vec::new());
+            for name in keys.iter().map(|key| Name { key, database }) {
+                let share = || store.borrow().stream_at(name, now_ms).map(Stream::share).unwrap_or_default();
+                let copy = copies.entry(name.key).or_insert_with(share);
+                events.extend(change(copy, call).await.map(|event| (event, name)));
+            }
+            let mut store = store.borrow_mut();
+            for (key, copy) in copies {
+                store.edit_stream(key, |stream| {
+                    call.garbage.push(core::mem::replace(stream, copy).into_body());
+                    None
+                })?;
+            }
+            events.into_iter().for_each(|(event, name)| store.changes.push_of_stream(event, name));
+            Ok(())
+        })
+    }
+}

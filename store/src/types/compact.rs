@@ -1,0 +1,306 @@
+//! A small collection: its elements one behind the other, in the value of its record.
+//!
+//! | offset | size | field |
+//! | --- | --- | --- |
+//! | 0 | 2 | number of entries, little endian |
+//! | 2 | rest | the entries: an [`Element`] each, or in a hash two, field and value |
+//!
+//! Entries stand in the order in which they came, integers of a set in ascending order: the order in which Redis tells them. It
+//! is content, and equal on every replica.
+
+use core::ops::Range;
+
+use crate::types::element::{Element, Malformed, check, skip};
+
+/// Bytes of the number of entries.
+const HEAD_BYTES: usize = 2;
+
+/// Most entries of a run.
+pub(crate) const ENTRIES_MAX: usize = u16::MAX as usize;
+
+/// Elements that a search passes in a step of work.
+const SKIPPED_PER_STEP: usize = 8;
+
+/// A run of elements that is read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Run<'a>(&'a [u8]);
+
+/// A run of elements that is built or changed. Places in it are offsets of bytes.
+#[derive(Debug, Clone)]
+pub(crate) struct RunBuf(Vec<u8>);
+
+/// The elements of a run, one after the other.
+#[derive(Debug, Clone)]
+pub(crate) struct Elements<'a>(&'a [u8]);
+
+impl<'a> Elements<'a> {
+    /// Those that were encoded one behind the other.
+    pub(crate) fn new(bytes: &'a [u8]) -> Self {
+        Self(bytes)
+    }
+}
+
+impl<'a> Iterator for Elements<'a> {
+    type Item = Element<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Element<'a>> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let (element, len) = Element::read(self.0);
+        self.0 = &self.0[len..];
+        Some(element)
+    }
+}
+
+impl<'a> Run<'a> {
+    /// Without entries.
+    pub(crate) const EMPTY: Self = Self(&[0; HEAD_BYTES]);
+
+    /// The run in the value of a record.
+    pub(crate) fn new(bytes: &'a [u8]) -> Self {
+        Self(bytes)
+    }
+
+    /// Number of its entries.
+    pub(crate) fn len(self) -> usize {
+        usize::from(u16::from_le_bytes([self.0[0], self.0[1]]))
+    }
+
+    /// Number of its bytes.
+    pub(crate) fn bytes_len(self) -> usize {
+        self.0.len()
+    }
+
+    /// Steps of work to pass over all entries; `width`: elements of an entry.
+    pub(crate) fn scan_steps(self, width: usize) -> usize {
+        self.len() * width / SKIPPED_PER_STEP
+    }
+
+    /// The place of the first entry.
+    pub(crate) fn start(self) -> usize {
+        HEAD_BYTES
+    }
+
+    /// Its elements.
+    pub(crate) fn elements(self) -> Elements<'a> {
+        self.elements_at(HEAD_BYTES)
+    }
+
+    /// Those from a place on.
+    pub(crate) fn elements_at(self, at: usize) -> Elements<'a> {
+        Elements(&self.0[at..])
+    }
+
+    /// Those before a place.
+    pub(crate) fn elements_before(self, at: usize) -> Elements<'a> {
+        Elements(&self.0[HEAD_BYTES..at])
+    }
+
+    /// The bytes of its entries.
+    pub(crate) fn entries(self) -> &'a [u8] {
+        &self.0[HEAD_BYTES..]
+    }
+
+    /// Where an entry begins whose first element is this one; `width`: elements of an entry.
+    #[inline]
+    pub(crate) fn find(self, wanted: Element<'_>, width: usize) -> Option<usize> {
+        let mut at = HEAD_BYTES;
+        while at < self.0.len() {
+            if wanted.is_at(&self.0[at..]) {
+                return Some(at);
+            }
+            at = self.behind(at, width);
+        }
+        None
+    }
+
+    /// The element that begins at a place.
+    pub(crate) fn element(self, at: usize) -> Element<'a> {
+        Element::read(&self.0[at..]).0
+    }
+
+    /// The place behind so many elements from this one on.
+    #[inline(always)]
+    pub(crate) fn behind(self, at: usize, elements: usize) -> usize {
+        (0..elements).fold(at, |at, _| at + skip(&self.0[at..]))
+    }
+
+    /// Checks bytes that somebody else wrote: `width` elements an entry, at least one entry.
+    ///
+    /// # Errors
+    /// They are no run.
+    pub(crate) fn check(bytes: &'a [u8], width: usize) -> Result<Self, Malformed> {
+        let (head, mut rest) = bytes.split_first_chunk::<HEAD_BYTES>().ok_or(Malformed)?;
+        let mut elements = 0;
+        while !rest.is_empty() {
+            rest = &rest[check(rest)?.1..];
+            elements += 1;
+        }
+        let entries = usize::from(u16::from_le_bytes(*head));
+        if entries != 0 && entries * width == elements { Ok(Self(bytes)) } else { Err(Malformed) }
+    }
+}
+
+impl RunBuf {
+    /// Makes an empty run in a piece of memory.
+    pub(crate) fn new(mut memory: Vec<u8>) -> Self {
+        memory.clear();
+        memory.extend_from_slice(&[0; HEAD_BYTES]);
+        Self(memory)
+    }
+
+    /// Copies a run to a piece of memory.
+    pub(crate) fn of(run: Run<'_>, mut memory: Vec<u8>) -> Self {
+        memory.clear();
+        memory.extend_from_slice(run.0);
+        Self(memory)
+    }
+
+    /// To be read.
+    pub(crate) fn as_run(&self) -> Run<'_> {
+        Run(&self.0)
+    }
+
+    /// Its bytes.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// The piece of memory that it stands in.
+    pub(crate) fn into_memory(self) -> Vec<u8> {
+        self.0
+    }
+
+    /// Appends an entry.
+    pub(crate) fn push(&mut self, entry: &[Element<'_>]) {
+        entry.iter().for_each(|element| element.push(&mut self.0));
+        self.set_len(self.as_run().len() + 1);
+    }
+
+    /// Inserts an entry before a place.
+    pub(crate) fn insert(&mut self, at: usize, entry: &[Element<'_>]) {
+        self.splice(at..at, entry);
+        self.set_len(self.as_run().len() + 1);
+    }
+
+    /// Puts an element in the place of another one.
+    pub(crate) fn replace(&mut self, at: usize, element: Element<'_>) {
+        self.splice(at..self.as_run().behind(at, 1), &[element]);
+    }
+
+    /// Removes an entry of so many elements.
+    pub(crate) fn remove(&mut self, at: usize, width: usize) {
+        self.0.drain(at..self.as_run().behind(at, width));
+        self.set_len(self.as_run().len() - 1);
+    }
+
+    /// Keeps the entries of these numbers alone, each of one element.
+    pub(crate) fn keep(&mut self, numbers: Range<usize>) {
+        let run = self.as_run();
+        let start = run.behind(HEAD_BYTES, numbers.start);
+        let end = run.behind(start, numbers.len());
+        self.0.truncate(end);
+        self.0.drain(HEAD_BYTES..start);
+        self.set_len(numbers.len());
+    }
+
+    /// Removes the entries of these numbers, each of so many elements.
+    pub(crate) fn cut(&mut self, numbers: Range<usize>, width: usize) {
+        let run = self.as_run();
+        let (len, start) = (run.len(), run.behind(HEAD_BYTES, width * numbers.start));
+        let end = run.behind(start, width * numbers.len());
+        self.0.drain(start..end);
+        self.set_len(len - numbers.len());
+    }
+
+    fn splice(&mut self, old: Range<usize>, entry: &[Element<'_>]) {
+        let (bytes, len) = (&mut self.0, entry.iter().map(Element::encoded_len).sum::<usize>());
+        let (end, new_end) = (bytes.len(), old.start + len);
+        bytes.resize(end.max(end + len - old.len()), 0);
+        bytes.copy_within(old.end..end, new_end);
+        bytes.truncate(end + len - old.len());
+        entry.iter().fold(old.start, |at, element| at + element.write(&mut bytes[at..new_end]));
+    }
+
+    fn set_len(&mut self, len: usize) {
+        debug_assert!(len <= ENTRIES_MAX, "a collection becomes large before");
+        self.0[..HEAD_BYTES].copy_from_slice(&(len as u16).to_le_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn element(text: &str) -> Element<'_> {
+        Element::new(text.as_bytes())
+    }
+
+    proptest! {
+        #[test]
+        fn holds_what_a_list_holds(
+            ops in prop::collection::vec((0_u8..5, 0_usize..20, "[a-z0-9]{0,300}"), 0..40),
+        ) {
+            let mut run = RunBuf::new(vec![7; 9]);
+            let mut model: Vec<String> = Vec::new();
+            for (op, n, text) in &ops {
+                let n = n % (model.len() + 1);
+                let at = run.as_run().behind(HEAD_BYTES, n);
+                match op {
+                    0 => {
+                        run.push(&[element(text)]);
+                        model.push(text.clone());
+                    }
+                    1 => {
+                        run.insert(at, &[element(text)]);
+                        model.insert(n, text.clone());
+                    }
+                    2 if n < model.len() => {
+                        run.replace(at, element(text));
+                        model[n].clone_from(text);
+                    }
+                    3 if n < model.len() => {
+                        run.remove(at, 1);
+                        model.remove(n);
+                    }
+                    4 if text.len() % 2 == 0 => {
+                        let end = model.len().min(n + 3);
+                        run.cut(n..end, 1);
+                        model.drain(n..end);
+                    }
+                    4 => {
+                        let end = model.len().min(n + 12);
+                        run.keep(n..end);
+                        model = model[n..end].to_vec();
+                    }
+                    _ => {}
+                }
+                prop_assert_eq!(run.as_run().len(), model.len());
+                prop_assert!(run.as_run().elements().eq(model.iter().map(|text| element(text))));
+                prop_assert_eq!(Run::check(run.as_bytes(), 1).is_ok(), !model.is_empty());
+            }
+            for text in &model {
+                let at = run.as_run().find(element(text), 1).expect("what was added is found");
+                prop_assert_eq!(run.as_run().element(at), element(text));
+            }
+            prop_assert_eq!(run.as_run().find(element("never added"), 1), None);
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_no_run_are_refused() {
+        let mut run = RunBuf::new(Vec::new());
+        run.push(&[element("field"), element("1000")]);
+        let bytes = run.as_bytes();
+        assert!(Run::check(bytes, 2).is_ok());
+        assert!(Run::check(bytes, 1).is_err());
+        for len in 0..bytes.len() {
+            assert!(Run::check(&bytes[..len], 2).is_err());
+        }
+        assert!(Run::check(&[0, 0], 1).is_err(), "an empty collection is no key");
+    }
+}

@@ -1,0 +1,289 @@
+//! Large collections: each stands beside the records, in a [`Tree`], and its record holds its number.
+
+use core::{fmt, hash::Hasher as _};
+
+use twox_hash::XxHash3_64;
+
+use crate::{
+    keyspace::slots::Slab,
+    record::{Kind, Name, digest_seed},
+    tree::{ByHash, ById, ByKey, ByPlace, ByScore, Remains, Sum, Text, Tree},
+    types::{
+        element::Element,
+        large_hash::{Dated, LargeHash},
+        large_sorted_set::Scored,
+        stream::{LOGICAL_ENTRY_BYTES, Stream},
+    },
+};
+
+/// Deterministic cost of a large collection beside its record and elements, bytes; with the number in the record it is 128.
+const LOGICAL_BYTES: u64 = 124;
+/// Deterministic cost of a member beside its bytes: what leaves and inner nodes take for one.
+const LOGICAL_MEMBER_BYTES: u64 = 7;
+/// The same of an element of a list.
+const LOGICAL_ITEM_BYTES: u64 = 2;
+/// The same of a field.
+pub(crate) const LOGICAL_FIELD_BYTES: u64 = 11;
+/// The same of a member of a sorted set, whose bytes count twice, for two trees have them.
+const LOGICAL_SCORED_BYTES: u64 = 14;
+
+/// Bytes of elements that enter a digest at a time.
+const DIGEST_STEP_BYTES: usize = 4096;
+
+/// The members of a large set, in the order of their hashes.
+pub(crate) type Members = Tree<ByHash<()>>;
+/// The fields of a large hash, in the order of their hashes.
+pub(crate) type Fields = Tree<ByHash<Text>>;
+/// The elements of a large list.
+pub(crate) type Items = Tree<ByPlace>;
+/// The large collections of some tables, by number. Boxed, so that little is moved when there are many.
+pub(crate) type Larges = Slab<Box<Large>>;
+
+/// A large collection.
+#[derive(Debug, Default)]
+pub(crate) struct Large {
+    /// The seed of the operation that changed it last: its version, since no two operations have the same one.
+    pub(crate) stamp: u64,
+    pub(crate) body: Body,
+}
+
+/// What is in it.
+#[derive(Debug)]
+pub(crate) enum Body {
+    Set(Members),
+    Hash(LargeHash),
+    List(Items),
+    SortedSet(Scored),
+    Stream(Box<Stream>),
+}
+
+impl Default for Body {
+    fn default() -> Self {
+        Self::Set(Members::default())
+    }
+}
+
+impl Large {
+    /// Its deterministic size, bytes, beside that of its record.
+    pub(crate) fn logical_bytes(&self) -> u64 {
+        if let Body::Stream(stream) = &self.body {
+            return LOGICAL_BYTES + stream.logical_bytes();
+        }
+        let Sum { len, bytes } = self.body.sum();
+        let bytes = if matches!(self.body, Body::SortedSet(_)) { 2 * bytes } else { bytes };
+        let bytes = bytes + self.timed_hash().map_or(0, LargeHash::order_bytes);
+        LOGICAL_BYTES + bytes + len * self.body.logical_entry_bytes()
+    }
+
+    /// A hash with fields that expire, if it is one.
+    #[inline]
+    pub(crate) fn timed_hash(&self) -> Option<&LargeHash> {
+        let Body::Hash(hash) = &self.body else { return None };
+        hash.first_expiry().map(|_| hash)
+    }
+
+    /// Number of its fields that have an expiry; 0 unless it is a hash.
+    #[inline]
+    pub(crate) fn timed_fields_len(&self) -> u64 {
+        self.timed_hash().map_or(0, LargeHash::timed_len)
+    }
+
+    /// Its record's part of the digest. O(bytes).
+    pub(crate) fn digest(&self, name: Name<'_>, expires_at_ms: Option<u64>) -> u64 {
+        let mut digest = Digest::new(digest_seed(name, self.body.kind(), expires_at_ms), self.stamp);
+        let (mut written, mut elements) = (0, Vec::new());
+        loop {
+            elements.clear();
+            match self.body.write_entries(written, DIGEST_STEP_BYTES, &mut elements) {
+                0 => return digest.finish(),
+                entries => written += entries,
+            }
+            digest.write(&elements);
+        }
+    }
+}
+
+impl Body {
+    pub(crate) fn kind(&self) -> Kind {
+        match self {
+            Self::Set(_) => Kind::Set,
+            Self::Hash(_) => Kind::Hash,
+            Self::List(_) => Kind::List,
+            Self::SortedSet(_) => Kind::SortedSet,
+            Self::Stream(_) => Kind::Stream,
+        }
+    }
+
+    /// Number and bytes of its entries.
+    pub(crate) fn sum(&self) -> Sum {
+        match self {
+            Self::Set(members) => members.sum(),
+            Self::Hash(fields) => fields.sum(),
+            Self::List(items) => items.sum(),
+            Self::SortedSet(scored) => scored.sum(),
+            Self::Stream(stream) => stream.sum(),
+        }
+    }
+
+    /// The same content once more, at no cost: either side copies what it changes.
+    pub(crate) fn share(&self) -> Self {
+        match self {
+            Self::Set(members) => Self::Set(members.share()),
+            Self::Hash(fields) => Self::Hash(fields.share()),
+            Self::List(items) => Self::List(items.share()),
+            Self::SortedSet(scored) => Self::SortedSet(scored.share()),
+            Self::Stream(stream) => stream.share().into_body(),
+        }
+    }
+
+    /// Appends the elements of the entries from number `from` on, in canonical order (of a list or a sorted set its own), until the next one would make them more
+    /// than `bytes_max`; one at least. Returns how many entries they are; 0: there are no more.
+    pub(crate) fn write_entries(&self, from: u64, bytes_max: usize, out: &mut Vec<u8>) -> u64 {
+        match self {
+            Self::Set(members) => {
+                write(members.iter_at(from).map(|item| [Some(item.element), None]), bytes_max, out)
+            }
+            Self::Hash(hash) if hash.lasting().sum().len <= from => hash.write_timed(from, bytes_max, out),
+            Self::Hash(hash) => {
+                let fields = hash.lasting();
+                write(fields.iter_at(from).map(|item| [Some(item.element), Some(item.value)]), bytes_max, out)
+            }
+            Self::List(items) => write(items.iter_at(from).map(|item| [Some(item), None]), bytes_max, out),
+            Self::SortedSet(scored) => {
+                let mut elements = scored.iter_at(from);
+                let next = || elements.next().map(|member| [Some(member), elements.next()]);
+                write(core::iter::from_fn(next), bytes_max, out)
+            }
+            Self::Stream(stream) => stream.write_items(from, bytes_max, out),
+        }
+    }
+
+    /// Checks the invariants of its tree.
+    ///
+    /// # Panics
+    /// When one does not hold.
+    pub(crate) fn check_invariants(&self) {
+        assert!(self.sum().len != 0, "a collection without elements is no key");
+        match self {
+            Self::Set(members) => members.check_invariants(),
+            Self::Hash(fields) => fields.check_invariants(),
+            Self::List(items) => items.check_invariants(),
+            Self::SortedSet(scored) => scored.check_invariants(),
+            Self::Stream(stream) => stream.check_invariants(),
+        }
+    }
+
+    fn logical_entry_bytes(&self) -> u64 {
+        match self {
+            Self::Set(_) => LOGICAL_MEMBER_BYTES,
+            Self::Hash(_) => LOGICAL_FIELD_BYTES,
+            Self::List(_) => LOGICAL_ITEM_BYTES,
+            Self::SortedSet(_) => LOGICAL_SCORED_BYTES,
+            Self::Stream(_) => LOGICAL_ENTRY_BYTES,
+        }
+    }
+}
+
+fn write<'a>(
+    entries: impl Iterator<Item = [Option<Element<'a>>; 2]>,
+    bytes_max: usize,
+    out: &mut Vec<u8>,
+) -> u64 {
+    let start = out.len();
+    let mut written = 0;
+    for entry in entries {
+        let elements = || entry.iter().flatten();
+        let bytes: usize = elements().map(Element::encoded_len).sum();
+        if written != 0 && bytes_max < out.len() - start + bytes {
+            break;
+        }
+        elements().for_each(|element| element.push(out));
+        written += 1;
+    }
+    written
+}
+
+/// The digest of a large record, made while its elements pass in canonical order.
+pub(crate) struct Digest(XxHash3_64);
+
+impl Digest {
+    /// Begins with all but the elements; see [`digest_seed`].
+    pub(crate) fn new(seed: u64, stamp: u64) -> Self {
+        let mut hasher = XxHash3_64::with_seed(seed);
+        hasher.write(&stamp.to_le_bytes());
+        Self(hasher)
+    }
+
+    /// Takes the next elements, as they are encoded.
+    pub(crate) fn write(&mut self, elements: &[u8]) {
+        self.0.write(elements);
+    }
+
+    /// The digest.
+    pub(crate) fn finish(&self) -> u64 {
+        self.0.finish()
+    }
+}
+
+impl fmt::Debug for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Digest")
+    }
+}
+
+/// Large collections that nobody needs any more, freed leaf by leaf.
+#[derive(Default)]
+pub(crate) struct Leftovers {
+    sets: Remains<ByHash<()>>,
+    hashes: Remains<ByHash<Text>>,
+    timed: Remains<ByHash<Dated>>,
+    lists: Remains<ByPlace>,
+    sorted_sets: Remains<ByScore>,
+    streams: Remains<ById>,
+    groups: Remains<ByKey>,
+    is_empty: bool,
+}
+
+impl Leftovers {
+    /// Whether nothing is left.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.is_empty
+    }
+
+    /// Takes one.
+    pub(crate) fn push(&mut self, body: Body) {
+        self.is_empty = false;
+        match body {
+            Body::Set(members) => self.sets.push(members),
+            Body::Hash(hash) => hash.free(&mut self.hashes, &mut self.timed, &mut self.sorted_sets),
+            Body::List(items) => self.lists.push(items),
+            Body::SortedSet(scored) => {
+                let (order, scores) = scored.into_trees();
+                self.sorted_sets.push(order);
+                self.hashes.push(scores);
+            }
+            Body::Stream(stream) => {
+                self.streams.push(stream.entries);
+                self.groups.push(stream.groups.into_tree());
+            }
+        }
+    }
+
+    /// Frees a leaf; returns whether any are left.
+    pub(crate) fn step(&mut self) -> bool {
+        self.is_empty = !self.sets.step()
+            && !self.hashes.step()
+            && !self.timed.step()
+            && !self.lists.step()
+            && !self.sorted_sets.step()
+            && !self.streams.step()
+            && !self.groups.step();
+        !self.is_empty
+    }
+}
+
+impl fmt::Debug for Leftovers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Leftovers")
+    }
+}

@@ -1,0 +1,340 @@
+//! The consumer groups of a stream, as rows of one ordered map: however many groups, consumers and pending entries there are,
+//! they are shared with a snapshot by one root.
+//!
+//! Groups and consumers have numbers, so that a pending entry repeats no name. Numbers are [varints](crate::record::varint); an ID in a
+//! key has 16 bytes, greatest first.
+//!
+//! | key | value |
+//! | --- | --- |
+//! | [`GROUP`], name | number, last delivered ID, entries read + 1 (0: unknown) |
+//! | [`CONSUMER`], group, name | number, time seen, time active + 1 (0: never) |
+//! | [`PENDING`], group, ID | consumer, time of the last delivery, deliveries |
+//! | [`NAME`], group, consumer | name |
+//! | [`OWNED`], group, consumer, ID | nothing |
+//!
+//! The last two follow from the others, and are in no snapshot.
+
+use core::ops::Range;
+use std::collections::BTreeSet;
+
+use super::StreamId;
+use crate::{
+    record::varint::{self, Varints},
+    tree::{ByKey, Row, Sum, Tree},
+};
+
+const GROUP: u64 = 0;
+const CONSUMER: u64 = 1;
+const PENDING: u64 = 2;
+const NAME: u64 = 3;
+const OWNED: u64 = 4;
+
+/// Deterministic cost of a row beside a name in it, bytes. A consumer and a pending entry have two rows each.
+pub(crate) const LOGICAL_ROW_BYTES: u64 = 32;
+
+const WELL_FORMED: &str = "a row was written here, or checked";
+
+/// All groups of a stream.
+///
+/// # Invariants
+/// A pending entry has a consumer of its group, and a consumer has a group. No number is above `last_number` or there twice.
+#[derive(Debug, Default)]
+pub(crate) struct Groups {
+    rows: Tree<ByKey>,
+    pub(super) last_number: u64,
+    /// Of the names in all rows.
+    names_bytes: u64,
+}
+
+/// A group.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Group {
+    number: u64,
+    /// Entries up to here are not new to it.
+    pub(crate) last_id: StreamId,
+    pub(crate) entries_read: Option<u64>,
+}
+
+/// A consumer. Times are log times.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Consumer {
+    /// At least 1.
+    pub(crate) number: u64,
+    /// When it last asked for entries.
+    pub(crate) seen_ms: u64,
+    /// When it last got any.
+    pub(crate) active_ms: Option<u64>,
+}
+
+/// An entry that was delivered and not acknowledged. It may have been deleted since.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Pending {
+    pub(crate) id: StreamId,
+    /// The number of its consumer.
+    pub(crate) consumer: u64,
+    pub(crate) delivered_ms: u64,
+    pub(crate) deliveries: u64,
+}
+
+impl Groups {
+    pub(super) fn sum(&self) -> Sum {
+        self.rows.sum()
+    }
+
+    pub(crate) fn logical_bytes(&self) -> u64 {
+        self.rows.sum().len * LOGICAL_ROW_BYTES + self.names_bytes
+    }
+
+    pub(super) fn share(&self) -> Self {
+        Self { rows: self.rows.share(), ..*self }
+    }
+
+    pub(crate) fn into_tree(self) -> Tree<ByKey> {
+        self.rows
+    }
+
+    pub(crate) fn group(&self, name: &[u8]) -> Option<Group> {
+        self.rows.value_of(&key(&[GROUP], name)).and_then(Group::read)
+    }
+
+    /// How many groups there are, and all of them by name.
+    pub(crate) fn all(&self) -> (usize, impl Iterator<Item = (&[u8], Group)>) {
+        let (len, rows) = self.under(&[GROUP], &[]);
+        (len, rows.map(|(name, value)| (name, Group::read(value).expect(WELL_FORMED))))
+    }
+
+    /// Adds a group of a name that none has.
+    pub(crate) fn add_group(&mut self, name: &[u8], last_id: StreamId, entries_read: Option<u64>) -> Group {
+        self.last_number += 1;
+        let group = Group { number: self.last_number, last_id, entries_read };
+        self.put_group(name, &group);
+        group
+    }
+
+    pub(crate) fn put_group(&mut self, name: &[u8], group: &Group) {
+        let value =
+            Varints::new(&[group.number, group.last_id.ms, group.last_id.seq, plus_one(group.entries_read)]);
+        if self.rows.swap(&key(&[GROUP], name), Some(value.as_bytes()), |_| ()).is_none() {
+            self.names_bytes += name.len() as u64;
+        }
+    }
+
+    /// Removes a group that is there and has no consumers.
+    pub(crate) fn remove_group(&mut self, name: &[u8]) {
+        self.rows.swap(&key(&[GROUP], name), None, |_| ());
+        self.names_bytes -= name.len() as u64;
+    }
+
+    pub(crate) fn consumer(&self, group: &Group, name: &[u8]) -> Option<Consumer> {
+        self.rows.value_of(&key(&[CONSUMER, group.number], name)).and_then(Consumer::read)
+    }
+
+    /// Whether any group has a consumer.
+    pub(crate) fn has_consumers(&self) -> bool {
+        !self.span(&[CONSUMER], &[]).is_empty()
+    }
+
+    /// How many consumers a group has, and all of them by name.
+    pub(crate) fn consumers<'a>(
+        &'a self,
+        group: &Group,
+    ) -> (usize, impl Iterator<Item = (&'a [u8], Consumer)> + use<'a>) {
+        let (len, rows) = self.under(&[CONSUMER, group.number], &[]);
+        (len, rows.map(|(name, value)| (name, Consumer::read(value).expect(WELL_FORMED))))
+    }
+
+    /// The name of the consumer of a pending entry.
+    pub(crate) fn owner(&self, group: &Group, pending: &Pending) -> &[u8] {
+        self.rows.value_of(&key(&[NAME, group.number, pending.consumer], &[])).unwrap_or_default()
+    }
+
+    /// A consumer with a number of its own, which is yet to be put.
+    pub(crate) fn new_consumer(&mut self, seen_ms: u64) -> Consumer {
+        self.last_number += 1;
+        Consumer { number: self.last_number, seen_ms, active_ms: None }
+    }
+
+    /// Returns whether the name is new to the group.
+    pub(crate) fn put_consumer(&mut self, group: &Group, name: &[u8], consumer: &Consumer) -> bool {
+        let value = Varints::new(&[consumer.number, consumer.seen_ms, plus_one(consumer.active_ms)]);
+        let is_new =
+            self.rows.swap(&key(&[CONSUMER, group.number], name), Some(value.as_bytes()), |_| ()).is_none();
+        if is_new {
+            self.rows.swap(&key(&[NAME, group.number, consumer.number], &[]), Some(name), |_| ());
+            self.names_bytes += 2 * name.len() as u64;
+        }
+        is_new
+    }
+
+    /// Removes a consumer that has no pending entries.
+    pub(crate) fn remove_consumer(&mut self, group: &Group, name: &[u8]) {
+        if let Some(consumer) =
+            self.rows.swap(&key(&[CONSUMER, group.number], name), None, Consumer::read).flatten()
+        {
+            self.rows.swap(&key(&[NAME, group.number, consumer.number], &[]), None, |_| ());
+            self.names_bytes -= 2 * name.len() as u64;
+        }
+    }
+
+    pub(crate) fn pending(&self, group: &Group, id: StreamId) -> Option<Pending> {
+        Pending::read(id, self.rows.value_of(&key(&[PENDING, group.number], &id.to_be_bytes()))?)
+    }
+
+    /// How many pending entries a group has from an ID on, or one of its consumers; and all of them by ID.
+    pub(crate) fn pending_from<'a>(
+        &'a self,
+        group: &Group,
+        consumer: Option<&Consumer>,
+        from: StreamId,
+    ) -> (usize, impl Iterator<Item = Pending> + use<'a>) {
+        let (len, rows) = match consumer {
+            Some(consumer) => self.under(&[OWNED, group.number, consumer.number], &from.to_be_bytes()),
+            None => self.under(&[PENDING, group.number], &from.to_be_bytes()),
+        };
+        let (group, is_owned) = (*group, consumer.is_some());
+        let read = move |(id, value): Row<'_>| {
+            if is_owned { self.pending(&group, id_of(id)?) } else { Pending::read(id_of(id)?, value) }
+        };
+        (len, rows.map(move |row| read(row).expect(WELL_FORMED)))
+    }
+
+    /// How many pending entries a group has, or one of its consumers.
+    pub(crate) fn pending_len(&self, group: &Group, consumer: Option<&Consumer>) -> usize {
+        self.pending_from(group, consumer, StreamId::MIN).0
+    }
+
+    /// The least and the greatest pending ID of a group.
+    pub(crate) fn pending_ends(&self, group: &Group) -> Option<[StreamId; 2]> {
+        let span = Some(self.span(&[PENDING, group.number], &[])).filter(|span| !span.is_empty())?;
+        let id = |n| Some(StreamId::from_be_bytes(*self.rows.rows_at(n).next()?.0.last_chunk()?));
+        Some([id(span.start)?, id(span.end - 1)?])
+    }
+
+    /// Has an entry be pending, with this consumer alone; returns how it was pending before.
+    pub(crate) fn put_pending(&mut self, group: &Group, pending: &Pending) -> Option<Pending> {
+        self.swap_pending(group, pending.id, Some(pending))
+    }
+
+    /// Has an entry be pending no more; returns whether it was.
+    pub(crate) fn remove_pending(&mut self, group: &Group, id: StreamId) -> bool {
+        self.swap_pending(group, id, None).is_some()
+    }
+
+    fn swap_pending(&mut self, group: &Group, id: StreamId, new: Option<&Pending>) -> Option<Pending> {
+        let value = new.map(|new| Varints::new(&[new.consumer, new.delivered_ms, new.deliveries]));
+        let (value, tail) = (value.as_ref().map(Varints::as_bytes), id.to_be_bytes());
+        let old = self
+            .rows
+            .swap(&key(&[PENDING, group.number], &tail), value, |old| Pending::read(id, old))
+            .flatten();
+        let (from, to) = (old.map(|old| old.consumer), new.map(|new| new.consumer));
+        if let Some(consumer) = from.filter(|_| from != to) {
+            self.rows.swap(&key(&[OWNED, group.number, consumer], &tail), None, |_| ());
+        }
+        if let Some(consumer) = to.filter(|_| from != to) {
+            self.rows.swap(&key(&[OWNED, group.number, consumer], &tail), Some(&[]), |_| ());
+        }
+        old
+    }
+
+    /// The numbers of the rows whose keys are these numbers and then `from` or more.
+    fn span(&self, numbers: &[u64], from: &[u8]) -> Range<u64> {
+        let first = key(numbers, from);
+        let head = &first[..first.len() - from.len()];
+        self.rows.rank(|key| *key < *first)..self.rows.rank(|key| key[..head.len().min(key.len())] <= *head)
+    }
+
+    /// How many these rows are, and each without the numbers of its key.
+    fn under<'a>(&'a self, numbers: &[u64], from: &[u8]) -> (usize, impl Iterator<Item = Row<'a>> + use<'a>) {
+        let (span, head_len) = (self.span(numbers, from), Varints::new(numbers).as_bytes().len());
+        let len = (span.end - span.start) as usize;
+        (len, self.rows.rows_at(span.start).take(len).map(move |(key, value)| (&key[head_len..], value)))
+    }
+
+    /// The rows that a snapshot has, from the n-th on.
+    pub(super) fn stored_at(&self, n: u64) -> impl Iterator<Item = Row<'_>> {
+        self.rows.rows_at(n).take_while(|(key, _)| u64::from(key[0]) < NAME)
+    }
+
+    /// Adds the next one of those rows; `None` when it breaks an invariant. `numbers`: those of the groups so far.
+    pub(super) fn restore(&mut self, (mut tail, value): Row<'_>, numbers: &mut BTreeSet<u64>) -> Option<()> {
+        let (tag, given) = (varint::take(&mut tail)?, 1..=self.last_number);
+        if tag == GROUP {
+            let group = Group::read(value).filter(|group| given.contains(&group.number))?;
+            return numbers.insert(group.number).then(|| self.put_group(tail, &group));
+        }
+        let number = varint::take(&mut tail).filter(|number| numbers.contains(number))?;
+        let group = Group { number, last_id: StreamId::MIN, entries_read: None };
+        let has = |consumer| self.rows.value_of(&key(&[NAME, number, consumer], &[])).is_some();
+        let is_new = match tag {
+            CONSUMER => {
+                let consumer =
+                    Consumer::read(value).filter(|it| given.contains(&it.number) && !has(it.number))?;
+                self.put_consumer(&group, tail, &consumer)
+            }
+            PENDING => {
+                let pending = Pending::read(id_of(tail)?, value).filter(|pending| has(pending.consumer))?;
+                self.put_pending(&group, &pending).is_none()
+            }
+            _ => false,
+        };
+        is_new.then_some(())
+    }
+
+    pub(super) fn check_invariants(&self) {
+        self.rows.check_invariants();
+        let (mut again, mut numbers) =
+            (Self { last_number: self.last_number, ..Self::default() }, BTreeSet::new());
+        assert!(
+            self.stored_at(0).all(|row| again.restore(row, &mut numbers).is_some()),
+            "what a row names is there"
+        );
+        assert!(
+            self.rows.rows_at(0).eq(again.rows.rows_at(0)),
+            "the other rows follow from those of a snapshot"
+        );
+        assert_eq!(self.names_bytes, again.names_bytes, "names are counted");
+    }
+}
+
+impl Group {
+    fn read(value: &[u8]) -> Option<Self> {
+        let [number, ms, seq, read] = numbers_of(value)?;
+        Some(Self { number, last_id: StreamId { ms, seq }, entries_read: read.checked_sub(1) })
+    }
+}
+
+impl Consumer {
+    fn read(value: &[u8]) -> Option<Self> {
+        let [number, seen_ms, active] = numbers_of(value)?;
+        Some(Self { number, seen_ms, active_ms: active.checked_sub(1) })
+    }
+}
+
+impl Pending {
+    /// The time since its last delivery.
+    pub(crate) fn idle_ms(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.delivered_ms)
+    }
+
+    fn read(id: StreamId, value: &[u8]) -> Option<Self> {
+        let [consumer, delivered_ms, deliveries] = numbers_of(value)?;
+        Some(Self { id, consumer, delivered_ms, deliveries })
+    }
+}
+
+fn key(numbers: &[u64], tail: &[u8]) -> Vec<u8> {
+    [Varints::new(numbers).as_bytes(), tail].concat()
+}
+
+fn numbers_of<const N: usize>(mut value: &[u8]) -> Option<[u64; N]> {
+    varint::take_many(&mut value).filter(|_| value.is_empty())
+}
+
+fn id_of(bytes: &[u8]) -> Option<StreamId> {
+    bytes.try_into().ok().map(StreamId::from_be_bytes)
+}
+
+fn plus_one(number: Option<u64>) -> u64 {
+    number.map_or(0, |number| number.wrapping_add(1))
+}

@@ -1,0 +1,121 @@
+//! A stream as snapshots and digests have it: items whose bytes do not depend on leaves. Numbers are [varints](crate::record::varint).
+//!
+//! | items | each |
+//! | --- | --- |
+//! | 1 | last ID, greatest deleted ID (two numbers each), entries added, number n of entries, last number given in the groups |
+//! | n | an [entry](super::entry), whose base is the one before it |
+//! | the rest | a [row](super::groups), by key: length of the key, length of the value, key, value |
+
+use std::collections::BTreeSet;
+
+use super::{Entry, Stream, StreamId};
+use crate::{
+    record::varint::{self, Varints},
+    types::element::Malformed,
+};
+
+/// No stream gets so far; beyond, numbers could run out.
+const NUMBER_MAX: u64 = u64::MAX / 2;
+
+impl Stream {
+    /// As [`Body::write_entries`](crate::types::large::Body::write_entries), of its items.
+    pub(crate) fn write_items(&self, from: u64, bytes_max: usize, out: &mut Vec<u8>) -> u64 {
+        let (end, mut next) = (out.len() + bytes_max, from);
+        if next == 0 {
+            let (last, deleted) = (self.last_id, self.max_deleted_id);
+            out.extend_from_slice(Varints::new(&[last.ms, last.seq, deleted.ms, deleted.seq]).as_bytes());
+            out.extend_from_slice(
+                Varints::new(&[self.entries_added, self.len(), self.groups.last_number]).as_bytes(),
+            );
+            next = 1;
+        }
+        let mut entries = self.entries.entries_at(next.saturating_sub(2));
+        let mut base = if next == 1 { Entry::default() } else { entries.next().unwrap_or_default() };
+        for entry in entries {
+            let encoded = entry.encode(&base);
+            if next != from && end < out.len() + encoded.len() {
+                return next - from;
+            }
+            encoded.push(out);
+            (base, next) = (entry, next + 1);
+        }
+        for (key, value) in self.groups.stored_at(next - 1 - self.len()) {
+            let head = Varints::new(&[key.len() as u64, value.len() as u64]);
+            let parts = [head.as_bytes(), key, value];
+            if next != from && end < out.len() + parts.map(<[u8]>::len).iter().sum::<usize>() {
+                break;
+            }
+            parts.iter().for_each(|part| out.extend_from_slice(part));
+            next += 1;
+        }
+        next - from
+    }
+}
+
+/// Builds a stream out of its items.
+#[derive(Default)]
+pub(crate) struct ImageReader {
+    stream: Stream,
+    /// Number of the entries, once the first item has come.
+    len: Option<u64>,
+    /// Of the last entry.
+    id: StreamId,
+    names: Vec<u8>,
+    /// Of the last row.
+    key: Vec<u8>,
+    group_numbers: BTreeSet<u64>,
+}
+
+impl ImageReader {
+    /// Takes the next item off the front of some bytes.
+    ///
+    /// # Errors
+    /// It is not what [`Stream::write_items`] would write there.
+    pub(crate) fn take(&mut self, bytes: &mut &[u8]) -> Result<(), Malformed> {
+        let taken = match self.len {
+            None => self.take_head(bytes),
+            Some(len) if self.stream.len() < len => self.take_entry(bytes),
+            Some(_) => self.take_row(bytes),
+        };
+        taken.ok_or(Malformed)
+    }
+
+    /// The stream.
+    ///
+    /// # Errors
+    /// Entries are missing, or do not fit the counters.
+    pub(crate) fn finish(self) -> Result<Stream, Malformed> {
+        let is_whole = self.len == Some(self.stream.len()) && self.stream.is_consistent();
+        if is_whole { Ok(self.stream) } else { Err(Malformed) }
+    }
+
+    fn take_head(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        let [ms, seq, deleted_ms, deleted_seq, added, len, last_number] = varint::take_many(bytes)?;
+        self.stream.last_id = StreamId { ms, seq };
+        self.stream.max_deleted_id = StreamId { ms: deleted_ms, seq: deleted_seq };
+        (self.stream.entries_added, self.stream.groups.last_number, self.len) =
+            (added, last_number, Some(len));
+        (last_number <= NUMBER_MAX).then_some(())
+    }
+
+    fn take_entry(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        let (base, before) = (Entry { id: self.id, names: &self.names, values: &[] }, bytes.len());
+        let entry = Entry::take(bytes, &base).filter(|entry| base.id < entry.id && entry.is_well_formed())?;
+        if entry.encode(&base).len() != before - bytes.len() {
+            return None;
+        }
+        self.stream.entries.push(&entry);
+        self.id = entry.id;
+        if entry.names != self.names {
+            self.names = entry.names.to_vec();
+        }
+        Some(())
+    }
+
+    fn take_row(&mut self, bytes: &mut &[u8]) -> Option<()> {
+        let [key_len, value_len] = varint::take_many(bytes)?;
+        let key = bytes.split_off(..key_len as usize).filter(|key| *self.key < **key)?;
+        key.clone_into(&mut self.key);
+        self.stream.groups.restore((key, bytes.split_off(..value_len as usize)?), &mut self.group_numbers)
+    }
+}
