@@ -6,7 +6,7 @@ use crate::{
     LargeValue, Name, REPLY_BYTES_MAX, Store, Task, commands,
     keyspace::{Reader, changes::Cause},
     record::Record,
-    task::Begun,
+    task::Started,
     types::Set,
 };
 
@@ -108,12 +108,12 @@ impl Store {
         if command != Command::Set {
             self.count_args(args);
         }
-        let begun = if commands::is_read(command) {
+        let started = if commands::is_read(command) {
             self.apply_read(ctx, command, args, reply)
         } else {
             commands::write(self, ctx, command, args, reply)
         };
-        let task = begun.unwrap_or_else(|error| {
+        let task = started.unwrap_or_else(|error| {
             error.write(reply);
             None
         });
@@ -131,65 +131,6 @@ impl Store {
             let bytes: usize = args.iter().map(|arg| arg.len()).sum();
             self.garbage.step((1 + args.len()) * RECLAIM_PER_ARG + bytes / RECLAIM_BYTES);
         }
-    }
-
-    /// Executes a read; never changes anything but the marks of use, which belong to this replica alone.
-    ///
-    /// Keys found past their expiry at `now_ms` are added to `expired` and nothing is written: the caller has their
-    /// conditional delete ([`Store::expire`]) committed and reads again, so that a key which one client saw gone cannot
-    /// come back under a leader with a slower clock. When nothing was added, one reply was written. A key that is named
-    /// twice may be added twice.
-    pub fn read(
-        &self,
-        now_ms: u64,
-        command: Command,
-        args: &[&[u8]],
-        reply: &mut ReplyWriter<'_>,
-        expired: &mut Vec<ExpiredKey>,
-    ) {
-        let reader = &mut Reader::new(self, 0, now_ms, Self::is_use(true, command));
-        Self::finish(reader, command, args, reply, expired);
-    }
-
-    /// As [`Store::read`], but no key counts as used by it, except by TOUCH (CLIENT NO-TOUCH).
-    pub fn peek(
-        &self,
-        now_ms: u64,
-        command: Command,
-        args: &[&[u8]],
-        reply: &mut ReplyWriter<'_>,
-        expired: &mut Vec<ExpiredKey>,
-    ) {
-        let reader = &mut Reader::new(self, 0, now_ms, Self::is_use(false, command));
-        Self::finish(reader, command, args, reply, expired);
-    }
-
-    /// As [`Store::read`] (`is_use`) or [`Store::peek`]; a value that is large and all of the reply is returned instead of
-    /// copied, and only its head is written.
-    pub fn read_large(
-        &self,
-        is_use: bool,
-        now_ms: u64,
-        command: Command,
-        args: &[&[u8]],
-        reply: &mut ReplyWriter<'_>,
-        expired: &mut Vec<ExpiredKey>,
-    ) -> Option<LargeValue> {
-        let ctx = ReadContext { now_ms, is_use, is_replica: false, steps: usize::MAX };
-        self.read_begin_in(0, &ctx, command, args, reply, expired).0
-    }
-
-    /// As [`Store::read_large`], for a replica that may not delete: keys past their expiry are absent. One reply is written.
-    pub fn read_as_replica(
-        &self,
-        is_use: bool,
-        now_ms: u64,
-        command: Command,
-        args: &[&[u8]],
-        reply: &mut ReplyWriter<'_>,
-    ) -> Option<LargeValue> {
-        let ctx = ReadContext { now_ms, is_use, is_replica: true, steps: usize::MAX };
-        self.read_begin_in(0, &ctx, command, args, reply, &mut Vec::new()).0
     }
 
     /// As [`Store::read_large`] or [`Store::read_as_replica`], but in any database, and a read that takes long
@@ -215,7 +156,7 @@ impl Store {
         (reader.large, reader.task)
     }
 
-    fn is_use(is_use: bool, command: Command) -> bool {
+    pub(crate) fn is_use(is_use: bool, command: Command) -> bool {
         if is_use { commands::is_use(command) } else { command == Command::Touch }
     }
 
@@ -242,7 +183,7 @@ impl Store {
         if bytes <= REPLY_BYTES_MAX { bytes } else { 0 }
     }
 
-    fn finish(
+    pub(crate) fn finish(
         reader: &mut Reader<'_>,
         command: Command,
         args: &[&[u8]],
@@ -261,7 +202,7 @@ impl Store {
         command: Command,
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
-    ) -> Begun {
+    ) -> Started {
         let mut is_use = commands::is_use(command);
         let lookups = self.lookups();
         loop {

@@ -25,11 +25,11 @@ use std::collections::HashSet;
 use crate::{
     DATABASES, Policy, Store,
     eviction::memory::{SAMPLES_MAX, USES_MAX, is_new, judged_mark, next_random, uses},
-    keyspace::{changes::Event, databases::Named, slots::Hand},
+    keyspace::{changes::Event, databases::NamedRecord, slots::ClockHand},
     record::Name,
 };
-use ghost_queue::Ghosts;
-pub(crate) use small_queue::Newcomers;
+use ghost_queue::GhostQueue;
+pub(crate) use small_queue::SmallQueue;
 
 /// One part in so many of all keys is to be newcomers.
 const NEW_PART: usize = 10;
@@ -73,9 +73,9 @@ pub struct Evictor {
     next: u64,
     /// Where the walk over all keys is: in which database, and where there.
     database: u8,
-    hand: Hand,
+    hand: ClockHand,
     /// Newcomers that were evicted.
-    ghosts: Ghosts,
+    ghosts: GhostQueue,
     /// Victims that are proposed and not deleted yet.
     chosen: HashSet<u64>,
     /// The segment at which the draw from those with expiries is, in each database.
@@ -124,7 +124,7 @@ impl Store {
         let (mut victims, mut freed) = (Vec::new(), 0);
         while freed < bytes
             && victims.len() < max
-            && let Some(named @ Named { database, record }) = self.victim(evictor, &mut soonest)
+            && let Some(named @ NamedRecord { database, record }) = self.victim(evictor, &mut soonest)
         {
             let hash = named.name().hash();
             evictor.chosen.insert(hash);
@@ -139,8 +139,8 @@ impl Store {
     fn victim<'a>(
         &'a self,
         evictor: &mut Evictor,
-        soonest: &mut impl Iterator<Item = Named<'a>>,
-    ) -> Option<Named<'a>> {
+        soonest: &mut impl Iterator<Item = NamedRecord<'a>>,
+    ) -> Option<NamedRecord<'a>> {
         match self.limit().policy {
             Policy::NoEviction => None,
             Policy::VolatileTtl => soonest.find(|next| !evictor.chosen.contains(&next.name().hash())),
@@ -154,8 +154,8 @@ impl Store {
     }
 
     /// A key that is used little.
-    fn unused<'a>(&'a self, evictor: &mut Evictor) -> Option<Named<'a>> {
-        let mut least: Option<(u32, Named<'a>)> = None;
+    fn unused<'a>(&'a self, evictor: &mut Evictor) -> Option<NamedRecord<'a>> {
+        let mut least: Option<(u32, NamedRecord<'a>)> = None;
         for _ in 0..self.limit().samples.clamp(1, SAMPLES_MAX) * LOOKS_PER_SAMPLE {
             let look = match self.next_newcomer(evictor) {
                 Some(place) => self.judge_newcomer(evictor, place),
@@ -174,16 +174,16 @@ impl Store {
 
     /// The place of the next newcomer to be judged, if there are more of them than need be.
     fn next_newcomer(&self, evictor: &mut Evictor) -> Option<u64> {
-        if self.newcomers.len_from(evictor.next) * NEW_PART <= self.candidates_len() {
+        if self.small_queue.len_from(evictor.next) * NEW_PART <= self.candidates_len() {
             return None;
         }
-        let (number, place) = self.newcomers.next(evictor.next)?;
+        let (number, place) = self.small_queue.next(evictor.next)?;
         evictor.next = number + 1;
         Some(place)
     }
 
     /// Has a newcomer go (0) or stay; returns how much it is worth. `None`: it may not go.
-    fn judge_newcomer(&self, evictor: &mut Evictor, place: u64) -> Option<(u32, Named<'_>)> {
+    fn judge_newcomer(&self, evictor: &mut Evictor, place: u64) -> Option<(u32, NamedRecord<'_>)> {
         let mut new = self.records_at(place).filter(|named| is_new(named.record.mark()));
         let (named, hash) = new.find_map(|named| Some((named, self.candidate(evictor, named)?)))?;
         let record = named.record;
@@ -198,8 +198,8 @@ impl Store {
     }
 
     /// Takes a use off the next key that the hand comes to; returns how many it had. `None`: it may not go.
-    fn judge_next(&self, evictor: &mut Evictor) -> Option<(u32, Named<'_>)> {
-        let named @ Named { record, .. } = self.walk(evictor)?;
+    fn judge_next(&self, evictor: &mut Evictor) -> Option<(u32, NamedRecord<'_>)> {
+        let named @ NamedRecord { record, .. } = self.walk(evictor)?;
         let uses = uses(record.mark());
         if is_new(record.mark()) {
             // It has its time as a newcomer; or it is forgotten among them, and judged when the hand comes again.
@@ -211,18 +211,18 @@ impl Store {
     }
 
     /// The hash of a key, if it may go.
-    fn candidate(&self, evictor: &Evictor, named: Named<'_>) -> Option<u64> {
+    fn candidate(&self, evictor: &Evictor, named: NamedRecord<'_>) -> Option<u64> {
         let hash = named.name().hash();
         let may_go = !self.limit().policy.is_volatile() || named.record.expires_at_ms().is_some();
         (may_go && !evictor.chosen.contains(&hash)).then_some(hash)
     }
 
     /// The next key that the hand comes to. It goes through one database after the other, so that it meets all keys equally often.
-    fn walk(&self, evictor: &mut Evictor) -> Option<Named<'_>> {
+    fn walk(&self, evictor: &mut Evictor) -> Option<NamedRecord<'_>> {
         let (databases, policy) = (self.databases(), self.limit().policy);
         let step = |Evictor { database, hand, .. }: &mut Evictor| {
             let record = databases.get(*database)?.tables.walk(hand, policy.is_volatile())?;
-            Some(Named { database: *database, record })
+            Some(NamedRecord { database: *database, record })
         };
         let has_candidates = |database: &u8| databases.totals(*database).candidates(policy) != 0;
         if has_candidates(&evictor.database) {
@@ -232,29 +232,29 @@ impl Store {
             }
         }
         evictor.database = (evictor.database + 1..DATABASES).chain(0..DATABASES).find(has_candidates)?;
-        evictor.hand = Hand::default();
+        evictor.hand = ClockHand::default();
         step(evictor)
     }
 
     /// A random key, of those that expire where only they may go.
-    fn draw(&self, evictor: &mut Evictor) -> Option<Named<'_>> {
+    fn draw(&self, evictor: &mut Evictor) -> Option<NamedRecord<'_>> {
         let mut random = || next_random(&mut evictor.random) as usize;
         let (policy, nth) = (self.limit().policy, random().checked_rem(self.candidates_len())?);
         let (database, keys, nth) = self.databases().of_nth(nth, |totals| totals.candidates(policy))?;
         if !policy.is_volatile() {
-            return Some(Named { database, record: keys.random_near(nth, random)? });
+            return Some(NamedRecord { database, record: keys.random_near(nth, random)? });
         }
         for _ in 0..DRAWS_MAX {
             let record = keys.random_near(random() % keys.totals.keys, &mut random)?;
             if record.expires_at_ms().is_some() {
-                return Some(Named { database, record });
+                return Some(NamedRecord { database, record });
             }
         }
         // Few keys expire: from one segment after the other.
         let cursor = &mut evictor.cursors[usize::from(database)];
         let (segment, record) = keys.tables.expiring_after(*cursor, random)?;
         *cursor = Some(segment);
-        Some(Named { database, record })
+        Some(NamedRecord { database, record })
     }
 }
 

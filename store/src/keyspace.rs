@@ -25,14 +25,14 @@ use ringfort_ring::{SLOTS, slot_of};
 use crate::{
     ExpiredKey, KEY_BYTES_MAX, MemoryLimit, VALUE_BYTES_MAX,
     error::CommandError,
-    eviction::{Newcomers, memory::Usage},
+    eviction::{SmallQueue, memory::Usage},
     keyspace::{
         changes::{Changes, Event},
-        databases::{Database, Databases, Named, Totals},
+        databases::{Database, Databases, NamedRecord, Totals},
         location::Located,
         lookups::Counters,
         reclaim::Reclaim,
-        slots::{At, SlotTables},
+        slots::{RecordPosition, SlotTables},
     },
     record::{
         Content, EXPIRY_MS_MAX, Name, Record, arena::Tidiness, hash_key, overwrite, packed::reserve_more,
@@ -67,7 +67,7 @@ pub struct Store {
     /// Over all databases.
     totals: Totals,
     pub(crate) usage: Usage,
-    pub(crate) newcomers: Newcomers,
+    pub(crate) small_queue: SmallQueue,
     pub(crate) snapshot: Option<Snapshot>,
     pub(crate) garbage: Reclaim,
     pub(crate) changes: Changes,
@@ -84,7 +84,7 @@ pub struct Store {
 /// cache yet waits for memory (about 100 ns where keys are many). A caller with several keys fetches the first for all of
 /// them, then the second, and so on, and then executes: all of them wait together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
+pub enum PrefetchStage {
     /// The slot.
     Slot,
     /// The part of its table that has the key.
@@ -95,7 +95,7 @@ pub enum Reach {
     Record,
 }
 
-impl Reach {
+impl PrefetchStage {
     /// All of them, in their order.
     pub const ALL: [Self; 4] = [Self::Slot, Self::Segment, Self::Bucket, Self::Record];
     /// All but the first, which needs no other one.
@@ -104,11 +104,11 @@ impl Reach {
 
 /// Where a key stands, or would stand: what [`Store::prefetch`] takes. To fetch one of another keyspace does no harm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Spot(pub(crate) Place);
+pub struct KeyLocation(pub(crate) KeyPlace);
 
 /// Where a key stands, or would stand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct KeyPlace {
     table: u16,
     database: u8,
     /// The key's hash.
@@ -132,7 +132,7 @@ impl Store {
             databases: Databases::new(slots),
             totals: Totals::default(),
             usage: Usage::default(),
-            newcomers: Newcomers::default(),
+            small_queue: SmallQueue::default(),
             snapshot: None,
             garbage: Reclaim::default(),
             changes: Changes::default(),
@@ -296,25 +296,25 @@ impl Store {
     }
 
     /// Where a key's record would stand; `None` when its slot is of another partition.
-    pub fn spot<'a>(&self, name: impl Into<Name<'a>>) -> Option<Spot> {
+    pub fn key_location<'a>(&self, name: impl Into<Name<'a>>) -> Option<KeyLocation> {
         let name = name.into();
-        self.spot_in(slot_of(name.key).0, name)
+        self.key_location_in(slot_of(name.key).0, name)
     }
 
     /// The same for a key whose slot is known.
     #[inline]
-    pub fn spot_in(&self, slot: u16, name: Name<'_>) -> Option<Spot> {
+    pub fn key_location_in(&self, slot: u16, name: Name<'_>) -> Option<KeyLocation> {
         let table = slot.checked_sub(self.first).filter(|i| usize::from(*i) < self.databases.slots_len())?;
-        Some(Spot(Place { table, database: name.database, hash: hash_key(name.key) }))
+        Some(KeyLocation(KeyPlace { table, database: name.database, hash: hash_key(name.key) }))
     }
 
     /// Has the processor fetch one thing on the way to a key's record. Changes nothing.
     #[inline(always)]
-    pub fn prefetch(&self, Spot(place): Spot, reach: Reach) {
+    pub fn prefetch(&self, KeyLocation(place): KeyLocation, stage: PrefetchStage) {
         if let Some(tables) = self.tables(place.database)
             && place.table() < tables.slots_len()
         {
-            tables.prefetch(place.table(), place.hash, reach);
+            tables.prefetch(place.table(), place.hash, stage);
         }
     }
 
@@ -368,10 +368,10 @@ impl Store {
     /// # Errors
     /// Its slot is not one of this partition's.
     #[inline]
-    pub(crate) fn locate(&self, name: Name<'_>) -> Result<Place, CommandError> {
+    pub(crate) fn locate(&self, name: Name<'_>) -> Result<KeyPlace, CommandError> {
         match self.located.get().and_then(|located| located.place_of(name)) {
             Some(place) => Ok(place),
-            None => self.spot(name).map(|Spot(place)| place).ok_or(CommandError::Misplaced),
+            None => self.key_location(name).map(|KeyLocation(place)| place).ok_or(CommandError::Misplaced),
         }
     }
 
@@ -380,7 +380,7 @@ impl Store {
     /// # Errors
     /// Its slot is not one of this partition's.
     #[inline]
-    pub(crate) fn place(&self, key: &[u8]) -> Result<Place, CommandError> {
+    pub(crate) fn place(&self, key: &[u8]) -> Result<KeyPlace, CommandError> {
         self.locate(Name { key, database: self.database })
     }
 
@@ -389,7 +389,7 @@ impl Store {
     /// # Errors
     /// It is too long, or its slot is not one of this partition's.
     #[inline]
-    pub(crate) fn place_for_write(&self, key: &[u8]) -> Result<Place, CommandError> {
+    pub(crate) fn place_for_write(&self, key: &[u8]) -> Result<KeyPlace, CommandError> {
         if key.len() > KEY_BYTES_MAX {
             return Err(CommandError::KeyTooLong);
         }
@@ -398,7 +398,7 @@ impl Store {
 
     /// The record of a key, past its expiry or not.
     #[inline]
-    pub(crate) fn find(&self, place: Place, key: &[u8]) -> Option<Record<'_>> {
+    pub(crate) fn find(&self, place: KeyPlace, key: &[u8]) -> Option<Record<'_>> {
         let tables = self.tables(place.database)?;
         tables.find(place.table(), place.hash, key).map(|at| tables.record(at))
     }
@@ -409,19 +409,19 @@ impl Store {
     }
 
     /// The record of a key that is about to be written; removes it when it is past its expiry.
-    pub(crate) fn touch(&mut self, place: Place, key: &[u8], now_ms: u64) -> Option<Record<'_>> {
+    pub(crate) fn touch(&mut self, place: KeyPlace, key: &[u8], now_ms: u64) -> Option<Record<'_>> {
         self.touch_at(place, key, now_ms).map(|at| self.record(place, at))
     }
 
     /// The same for a write that returns the value: that is a hit or a miss.
-    pub(crate) fn touch_to_read(&mut self, place: Place, key: &[u8], now_ms: u64) -> Option<Record<'_>> {
+    pub(crate) fn touch_to_read(&mut self, place: KeyPlace, key: &[u8], now_ms: u64) -> Option<Record<'_>> {
         let at = self.touch_at(place, key, now_ms);
         self.count_lookup(at.is_some());
         at.map(|at| self.record(place, at))
     }
 
     /// Where that record stands.
-    pub(crate) fn touch_at(&mut self, place: Place, key: &[u8], now_ms: u64) -> Option<At> {
+    pub(crate) fn touch_at(&mut self, place: KeyPlace, key: &[u8], now_ms: u64) -> Option<RecordPosition> {
         self.count_key(key);
         let tables = self.tables(place.database)?;
         let at = tables.find(place.table(), place.hash, key)?;
@@ -439,18 +439,18 @@ impl Store {
 
     /// The record that stands there.
     #[inline]
-    pub(crate) fn record(&self, place: Place, at: At) -> Record<'_> {
+    pub(crate) fn record(&self, place: KeyPlace, at: RecordPosition) -> Record<'_> {
         self.tables(place.database).expect("a record was found there").record(at)
     }
 
     /// Inserts a record or replaces the one of its key.
-    pub(crate) fn put(&mut self, place: Place, content: Content<'_>) {
+    pub(crate) fn put(&mut self, place: KeyPlace, content: Content<'_>) {
         self.count_key(content.name.key);
         self.put_at(place, self.find_at(place, content.name.key), content);
     }
 
     /// The same where the record of its key was just found, or none.
-    pub(crate) fn put_at(&mut self, place: Place, at: Option<At>, content: Content<'_>) {
+    pub(crate) fn put_at(&mut self, place: KeyPlace, at: Option<RecordPosition>, content: Content<'_>) {
         debug_assert_eq!(
             at,
             self.find_at(place, content.name.key),
@@ -473,7 +473,7 @@ impl Store {
             database.recount(&mut self.totals, Totals::NONE, new);
             let is_new = self.usage.limit.judges(content.expires_at_ms);
             if is_new {
-                self.newcomers.push(place, self.totals.candidates(self.usage.limit.policy));
+                self.small_queue.push(place, self.totals.candidates(self.usage.limit.policy));
             }
             database.tables.insert(place.table(), place.hash, self.usage.new_mark(is_new), content);
             database.counts.add(place.table());
@@ -484,8 +484,8 @@ impl Store {
     /// The same for a large collection.
     pub(crate) fn put_large(
         &mut self,
-        place: Place,
-        at: Option<At>,
+        place: KeyPlace,
+        at: Option<RecordPosition>,
         key: &[u8],
         large: Large,
         expires_at_ms: Option<u64>,
@@ -505,7 +505,12 @@ impl Store {
 
     /// Has `change` change a large collection where it stands, as a new version of it unless it says that nothing changed.
     /// Does nothing where there is none. The caller tells of the change.
-    pub(crate) fn update_large(&mut self, place: Place, at: At, change: impl FnOnce(&mut Body) -> bool) {
+    pub(crate) fn update_large(
+        &mut self,
+        place: KeyPlace,
+        at: RecordPosition,
+        change: impl FnOnce(&mut Body) -> bool,
+    ) {
         self.before_write(place);
         let database = self.databases.open(place.database);
         let Some(large) = database.tables.large_mut(at) else { return };
@@ -524,7 +529,7 @@ impl Store {
     }
 
     /// Has the target hold what the source holds, and expire when it does. Does nothing without a source.
-    pub(crate) fn copy(&mut self, (from, source): (Place, &[u8]), (to, target): (Place, &[u8])) {
+    pub(crate) fn copy(&mut self, (from, source): (KeyPlace, &[u8]), (to, target): (KeyPlace, &[u8])) {
         let Some(record) = self.find(from, source) else { return };
         let expires_at_ms = record.expires_at_ms();
         if let Some(large) = record.large() {
@@ -538,19 +543,19 @@ impl Store {
     }
 
     /// As [`Store::copy`], and removes the source, which meets `event`.
-    pub(crate) fn rename(&mut self, event: Event, (from, source): (Place, &[u8]), to: (Place, &[u8])) {
+    pub(crate) fn rename(&mut self, event: Event, (from, source): (KeyPlace, &[u8]), to: (KeyPlace, &[u8])) {
         self.changes.push(event, from.name(source));
         self.copy((from, source), to);
         self.take_away(from, source);
     }
 
     /// Makes room in a slot without keys for so many that come now.
-    pub(crate) fn reserve(&mut self, place: Place, keys: u32) {
+    pub(crate) fn reserve(&mut self, place: KeyPlace, keys: u32) {
         self.databases.open(place.database).tables.reserve(place.table(), keys);
     }
 
     /// Appends to a value. Does nothing without a record.
-    pub(crate) fn append(&mut self, place: Place, key: &[u8], suffix: &[u8]) {
+    pub(crate) fn append(&mut self, place: KeyPlace, key: &[u8], suffix: &[u8]) {
         self.changes.push_written(place.name(key));
         self.update(place, key, |tables, at, mark| {
             tables.change(at, mark, |body| {
@@ -561,7 +566,7 @@ impl Store {
     }
 
     /// Overwrites a value from `offset` on, behind zero bytes where it ends before. Does nothing without a record.
-    pub(crate) fn overwrite(&mut self, place: Place, key: &[u8], offset: usize, patch: &[u8]) {
+    pub(crate) fn overwrite(&mut self, place: KeyPlace, key: &[u8], offset: usize, patch: &[u8]) {
         self.changes.push_written(place.name(key));
         self.update(place, key, |tables, at, mark| {
             tables.change(at, mark, |body| overwrite(body, offset, patch));
@@ -569,7 +574,7 @@ impl Store {
     }
 
     /// Changes when a key expires. Does nothing without a record.
-    pub(crate) fn set_expiry(&mut self, place: Place, key: &[u8], expires_at_ms: Option<u64>) {
+    pub(crate) fn set_expiry(&mut self, place: KeyPlace, key: &[u8], expires_at_ms: Option<u64>) {
         let event = if expires_at_ms.is_some() { Event::Expire } else { Event::Persist };
         self.changes.push(event, place.name(key));
         self.update(place, key, |tables, at, mark| {
@@ -578,7 +583,12 @@ impl Store {
     }
 
     /// Changes a record in place, but not its key; `change` gets its place and its new mark.
-    fn update(&mut self, place: Place, key: &[u8], change: impl FnOnce(&mut SlotTables, At, u32)) {
+    fn update(
+        &mut self,
+        place: KeyPlace,
+        key: &[u8],
+        change: impl FnOnce(&mut SlotTables, RecordPosition, u32),
+    ) {
         self.before_write(place);
         let Some(at) = self.find_at(place, key) else { return };
         let database = self.databases.open(place.database);
@@ -597,12 +607,12 @@ impl Store {
     }
 
     /// Removes a key; returns whether it was there.
-    pub(crate) fn remove(&mut self, place: Place, key: &[u8]) -> bool {
+    pub(crate) fn remove(&mut self, place: KeyPlace, key: &[u8]) -> bool {
         self.remove_as(Event::Del, place, key)
     }
 
     /// The same for another reason than a command's.
-    pub(crate) fn remove_as(&mut self, event: Event, place: Place, key: &[u8]) -> bool {
+    pub(crate) fn remove_as(&mut self, event: Event, place: KeyPlace, key: &[u8]) -> bool {
         let is_removed = self.take_away(place, key);
         if is_removed {
             self.counters.expired += u64::from(event == Event::Expired);
@@ -611,7 +621,7 @@ impl Store {
         is_removed
     }
 
-    fn take_away(&mut self, place: Place, key: &[u8]) -> bool {
+    fn take_away(&mut self, place: KeyPlace, key: &[u8]) -> bool {
         let Some(at) = self.find_at(place, key) else { return false };
         self.count_work(WRITE);
         self.before_write(place);
@@ -637,7 +647,7 @@ impl Store {
         }
         // Where most keys went, eviction would look in vain for most newcomers.
         if self.totals.keys <= database.totals.keys {
-            self.newcomers.clear();
+            self.small_queue.clear();
         }
         match &mut self.snapshot {
             Some(snapshot) if snapshot.needs(number) => snapshot.freeze(number, database.tables),
@@ -665,10 +675,10 @@ impl Store {
     }
 
     /// The records that stand at a place that was packed, in any database: it may have been swapped since.
-    pub(crate) fn records_at(&self, packed: u64) -> impl Iterator<Item = Named<'_>> {
+    pub(crate) fn records_at(&self, packed: u64) -> impl Iterator<Item = NamedRecord<'_>> {
         self.databases.iter().filter_map(move |(database, Database { tables, .. })| {
-            let record = tables.with_hash((packed >> 8) as u16 as usize, packed, Place::PACKED)?;
-            Some(Named { database, record })
+            let record = tables.with_hash((packed >> 8) as u16 as usize, packed, KeyPlace::PACKED)?;
+            Some(NamedRecord { database, record })
         })
     }
 
@@ -695,13 +705,13 @@ impl Store {
     }
 
     #[inline]
-    pub(crate) fn find_at(&self, place: Place, key: &[u8]) -> Option<At> {
+    pub(crate) fn find_at(&self, place: KeyPlace, key: &[u8]) -> Option<RecordPosition> {
         self.tables(place.database)?.find(place.table(), place.hash, key)
     }
 
     /// Has a running snapshot write the slot out before it changes.
     #[inline]
-    fn before_write(&mut self, place: Place) {
+    fn before_write(&mut self, place: KeyPlace) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.write_ahead(place.database, place.table(), &self.databases);
         }
@@ -719,8 +729,8 @@ impl Store {
     }
 }
 
-impl Place {
-    /// The bits of the hash that are kept by [`Place::packed`]: all by which it is looked up.
+impl KeyPlace {
+    /// The bits of the hash that are kept by [`KeyPlace::packed`]: all by which it is looked up.
     const PACKED: u64 = !0xffff00;
 
     /// The place in 8 bytes, less the database and some bits of the hash.

@@ -15,6 +15,7 @@
 
 mod apply;
 mod commands;
+mod compat;
 mod error;
 mod eviction;
 mod keyspace;
@@ -27,13 +28,15 @@ mod types;
 
 pub use apply::{ApplyContext, ExpiredKey, ReadContext};
 pub use commands::stream::parse_stream_id;
+#[doc(no_inline)]
+pub use compat::{Reach, Spot, Supply};
 pub use eviction::memory::{MemoryLimit, Policy};
 pub use eviction::{Evictor, Victim};
 pub use keyspace::changes::{Change, Event, EventClass};
 pub use keyspace::expiry::ExpiredBatch;
 pub use keyspace::lookups::Lookups;
-pub use keyspace::poppable::Supply;
-pub use keyspace::{Reach, Spot, Store};
+pub use keyspace::poppable::Poppable;
+pub use keyspace::{KeyLocation, PrefetchStage, Store};
 pub use record::{DATABASES, LargeValue, Name};
 pub use snapshot::restore::{RestoreError, Restorer};
 pub use snapshot::snapshot_bytes;

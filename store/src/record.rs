@@ -17,7 +17,7 @@ use crate::{
         compact::Run,
         element::Malformed,
         integer,
-        large::{Large, Larges},
+        large::{Large, LargeSlab},
         large_hash::{LargeHash, is_due},
         value::Value,
     },
@@ -163,7 +163,7 @@ pub(crate) struct Record<'a> {
     /// What has the body, if it stands in an allocation of its own.
     packed: Option<&'a Packed>,
     /// Those of its tables.
-    larges: &'a Larges,
+    larges: &'a LargeSlab,
 }
 
 /// What a record is to hold. The caller has checked the lengths.
@@ -336,12 +336,12 @@ impl Header {
 impl<'a> Record<'a> {
     /// The record with this body and mark.
     #[inline]
-    pub(crate) fn new(mark: &'a Cell<u32>, body: &'a [u8], larges: &'a Larges) -> Self {
+    pub(crate) fn new(mark: &'a Cell<u32>, body: &'a [u8], larges: &'a LargeSlab) -> Self {
         Self { mark, body, packed: None, larges }
     }
 
     /// The record whose body stands in an allocation of its own.
-    pub(crate) fn of_packed(packed: &'a Packed, larges: &'a Larges) -> Self {
+    pub(crate) fn of_packed(packed: &'a Packed, larges: &'a LargeSlab) -> Self {
         Self { mark: packed.tag_cell(), body: packed, packed: Some(packed), larges }
     }
 
@@ -554,7 +554,7 @@ mod tests {
 
     /// Has `check` look at the record of a body, in both forms.
     fn with_record(body: &[u8], check: impl Fn(Record<'_>)) {
-        let larges = Larges::default();
+        let larges = LargeSlab::default();
         check(Record::new(&Cell::new(0), body, &larges));
         check(Record::of_packed(&Packed::new(body.into(), 0), &larges));
     }

@@ -36,7 +36,7 @@ use ringfort_resp::level;
 use crate::{
     DATABASES, Store,
     keyspace::{
-        databases::{Databases, Named},
+        databases::{Databases, NamedRecord},
         reclaim::Reclaim,
         slots::SlotTables,
     },
@@ -247,7 +247,7 @@ impl Snapshot {
             .filter_map(|(number, database)| Some((self.origins[usize::from(number)]?, &database.tables)));
         let mut records = Vec::new();
         for (database, tables) in live.chain(self.frozen.iter().map(|(origin, tables)| (*origin, tables))) {
-            let named = tables.records_of(i).map(|record| Named { database, record });
+            let named = tables.records_of(i).map(|record| NamedRecord { database, record });
             records.reserve(tables.len_of(i));
             records.extend(named.map(|named| (named.name().hash(), named)));
         }
@@ -259,7 +259,7 @@ impl Snapshot {
         out.extend_from_slice(&(records.len() as u32).to_le_bytes());
         self.keys += records.len() as u64;
         let mut rest = Vec::new();
-        for (_, named @ Named { database, record }) in records {
+        for (_, named @ NamedRecord { database, record }) in records {
             let out = match rest.last_mut() {
                 Some(Part::Bytes(bytes)) => bytes,
                 _ => &mut *out,
@@ -313,7 +313,7 @@ impl Part {
 }
 
 /// Writes a record; of one that is large all before its stamp.
-fn write_record(named: Named<'_>, out: &mut Vec<u8>) {
+fn write_record(named: NamedRecord<'_>, out: &mut Vec<u8>) {
     let (name, record, expiry) = (named.name(), named.record, named.record.expires_at_ms());
     let value = if record.is_large() { &[][..] } else { record.stored() };
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };

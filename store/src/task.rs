@@ -3,7 +3,7 @@
 //! The part of a command that grows with a collection is written once, as an `async` closure that counts its work with a
 //! [`Pace`]. There is no executor and no waker: `await` only marks where it can stop. When the work is short, the closure runs at
 //! once, on what the store has, and allocates nothing. Else it becomes a [`Task`], which has its own roots of the trees and its
-//! own copy of the arguments, and does one slice with each [`Task::go_on`].
+//! own copy of the arguments, and does one slice with each [`Task::resume`].
 //!
 //! | the command | calls | and its task |
 //! | --- | --- | --- |
@@ -38,7 +38,7 @@ use ringfort_resp::{Protocol, ReplyWriter};
 use crate::{
     Store,
     error::CommandError,
-    keyspace::{Place, edit::Pass},
+    keyspace::{KeyPlace, edit::Pass},
     record::Record,
     types::{Collection, large::Body},
 };
@@ -55,7 +55,7 @@ const TURNS_AT_ONCE: usize = 16;
 const STEPS_PER_FREED_LEAF: usize = CHANGE / 2;
 
 /// What is left of a command that was not refused; `None`: its reply is written.
-pub(crate) type Begun = Result<Option<Task>, CommandError>;
+pub(crate) type Started = Result<Option<Task>, CommandError>;
 
 /// A command that needs more turns.
 #[must_use]
@@ -119,7 +119,7 @@ impl Task {
     ///
     /// # Panics
     /// When it is done already.
-    pub fn go_on(&mut self, store: &mut Store) -> Option<Vec<u8>> {
+    pub fn resume(&mut self, store: &mut Store) -> Option<Vec<u8>> {
         store.count_spent(self.steps);
         store.free_garbage(self.steps);
         core::mem::swap(store, &mut self.lent.borrow_mut());
@@ -180,12 +180,12 @@ impl Store {
     #[inline]
     pub(crate) fn edit_in_turns<C: Collection + 'static>(
         &mut self,
-        (place, key): (Place, &[u8]),
+        (place, key): (KeyPlace, &[u8]),
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
         cost: impl FnOnce(&C) -> usize,
         change: impl AsyncFnOnce(&mut C, &mut Call<'_>) -> Result<(), CommandError> + 'static,
-    ) -> Begun {
+    ) -> Started {
         let steps_max = self.steps.saturating_mul(TURNS_AT_ONCE);
         let mut call = Call::new(args, reply, Pace::UNLIMITED);
         let long = self.edit_with(place, key, Pass::First, |collection: &mut C| {
@@ -203,7 +203,7 @@ impl Store {
     #[cold]
     fn edit_later<C: Collection + 'static>(
         &self,
-        (place, key): (Place, &[u8]),
+        (place, key): (KeyPlace, &[u8]),
         args: &[&[u8]],
         protocol: Protocol,
         change: impl AsyncFnOnce(&mut C, &mut Call<'_>) -> Result<(), CommandError> + 'static,

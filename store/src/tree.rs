@@ -10,10 +10,10 @@
 //!
 //! - [`Tree::share`] takes the whole content in no time; afterwards a change copies the nodes on its way, and no others.
 //! - What an entry is and where it stands is up to an [`Order`]. There are five: [`ByHash`], for sets and hashes,
-//!   [`ByPlace`], for lists, [`ByScore`], for sorted sets, and [`ById`] and [`ByKey`], for streams and their groups.
+//!   [`ByIndex`], for lists, [`ByScore`], for sorted sets, and [`ById`] and [`ByKey`], for streams and their groups.
 //! - Number and bytes of the entries are kept in the inner nodes, so the n-th entry is found as fast as any.
 //! - Nothing that can be observed depends on where leaves begin, hence not on the history either.
-//! - A tree that is no longer needed is taken apart by [`Remains`], a leaf at a time. Dropped in place, a large one would
+//! - A tree that is no longer needed is taken apart by [`TreeGarbage`], a leaf at a time. Dropped in place, a large one would
 //!   hold its thread up for as long as all its leaves take.
 
 mod build;
@@ -35,10 +35,10 @@ use core::fmt;
 
 pub(crate) use by_hash::{Builder, ByHash, Iter, OutOfOrder, Text, Value};
 pub(crate) use by_id::ById;
-pub(crate) use by_index::ByPlace;
+pub(crate) use by_index::ByIndex;
 pub(crate) use by_key::{ByKey, Row};
-pub(crate) use by_score::{ByScore, Cut, place_of};
-pub(crate) use free::Remains;
+pub(crate) use by_score::{Boundary, ByScore, place_of};
+pub(crate) use free::TreeGarbage;
 pub(crate) use leaf::Leaf;
 pub(crate) use node::Sum;
 use node::{Child, Inner, Node, Path, Siblings};

@@ -4,7 +4,7 @@ use std::hint::black_box;
 
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{SLOTS, slot_of};
-use ringfort_store::{ApplyContext, Name, Reach, Store};
+use ringfort_store::{ApplyContext, Name, PrefetchStage, Store};
 
 pub(crate) const VALUE: [u8; 32] = [b'v'; 32];
 pub(crate) const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0 };
@@ -48,9 +48,9 @@ impl Node {
 
 /// Has the processor fetch what GETs of these keys of one store will look at.
 pub(crate) fn prefetch(store: &Store, keys: &[[u8; 16]]) {
-    let spots = || keys.iter().filter_map(|key| store.spot(Name::of_first(key)));
-    for reach in Reach::ALL {
-        spots().for_each(|spot| store.prefetch(spot, reach));
+    let locations = || keys.iter().filter_map(|key| store.key_location(Name::of_first(key)));
+    for stage in PrefetchStage::ALL {
+        locations().for_each(|location| store.prefetch(location, stage));
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     keyspace::Reader,
     number::parse_i64,
     record::{Content, Record},
-    task::{BYTES_PER_STEP, Begun, Call, Inputs, SEARCH},
+    task::{BYTES_PER_STEP, Call, Inputs, SEARCH, Started},
 };
 
 /// Bits of the longest value.
@@ -130,7 +130,7 @@ pub(super) fn bitpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
 }
 
 /// `BITOP AND|OR|XOR|NOT destination key [key ...]`: the length of the result, which does not expire. An empty one is no key.
-pub(super) fn bitop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn bitop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [name, target, keys @ ..] = args else { return Err(CommandError::Arity("bitop")) };
     let operation = Operation::parse(name, keys.len())?;
     let (place, target) = (store.place_for_write(target)?, target.to_vec());

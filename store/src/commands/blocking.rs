@@ -11,7 +11,7 @@ use super::{
 use crate::{
     Store,
     error::CommandError,
-    task::Begun,
+    task::Started,
     types::{ListMut, SortedSetMut, element::Element},
 };
 
@@ -22,7 +22,7 @@ pub(super) fn pop(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let name = command.spec().name;
     let check = |text: &[u8]| timeout::parse_seconds(text, now_ms).map_err(CommandError::Timeout);
     // Redis looks at the timeout behind all other arguments, and before the keys.

@@ -10,7 +10,7 @@ use crate::{
     REPLY_BYTES_MAX, Store,
     error::CommandError,
     number::parse_i64,
-    task::{BYTES_PER_STEP, Begun, Call, Pause, SEARCH},
+    task::{BYTES_PER_STEP, Call, Pause, SEARCH, Started},
     types::{
         Collection,
         element::{Digits, Element},
@@ -115,7 +115,7 @@ pub(super) fn remove_each<C: Collection + 'static>(
     reply: &mut ReplyWriter<'_>,
     steps: usize,
     remove: fn(&mut C, Element<'_>) -> bool,
-) -> Begun {
+) -> Started {
     let [key, texts @ ..] = args else { return Err(CommandError::Arity(name)) };
     let (place, cost) = (store.place(key)?, |collection: &C| texts.len() * (steps + collection.scan_steps()));
     store.edit_in_turns((place, key), texts, reply, cost, async move |collection, call| {

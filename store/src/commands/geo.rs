@@ -18,7 +18,7 @@ use crate::{
     Store,
     error::CommandError,
     keyspace::Reader,
-    task::Begun,
+    task::Started,
     types::{SortedSet, element::Element, geo::Point},
 };
 use text::{parse_point, parse_unit, write_distance, write_point};
@@ -27,7 +27,7 @@ use text::{parse_point, parse_unit, write_distance, write_point};
 const TEXT_STEPS: usize = 8;
 
 /// `GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]`: as ZADD.
-pub(super) fn geoadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn geoadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, args @ ..] = args else { return Err(CommandError::Arity("geoadd")) };
     let is_flag = |arg: &&&[u8]| ["nx", "xx", "ch"].iter().any(|name| is_option(arg, name));
     let (flags, args) = args.split_at(args.iter().take_while(is_flag).count());

@@ -18,7 +18,7 @@ use crate::{
         parse_i64,
     },
     record::Record,
-    task::{BYTES_PER_STEP, Begun, CHANGE},
+    task::{BYTES_PER_STEP, CHANGE, Started},
     types::{
         Collection as _, Hash, HashMut,
         element::{Digits, Element},
@@ -101,7 +101,7 @@ pub(super) fn hset(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let arity = CommandError::Arity(command.spec().name);
     let [key, pairs @ ..] = args else { return Err(arity) };
     let (pairs @ [_, ..], []) = pairs.as_chunks::<2>() else { return Err(arity) };
@@ -136,7 +136,7 @@ pub(super) fn hsetnx(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
 }
 
 /// `HDEL key field [field ...]`: how many were there.
-pub(super) fn hdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn hdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     remove_each(store, "hdel", args, reply, CHANGE, HashMut::remove)
 }
 

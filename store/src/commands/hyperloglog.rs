@@ -8,7 +8,7 @@ use crate::{
     error::CommandError,
     keyspace::Reader,
     record::Record,
-    task::{BYTES_PER_STEP, Begun, Call, Inputs, SEARCH},
+    task::{BYTES_PER_STEP, Call, Inputs, SEARCH, Started},
     types::hyperloglog::{Hit, Sketch, SketchBuf, Union},
 };
 
@@ -16,7 +16,7 @@ use crate::{
 const AT_ONCE_MAX: usize = 128;
 
 /// `PFADD key [element ...]`: whether the key is new or a register has changed.
-pub(super) fn pfadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn pfadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, elements @ ..] = args else { return Err(CommandError::Arity("pfadd")) };
     let (found, value) = store.touch_string(key)?;
     let (sketch, mut is_changed) = (Sketch::open(value)?, value.is_none());
@@ -63,7 +63,7 @@ pub(super) fn pfcount(reader: &mut Reader<'_>, keys: &[&[u8]], reply: &mut Reply
 }
 
 /// `PFMERGE destination [key ...]`. The destination is one of the sources, and keeps its expiry.
-pub(super) fn pfmerge(store: &mut Store, keys: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn pfmerge(store: &mut Store, keys: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [target, ..] = keys else { return Err(CommandError::Arity("pfmerge")) };
     let finish = replace(store, target)?;
     store.compute_of_strings(keys, keys, reply, merge, finish)

@@ -18,7 +18,7 @@ use crate::{
     keyspace::Reader,
     number::parse_i64,
     record::Record,
-    task::{BYTES_PER_STEP, Begun, CHANGE, Call, SPLIT},
+    task::{BYTES_PER_STEP, CHANGE, Call, SPLIT, Started},
     types::{
         List, ListMut,
         element::{Digits, Element},
@@ -139,7 +139,7 @@ pub(super) fn push(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let [key, texts @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let end = if matches!(command, Command::LPush | Command::LPushX) { End::Left } else { End::Right };
     let makes_list = matches!(command, Command::LPush | Command::RPush);
@@ -159,7 +159,12 @@ pub(super) fn push(
 }
 
 /// `LPOP key [count]`, `RPOP key [count]`.
-pub(super) fn pop(store: &mut Store, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn pop(
+    store: &mut Store,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Started {
     let end = if command == Command::LPop { End::Left } else { End::Right };
     let (key, count) = match args {
         [key] => (key, None),

@@ -25,7 +25,7 @@ pub(crate) use generic::sort::Query as SortQuery;
 pub(crate) use geo::{GeoError, Query as GeoQuery};
 pub(crate) use zset::ranges::Query as RangeQuery;
 
-use crate::{ApplyContext, Store, error::CommandError, keyspace::Reader, task::Begun};
+use crate::{ApplyContext, Store, error::CommandError, keyspace::Reader, task::Started};
 
 type Done = Result<(), CommandError>;
 
@@ -57,7 +57,7 @@ pub(crate) fn write(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let now_ms = ctx.log_time_ms;
     let done = match command {
         Command::Set => string::set::set(store, now_ms, args, reply),
@@ -109,7 +109,7 @@ fn begin(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let now_ms = ctx.log_time_ms;
     match command {
         Command::HSet | Command::HMSet => hash::hset(store, command, args, reply),

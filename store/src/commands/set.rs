@@ -20,7 +20,7 @@ use crate::{
         changes::{Cause, Event},
     },
     record::Record,
-    task::{Begun, CHANGE},
+    task::{CHANGE, Started},
     types::{Collection as _, Set, SetMut, compact::Elements, element::Element},
 };
 
@@ -78,7 +78,7 @@ pub(super) fn srandmember(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut R
 }
 
 /// `SADD key member [member ...]`: how many are new.
-pub(super) fn sadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn sadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, members @ ..] = args else { return Err(CommandError::Arity("sadd")) };
     let (place, cost) =
         (store.place_for_write(key)?, |set: &SetMut| members.len() * (CHANGE + set.scan_steps()));
@@ -97,7 +97,7 @@ pub(super) fn sadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
 }
 
 /// `SREM key member [member ...]`: how many were there.
-pub(super) fn srem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn srem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     remove_each(store, "srem", args, reply, CHANGE, SetMut::remove)
 }
 
@@ -128,7 +128,7 @@ pub(super) fn smove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
 }
 
 /// `SPOP key [count]`: random members, which are removed; the same ones on every replica, by the seed of the operation.
-pub(super) fn spop(store: &mut Store, seed: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn spop(store: &mut Store, seed: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let (key, count) = match args {
         [key] => (key, None),
         [key, count] => (key, Some(parse_count(count)?)),

@@ -24,7 +24,7 @@ pub use ids::parse_stream_id;
 pub(super) use payload::{deserialize, serialize};
 
 use super::{Done, list::parse};
-use crate::{Store, error::CommandError, keyspace::Reader, task::Begun};
+use crate::{Store, error::CommandError, keyspace::Reader, task::Started};
 
 /// Executes one that may change a stream.
 pub(super) fn write(
@@ -32,7 +32,7 @@ pub(super) fn write(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     match command {
         Command::XAdd => add::xadd(store, args, reply).map(|()| None),
         Command::XTrim => add::xtrim(store, args, reply).map(|()| None),

@@ -11,7 +11,7 @@ use super::Done;
 use crate::{
     REPLY_BYTES_MAX, Store, VALUE_BYTES_MAX,
     error::CommandError,
-    keyspace::{Place, Reader},
+    keyspace::{KeyPlace, Reader},
     number::parse_i64,
     record::{Content, Record},
 };
@@ -79,7 +79,7 @@ pub(super) fn msetnx(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
 }
 
 /// A key and a value to be written, and where.
-type PlacedPair<'a> = (Place, [&'a [u8]; 2]);
+type PlacedPair<'a> = (KeyPlace, [&'a [u8]; 2]);
 
 fn place_pairs<'a>(
     store: &Store,

@@ -18,8 +18,8 @@ use crate::{
         changes::{Cause, Event},
     },
     record::Record,
-    task::{BYTES_PER_STEP, Begun, CHANGE, Call, PARSED_BYTES_PER_STEP},
-    tree::Cut,
+    task::{BYTES_PER_STEP, CHANGE, Call, PARSED_BYTES_PER_STEP, Started},
+    tree::Boundary,
     types::{Collection as _, SortedSet, SortedSetMut, element::Element, score},
 };
 
@@ -55,7 +55,8 @@ pub(super) fn read(
         (Command::ZCard, []) => reply.integer(set.len() as i64),
         (Command::ZScore, [member]) => write_score(score(member), reply),
         (Command::ZRank | Command::ZRevRank, [member] | [member, _]) => {
-            let place = score(member).map(|score| (set.rank(Cut::of_member(score, member, false)), score));
+            let place =
+                score(member).map(|score| (set.rank(Boundary::of_member(score, member, false)), score));
             let number = |rank| if command == Command::ZRank { rank } else { set.len() - 1 - rank };
             match place {
                 None if with_score => reply.null_array(),
@@ -151,7 +152,7 @@ pub(super) fn zadd(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let mut adding = Adding { is_incr: command == Command::ZIncrBy, ..Adding::default() };
     let (pairs @ [_, ..], []) = adding.take(args).as_chunks::<2>() else { return Err(CommandError::Syntax) };
@@ -178,7 +179,7 @@ pub(super) fn add<const WIDTH: usize>(
     entries: &[[&[u8]; WIDTH]],
     scores: Vec<f64>,
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let place = store.place_for_write(key)?;
     if adding.is_incr {
         store.changes.cause = Cause::Event(Event::ZIncr);
@@ -213,7 +214,7 @@ pub(super) fn add<const WIDTH: usize>(
 }
 
 /// `ZREM key member [member ...]`: how many were there.
-pub(super) fn zrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn zrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     remove_each(store, "zrem", args, reply, 2 * CHANGE, SortedSetMut::remove)
 }
 
@@ -250,7 +251,12 @@ impl End {
 }
 
 /// `ZPOPMIN key [count]`, `ZPOPMAX key [count]`.
-pub(super) fn pop(store: &mut Store, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn pop(
+    store: &mut Store,
+    command: Command,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Started {
     let end = if command == Command::ZPopMin { End::Min } else { End::Max };
     let (key, count) = match args {
         [key] => (key, None),
@@ -266,7 +272,7 @@ pub(super) fn pop(store: &mut Store, command: Command, args: &[&[u8]], reply: &m
 }
 
 /// `ZMPOP numkeys key [key ...] MIN|MAX [COUNT count]`: the first key that is there, and its members; nil if none is.
-pub(super) fn zmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn zmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let (keys, end, count) = parse_several(args, "zmpop", End::parse)?;
     for key in keys {
         let place = store.place(key)?;

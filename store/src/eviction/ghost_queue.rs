@@ -6,9 +6,9 @@ const LEN_MIN: usize = 64;
 /// A table of fingerprints. One that comes to the place of another takes it, so that a table with a place for each key in the
 /// store forgets after about as many evictions, some sooner and some later.
 #[derive(Debug, Default)]
-pub(super) struct Ghosts(Vec<u8>);
+pub(super) struct GhostQueue(Vec<u8>);
 
-impl Ghosts {
+impl GhostQueue {
     /// Remembers a key of a store of so many.
     pub(super) fn insert(&mut self, hash: u64, keys: usize) {
         while self.0.len() < keys.max(LEN_MIN) {
@@ -50,18 +50,18 @@ mod tests {
     fn remembers_about_as_many_keys_as_the_store_has() {
         let mut random = 1;
         let hashes: Vec<u64> = (0..10_000).map(|_| next_random(&mut random)).collect();
-        let mut ghosts = Ghosts::default();
+        let mut ghosts = GhostQueue::default();
         assert!(!ghosts.remove(hashes[0]));
         hashes.iter().for_each(|hash| ghosts.insert(*hash, 1000));
-        let known = |ghosts: &mut Ghosts, hashes: &[u64]| -> usize {
+        let known = |ghosts: &mut GhostQueue, hashes: &[u64]| -> usize {
             hashes.iter().filter(|hash| ghosts.remove(**hash)).count()
         };
-        let mut copy = Ghosts(ghosts.0.clone());
+        let mut copy = GhostQueue(ghosts.0.clone());
         assert!(900 < known(&mut copy, &hashes[9000..]) * 2, "of the last ones more than half");
         assert_eq!(known(&mut copy, &hashes[9000..]), 0, "each is forgotten when it was asked for");
         assert!(known(&mut copy, &hashes[..5000]) < 100);
         // It grows without forgetting any.
-        let before = known(&mut Ghosts(ghosts.0.clone()), &hashes);
+        let before = known(&mut GhostQueue(ghosts.0.clone()), &hashes);
         ghosts.insert(hashes[9999], 5000);
         assert_eq!(ghosts.0.len(), 8192);
         assert!(before <= known(&mut ghosts, &hashes));

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::keyspace::Place;
+use crate::keyspace::KeyPlace;
 
 /// One part in so many of all keys is new at most; those before are judged with the rest.
 const KEPT: usize = 8;
@@ -13,15 +13,15 @@ const DROPPED_MAX: usize = 2;
 
 /// The places of the last keys that were added, 8 bytes each. Some may be gone, or have been added again.
 #[derive(Debug, Default)]
-pub(crate) struct Newcomers {
+pub(crate) struct SmallQueue {
     places: VecDeque<u64>,
     /// Number of the first one.
     first: u64,
 }
 
-impl Newcomers {
+impl SmallQueue {
     /// Adds a key to `keys` others.
-    pub(crate) fn push(&mut self, place: Place, keys: usize) {
+    pub(crate) fn push(&mut self, place: KeyPlace, keys: usize) {
         let kept = (keys / KEPT).max(KEPT_MIN);
         for _ in 0..DROPPED_MAX.min((self.places.len() + 1).saturating_sub(kept)) {
             self.places.pop_front();
@@ -63,29 +63,29 @@ impl Newcomers {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Store, keyspace::Place};
+    use crate::{Store, keyspace::KeyPlace};
 
     use super::*;
 
-    fn place(n: usize) -> Place {
+    fn place(n: usize) -> KeyPlace {
         Store::new(0, 16383).place(n.to_string().as_bytes()).expect("it has all slots")
     }
 
     #[test]
     fn keeps_the_last_ones_in_order() {
-        let mut newcomers = Newcomers::default();
-        (0..1000).for_each(|n| newcomers.push(place(n), 800));
-        assert_eq!(newcomers.len_from(0), 100);
-        assert_eq!(newcomers.next(0), Some((900, place(900).packed())));
-        assert_eq!(newcomers.next(999), Some((999, place(999).packed())));
-        assert_eq!((newcomers.next(1000), newcomers.len_from(1000)), (None, 0));
-        assert_eq!(newcomers.len_from(1001), 100, "a number of another store");
+        let mut small_queue = SmallQueue::default();
+        (0..1000).for_each(|n| small_queue.push(place(n), 800));
+        assert_eq!(small_queue.len_from(0), 100);
+        assert_eq!(small_queue.next(0), Some((900, place(900).packed())));
+        assert_eq!(small_queue.next(999), Some((999, place(999).packed())));
+        assert_eq!((small_queue.next(1000), small_queue.len_from(1000)), (None, 0));
+        assert_eq!(small_queue.len_from(1001), 100, "a number of another store");
         // Fewer keys: two go for one that comes.
-        (0..10).for_each(|n| newcomers.push(place(n), 0));
-        assert_eq!(newcomers.len_from(0), 90);
-        newcomers.clear();
-        assert_eq!((newcomers.next(7), newcomers.len_from(7)), (None, 0));
-        newcomers.push(place(7), 9);
-        assert_eq!(newcomers.next(0), Some((1010, place(7).packed())));
+        (0..10).for_each(|n| small_queue.push(place(n), 0));
+        assert_eq!(small_queue.len_from(0), 90);
+        small_queue.clear();
+        assert_eq!((small_queue.next(7), small_queue.len_from(7)), (None, 0));
+        small_queue.push(place(7), 9);
+        assert_eq!(small_queue.next(0), Some((1010, place(7).packed())));
     }
 }

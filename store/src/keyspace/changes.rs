@@ -5,7 +5,7 @@
 
 use ringfort_resp::Command;
 
-use crate::{Name, Store, keyspace::watch_versions::Marks};
+use crate::{Name, Store, keyspace::watch_versions::WatchVersions};
 
 /// One change of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -159,7 +159,7 @@ pub enum Event {
     Flush,
 }
 
-/// Kinds of events, each a bit of what [`Store::watch`] takes.
+/// Kinds of events, each a bit of what [`Store::record_changes`] takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u16)]
 pub enum EventClass {
@@ -342,7 +342,7 @@ pub(crate) struct Changes {
     /// Whether any class is wanted or there are marks: the one thing that a write asks.
     is_observed: bool,
     wanted: u16,
-    marks: Option<Box<Marks>>,
+    marks: Option<Box<WatchVersions>>,
     /// Of the entry that is being applied.
     pub(crate) index: u64,
     position: usize,
@@ -422,11 +422,11 @@ impl Changes {
     }
 
     #[inline]
-    pub(crate) fn marks(&self) -> Option<&Marks> {
+    pub(crate) fn marks(&self) -> Option<&WatchVersions> {
         self.marks.as_deref()
     }
 
-    pub(crate) fn set_marks(&mut self, marks: Option<Marks>) {
+    pub(crate) fn set_marks(&mut self, marks: Option<WatchVersions>) {
         self.marks = marks.map(Box::new);
         self.want(self.wanted);
     }
@@ -465,7 +465,7 @@ impl Changes {
 impl Store {
     /// Says which changes are wanted from now on: an [`EventClass`] a bit, 0 for none. Those are kept until they are taken, so
     /// whoever wants some takes them after each operation.
-    pub fn watch(&mut self, classes: u16) {
+    pub fn record_changes(&mut self, classes: u16) {
         self.changes.want(classes);
     }
 
@@ -476,7 +476,7 @@ impl Store {
     }
 
     /// The classes of changes that are wanted.
-    pub fn wants(&self) -> u16 {
+    pub fn recorded_classes(&self) -> u16 {
         self.changes.wanted
     }
 
@@ -505,7 +505,7 @@ mod tests {
     fn tells_what_redis_tells() {
         let mut session = Session::new();
         session.run("SET before v");
-        session.store.watch(u16::MAX);
+        session.store.record_changes(u16::MAX);
         for (line, expected) in [
             ("SET k v", "set k"),
             ("SET k v NX", ""),
@@ -604,10 +604,10 @@ mod tests {
         session.now_ms += 5;
         session.run("SET k v NX");
         assert_eq!(changes(&mut session), "expired k, set k");
-        session.store.watch(EventClass::Generic as u16);
+        session.store.record_changes(EventClass::Generic as u16);
         session.script("SET k w -> +OK\nDEL k -> :1");
         assert_eq!(changes(&mut session), "del k", "what nobody wants is not kept");
-        session.store.watch(0);
+        session.store.record_changes(0);
         session.run("SET k v");
         assert_eq!(changes(&mut session), "");
     }

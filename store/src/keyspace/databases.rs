@@ -32,7 +32,7 @@ pub(crate) struct Totals {
 
 /// A record, and the database in which it stands.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Named<'a> {
+pub(crate) struct NamedRecord<'a> {
     pub(crate) database: u8,
     pub(crate) record: Record<'a>,
 }
@@ -83,11 +83,13 @@ impl Databases {
     }
 
     /// The first `max` keys of all databases that expire no later than `until_ms`, each behind its expiry, the soonest first.
-    pub(crate) fn soonest(&self, until_ms: u64, max: usize) -> Vec<(u64, Named<'_>)> {
+    pub(crate) fn soonest(&self, until_ms: u64, max: usize) -> Vec<(u64, NamedRecord<'_>)> {
         let mut found = Vec::new();
         for (database, Database { tables, .. }) in self.iter() {
             let soonest = tables.soonest(until_ms, max).into_iter();
-            found.extend(soonest.map(|next| (next.expires_at_ms, Named { database, record: next.record })));
+            found.extend(
+                soonest.map(|next| (next.expires_at_ms, NamedRecord { database, record: next.record })),
+            );
         }
         found.sort_by_key(|(expires_at_ms, _)| *expires_at_ms);
         found.truncate(max);
@@ -166,7 +168,7 @@ impl Totals {
     }
 }
 
-impl<'a> Named<'a> {
+impl<'a> NamedRecord<'a> {
     pub(crate) fn name(self) -> Name<'a> {
         Name { key: self.record.key(), database: self.database }
     }

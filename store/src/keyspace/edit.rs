@@ -3,7 +3,7 @@
 use crate::{
     Event, Store,
     error::CommandError,
-    keyspace::{Place, changes::Cause, slots::At},
+    keyspace::{KeyPlace, changes::Cause, slots::RecordPosition},
     record::{Content, Kind, Record},
     task::{BYTES_PER_STEP, CHANGE, SEARCH},
     types::{
@@ -33,7 +33,7 @@ impl Store {
     /// The key holds another type; or that of `change`, which has changed nothing then.
     pub(crate) fn edit<C: Collection, T>(
         &mut self,
-        place: Place,
+        place: KeyPlace,
         key: &[u8],
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
@@ -44,7 +44,7 @@ impl Store {
     /// As [`Store::edit`], for a caller that counts the work of `change` itself.
     pub(crate) fn edit_with<C: Collection, T>(
         &mut self,
-        place: Place,
+        place: KeyPlace,
         key: &[u8],
         pass: Pass,
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
@@ -74,9 +74,9 @@ impl Store {
 
     fn edit_compact<C: Collection, T>(
         &mut self,
-        place: Place,
+        place: KeyPlace,
         key: &[u8],
-        at: Option<At>,
+        at: Option<RecordPosition>,
         pass: Pass,
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
@@ -118,9 +118,9 @@ impl Store {
 
     fn edit_large<C: Collection, T>(
         &mut self,
-        place: Place,
+        place: KeyPlace,
         key: &[u8],
-        at: At,
+        at: RecordPosition,
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
         let (thresholds, expires_at_ms) = (*self.thresholds(), self.record(place, at).expires_at_ms());
@@ -153,15 +153,15 @@ impl Store {
     }
 
     /// Has a key hold this collection and nothing else, without an expiry; removes the key when it is empty.
-    pub(crate) fn put_collection(&mut self, place: Place, key: &[u8], collection: impl Collection) {
+    pub(crate) fn put_collection(&mut self, place: KeyPlace, key: &[u8], collection: impl Collection) {
         self.put_form(place, self.find_at(place, key), key, collection.close(), None);
     }
 
     /// The same with an expiry, where the record of the key was just found, or none.
     pub(crate) fn put_form(
         &mut self,
-        place: Place,
-        at: Option<At>,
+        place: KeyPlace,
+        at: Option<RecordPosition>,
         key: &[u8],
         (kind, form): (Kind, Form),
         expires_at_ms: Option<u64>,

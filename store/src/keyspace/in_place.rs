@@ -1,18 +1,18 @@
 //! Strings that are changed where they stand: a bit of a long one costs no more than a bit of a short one.
 
-use super::{Place, Store};
+use super::{KeyPlace, Store};
 use crate::{
     error::CommandError,
-    keyspace::slots::At,
+    keyspace::slots::RecordPosition,
     record::{Content, packed::lengthen},
 };
 
 /// A string that is about to be written, or the place for one. Holds until the store changes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FoundString<'a> {
-    place: Place,
+    place: KeyPlace,
     key: &'a [u8],
-    at: Option<At>,
+    at: Option<RecordPosition>,
 }
 
 impl Store {
@@ -62,7 +62,7 @@ impl Store {
     }
 
     /// Has a key, which is not past its expiry, hold another string. The expiry stays.
-    pub(crate) fn replace_string(&mut self, place: Place, key: &[u8], value: &[u8]) {
+    pub(crate) fn replace_string(&mut self, place: KeyPlace, key: &[u8], value: &[u8]) {
         let at = self.find_at(place, key);
         let expires_at_ms = at.and_then(|at| self.record(place, at).expires_at_ms());
         self.put_at(place, at, Content::new(place.name(key), value, expires_at_ms));

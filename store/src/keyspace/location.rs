@@ -1,12 +1,12 @@
 //! Commands whose first key has been located already, for its prefetch: its slot and hash are not reckoned again.
 //!
-//! The spot must be what [`Store::spot`] gives for that key; debug builds check it.
+//! The spot must be what [`Store::key_location`] gives for that key; debug builds check it.
 
 use ringfort_resp::{Command, ReplyWriter};
 
 use crate::{
-    ApplyContext, KEY_BYTES_MAX, Name, ReadContext, Spot, Store, Task, VALUE_BYTES_MAX, keyspace::Place,
-    record::Content,
+    ApplyContext, KEY_BYTES_MAX, KeyLocation, Name, ReadContext, Store, Task, VALUE_BYTES_MAX,
+    keyspace::KeyPlace, record::Content,
 };
 
 /// The first argument of the command that is being executed, by its address and length, and its place.
@@ -14,13 +14,13 @@ use crate::{
 pub(crate) struct Located {
     address: usize,
     len: usize,
-    place: Place,
+    place: KeyPlace,
 }
 
 impl Located {
     /// The place of a name whose key is that very argument.
     #[inline]
-    pub(crate) fn place_of(self, name: Name<'_>) -> Option<Place> {
+    pub(crate) fn place_of(self, name: Name<'_>) -> Option<KeyPlace> {
         let is_same = (self.address, self.len) == (name.key.as_ptr().addr(), name.key.len());
         (is_same && self.place.name(name.key).database == name.database).then_some(self.place)
     }
@@ -32,14 +32,14 @@ impl Store {
     #[must_use]
     pub fn apply_at(
         &mut self,
-        spot: Spot,
+        location: KeyLocation,
         ctx: &ApplyContext,
         command: Command,
         args: &[&[u8]],
         steps: usize,
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
-        self.note_located(spot, args);
+        self.note_located(location, args);
         let task = self.apply_begin(ctx, command, args, steps, reply);
         self.located.set(None);
         task
@@ -47,8 +47,13 @@ impl Store {
 
     /// Applies a SET without options, whose reply is OK. `false`: it is too large, and nothing has changed.
     #[inline]
-    pub fn set_at(&mut self, Spot(place): Spot, ctx: &ApplyContext, [key, value]: [&[u8]; 2]) -> bool {
-        debug_assert_eq!(self.spot(place.name(key)), Some(Spot(place)));
+    pub fn set_at(
+        &mut self,
+        KeyLocation(place): KeyLocation,
+        ctx: &ApplyContext,
+        [key, value]: [&[u8]; 2],
+    ) -> bool {
+        debug_assert_eq!(self.key_location(place.name(key)), Some(KeyLocation(place)));
         if KEY_BYTES_MAX < key.len() || VALUE_BYTES_MAX < value.len() {
             return false;
         }
@@ -58,20 +63,20 @@ impl Store {
         true
     }
 
-    /// Answers a read in the database of `spot`, which is that of the first argument. `false`: nothing is written, since a key
+    /// Answers a read in the database of `location`, which is that of the first argument. `false`: nothing is written, since a key
     /// has expired, the value is large, or it takes long.
     pub fn read_at(
         &self,
-        spot: Spot,
+        location: KeyLocation,
         ctx: &ReadContext,
         command: Command,
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> bool {
         let (start, mut expired) = (reply.len(), Vec::new());
-        self.note_located(spot, args);
+        self.note_located(location, args);
         let (large, task) =
-            self.read_begin_in(spot.0.name(b"").database, ctx, command, args, reply, &mut expired);
+            self.read_begin_in(location.0.name(b"").database, ctx, command, args, reply, &mut expired);
         self.located.set(None);
         let is_whole = large.is_none() && task.is_none() && expired.is_empty();
         if !is_whole {
@@ -84,15 +89,15 @@ impl Store {
     #[inline]
     pub fn get_at(
         &self,
-        spot: Spot,
+        location: KeyLocation,
         key: &[u8],
         now_ms: u64,
         bytes_max: usize,
         reply: &mut ReplyWriter<'_>,
     ) -> bool {
-        debug_assert_eq!(self.spot(spot.0.name(key)), Some(spot));
+        debug_assert_eq!(self.key_location(location.0.name(key)), Some(location));
         self.count_key(key);
-        let Some(record) = self.find(spot.0, key) else {
+        let Some(record) = self.find(location.0, key) else {
             self.count_lookup(false);
             reply.null();
             return true;
@@ -110,8 +115,10 @@ impl Store {
     }
 
     #[inline]
-    fn note_located(&self, Spot(place): Spot, args: &[&[u8]]) {
-        debug_assert!(args.first().is_none_or(|key| self.spot(place.name(key)) == Some(Spot(place))));
+    fn note_located(&self, KeyLocation(place): KeyLocation, args: &[&[u8]]) {
+        debug_assert!(
+            args.first().is_none_or(|key| self.key_location(place.name(key)) == Some(KeyLocation(place)))
+        );
         self.located.set(args.first().map(|key| Located {
             address: key.as_ptr().addr(),
             len: key.len(),

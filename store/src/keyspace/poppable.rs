@@ -4,7 +4,7 @@ use crate::{Name, Store};
 
 /// What a key holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Supply {
+pub enum Poppable {
     /// It is missing, or past its expiry.
     Nothing,
     /// A list of this length.
@@ -17,14 +17,14 @@ pub enum Supply {
 
 impl Store {
     /// What a pop would find. O(1).
-    pub fn supply(&self, name: Name<'_>, now_ms: u64) -> Supply {
+    pub fn poppable(&self, name: Name<'_>, now_ms: u64) -> Poppable {
         let Some(record) = self.record_of(name).filter(|record| !record.is_expired(now_ms)) else {
-            return Supply::Nothing;
+            return Poppable::Nothing;
         };
         match (record.value().list(), record.value().sorted_set()) {
-            (Ok(list), _) => Supply::List(list.len()),
-            (_, Ok(set)) => Supply::SortedSet(set.len()),
-            _ => Supply::Other,
+            (Ok(list), _) => Poppable::List(list.len()),
+            (_, Ok(set)) => Poppable::SortedSet(set.len()),
+            _ => Poppable::Other,
         }
     }
 }

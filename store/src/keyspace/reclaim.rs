@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 
 use crate::{
-    keyspace::slots::{At, SlotTables},
-    types::large::{Body, Leftovers},
+    keyspace::slots::{RecordPosition, SlotTables},
+    types::large::{Body, LargeGarbage},
 };
 
 /// Leaves of large collections that a step frees where nothing else is done: some ten microseconds.
@@ -17,7 +17,7 @@ const LEAVES_AT_REST: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct Reclaim {
     tables: VecDeque<SlotTables>,
-    larges: Leftovers,
+    larges: LargeGarbage,
 }
 
 impl Reclaim {
@@ -37,7 +37,7 @@ impl Reclaim {
     }
 
     /// Takes the large collection of a record that is about to go.
-    pub(crate) fn release(&mut self, tables: &mut SlotTables, at: At) {
+    pub(crate) fn release(&mut self, tables: &mut SlotTables, at: RecordPosition) {
         if let Some(large) = tables.take_large(at) {
             self.push_large(large.body);
         }

@@ -32,7 +32,7 @@ mod tests;
 mod walks;
 
 use crate::{
-    Reach,
+    PrefetchStage,
     keyspace::{
         bucket::{Bucket, Cell},
         expiry::{Bounds, NEVER},
@@ -43,7 +43,7 @@ use crate::{
         expiry_of,
         packed::Packed,
     },
-    types::large::{Large, Larges},
+    types::large::{Large, LargeSlab},
 };
 use directory::Slot;
 pub(crate) use slab::Slab;
@@ -80,7 +80,7 @@ pub(crate) struct SlotTables {
     free_segments: Vec<u32>,
     arena: Arena,
     boxed: Slab<Packed>,
-    larges: Larges,
+    larges: LargeSlab,
     long_runs: Slab<Box<[Bucket]>>,
     hash: fn(&[u8]) -> u64,
     expiries: Bounds,
@@ -113,7 +113,7 @@ pub(crate) struct Expiring<'a> {
 
 /// Where a record stands, until the next change of its tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct At {
+pub(crate) struct RecordPosition {
     segment: u32,
     bucket: u32,
     cell: u32,
@@ -122,7 +122,7 @@ pub(crate) struct At {
 
 /// Where a walk over the records of all segments is.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Hand {
+pub(crate) struct ClockHand {
     segment: u32,
     /// The next cell, by number in the segment.
     cell: u32,
@@ -148,7 +148,7 @@ impl SlotTables {
             free_segments: Vec::new(),
             arena: Arena::default(),
             boxed: Slab::default(),
-            larges: Larges::default(),
+            larges: LargeSlab::default(),
             long_runs: Slab::default(),
             hash,
             expiries: Bounds::default(),
@@ -171,7 +171,7 @@ impl SlotTables {
 
     /// Where a key stands.
     #[inline]
-    pub(crate) fn find(&self, slot: usize, hash: u64, key: &[u8]) -> Option<At> {
+    pub(crate) fn find(&self, slot: usize, hash: u64, key: &[u8]) -> Option<RecordPosition> {
         self.probe(slot, hash, |at| self.record(at).key() == key)
     }
 
@@ -187,7 +187,7 @@ impl SlotTables {
 
     /// A record.
     #[inline]
-    pub(crate) fn record(&self, at: At) -> Record<'_> {
+    pub(crate) fn record(&self, at: RecordPosition) -> Record<'_> {
         self.item(at.item)
     }
 
@@ -210,23 +210,23 @@ impl SlotTables {
         self.slots[slot].segment_ids(&self.segments, from).map(|id| self.records_of_segment(id))
     }
 
-    /// Has the processor fetch one thing on the way to a hash; see [`Reach`].
+    /// Has the processor fetch one thing on the way to a hash; see [`PrefetchStage`].
     #[inline(always)]
-    pub(crate) fn prefetch(&self, slot: usize, hash: u64, reach: Reach) {
-        if reach == Reach::Slot {
+    pub(crate) fn prefetch(&self, slot: usize, hash: u64, stage: PrefetchStage) {
+        if stage == PrefetchStage::Slot {
             return prefetch(&raw const self.slots[slot]);
         }
         let Some(id) = self.slots[slot].segment_of(hash) else { return };
         let segment = &self.segments[id as usize];
-        match reach {
-            Reach::Slot => {}
-            Reach::Segment => prefetch(&raw const *segment),
-            Reach::Bucket if segment.run & BOXED == 0 => {
+        match stage {
+            PrefetchStage::Slot => {}
+            PrefetchStage::Segment => prefetch(&raw const *segment),
+            PrefetchStage::Bucket if segment.run & BOXED == 0 => {
                 let bucket = home(position(hash, segment.depth), segment.buckets as usize);
                 self.arena.prefetch_bucket(Ref::from_number(segment.run), bucket);
             }
-            Reach::Bucket => {}
-            Reach::Record => {
+            PrefetchStage::Bucket => {}
+            PrefetchStage::Record => {
                 if let Some(at) = self.probe(slot, hash, |_| true)
                     && at.item & BOXED == 0
                 {
@@ -272,13 +272,13 @@ impl SlotTables {
     }
 
     /// Replaces a record by another one of the same key.
-    pub(crate) fn replace(&mut self, at: At, mark: u32, content: Content<'_>) {
+    pub(crate) fn replace(&mut self, at: RecordPosition, mark: u32, content: Content<'_>) {
         self.replace_body(at, mark, content.body_len(), |body| content.write(body));
         self.expiries.lower(at.segment, content.expires_at_ms.unwrap_or(NEVER));
     }
 
     /// Changes the body of a record, but not its key.
-    pub(crate) fn change(&mut self, at: At, mark: u32, change: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn change(&mut self, at: RecordPosition, mark: u32, change: impl FnOnce(&mut Vec<u8>)) {
         if at.item & BOXED == 0 {
             let mut body = self.record(at).body().to_vec();
             change(&mut body);
@@ -296,7 +296,7 @@ impl SlotTables {
 
     /// The body of a record, whose value is to be changed where it stands.
     #[inline]
-    pub(crate) fn body_mut(&mut self, at: At) -> &mut [u8] {
+    pub(crate) fn body_mut(&mut self, at: RecordPosition) -> &mut [u8] {
         if at.item & BOXED == 0 {
             self.arena.body_mut(Ref::from_number(at.item))
         } else {
@@ -310,13 +310,13 @@ impl SlotTables {
     }
 
     /// The large collection of a record, to be changed.
-    pub(crate) fn large_mut(&mut self, at: At) -> Option<&mut Large> {
+    pub(crate) fn large_mut(&mut self, at: RecordPosition) -> Option<&mut Large> {
         let number = self.record(at).large_number()?;
         Some(&mut **self.larges.get_mut(number))
     }
 
     /// Takes the large collection away from a record that is about to go.
-    pub(crate) fn take_large(&mut self, at: At) -> Option<Large> {
+    pub(crate) fn take_large(&mut self, at: RecordPosition) -> Option<Large> {
         let number = self.record(at).large_number()?;
         let large = self.larges.take(number)?;
         self.timed_len -= usize::from(large.timed_hash().is_some());
@@ -334,7 +334,7 @@ impl SlotTables {
     }
 
     /// Removes the record of a key with this hash.
-    pub(crate) fn remove(&mut self, slot: usize, hash: u64, at: At) {
+    pub(crate) fn remove(&mut self, slot: usize, hash: u64, at: RecordPosition) {
         let segment = &mut self.segments[at.segment as usize];
         segment.len -= 1;
         let Segment { buckets, len, depth, .. } = *segment;
@@ -396,7 +396,12 @@ impl SlotTables {
 
     /// The first of the cells that may hold a key with this hash that is the wanted one.
     #[inline(always)]
-    fn probe(&self, slot: usize, hash: u64, is_wanted: impl Fn(At) -> bool) -> Option<At> {
+    fn probe(
+        &self,
+        slot: usize,
+        hash: u64,
+        is_wanted: impl Fn(RecordPosition) -> bool,
+    ) -> Option<RecordPosition> {
         let segment = self.slots[slot].segment_of(hash)?;
         let Segment { depth, .. } = self.segments[segment as usize];
         let run = self.run(&self.segments[segment as usize]);
@@ -405,7 +410,12 @@ impl SlotTables {
         for _ in 0..run.len() {
             let bucket = &run[next];
             for cell in bucket.matches(tag, position) {
-                let at = At { segment, bucket: next as u32, cell: cell as u32, item: bucket.item(cell) };
+                let at = RecordPosition {
+                    segment,
+                    bucket: next as u32,
+                    cell: cell as u32,
+                    item: bucket.item(cell),
+                };
                 if is_wanted(at) {
                     return Some(at);
                 }
@@ -450,7 +460,13 @@ impl SlotTables {
         }
     }
 
-    fn replace_body(&mut self, at: At, mark: u32, body_len: usize, write: impl FnOnce(&mut [u8])) {
+    fn replace_body(
+        &mut self,
+        at: RecordPosition,
+        mark: u32,
+        body_len: usize,
+        write: impl FnOnce(&mut [u8]),
+    ) {
         if at.item & BOXED == 0 && self.arena.fits(Ref::from_number(at.item), body_len) {
             self.arena.write(Ref::from_number(at.item), mark, body_len, write);
             return;

@@ -18,7 +18,7 @@ const MARKS_LEN: usize = 4096;
 
 /// The table.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Marks {
+pub(crate) struct WatchVersions {
     /// Changes up to this index are unknown.
     began: u64,
     turnovers: [Turnover; DATABASES as usize],
@@ -46,7 +46,7 @@ impl Store {
     /// Has changes marked from the present index on, unless they are already.
     pub fn track(&mut self) {
         if !self.is_tracking() {
-            self.changes.set_marks(Some(Marks::new(self.changes.index)));
+            self.changes.set_marks(Some(WatchVersions::new(self.changes.index)));
         }
     }
 
@@ -83,7 +83,7 @@ impl Store {
     }
 
     /// Appends the marks, 41 KiB at most; nothing when there are none.
-    pub fn encode_marks(&self, out: &mut Vec<u8>) {
+    pub fn encode_watch_versions(&self, out: &mut Vec<u8>) {
         let Some(marks) = self.changes.marks() else { return };
         out.extend_from_slice(&marks.began.to_le_bytes());
         for Turnover { went, came, came_and_went } in marks.turnovers {
@@ -95,15 +95,15 @@ impl Store {
         }
     }
 
-    /// Takes what [`Store::encode_marks`] wrote in place of its own marks; returns whether the bytes were that.
+    /// Takes what [`Store::encode_watch_versions`] wrote in place of its own marks; returns whether the bytes were that.
     #[must_use]
-    pub fn decode_marks(&mut self, bytes: &[u8]) -> bool {
-        self.changes.set_marks(Marks::decode(bytes));
+    pub fn decode_watch_versions(&mut self, bytes: &[u8]) -> bool {
+        self.changes.set_marks(WatchVersions::decode(bytes));
         bytes.is_empty() || self.is_tracking()
     }
 }
 
-impl Marks {
+impl WatchVersions {
     fn new(began: u64) -> Self {
         Self { began, turnovers: Default::default(), indexes: vec![0; MARKS_LEN] }
     }
@@ -214,12 +214,12 @@ mod tests {
         session.store.set_index(3);
         session.store.track();
         session.script("SET {t} v -> +OK\nSWAPDB 0 1 -> +OK");
-        session.store.encode_marks(&mut bytes);
-        assert!(other.decode_marks(&bytes));
+        session.store.encode_watch_versions(&mut bytes);
+        assert!(other.decode_watch_versions(&bytes));
         assert_eq!(other.changes.marks(), session.store.changes.marks());
-        assert!(other.decode_marks(&[]) && !other.is_tracking());
+        assert!(other.decode_watch_versions(&[]) && !other.is_tracking());
         for bad in [&bytes[..9], &bytes[..bytes.len() - 1], &[&bytes[..], &[0xff; 10]].concat()] {
-            assert!(!other.decode_marks(bad));
+            assert!(!other.decode_watch_versions(bad));
         }
     }
 }

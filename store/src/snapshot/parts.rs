@@ -13,14 +13,14 @@ use core::fmt;
 
 use crate::{
     VALUE_BYTES_MAX,
-    keyspace::databases::Named,
+    keyspace::databases::NamedRecord,
     record::{Kind, Name, digest_seed},
     tree::{Appender, Builder},
     types::{
         element::{Element, Malformed, check},
         large::{Body, Digest, Large},
         large_hash::{HashBuilder, TIMED_HEAD_BYTES},
-        large_sorted_set::ScoredBuilder,
+        large_sorted_set::SortedSetBuilder,
         stream::ImageReader,
     },
 };
@@ -44,7 +44,7 @@ pub(crate) struct PartsWriter {
 
 impl PartsWriter {
     /// Takes the collection of a record.
-    pub(crate) fn new(named: Named<'_>, large: &Large) -> Self {
+    pub(crate) fn new(named: NamedRecord<'_>, large: &Large) -> Self {
         let digest_seed = digest_seed(named.name(), named.record.kind(), named.record.expires_at_ms());
         let large = Large { stamp: large.stamp, body: large.body.share() };
         Self { large, digest_seed, digest: None, next: 0 }
@@ -85,7 +85,7 @@ enum Entries {
     Set(Builder<()>),
     Hash(HashBuilder),
     List(Appender),
-    SortedSet(ScoredBuilder),
+    SortedSet(SortedSetBuilder),
     Stream(Box<ImageReader>),
 }
 
@@ -116,7 +116,7 @@ impl PartsReader {
             Kind::Set => Entries::Set(Builder::default()),
             Kind::Hash => Entries::Hash(HashBuilder::default()),
             Kind::List => Entries::List(Appender::default()),
-            Kind::SortedSet => Entries::SortedSet(ScoredBuilder::default()),
+            Kind::SortedSet => Entries::SortedSet(SortedSetBuilder::default()),
             Kind::Stream => Entries::Stream(Box::default()),
             Kind::String | Kind::Integers => return Err(Malformed),
         };

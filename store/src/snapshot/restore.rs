@@ -4,7 +4,7 @@ use ringfort_resp::level;
 
 use crate::{
     DATABASES, KEY_BYTES_MAX, MemoryLimit, Name, Store, VALUE_BYTES_MAX,
-    keyspace::Place,
+    keyspace::KeyPlace,
     record::{Content, EXPIRY_MS_MAX, Kind},
     snapshot::{
         END, EXPIRES, IN_DATABASE, IN_PARTS, PART_HEAD_BYTES, PartsReader, RECORD_HEAD_BYTES, version,
@@ -298,7 +298,7 @@ impl Restorer {
     }
 
     /// Where a record belongs whose key did not come before.
-    fn place_of_new(&self, slot: u16, name: Name<'_>) -> Result<Place, RestoreError> {
+    fn place_of_new(&self, slot: u16, name: Name<'_>) -> Result<KeyPlace, RestoreError> {
         let invalid = RestoreError::Record(slot);
         if ringfort_ring::slot_of(name.key).0 != slot {
             return Err(invalid);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use ringfort_resp::{Protocol, ReplyWriter};
 
-use super::{Begun, Call, Pace, TURNS_AT_ONCE, Task, poll};
+use super::{Call, Pace, Started, TURNS_AT_ONCE, Task, poll};
 use crate::{
     Store, Thresholds,
     error::CommandError,
@@ -14,7 +14,7 @@ use crate::{
     record::Record,
     types::{
         Collection,
-        value::{Kept, Value},
+        value::{OwnedValue, Value},
     },
 };
 
@@ -135,14 +135,14 @@ impl<'a> Reader<'a> {
             let made =
                 body(Inputs { values: &values, keyspace: Keyspace::Lent(store), database, now_ms }, call)
                     .await;
-            call.garbage.extend(kept.into_iter().filter_map(Kept::into_large));
+            call.garbage.extend(kept.into_iter().filter_map(OwnedValue::into_large));
             made.map(|made| finish(&mut store.borrow_mut(), made))
         })
     }
 }
 
 /// Keeps values, and tells where each is: a key that is named a thousand times is copied once.
-fn keep(values: &[Value<'_>]) -> (Vec<Kept>, Vec<usize>) {
+fn keep(values: &[Value<'_>]) -> (Vec<OwnedValue>, Vec<usize>) {
     let (mut kept, mut seen) = (Vec::new(), BTreeMap::new());
     let place = |value: &Value<'_>| {
         *seen.entry(value.address()).or_insert_with(|| {
@@ -166,7 +166,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
         body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError> + 'static,
         finish: impl FnOnce(&mut Self, T) + 'static,
-    ) -> Begun {
+    ) -> Started {
         let now_ms = self.usage.log_time_ms;
         for key in keys {
             self.touch(self.place(key)?, key, now_ms);
@@ -190,7 +190,7 @@ impl Store {
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
         body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<C, CommandError> + 'static,
-    ) -> Begun {
+    ) -> Started {
         let (place, target) = (self.place_for_write(target)?, target.to_vec());
         self.touch(place, &target, self.usage.log_time_ms);
         self.compute(keys, args, reply, body, move |store, made| store.put_collection(place, &target, made))

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use ringfort_resp::{Protocol, ReplyWriter};
 
-use super::{Begun, Call, Pace, SEARCH, TURNS_AT_ONCE, Task, at_once};
+use super::{Call, Pace, SEARCH, Started, TURNS_AT_ONCE, Task, at_once};
 use crate::{
     Event, Name, Store,
     error::CommandError,
-    keyspace::{Place, changes::Cause, slots::At},
+    keyspace::{KeyPlace, changes::Cause, slots::RecordPosition},
     record::Record,
     types::{
         large::{Body, Large},
@@ -29,7 +29,7 @@ impl Store {
     }
 
     /// Has a key that is not there hold a stream.
-    pub(crate) fn put_stream(&mut self, place: Place, key: &[u8], stream: Stream, event: Event) {
+    pub(crate) fn put_stream(&mut self, place: KeyPlace, key: &[u8], stream: Stream, event: Event) {
         self.changes.cause = Cause::Event(event);
         self.put_large(place, None, key, Large { stamp: self.stamp, body: stream.into_body() }, None);
     }
@@ -38,8 +38,8 @@ impl Store {
     #[inline]
     pub(crate) fn update_stream<T>(
         &mut self,
-        place: Place,
-        at: At,
+        place: KeyPlace,
+        at: RecordPosition,
         change: impl FnOnce(&mut Stream) -> T,
     ) -> Option<T> {
         let mut done = None;
@@ -79,7 +79,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
         cost: usize,
         mut change: impl AsyncFnMut(&mut Stream, &mut Call<'_>) -> Option<Event> + 'static,
-    ) -> Begun {
+    ) -> Started {
         if self.steps.saturating_mul(TURNS_AT_ONCE) < cost {
             return Ok(Some(self.edit_streams_later(keys, args, reply.protocol(), change)));
         }

@@ -3,7 +3,7 @@
 
 use ringfort_resp::ReplyWriter;
 
-use super::{Begun, Call, Inputs};
+use super::{Call, Inputs, Started};
 use crate::{
     Name, Store,
     error::CommandError,
@@ -52,7 +52,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
         body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError> + 'static,
         finish: impl FnOnce(&mut Self, T) + 'static,
-    ) -> Begun {
+    ) -> Started {
         for key in keys {
             let place = self.place(key)?;
             let at = self.touch_at(place, key, self.usage.log_time_ms);

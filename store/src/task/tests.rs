@@ -69,17 +69,17 @@ fn filled() -> Store {
 fn finish(task: Option<Task>, store: &mut Store) -> Vec<u8> {
     let (mut task, digest) = (task.expect("it is long"), store.digest());
     for _ in 0..5 {
-        assert_eq!(task.go_on(store), None, "it takes its turns");
+        assert_eq!(task.resume(store), None, "it takes its turns");
     }
     assert_eq!(store.digest(), digest, "nothing is half done");
-    core::iter::repeat_with(|| task.go_on(store)).find_map(|reply| reply).unwrap()
+    core::iter::repeat_with(|| task.resume(store)).find_map(|reply| reply).unwrap()
 }
 
 /// Applies a command to one store at once, and to another one in turns.
 fn compare(command: Command, args: &[&[u8]]) -> Store {
     let (mut whole, mut sliced, mut expected, mut early) = (filled(), filled(), Vec::new(), Vec::new());
-    whole.watch(u16::MAX);
-    sliced.watch(u16::MAX);
+    whole.record_changes(u16::MAX);
+    sliced.record_changes(u16::MAX);
     whole.apply(&CONTEXT, command, args, &mut ReplyWriter::new(&mut expected, Protocol::Resp3));
     let task = sliced.apply_begin(
         &CONTEXT,

@@ -13,9 +13,9 @@ use crate::types::element::Element;
 const LEAF_BYTES_MAX: usize = 4096 - 18;
 
 /// By place.
-pub(crate) enum ByPlace {}
+pub(crate) enum ByIndex {}
 
-impl Order for ByPlace {
+impl Order for ByIndex {
     type Bound = ();
 
     const JOINED_BYTES_MAX: u64 = joined_bytes_max::<Self>();
@@ -29,14 +29,14 @@ impl Order for ByPlace {
     }
 }
 
-impl InRow for ByPlace {
+impl InRow for ByIndex {
     const WIDTH: usize = 1;
     const LEAF_BYTES_MAX: usize = LEAF_BYTES_MAX;
 
     fn bound(_: &[u8], _: &[u8]) {}
 }
 
-impl Tree<ByPlace> {
+impl Tree<ByIndex> {
     /// The n-th element, counted from 0.
     pub(crate) fn nth(&self, n: u64) -> Option<Element<'_>> {
         self.iter_at(n).next()
@@ -55,7 +55,7 @@ impl Tree<ByPlace> {
     }
 }
 
-impl Appender<ByPlace> {
+impl Appender<ByIndex> {
     /// Appends an element.
     pub(crate) fn push(&mut self, element: Element<'_>) {
         self.push_entry(&[element]);

@@ -32,14 +32,14 @@ pub(crate) struct Bound {
 
 /// A place between entries, whether they are there or not.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Cut<'a> {
+pub(crate) struct Boundary<'a> {
     score: f64,
     /// `None`: before or behind all members of the score.
     member: Option<&'a [u8]>,
     is_behind: bool,
 }
 
-impl<'a> Cut<'a> {
+impl<'a> Boundary<'a> {
     /// Before all members of a score, or behind them.
     pub(crate) fn of_score(score: f64, is_behind: bool) -> Self {
         Self { score, member: None, is_behind }
@@ -92,7 +92,7 @@ impl Order for ByScore {
         while !rest.is_empty() {
             let (member, score) = read(rest);
             let mut digits = Digits::default();
-            let here = Cut::of_member(score, member.text(&mut digits), false);
+            let here = Boundary::of_member(score, member.text(&mut digits), false);
             assert!(last.is_none_or(|(member, score)| here.is_behind(member, score)), "entries are in order");
             assert!(
                 from.is_none_or(|from| here.is_behind_bound(from)),
@@ -144,7 +144,7 @@ fn read(bytes: &[u8]) -> (Element<'_>, f64) {
 
 impl Tree<ByScore> {
     /// How many entries stand before a cut.
-    pub(crate) fn rank(&self, cut: Cut<'_>) -> u64 {
+    pub(crate) fn rank(&self, cut: Boundary<'_>) -> u64 {
         let mut before = 0;
         let (_, leaf) = self.seek(|inner| {
             let at = inner.bounds().partition_point(|bound| cut.is_behind_bound(bound));
@@ -156,8 +156,8 @@ impl Tree<ByScore> {
 
     /// Adds an entry that is not there.
     pub(crate) fn insert(&mut self, member: Element<'_>, score: f64) {
-        let (mut digits, mut room) = (Digits::default(), score::Room::default());
-        let cut = Cut::of_member(score, member.text(&mut digits), false);
+        let (mut digits, mut room) = (Digits::default(), score::ScoreBuf::default());
+        let cut = Boundary::of_member(score, member.text(&mut digits), false);
         let (path, at, is_edge) = self.find_cut(cut);
         self.put(&path, at..at, &[member, score::element(score, &mut room)], is_edge);
     }
@@ -165,13 +165,13 @@ impl Tree<ByScore> {
     /// Removes an entry, which is there.
     pub(crate) fn remove_member(&mut self, member: Element<'_>, score: f64) {
         let mut digits = Digits::default();
-        let (path, at, _) = self.find_cut(Cut::of_member(score, member.text(&mut digits), false));
+        let (path, at, _) = self.find_cut(Boundary::of_member(score, member.text(&mut digits), false));
         let len = entry_len::<ByScore>(&self.leaf(&path).content()[at..]);
         self.remove_at(&path, at..at + len);
     }
 
     /// The leaf and the place in it where a cut is, and whether that is an end of the tree.
-    fn find_cut(&self, cut: Cut<'_>) -> (Path, usize, bool) {
+    fn find_cut(&self, cut: Boundary<'_>) -> (Path, usize, bool) {
         let (mut is_first, mut is_last) = (true, true);
         let (path, leaf) = self.seek(|inner| {
             let at = inner.bounds().partition_point(|bound| cut.is_behind_bound(bound));
@@ -186,7 +186,7 @@ impl Tree<ByScore> {
 
 /// Where a cut is among these entries, and how many stand before it.
 #[inline]
-pub(crate) fn place_of(entries: &[u8], cut: Cut<'_>) -> (usize, u64) {
+pub(crate) fn place_of(entries: &[u8], cut: Boundary<'_>) -> (usize, u64) {
     let (mut at, mut len) = (0, 0);
     while at < entries.len() {
         let score_at = at + element::skip(&entries[at..]);
@@ -214,7 +214,7 @@ impl Appender<ByScore> {
     /// When it does not belong behind the last one; nothing has happened then.
     pub(crate) fn push_scored(&mut self, member: Element<'_>, score: f64) -> Result<(), OutOfOrder> {
         let mut digits = Digits::default();
-        let cut = Cut::of_member(score, member.text(&mut digits), false);
+        let cut = Boundary::of_member(score, member.text(&mut digits), false);
         let last = self.last();
         if !last.is_empty() {
             let (last_member, last_score) = read(last);
@@ -222,7 +222,7 @@ impl Appender<ByScore> {
                 return Err(OutOfOrder);
             }
         }
-        self.push_entry(&[member, score::element(score, &mut score::Room::default())]);
+        self.push_entry(&[member, score::element(score, &mut score::ScoreBuf::default())]);
         Ok(())
     }
 }

@@ -5,24 +5,24 @@ use std::sync::Arc;
 use super::{Node, Order, Tree};
 
 /// What is left of trees that are no longer needed.
-pub(crate) struct Remains<O: Order> {
+pub(crate) struct TreeGarbage<O: Order> {
     /// Nodes whose share is to be given back.
     nodes: Vec<Node<O>>,
 }
 
-impl<O: Order> Default for Remains<O> {
+impl<O: Order> Default for TreeGarbage<O> {
     fn default() -> Self {
         Self { nodes: Vec::new() }
     }
 }
 
-impl<O: Order> From<Tree<O>> for Remains<O> {
+impl<O: Order> From<Tree<O>> for TreeGarbage<O> {
     fn from(tree: Tree<O>) -> Self {
         Self { nodes: vec![tree.root.node] }
     }
 }
 
-impl<O: Order> Remains<O> {
+impl<O: Order> TreeGarbage<O> {
     /// Adds another tree.
     pub(crate) fn push(&mut self, tree: Tree<O>) {
         self.nodes.push(tree.root.node);

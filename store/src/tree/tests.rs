@@ -88,7 +88,7 @@ enum Op {
         keys: Vec<Key>,
     },
     /// Removes a part of the canonical order.
-    Cut {
+    Boundary {
         at: usize,
         len: usize,
     },
@@ -113,7 +113,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     let op = prop_oneof![
         8 => (keys(60), value_len).prop_map(|(keys, value_len)| Op::Insert { keys, value_len }),
         4 => keys(60).prop_map(|keys| Op::Remove { keys }),
-        1 => (0..800_usize, 0..400_usize).prop_map(|(at, len)| Op::Cut { at, len }),
+        1 => (0..800_usize, 0..400_usize).prop_map(|(at, len)| Op::Boundary { at, len }),
         2 => Just(Op::Share),
         2 => (0..40_usize).prop_map(|steps| Op::Free { steps }),
     ];
@@ -127,7 +127,7 @@ proptest! {
     fn behaves_as_its_model(ops in ops()) {
         let (mut tree, mut model) = (Hash::default(), Model::new());
         let mut shared: Vec<(Hash, Model)> = Vec::new();
-        let mut remains = Remains::default();
+        let mut remains = TreeGarbage::default();
         for op in ops {
             match op {
                 Op::Insert { keys, value_len } => for (n, key) in keys.into_iter().enumerate() {
@@ -140,7 +140,7 @@ proptest! {
                     assert_eq!(tree.remove(Element::new(&key.0)), model.remove(&key).is_some());
                     assert_equal_at(&tree, &model, &key);
                 },
-                Op::Cut { at, len } => {
+                Op::Boundary { at, len } => {
                     let cut: Vec<_> = model.keys().skip(at).take(len).cloned().collect();
                     for key in cut {
                         model.remove(&key);
@@ -218,7 +218,7 @@ fn freeing_takes_one_leaf_a_step() {
     let leaves = tree.leaves(|_| 0).count();
     let shared = tree.share();
     // Somebody else still has everything: one step gives the root back.
-    assert!(!Remains::from(shared).step());
-    let mut remains = Remains::from(tree);
+    assert!(!TreeGarbage::from(shared).step());
+    let mut remains = TreeGarbage::from(tree);
     assert_eq!(core::iter::from_fn(|| remains.step().then_some(())).count(), leaves - 1);
 }

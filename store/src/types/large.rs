@@ -7,11 +7,11 @@ use twox_hash::XxHash3_64;
 use crate::{
     keyspace::slots::Slab,
     record::{Kind, Name, digest_seed},
-    tree::{ByHash, ById, ByKey, ByPlace, ByScore, Remains, Sum, Text, Tree},
+    tree::{ByHash, ById, ByIndex, ByKey, ByScore, Sum, Text, Tree, TreeGarbage},
     types::{
         element::Element,
-        large_hash::{Dated, LargeHash},
-        large_sorted_set::Scored,
+        large_hash::{LargeHash, TimedValue},
+        large_sorted_set::LargeSortedSet,
         stream::{LOGICAL_ENTRY_BYTES, Stream},
     },
 };
@@ -35,9 +35,9 @@ pub(crate) type Members = Tree<ByHash<()>>;
 /// The fields of a large hash, in the order of their hashes.
 pub(crate) type Fields = Tree<ByHash<Text>>;
 /// The elements of a large list.
-pub(crate) type Items = Tree<ByPlace>;
+pub(crate) type Items = Tree<ByIndex>;
 /// The large collections of some tables, by number. Boxed, so that little is moved when there are many.
-pub(crate) type Larges = Slab<Box<Large>>;
+pub(crate) type LargeSlab = Slab<Box<Large>>;
 
 /// A large collection.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ pub(crate) enum Body {
     Set(Members),
     Hash(LargeHash),
     List(Items),
-    SortedSet(Scored),
+    SortedSet(LargeSortedSet),
     Stream(Box<Stream>),
 }
 
@@ -233,18 +233,18 @@ impl fmt::Debug for Digest {
 
 /// Large collections that nobody needs any more, freed leaf by leaf.
 #[derive(Default)]
-pub(crate) struct Leftovers {
-    sets: Remains<ByHash<()>>,
-    hashes: Remains<ByHash<Text>>,
-    timed: Remains<ByHash<Dated>>,
-    lists: Remains<ByPlace>,
-    sorted_sets: Remains<ByScore>,
-    streams: Remains<ById>,
-    groups: Remains<ByKey>,
+pub(crate) struct LargeGarbage {
+    sets: TreeGarbage<ByHash<()>>,
+    hashes: TreeGarbage<ByHash<Text>>,
+    timed: TreeGarbage<ByHash<TimedValue>>,
+    lists: TreeGarbage<ByIndex>,
+    sorted_sets: TreeGarbage<ByScore>,
+    streams: TreeGarbage<ById>,
+    groups: TreeGarbage<ByKey>,
     is_empty: bool,
 }
 
-impl Leftovers {
+impl LargeGarbage {
     /// Whether nothing is left.
     pub(crate) fn is_empty(&self) -> bool {
         self.is_empty
@@ -282,7 +282,7 @@ impl Leftovers {
     }
 }
 
-impl fmt::Debug for Leftovers {
+impl fmt::Debug for LargeGarbage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Leftovers")
     }

@@ -19,7 +19,7 @@ mod tests;
 pub(crate) use sweep::SWEPT_MAX;
 
 use crate::{
-    tree::{Builder, ByHash, ByScore, Cut, Remains, Sum, Text, Tree, Value},
+    tree::{Boundary, Builder, ByHash, ByScore, Sum, Text, Tree, TreeGarbage, Value},
     types::{
         element::{self, Element, Malformed},
         large::{Fields, LOGICAL_FIELD_BYTES},
@@ -62,7 +62,7 @@ pub(crate) struct LargeHash {
 
 #[derive(Debug, Default)]
 struct Timed {
-    values: Tree<ByHash<Dated>>,
+    values: Tree<ByHash<TimedValue>>,
     /// The score is the expiry.
     order: Tree<ByScore>,
     /// The first score.
@@ -70,9 +70,9 @@ struct Timed {
 }
 
 /// What stands behind a timed field: its expiry and its value.
-pub(crate) enum Dated {}
+pub(crate) enum TimedValue {}
 
-impl Value for Dated {
+impl Value for TimedValue {
     type Of<'a> = (u64, Element<'a>);
 
     fn len((_, value): Self::Of<'_>) -> usize {
@@ -156,7 +156,7 @@ impl LargeHash {
     /// Number of the fields that are due.
     pub(crate) fn due_len(&self, now_ms: u64) -> u64 {
         let timed = self.timed.as_ref().filter(|timed| timed.first_ms <= now_ms);
-        timed.map_or(0, |timed| timed.order.rank(Cut::of_score(now_ms as f64, true)))
+        timed.map_or(0, |timed| timed.order.rank(Boundary::of_score(now_ms as f64, true)))
     }
 
     /// Whether all fields are due, so that it is no key any more.
@@ -280,9 +280,9 @@ impl LargeHash {
     /// Gives its trees away to be freed.
     pub(crate) fn free(
         self,
-        lasting: &mut Remains<ByHash<Text>>,
-        values: &mut Remains<ByHash<Dated>>,
-        order: &mut Remains<ByScore>,
+        lasting: &mut TreeGarbage<ByHash<Text>>,
+        values: &mut TreeGarbage<ByHash<TimedValue>>,
+        order: &mut TreeGarbage<ByScore>,
     ) {
         lasting.push(self.lasting);
         if let Some(timed) = self.timed {
@@ -334,7 +334,7 @@ pub(crate) struct HashBuilder {
     lasting: Builder<Text>,
     /// The lasting fields, once a timed one has come.
     built: Option<Fields>,
-    values: Builder<Dated>,
+    values: Builder<TimedValue>,
     order: Tree<ByScore>,
 }
 

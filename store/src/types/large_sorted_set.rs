@@ -3,7 +3,7 @@
 use core::fmt;
 
 use crate::{
-    tree::{Appender, ByScore, Cut, Forward, OutOfOrder, Reversed, Sum, Tree},
+    tree::{Appender, Boundary, ByScore, Forward, OutOfOrder, Reversed, Sum, Tree},
     types::{
         element::{Element, Malformed},
         large::Fields,
@@ -16,12 +16,12 @@ use crate::{
 /// # Invariants
 /// Both trees have the same members with the same scores.
 #[derive(Default)]
-pub(crate) struct Scored {
+pub(crate) struct LargeSortedSet {
     order: Tree<ByScore>,
     scores: Fields,
 }
 
-impl Scored {
+impl LargeSortedSet {
     /// The same content once more, at no cost: either side copies what it changes.
     pub(crate) fn share(&self) -> Self {
         Self { order: self.order.share(), scores: self.scores.share() }
@@ -38,7 +38,7 @@ impl Scored {
     }
 
     /// How many entries stand before a cut.
-    pub(crate) fn rank(&self, cut: Cut<'_>) -> u64 {
+    pub(crate) fn rank(&self, cut: Boundary<'_>) -> u64 {
         self.order.rank(cut)
     }
 
@@ -67,7 +67,7 @@ impl Scored {
         let entry = self.scores.entry(member);
         let old = entry.value().map(score::of);
         let Some(new) = decide(old).filter(|new| old != Some(*new)) else { return false };
-        entry.set(score::element(new, &mut score::Room::default()));
+        entry.set(score::element(new, &mut score::ScoreBuf::default()));
         if let Some(old) = old {
             self.order.remove_member(member, old);
         }
@@ -117,7 +117,7 @@ impl Scored {
     }
 }
 
-impl fmt::Debug for Scored {
+impl fmt::Debug for LargeSortedSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Scored({:?})", self.sum())
     }
@@ -125,19 +125,19 @@ impl fmt::Debug for Scored {
 
 /// A large sorted set to which entries are appended.
 #[derive(Default)]
-pub(crate) struct ScoredBuilder {
+pub(crate) struct SortedSetBuilder {
     order: Appender<ByScore>,
     scores: Fields,
 }
 
-impl ScoredBuilder {
+impl SortedSetBuilder {
     /// Appends an entry.
     ///
     /// # Errors
     /// It does not belong behind the last one, or its member came before. No more may be appended then.
     pub(crate) fn push(&mut self, member: Element<'_>, score: f64) -> Result<(), OutOfOrder> {
         self.order.push_scored(member, score)?;
-        let is_new = self.scores.insert(member, score::element(score, &mut score::Room::default()));
+        let is_new = self.scores.insert(member, score::element(score, &mut score::ScoreBuf::default()));
         if is_new { Ok(()) } else { Err(OutOfOrder) }
     }
 
@@ -150,8 +150,8 @@ impl ScoredBuilder {
     }
 
     /// The sorted set of all entries.
-    pub(crate) fn finish(self) -> Scored {
-        Scored { order: self.order.finish(), scores: self.scores }
+    pub(crate) fn finish(self) -> LargeSortedSet {
+        LargeSortedSet { order: self.order.finish(), scores: self.scores }
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) const ENCODED_BYTES_MAX: usize = 1 + TEXT_BYTES_MAX;
 
 /// Room for the bytes of a score.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Room([u8; TEXT_BYTES_MAX]);
+pub(crate) struct ScoreBuf([u8; TEXT_BYTES_MAX]);
 
 /// What a text says that C's `strtod` reads.
 enum Read {
@@ -92,7 +92,7 @@ fn read(text: &[u8]) -> Option<Read> {
 }
 
 /// The element of a score.
-pub(crate) fn element(score: f64, room: &mut Room) -> Element<'_> {
+pub(crate) fn element(score: f64, room: &mut ScoreBuf) -> Element<'_> {
     let whole = score as i64;
     if score.abs() <= WHOLE_MAX && (whole as f64).to_bits() == score.to_bits() {
         if !(0..=9).contains(&whole) {
@@ -129,7 +129,7 @@ pub(crate) fn of(element: Element<'_>) -> f64 {
 /// It is no score in its only form.
 pub(crate) fn check(checked: Element<'_>) -> Result<f64, Malformed> {
     let score = of(checked);
-    let is_canonical = !score.is_nan() && element(score, &mut Room::default()) == checked;
+    let is_canonical = !score.is_nan() && element(score, &mut ScoreBuf::default()) == checked;
     if is_canonical { Ok(score) } else { Err(Malformed) }
 }
 
@@ -192,7 +192,7 @@ mod tests {
     }
 
     fn assert_round_trip(score: f64) {
-        let mut room = Room::default();
+        let mut room = ScoreBuf::default();
         let element = element(score, &mut room);
         assert_eq!((of(element).to_bits(), check(element)), (score.to_bits(), Ok(score)));
         let mut bytes = Vec::new();
@@ -219,7 +219,7 @@ mod tests {
             (0.1, 9),
         ] {
             assert_round_trip(score);
-            assert_eq!(element(score, &mut Room::default()).encoded_len(), len, "{score}");
+            assert_eq!(element(score, &mut ScoreBuf::default()).encoded_len(), len, "{score}");
         }
         // What looks like a number.
         for bytes in [*b"12345678", *b"-1234567", *b"7\0\0\0\0\0\0\0", *b"77\0\0\0\0\0\0"] {

@@ -6,12 +6,12 @@ use super::{Collection, Form, HashIter, Thresholds, has_bytes, has_room, is_long
 use crate::{
     record::{Kind, WrongType},
     task::{BYTES_PER_STEP, CHANGE, Pace, SEARCH},
-    tree::{Appender, Builder, ByScore, Cut, Forward, Reversed, place_of},
+    tree::{Appender, Boundary, Builder, ByScore, Forward, Reversed, place_of},
     types::{
         compact::{Run, RunBuf},
         element::{Element, Malformed},
         large::Body,
-        large_sorted_set::{Scored, ScoredBuilder},
+        large_sorted_set::{LargeSortedSet, SortedSetBuilder},
         score,
     },
 };
@@ -27,7 +27,7 @@ pub(crate) struct SortedSet<'a>(View<'a>);
 #[derive(Debug, Clone, Copy)]
 enum View<'a> {
     Compact(Run<'a>),
-    Large(&'a Scored),
+    Large(&'a LargeSortedSet),
 }
 
 /// A member and its score.
@@ -66,7 +66,7 @@ impl<'a> Entry<'a> {
 /// A sorted set that is changed.
 #[derive(Debug)]
 pub(crate) struct SortedSetMut {
-    form: Form<Scored>,
+    form: Form<LargeSortedSet>,
     thresholds: Thresholds,
     is_changed: bool,
 }
@@ -85,7 +85,7 @@ impl<'a> SortedSet<'a> {
     }
 
     /// A large one.
-    pub(crate) fn large(scored: &'a Scored) -> Self {
+    pub(crate) fn large(scored: &'a LargeSortedSet) -> Self {
         Self(View::Large(scored))
     }
 
@@ -95,7 +95,7 @@ impl<'a> SortedSet<'a> {
     /// It is malformed, has a member twice, or is out of order.
     pub(crate) fn check(value: &[u8]) -> Result<(), Malformed> {
         let mut elements = Run::check(value, WIDTH)?.elements();
-        let mut builder = ScoredBuilder::default();
+        let mut builder = SortedSetBuilder::default();
         while let (Some(member), Some(score)) = (elements.next(), elements.next()) {
             builder.push_checked(member, score)?;
         }
@@ -127,7 +127,7 @@ impl<'a> SortedSet<'a> {
     }
 
     /// How many entries stand before a cut.
-    pub(crate) fn rank(self, cut: Cut<'_>) -> usize {
+    pub(crate) fn rank(self, cut: Boundary<'_>) -> usize {
         match self.0 {
             View::Compact(run) => place_of(run.entries(), cut).1 as usize,
             View::Large(scored) => scored.rank(cut) as usize,
@@ -216,7 +216,7 @@ impl SortedSetMut {
         pace.sort(&mut entries, bytes, Entry::by_hash).await;
         for entry in &entries {
             scores
-                .push(entry.member, score::element(entry.score, &mut score::Room::default()))
+                .push(entry.member, score::element(entry.score, &mut score::ScoreBuf::default()))
                 .expect("they are sorted, and differ");
             pace.spend_on(APPEND, entry.member).await;
         }
@@ -225,7 +225,7 @@ impl SortedSetMut {
             order.push_scored(entry.member, entry.score).expect("they are sorted, and differ");
             pace.spend_on(APPEND, entry.member).await;
         }
-        Self { form: Form::Large(Scored::from_trees(order.finish(), scores.finish())), ..set }
+        Self { form: Form::Large(LargeSortedSet::from_trees(order.finish(), scores.finish())), ..set }
     }
 
     /// To be read.
@@ -256,7 +256,7 @@ impl SortedSetMut {
         self.is_changed = true;
         // As in Redis, a compact one has no negative zero.
         let new = new + 0.0;
-        let mut room = score::Room::default();
+        let mut room = score::ScoreBuf::default();
         let entry = [member, score::element(new, &mut room)];
         let Thresholds { sorted_set_entries, sorted_set_value_bytes, .. } = self.thresholds;
         let fits = match at {
@@ -269,7 +269,7 @@ impl SortedSetMut {
         }
         at.into_iter().for_each(|at| run.remove(at, WIDTH));
         let mut digits = Default::default();
-        let cut = Cut::of_member(new, member.text(&mut digits), false);
+        let cut = Boundary::of_member(new, member.text(&mut digits), false);
         let at = run.as_run().start() + place_of(run.as_run().entries(), cut).0;
         run.insert(at, &entry);
     }
@@ -309,9 +309,9 @@ impl SortedSetMut {
     }
 
     /// Its trees; it is large from now on.
-    fn make_large(&mut self) -> &mut Scored {
+    fn make_large(&mut self) -> &mut LargeSortedSet {
         if let Form::Compact(run) = &self.form {
-            let mut builder = ScoredBuilder::default();
+            let mut builder = SortedSetBuilder::default();
             for (member, score) in SortedSet::compact(run.as_run()).iter() {
                 builder.push(member, score).expect("the entries of a sorted set are in order");
             }

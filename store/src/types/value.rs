@@ -23,7 +23,7 @@ pub(crate) enum Value<'a> {
 
 /// A value as it was, whatever becomes of its key.
 #[derive(Debug)]
-pub(crate) enum Kept {
+pub(crate) enum OwnedValue {
     Missing,
     Stored(Kind, Vec<u8>),
     Large(Body),
@@ -106,11 +106,11 @@ impl<'a> Value<'a> {
     }
 
     /// A copy to be read. That of a large one costs nothing.
-    pub(crate) fn keep(self) -> Kept {
+    pub(crate) fn keep(self) -> OwnedValue {
         match self {
-            Self::Missing => Kept::Missing,
-            Self::Stored(kind, bytes) => Kept::Stored(kind, bytes.to_vec()),
-            Self::Large(body) => Kept::Large(body.share()),
+            Self::Missing => OwnedValue::Missing,
+            Self::Stored(kind, bytes) => OwnedValue::Stored(kind, bytes.to_vec()),
+            Self::Large(body) => OwnedValue::Large(body.share()),
         }
     }
 
@@ -124,7 +124,7 @@ impl<'a> Value<'a> {
     }
 }
 
-impl Kept {
+impl OwnedValue {
     /// To be read.
     pub(crate) fn value(&self) -> Value<'_> {
         match self {

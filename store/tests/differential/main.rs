@@ -146,7 +146,7 @@ impl Ours {
             let mut other = Vec::new();
             let mut reply = ReplyWriter::new(&mut other, self.protocol);
             if let Some(mut task) = self.replica.apply_begin(&ctx, spec.command, &args, 1, &mut reply) {
-                other = core::iter::repeat_with(|| task.go_on(&mut self.replica))
+                other = core::iter::repeat_with(|| task.resume(&mut self.replica))
                     .find_map(|reply| reply)
                     .unwrap_or_default();
             }

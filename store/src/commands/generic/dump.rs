@@ -15,9 +15,9 @@ use crate::{
         stream,
     },
     error::CommandError,
-    keyspace::{Place, Reader},
+    keyspace::{KeyPlace, Reader},
     record::{Content, EXPIRY_MS_MAX, Kind},
-    task::{BYTES_PER_STEP, Begun, CHANGE, Call, Inputs, Pace},
+    task::{BYTES_PER_STEP, CHANGE, Call, Inputs, Pace, Started},
     types::{
         Collection, Form, HashMut, ListMut, SetMut, SortedSetMut,
         element::{Digits, Element},
@@ -170,7 +170,12 @@ impl Options {
 }
 
 /// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`.
-pub(crate) fn restore(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(crate) fn restore(
+    store: &mut Store,
+    now_ms: u64,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Started {
     let [key, ttl, payload, options @ ..] = args else { return Err(CommandError::Arity("restore")) };
     let options = Options::parse(options)?;
     let (place, key) = (store.place_for_write(key)?, key.to_vec());
@@ -327,7 +332,7 @@ impl Restored {
         }
     }
 
-    fn put(self, store: &mut Store, place: Place, key: &[u8], expires_at_ms: Option<u64>) {
+    fn put(self, store: &mut Store, place: KeyPlace, key: &[u8], expires_at_ms: Option<u64>) {
         match self.close() {
             Ok(form) => store.put_form(place, store.find_at(place, key), key, form, expires_at_ms),
             Err(string) => store.put(place, Content::new(place.name(key), &string, expires_at_ms)),

@@ -19,7 +19,7 @@ use crate::{
     },
     error::CommandError,
     keyspace::Reader,
-    task::{BYTES_PER_STEP, Begun, Call, Inputs, PARSED_BYTES_PER_STEP, Pace, SEARCH},
+    task::{BYTES_PER_STEP, Call, Inputs, PARSED_BYTES_PER_STEP, Pace, SEARCH, Started},
     types::{
         Collection as _, ListMut,
         element::{Digits, Element},
@@ -254,7 +254,7 @@ pub(crate) fn sort_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Reply
 }
 
 /// `SORT key [options]`; with STORE, how long the list is that the destination holds now.
-pub(crate) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(crate) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let query = Query::parse(Command::Sort, args)?;
     match query.target {
         Some(target) => store.compute_into(target, &[query.key], args, reply, list_of_sorted),

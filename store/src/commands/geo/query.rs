@@ -9,7 +9,7 @@ use super::{
 use crate::{
     commands::{is_option, list::parse},
     error::CommandError,
-    tree::Cut,
+    tree::Boundary,
     types::{
         SortedSet,
         geo::{Area, Point, Shape},
@@ -79,7 +79,7 @@ impl Query {
 
     /// Most members that it finds. O(log n).
     pub(crate) fn len_max(&self, set: SortedSet<'_>) -> usize {
-        let rank = |score| set.rank(Cut::of_score(score, false));
+        let rank = |score| set.rank(Boundary::of_score(score, false));
         let len: usize = self.area.scores().map(|scores| rank(scores.end) - rank(scores.start)).sum();
         len.min(self.options.count.unwrap_or(len))
     }

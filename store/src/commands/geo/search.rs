@@ -14,8 +14,8 @@ use crate::{
     error::CommandError,
     keyspace::Reader,
     record::Record,
-    task::{Begun, Call, Inputs, Pace},
-    tree::Cut,
+    task::{Call, Inputs, Pace, Started},
+    tree::Boundary,
     types::{Entry, SortedSet, SortedSetMut, element::Element, geo::Point},
 };
 
@@ -54,7 +54,7 @@ pub(crate) fn search_and_store(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let key = Query::source(command, args)?;
     let set = store.touch(store.place(key)?, key, now_ms).map(Record::sorted_set).transpose()?;
     match Query::parse(command, args, set.unwrap_or_default())? {
@@ -125,7 +125,7 @@ impl Query {
         let (mut all, mut worst) = (Vec::new(), f64::INFINITY);
         'cells: for scores in self.area.scores() {
             pace.spend(2 * set.search_steps()).await;
-            let entries = set.range(set.rank(Cut::of_score(scores.start, false))..set.len(), false);
+            let entries = set.range(set.rank(Boundary::of_score(scores.start, false))..set.len(), false);
             for (member, score) in entries.take_while(|(_, score)| *score < scores.end) {
                 pace.spend(MEASURE).await;
                 match self.area.distance_m(Point::of_score(score)) {

@@ -78,13 +78,13 @@ pub(super) fn parse_box(width: &[u8], height: &[u8], unit: &[u8]) -> Result<(Sha
 
 /// A string in RESP3 too.
 pub(super) fn write_distance(distance: f64, reply: &mut ReplyWriter<'_>) {
-    reply.bulk(fixed(distance, DISTANCE_DECIMALS, &mut Room::default()));
+    reply.bulk(fixed(distance, DISTANCE_DECIMALS, &mut DecimalBuf::default()));
 }
 
 pub(super) fn write_point(point: Point, reply: &mut ReplyWriter<'_>) {
     reply.array(2);
     for degrees in [point.longitude, point.latitude] {
-        let mut room = Room::default();
+        let mut room = DecimalBuf::default();
         let mut text = fixed(degrees, DEGREE_DECIMALS, &mut room);
         while let [shorter @ .., b'0'] = text {
             text = shorter;
@@ -98,10 +98,10 @@ pub(super) fn write_point(point: Point, reply: &mut ReplyWriter<'_>) {
 }
 
 /// For a sign, a point and the digits of 64 bits.
-type Room = [u8; 22];
+type DecimalBuf = [u8; 22];
 
 /// A number with so many decimals, all of whose digits fit 64 bits. `format!` takes to long arithmetic for as many.
-fn fixed(number: f64, decimals: u32, room: &mut Room) -> &[u8] {
+fn fixed(number: f64, decimals: u32, room: &mut DecimalBuf) -> &[u8] {
     let bits = number.abs().to_bits();
     let (mantissa, shift) =
         (bits & ((1 << 52) - 1) | 1 << 52, 1075_u64.saturating_sub(bits >> 52).clamp(1, 127));
@@ -130,7 +130,7 @@ mod tests {
         fn decimals_are_those_of_format(degrees in -180.0..180.0_f64, n in 0..1 << 25) {
             let halves = f64::from(n) / f64::from(1 << 18);
             for (number, decimals) in [(degrees, 17), (degrees / 1e8, 17), (halves, 17), (-180.0, 17), (degrees * 4e5, 4), (0.0, 4)] {
-                let text = fixed(number, decimals as u32, &mut Room::default()).to_vec();
+                let text = fixed(number, decimals as u32, &mut DecimalBuf::default()).to_vec();
                 prop_assert_eq!(String::from_utf8(text).unwrap(), format!("{number:.decimals$}"));
             }
         }

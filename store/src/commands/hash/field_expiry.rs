@@ -14,7 +14,7 @@ use crate::{
     error::CommandError,
     keyspace::{Reader, changes::Cause},
     record::Record,
-    task::{BYTES_PER_STEP, Begun, CHANGE, Call},
+    task::{BYTES_PER_STEP, CHANGE, Call, Started},
     types::{Collection as _, HashMut, element::Element},
 };
 use args::{Condition, Expiry, Query, parse_fields};
@@ -67,7 +67,7 @@ pub(crate) fn write(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let (now_ms, is_set) = (store.usage.log_time_ms, command == Command::HSetEx);
     let place = if is_set { store.place_for_write(key)? } else { store.place(key)? };

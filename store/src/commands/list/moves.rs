@@ -9,7 +9,7 @@ use crate::{
     error::CommandError,
     keyspace::changes::{Cause, Event},
     record::Record,
-    task::{Begun, CHANGE},
+    task::{CHANGE, Started},
     types::ListMut,
 };
 
@@ -65,7 +65,7 @@ pub(crate) fn lmove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
 }
 
 /// `LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count]`: the first key that is there, and its elements; nil if none is.
-pub(crate) fn lmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(crate) fn lmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let (keys, end, count) = parse_several(args, "lmpop", End::parse)?;
     for key in keys {
         let place = store.place(key)?;

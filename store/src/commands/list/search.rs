@@ -9,7 +9,7 @@ use crate::{
     error::CommandError,
     keyspace::Reader,
     number::parse_i64,
-    task::{BYTES_PER_STEP, Begun, CHANGE, Pace},
+    task::{BYTES_PER_STEP, CHANGE, Pace, Started},
     types::{List, ListMut, element::Element},
 };
 
@@ -115,7 +115,7 @@ pub(crate) fn lpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
 }
 
 /// `LINSERT key BEFORE|AFTER pivot element`: the length; -1 without the pivot, 0 without the list.
-pub(crate) fn linsert(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(crate) fn linsert(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, side, pivot, text] = args else { return Err(CommandError::Arity("linsert")) };
     let is_behind = match side {
         side if is_option(side, "after") => true,
@@ -138,7 +138,7 @@ pub(crate) fn linsert(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter
 }
 
 /// `LREM key count element`: how many were removed, from the end on when `count` is negative; 0: all.
-pub(crate) fn lrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(crate) fn lrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, count, wanted] = args else { return Err(CommandError::Arity("lrem")) };
     let count = parse_long(count)?;
     let from = if count < 0 { End::Right } else { End::Left };

@@ -13,7 +13,7 @@ use crate::{
     error::CommandError,
     keyspace::Reader,
     number::parse_i64,
-    task::{BYTES_PER_STEP, Begun, CHANGE, Inputs, Pace, SEARCH},
+    task::{BYTES_PER_STEP, CHANGE, Inputs, Pace, SEARCH, Started},
     types::{Collection as _, Set, SetMut, element::Element},
 };
 
@@ -97,7 +97,7 @@ pub(crate) fn write(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let [target, sources @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     if sources.is_empty() {
         return Err(CommandError::Arity(command.spec().name));

@@ -12,7 +12,7 @@ use crate::{
     Event, Store,
     commands::{Done, c_str, is_option, list::parse},
     error::CommandError,
-    task::{Begun, CHANGE, SEARCH, SPLIT},
+    task::{CHANGE, SEARCH, SPLIT, Started},
     types::{
         large::Body,
         stream::{Entry, Stream, StreamId},
@@ -170,7 +170,7 @@ pub(super) fn xtrim(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrit
 }
 
 /// `XDEL key id [id ...]`: how many entries went.
-pub(super) fn xdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn xdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, ids @ ..] = args else { return Err(CommandError::Arity("xdel")) };
     if store.touch_stream(key)?.is_none() {
         reply.integer(0);

@@ -14,7 +14,7 @@ use crate::{
     commands::{Done, is_option},
     error::CommandError,
     number::parse_i64,
-    task::{Begun, CHANGE, Call},
+    task::{CHANGE, Call, Started},
     types::stream::{Group, Stream, StreamId},
 };
 
@@ -127,7 +127,7 @@ fn find<'a>(store: &'a mut Store, key: &[u8], name: &[u8]) -> Result<(&'a Stream
 }
 
 /// `XCLAIM key group consumer min-idle-time id [id ...] [IDLE ms] [TIME ms] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]`.
-pub(super) fn xclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn xclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, group, consumer, idle, rest @ ..] = args else { return Err(CommandError::Arity("xclaim")) };
     let now_ms = store.usage.log_time_ms;
     let (stream, _) = find(store, key, group)?;
@@ -147,7 +147,7 @@ pub(super) fn xclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
 }
 
 /// `XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]`: where to go on, the entries, the deleted IDs.
-pub(super) fn xautoclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn xautoclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, name, consumer, idle, start, options @ ..] = args else {
         return Err(CommandError::Arity("xautoclaim"));
     };

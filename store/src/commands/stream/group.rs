@@ -11,7 +11,7 @@ use crate::{
     Event, Store,
     commands::{Done, c_str, is_option, list::parse},
     error::CommandError,
-    task::{BYTES_PER_STEP, Begun, CHANGE, Pace},
+    task::{BYTES_PER_STEP, CHANGE, Pace, Started},
     types::stream::{Consumer, Group, Groups, Pending, Stream, StreamId},
 };
 
@@ -58,7 +58,7 @@ impl<'a> Visit<'a> {
 }
 
 /// `XGROUP CREATE | SETID | DESTROY | CREATECONSUMER | DELCONSUMER key group ...`.
-pub(super) fn xgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn xgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     store.count_work(2 * CHANGE);
     match (subcommand(Command::XGroup, args)?, args) {
         ("xgroup|create", _) => create(store, &Position::parse(args, true)?, reply).map(|()| None),
@@ -152,7 +152,7 @@ fn set_id(store: &mut Store, position: &Position<'_>, reply: &mut ReplyWriter<'_
     Ok(())
 }
 
-fn destroy(store: &mut Store, key: &[u8], name: &[u8], reply: &mut ReplyWriter<'_>) -> Begun {
+fn destroy(store: &mut Store, key: &[u8], name: &[u8], reply: &mut ReplyWriter<'_>) -> Started {
     let groups = &store.touch_stream(key)?.ok_or(StreamError::NoStream)?.groups;
     let Some(group) = groups.group(name) else {
         reply.integer(0);
@@ -186,7 +186,7 @@ fn delete_consumer(
     key: &[u8],
     [group, name]: [&[u8]; 2],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let (groups, group) = find(store, key, group)?;
     let Some(consumer) = groups.consumer(&group, name) else {
         reply.integer(0);

@@ -8,12 +8,12 @@ use crate::{
     commands::{Done, is_option},
     error::CommandError,
     keyspace::Reader,
-    task::{Begun, CHANGE, Call, SEARCH},
+    task::{CHANGE, Call, SEARCH, Started},
     types::stream::{Group, Groups, StreamId},
 };
 
 /// `XACK key group id [id ...]`: how many were pending.
-pub(super) fn xack(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn xack(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, name, ids @ ..] = args else { return Err(CommandError::Arity("xack")) };
     let Some(group) = store.touch_stream(key)?.and_then(|stream| stream.groups.group(name)) else {
         reply.integer(0);

@@ -17,7 +17,7 @@ use crate::{
     error::CommandError,
     keyspace::Reader,
     number::parse_i64,
-    task::{BYTES_PER_STEP, Begun, CHANGE, Call, SEARCH},
+    task::{BYTES_PER_STEP, CHANGE, Call, SEARCH, Started},
     types::stream::{Pending, Stream, StreamId},
 };
 
@@ -127,7 +127,7 @@ pub(super) fn xread(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWr
 }
 
 /// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]`.
-pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let now_ms = store.usage.log_time_ms;
     let query = Query::parse(Command::XReadGroup, args, now_ms)?;
     let Query { count, is_noack, .. } = query;

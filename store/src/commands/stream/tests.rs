@@ -138,7 +138,7 @@ fn an_empty_stream_is_a_key_like_any_other() {
 #[test]
 fn events_have_the_names_of_redis() {
     let mut session = Session::of_tag();
-    session.store.watch(crate::EventClass::Stream as u16);
+    session.store.record_changes(crate::EventClass::Stream as u16);
     for (line, expected) in [
         ("XADD t MAXLEN 0 1 f v", "xadd xtrim"),
         ("XADD t 2 f v", "xadd"),

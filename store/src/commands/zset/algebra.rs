@@ -17,7 +17,7 @@ use crate::{
     keyspace::Reader,
     number::parse_i64,
     record::WrongType,
-    task::{Begun, Inputs, Pace},
+    task::{Inputs, Pace, Started},
     types::{Entry, Set, SortedSet, SortedSetMut, element::Element, score, value::Value},
 };
 
@@ -305,7 +305,7 @@ pub(crate) fn write(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let [target, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let (keys, options) = split(command, args)?;
     store.compute_into(target, keys, options, reply, async move |inputs, call| {

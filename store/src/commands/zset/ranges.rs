@@ -19,8 +19,8 @@ use crate::{
     error::CommandError,
     keyspace::Reader,
     record::Record,
-    task::{Begun, CHANGE},
-    tree::Cut,
+    task::{CHANGE, Started},
+    tree::Boundary,
     types::{Entry, SortedSet, SortedSetMut, element::Digits, score},
 };
 
@@ -37,7 +37,7 @@ enum By {
 enum Span<'a> {
     /// Both ends belong to it, negative ones count from the end.
     Numbers(i64, i64),
-    Scores(Cut<'a>, Cut<'a>),
+    Scores(Boundary<'a>, Boundary<'a>),
     Members(Edge<'a>, Edge<'a>),
 }
 
@@ -75,7 +75,7 @@ impl<'a> Edge<'a> {
             Self::At { member, is_behind } => (member, is_behind),
         };
         if let Some(score) = only_score(set) {
-            return set.rank(Cut::of_member(score, member, is_behind));
+            return set.rank(Boundary::of_member(score, member, is_behind));
         }
         let is_before = |n| {
             let mut digits = Digits::default();
@@ -140,12 +140,12 @@ fn only_score(set: SortedSet<'_>) -> Option<f64> {
 }
 
 /// Reads `score` or `(score`, which leaves out the score itself.
-fn parse_score(text: &[u8], is_max: bool) -> Result<Cut<'static>, CommandError> {
+fn parse_score(text: &[u8], is_max: bool) -> Result<Boundary<'static>, CommandError> {
     let (text, is_behind) = match text {
         [b'(', text @ ..] => (text, !is_max),
         text => (text, is_max),
     };
-    score::parse_bound(text).map(|score| Cut::of_score(score, is_behind)).ok_or(CommandError::ScoreBound)
+    score::parse_bound(text).map(|score| Boundary::of_score(score, is_behind)).ok_or(CommandError::ScoreBound)
 }
 
 /// What ZRANGE and its kin are asked for behind the key.
@@ -235,7 +235,7 @@ pub(crate) fn zrange(
 
 /// `ZRANGESTORE destination source min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]`: how many members the destination has
 /// now. It holds nothing else then, and does not expire.
-pub(crate) fn zrangestore(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+pub(crate) fn zrangestore(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [target, source, args @ ..] = args else { return Err(CommandError::Arity("zrangestore")) };
     store.compute_into(target, &[source], args, reply, async |inputs, call| {
         let (query, set) = (Query::parse(Command::ZRangeStore, call.args)?, inputs.first().sorted_set()?);
@@ -279,7 +279,7 @@ pub(crate) fn zremrange(
     command: Command,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Begun {
+) -> Started {
     let [key, min, max] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let by = match command {
         Command::ZRemRangeByRank => By::Number,

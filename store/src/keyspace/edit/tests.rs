@@ -10,7 +10,7 @@ use crate::{
     commands::testing::{CONTEXT, Session},
     error::CommandError,
     record::Record,
-    tree::Cut,
+    tree::Boundary,
     types::{
         HashMut, ListMut, SetMut,
         element::{Digits, Element},
@@ -413,7 +413,7 @@ impl Replica {
                     {
                         self.is_written = store.snapshot_next(100, written);
                     }
-                    if let Some(reply) = rest.go_on(store) {
+                    if let Some(reply) = rest.resume(store) {
                         (out, task) = (reply, None);
                     }
                 }
@@ -461,7 +461,7 @@ impl Replica {
             for (n, (member, score)) in entries.iter().enumerate() {
                 assert_eq!((set.get(*member), set.nth(n)), (Some(*score), Some((*member, *score))));
                 let member = text(*member).into_bytes();
-                assert_eq!(set.rank(Cut::of_member(*score, &member, false)), n);
+                assert_eq!(set.rank(Boundary::of_member(*score, &member, false)), n);
             }
             return format!("{entries:?}, large: {}", set.is_large());
         }

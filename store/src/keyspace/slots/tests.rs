@@ -42,7 +42,7 @@ impl World {
         (self.tables.hash)(key)
     }
 
-    fn find(&self, slot: usize, key: &[u8]) -> Option<At> {
+    fn find(&self, slot: usize, key: &[u8]) -> Option<RecordPosition> {
         self.tables.find(slot, self.hash(key), key)
     }
 
@@ -83,7 +83,7 @@ impl World {
             let expected = self.model.iter().filter(|(_, (_, expiry))| !of_expiring || expiry.is_some());
             let mut expected: Vec<&[u8]> = expected.map(|((_, key), _)| &key[..]).collect();
             expected.sort_unstable();
-            let mut hand = Hand::default();
+            let mut hand = ClockHand::default();
             let mut walk =
                 || (0..1000).find_map(|_| self.tables.walk(&mut hand, of_expiring)).map(Record::key);
             for _ in 0..2 {

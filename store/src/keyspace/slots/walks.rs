@@ -1,6 +1,6 @@
 //! Ways through the records that follow no key: by expiry, round the segments, and at random.
 
-use super::{At, BOXED, Expiring, Hand, SlotTables};
+use super::{BOXED, ClockHand, Expiring, RecordPosition, SlotTables};
 use crate::{
     keyspace::{
         bucket::{Bucket, CELLS},
@@ -56,7 +56,7 @@ impl SlotTables {
     }
 
     /// A hash has come or changed that has fields that expire, or had some.
-    pub(crate) fn note_fields(&mut self, at: At, was_timed: bool) {
+    pub(crate) fn note_fields(&mut self, at: RecordPosition, was_timed: bool) {
         let first = self.record(at).field_expiry();
         self.timed_len = self.timed_len + usize::from(first.is_some()) - usize::from(was_timed);
         self.field_expiries.lower(at.segment, first.unwrap_or(NEVER));
@@ -87,7 +87,7 @@ impl SlotTables {
 
     /// The next record in a walk over all segments, which never ends; `of_expiring`: of those that expire. `None`: much was
     /// passed and none found.
-    pub(crate) fn walk(&self, hand: &mut Hand, of_expiring: bool) -> Option<Record<'_>> {
+    pub(crate) fn walk(&self, hand: &mut ClockHand, of_expiring: bool) -> Option<Record<'_>> {
         for _ in 0..WALK_CELLS {
             let run = self.segments.get(hand.segment as usize).map_or(&[][..], |segment| self.run(segment));
             let Some(bucket) = run.get(hand.cell as usize / CELLS) else {
@@ -96,7 +96,8 @@ impl SlotTables {
                 } else {
                     (hand.segment + 1) % self.segments.len().max(1) as u32
                 };
-                *hand = Hand { segment, cell: 0, has_wrapped: hand.has_wrapped || segment <= hand.segment };
+                *hand =
+                    ClockHand { segment, cell: 0, has_wrapped: hand.has_wrapped || segment <= hand.segment };
                 continue;
             };
             let i = hand.cell as usize % CELLS;

@@ -18,7 +18,7 @@ const KEY_UNITS: u64 = 4;
 impl Store {
     /// Returns the units of a command at feature level 6; `words` begin with its name. The same on every replica.
     #[inline]
-    pub fn hidden_work(&self, database: u8, command: Command, words: &[&[u8]]) -> u64 {
+    pub fn estimated_work(&self, database: u8, command: Command, words: &[&[u8]]) -> u64 {
         use Command as C;
         let sizes = || {
             let keys = command.spec().keys_among(words.len(), |i| words[i]);

@@ -3,10 +3,10 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::{tree::Remains, types::element::Digits};
+use crate::{tree::TreeGarbage, types::element::Digits};
 
 type Model = Vec<Vec<u8>>;
-type List = Tree<ByPlace>;
+type List = Tree<ByIndex>;
 
 fn text(element: Element<'_>) -> Vec<u8> {
     element.text(&mut Digits::default()).to_vec()
@@ -85,7 +85,7 @@ proptest! {
     fn behaves_as_a_vec(ops in ops()) {
         let (mut list, mut model) = (List::default(), Model::new());
         let mut shared: Vec<(List, Model)> = Vec::new();
-        let mut remains = Remains::default();
+        let mut remains = TreeGarbage::default();
         for op in ops {
             let place = |at: Place, model: &Model| at * model.len() / 1000;
             match op {

@@ -2,12 +2,12 @@
 
 use super::{InRow, leaf_of, siblings};
 use crate::{
-    tree::{ByPlace, Leaf, Sum, Tree, build::Edge},
+    tree::{ByIndex, Leaf, Sum, Tree, build::Edge},
     types::element::Element,
 };
 
 /// A tree to which entries are appended.
-pub(crate) struct Appender<O: InRow = ByPlace> {
+pub(crate) struct Appender<O: InRow = ByIndex> {
     edge: Edge<O>,
     /// The last leaf.
     before: Leaf,

@@ -2,18 +2,18 @@
 
 use super::{InRow, behind, entry_len};
 use crate::{
-    tree::{ByPlace, Leaf, Tree, walk::Leaves},
+    tree::{ByIndex, Leaf, Tree, walk::Leaves},
     types::{compact::Elements, element::Element},
 };
 
 /// The elements of the entries from some place on.
-pub(crate) struct Forward<'a, O: InRow = ByPlace> {
+pub(crate) struct Forward<'a, O: InRow = ByIndex> {
     here: Elements<'a>,
     leaves: Leaves<'a, O>,
 }
 
 /// The elements of the entries from some place back to the first one, each entry backwards as well.
-pub(crate) struct Reversed<'a, O: InRow = ByPlace> {
+pub(crate) struct Reversed<'a, O: InRow = ByIndex> {
     /// Those of the last leaf that are still to come, the next one last.
     ready: Vec<Element<'a>>,
     leaves: Leaves<'a, O>,

@@ -5,7 +5,7 @@
 
 use crate::{
     Event, ExpiredKey, Name, Store,
-    keyspace::{Place, slots::At},
+    keyspace::{KeyPlace, slots::RecordPosition},
     task::CHANGE,
     types::large::Body,
 };
@@ -48,7 +48,7 @@ impl Store {
 
     /// Removes a key that is past its expiry, or all of whose fields are.
     #[cold]
-    pub(crate) fn remove_expired(&mut self, place: Place, key: &[u8], at: At, now_ms: u64) {
+    pub(crate) fn remove_expired(&mut self, place: KeyPlace, key: &[u8], at: RecordPosition, now_ms: u64) {
         if super::is_due(self.record(place, at).expires_at_ms(), now_ms) {
             self.remove_as(Event::Expired, place, key);
         } else {
@@ -57,7 +57,7 @@ impl Store {
     }
 
     /// Removes some of the fields that are due at `now_ms`, or the key if all are; returns whether there were any.
-    pub(crate) fn sweep(&mut self, place: Place, key: &[u8], at: At, now_ms: u64) -> bool {
+    pub(crate) fn sweep(&mut self, place: KeyPlace, key: &[u8], at: RecordPosition, now_ms: u64) -> bool {
         let record = self.record(place, at);
         let (Some(large), Some(hash)) = (record.large(), record.timed_hash()) else { return false };
         let due @ 1.. = hash.due_len(now_ms) else { return false };

@@ -46,7 +46,7 @@ fn run_both(session: &mut Session, replica: &mut Store, line: &str) -> String {
     if let Some(mut task) =
         replica.apply_begin(&ctx, command, args, 1, &mut ReplyWriter::new(&mut out, Protocol::Resp2))
     {
-        out = core::iter::repeat(()).find_map(|()| task.go_on(replica)).unwrap();
+        out = core::iter::repeat(()).find_map(|()| task.resume(replica)).unwrap();
     }
     assert_eq!(reply, out, "{line}");
     String::from_utf8(reply).unwrap().trim_end().replace("\r\n", "|")
@@ -215,7 +215,7 @@ fn a_reply_that_is_too_large_changes_nothing() {
 #[test]
 fn events_are_those_of_redis() {
     let mut session = Session::of_tag();
-    session.store.watch(u16::MAX);
+    session.store.record_changes(u16::MAX);
     for (line, expected) in [
         ("HSETEX {t} PX 0 FIELDS 1 a 1", "hset hdel del"),
         ("HSETEX {t} PX 99 FIELDS 3 a 1 b 2 c 3", "hset hexpire"),
@@ -279,6 +279,10 @@ fn a_script_pays_for_the_values_whose_expiry_it_changes() {
         ("HEXPIRE t 9 FIELDS 1 short", 0),
     ] {
         let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-        assert_eq!(session.store.hidden_work(0, lookup(words[0]).unwrap().command, &words), units, "{line}");
+        assert_eq!(
+            session.store.estimated_work(0, lookup(words[0]).unwrap().command, &words),
+            units,
+            "{line}"
+        );
     }
 }

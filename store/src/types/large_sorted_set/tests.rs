@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use super::*;
-use crate::{tree::Remains, types::element::Digits};
+use crate::{tree::TreeGarbage, types::element::Digits};
 
 /// A score in the order of sorted sets, -0 and 0 being one.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -55,7 +55,7 @@ fn text(element: Element<'_>) -> Vec<u8> {
 }
 
 /// Members and scores from a place on, and back from it.
-fn around(scored: &Scored, n: u64, len: usize) -> [Vec<(Score, Vec<u8>)>; 2] {
+fn around(scored: &LargeSortedSet, n: u64, len: usize) -> [Vec<(Score, Vec<u8>)>; 2] {
     let mut behind = Vec::new();
     let mut elements = scored.iter_at(n).take(2 * len);
     while let (Some(member), Some(score)) = (elements.next(), elements.next()) {
@@ -70,7 +70,7 @@ fn around(scored: &Scored, n: u64, len: usize) -> [Vec<(Score, Vec<u8>)>; 2] {
 }
 
 /// Everything that can be observed is what the model says.
-fn assert_equal(scored: &Scored, model: &Model) {
+fn assert_equal(scored: &LargeSortedSet, model: &Model) {
     scored.check_invariants();
     assert_eq!(scored.sum().len as usize, model.order.len());
     let [behind, _] = around(scored, 0, usize::MAX / 2);
@@ -80,17 +80,17 @@ fn assert_equal(scored: &Scored, model: &Model) {
 }
 
 /// A member, its score, and the places around both.
-fn assert_equal_at(scored: &Scored, model: &Model, member: &[u8], score: f64) {
+fn assert_equal_at(scored: &LargeSortedSet, model: &Model, member: &[u8], score: f64) {
     assert_eq!(scored.get(Element::new(member)).map(Score), model.scores.get(member).copied());
     let here = (Score(score), member.to_vec());
     let n = model.order.range(..&here).count();
     let has_it = usize::from(model.order.contains(&here));
-    assert_eq!(scored.rank(Cut::of_member(score, member, false)), n as u64);
-    assert_eq!(scored.rank(Cut::of_member(score, member, true)), (n + has_it) as u64);
+    assert_eq!(scored.rank(Boundary::of_member(score, member, false)), n as u64);
+    assert_eq!(scored.rank(Boundary::of_member(score, member, true)), (n + has_it) as u64);
     let below = model.order.iter().take_while(|(other, _)| *other < Score(score)).count();
     let up_to = model.order.iter().take_while(|(other, _)| *other <= Score(score)).count();
-    assert_eq!(scored.rank(Cut::of_score(score, false)), below as u64);
-    assert_eq!(scored.rank(Cut::of_score(score, true)), up_to as u64);
+    assert_eq!(scored.rank(Boundary::of_score(score, false)), below as u64);
+    assert_eq!(scored.rank(Boundary::of_score(score, true)), up_to as u64);
     let [behind, before] = around(scored, n as u64, 3);
     assert!(behind.iter().eq(model.order.range(&here..).take(3)));
     assert!(before.iter().eq(model.order.range(..&here).rev().take(3)));
@@ -108,7 +108,7 @@ enum Op {
         members: Vec<Vec<u8>>,
     },
     /// Removes entries by their numbers, from a place on of which so many thousandths are before it.
-    Cut {
+    Boundary {
         at: usize,
         len: usize,
     },
@@ -138,7 +138,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     let op = prop_oneof![
         10 => (members(80), score, step).prop_map(|(members, score, step)| Op::Set { members, score, step }),
         4 => members(80).prop_map(|members| Op::Remove { members }),
-        2 => (0..1000_usize, 0..300_usize).prop_map(|(at, len)| Op::Cut { at, len }),
+        2 => (0..1000_usize, 0..300_usize).prop_map(|(at, len)| Op::Boundary { at, len }),
         2 => Just(Op::Share),
         2 => (0..40_usize).prop_map(|steps| Op::Free { steps }),
     ];
@@ -150,9 +150,9 @@ proptest! {
 
     #[test]
     fn behaves_as_its_model(ops in ops()) {
-        let (mut scored, mut model) = (Scored::default(), Model::default());
-        let mut shared: Vec<(Scored, Model)> = Vec::new();
-        let (mut orders, mut scores) = (Remains::default(), Remains::default());
+        let (mut scored, mut model) = (LargeSortedSet::default(), Model::default());
+        let mut shared: Vec<(LargeSortedSet, Model)> = Vec::new();
+        let (mut orders, mut scores) = (TreeGarbage::default(), TreeGarbage::default());
         for op in ops {
             match op {
                 Op::Set { members, score, step } => for (n, member) in members.iter().enumerate() {
@@ -173,7 +173,7 @@ proptest! {
                     prop_assert_eq!(scored.remove(Element::new(&member)), score.is_some());
                     assert_equal_at(&scored, &model, &member, score.unwrap_or_default());
                 },
-                Op::Cut { at, len } => {
+                Op::Boundary { at, len } => {
                     let at = at * model.order.len() / 1000;
                     for _ in 0..len.min(model.order.len() - at) {
                         scored.remove_nth(at as u64);
@@ -196,7 +196,7 @@ proptest! {
         }
         shared.iter().for_each(|(scored, model)| assert_equal(scored, model));
         // Another history: built from its own content.
-        let mut builder = ScoredBuilder::default();
+        let mut builder = SortedSetBuilder::default();
         let mut elements = scored.iter_at(0);
         while let (Some(member), Some(score)) = (elements.next(), elements.next()) {
             prop_assert_eq!(builder.push_checked(member, score), Ok(()));
@@ -209,13 +209,13 @@ proptest! {
 /// A timeline fills its leaves, whatever else.
 #[test]
 fn leaves_are_full_where_scores_rise() {
-    let mut scored = Scored::default();
+    let mut scored = LargeSortedSet::default();
     for n in 0..20_000_u32 {
         scored.update(Element::new(format!("member {n:09}").as_bytes()), |_| Some(n.into()));
     }
     scored.check_invariants();
     let bytes = scored.sum().bytes;
-    let mut remains = Remains::from(scored.into_trees().0);
+    let mut remains = TreeGarbage::from(scored.into_trees().0);
     let leaves = core::iter::from_fn(|| remains.step().then_some(())).count() as u64 + 1;
     assert!(leaves <= bytes / 1950, "{leaves} leaves for {bytes} bytes");
 }
