@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ringfort_resp::{Protocol, commands};
 use ringfort_store::Name;
 
-use crate::{
+use super::{
     BATCH_LEN, Ours, Reference,
     generator::{Generator, Words, fields::is_of_this_run, shown},
     number,
@@ -40,7 +40,7 @@ fn watched_keys_change_when_they_do_in_redis() {
     ours.store.track();
     for _ in 0..number("COMMANDS").unwrap_or(COMMANDS_LEN) / BATCH_LEN as u64 {
         let (mut cases, mut sent) = (Vec::new(), Vec::new());
-        for words in crate::batch(&mut generator) {
+        for words in super::batch(&mut generator) {
             let selected = ours.database;
             let case = Case::run(words, &mut generator, &mut ours);
             sent.extend(case.for_redis(selected));

@@ -1,6 +1,6 @@
 //! Random commands to a store and to a real `redis-server`: the replies must be equal byte for byte.
 //!
-//! `SEED=n cargo test -p ringfort-store --test differential` replays one run; `COMMANDS=n` makes it longer. Without `redis-server` in the path the
+//! `SEED=n cargo test -p ringfort-store --test store differential` replays one run; `COMMANDS=n` makes it longer. Without `redis-server` in the path the
 //! test passes with a note.
 //!
 //! The two have different clocks (the log time of a batch here, the moment of execution there), so no expiry lies near
