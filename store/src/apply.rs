@@ -1,4 +1,4 @@
-//! The two doors: `apply` for what the log says, `read` for the rest.
+//! The entry points for commands: `apply` for committed log entries, and `read_begin_in` for reads outside the log.
 
 use ringfort_resp::{Command, ReplyWriter};
 
@@ -10,43 +10,45 @@ use crate::{
     types::Set,
 };
 
-/// Parts of what nothing refers to any more that each apply frees for each of its arguments, and one more for so many bytes of
-/// them. A new key takes at least one argument, so that memory is given back faster than writes can fill it again, and garbage
-/// never adds up over several flushes.
+/// Pieces of garbage that each applied command frees per argument. A new key takes at least one argument, so memory is
+/// freed faster than writes can fill it again, and garbage never piles up over several flushes.
 const RECLAIM_PER_ARG: usize = 8;
+/// An applied command frees one more piece of garbage for each this many bytes of its arguments.
 const RECLAIM_BYTES: usize = 512;
 
-/// What the log entry says beside its commands.
+/// The inputs that a log entry provides in addition to its commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApplyContext {
-    /// Milliseconds since 1970, stamped by the leader; never goes back.
+    /// Log time in milliseconds since 1970. The leader stamps it, and it never decreases.
     pub log_time_ms: u64,
-    /// The operation's random number, which no other one has: for commands whose result is random, and the version of what it
-    /// changes.
+    /// A random number that is unique to the operation. It drives commands with a random result, and becomes the
+    /// version of the large collections that the operation changes.
     pub seed: u64,
 }
 
-/// How a read is executed.
+/// Options of a read outside the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadContext {
-    /// Milliseconds since 1970.
+    /// Time of the read, in milliseconds since 1970.
     pub now_ms: u64,
-    /// Whether its keys count as used; see [`Store::peek`].
+    /// Whether the read counts as a use of its keys, for eviction. With `false` (CLIENT NO-TOUCH), only TOUCH counts.
     pub is_use: bool,
-    /// Whether keys past their expiry are just absent; see [`Store::read_as_replica`].
+    /// Whether expired keys are treated as absent without being reported, because this replica cannot propose their
+    /// deletion.
     pub is_replica: bool,
-    /// Work of one turn of a long read, in elements that are walked over.
+    /// Work budget for one turn of a long read, in steps. A step is the cost of visiting one short element.
     pub steps: usize,
 }
 
-/// A key whose time has come, or that of some of its fields.
+/// A key that has expired, or a hash with expired fields.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ExpiredKey {
     /// The key.
     pub key: Vec<u8>,
-    /// Its database.
+    /// The key's database.
     pub database: u8,
-    /// Its expiry, milliseconds since 1970: the condition under which it may be deleted. For fields: a time by which they are due.
+    /// The key's expiry in milliseconds since 1970; the deletion takes effect only if the key still has this expiry.
+    /// For a hash with expired fields, a time by which those fields have expired.
     pub expires_at_ms: u64,
 }
 
@@ -55,30 +57,31 @@ impl ExpiredKey {
         Self { key: name.key.to_vec(), database: name.database, expires_at_ms }
     }
 
-    /// What [`Store::expire`] takes.
+    /// The key with its database, as [`Store::expire`] takes it.
     pub fn name(&self) -> Name<'_> {
         Name { key: &self.key, database: self.database }
     }
 }
 
 impl Store {
-    /// Chooses the database of the commands that are applied from now on, below [`DATABASES`](crate::DATABASES); at first it is 0.
+    /// Selects the database for the commands that are applied from now on. It must be below
+    /// [`DATABASES`](crate::DATABASES), and is initially 0.
     #[inline]
     pub fn select(&mut self, database: u8) {
         self.database = database;
     }
 
-    /// Tells the feature level of the commands that are applied from now on; at first it is the newest.
+    /// Sets the feature level for the commands that are applied from now on. Initially it is the newest level.
     #[inline]
     pub fn set_level(&mut self, level: u16) {
         self.level = level;
     }
 
-    /// Executes a committed command: the one deterministic way to change the keyspace.
+    /// Executes a committed command deterministically, and to completion.
     ///
-    /// `args` exclude the command's name. Exactly one reply is written; a command that is refused changes nothing. A
-    /// record whose expiry is at or before the log time is absent, and is removed when the command touches it. Reads
-    /// are served as well (a transaction contains them).
+    /// `args` excludes the command's name. Exactly one reply is written, and a command that fails changes nothing. A
+    /// key whose expiry is at or before the log time counts as absent, and is removed when the command touches it.
+    /// Read-only commands are accepted too, because transactions contain them.
     pub fn apply(
         &mut self,
         ctx: &ApplyContext,
@@ -90,8 +93,9 @@ impl Store {
         debug_assert!(task.is_none(), "nothing takes more than that");
     }
 
-    /// As [`Store::apply`], but a command that takes long writes nothing and returns a task, each turn of which is about as much
-    /// work as to walk over `steps` elements. Nothing else may be applied until that is done.
+    /// Like [`Store::apply`], but a command that needs more than about `steps` steps writes no reply and returns a
+    /// task. Each turn of the task does about `steps` steps, where a step is the cost of visiting one short element.
+    /// Nothing else may be applied until the task has finished.
     #[must_use]
     pub fn apply_begin(
         &mut self,
@@ -121,7 +125,7 @@ impl Store {
         task
     }
 
-    /// What comes before each command of the log.
+    /// Sets up the store for the next logged command, and frees some garbage in proportion to the command's size.
     #[inline]
     pub(crate) fn prepare(&mut self, ctx: &ApplyContext, command: Command, args: &[&[u8]]) {
         self.usage.log_time_ms = ctx.log_time_ms;
@@ -133,8 +137,17 @@ impl Store {
         }
     }
 
-    /// As [`Store::read_large`] or [`Store::read_as_replica`], but in any database, and a read that takes long
-    /// writes nothing and returns a task.
+    /// Executes a read outside the log. It changes nothing but usage marks and counters, which are local to this
+    /// replica.
+    ///
+    /// Normally one reply is written. There are three other outcomes:
+    ///
+    /// - The read met expired keys, and `ctx.is_replica` is not set. They are added to `expired` and nothing is
+    ///   written. The caller commits their deletion ([`Store::expire`]) and reads again, so that a key which one client
+    ///   saw expire cannot reappear under a leader with a slower clock.
+    /// - The reply is a single large value. Only its header is written, and the value is returned instead of being
+    ///   copied.
+    /// - The read needs more than `ctx.steps`. Nothing is written, and the returned task produces the reply.
     #[inline]
     pub fn read_begin_in(
         &self,
@@ -156,17 +169,18 @@ impl Store {
         (reader.large, reader.task)
     }
 
+    /// Whether `command` counts as a use of its keys. `is_use` is `false` under CLIENT NO-TOUCH.
     pub(crate) fn is_use(is_use: bool, command: Command) -> bool {
         if is_use { commands::is_use(command) } else { command == Command::Touch }
     }
 
-    /// Bytes of what GET, MGET, HGETALL and SMEMBERS return, or nearly so; 0 for other commands, and where they are so many
-    /// that the reply is an error. Nothing counts as used.
+    /// Estimates the bytes that GET, MGET, HGETALL or SMEMBERS would return from database 0. Returns 0 for other
+    /// commands, and if the reply would be refused as too large. Does not count as a use of the keys.
     pub fn value_bytes(&self, command: Command, args: &[&[u8]]) -> usize {
         self.value_bytes_in(0, command, args)
     }
 
-    /// The same in any database.
+    /// Like [`Store::value_bytes`], in any database.
     pub fn value_bytes_in(&self, database: u8, command: Command, args: &[&[u8]]) -> usize {
         let find = |key: &&[u8]| self.record_of(Name { key, database });
         let bytes = |record: Record<'_>| match command {
@@ -183,6 +197,7 @@ impl Store {
         if bytes <= REPLY_BYTES_MAX { bytes } else { 0 }
     }
 
+    /// Runs a read, then writes its error or hands over the expired keys that it met.
     pub(crate) fn finish(
         reader: &mut Reader<'_>,
         command: Command,
@@ -196,6 +211,7 @@ impl Store {
         }
     }
 
+    /// Executes a read-only command that is part of a log entry.
     fn apply_read(
         &mut self,
         ctx: &ApplyContext,
@@ -213,9 +229,12 @@ impl Store {
             if reader.expired.is_empty() {
                 return Ok(reader.task);
             }
+            // Every replica executes this read at the same log time, so the expired keys can be deleted right here. The
+            // attempt wrote no reply, and is repeated without them.
             for gone in core::mem::take(&mut reader.expired) {
                 self.expire(gone.name(), gone.expires_at_ms);
             }
+            // The repeated attempt must not count uses, hits and misses a second time.
             is_use = false;
             self.set_lookups(lookups);
         }

@@ -10,12 +10,12 @@ use crate::{
 pub use crate::{KeyLocation as Spot, Poppable as Supply, PrefetchStage as Reach};
 
 impl Store {
-    /// Executes a read; never changes anything but the marks of use, which belong to this replica alone.
+    /// Executes a read in database 0. It changes nothing but usage marks and counters, which are local to this replica.
     ///
-    /// Keys found past their expiry at `now_ms` are added to `expired` and nothing is written: the caller has their
-    /// conditional delete ([`Store::expire`]) committed and reads again, so that a key which one client saw gone cannot
-    /// come back under a leader with a slower clock. When nothing was added, one reply was written. A key that is named
-    /// twice may be added twice.
+    /// If keys have expired at `now_ms`, they are added to `expired` and no reply is written. The caller commits their
+    /// conditional deletion ([`Store::expire`]) and reads again, so that a key which one client saw expire cannot
+    /// reappear under a leader with a slower clock. Otherwise one reply is written. A key that is named twice may be
+    /// added twice.
     pub fn read(
         &self,
         now_ms: u64,
@@ -28,7 +28,7 @@ impl Store {
         Self::finish(reader, command, args, reply, expired);
     }
 
-    /// As [`Store::read`], but no key counts as used by it, except by TOUCH (CLIENT NO-TOUCH).
+    /// Like [`Store::read`], but only TOUCH counts as a use of the keys (CLIENT NO-TOUCH).
     pub fn peek(
         &self,
         now_ms: u64,
@@ -41,8 +41,8 @@ impl Store {
         Self::finish(reader, command, args, reply, expired);
     }
 
-    /// As [`Store::read`] (`is_use`) or [`Store::peek`]; a value that is large and all of the reply is returned instead of
-    /// copied, and only its head is written.
+    /// Like [`Store::read`] if `is_use` is set, or else [`Store::peek`]. If the reply is a single large value, only its
+    /// header is written, and the value is returned instead of being copied.
     pub fn read_large(
         &self,
         is_use: bool,
@@ -56,7 +56,8 @@ impl Store {
         self.read_begin_in(0, &ctx, command, args, reply, expired).0
     }
 
-    /// As [`Store::read_large`], for a replica that may not delete: keys past their expiry are absent. One reply is written.
+    /// Like [`Store::read_large`], for a replica that cannot propose deletions: expired keys are treated as absent, and
+    /// a reply is always written.
     pub fn read_as_replica(
         &self,
         is_use: bool,

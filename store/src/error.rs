@@ -1,4 +1,4 @@
-//! Why a command was refused, in Redis's own words.
+//! Error replies of commands, with the same texts as in Redis.
 
 use ringfort_rdb::{PayloadError, ReadError};
 use ringfort_resp::{ReplyWriter, ScanError, timeout::TimeoutError};
@@ -9,10 +9,10 @@ use crate::{
     types::hyperloglog::SketchError,
 };
 
-/// A command that changed nothing; its text is the reply.
+/// The reason why a command failed without changing anything. The error's text is the reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CommandError {
-    /// An option that is unknown, or not allowed beside another one.
+    /// An option is unknown, or conflicts with another option.
     #[error("ERR syntax error")]
     Syntax,
     /// Too few or too many arguments.
@@ -21,19 +21,19 @@ pub(crate) enum CommandError {
     /// The key holds a value of another type.
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
     WrongType,
-    /// An argument, or the value to add to, is no 64-bit integer.
+    /// An argument, or the value to increment, is not a 64-bit integer.
     #[error("ERR value is not an integer or out of range")]
     NotInteger,
-    /// The sum is no 64-bit integer.
+    /// The result of an increment does not fit into a 64-bit integer.
     #[error("ERR increment or decrement would overflow")]
     Overflow,
-    /// DECRBY by the one number whose negation is no 64-bit integer.
+    /// DECRBY by `i64::MIN`, which cannot be negated.
     #[error("ERR decrement would overflow")]
     DecrementOverflow,
-    /// An argument, or the value to add to, is no number.
+    /// An argument, or the value to increment, is not a number.
     #[error("ERR value is not a valid float")]
     NotFloat,
-    /// The sum is no finite number.
+    /// The result of an increment is NaN or infinite.
     #[error("ERR increment would produce NaN or Infinity")]
     NotFinite,
     /// A negative offset.
@@ -42,40 +42,40 @@ pub(crate) enum CommandError {
     /// RENAME of a key that does not exist.
     #[error("ERR no such key")]
     NoSuchKey,
-    /// LSET of an element that is not there.
+    /// LSET with an index outside the list.
     #[error("ERR index out of range")]
     IndexOutOfRange,
-    /// LPOS of no match at all.
+    /// LPOS with RANK 0.
     #[error(
         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start \
          from the end of the list"
     )]
     RankZero,
-    /// A COUNT of LPOS that is no number, or negative.
+    /// The COUNT of LPOS is negative or not an integer.
     #[error("ERR COUNT can't be negative")]
     NegativeCount,
-    /// A MAXLEN of LPOS that is no number, or negative.
+    /// The MAXLEN of LPOS is negative or not an integer.
     #[error("ERR MAXLEN can't be negative")]
     NegativeMaxLen,
-    /// A COUNT of LMPOP that is none, or not positive.
+    /// The COUNT of LMPOP is not a positive integer.
     #[error("ERR count should be greater than 0")]
     CountZero,
     /// COPY or MOVE of a key to itself.
     #[error("ERR source and destination objects are the same")]
     SameKey,
-    /// A database number that is no 32-bit integer.
+    /// A database number is not a 32-bit integer.
     #[error("ERR value is out of range, value must between -2147483648 and 2147483647")]
     NotInt32,
-    /// A database that there is not.
+    /// A database number is out of range.
     #[error("ERR DB index is out of range")]
     Database,
-    /// An argument of SWAPDB that is no 32-bit integer.
+    /// An argument of SWAPDB is not a 32-bit integer.
     #[error("ERR invalid {0} DB index")]
     SwapIndex(&'static str),
-    /// LCS of a value that is no string.
+    /// LCS of a value that is not a string.
     #[error("ERR The specified keys must contain string values")]
     LcsWrongType,
-    /// Both LEN and IDX.
+    /// LCS with both LEN and IDX.
     #[error("ERR If you want both the length and indexes, please just use IDX.")]
     LcsLenAndIdx,
     /// The table of LCS would be larger than [`VALUE_BYTES_MAX`](crate::VALUE_BYTES_MAX).
@@ -84,13 +84,13 @@ pub(crate) enum CommandError {
     /// An expiry that is not positive where it must be, or too far away to be stored.
     #[error("ERR invalid expire time in '{0}' command")]
     ExpireTime(&'static str),
-    /// An unknown option of EXPIRE and its kin.
+    /// An unknown option of a command in the EXPIRE family.
     #[error("ERR Unsupported option {}", .0.escape_ascii())]
     UnsupportedOption(Vec<u8>),
-    /// Options of EXPIRE and its kin that exclude each other.
+    /// NX together with XX, GT or LT, in the EXPIRE family.
     #[error("ERR NX and XX, GT or LT options at the same time are not compatible")]
     NxWithOther,
-    /// Options of EXPIRE and its kin that exclude each other.
+    /// GT together with LT, in the EXPIRE family.
     #[error("ERR GT and LT options at the same time are not compatible")]
     GtWithLt,
     /// The resulting value is longer than [`VALUE_BYTES_MAX`](crate::VALUE_BYTES_MAX).
@@ -99,94 +99,95 @@ pub(crate) enum CommandError {
     /// The key is longer than [`KEY_BYTES_MAX`](crate::KEY_BYTES_MAX); not in Redis, which allows 512 MiB.
     #[error("ERR key exceeds maximum allowed size ({} bytes)", crate::KEY_BYTES_MAX)]
     KeyTooLong,
-    /// The reply is longer than [`REPLY_BYTES_MAX`](crate::REPLY_BYTES_MAX); not in Redis, which cuts the client instead.
+    /// The reply is longer than [`REPLY_BYTES_MAX`](crate::REPLY_BYTES_MAX); not in Redis, which disconnects the client
+    /// instead.
     #[error("ERR the reply is too large; ask for fewer keys at once")]
     ReplyTooLong,
-    /// As [`Self::ReplyTooLong`], of KEYS and CLUSTER GETKEYSINSLOT.
+    /// The reply of KEYS or CLUSTER GETKEYSINSLOT is too long.
     #[error("ERR the reply is too large; use SCAN, or a narrower pattern")]
     KeysTooLong,
-    /// As [`Self::ReplyTooLong`], of elements of a collection.
+    /// A reply with elements of a collection is too long.
     #[error("ERR the reply is too large; ask for fewer elements at once, or use HSCAN or SSCAN")]
     ElementsTooLong,
-    /// The same of a list, which has no cursor.
+    /// A reply with elements of a list is too long. Lists have no SCAN command to suggest.
     #[error("ERR the reply is too large; ask for fewer elements at once")]
     ItemsTooLong,
-    /// A number of elements whose negation is no 64-bit integer.
+    /// An element count is `i64::MIN`, which cannot be negated.
     #[error("ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807")]
     NotLong,
-    /// A number of elements that no reply could hold twice.
+    /// An element count is so large that no reply could hold twice as many elements.
     #[error("ERR value is out of range")]
     OutOfRange,
-    /// A number of elements that is none, or negative.
+    /// An element count is negative or not an integer.
     #[error("ERR value is out of range, must be positive")]
     NotPositive,
-    /// The arguments of HEXPIRE and its kin.
+    /// Invalid arguments of a command in the HEXPIRE family.
     #[error("ERR {0}")]
     Fields(&'static str),
-    /// An unknown one among them.
+    /// An unknown argument of a command in the HEXPIRE family.
     #[error("ERR unknown argument: {}", .0.escape_ascii())]
     UnknownArgument(Vec<u8>),
-    /// The field to add to is no 64-bit integer.
+    /// The hash field to increment does not hold a 64-bit integer.
     #[error("ERR hash value is not an integer")]
     FieldNotInteger,
-    /// The field to add to is no number.
+    /// The hash field to increment does not hold a number.
     #[error("ERR hash value is not a float")]
     FieldNotFloat,
-    /// What is to be added to a field is infinite.
+    /// The increment for a hash field is infinite.
     #[error("ERR value is NaN or Infinity")]
     IncrementNotFinite,
-    /// A number of keys that is none, or not positive.
+    /// `numkeys` is not a positive integer.
     #[error("ERR numkeys should be greater than 0")]
     NoKeys,
-    /// More keys are announced than there are arguments.
+    /// `numkeys` exceeds the number of arguments.
     #[error("ERR Number of keys can't be greater than number of args")]
     TooManyKeys,
-    /// A LIMIT that is no number, or negative.
+    /// A LIMIT is negative or not an integer.
     #[error("ERR LIMIT can't be negative")]
     NegativeLimit,
-    /// Options of ZADD that exclude each other.
+    /// ZADD with both XX and NX.
     #[error("ERR XX and NX options at the same time are not compatible")]
     XxWithNx,
-    /// Options of ZADD that exclude each other.
+    /// ZADD with more than one of GT, LT and NX.
     #[error("ERR GT, LT, and/or NX options at the same time are not compatible")]
     GtLtNx,
     /// ZADD INCR of several members.
     #[error("ERR INCR option supports a single increment-element pair")]
     SeveralIncrements,
-    /// A score of infinity less infinity.
+    /// The new score would be NaN, as infinity minus infinity is.
     #[error("ERR resulting score is not a number (NaN)")]
     ScoreNaN,
-    /// A bound of scores that is none.
+    /// A bound of a score range is not a number.
     #[error("ERR min or max is not a float")]
     ScoreBound,
-    /// A bound of members that does not begin with `[` or `(`.
+    /// A bound of a lexicographical range does not start with `[` or `(`.
     #[error("ERR min or max not valid string range item")]
     MemberBound,
-    /// LIMIT of a range of numbers.
+    /// LIMIT with a range by rank.
     #[error("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")]
     LimitByNumber,
-    /// WITHSCORES of a range of members.
+    /// WITHSCORES with a lexicographical range.
     #[error("ERR syntax error, WITHSCORES not supported in combination with BYLEX")]
     ScoresByMember,
-    /// ZUNION and its kin of no key.
+    /// A command in the ZUNION family without input keys.
     #[error("ERR at least 1 input key is needed for '{0}' command")]
     NoInputKeys(&'static str),
-    /// A weight that is no number.
+    /// A weight is not a number.
     #[error("ERR weight value is not a float")]
     Weight,
-    /// The timeout of BLPOP and its kin.
+    /// The timeout of a blocking command is invalid.
     #[error("{}", .0.text())]
     Timeout(TimeoutError),
-    /// The arguments of a command on bits.
+    /// Invalid arguments of a bitmap command.
     #[error(transparent)]
     Bit(#[from] BitError),
-    /// A string that is no HyperLogLog.
+    /// The string is not a valid HyperLogLog.
     #[error(transparent)]
     Sketch(#[from] SketchError),
-    /// The arguments of a geo command.
+    /// Invalid arguments of a geo command.
     #[error(transparent)]
     Geo(#[from] GeoError),
-    /// SORT by something that is no number.
+    /// A numeric SORT met a value that is not a number.
     #[error("ERR One or more scores can't be converted into double")]
     SortScore,
     /// A pattern of SORT without the hash tag of the key.
@@ -194,10 +195,10 @@ pub(crate) enum CommandError {
         "ERR {0} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
     )]
     PatternSlot(&'static str),
-    /// The patterns of SORT find too much; not in Redis.
+    /// The patterns of SORT look up too many bytes; not in Redis.
     #[error("ERR the patterns of SORT find more than {} MiB; sort fewer elements at once", crate::MADE_BYTES_MAX >> 20)]
     SortTooLarge,
-    /// As [`Self::ReplyTooLong`], of DUMP.
+    /// The reply of DUMP is too long.
     #[error("ERR the reply is too large; copy the value in parts, with LRANGE, HSCAN, SSCAN or ZSCAN")]
     DumpTooLong,
     /// RESTORE of a key that exists.
@@ -209,10 +210,10 @@ pub(crate) enum CommandError {
     /// RESTORE with a negative IDLETIME.
     #[error("ERR Invalid IDLETIME value, must be >= 0")]
     IdleTime,
-    /// RESTORE with a FREQ that is no byte.
+    /// RESTORE with a FREQ outside 0 to 255.
     #[error("ERR Invalid FREQ value, must be >= 0 and <= 255")]
     Frequency,
-    /// RESTORE of what is no payload.
+    /// RESTORE with an invalid payload.
     #[error("ERR {0}")]
     Payload(PayloadError),
     /// RESTORE of a value that the store cannot hold.
@@ -221,19 +222,19 @@ pub(crate) enum CommandError {
     /// RESTORE of a payload that expands too far; not in Redis.
     #[error("ERR the payload, or a listpack in it, is too large; copy the value in parts")]
     RestoreTooLarge,
-    /// The arguments of SCAN, or a pattern.
+    /// Invalid arguments of SCAN, or an invalid pattern.
     #[error(transparent)]
     Scan(#[from] ScanError),
-    /// What only streams meet.
+    /// An error of a stream command.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// A whole text that repeats arguments, which need not be text.
+    /// A complete error text that quotes arguments, which need not be valid UTF-8.
     #[error("{}", .0.escape_ascii())]
     Quoting(Box<[u8]>),
-    /// No slot.
+    /// The slot number is invalid.
     #[error("ERR Invalid slot")]
     Slot,
-    /// No slot, or a negative number of keys.
+    /// The slot number is invalid, or the number of keys is negative.
     #[error("ERR Invalid slot or number of keys")]
     SlotOrCount,
     /// OBJECT FREQ under a policy that does not count uses.
@@ -248,10 +249,10 @@ pub(crate) enum CommandError {
          policies at runtime LRU and LFU data will take some time to adjust."
     )]
     IdleTimeNotTracked,
-    /// The key's slot is not one of this partition's: a mistake of the router, never the client's.
+    /// The key's slot belongs to another partition. This is a routing mistake, never the client's.
     #[error("ERR key belongs to another partition")]
     Misplaced,
-    /// A command that the keyspace does not execute, or a write sent to the reading door.
+    /// The store does not execute this command, or a write was passed in as a read.
     #[error("ERR command is not served here")]
     NotServed,
 }
@@ -277,6 +278,7 @@ impl CommandError {
         match self {
             // Redis echoes the option's own bytes, which need not be text.
             Self::UnsupportedOption(option) | Self::UnknownArgument(option) => {
+                // Line breaks would end the error reply early: drop trailing ones, and turn the others into spaces.
                 let end = option.iter().rposition(|b| !is_line_break(*b)).map_or(0, |last| last + 1);
                 let mut line = match self {
                     Self::UnknownArgument(_) => b"-ERR unknown argument: ".to_vec(),

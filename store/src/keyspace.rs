@@ -1,4 +1,8 @@
-//! The keyspace: the slots' tables and the counters over them.
+//! The keyspace of a partition: [`Store`], and the primitive operations on keys from which commands are built.
+//!
+//! Each database has one hash table per slot ([`slots`]). A command computes a key's [`KeyPlace`], looks up its record,
+//! and changes it through the methods here. They keep everything in step that depends on the records: the totals, a
+//! running snapshot, keyspace events, WATCH and the eviction queue.
 
 pub(crate) mod bucket;
 pub(crate) mod changes;
@@ -49,66 +53,72 @@ use crate::{
 /// The keyspace of the slots of one partition.
 ///
 /// # Invariants
-/// - Every record stands in the table of its key's slot in its database, under its key's hash, once.
+/// - Every record is stored exactly once: in its database, in the table of its key's slot, under its key's hash.
 /// - `len`, `logical_bytes`, `expires_len` and the counts of each table are the sums over the records.
-/// - A slot that a running snapshot has not written yet holds what it held when the snapshot began.
+/// - A slot that a running snapshot has not written yet still holds what it held when the snapshot started.
 ///
-/// Only `put`, `update`, `remove`, `flush` and `swap`, and what of them is for large collections, change the tables.
+/// Only `put`, `update`, `remove`, `flush` and `swap`, and their variants for large collections, change the tables.
 #[derive(Debug)]
 pub struct Store {
+    /// First slot of the partition.
     first: u16,
-    /// That of the command which is being applied.
+    /// Database of the command that is being applied.
     pub(crate) database: u8,
     /// The feature level of the entry that is being applied.
     pub(crate) level: u16,
-    /// The seed of the operation that is being applied: the version of the large collections that it changes.
+    /// Seed of the operation that is being applied. It becomes the version of the large collections that it changes.
     pub(crate) stamp: u64,
     databases: Databases,
-    /// Over all databases.
+    /// Sums over all databases.
     totals: Totals,
     pub(crate) usage: Usage,
     pub(crate) small_queue: SmallQueue,
     pub(crate) snapshot: Option<Snapshot>,
     pub(crate) garbage: Reclaim,
     pub(crate) changes: Changes,
-    /// Where compact collections are changed.
+    /// Reusable buffer in which compact collections are edited.
     pub(crate) memory: Vec<u8>,
-    /// Steps of a turn of the command that is being applied.
+    /// Work budget per turn for the command that is being applied, in steps.
     pub(crate) steps: usize,
     pub(crate) work: WorkCounters,
     pub(crate) counters: Counters,
+    /// Location of the current command's first key, if the caller has computed it already.
     pub(crate) located: Cell<Option<Located>>,
 }
 
-/// What lies on the way to a key's record. Each is found in the one before, so whoever asks for a later one that is not in a
-/// cache yet waits for memory (about 100 ns where keys are many). A caller with several keys fetches the first for all of
-/// them, then the second, and so on, and then executes: all of them wait together.
+/// One of the memory accesses that a key lookup makes.
+///
+/// Each stage's address is read from the previous stage, so prefetching a later stage blocks on memory if the earlier
+/// one is not cached yet (about 100 ns in a large keyspace). A caller with several keys prefetches the first stage for
+/// all of them, then the second, and so on, and only then executes the commands. The cache misses then overlap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PrefetchStage {
-    /// The slot.
+    /// The slot's entry in the database.
     Slot,
-    /// The part of its table that has the key.
+    /// The segment of the slot's hash table that holds the key.
     Segment,
-    /// The bucket where a search begins.
+    /// The bucket at which the lookup starts.
     Bucket,
-    /// The first record that a search would look at.
+    /// The first record that the lookup would compare.
     Record,
 }
 
 impl PrefetchStage {
-    /// All of them, in their order.
+    /// All stages, in lookup order.
     pub const ALL: [Self; 4] = [Self::Slot, Self::Segment, Self::Bucket, Self::Record];
-    /// All but the first, which needs no other one.
+    /// All stages that depend on an earlier one, in lookup order.
     pub const AFTER_SLOT: [Self; 3] = [Self::Segment, Self::Bucket, Self::Record];
 }
 
-/// Where a key stands, or would stand: what [`Store::prefetch`] takes. To fetch one of another keyspace does no harm.
+/// The database, table and hash of a key, whether the key exists or not. [`Store::prefetch`] takes it, and prefetching
+/// a location from another store is harmless.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyLocation(pub(crate) KeyPlace);
 
-/// Where a key stands, or would stand.
+/// The database, table and hash of a key, whether the key exists or not. [`KeyLocation`] is its public wrapper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeyPlace {
+    /// The key's slot, counted from the partition's first slot.
     table: u16,
     database: u8,
     /// The key's hash.
@@ -116,10 +126,10 @@ pub(crate) struct KeyPlace {
 }
 
 impl Store {
-    /// Makes an empty keyspace of the slots `first..=last`.
+    /// Creates an empty keyspace for the slots `first..=last`.
     ///
     /// # Panics
-    /// When `first..=last` is no range of slots.
+    /// If `first..=last` is not a valid range of slots.
     pub fn new(first: u16, last: u16) -> Self {
         assert!(first <= last, "the first slot is not after the last");
         assert!(last < SLOTS, "a slot is below {SLOTS}");
@@ -144,17 +154,17 @@ impl Store {
         }
     }
 
-    /// First slot.
+    /// First slot of the partition.
     pub fn first_slot(&self) -> u16 {
         self.first
     }
 
-    /// Last slot.
+    /// Last slot of the partition, inclusive.
     pub fn last_slot(&self) -> u16 {
         self.first + (self.databases.slots_len() - 1) as u16
     }
 
-    /// Number of keys of all databases; those that are past their expiry but not removed yet count.
+    /// Number of keys in all databases, including expired keys that have not been removed yet.
     pub fn len(&self) -> usize {
         self.totals.keys
     }
@@ -169,18 +179,19 @@ impl Store {
         self.totals.logical_bytes
     }
 
-    /// How much it may hold; see [`Store::is_full`].
+    /// The memory limit; see [`Store::is_full`].
     pub fn limit(&self) -> &MemoryLimit {
         &self.usage.limit
     }
 
-    /// Changes how much it may hold, and up to where its collections are compact: those that are there become large when they
-    /// are next written to. The caller keeps the limit: it is no part of the digest and of a snapshot.
+    /// Sets the memory limit and the size thresholds for compact collections. An existing collection that exceeds the
+    /// new thresholds is converted on its next write. The limit is not part of the digest or of a snapshot, so the
+    /// caller must persist it.
     pub fn set_limit(&mut self, limit: MemoryLimit) {
         self.usage.limit = limit;
     }
 
-    /// Up to where its collections are compact.
+    /// The sizes up to which collections use the compact encoding.
     pub fn thresholds(&self) -> &Thresholds {
         &self.usage.limit.thresholds
     }
@@ -190,15 +201,16 @@ impl Store {
         self.usage.limit.thresholds = thresholds;
     }
 
-    /// Whether a command that may need memory is to be refused: the limit is passed and no key may be evicted.
+    /// Whether commands that may need memory must be refused: the quota is exceeded and no key can be evicted.
     pub fn is_full(&self) -> bool {
         let MemoryLimit { quota_bytes, policy, .. } = self.usage.limit;
         let is_over = quota_bytes != 0 && quota_bytes < self.totals.logical_bytes;
         is_over && (!policy.evicts() || (policy.is_volatile() && self.totals.expires == 0))
     }
 
-    /// Whether a command that stores anew what is here is to be refused, though keys may be evicted: twice the limit is passed.
-    /// Whoever makes room for it does not know what the writes before it, which are still under way, give it to store.
+    /// Whether the store holds more than twice its quota. Commands that store a copy of existing data must then be
+    /// refused even though keys can be evicted: when the leader makes room for such a command, it cannot know how much
+    /// the earlier writes still in flight will add to the command's inputs.
     pub fn is_overfull(&self) -> bool {
         let quota_bytes = self.usage.limit.quota_bytes;
         quota_bytes != 0 && quota_bytes.saturating_mul(2) < self.totals.logical_bytes
@@ -209,28 +221,28 @@ impl Store {
         self.totals.expires
     }
 
-    /// Number of keys of one database, and of those that have an expiry.
+    /// Returns the number of keys in one database, and the number of them that have an expiry.
     pub fn lens_in(&self, database: u8) -> [usize; 2] {
         let totals = self.databases.totals(database);
         [totals.keys, totals.expires]
     }
 
-    /// Number of keys in a slot, of all databases; 0 for a slot of another partition.
+    /// Number of keys in a slot, over all databases; 0 for a slot of another partition.
     pub fn slot_len(&self, slot: u16) -> usize {
         self.databases.iter().map(|(database, _)| self.slot_len_in(database, slot)).sum()
     }
 
-    /// The same of one database.
+    /// Number of keys in a slot of one database; 0 for a slot of another partition.
     pub(crate) fn slot_len_in(&self, database: u8, slot: u16) -> usize {
         self.table(database, slot).map_or(0, |(tables, table)| tables.len_of(table))
     }
 
-    /// The first `max` keys of a slot in byte order, those of database 0. O(k + max log max), k = keys of the slot.
+    /// The first `max` keys of a slot of database 0, in byte order. O(k + max log max) for a slot with k keys.
     pub fn keys_in_slot(&self, slot: u16, max: usize) -> Vec<Vec<u8>> {
         self.slot_keys_in(0, slot, max)
     }
 
-    /// The same of any database.
+    /// Like [`Store::keys_in_slot`], in any database.
     pub(crate) fn slot_keys_in(&self, database: u8, slot: u16, max: usize) -> Vec<Vec<u8>> {
         let mut keys: Vec<&[u8]> = self.records_of_slot(database, slot).map(Record::key).collect();
         self.count_work(keys.len() * LOOKUP + keys.len().min(max) * WRITE);
@@ -261,10 +273,10 @@ impl Store {
         digests.fold(0, u64::wrapping_add)
     }
 
-    /// Removes a key when its expiry is exactly `expires_at_ms`, or else some of its fields that are due by then; returns
-    /// whether it did.
+    /// Removes a key if its expiry is exactly `expires_at_ms`. Otherwise removes some of its hash fields that have
+    /// expired by that time. Returns whether anything was removed.
     ///
-    /// The condition lets a SET, EXPIRE or PERSIST that was committed in between win.
+    /// The condition lets a SET, EXPIRE or PERSIST win that was committed after the leader found the key expired.
     pub fn expire<'a>(&mut self, name: impl Into<Name<'a>>, expires_at_ms: u64) -> bool {
         let name = name.into();
         let Ok(place) = self.locate(name) else { return false };
@@ -273,8 +285,11 @@ impl Store {
             || self.find_at(place, name.key).is_some_and(|at| self.sweep(place, name.key, at, expires_at_ms))
     }
 
-    /// Up to `max` keys that are due at `now_ms`, the longest overdue first, for the leader to propose. O(1) when
-    /// nothing is due. Behind them stand hashes with due fields, one with many several times; they get half of the places at least.
+    /// Returns up to `max` keys that have expired at `now_ms`, oldest expiry first, for the leader to propose. O(1) if
+    /// nothing has expired.
+    ///
+    /// Hashes with expired fields follow the keys, and may take at least half of the `max` entries. A hash with many
+    /// expired fields is listed several times.
     pub fn due(&self, now_ms: u64, max: usize) -> Vec<ExpiredKey> {
         let hashes: Vec<_> = self.due_hashes(now_ms).take(max).collect();
         if self.totals.expires == 0 {
@@ -287,28 +302,28 @@ impl Store {
             .collect()
     }
 
-    /// Does up to `max` small steps to give memory back, of flushed tables and of pages with few records; returns whether
-    /// more is to be done. Writes do some steps as well; a worker calls this when it is idle. Changes nothing that can be
-    /// observed.
+    /// Does up to `max` small steps of freeing garbage, such as flushed tables, and of defragmenting sparse pages.
+    /// Returns whether work remains. A worker calls this when it is idle; writes also do a few steps. It has no
+    /// observable effect.
     pub fn reclaim(&mut self, max: usize) -> bool {
         let tidy = |database: &mut Database| (0..max).all(|_| database.tables.tidy(Tidiness::Idle));
         self.garbage.step_at_rest(max) || self.databases.iter_mut().any(tidy)
     }
 
-    /// Where a key's record would stand; `None` when its slot is of another partition.
+    /// Computes the location of a key; `None` if its slot belongs to another partition.
     pub fn key_location<'a>(&self, name: impl Into<Name<'a>>) -> Option<KeyLocation> {
         let name = name.into();
         self.key_location_in(slot_of(name.key).0, name)
     }
 
-    /// The same for a key whose slot is known.
+    /// Like [`Store::key_location`], for a key whose slot is already known.
     #[inline]
     pub fn key_location_in(&self, slot: u16, name: Name<'_>) -> Option<KeyLocation> {
         let table = slot.checked_sub(self.first).filter(|i| usize::from(*i) < self.databases.slots_len())?;
         Some(KeyLocation(KeyPlace { table, database: name.database, hash: hash_key(name.key) }))
     }
 
-    /// Has the processor fetch one thing on the way to a key's record. Changes nothing.
+    /// Prefetches one stage of a key's lookup into the CPU cache. Changes nothing.
     #[inline(always)]
     pub fn prefetch(&self, KeyLocation(place): KeyLocation, stage: PrefetchStage) {
         if let Some(tables) = self.tables(place.database)
@@ -321,7 +336,7 @@ impl Store {
     /// Checks every invariant of the type. O(n log n); for tests.
     ///
     /// # Panics
-    /// When one does not hold.
+    /// If an invariant does not hold.
     pub fn check_invariants(&self) {
         let mut totals = Totals::default();
         for (number, database) in self.databases.iter() {
@@ -363,10 +378,10 @@ impl Store {
         assert_eq!(*totals, sums, "the counters are the sums over the records");
     }
 
-    /// Where a name stands or would stand.
+    /// Computes the place of a key, or reuses the one that the caller passed in with the command.
     ///
     /// # Errors
-    /// Its slot is not one of this partition's.
+    /// The key's slot belongs to another partition.
     #[inline]
     pub(crate) fn locate(&self, name: Name<'_>) -> Result<KeyPlace, CommandError> {
         match self.located.get().and_then(|located| located.place_of(name)) {
@@ -375,19 +390,19 @@ impl Store {
         }
     }
 
-    /// Where `key` stands or would stand in the database of the command that is being applied.
+    /// Computes the place of `key` in the database of the command that is being applied.
     ///
     /// # Errors
-    /// Its slot is not one of this partition's.
+    /// The key's slot belongs to another partition.
     #[inline]
     pub(crate) fn place(&self, key: &[u8]) -> Result<KeyPlace, CommandError> {
         self.locate(Name { key, database: self.database })
     }
 
-    /// Where a key that may be created stands or would stand.
+    /// Like [`Store::place`], for a key that the command may create.
     ///
     /// # Errors
-    /// It is too long, or its slot is not one of this partition's.
+    /// The key is too long, or its slot belongs to another partition.
     #[inline]
     pub(crate) fn place_for_write(&self, key: &[u8]) -> Result<KeyPlace, CommandError> {
         if key.len() > KEY_BYTES_MAX {
@@ -396,31 +411,31 @@ impl Store {
         self.place(key)
     }
 
-    /// The record of a key, past its expiry or not.
+    /// Looks up the record of a key, even if it has expired.
     #[inline]
     pub(crate) fn find(&self, place: KeyPlace, key: &[u8]) -> Option<Record<'_>> {
         let tables = self.tables(place.database)?;
         tables.find(place.table(), place.hash, key).map(|at| tables.record(at))
     }
 
-    /// The same by its name; none is of another partition.
+    /// Looks up a record by name, even if it has expired. `None` also for a key of another partition.
     pub(crate) fn record_of(&self, name: Name<'_>) -> Option<Record<'_>> {
         self.find(self.locate(name).ok()?, name.key)
     }
 
-    /// The record of a key that is about to be written; removes it when it is past its expiry.
+    /// Looks up the record of a key that is about to be written. An expired key is removed, and `None` is returned.
     pub(crate) fn touch(&mut self, place: KeyPlace, key: &[u8], now_ms: u64) -> Option<Record<'_>> {
         self.touch_at(place, key, now_ms).map(|at| self.record(place, at))
     }
 
-    /// The same for a write that returns the value: that is a hit or a miss.
+    /// Like [`Store::touch`], for a write that returns the value and therefore counts as a hit or a miss.
     pub(crate) fn touch_to_read(&mut self, place: KeyPlace, key: &[u8], now_ms: u64) -> Option<Record<'_>> {
         let at = self.touch_at(place, key, now_ms);
         self.count_lookup(at.is_some());
         at.map(|at| self.record(place, at))
     }
 
-    /// Where that record stands.
+    /// Like [`Store::touch`], but returns the record's position.
     pub(crate) fn touch_at(&mut self, place: KeyPlace, key: &[u8], now_ms: u64) -> Option<RecordPosition> {
         self.count_key(key);
         let tables = self.tables(place.database)?;
@@ -432,24 +447,24 @@ impl Store {
         Some(at)
     }
 
-    /// Counts the use of a record by a command that writes, even if it changes nothing there.
+    /// Counts a use of a record by a write command, even if the command leaves the record unchanged.
     pub(crate) fn count_use(&self, record: Record<'_>) {
         record.set_mark(self.usage.used_mark(record.mark(), self.usage.log_time_ms));
     }
 
-    /// The record that stands there.
+    /// The record at a position that a lookup has just returned.
     #[inline]
     pub(crate) fn record(&self, place: KeyPlace, at: RecordPosition) -> Record<'_> {
         self.tables(place.database).expect("a record was found there").record(at)
     }
 
-    /// Inserts a record or replaces the one of its key.
+    /// Inserts a record, or replaces the existing record of its key.
     pub(crate) fn put(&mut self, place: KeyPlace, content: Content<'_>) {
         self.count_key(content.name.key);
         self.put_at(place, self.find_at(place, content.name.key), content);
     }
 
-    /// The same where the record of its key was just found, or none.
+    /// Like [`Store::put`], without a second lookup. `at` is the key's current position, or `None` if the key is new.
     pub(crate) fn put_at(&mut self, place: KeyPlace, at: Option<RecordPosition>, content: Content<'_>) {
         debug_assert_eq!(
             at,
@@ -465,6 +480,7 @@ impl Store {
             let old = database.tables.record(at);
             let (mark, is_large) = (old.mark(), old.is_large());
             database.recount(&mut self.totals, Totals::of(old), new);
+            // The old record holds the only reference to its large collection, so detach that before overwriting it.
             if is_large {
                 self.garbage.release(&mut database.tables, at);
             }
@@ -481,7 +497,7 @@ impl Store {
         database.tables.tidy(Tidiness::Busy);
     }
 
-    /// The same for a large collection.
+    /// Like [`Store::put_at`], for a large collection. The record holds only the collection's number.
     pub(crate) fn put_large(
         &mut self,
         place: KeyPlace,
@@ -498,13 +514,14 @@ impl Store {
         let number = database.tables.insert_large(large).to_le_bytes();
         let name = place.name(key);
         self.put_at(place, at, Content { name, kind, is_large: true, value: &number, expires_at_ms });
+        // `put_at` may have moved the record, so its position is looked up again.
         if is_timed && let Some(at) = self.find_at(place, key) {
             self.databases.open(place.database).tables.note_fields(at, false);
         }
     }
 
-    /// Has `change` change a large collection where it stands, as a new version of it unless it says that nothing changed.
-    /// Does nothing where there is none. The caller tells of the change.
+    /// Calls `change` on a large collection in place. If it returns `true`, the collection gets a new version. Does
+    /// nothing if the record is not a large collection. The caller records the keyspace event.
     pub(crate) fn update_large(
         &mut self,
         place: KeyPlace,
@@ -528,11 +545,12 @@ impl Store {
         self.count_use(self.record(place, at));
     }
 
-    /// Has the target hold what the source holds, and expire when it does. Does nothing without a source.
+    /// Copies the source's value and expiry to the target. Does nothing if the source does not exist.
     pub(crate) fn copy(&mut self, (from, source): (KeyPlace, &[u8]), (to, target): (KeyPlace, &[u8])) {
         let Some(record) = self.find(from, source) else { return };
         let expires_at_ms = record.expires_at_ms();
         if let Some(large) = record.large() {
+            // The copy shares the source's tree, which is copied on write.
             let large = Large { stamp: self.stamp, body: large.body.share() };
             return self.put_large(to, self.find_at(to, target), target, large, expires_at_ms);
         }
@@ -542,19 +560,19 @@ impl Store {
         self.put(to, content);
     }
 
-    /// As [`Store::copy`], and removes the source, which meets `event`.
+    /// Like [`Store::copy`], but also removes the source and records `event` for it.
     pub(crate) fn rename(&mut self, event: Event, (from, source): (KeyPlace, &[u8]), to: (KeyPlace, &[u8])) {
         self.changes.push(event, from.name(source));
         self.copy((from, source), to);
         self.take_away(from, source);
     }
 
-    /// Makes room in a slot without keys for so many that come now.
+    /// Preallocates an empty slot's table for `keys` keys that are about to be inserted.
     pub(crate) fn reserve(&mut self, place: KeyPlace, keys: u32) {
         self.databases.open(place.database).tables.reserve(place.table(), keys);
     }
 
-    /// Appends to a value. Does nothing without a record.
+    /// Appends to a string value. Does nothing if the key does not exist.
     pub(crate) fn append(&mut self, place: KeyPlace, key: &[u8], suffix: &[u8]) {
         self.changes.push_written(place.name(key));
         self.update(place, key, |tables, at, mark| {
@@ -565,7 +583,8 @@ impl Store {
         });
     }
 
-    /// Overwrites a value from `offset` on, behind zero bytes where it ends before. Does nothing without a record.
+    /// Overwrites a string value from `offset` on, padding it with zero bytes if it is shorter. Does nothing if the key
+    /// does not exist.
     pub(crate) fn overwrite(&mut self, place: KeyPlace, key: &[u8], offset: usize, patch: &[u8]) {
         self.changes.push_written(place.name(key));
         self.update(place, key, |tables, at, mark| {
@@ -573,7 +592,7 @@ impl Store {
         });
     }
 
-    /// Changes when a key expires. Does nothing without a record.
+    /// Sets or clears a key's expiry. Does nothing if the key does not exist.
     pub(crate) fn set_expiry(&mut self, place: KeyPlace, key: &[u8], expires_at_ms: Option<u64>) {
         let event = if expires_at_ms.is_some() { Event::Expire } else { Event::Persist };
         self.changes.push(event, place.name(key));
@@ -582,7 +601,8 @@ impl Store {
         });
     }
 
-    /// Changes a record in place, but not its key; `change` gets its place and its new mark.
+    /// Changes a record in place. `change` receives the record's position and new usage mark, and must not alter the
+    /// key.
     fn update(
         &mut self,
         place: KeyPlace,
@@ -595,11 +615,12 @@ impl Store {
         let old = database.tables.record(at);
         let (mark, old) = (old.mark(), Totals::of(old));
         change(&mut database.tables, at, self.usage.used_mark(mark, self.usage.log_time_ms));
+        // The change may have moved the record to an allocation of another size.
         let at = database.tables.find(place.table(), place.hash, key).expect("its key is the same");
         let new = Totals::of(database.tables.record(at));
         database.recount(&mut self.totals, old, new);
         database.tables.tidy(Tidiness::Busy);
-        // A long record stays where it is, so only what it grows by is written.
+        // A long record is changed in place, so only its growth counts as written.
         self.count_key(key);
         self.count_work(
             WRITE + new.logical_bytes.saturating_sub(old.logical_bytes) as usize / BYTES_PER_STEP,
@@ -611,7 +632,7 @@ impl Store {
         self.remove_as(Event::Del, place, key)
     }
 
-    /// The same for another reason than a command's.
+    /// Like [`Store::remove`], but records `event`, such as an expiry or an eviction, instead of a deletion.
     pub(crate) fn remove_as(&mut self, event: Event, place: KeyPlace, key: &[u8]) -> bool {
         let is_removed = self.take_away(place, key);
         if is_removed {
@@ -621,6 +642,7 @@ impl Store {
         is_removed
     }
 
+    /// Removes a key without recording an event; returns whether it existed.
     fn take_away(&mut self, place: KeyPlace, key: &[u8]) -> bool {
         let Some(at) = self.find_at(place, key) else { return false };
         self.count_work(WRITE);
@@ -638,24 +660,25 @@ impl Store {
         true
     }
 
-    /// Removes every key of a database. O(1): its tables are moved away and freed later.
+    /// Removes every key of a database. O(1): its tables are detached, and freed later.
     pub(crate) fn flush(&mut self, number: u8) {
         let Some(database) = self.databases.take(number) else { return };
         self.totals.replace(database.totals, Totals::NONE);
         if database.totals.keys != 0 {
             self.changes.push_turnover(number, false);
         }
-        // Where most keys went, eviction would look in vain for most newcomers.
+        // If most keys are gone, most entries of the small queue are stale, and eviction would look them up in vain.
         if self.totals.keys <= database.totals.keys {
             self.small_queue.clear();
         }
+        // A running snapshot that still has to write this database takes over the tables, instead of copying them.
         match &mut self.snapshot {
             Some(snapshot) if snapshot.needs(number) => snapshot.freeze(number, database.tables),
             _ => self.garbage.push_tables(database.tables),
         }
     }
 
-    /// Has each of two databases hold what the other one held. O(1).
+    /// Swaps the contents of two databases. O(1).
     pub(crate) fn swap(&mut self, one: u8, other: u8) {
         if one == other {
             return;
@@ -669,12 +692,13 @@ impl Store {
         }
     }
 
-    /// Number of keys that eviction may take.
+    /// Number of keys that the eviction policy may evict.
     pub(crate) fn candidates_len(&self) -> usize {
         self.totals.candidates(self.usage.limit.policy)
     }
 
-    /// The records that stand at a place that was packed, in any database: it may have been swapped since.
+    /// The records that match a [packed place](KeyPlace::packed). All databases are searched, because they may have
+    /// been swapped since the place was packed.
     pub(crate) fn records_at(&self, packed: u64) -> impl Iterator<Item = NamedRecord<'_>> {
         self.databases.iter().filter_map(move |(database, Database { tables, .. })| {
             let record = tables.with_hash((packed >> 8) as u16 as usize, packed, KeyPlace::PACKED)?;
@@ -687,8 +711,8 @@ impl Store {
         self.table(database, slot).into_iter().flat_map(|(tables, table)| tables.records_of(table))
     }
 
-    /// The records of a slot whose hash is `from` or more, and some others, in portions of some tens: all hashes of a
-    /// portion are less than those of the next one.
+    /// Iterates over a slot's records in groups of a few dozen, starting with the group that covers the hash `from`.
+    /// That group may include lower hashes. All hashes in a group are less than those in the next group.
     pub(crate) fn portions_of_slot(
         &self,
         database: u8,
@@ -709,7 +733,7 @@ impl Store {
         self.tables(place.database)?.find(place.table(), place.hash, key)
     }
 
-    /// Has a running snapshot write the slot out before it changes.
+    /// Must precede every change to a slot: a running snapshot that has not reached the slot yet serialises it now.
     #[inline]
     fn before_write(&mut self, place: KeyPlace) {
         if let Some(snapshot) = &mut self.snapshot {
@@ -722,7 +746,8 @@ impl Store {
         self.databases.get(database).map(|database| &database.tables)
     }
 
-    /// The tables of a database and the number of a slot among them; `None`: there are none, or it is of another partition.
+    /// The tables of a database, and a slot's index in them. `None` if the database has no tables, or the slot belongs
+    /// to another partition.
     fn table(&self, database: u8, slot: u16) -> Option<(&SlotTables, usize)> {
         let (tables, table) = (self.tables(database)?, usize::from(slot.checked_sub(self.first)?));
         (table < tables.slots_len()).then_some((tables, table))
@@ -730,10 +755,10 @@ impl Store {
 }
 
 impl KeyPlace {
-    /// The bits of the hash that are kept by [`KeyPlace::packed`]: all by which it is looked up.
+    /// The bits of the hash that [`KeyPlace::packed`] keeps. They include all bits that a table lookup uses.
     const PACKED: u64 = !0xffff00;
 
-    /// The place in 8 bytes, less the database and some bits of the hash.
+    /// Packs the place into 8 bytes. The database is dropped, and the table replaces 16 bits of the hash.
     pub(crate) fn packed(self) -> u64 {
         self.hash & Self::PACKED | u64::from(self.table) << 8
     }
@@ -743,7 +768,7 @@ impl KeyPlace {
         Self { database, ..self }
     }
 
-    /// The name of the key that it is the place of.
+    /// Combines `key` with the database of this place.
     #[inline]
     pub(crate) fn name(self, key: &[u8]) -> Name<'_> {
         Name { key, database: self.database }
@@ -761,10 +786,10 @@ mod tests {
     use super::*;
     use crate::commands::testing::{START_MS, Session};
 
-    /// Two keys of 16 bytes with one hash and one slot.
+    /// Returns two keys of 16 bytes with the same hash and the same slot.
     ///
-    /// XXH3 of 9 to 16 bytes adds `hi + swap(lo)` and the folded product `lo * hi` of the masked halves before its final
-    /// mix; with `lo = 0` only `hi` is left, so that any other key's sum can be met.
+    /// For 9 to 16 bytes, XXH3 adds `hi + swap(lo)` and the folded product `lo * hi` of the masked halves before its
+    /// final mix. With `lo = 0` only `hi` remains, so it can be chosen to match the sum of any other key.
     fn colliding_keys() -> (Vec<u8>, Vec<u8>) {
         const SECRET: [u64; 4] =
             [0x1f67_b3b7_a4a4_4072, 0x78e5_c0cc_4ee6_79cb, 0x2172_ffcc_7dd0_5a82, 0x8e24_43f7_7446_08b8];

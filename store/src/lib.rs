@@ -1,17 +1,31 @@
 //! The keyspace of one partition: records, command execution, expiry and snapshots.
 //!
-//! Deterministic and without I/O: no clock, no randomness, no memory pressure and no iteration order of a hash table
-//! ever reaches a reply, a digest or a snapshot. The same calls on two stores give the same bytes.
+//! The store is the state machine that Raft replicates, so it is deterministic and does no I/O. No clock, random
+//! source, memory pressure or iteration order of a hash table ever affects a reply, a digest or a snapshot. The same
+//! calls on two stores produce the same bytes.
 //!
-//! - [`Store::apply`]: the one door through which commands change the keyspace; called for each committed log entry.
-//! - [`Store::read`]: commands that change nothing.
-//! - [`Store::apply_begin`], [`Store::read_begin_in`], [`Task`]: the same in several turns, where they take long.
-//! - [`Store::expire`], [`Store::due`]: removal of keys whose time has come, proposed by the leader.
-//! - [`Store::evict`], [`Store::victims`]: removal of keys to make room, proposed by the leader.
-//! - [`Store::track`], [`Store::has_changed`]: whether a key has changed since a log index, for WATCH.
-//! - [`Store::snapshot_begin`], [`Restorer`]: the state as bytes, slot by slot, while writes go on.
+//! - [`Store::apply`] executes a committed command. It is the only way in which commands change the keyspace.
+//! - [`Store::read_begin_in`] executes a read-only command outside the log.
+//! - [`Store::apply_begin`] and [`Store::read_begin_in`] return a [`Task`] if a command must be spread over several
+//!   turns.
+//! - [`Store::due`] finds expired keys for the leader to propose, and [`Store::expire`] applies their deletion.
+//! - [`Store::victims`] chooses keys to evict for the leader to propose, and [`Store::evict`] applies their deletion.
+//! - [`Store::track`] and [`Store::has_changed`] report whether a key has changed since a log index, for WATCH.
+//! - [`Store::snapshot_begin`] serialises the state slot by slot while writes continue, and [`Restorer`] loads it.
 //!
-//! What is deliberately absent: types other than strings, hashes, sets, lists, sorted sets and streams.
+//! The supported types are strings, hashes, sets, lists, sorted sets and streams. Others are left out deliberately.
+//!
+//! | module | content |
+//! | --- | --- |
+//! | `apply` | the entry points for writes and reads |
+//! | `commands` | the commands, in Redis's groups |
+//! | `keyspace` | databases, hash tables, expiry, keyspace events and WATCH |
+//! | `record` | the layout of a key with its value, and the allocator for it |
+//! | `types`, `tree` | the collection types, and the B+tree that holds large collections |
+//! | `eviction` | `maxmemory` and its policies |
+//! | `snapshot` | writing and restoring snapshots |
+//! | `task` | commands that run over several turns, and the counting of work |
+//! | `number` | parsing and formatting of numbers exactly as in Redis |
 
 mod apply;
 mod commands;
@@ -44,15 +58,16 @@ pub use task::Task;
 pub use types::Thresholds;
 pub use types::stream::{GroupState, StreamId};
 
-/// Longest key that a write accepts, bytes. Longer ones are refused, so that a record's header stays small and an index
-/// or a reply of keys stays bounded; reads of longer keys find nothing.
+/// Maximum length of a key that a write accepts, in bytes. The limit keeps a record's header small, and bounds an index
+/// or a reply of keys. Reads of longer keys find nothing.
 pub const KEY_BYTES_MAX: usize = u16::MAX as usize;
 
-/// Longest reply of one command, bytes: more fits no frame between a node and a proxy.
+/// Maximum size of one command's reply, in bytes. A larger reply would not fit into a frame between a node and a proxy.
 pub const REPLY_BYTES_MAX: usize = 48 << 20;
 
-/// Longest value, bytes; the same as the largest bulk string that a client may send.
+/// Maximum length of a value, in bytes. It equals the largest bulk string that a client may send.
 pub const VALUE_BYTES_MAX: usize = 32 << 20;
 
-/// Most bytes that one command makes out of little: RESTORE of a compressed payload, SORT of what its patterns find.
+/// Maximum number of bytes into which one command may expand a small input: RESTORE of a compressed payload, or SORT
+/// with the values that its patterns look up.
 const MADE_BYTES_MAX: usize = 512 << 20;
