@@ -1,20 +1,21 @@
-//! One scripted life of a log and its snapshots, crashed after every single operation of the disk, in every way that
-//! [`CrashImage`] names; then recovery, crashed after every operation of its own.
+//! Runs one scripted workload on a log and its snapshots, and crashes it after every disk operation with every
+//! [`CrashImage`]. Recovery is then crashed after each of its own operations too.
 //!
-//! The script does what a worker does: appends of several groups in one write, hard states, conflicting entries, changes
-//! of segments, own and received snapshots with their marks, old segments rewritten and removed, the end of a replica.
+//! The script does what a worker does. It appends for several groups in one write, stores hard states, replaces
+//! conflicting entries, starts new segments, takes and receives snapshots, rewrites and deletes old segments, and
+//! removes a replica.
 
 use super::tests::{Model, entry, maintain, options};
 use super::*;
 
-/// Groups of the script.
+/// Number of groups in the script.
 const GROUPS: u16 = 3;
-/// Few, so that many segments begin, die, and are rewritten.
+/// Small, so that many segments are started, die and are rewritten.
 const SEGMENT_BYTES: u64 = 500;
-/// Rounds of the script; the second one meets what the first one left.
+/// Rounds of the script. Later rounds run on what the earlier ones left.
 const ROUNDS: u64 = 3;
 
-/// A log, its snapshots, and the states that each of its writes should leave.
+/// A log, its snapshots, and the expected state after each of its writes.
 struct Life {
     log: Log<MemDisk>,
     files: SnapshotFiles<MemDisk>,
@@ -23,7 +24,7 @@ struct Life {
     history: Vec<Model>,
     /// The last write that a finished sync made durable.
     durable: u64,
-    /// Snapshots (group, index) that a finished job made durable, of groups that are still there.
+    /// The index of the last durable snapshot of each group that still exists.
     snapshots: BTreeMap<u16, u64>,
 }
 
@@ -74,7 +75,7 @@ impl Life {
         Ok(())
     }
 
-    /// What the worker does ten times a second.
+    /// Runs the maintenance that a worker does ten times a second.
     fn maintain(&mut self) -> Result<(), LogError> {
         let before = self.log.written();
         let result = maintain(&mut self.log);
@@ -85,7 +86,7 @@ impl Life {
         self.sync()
     }
 
-    /// A snapshot of `group` at `index`, then the mark that relies on it.
+    /// Takes or receives a snapshot of `group` at `index`, then writes the snapshot point that relies on it.
     fn snapshot(&mut self, group: u16, index: u64, is_received: bool) -> Result<(), LogError> {
         let term = self.staged[&group].entries.get(&index).map_or(9, |entry| entry.term);
         let conf = Bytes::from_static(b"members");
@@ -148,7 +149,7 @@ impl Life {
             }
             self.write()?;
             self.sync()?;
-            // Two writes that no sync covers yet, in two segments, and entries that replace others.
+            // Make two unsynced writes in two segments, with entries that replace others.
             let last = self.staged[&1].last();
             self.append(1, last, 4, term + 1)?;
             self.write()?;
@@ -169,7 +170,7 @@ impl Life {
         Ok(())
     }
 
-    /// What must hold of a disk after a crash.
+    /// Recovers `disk` after a crash and asserts every guarantee. Returns the number of the last recovered write.
     fn check(&self, disk: &MemDisk, context: &str) -> u64 {
         let (log, recovered) = match Log::open(disk.clone(), options(SEGMENT_BYTES)) {
             Ok(opened) => opened,
@@ -209,7 +210,8 @@ impl Life {
 }
 
 impl Life {
-    /// What recovery left of the files must not be taken for more than it is, behind the next write.
+    /// Checks that the log survives one more write and a restart, so that nothing left over from the crash is mistaken
+    /// for valid data.
     fn check_goes_on(mut disk: MemDisk, now: u64, context: &str) {
         let (mut log, _) = Log::open(disk.clone(), options(SEGMENT_BYTES)).expect("it has opened before");
         log.stage_entries(9, &[entry(1, 1, "")]).expect("a new group");
@@ -223,14 +225,15 @@ impl Life {
     }
 }
 
-/// The life up to the moment in which the power goes off, `ops` operations after its begin; whether that came.
+/// Runs the script until the power fails after `ops` operations. The flag tells whether it failed before the script
+/// ended.
 fn life_until(ops: u64) -> (Option<Life>, MemDisk, bool) {
     let disk = MemDisk::new();
     disk.power_off_after(ops);
     let Ok(mut life) = Life::begin(&disk) else { return (None, disk, true) };
     let result = life.live();
     let is_cut = result.is_err();
-    // The writes that a failed `write` may have left in the file count as neither made nor lost.
+    // A failed `write` may or may not have reached the file, so recovery may return its state too.
     life.history.push(life.staged.clone());
     (Some(life), disk, is_cut)
 }
@@ -250,7 +253,7 @@ fn a_crash_after_any_operation_in_any_way_loses_nothing_durable() {
                 assert!(opened.is_ok_and(|(_, groups)| groups.is_empty()), "{context}");
                 continue;
             };
-            // Recovery, cut after each of its own operations, in two ways, and then as a whole.
+            // Interrupt recovery after each of its operations, by a kill and by a power loss, then let it finish.
             for steps in 0.. {
                 let mut cut = disk.fork();
                 cut.power_off_after(steps);
@@ -272,7 +275,7 @@ fn a_crash_after_any_operation_in_any_way_loses_nothing_durable() {
             assert_eq!(life.check(&twice, &context), now, "{context}: what was recovered is durable");
             lossy += u64::from(now < life.log.written());
         }
-        // A process that ends alone loses no write.
+        // A process crash alone loses no write.
         if let Some(life) = &life {
             let mut killed = disk.fork();
             killed.kill();
@@ -287,7 +290,7 @@ fn a_crash_after_any_operation_in_any_way_loses_nothing_durable() {
     assert!(1000 < crashes && 100 < lossy && 1000 < again, "the script reaches what it tests");
 }
 
-/// A sync fails, so the process ends; the next one reads what the system still holds for written.
+/// A sync fails and the process exits. The next process reads data that the kernel still caches but never wrote.
 #[test]
 fn what_a_restart_reads_after_a_failed_sync_is_durable_before_it_counts() {
     let (mut failures, mut rescued) = (0, 0);
@@ -295,7 +298,7 @@ fn what_a_restart_reads_after_a_failed_sync_is_durable_before_it_counts() {
         let mut disk = MemDisk::new();
         disk.fail_sync_after(syncs);
         let Ok(mut life) = Life::begin(&disk) else {
-            // Nothing was written yet: the next process begins with what is there.
+            // Nothing was written yet, so the next process starts with whatever is there.
             disk.kill();
             let mut life = Life::begin(&disk).expect("the disk works again");
             life.append(1, 1, 3, 1).and_then(|()| life.write()).expect("the disk works");
@@ -310,7 +313,7 @@ fn what_a_restart_reads_after_a_failed_sync_is_durable_before_it_counts() {
         failures += 1;
         life.history.push(life.staged.clone());
         for image in CrashImage::ALL {
-            // Also when the first sync of the next process tells of the failure once more, and that one ends, too.
+            // Also cover a next process whose first sync reports the failure again, so that it exits too.
             for fails_again in [false, true] {
                 let context = format!("failure of sync {syncs}, {image:?}, {fails_again}");
                 let mut disk = disk.fork();

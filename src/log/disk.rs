@@ -1,7 +1,7 @@
-//! What the log needs of a folder: the [`Disk`] trait, and [`FsDisk`], the real one.
+//! The file operations that the log needs: the [`Disk`] trait, and [`FsDisk`], which implements it on a real folder.
 //!
-//! The twin in memory, with crash images and failure injection, is [`MemDisk`](super::MemDisk).
-//! A disk is a flat folder: names are file names without separators, made by this module only.
+//! [`MemDisk`](super::MemDisk) implements it in memory, with simulated crashes and injected failures. A disk is a flat
+//! folder: its names contain no separators, and only the log module creates them.
 
 use super::names;
 use crate::failpoint::{note, note_sync, note_write};
@@ -20,111 +20,111 @@ use std::thread::JoinHandle;
 
 /// A folder that holds the log and the snapshots of one worker.
 ///
-/// A clone is another handle of the same folder. Nothing here is durable until it is synced: the data of a
-/// file by [`DiskFile::sync`], the creation, renaming and removal of names by [`Disk::sync_folder`].
+/// A clone is another handle to the same folder. Nothing is durable until it is synced: a file's data by
+/// [`DiskFile::sync`], and the creation, renaming and removal of names by [`Disk::sync_folder`].
 pub trait Disk: Clone + fmt::Debug + Send + 'static {
-    /// A handle of one file of this folder.
+    /// A handle to one file in this folder.
     type File: DiskFile;
 
-    /// Creates the empty file `name`, open for reading and writing; one that was there is replaced by it.
+    /// Creates the empty file `name` for reading and writing, replacing any existing file of that name.
     ///
     /// # Errors
-    /// Whatever the system reports.
+    /// Any error of the operating system.
     fn create(&self, name: &str) -> io::Result<Self::File>;
 
     /// Opens the existing file `name` for reading and writing.
     ///
     /// # Errors
-    /// [`io::ErrorKind::NotFound`], or whatever the system reports.
+    /// [`io::ErrorKind::NotFound`], or any other error of the operating system.
     fn open(&self, name: &str) -> io::Result<Self::File>;
 
-    /// Renames `from` to `to`, replacing a file of that name in one step.
+    /// Renames `from` to `to`, atomically replacing any file of that name.
     ///
     /// # Errors
-    /// Whatever the system reports.
+    /// Any error of the operating system.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Removes the name `name`; handles that are open keep reading the file. Its room may become free only a moment later.
+    /// Removes the name `name`. Open handles can still read the file, and its space may be freed only a little later.
     ///
     /// # Errors
-    /// Whatever the system reports.
+    /// Any error of the operating system.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Returns the names of all files, sorted.
     ///
     /// # Errors
-    /// Whatever the system reports.
+    /// Any error of the operating system.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Makes creations, renamings and removals of names so far durable.
+    /// Makes all creations, renames and removals so far durable.
     ///
     /// # Errors
-    /// Whatever the system reports; what is durable is then unknown.
+    /// Any error of the operating system. It is then unknown which changes are durable.
     fn sync_folder(&self) -> io::Result<()>;
 
-    /// Returns the bytes that may still be written to this folder's file system.
+    /// Returns the free space on this folder's file system, in bytes.
     ///
     /// # Errors
-    /// Whatever the system reports.
+    /// Any error of the operating system.
     fn free_bytes(&self) -> io::Result<u64>;
 }
 
-/// An open file of a [`Disk`]; a clone is another handle of the same file.
+/// An open file of a [`Disk`]. A clone is another handle to the same file.
 pub trait DiskFile: Clone + fmt::Debug + Send + 'static {
-    /// Writes all of `bytes` at `offset`, which is at most the length of the file.
+    /// Writes all of `bytes` at `offset`, which must not be beyond the end of the file.
     ///
     /// # Errors
-    /// Whatever the system reports; a part of `bytes` may then be in the file.
+    /// Any error of the operating system. Part of `bytes` may then be in the file.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Fills `buffer` from `offset`.
+    /// Fills `buffer` with the bytes at `offset`.
     ///
     /// # Errors
-    /// [`io::ErrorKind::UnexpectedEof`] when the file ends before, or whatever the system reports.
+    /// [`io::ErrorKind::UnexpectedEof`] if the file ends too early, or any other error of the operating system.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
     /// Returns the length of the file in bytes.
     ///
     /// # Errors
-    /// Whatever the system reports.
+    /// Any error of the operating system.
     fn bytes(&self) -> io::Result<u64>;
 
-    /// Cuts the file to `bytes`.
+    /// Truncates the file to a length of `bytes`.
     ///
     /// # Errors
-    /// Whatever the system reports.
+    /// Any error of the operating system.
     fn truncate(&self, bytes: u64) -> io::Result<()>;
 
-    /// Asks for room on the disk for `bytes` from `offset` on, so that writes there need not wait until the file system has
-    /// found some. The length stays, and so does all else when nothing comes of it.
+    /// Preallocates `bytes` from `offset` on, so that writes there need not wait for block allocation. The file's
+    /// length does not change. This is only a hint, and a failure is ignored.
     fn reserve(&self, offset: u64, bytes: u64);
 
     /// Makes the content and length of the file durable.
     ///
     /// # Errors
-    /// Whatever the system reports; what is durable is then unknown, and a later success proves nothing.
+    /// Any error of the operating system. It is then unknown what is durable, and a later success proves nothing.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// Most files that wait for their removal in the background; what is beyond is removed by whoever asks.
+/// Maximum number of files queued for deletion in the background. Beyond that, the caller deletes the file itself.
 const REMOVALS_MAX: usize = 256;
 
-/// A folder of the file system. Its errors name the operation and the whole path.
+/// A [`Disk`] in a real folder. Its errors name the operation and the full path.
 #[derive(Clone, Debug)]
 pub struct FsDisk {
     folder: Arc<PathBuf>,
     remover: Arc<Remover>,
 }
 
-/// Removes files on a thread of its own. A file system may take a tenth of a second for one (ext4 with `discard` waits until
-/// the device has let its blocks go), and a worker has no time for that.
+/// Deletes files on a background thread. One deletion can take a tenth of a second (ext4 with `discard` waits for the
+/// device to release the blocks), which is too long to block a worker.
 #[derive(Debug)]
 struct Remover {
-    /// `None`: there is no such thread.
+    /// The paths to delete. `None` if the thread could not be started, or is being stopped.
     queue: Option<Sender<PathBuf>>,
     thread: Option<JoinHandle<()>>,
     is_ended: Arc<AtomicBool>,
-    /// Number in the next name.
+    /// The number for the next `.removed` name.
     next: AtomicU64,
 }
 
@@ -151,7 +151,7 @@ impl Remover {
 }
 
 impl Drop for Remover {
-    /// Waits for the file that is being removed; the others go when the folder is opened again.
+    /// Waits only for the deletion in progress. The remaining files are deleted when the folder is opened again.
     fn drop(&mut self) {
         self.is_ended.store(true, Ordering::Relaxed);
         self.queue = None;
@@ -168,26 +168,28 @@ fn remove_now(path: &Path) {
 }
 
 impl FsDisk {
-    /// Opens `folder`, which is created (with its parents) if it is missing.
+    /// Opens `folder`, creating it and its parents if it is missing.
     ///
     /// # Errors
-    /// Whatever the system reports.
+    /// The folder cannot be created, synced or listed.
     pub fn open(folder: impl Into<PathBuf>) -> io::Result<Self> {
         let folder = folder.into();
         if !folder.is_dir() {
             fs::create_dir_all(&folder).at("create", &folder)?;
+            // Sync the parent, or a power loss could drop the new folder with everything that was synced inside it.
             if let Some(parent) = folder.parent().filter(|parent| !parent.as_os_str().is_empty()) {
                 files::sync(parent)?;
             }
         }
         let remover = Remover::start();
+        // Finish the deletions that the previous process left queued.
         for name in files::list(&folder, names::is_removed)? {
             remover.remove(folder.join(name));
         }
         Ok(Self { folder: Arc::new(folder), remover: Arc::new(remover) })
     }
 
-    /// Returns the folder.
+    /// Returns the folder's path.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
@@ -233,15 +235,16 @@ impl Disk for FsDisk {
         let removed = loop {
             let number = self.remover.next.fetch_add(1, Ordering::Relaxed);
             let removed = self.path(&names::removed_name(name, number));
-            // One that an earlier process left.
+            // Skip a name that an earlier process left behind.
             if !removed.exists() {
                 break removed;
             }
         };
+        // Rename now, so that the name is free at once, and leave the slow deletion to the background thread.
         match fs::rename(&path, &removed) {
             Ok(()) => self.remover.remove(removed),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(error).at("remove", &path),
-            // A full disk may have no room for another name.
+            // A full disk may have no space for another name, so delete the file directly.
             Err(_) => fs::remove_file(&path).at("remove", &path)?,
         }
         note(|| format!("remove {}", path.display()));
@@ -258,7 +261,7 @@ impl Disk for FsDisk {
             });
             match file {
                 Ok(()) => listed.push(name),
-                // Leaving out a segment or a snapshot would silently lose what it holds.
+                // Omitting a segment or a snapshot would silently lose its data. Only foreign names may be skipped.
                 Err(error) if names::is_in_use(&name) => return Err(error).at("open", &path),
                 Err(_) => {}
             }
@@ -281,7 +284,7 @@ impl Disk for FsDisk {
     }
 }
 
-/// A disk that is full on purpose (RINGFORT FAULT) takes nothing.
+/// Fails with ENOSPC while RINGFORT FAULT simulates a full disk.
 fn refuse_when_full() -> io::Result<()> {
     if faults::is_disk_full() { Err(rustix::io::Errno::NOSPC.into()) } else { Ok(()) }
 }
@@ -290,7 +293,7 @@ fn refuse_when_full() -> io::Result<()> {
 #[derive(Clone, Debug)]
 pub struct FsFile {
     file: Arc<fs::File>,
-    /// The name that it was opened by.
+    /// The path by which the file was opened.
     path: Arc<Path>,
 }
 
@@ -316,7 +319,7 @@ impl DiskFile for FsFile {
     }
 
     fn reserve(&self, offset: u64, bytes: u64) {
-        // Not every file system can.
+        // Ignore errors: not every file system supports preallocation.
         let _ = rustix::fs::fallocate(&self.file, FallocateFlags::KEEP_SIZE, offset, bytes);
     }
 
@@ -391,7 +394,7 @@ mod tests {
         let disk = FsDisk::open(folder.path()).unwrap();
         assert!(disk.list().unwrap().is_empty());
         until_there_are(folder.path(), &["notes.0.removed"]);
-        // One that is still to be removed keeps its name for itself.
+        // A leftover file that has the first `.removed` name must not be overwritten.
         ["a", "a.0.removed"].into_iter().for_each(write);
         disk.remove("a").unwrap();
         until_there_are(folder.path(), &["a.0.removed", "notes.0.removed"]);

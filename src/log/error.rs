@@ -1,118 +1,118 @@
-//! What can go wrong, and what to do then.
+//! The errors of the log and of snapshot files, and how to react to each.
 
 use crate::files::PathError;
 use std::io;
 
-/// What [`LogError::Io`] calls a sync of the log, and one of the names in its folder.
+/// The values of `action` in [`LogError::Io`] for a sync of the log and for a sync of its folder.
 const SYNCS: [&str; 2] = ["sync", "sync the folder of"];
 
-/// Why the log, or a snapshot file, cannot do what was asked.
+/// Why an operation on the log or on a snapshot file failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The disk is full. Nothing of this write is in the log; what was staged still is, so that the write can
-    /// be tried again.
+    /// The disk is full. Nothing of this write is in the log and its records are still staged, so it can be retried.
     #[error("no space left to write {file}")]
     Full {
         /// The file that was written.
         file: String,
     },
-    /// The system reported an error.
+    /// The operating system reported an error.
     #[error("cannot {action} {file}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// The file it was tried on.
+        /// The file that it failed on.
         file: String,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// A file does not hold what was written to it; the node must stop.
+    /// A file does not contain what was written to it. The node must stop.
     #[error(
         "{file} is damaged at byte {offset}: {what}; the data of this node cannot be trusted, so it must not run; the \
          other nodes go on without it - `ringfort node --rebuild` sets the folder aside and has the node seeded from them"
     )]
     Damaged {
-        /// The file.
+        /// The damaged file.
         file: String,
-        /// Where the damage begins.
+        /// The byte offset at which the damage starts.
         offset: u64,
         /// What is wrong.
         what: &'static str,
     },
-    /// A later release wrote this file; start that release.
+    /// A later release wrote this file. Run that release instead.
     #[error("{file} was written by a later release of ringfort (byte {offset} is unknown to this one)")]
     Version {
-        /// The file.
+        /// The file that cannot be read.
         file: String,
-        /// Where the unknown part begins.
+        /// The byte offset at which the unknown part starts.
         offset: u64,
     },
-    /// An earlier sync, or the repair after a failed write, has failed: what is on disk is unknown, and this
-    /// log accepts nothing more.
+    /// An earlier sync failed, or a failed write could not be undone. The content of the disk is unknown, and the log
+    /// accepts nothing more.
     #[error("the log has failed earlier and accepts nothing more; the node must be restarted")]
     Failed,
-    /// The entry is before the mark: only the snapshot has it.
+    /// The entry is at or before the snapshot point, so only the snapshot covers it.
     #[error("entry {index} of group {group} is compacted, the log starts after {mark}")]
     Compacted {
         /// The group.
         group: u16,
-        /// The index asked for.
+        /// The requested index.
         index: u64,
-        /// The index of the mark.
+        /// The index of the snapshot point.
         mark: u64,
     },
-    /// An entry cannot be read back, or is not what was written, so that it cannot be moved: a snapshot can take its place.
+    /// An entry is unreadable or damaged, so it cannot be copied out of an old segment. A snapshot that covers it
+    /// resolves this.
     #[error("entry {index} of group {group} cannot be read back from the log")]
     Unreadable {
         /// The group.
         group: u16,
         /// The index of the entry.
         index: u64,
-        /// Why.
+        /// The error of the read.
         #[source]
         source: Box<Self>,
     },
-    /// The entry does not exist yet, or would leave a gap.
+    /// The entry does not exist yet, or appending it would leave a gap.
     #[error("entry {index} of group {group} is beyond the last one, {last}")]
     Beyond {
         /// The group.
         group: u16,
-        /// The index asked for.
+        /// The requested index.
         index: u64,
         /// The index of the last entry.
         last: u64,
     },
-    /// A snapshot that another node sends is not whole: drop it and ask for it again.
+    /// A snapshot received from another node is damaged or incomplete. Drop it and request it again.
     #[error("the received snapshot is damaged at or after byte {offset}: {what}")]
     Received {
-        /// Bytes that were still right.
+        /// Number of bytes accepted before the error.
         offset: u64,
         /// What is wrong.
         what: &'static str,
     },
-    /// More bytes than a record, a write or a chunk may have.
+    /// A record, write or chunk exceeds its size limit.
     #[error("{bytes} bytes are more than the allowed {max}")]
     TooLarge {
-        /// Bytes given.
+        /// The actual size.
         bytes: usize,
-        /// Bytes allowed.
+        /// The limit, in bytes.
         max: usize,
     },
 }
 
 impl LogError {
-    /// Whether a sync of the log or of its folder has failed: what the system shows of them may be on no disk.
+    /// Whether a sync of the log or its folder failed. Data that still reads back may then not be on disk.
     #[must_use]
     pub fn is_failed_sync(&self) -> bool {
         matches!(self, Self::Io { action, .. } if SYNCS.contains(action))
     }
 
-    /// A write that finds no room can be tried again. A sync that finds none has failed as any other: the system may have
-    /// dropped what it could not place.
+    /// Classifies an I/O error. Lack of space during a write becomes [`Self::Full`], which can be retried. During a
+    /// sync it is a failed sync like any other, because the kernel may have dropped the pages that it could not store.
     pub(super) fn io(action: &'static str, file: impl Into<String>, source: io::Error) -> Self {
         let file = file.into();
-        // The log knows only the names of its files. A real disk adds the whole path, which then replaces the name.
+        // The log knows only file names. A real disk reports the full path, which then replaces the name.
         let (file, source) = match source.downcast::<PathError>() {
             Ok(error) if error.path.ends_with(&file) => (error.path.display().to_string(), error.cause),
             Ok(error) => (file, io::Error::new(error.cause.kind(), error)),

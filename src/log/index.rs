@@ -1,4 +1,5 @@
-//! What is live in the log and where it lies: per group in memory, rebuilt by recovery.
+//! The in-memory index of the log: which records of each group are live, and where they are stored. Recovery rebuilds
+//! it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +9,7 @@ use super::record::{Framed, Record};
 use super::table::ByGroup;
 use super::{HardState, Identity, Recovered, SnapshotPoint};
 
-/// Where a record lies.
+/// The location of a record: its segment, its offset in that file, and its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) segment: u32,
@@ -16,17 +17,17 @@ pub(super) struct Place {
     pub(super) bytes: u32,
 }
 
-/// A value and the record that holds it (`None`: the default, nowhere written).
+/// A value and the location of its record. `place` is `None` for a default value that was never written.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stored<T> {
     pub(super) value: T,
     pub(super) place: Option<Place>,
 }
 
-/// Live bytes of each segment.
+/// Counts the live bytes of each segment. A segment without any can be deleted.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    /// In the order of their sequences.
+    /// Pairs of sequence and live bytes, sorted by sequence.
     segments: Vec<(u32, u64)>,
 }
 
@@ -41,6 +42,7 @@ impl Ledger {
 
     #[inline]
     fn find(&self, segment: u32) -> Result<usize, usize> {
+        // Every append goes to the newest segment, so check that one before searching.
         match self.segments.last() {
             Some(&(last, _)) if last == segment => Ok(self.segments.len() - 1),
             _ => self.segments.binary_search_by_key(&segment, |&(sequence, _)| sequence),
@@ -78,9 +80,9 @@ impl Ledger {
 /// The live records of one group.
 ///
 /// # Invariants
-/// - `first = mark.index + 1`, and `places[i]` is the entry at index `first + i`.
-/// - `terms` holds one run for each change of term in `places`, the first of them at `first`; it is empty
-///   when `places` is.
+/// - `first = mark.index + 1`, and `places[i]` is the location of the entry at index `first + i`.
+/// - `terms` holds one run, as first index and term, for each change of term in `places`. The first run starts at
+///   `first`. It is empty when `places` is.
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) identity: Stored<Identity>,
@@ -107,18 +109,18 @@ impl Default for Group {
 }
 
 impl Group {
-    /// Returns the index of the last entry, or that of the mark when there is none.
+    /// Returns the index of the last entry, or of the snapshot point if there are no entries.
     pub(super) fn last(&self) -> u64 {
         self.first - 1 + self.places.len() as u64
     }
 
-    /// Returns the place of the entry at `index`, if it is live.
+    /// Returns the location of the entry at `index`, if it is live.
     pub(super) fn place(&self, index: u64) -> Option<Place> {
         let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
         self.places.get(at).copied()
     }
 
-    /// Returns the term of the entry at `index`, or of the mark; `O(log t)`, t = runs of terms.
+    /// Returns the term of the entry or snapshot point at `index`. Costs `O(log t)` for `t` runs of terms.
     pub(super) fn term(&self, index: u64) -> Option<u64> {
         if index == self.mark.value.index {
             return Some(self.mark.value.term);
@@ -131,6 +133,7 @@ impl Group {
     }
 
     fn append(&mut self, index: u64, term: u64, place: Place, ledger: &mut Ledger) {
+        // An entry at an existing index replaces that entry and all later ones (Raft §5.3).
         while index <= self.last() && self.pop_last(ledger) {}
         assert_eq!(index, self.last() + 1, "an append must continue the log of its group");
         if self.terms.back().is_none_or(|&(_, last)| last != term) {
@@ -152,6 +155,7 @@ impl Group {
         true
     }
 
+    /// Points the entry at `index` to its copy at `place`. Does nothing if the entry is no longer live.
     fn relocate(&mut self, index: u64, place: Place, ledger: &mut Ledger) {
         let at = index.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
         let Some(old) = at.and_then(|at| self.places.get_mut(at)) else { return };
@@ -162,7 +166,7 @@ impl Group {
         *old = place;
     }
 
-    /// Drops the entries up to `mark.index`, or all without `keep_log`.
+    /// Sets the snapshot point. Drops the entries up to `mark.index`, or all entries without `keep_log`.
     fn set_mark(&mut self, mark: SnapshotPoint, keep_log: bool, place: Place, ledger: &mut Ledger) {
         while self.first <= mark.index || !keep_log {
             let Some(place) = self.places.pop_front() else { break };
@@ -170,10 +174,12 @@ impl Group {
             ledger.subtract(place);
             self.first += 1;
         }
+        // The snapshot point may be beyond the last entry, so the loop alone may not get this far.
         self.first = mark.index + 1;
         if self.places.is_empty() {
             self.terms.clear();
         }
+        // Drop the runs that end before the new first entry, and let the remaining first run start at it.
         while self.terms.get(1).is_some_and(|&(first, _)| first <= self.first) {
             self.terms.pop_front();
         }
@@ -210,7 +216,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Takes in a record that was just written.
+    /// Updates the index with a record that was just written.
     pub(super) fn apply(&mut self, framed: &Framed<'_>, place: Place) {
         let Self { groups, ledger } = self;
         if matches!(framed.record, Record::Remove) {
@@ -234,8 +240,8 @@ impl Index {
     }
 }
 
-/// A group while its records are replayed: the entries may have gaps, because those of a deleted segment come
-/// later, as moved ones.
+/// A group during replay. Its entries may have gaps for now, because the entries of a deleted segment appear later in
+/// the log, as moved entries.
 #[derive(Debug, Default)]
 struct Replayed {
     identity: Stored<Identity>,
@@ -244,7 +250,7 @@ struct Replayed {
     entries: BTreeMap<u64, (Place, u64)>,
 }
 
-/// Rebuilds an [`Index`] from the records of all segments, in the order they were written.
+/// Rebuilds an [`Index`] from the records of all segments, in the order in which they were written.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
     groups: BTreeMap<u16, Replayed>,
@@ -259,6 +265,7 @@ impl Replay {
         let group = self.groups.entry(framed.group).or_default();
         match framed.record {
             Record::Entry { index, term, moved, .. } => {
+                // A moved entry is a late copy of an old one, so it must not truncate the entries after it.
                 let replaces = group.entries.last_key_value().is_some_and(|(&last, _)| index <= last);
                 if replaces && !moved {
                     group.entries.split_off(&index);
@@ -279,7 +286,8 @@ impl Replay {
         }
     }
 
-    /// Returns the index, or the group and the index of an entry that is missing.
+    /// Returns the finished index. If a group's entries have a gap, returns that group and the first missing index
+    /// instead.
     pub(super) fn finish(self) -> Result<Index, (u16, u64)> {
         let mut index = Index::default();
         for (id, replayed) in self.groups {
@@ -288,7 +296,7 @@ impl Replay {
             for place in [identity.place, hard_state.place, mark.place].into_iter().flatten() {
                 ledger.add(place);
             }
-            // The index of a mark is at most u64::MAX - 1: the log refuses to stage another.
+            // This never saturates, because the log refuses a snapshot point at u64::MAX.
             let first = mark.value.index.saturating_add(1);
             let mut group = Group { identity, hard_state, mark, first, ..Group::default() };
             for (at, (place, term)) in entries {

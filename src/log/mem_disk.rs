@@ -1,14 +1,13 @@
-//! A [`Disk`] in memory for tests and the simulator: crash images and failures on demand, all from a seed.
+//! An in-memory [`Disk`] for tests and the simulator, with seeded crashes and injected failures.
 //!
-//! What it models, harsher than the usual file systems and as harsh as POSIX allows:
-//! - data that was not synced survives a crash of the machine as a prefix of what was appended, the last part
-//!   of which may be garbled, and sectors of which may read as zeros (blocks reach the disk in any order);
-//! - each creation, renaming or removal of a name that was not synced survives or not, independently of the
-//!   others;
-//! - a crash of the process loses nothing that was written;
-//! - what a failed sync did not write is read on, also by later processes, but no later sync writes it: only writing it
-//!   again does (Rebello et al., *Can Applications Recover from fsync Failures?*, 2020);
-//! - handles from before a crash fail afterwards: the process that held them is gone.
+//! Its model is harsher than common file systems, and as harsh as POSIX allows:
+//! - After a machine crash, only a prefix of the unsynced data survives. The end of that prefix may be garbled, and
+//!   sectors in it may read as zeros, since blocks reach the disk in any order.
+//! - Each unsynced creation, rename or removal survives a machine crash or not, independently of the others.
+//! - A process crash loses nothing that was written.
+//! - Data that a failed sync did not write still reads back, even in later processes, but no later sync writes it
+//!   unless it is written again (Rebello et al., *Can Applications Recover from fsync Failures?*, 2020).
+//! - Handles from before a crash fail afterwards, because the process that held them is gone.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +21,7 @@ use super::disk::{Disk, DiskFile};
 /// The unit in which unsynced data is torn.
 const SECTOR_BYTES: usize = 512;
 
-/// Room on a disk without a set capacity.
+/// Size of a disk whose capacity has not been set, in bytes.
 const CAPACITY_DEFAULT: u64 = 1 << 40;
 
 /// SplitMix64 (Steele et al. 2014): the generator behind crash images.
@@ -51,7 +50,7 @@ impl Rng {
     }
 }
 
-/// A folder in memory; a clone is another handle of the same folder.
+/// A folder in memory. A clone is another handle to the same folder.
 #[derive(Clone, Debug)]
 pub struct MemDisk {
     shared: Arc<Mutex<Folder>>,
@@ -66,29 +65,29 @@ pub struct MemFile {
     inode: u64,
 }
 
-/// What a crash of the machine leaves of what was not synced; see [`MemDisk::crash_to`].
+/// Which unsynced data and names survive a machine crash; see [`MemDisk::crash_to`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashImage {
-    /// Nothing: neither data nor names.
+    /// Neither data nor names survive.
     Lost,
-    /// Everything.
+    /// Everything survives.
     Kept,
-    /// All names, no data: files of no length where something was appended to a new one.
+    /// All names survive but no data, so new files are empty.
     Names,
-    /// All data, no names: files that were created or renamed are not there.
+    /// All data survives but no names, so creations, renames and removals are undone.
     Data,
-    /// All names, and the first half of what was appended to each file.
+    /// All names survive, and the first half of what was appended to each file.
     Half,
-    /// All names, and all that was appended, the last sector of it zeros.
+    /// All names and all appended data survive, but the last sector of that data is zeros.
     Zeros,
-    /// Every other change of a name (the first, the third, ...), and all data.
+    /// All data survives, and every second name change, starting with the first.
     OddNames,
-    /// Every other change of a name (the second, the fourth, ...), and all data.
+    /// All data survives, and every second name change, starting with the second.
     EvenNames,
 }
 
 impl CrashImage {
-    /// All of them.
+    /// Every crash image.
     pub const ALL: [Self; 8] = [
         Self::Lost,
         Self::Kept,
@@ -112,34 +111,34 @@ impl CrashImage {
 
 #[derive(Clone, Debug)]
 struct Folder {
-    /// Counts crashes; handles of an earlier generation fail.
+    /// Number of crashes so far. Handles from an earlier generation fail.
     generation: u64,
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
-    /// Changes of names since the last sync of the folder, in order.
+    /// Name changes since the last sync of the folder, in order.
     unsynced: Vec<NameChange>,
     capacity: u64,
-    /// Operations (those that write or sync) until the power goes; `None` for never.
+    /// Number of writing or syncing operations until the power fails. `None` means never.
     ops_left: Option<u64>,
     is_off: bool,
     ops: u64,
     fail_next: bool,
-    /// Syncs until one fails; `None` for never.
+    /// Number of syncs that succeed before one fails. `None` means that none fails.
     syncs_left: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Inode {
     data: Vec<u8>,
-    /// Bytes of `data` that are durable.
+    /// Length of the durable prefix of `data`.
     synced: usize,
-    /// Bytes that a failed sync has not written and that no other one will: a crash of the machine leaves zeros there.
+    /// The bytes that a failed sync dropped and that no later sync writes. A machine crash leaves zeros there.
     dropped: Range<usize>,
-    /// Room was asked for up to this length.
+    /// The length up to which space was preallocated.
     reserved: u64,
-    /// Durable content of before an unsynced cut into it.
+    /// The durable content from before an unsynced truncation, which a crash may bring back.
     before_cut: Option<Vec<u8>>,
 }
 
@@ -177,15 +176,16 @@ impl MemDisk {
         Self { shared: Arc::new(Mutex::new(folder)), generation: 0 }
     }
 
-    /// Crashes the process: keeps everything written, ends all other handles and all injected failures.
+    /// Simulates a process crash. Keeps everything written, invalidates all other handles, and clears all injected
+    /// failures.
     pub fn kill(&mut self) {
         let mut folder = self.shared.lock();
         folder.restart();
         self.generation = folder.generation;
     }
 
-    /// Crashes the machine: unsynced data and names are lost or torn as `seed` says, what remains is durable.
-    /// Ends all other handles and all injected failures.
+    /// Simulates a machine crash. `seed` decides which unsynced data and names are lost or torn, and the rest becomes
+    /// durable. Invalidates all other handles and clears all injected failures.
     pub fn crash(&mut self, seed: u64) {
         let mut folder = self.shared.lock();
         folder.lose_unsynced(&mut Rng::new(seed));
@@ -193,7 +193,7 @@ impl MemDisk {
         self.generation = folder.generation;
     }
 
-    /// Crashes the machine as [`Self::crash`] does, but to an image that is chosen, not drawn.
+    /// Simulates a machine crash like [`Self::crash`], but with a chosen outcome instead of a random one.
     pub fn crash_to(&mut self, image: CrashImage) {
         let mut folder = self.shared.lock();
         let mut change = 0;
@@ -208,7 +208,7 @@ impl MemDisk {
         self.generation = folder.generation;
     }
 
-    /// Returns a copy of the folder as it is, durable or not, that shares nothing with it.
+    /// Returns an independent copy of the folder, including its unsynced state.
     #[must_use]
     pub fn fork(&self) -> Self {
         let folder = self.shared.lock().clone();
@@ -216,7 +216,7 @@ impl MemDisk {
         Self { shared: Arc::new(Mutex::new(folder)), generation }
     }
 
-    /// Returns another folder that holds what is durable here, and nothing else: the least that a crash of the machine may
+    /// Returns a new folder with only the durable content of this one, which is the least that a machine crash can
     /// leave.
     #[must_use]
     pub fn synced(&self) -> Self {
@@ -228,7 +228,7 @@ impl MemDisk {
         Self::copy(&folder.durable_names, &folder.inodes, durable)
     }
 
-    /// Returns another folder that holds what is written here: what a crash of the process leaves.
+    /// Returns a new folder with everything written to this one, which is what a process crash leaves.
     #[must_use]
     pub fn written(&self) -> Self {
         let folder = self.shared.lock();
@@ -254,20 +254,20 @@ impl MemDisk {
         copy
     }
 
-    /// Limits the sum of all file lengths; writes beyond it end with [`io::ErrorKind::StorageFull`], after
-    /// writing what fits. `None` for no limit.
+    /// Limits the total length of all files. A write beyond the limit stores what fits and fails with
+    /// [`io::ErrorKind::StorageFull`]. `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.shared.lock().capacity = bytes.unwrap_or(CAPACITY_DEFAULT);
     }
 
-    /// Returns up to which length the file `name` has asked for room.
+    /// Returns the length up to which the file `name` has preallocated space.
     #[must_use]
     pub fn reserved_bytes(&self, name: &str) -> u64 {
         let folder = self.shared.lock();
         folder.names.get(name).and_then(|inode| folder.inodes.get(inode)).map_or(0, |inode| inode.reserved)
     }
 
-    /// Returns the sum of all file lengths (names only; removed files take no room).
+    /// Returns the total length of all files that have a name. Removed files take no space.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.shared.lock().used()
@@ -288,8 +288,9 @@ impl MemDisk {
         self.shared.lock().syncs_left = Some(syncs);
     }
 
-    /// Lets `ops` more operations that write or sync succeed, then fails all until [`Self::kill`] or
-    /// [`Self::crash`]: a crash between any two steps. A write that is the first to fail is half done.
+    /// Lets `ops` more writing or syncing operations succeed, then fails all of them until [`Self::kill`] or
+    /// [`Self::crash`]. This simulates a crash between any two steps. If the first operation to fail is a write, half
+    /// of it is stored.
     pub fn power_off_after(&self, ops: u64) {
         let mut folder = self.shared.lock();
         if !folder.is_off {
@@ -297,14 +298,14 @@ impl MemDisk {
         }
     }
 
-    /// Returns how many operations that write or sync were asked for so far.
+    /// Returns the number of writing or syncing operations attempted so far.
     #[must_use]
     pub fn ops(&self) -> u64 {
         self.shared.lock().ops
     }
 
-    /// Inverts the bits of `mask` in one byte of a file, as a decaying medium would; `false` when there is no
-    /// such byte.
+    /// Flips the bits of `mask` in one byte of a file, to simulate corruption. Returns `false` if there is no such
+    /// byte.
     pub fn flip(&self, name: &str, offset: u64, mask: u8) -> bool {
         let mut folder = self.shared.lock();
         let Some(inode) = folder.names.get(name).copied() else { return false };
@@ -338,7 +339,7 @@ impl Folder {
         }
     }
 
-    /// Counts one operation that writes or syncs, and fails it if that is due.
+    /// Counts one writing or syncing operation, and fails it if an injected failure is due.
     fn begin_op(&mut self) -> io::Result<()> {
         self.ops += 1;
         match &mut self.ops_left {
@@ -355,7 +356,7 @@ impl Folder {
         Ok(())
     }
 
-    /// Says whether the power goes off in the middle of the next operation (and not before).
+    /// Whether the power fails during the next operation, as opposed to being off already.
     fn is_power_failing(&self) -> bool {
         self.ops_left == Some(0) && !self.is_off
     }
@@ -386,7 +387,7 @@ impl Folder {
         self.is_off = false;
         self.fail_next = false;
         self.syncs_left = None;
-        // Files without a name live as long as a process holds them.
+        // Free the files without a name, which lived only while the crashed process held them open.
         let named: Vec<u64> = self.names.values().chain(self.durable_names.values()).copied().collect();
         let pending: Vec<u64> = self
             .unsynced
@@ -406,7 +407,7 @@ impl Folder {
         }
     }
 
-    /// Takes the durable names and those unsynced changes of them, in order, that `keeps` is true for.
+    /// Resets the names to the durable ones, then replays each unsynced change for which `keeps` returns true.
     fn keep_names(&mut self, mut keeps: impl FnMut() -> bool) {
         let mut names = std::mem::take(&mut self.durable_names);
         for change in self.unsynced.drain(..) {
@@ -437,7 +438,8 @@ impl Inode {
         self.data[dropped].fill(0);
     }
 
-    /// Writes `bytes` at `offset` once more, if they are there already: then a sync writes them.
+    /// Handles a write of `bytes` that are already at `offset`, so that the next sync stores them after all. Returns
+    /// `false` if the file holds other bytes there.
     fn write_again(&mut self, offset: usize, bytes: &[u8]) -> bool {
         let end = offset + bytes.len();
         let is_there = self.data.get(offset..end).is_some_and(|there| there == bytes);
@@ -483,7 +485,7 @@ impl Inode {
             return;
         }
         let unsynced = self.data.len() - self.synced;
-        // All, nothing and anything between are each common, so that each is tested.
+        // Make keeping all, nothing and a part each likely, so that each case is tested.
         let kept = match rng.below(4) {
             0 => unsynced,
             1 => 0,
@@ -499,7 +501,7 @@ impl Inode {
                 *byte = if zeros { 0 } else { rng.next().to_le_bytes()[0] };
             }
         }
-        // Blocks reach the disk in any order: now and then one in the middle did not.
+        // Blocks reach the disk in any order, so sometimes one in the middle is missing.
         if rng.below(4) == 0 && !tail.is_empty() {
             let start = rng.below(tail.len());
             let end = (start + SECTOR_BYTES).min(tail.len());
@@ -602,7 +604,7 @@ impl DiskFile for MemFile {
             if begun.is_ok() && !bytes.is_empty() && inode.write_again(offset, bytes) {
                 return Ok(());
             }
-            // An append-only disk: overwriting durable bytes by others is not modelled, so it is refused.
+            // The model is append-only: replacing durable bytes with different ones is not modelled, so it is refused.
             if offset < inode.synced || inode.data.len() < offset {
                 begun?;
                 return Err(io::ErrorKind::InvalidInput.into());
@@ -667,6 +669,7 @@ impl DiskFile for MemFile {
             let is_off = folder.is_off || folder.is_power_failing();
             let begun = folder.begin_sync();
             let inode = folder.inode(self.inode)?;
+            // As on Linux, a failed sync drops the dirty pages: they still read back, but no later sync writes them.
             if begun.is_err() && !is_off {
                 let from = if inode.dropped.is_empty() { inode.synced } else { inode.dropped.start };
                 inode.dropped = from..inode.data.len();

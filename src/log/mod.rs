@@ -1,16 +1,20 @@
-//! The log of one worker: the Raft entries and states of all its groups in one sequence of segment files.
+//! The write-ahead log of one worker: the Raft entries and states of all its groups, in one sequence of segment files.
 //!
-//! All that a turn staged for all groups becomes **one** write; syncing is a job that another thread runs
-//! ([`SyncJob`]). The module knows nothing of Raft's rules: entries, hard states, marks and identities are
-//! data to it. It reads no clock, starts no thread and holds no randomness.
+//! A worker hosts many Raft groups, and a file for each would cost a write and a sync for each. Instead, everything
+//! that a turn stages for all groups becomes **one** write, and syncing is a job that runs on another thread
+//! ([`SyncJob`]). An index in memory locates each group's live records.
+//!
+//! The module knows nothing of Raft's rules: entries, hard states, snapshot points and identities are just data to it.
+//! [`Log`] reads no clock, starts no thread and uses no randomness.
 //!
 //! # Files
-//! `log-<sequence>.seg`, sequence in ten decimal digits from 1, without gaps. Only the last one is written
-//! to, only the first one is ever deleted. Integers are little-endian, checksums are CRC32C (Castagnoli).
+//! Segments are named `log-<sequence>.seg`. The sequence has ten decimal digits and counts from 1 without gaps. Only
+//! the newest segment is appended to, and only the oldest is ever deleted. Integers are little-endian, and checksums
+//! are CRC32C (Castagnoli).
 //!
-//! A segment starts with a header, written together with its first write (that of the very first segment
-//! alone, and durable before the log is used; so the oldest segment that is left always begins with a durable
-//! header):
+//! A segment starts with a header, which is written together with its first write. The exception is the very first
+//! segment, whose header is written alone and synced before the log is used. So the oldest remaining segment always
+//! starts with a durable header:
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
@@ -22,7 +26,8 @@
 //! | 24 | 20 | zero |
 //! | 44 | 4 | CRC of bytes 0..44 |
 //!
-//! Then follow writes, back to back. Each is one [`Log::write`] and counts as a whole or not at all:
+//! Writes follow back to back. Each comes from one [`Log::write`] and is atomic: recovery keeps all of it or none. A
+//! write starts with a header:
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
@@ -33,7 +38,7 @@
 //! | 20 | 8 | `synced`: all writes up to this number were durable when this one was made |
 //! | 28 | 4 | CRC of: sequence of the segment (4), offset of this header in the file (8), bytes 0..28 |
 //!
-//! and its records, back to back:
+//! The write's records follow, back to back:
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
@@ -46,26 +51,33 @@
 //!
 //! | kind | body | meaning |
 //! | --- | --- | --- |
-//! | 1 entry | index 8, term 8, data | appended; entries of the group from this index on are replaced |
-//! | 2 moved entry | index 8, term 8, data | a copy out of an old segment; replaces nothing else |
-//! | 3 hard state | term 8, vote 8, commit 8 | the last one counts |
-//! | 4 identity | replica 8, incarnation 4, then nothing: it takes part, or 1: suspect, 2: withdrawn | the last one counts |
-//! | 5 compact | index 8, term 8, membership | the mark; entries up to the index are dropped |
-//! | 6 install | index 8, term 8, membership | the mark; all entries are dropped |
-//! | 7 remove | - | all of the group so far is dropped |
+//! | 1 entry | index 8, term 8, data | appends an entry, replacing the group's entries from this index on |
+//! | 2 moved entry | index 8, term 8, data | a copy of an entry from an old segment; later entries stay |
+//! | 3 hard state | term 8, vote 8, commit 8 | the latest one wins |
+//! | 4 identity | replica 8, incarnation 4, then no byte (active), 1 (suspect) or 2 (withdrawn) | the latest one wins |
+//! | 5 compact | index 8, term 8, membership | sets the snapshot point and drops the entries up to its index |
+//! | 6 install | index 8, term 8, membership | sets the snapshot point and drops all entries |
+//! | 7 remove | - | drops all earlier records of the group |
 //!
 //! # Recovery
-//! Writes are replayed in order while they are whole and numbered without a gap. At the first that is not,
-//! everything after is either a **torn tail**, which is cut (including whole later segments, whose blocks may
-//! reach the disk earlier), or **damage**, which is reported. It is damage when a later write proves that the
-//! missing one was durable (`synced`) - or, when only the process stopped ([`LastStop::Process`]), when there
-//! is any later write at all, for a stopped process loses nothing in the middle. (Looking for a later whole
-//! record alone would mistake an ordinary loss of power for damage: unsynced blocks reach the disk in any
-//! order.) Before [`Log::open`] returns, the writes that no later one calls durable are written once more, at the same
-//! place, and all is synced: after a failed sync the system may hold them for written (see [`SyncJob::run`]).
+//! Writes are replayed in order as long as they are intact and numbered without a gap. Everything from the first bad
+//! write on is one of two things:
+//!
+//! - A **torn tail**, left by a crash. It is truncated, including whole later segments, whose blocks may have reached
+//!   the disk earlier.
+//! - **Damage** to data that was durable. It is reported, and the node must not start.
+//!
+//! It is damage if the `synced` field of a later write proves that the bad write was durable. If only the process
+//! stopped ([`LastStop::Process`]), any later write is proof, because a process crash loses nothing in the middle of a
+//! file. After a machine crash a later intact write proves nothing by itself, since unsynced blocks reach the disk in
+//! any order.
+//!
+//! Before [`Log::open`] returns, it rewrites in place the writes that no later write reports as durable, and syncs
+//! everything. After a failed sync the kernel may consider those pages clean although they are not on disk (see
+//! [`SyncJob::run`]).
 //!
 //! # What is not here
-//! No per-group files, no compression, no cache of recent entries (the caller has one), no retry after a
+//! There are no per-group files, no compression, no cache of recent entries (the caller has one), and no retry after a
 //! failed sync.
 
 #[cfg(test)]
@@ -111,23 +123,23 @@ use rewrite::Rewrite;
 use sync::Shared;
 use table::ByGroup;
 
-/// Default of [`LogOptions::segment_bytes`]: large enough that segments change seldom, small enough that dead
-/// ones free room soon.
+/// Default of [`LogOptions::segment_bytes`]. It is large enough that new segments are rare, and small enough that dead
+/// ones free their space soon.
 pub const SEGMENT_BYTES_DEFAULT: u64 = 64 << 20;
 
-/// Largest [`LogOptions::segment_bytes`]; offsets are kept in 32 bits.
+/// Maximum of [`LogOptions::segment_bytes`], because offsets are stored in 32 bits.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
-/// Most bytes that may be staged for one write.
+/// Maximum number of bytes that can be staged for one write.
 pub const WRITE_BYTES_MAX: usize = 1 << 30;
 
-/// Room for staged records that is kept from one write to the next; a turn stages about 1 MiB.
+/// Capacity that the staging buffer keeps between writes. A turn stages about 1 MiB.
 const STAGING_KEPT_BYTES_MAX: usize = 4 << 20;
 
-/// One entry of the log of a group.
+/// One entry in a group's Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Position in the log of the group, from 1.
+    /// Position in the group's log, starting at 1.
     pub index: u64,
     /// Raft term.
     pub term: u64,
@@ -137,7 +149,7 @@ pub struct LogEntry {
     pub data: Bytes,
 }
 
-/// What Raft must remember besides entries.
+/// The Raft state that is persisted in addition to the entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// Current term.
@@ -148,10 +160,10 @@ pub struct HardState {
     pub commit: u64,
 }
 
-/// The point after which the log of a group starts: the last entry that its snapshot contains.
+/// The point after which a group's log starts: the last entry that its snapshot includes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotPoint {
-    /// Index of the last entry before the log; 0 for an empty start.
+    /// Index of the last entry that the snapshot includes, or 0 if there is none.
     pub index: u64,
     /// Term of that entry.
     pub term: u64,
@@ -159,53 +171,53 @@ pub struct SnapshotPoint {
     pub conf: Bytes,
 }
 
-/// Who this replica of a group is.
+/// Identifies this node's replica of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
     /// Replica id.
     pub replica: u64,
     /// Incarnation of the group.
     pub incarnation: u32,
-    /// Whether it takes part in the group.
+    /// Whether the replica is active or quarantined.
     pub standing: Standing,
 }
 
-/// Whether a replica takes part in its group. What stands aside never does again under its replica id.
+/// Whether a replica takes part in its group. A quarantined replica never takes part again under the same replica id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
-    /// It does.
+    /// The replica takes part in its group.
     #[default]
     Active,
-    /// It stands aside, for the end of its log may be missing: the machine stopped before it was synced.
+    /// Quarantined because the end of its log may be missing: the machine stopped before the log was synced.
     Suspect,
-    /// It stands aside with a whole log, so that its group can start anew.
+    /// Quarantined with a complete log, so that its group can restart with a new incarnation.
     Withdrawn,
 }
 
-/// The state of one group as recovered; values never written are the defaults.
+/// The recovered state of one group. Values that were never written have their defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// The group.
+    /// The group's number.
     pub group: u16,
-    /// Who this replica is.
+    /// The identity of this node's replica.
     pub identity: Identity,
     /// Raft's hard state.
     pub hard_state: HardState,
-    /// The log starts after this.
+    /// The snapshot point after which the log starts.
     pub mark: SnapshotPoint,
-    /// Index of the last entry, or of the mark when there is none.
+    /// Index of the last entry, or of the snapshot point if there are no entries.
     pub last_index: u64,
-    /// Runs of terms: index of the first entry of each run, and its term.
+    /// The entries' terms, as runs: the index of each run's first entry, and its term.
     pub terms: Vec<(u64, u64)>,
 }
 
-/// How the process that wrote the log last came to its end; see *Recovery* in the [module](self).
+/// How the previous process that wrote the log ended. See *Recovery* in the [module](self).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LastStop {
-    /// Only the process stopped, and [`Log::open`] has succeeded since the machine started (so record the
-    /// boot id after it): a gap before any later write is damage.
+    /// Only the process stopped, so a gap before any later write is damage. This is valid only if [`Log::open`] has
+    /// succeeded since the machine booted, so record the boot id after that call.
     Process,
-    /// The machine may have stopped, or this is not known: unsynced writes may be missing in any order.
+    /// The machine crashed, or may have. Any of the unsynced writes may be missing.
     #[default]
     Machine,
 }
@@ -213,11 +225,11 @@ pub enum LastStop {
 /// Settings of a [`Log`].
 #[derive(Clone, Copy, Debug)]
 pub struct LogOptions {
-    /// A write that would make its segment longer goes to a new one; at most [`SEGMENT_BYTES_MAX`].
+    /// Target size of a segment. A write that would exceed it starts a new segment. At most [`SEGMENT_BYTES_MAX`].
     pub segment_bytes: u64,
-    /// Feature level to put into new segments.
+    /// Feature level to record in the headers of new segments.
     pub feature_level: u16,
-    /// How the last process ended.
+    /// How the previous process ended.
     pub last_stop: LastStop,
 }
 
@@ -227,11 +239,11 @@ impl Default for LogOptions {
     }
 }
 
-/// The log of one worker; the layout of its files is described in the [module](self).
+/// The write-ahead log of one worker. The [module](self) describes its files.
 ///
 /// # Invariants
-/// - `staging` = room for a segment header, room for a write header, then the staged records.
-/// - The memory index says exactly what recovery of the files as written would say.
+/// - `staging` holds space for a segment header, space for a write header, and then the staged records.
+/// - The in-memory index always equals what recovery would rebuild from the files as written.
 #[derive(Debug)]
 pub struct Log<D: Disk> {
     disk: D,
@@ -240,19 +252,20 @@ pub struct Log<D: Disk> {
     index: Index,
     staging: Vec<u8>,
     staged_records: u32,
-    /// Of the groups that have staged entries, marks or removals: `stagings` then, mark index and last index.
+    /// For each group with staged entries, snapshot points or removals: the value of `stagings` at that time, the index
+    /// of its snapshot point, and its last index.
     staged_ranges: ByGroup<(u64, u64, u64)>,
-    /// How often `staging` was emptied; ranges from before do not count.
+    /// Number of times that `staging` has been emptied. Incrementing it invalidates all `staged_ranges` at once.
     stagings: u64,
     /// Number of the last write.
     written: u64,
-    /// A failed write could not be taken back.
+    /// Set if a failed write could not be undone. The log then accepts nothing more.
     is_broken: bool,
     shared: Arc<Shared>,
     rewrite: Rewrite,
 }
 
-/// A segment file that is not deleted.
+/// An open segment file that is still part of the log.
 #[derive(Debug)]
 struct Segment<F> {
     file: F,
@@ -262,14 +275,14 @@ struct Segment<F> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens the log of `disk` and says what it holds; an empty disk is an empty log.
+    /// Opens the log on `disk`, and returns it with the recovered state of each group. An empty disk gives an empty
+    /// log.
     ///
-    /// A torn tail is cut, and all that is recovered is durable when this returns, so it may block for as
-    /// long as the disk takes.
+    /// A torn tail is truncated. Everything recovered is synced before this returns, so the call blocks on the disk.
     ///
     /// # Errors
-    /// [`LogError::Damaged`] and [`LogError::Version`]: the node must not start with this data.
-    /// [`LogError::Io`]: the system's error.
+    /// After [`LogError::Damaged`] or [`LogError::Version`] the node must not start with this data. [`LogError::Io`] if
+    /// a file operation fails.
     pub fn open(disk: D, options: LogOptions) -> Result<(Self, Vec<Recovered>), LogError> {
         let options = LogOptions { segment_bytes: options.segment_bytes.min(SEGMENT_BYTES_MAX), ..options };
         let recovery = recover::recover(&disk, options.last_stop, options.feature_level)?;
@@ -291,7 +304,7 @@ impl<D: Disk> Log<D> {
         Ok((log, recovered))
     }
 
-    /// Stages who this replica of `group` is.
+    /// Stages the identity of this node's replica of `group`.
     ///
     /// # Errors
     /// [`LogError::Failed`], [`LogError::TooLarge`].
@@ -302,14 +315,16 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Stages `entries`, which continue each other; an index that exists replaces the entries from there on.
+    /// Stages `entries`, which must be consecutive. If the first index already exists, they replace the log from there
+    /// on.
     ///
     /// # Errors
-    /// [`LogError::Compacted`] and [`LogError::Beyond`] when they do not fit to the log as staged so far,
-    /// [`LogError::TooLarge`] when more than [`WRITE_BYTES_MAX`] would be staged, [`LogError::Failed`];
-    /// nothing is staged then.
+    /// [`LogError::Compacted`] or [`LogError::Beyond`] if they do not fit the log, including what is already staged.
+    /// [`LogError::TooLarge`] if more than [`WRITE_BYTES_MAX`] would be staged. [`LogError::Failed`] if the log has
+    /// failed. Nothing is staged after an error.
     pub fn stage_entries(&mut self, group: u16, entries: &[LogEntry]) -> Result<(), LogError> {
         let Some(first) = entries.first() else { return Ok(()) };
+        // Check against the staged state, not the index: one turn may stage several changes for a group.
         let (mark, last) = self.staged_range(group);
         if first.index <= mark {
             return Err(LogError::Compacted { group, index: first.index, mark });
@@ -317,6 +332,7 @@ impl<D: Disk> Log<D> {
         if last < u64::MAX && last + 1 < first.index {
             return Err(LogError::Beyond { group, index: first.index, last });
         }
+        // Validate every entry before encoding any, so that an error leaves nothing half staged.
         let mut bytes = 0_usize;
         let mut next = first.index;
         for entry in entries {
@@ -350,16 +366,18 @@ impl<D: Disk> Log<D> {
 
     /// Stages the point after which the log of `group` starts.
     ///
-    /// With `keep_log` (compaction) the entries up to `mark.index` are dropped; without it (a snapshot was
-    /// installed) all are. The snapshot that the mark relies on must be durable before.
+    /// With `keep_log` (compaction), the entries up to `mark.index` are dropped. Without it (an installed snapshot),
+    /// all entries are dropped. The snapshot must already be durable, or a crash would lose the dropped entries.
     ///
     /// # Errors
-    /// [`LogError::Compacted`] when a compaction would go back, [`LogError::Failed`], [`LogError::TooLarge`].
+    /// [`LogError::Compacted`] if a compaction would move the snapshot point back, [`LogError::Failed`],
+    /// [`LogError::TooLarge`].
     pub fn stage_mark(&mut self, group: u16, mark: &SnapshotPoint, keep_log: bool) -> Result<(), LogError> {
         let (old, last) = self.staged_range(group);
         if keep_log && mark.index < old {
             return Err(LogError::Compacted { group, index: mark.index, mark: old });
         }
+        // The log starts at the next index, which must not overflow.
         if mark.index == u64::MAX {
             return Err(LogError::Beyond { group, index: mark.index, last });
         }
@@ -370,7 +388,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Stages the removal of all that the log has of `group`.
+    /// Stages the removal of all records of `group`.
     ///
     /// # Errors
     /// [`LogError::Failed`], [`LogError::TooLarge`].
@@ -382,7 +400,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Forgets all that is staged: after a failed [`Self::write`] that will not be tried again.
+    /// Discards everything that is staged. Use it after a failed [`Self::write`] that will not be retried.
     pub fn drop_staged(&mut self) {
         self.staging.truncate(SEGMENT_HEADER_BYTES + WRITE_HEADER_BYTES);
         self.staging.shrink_to(STAGING_KEPT_BYTES_MAX);
@@ -390,16 +408,16 @@ impl<D: Disk> Log<D> {
         self.stagings += 1;
     }
 
-    /// Writes all that is staged, of all groups, with one write, and returns its number; with nothing staged,
-    /// that of the last write.
+    /// Writes everything staged for all groups in one write, and returns its number. With nothing staged, returns the
+    /// number of the last write.
     ///
-    /// The write survives a crash of the process from now on, and one of the machine when a [`SyncJob`] that
-    /// goes through its number is done.
+    /// The write survives a process crash as soon as this returns. It survives a machine crash once a [`SyncJob`] that
+    /// covers its number has finished.
     ///
     /// # Errors
-    /// [`LogError::Full`] and [`LogError::Io`]: the file is as before, what was staged still is; stop
-    /// acknowledging, and either try again when there is room or [`Self::drop_staged`].
-    /// [`LogError::Failed`]: the node must stop.
+    /// After [`LogError::Full`] or [`LogError::Io`] the file is unchanged and the records are still staged. Stop
+    /// acknowledging, and either retry when there is space or call [`Self::drop_staged`]. After [`LogError::Failed`]
+    /// the node must stop.
     pub fn write(&mut self) -> Result<u64, LogError> {
         self.check_usable()?;
         if self.staged_records == 0 {
@@ -407,6 +425,8 @@ impl<D: Disk> Log<D> {
         }
         let records_bytes = self.staging.len() - SEGMENT_HEADER_BYTES - WRITE_HEADER_BYTES;
         let added = (records_bytes + WRITE_HEADER_BYTES) as u64;
+        // A write never spans segments. `start` is the offset in `staging` from which to write: only a new segment
+        // includes the segment header.
         let current = self.segments.last_key_value().map(|(&sequence, segment)| (sequence, segment.bytes));
         let (sequence, old_bytes, start) = match current {
             Some((sequence, bytes)) if bytes + added <= self.options.segment_bytes => {
@@ -430,6 +450,8 @@ impl<D: Disk> Log<D> {
             self.append_segment(sequence, old_bytes, start)?
         };
 
+        // Update the state in memory only after the write has succeeded, so that a failed write can be retried and the
+        // index never points at bytes that are not in the file.
         let segment = self.segments.entry(sequence).or_insert(Segment {
             file,
             bytes: 0,
@@ -444,34 +466,36 @@ impl<D: Disk> Log<D> {
         Ok(write)
     }
 
-    /// Returns the job that makes all writes so far durable, or `None` when nothing was written since the
-    /// last job was taken.
+    /// Returns a job that makes all writes so far durable and deletes retired segments. Returns `None` if earlier jobs
+    /// already cover all of that, or if a sync has failed.
     ///
     /// # Errors
-    /// The job itself reports them; after a failed one this log accepts nothing more.
+    /// The job reports errors when it runs. After a failed job the log accepts nothing more.
     #[must_use]
     pub fn sync_job(&mut self) -> Option<SyncJob<D>> {
         self.shared.take_request(self.written).map(|synced| self.job_from(synced))
     }
 
-    /// Returns a job for a planned end. It succeeds only if every write is durable then, also those that jobs were taken for
-    /// whose outcome nobody has heard.
+    /// Returns the final job for a planned shutdown. It succeeds only if every write is durable, including those
+    /// covered by earlier jobs whose results the caller has not seen.
     pub fn last_sync_job(&mut self) -> SyncJob<D> {
+        // Make a job even if earlier ones cover every write: one of them may still be running and fail.
         let synced = self.shared.take_request(self.written).unwrap_or_else(|| self.shared.synced());
         self.job_from(synced)
     }
 
-    /// A job for the writes after `synced`.
+    /// Builds a job that syncs the writes after number `synced`.
     fn job_from(&self, synced: u64) -> SyncJob<D> {
         let dirty = || self.segments.iter().filter(|(_, segment)| synced < segment.last_write);
         let files = dirty().map(|(&sequence, segment)| (sequence, segment.file.clone())).collect();
+        // A new segment needs a sync of the folder too, or a crash could lose its name and all its writes.
         let has_new_names = dirty().any(|(_, segment)| synced < segment.first_write);
         let shared = Arc::clone(&self.shared);
         let bytes = self.options.segment_bytes;
         SyncJob::new(self.disk.clone(), shared, files, bytes, has_new_names, self.written)
     }
 
-    /// Whether something is staged that no write has taken yet.
+    /// Whether any records are staged but not yet written.
     #[must_use]
     pub fn has_staged(&self) -> bool {
         self.staged_records > 0
@@ -489,13 +513,13 @@ impl<D: Disk> Log<D> {
         self.shared.synced()
     }
 
-    /// Reads the entries of `group` from `lo` up to, not including, `hi`: as many as fit into `bytes_max`
-    /// bytes of records, but at least one if `lo < hi`. Staged entries that are not written yet are not
-    /// there.
+    /// Reads the entries of `group` from index `lo` up to, but not including, `hi`. Returns as many as fit into
+    /// `bytes_max` bytes of records, but at least one if `lo < hi`. Staged entries are not visible until they are
+    /// written.
     ///
     /// # Errors
-    /// [`LogError::Compacted`], [`LogError::Beyond`]; [`LogError::Io`]; [`LogError::Damaged`]: the node must
-    /// stop.
+    /// [`LogError::Compacted`] or [`LogError::Beyond`] if the range is not in the log. [`LogError::Io`] if the read
+    /// fails. After [`LogError::Damaged`] the node must stop.
     pub fn read(&self, group: u16, lo: u64, hi: u64, bytes_max: usize) -> Result<Vec<LogEntry>, LogError> {
         let mut entries = Vec::new();
         if hi <= lo {
@@ -512,6 +536,7 @@ impl<D: Disk> Log<D> {
         }
         let mut bytes_left = bytes_max;
         let mut at = lo;
+        // The groups' records are interleaved in the files, so read each run of adjacent records with one call.
         while at < hi {
             let Some((run, count)) = longest_run(live, at, hi, bytes_left, entries.is_empty()) else { break };
             let segment = self.segments.get(&run.segment).ok_or(LogError::Failed)?;
@@ -522,38 +547,38 @@ impl<D: Disk> Log<D> {
         Ok(entries)
     }
 
-    /// Returns the index of the first entry that may be read (one after the mark; 1 for an unknown group).
+    /// Returns the index of the first readable entry: one past the snapshot point, or 1 for an unknown group.
     #[must_use]
     pub fn first_index(&self, group: u16) -> u64 {
         self.index.groups.get(group).map_or(1, |live| live.first)
     }
 
-    /// Returns the index of the last entry written, or of the mark when there is none (0 for an unknown
-    /// group).
+    /// Returns the index of the last written entry, or of the snapshot point if there are no entries. 0 for an unknown
+    /// group.
     #[must_use]
     pub fn last_index(&self, group: u16) -> u64 {
         self.index.groups.get(group).map_or(0, Group::last)
     }
 
-    /// Returns the term of the entry at `index`, or of the mark; `None` when the log has neither.
+    /// Returns the term of the entry or snapshot point at `index`, or `None` if the log has neither.
     #[must_use]
     pub fn term(&self, group: u16, index: u64) -> Option<u64> {
         self.index.groups.get(group)?.term(index)
     }
 
-    /// Returns all that is written of `group`, as recovery would; `None` for an unknown group.
+    /// Returns the written state of `group`, as recovery would, or `None` for an unknown group.
     #[must_use]
     pub fn group(&self, group: u16) -> Option<Recovered> {
         self.index.groups.get(group).map(|live| live.recovered(group))
     }
 
-    /// Returns the bytes which the entries of `group` after its mark take.
+    /// Returns the size of the entry records of `group` after its snapshot point, in bytes.
     #[must_use]
     pub fn group_bytes(&self, group: u16) -> u64 {
         self.index.groups.get(group).map_or(0, |live| live.entries_bytes)
     }
 
-    /// Returns the bytes of all segment files.
+    /// Returns the total size of the segment files, in bytes.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         self.segments.values().map(|segment| segment.bytes).sum()
@@ -565,18 +590,18 @@ impl<D: Disk> Log<D> {
         self.segments.len()
     }
 
-    /// Returns the bytes that may still be written to the file system.
+    /// Returns the free space on the file system, in bytes.
     ///
     /// # Errors
-    /// Whatever the system reports.
+    /// The file system cannot be queried.
     pub fn disk_free(&self) -> io::Result<u64> {
         self.disk.free_bytes()
     }
 
-    /// Asserts what must always hold, at a cost of `O(all live entries)`: for tests.
+    /// Asserts the log's invariants, for tests. Costs `O(all live entries)`.
     ///
     /// # Panics
-    /// When it does not.
+    /// If an invariant is violated.
     pub fn check_invariants(&self) {
         let mut live: BTreeMap<u32, u64> = BTreeMap::new();
         for (id, group) in self.index.groups.iter_from(0) {
@@ -610,9 +635,10 @@ impl<D: Disk> Log<D> {
         if self.is_broken || self.shared.has_failed() { Err(LogError::Failed) } else { Ok(()) }
     }
 
-    /// Checks that a record with `bytes` more may be staged.
+    /// Checks that the log is usable and that a record with `bytes` more can be staged.
     fn make_room(&self, bytes: usize) -> Result<(), LogError> {
         self.check_usable()?;
+        // 64 bytes cover the header and the fixed fields of any record.
         let bytes = self.staging.len().saturating_add(bytes).saturating_add(64);
         if WRITE_BYTES_MAX < bytes {
             return Err(LogError::TooLarge { bytes, max: WRITE_BYTES_MAX });
@@ -620,6 +646,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
+    /// Returns the index of the snapshot point and the last index of `group`, including staged changes.
     fn staged_range(&self, group: u16) -> (u64, u64) {
         if let Some(&(staging, mark, last)) = self.staged_ranges.get(group)
             && staging == self.stagings
@@ -638,6 +665,7 @@ impl<D: Disk> Log<D> {
             records_bytes: u32::try_from(records_bytes).expect("bounded by WRITE_BYTES_MAX"),
             records: self.staged_records,
             write,
+            // Recovery uses this number to tell damage to a durable write from a torn tail.
             synced: self.shared.synced(),
         };
         let header = header.encode(sequence, records_at - WRITE_HEADER_BYTES as u64);
@@ -652,6 +680,8 @@ impl<D: Disk> Log<D> {
         let written = failpoint::torn(Point::LogSegmentTorn, bytes, |bytes| file.write_at(0, bytes))
             .and_then(|()| failpoint::hit(Point::LogSegmentWritten));
         if let Err(error) = written {
+            // Remove the partial segment. If that fails too, the files no longer match the state in memory, so accept
+            // nothing more.
             if self.disk.remove(&name).is_err() {
                 self.is_broken = true;
             }
@@ -668,6 +698,8 @@ impl<D: Disk> Log<D> {
             .and_then(|()| failpoint::torn(Point::LogAppendTorn, bytes, write))
             .and_then(|()| failpoint::hit(Point::LogAppended));
         if let Err(error) = written {
+            // Truncate the partial write. If that fails too, its bytes could outlast a shorter retry or be recovered as
+            // a valid write, so accept nothing more.
             if segment.file.truncate(old_bytes).is_err() {
                 self.is_broken = true;
             }
@@ -676,11 +708,12 @@ impl<D: Disk> Log<D> {
         Ok(segment.file.clone())
     }
 
-    /// Takes the staged records, which were just written, into the index.
+    /// Adds the staged records, which were just written at `records_at`, to the index.
     fn index_staged(&mut self, segment: u32, records_at: u64) {
         let mut rest = &self.staging[SEGMENT_HEADER_BYTES + WRITE_HEADER_BYTES..];
         let mut offset = u32::try_from(records_at).expect("bounded by SEGMENT_BYTES_MAX");
         while !rest.is_empty() {
+            // Skip the checksum: these bytes were just encoded and never left memory.
             let framed = record::parse(rest).expect("the log encoded this record itself");
             let bytes = u32::try_from(framed.bytes).expect("bounded by WRITE_BYTES_MAX");
             self.index.apply(&framed, Place { segment, offset, bytes });
@@ -690,7 +723,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Reads `count` records that lie back to back at `run` of `file`.
+/// Reads and verifies `count` adjacent entry records at `run` in `file`, and appends them to `entries`.
 fn read_run(
     file: &impl DiskFile,
     group: u16,
@@ -711,11 +744,14 @@ fn read_run(
             offset: u64::from(run.offset) + at as u64,
             what,
         };
+        // Verify the checksum on every read: the disk may have corrupted the record since it was written, and a bad
+        // entry must not be applied or replicated.
         let framed =
             record::decode(&bytes[at..]).map_err(|_| damaged("the record of an entry is damaged"))?;
         let Record::Entry { index: found, term, kind, data, .. } = framed.record else {
             return Err(damaged("this is not the record of an entry"));
         };
+        // A valid checksum does not prove that this is the right record, so check its group and index too.
         if framed.group != group || found != index {
             return Err(damaged("this is the record of another entry"));
         }
@@ -725,8 +761,8 @@ fn read_run(
     Ok(())
 }
 
-/// Returns the longest run of records from `at` on that lie back to back in one segment and take at most
-/// `bytes_max` together, and their number; `None` when not even the first fits and it is not `forced`.
+/// Returns the location and count of the longest run of entries from index `at` that are adjacent in one segment and
+/// fit into `bytes_max`. Returns `None` if not even the first fits, unless `forced` is set.
 fn longest_run(group: &Group, at: u64, hi: u64, bytes_max: usize, forced: bool) -> Option<(Place, u64)> {
     let mut run = group.place(at)?;
     if bytes_max < run.bytes as usize && !forced {

@@ -1,15 +1,16 @@
-//! The names of the files in a worker's folder. A file with any other name is foreign: it is never read, moved or removed.
+//! The names of the files in a worker's folder. A file with any other name is foreign, and is never read, moved or
+//! removed.
 //!
 //! | name | file |
 //! | --- | --- |
 //! | `log-SEQUENCE.seg` | a segment; the sequence has ten digits |
 //! | `snap-GROUP-INDEX.snap` | a complete snapshot |
 //! | `snap-GROUP-NUMBER.tmp` | a snapshot that is being written |
-//! | one of these and `.NUMBER.removed` | a file that waits for its removal in the background |
+//! | any of these plus `.NUMBER.removed` | a file that is waiting for deletion in the background |
 
 use crate::files::parse_number;
 
-/// Whether the log could have given this name to a file.
+/// Whether the log could have created a file with this name.
 pub(crate) fn is_log_file(name: &str) -> bool {
     is_in_use(name) || is_removed(name)
 }
@@ -37,7 +38,7 @@ pub(super) fn snapshot_name(group: u16, index: u64) -> String {
     format!("snap-{group}-{index}.snap")
 }
 
-/// The group and the index of a complete snapshot.
+/// Parses the name of a complete snapshot into its group and index.
 pub(crate) fn parse_snapshot_name(name: &str) -> Option<(u16, u64)> {
     parse_group_and_number(name.strip_suffix(".snap")?)
 }
@@ -54,7 +55,7 @@ pub(super) fn removed_name(name: &str, number: u64) -> String {
     format!("{name}.{number}.removed")
 }
 
-/// The name that a file had before [`removed_name`].
+/// Returns the name that a file had before [`removed_name`], or `None` for any other name.
 pub(super) fn name_before_removal(name: &str) -> Option<&str> {
     let (before, number) = name.strip_suffix(".removed")?.rsplit_once('.')?;
     parse_number::<u64>(number).map(|_| before)

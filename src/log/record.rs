@@ -1,18 +1,18 @@
-//! Encoding and decoding of segment files; the layout is documented in the [module](super) above.
+//! Encodes and decodes the contents of segment files. The [parent module](super) documents the layout.
 
 use super::{HardState, Identity, LogEntry, SnapshotPoint, Standing};
 
 pub(super) const SEGMENT_HEADER_BYTES: usize = 48;
 pub(super) const WRITE_HEADER_BYTES: usize = 32;
 pub(super) const RECORD_HEADER_BYTES: usize = 12;
-/// Index and term in front of the data of an entry.
+/// Size of the index and term that precede an entry's data.
 pub(super) const ENTRY_HEADER_BYTES: usize = 16;
 
 const SEGMENT_MAGIC: &[u8; 8] = b"RFLOGSEG";
 pub(super) const WRITE_MAGIC: &[u8; 4] = b"RFwr";
 const FORMAT_VERSION: u16 = 1;
 
-/// Largest number of a write: more than a log ever makes, and far from where sums overflow.
+/// Maximum number of a write. No log reaches it, and it is far enough below `u64::MAX` that sums cannot overflow.
 const WRITE_NUMBER_MAX: u64 = u64::MAX / 2;
 
 const KIND_ENTRY: u8 = 1;
@@ -23,10 +23,10 @@ const KIND_COMPACT: u8 = 5;
 const KIND_INSTALL: u8 = 6;
 const KIND_REMOVE: u8 = 7;
 
-/// What one record says about its group.
+/// The decoded content of one record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Record<'a> {
-    /// An entry; with `moved`, a copy out of an old segment, which does not truncate what follows.
+    /// A log entry. With `moved`, it is a copy from an old segment and does not truncate the entries after it.
     Entry {
         index: u64,
         term: u64,
@@ -36,7 +36,7 @@ pub(super) enum Record<'a> {
     },
     HardState(HardState),
     Identity(Identity),
-    /// The log starts after `index`; later entries stay with `keep_log`.
+    /// A snapshot point: the log starts after `index`. Later entries are kept only with `keep_log`.
     Mark {
         index: u64,
         term: u64,
@@ -46,7 +46,7 @@ pub(super) enum Record<'a> {
     Remove,
 }
 
-/// A decoded record and the bytes it takes in the file.
+/// A decoded record with its group and its size in the file.
 #[derive(Debug)]
 pub(super) struct Framed<'a> {
     pub(super) group: u16,
@@ -66,7 +66,7 @@ pub(super) struct SegmentHeader {
 /// The header of one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WriteHeader {
-    /// Bytes of the records that follow.
+    /// Total size of the records that follow, in bytes.
     pub(super) records_bytes: u32,
     pub(super) records: u32,
     /// Number of this write; the writes of a log are numbered from 1 without gaps.
@@ -78,13 +78,13 @@ pub(super) struct WriteHeader {
 /// Why the header of a segment cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeaderFault {
-    /// It is incomplete, or its checksum does not match.
+    /// The header is incomplete or invalid, or its checksum does not match.
     Damaged,
-    /// A later release wrote it.
+    /// A later release wrote the segment, in this format version.
     Version(u16),
 }
 
-/// Reads little-endian integers off the front of a slice; `None` when it is too short.
+/// Reads little-endian integers from the front of a slice. Each method returns `None` if too few bytes are left.
 pub(super) struct Fields<'a>(pub(super) &'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -131,6 +131,7 @@ impl SegmentHeader {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, HeaderFault> {
         let header = bytes.first_chunk::<SEGMENT_HEADER_BYTES>().ok_or(HeaderFault::Damaged)?;
         let (body, crc) = header.split_at(SEGMENT_HEADER_BYTES - 4);
+        // Verify the checksum before the version, so that a flipped bit is not taken for a later release.
         if &body[0..8] != SEGMENT_MAGIC || Fields(crc).u32() != Some(crc32c::crc32c(body)) {
             return Err(HeaderFault::Damaged);
         }
@@ -152,8 +153,8 @@ impl SegmentHeader {
 }
 
 impl WriteHeader {
-    /// `segment` and `offset` (where the header stands) are part of the checksum, so that bytes which strayed
-    /// there from elsewhere, or which a client put into a value, are not taken for a write.
+    /// Encodes the header for `offset` in `segment`. The checksum covers that position, so that misplaced bytes, or
+    /// bytes that a client put into a value, are not mistaken for a write.
     pub(super) fn encode(&self, segment: u32, offset: u64) -> [u8; WRITE_HEADER_BYTES] {
         let mut out = [0; WRITE_HEADER_BYTES];
         out[0..4].copy_from_slice(WRITE_MAGIC);
@@ -166,6 +167,7 @@ impl WriteHeader {
         out
     }
 
+    /// Decodes the header at `offset` in `segment`. Returns `None` if it is incomplete or invalid.
     pub(super) fn decode(bytes: &[u8], segment: u32, offset: u64) -> Option<Self> {
         let mut fields = Fields(bytes.first_chunk::<WRITE_HEADER_BYTES>()?);
         let body = &fields.0[..28];
@@ -191,7 +193,7 @@ impl WriteHeader {
     }
 }
 
-/// Appends one record: a header, filled in when `body` has written the rest.
+/// Appends one record. `body` writes its content, and the length and checksum are filled in afterwards.
 fn put(out: &mut Vec<u8>, group: u16, kind: u8, entry_kind: u8, body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     let [low, high] = group.to_le_bytes();
@@ -241,12 +243,12 @@ pub(super) fn put_remove(out: &mut Vec<u8>, group: u16) {
     put(out, group, KIND_REMOVE, 0, |_| {});
 }
 
-/// What is wrong with a record.
+/// Why a record cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecordFault {
-    /// It is incomplete, or its checksum does not match.
+    /// The record is incomplete, or its checksum does not match.
     Damaged,
-    /// It is whole, but of a kind or shape that this release does not know.
+    /// The record is intact, but this release does not know its kind or shape.
     Unknown,
 }
 
@@ -262,7 +264,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Framed<'_>, RecordFault> {
     parse(bytes).ok_or(RecordFault::Unknown)
 }
 
-/// Decodes the record at the front of `bytes` without looking at its checksum.
+/// Decodes the record at the front of `bytes` without verifying its checksum.
 #[inline]
 pub(super) fn parse(bytes: &[u8]) -> Option<Framed<'_>> {
     let mut header = Fields(bytes);
@@ -302,7 +304,7 @@ pub(super) fn parse(bytes: &[u8]) -> Option<Framed<'_>> {
         KIND_REMOVE => Record::Remove,
         _ => return None,
     };
-    // There is none behind it: the log stages no such index, and sums would overflow.
+    // The log never stages this index, and computing the next one would overflow.
     if let Record::Entry { index: u64::MAX, .. } | Record::Mark { index: u64::MAX, .. } = record {
         return None;
     }

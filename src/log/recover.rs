@@ -1,4 +1,4 @@
-//! Reading the segments back after a start: see *Recovery* in the [module](super).
+//! Replays the segments at startup and repairs a torn tail. See *Recovery* in the [module](super).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,10 +11,10 @@ use super::record::{
 use super::{LastStop, LogError, Segment, segment_name, segment_sequence};
 use crate::failpoint::{self, Point};
 
-/// Bytes of the end of the log that are written again at a time.
+/// Size of the pieces in which the tail of the log is rewritten.
 const COPY_BYTES: usize = 1 << 20;
 
-/// What [`recover`] found; all of it is durable.
+/// The result of [`recover`]. Everything in it is durable.
 pub(super) struct Recovery<D: Disk> {
     pub(super) segments: BTreeMap<u32, Segment<D::File>>,
     pub(super) index: Index,
@@ -22,22 +22,23 @@ pub(super) struct Recovery<D: Disk> {
     pub(super) written: u64,
 }
 
-/// Where the replay cannot go on, and why.
+/// The position at which replay stopped, and the reason.
 struct Stop {
     segment: u32,
     offset: usize,
     what: &'static str,
 }
 
+/// The state of the replay so far.
 struct Scan<D: Disk> {
     segments: BTreeMap<u32, Segment<D::File>>,
     replay: Replay,
     written: u64,
-    /// The writes that no later one calls durable: their numbers, segments and offsets.
+    /// The writes that no later write reports as durable, each as its number, segment and offset.
     tail: VecDeque<(u64, u32, usize)>,
 }
 
-/// Replays the segments of `disk`, cuts a torn tail and makes what is left durable.
+/// Replays the segments of `disk`, truncates a torn tail, and makes the rest durable.
 pub(super) fn recover<D: Disk>(
     disk: &D,
     last_stop: LastStop,
@@ -46,6 +47,7 @@ pub(super) fn recover<D: Disk>(
     let mut scan =
         Scan::<D> { segments: BTreeMap::new(), replay: Replay::default(), written: 0, tail: VecDeque::new() };
     let sequences = list_or_begin(disk, feature_level)?;
+    // Replay up to the first bad write. After that, only search the remaining bytes for proof that it was durable.
     let mut stop: Option<Stop> = None;
     for &sequence in &sequences {
         let name = segment_name(sequence);
@@ -57,16 +59,20 @@ pub(super) fn recover<D: Disk>(
             None => stop = scan.replay_segment(sequence, file, &bytes)?,
             Some(stop) => check_torn(stop, sequence, 0, &bytes, scan.written, last_stop)?,
         }
+        // The proof may also be in the rest of the segment in which the replay stopped.
         if let Some(stop) = stop.as_ref().filter(|stop| stop.segment == sequence) {
             let rest = bytes.get(stop.offset..).unwrap_or_default();
             check_torn(stop, sequence, stop.offset, rest, scan.written, last_stop)?;
         }
     }
+    // Truncate only after every segment has been searched: if this is damage, the files must stay untouched.
     if let Some(stop) = stop {
         failpoint::pass(Point::LogCut);
         cut(disk, &sequences, &stop, &scan)?;
         failpoint::pass(Point::LogCutDone);
     }
+    // What was just read may exist only in the page cache. Make it durable before the node acts on it, or a power loss
+    // could take back entries that it has acknowledged.
     write_tail_again(&scan)?;
     for (&sequence, segment) in &scan.segments {
         segment.file.sync().map_err(|error| LogError::io("sync", segment_name(sequence), error))?;
@@ -75,6 +81,7 @@ pub(super) fn recover<D: Disk>(
     failpoint::pass(Point::LogRecovered);
 
     let last = scan.segments.last_key_value().map(|(&sequence, segment)| (sequence, segment.bytes));
+    // Gaps can be detected only now, because moved entries are replayed after the entries that follow them.
     let index = scan.replay.finish().map_err(|_missing| {
         let (sequence, offset) = last.unwrap_or((1, 0));
         LogError::Damaged {
@@ -93,13 +100,14 @@ fn list_segments<D: Disk>(disk: &D) -> Result<Vec<u32>, LogError> {
     Ok(sequences)
 }
 
-/// Returns the sequences of all segments, after making the first one, durably, if there is none.
+/// Returns the sequences of all segments. If the log is new, creates the first segment, which [`recover`] then syncs.
 fn list_or_begin<D: Disk>(disk: &D, feature_level: u16) -> Result<Vec<u32>, LogError> {
     let sequences = list_segments(disk)?;
     let name = segment_name(1);
     let is_begun = match sequences[..] {
         [] => false,
-        // A crash may have cut the beginning short, or its sync failed; nothing but the header was written then.
+        // A crash or a failed sync may have interrupted the log's creation. The file then holds at most a header, so it
+        // is safe to create it again, unless a later release wrote it.
         [1] => {
             let (_, bytes) = read_segment(disk, &name)?;
             let header = SegmentHeader::decode(&bytes);
@@ -115,7 +123,7 @@ fn list_or_begin<D: Disk>(disk: &D, feature_level: u16) -> Result<Vec<u32>, LogE
     let written = failpoint::hit(Point::LogBegin).and_then(|()| file.write_at(0, &header));
     written.map_err(|error| LogError::io("write", &name, error))?;
     failpoint::pass(Point::LogBegun);
-    // The end of recovery syncs it, before anything relies on it.
+    // The end of recovery syncs the header before anything relies on it.
     Ok(vec![1])
 }
 
@@ -131,7 +139,7 @@ fn read_segment<D: Disk>(disk: &D, name: &str) -> Result<(D::File, Vec<u8>), Log
 }
 
 impl<D: Disk> Scan<D> {
-    /// Returns a stop at the end of the last segment when `sequence` does not follow it.
+    /// Returns a stop at the end of the last replayed segment if `sequence` does not directly follow it.
     fn missing_before(&self, sequence: u32) -> Option<Stop> {
         let (&last, segment) = self.segments.last_key_value()?;
         let offset = usize::try_from(segment.bytes).unwrap_or(usize::MAX);
@@ -142,6 +150,7 @@ impl<D: Disk> Scan<D> {
         })
     }
 
+    /// Replays the writes of one segment. Returns where the replay had to stop, or `None` if the segment is intact.
     fn replay_segment(
         &mut self,
         sequence: u32,
@@ -154,8 +163,8 @@ impl<D: Disk> Scan<D> {
             Ok(header) if header.sequence == sequence => header,
             Ok(_) | Err(HeaderFault::Damaged) => {
                 let what = "the header of the segment does not match its checksum";
-                // The oldest segment was durable before the log was used, or before those in front of it were
-                // deleted.
+                // The oldest segment's header cannot be torn: it was synced before the log was first used, or before
+                // the segments in front of it were deleted.
                 if is_oldest {
                     return Err(LogError::Damaged { file: segment_name(sequence), offset: 0, what });
                 }
@@ -165,6 +174,7 @@ impl<D: Disk> Scan<D> {
                 return Err(LogError::Version { file: segment_name(sequence), offset: 8 });
             }
         };
+        // Earlier writes were deleted with their segments, so the numbering resumes from this header.
         if is_oldest {
             self.written = header.first_write.saturating_sub(1);
         }
@@ -177,13 +187,15 @@ impl<D: Disk> Scan<D> {
                     fault = stop(offset, "a write is incomplete or does not match its checksum");
                     break;
                 }
+                // The checksum is valid but the record is unknown, so a later release wrote it. Truncating it as a torn
+                // tail would destroy data.
                 Err(RecordFault::Unknown) => {
                     return Err(LogError::Version { file: segment_name(sequence), offset: offset as u64 });
                 }
             }
         }
         if offset == SEGMENT_HEADER_BYTES && !is_oldest {
-            // The header was written together with the first write, so it is of no use either.
+            // The header was written together with the first write, so the whole segment is discarded.
             return Ok(stop(
                 0,
                 "the first write of the segment is incomplete or does not match its checksum",
@@ -194,17 +206,18 @@ impl<D: Disk> Scan<D> {
         Ok(fault)
     }
 
-    /// Takes in the write at `offset` if all of it is whole and it is the next one; returns where it ends.
+    /// Replays the write at `offset` if it is intact and has the next number. Returns the offset of its end.
     fn replay_write(&mut self, segment: u32, offset: usize, bytes: &[u8]) -> Result<usize, RecordFault> {
         let header =
             WriteHeader::decode(&bytes[offset..], segment, offset as u64).ok_or(RecordFault::Damaged)?;
         let start = offset + WRITE_HEADER_BYTES;
         let end = start.saturating_add(header.records_bytes as usize);
         let records = bytes.get(start..end).ok_or(RecordFault::Damaged)?;
+        // An intact write with another number means that writes before it are missing, or that it is stale.
         if header.write != self.written + 1 {
             return Err(RecordFault::Damaged);
         }
-        // All of it is checked before any of it is taken in.
+        // Verify every record before applying any, so that a write is recovered completely or not at all.
         let mut at = 0;
         for _ in 0..header.records {
             at += record::decode(records.get(at..).unwrap_or_default())?.bytes;
@@ -224,6 +237,7 @@ impl<D: Disk> Scan<D> {
         }
         self.written = header.write;
         self.tail.push_back((header.write, segment, offset));
+        // Writes that this header reports as durable need no rewrite at the end of recovery.
         while self.tail.front().is_some_and(|&(write, ..)| write <= header.synced) {
             self.tail.pop_front();
         }
@@ -231,16 +245,17 @@ impl<D: Disk> Scan<D> {
     }
 }
 
-/// Writes once more what was perhaps never synced.
+/// Rewrites in place the writes that may never have been synced.
 ///
-/// After a failed sync the system holds the lost pages for clean: they are read as if they were on the disk, and a later
-/// sync succeeds without writing them. (Rebello et al., *Can Applications Recover from fsync Failures?*, USENIX ATC 2020.)
-/// The same bytes at the same place make them dirty again, and hurt nothing that is on the disk already.
+/// After a failed sync the kernel marks the lost pages as clean. They read back as if they were on disk, and a later
+/// sync succeeds without writing them (Rebello et al., *Can Applications Recover from fsync Failures?*, USENIX ATC
+/// 2020). Writing the same bytes at the same offset makes the pages dirty again, and cannot harm what is already on
+/// disk.
 fn write_tail_again<D: Disk>(scan: &Scan<D>) -> Result<(), LogError> {
     let Some(&(_, first, offset)) = scan.tail.front() else { return Ok(()) };
     failpoint::pass(Point::LogTail);
     for (&sequence, segment) in scan.segments.range(first..) {
-        // A segment's header is written with its first write.
+        // A segment's header was written with its first write, so it is rewritten with it too.
         let mut at = if sequence == first && SEGMENT_HEADER_BYTES < offset { offset as u64 } else { 0 };
         while at < segment.bytes {
             let bytes = usize::try_from(segment.bytes - at).unwrap_or(COPY_BYTES).min(COPY_BYTES);
@@ -255,8 +270,8 @@ fn write_tail_again<D: Disk>(scan: &Scan<D>) -> Result<(), LogError> {
     Ok(())
 }
 
-/// Fails when a header of a write in `bytes`, which stand at `offset` of segment `sequence`, proves that what
-/// is missing at the stop was there once.
+/// Searches `bytes`, which start at `offset` in segment `sequence`, for a write header that proves the data at `stop`
+/// was once intact. Fails with [`LogError::Damaged`] if there is one.
 fn check_torn(
     stop: &Stop,
     sequence: u32,
@@ -265,14 +280,19 @@ fn check_torn(
     written: u64,
     last_stop: LastStop,
 ) -> Result<(), LogError> {
+    // Lengths cannot be trusted after a bad write, so try every offset. A header's checksum covers its position, so
+    // header-like bytes in a client's value do not match.
     for (at, window) in bytes.windows(WRITE_HEADER_BYTES).enumerate() {
         if !window.starts_with(WRITE_MAGIC) {
             continue;
         }
         let Some(header) = WriteHeader::decode(window, sequence, (offset + at) as u64) else { continue };
         let is_proof = match last_stop {
+            // Unsynced blocks reach the disk in any order, so a later write is proof only if it reports the missing one
+            // as durable.
             LastStop::Machine => written < header.synced,
-            // The torn write itself may have a whole header.
+            // A process crash can tear only the last write, whose own header may be intact. Any write after it is
+            // proof.
             LastStop::Process => written + 1 < header.write,
         };
         if is_proof {
@@ -283,8 +303,8 @@ fn check_torn(
     Ok(())
 }
 
-/// Removes everything from the stop on. In any order: nothing is written before the caller has synced it all,
-/// and if a crash leaves some of it, the next recovery stops at the same place.
+/// Removes everything from `stop` on. The order does not matter: no new write is made until the caller has synced the
+/// result, and if a crash leaves a part behind, the next recovery stops at the same place.
 fn cut<D: Disk>(disk: &D, sequences: &[u32], stop: &Stop, scan: &Scan<D>) -> Result<(), LogError> {
     for &sequence in sequences.iter().filter(|sequence| !scan.segments.contains_key(*sequence)) {
         let name = segment_name(sequence);

@@ -1,7 +1,8 @@
-//! Freeing room: deleting dead segments, and copying the live rest out of old ones.
+//! Frees disk space by deleting dead segments and copying the remaining live records out of old ones.
 //!
-//! What is copied was written long ago, so it must be expected on the disk and not in memory: another thread reads it
-//! ([`RewriteJob`]), some KiB at a time, and the log writes what is still live of it then.
+//! All groups share the segments, so a few live records of one quiet group can pin the oldest segment and with it all
+//! later ones. Those records were written long ago and are probably not cached, so another thread reads them in small
+//! batches ([`RewriteJob`]). The log then appends the ones that are still live.
 
 #[cfg(test)]
 mod tests;
@@ -11,22 +12,22 @@ use super::index::Place;
 use super::{Log, LogEntry, LogError, read_run, record};
 use crate::failpoint::{self, Point};
 
-/// Most bytes of live entries that one [`Log::maintain`] copies out of an old segment (one record more at
-/// most).
+/// Maximum bytes of live entries that one [`Log::maintain`] copies out of an old segment. The last record may exceed
+/// it.
 pub const REWRITE_BYTES_MAX: usize = 64 << 10;
 
-/// Most entries that one [`Log::maintain`] looks at in search of those to copy.
+/// Maximum number of entries that one [`Log::maintain`] examines while searching for entries to copy.
 pub const REWRITE_SCAN_MAX: usize = 1 << 12;
 
-/// The copying of live records out of the first segment.
+/// The progress of copying live records out of the oldest segment.
 #[derive(Debug, Default)]
 pub(super) struct Rewrite {
-    /// Where it goes on; `None`: no segment is being copied.
+    /// Where the search resumes, or `None` if no segment is being copied.
     cursor: Option<Cursor>,
     step: Step,
 }
 
-/// Where the search for live records goes on.
+/// The position at which the search for live records resumes.
 #[derive(Clone, Copy, Debug)]
 struct Cursor {
     segment: u32,
@@ -34,31 +35,34 @@ struct Cursor {
     index: u64,
 }
 
+/// The stage of the current batch.
 #[derive(Debug, Default)]
 enum Step {
     #[default]
     Idle,
-    /// To be handed out as a job.
+    /// The batch is waiting to be handed out as a job.
     Wanted(Batch),
-    /// Its job is handed out.
+    /// The batch's job has been handed out.
     Asked,
+    /// The batch has been read and is waiting to be written.
     Read(RewriteRead),
 }
 
-/// What is copied next.
+/// The records to copy next.
 #[derive(Debug)]
 struct Batch {
     segment: u32,
-    /// Groups whose identity, hard state or mark may be here. They are in memory.
+    /// Groups whose identity, hard state or snapshot point may be in the segment. These values are in memory and need
+    /// no read.
     heads: Vec<u16>,
-    /// Live entries when they were looked for: group, index, place.
+    /// The entries that were live during the search, each as its group, index and location.
     entries: Vec<(u16, u64, Place)>,
-    /// Where it then goes on; `None`: that was all.
+    /// Where the search resumes after this batch, or `None` if it is complete.
     next: Option<Cursor>,
 }
 
-/// Reads what a [`Log`] wants to copy out of an old segment; on any thread, for it blocks for as long as the disk takes. Give what
-/// comes of it to [`Log::rewrite_read`]; until then the log copies nothing more.
+/// Reads the entries that a [`Log`] is about to copy out of an old segment. It can run on any thread, and blocks on the
+/// disk. Pass its result to [`Log::rewrite_read`]; until then the log copies nothing more.
 #[must_use = "the log waits for it"]
 #[derive(Debug)]
 pub struct RewriteJob<D: Disk> {
@@ -66,19 +70,19 @@ pub struct RewriteJob<D: Disk> {
     batch: Batch,
 }
 
-/// Entries that were read to be copied.
+/// The entries that a [`RewriteJob`] has read.
 #[derive(Debug)]
 pub struct RewriteRead {
     batch: Batch,
-    /// One for each place.
+    /// One entry for each of `batch.entries`, in the same order.
     entries: Vec<LogEntry>,
 }
 
 impl<D: Disk> RewriteJob<D> {
-    /// Does the work.
+    /// Reads and verifies the entries.
     ///
     /// # Errors
-    /// [`LogError::Unreadable`].
+    /// [`LogError::Unreadable`] for the first entry that cannot be read or is damaged.
     pub fn run(self) -> Result<RewriteRead, LogError> {
         let mut entries = Vec::with_capacity(self.batch.entries.len());
         for &(group, index, place) in &self.batch.entries {
@@ -90,25 +94,29 @@ impl<D: Disk> RewriteJob<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Frees room, a bounded amount of work at a time: hands dead segments to the next
-    /// [`SyncJob`](super::SyncJob), which deletes them, and copies live records out of the first segment when
-    /// that is mostly dead, or when more than half of the log is. It reads nothing: [`Self::rewrite_job`] does, between
-    /// two calls.
+    /// Does a bounded amount of work to free disk space.
     ///
-    /// Call it between turns, with nothing staged (else it only deletes). It makes a write of its own, which
-    /// the next job covers; only when that is done is the old segment deleted. The log takes at most
-    /// about twice its live bytes plus two segments, and what comes while such a job waits for its thread.
+    /// It hands dead segments to the next [`SyncJob`](super::SyncJob) for deletion. It also copies live records out of
+    /// the oldest segment if that segment is mostly dead, or more than half of the log is. It never reads from disk:
+    /// the job from [`Self::rewrite_job`] does that between two calls.
+    ///
+    /// Call it between turns, with nothing staged; otherwise it only retires dead segments. The copies are a write of
+    /// their own, and the old segment is deleted only after a job has synced that write. The log stays within about
+    /// twice its live bytes plus two segments, plus what is written while a job waits for its thread.
     ///
     /// # Errors
-    /// As [`Self::write`]; nothing stays staged.
+    /// The errors of [`Self::write`]. The copies do not stay staged.
     pub fn maintain(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
         self.retire_dead_segments();
+        // Do not mix copies with the caller's staged records: those may replace or drop the entries being copied, and
+        // the index does not show that yet.
         if self.staged_records != 0 {
             return Ok(());
         }
         match std::mem::take(&mut self.rewrite.step) {
             Step::Read(read) => {
+                // If the write fails, the cursor does not advance, so the batch is searched and read again.
                 self.copy(&read)?;
                 self.rewrite.cursor = read.batch.next;
             }
@@ -118,6 +126,7 @@ impl<D: Disk> Log<D> {
             && let Some(cursor) = self.choose_rewrite()
         {
             let batch = self.find_live(cursor);
+            // A batch without entries needs no read, since the other records are copied from memory.
             self.rewrite.step = if batch.entries.is_empty() {
                 Step::Read(RewriteRead { batch, entries: Vec::new() })
             } else {
@@ -127,18 +136,19 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Whether something is to be copied, so that [`Self::maintain`] should be called again soon.
+    /// Whether a copy is in progress, so that [`Self::maintain`] should be called again soon.
     #[must_use]
     pub fn is_rewriting(&self) -> bool {
         !matches!(self.rewrite.step, Step::Idle)
     }
 
-    /// Returns the job that reads what is to be copied next, if that is known and no such job is handed out already.
+    /// Returns the job that reads the next batch to copy. Returns `None` if no batch is waiting or its job is already
+    /// handed out.
     #[must_use]
     pub fn rewrite_job(&mut self) -> Option<RewriteJob<D>> {
         match std::mem::take(&mut self.rewrite.step) {
             Step::Wanted(batch) => {
-                // `None`: it is dead meanwhile, there is nothing to copy.
+                // If the segment was retired in the meantime, there is nothing to copy.
                 let file = self.segments.get(&batch.segment)?.file.clone();
                 self.rewrite.step = Step::Asked;
                 Some(RewriteJob { file, batch })
@@ -150,34 +160,37 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Takes what a [`RewriteJob`] has read; the next [`Self::maintain`] copies what is live of it then.
+    /// Accepts the result of a [`RewriteJob`]. The next [`Self::maintain`] copies the entries that are still live then.
     ///
     /// # Errors
-    /// [`LogError::Unreadable`], as the job told: no segment is freed while that entry is live.
+    /// The job's [`LogError::Unreadable`], if the entry is still live. No segment is freed until that entry is dropped.
     pub fn rewrite_read(&mut self, read: Result<RewriteRead, LogError>) -> Result<(), LogError> {
         self.rewrite.step = Step::Idle;
         match read {
             Ok(read) => self.rewrite.step = Step::Read(read),
+            // The unreadable entry was compacted or replaced while the job ran, so it is no longer needed.
             Err(LogError::Unreadable { group, index, .. }) if !self.is_in_first(group, index) => {}
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
+    /// Whether the entry is live and stored in the oldest segment.
     fn is_in_first(&self, group: u16, index: u64) -> bool {
         let place = self.index.groups.get(group).and_then(|group| group.place(index));
         place.map(|place| place.segment) == self.segments.keys().next().copied()
     }
 
-    /// Takes the dead segments at the front out of the log; the next job deletes them.
+    /// Removes the leading dead segments from the log, and queues them for deletion by the next sync job.
     fn retire_dead_segments(&mut self) {
         let synced = self.shared.synced();
+        // Keep the newest segment even if it is dead: recovery takes the numbering of writes from it.
         while 1 < self.segments.len() {
             let Some(first) = self.segments.first_entry() else { return };
             let sequence = *first.key();
-            // The job that deletes it makes durable first what replaced its records. The segment itself must
-            // be durable, for that job leaves it out, and a crash before its deletion would take it for a
-            // torn tail.
+            // The job that deletes the segment first syncs the records that replaced it. But that job does not sync the
+            // segment itself, so it must already be durable. Otherwise a crash before the deletion could leave it torn,
+            // and recovery would drop all later writes as a torn tail.
             if self.index.ledger.live_bytes(sequence) != 0 || synced < first.get().last_write {
                 return;
             }
@@ -187,12 +200,14 @@ impl<D: Disk> Log<D> {
         }
     }
 
+    /// Decides whether to copy out of the oldest segment, and returns where to search for its live records.
     fn choose_rewrite(&self) -> Option<Cursor> {
         let (&segment, first) = self.segments.first_key_value()?;
         let live = self.index.ledger.live_bytes(segment);
         if self.segments.len() < 2 || live == 0 {
             return None;
         }
+        // Finish a segment whose copying has started, without checking the thresholds again.
         if let Some(cursor) = self.rewrite.cursor.filter(|cursor| cursor.segment == segment) {
             return Some(cursor);
         }
@@ -200,11 +215,12 @@ impl<D: Disk> Log<D> {
         let live_total: u64 =
             self.segments.keys().map(|&segment| self.index.ledger.live_bytes(segment)).sum();
         let is_first_mostly_dead = live <= first.bytes / 4;
+        // A mostly live oldest segment is worth copying too, if it blocks the deletion of many dead ones.
         let is_log_mostly_dead = 2 * live_total + 2 * self.options.segment_bytes < total;
         (is_first_mostly_dead || is_log_mostly_dead).then_some(Cursor { segment, group: 0, index: 0 })
     }
 
-    /// Live records of the segment, from `cursor` on.
+    /// Collects the next batch of the segment's live records, starting at `cursor`.
     fn find_live(&self, mut cursor: Cursor) -> Batch {
         let segment = cursor.segment;
         let mut batch = Batch { segment, heads: Vec::new(), entries: Vec::new(), next: None };
@@ -213,6 +229,7 @@ impl<D: Disk> Log<D> {
             if cursor.group != id {
                 cursor = Cursor { segment, group: id, index: 0 };
             }
+            // Add a group's state records only on its first visit, not when resuming among its entries.
             if cursor.index == 0 {
                 batch.heads.push(id);
             }
@@ -231,12 +248,14 @@ impl<D: Disk> Log<D> {
         batch
     }
 
-    /// Writes once more what is still live of what was read.
+    /// Appends copies of the batch's records that are still live.
     fn copy(&mut self, read: &RewriteRead) -> Result<(), LogError> {
         for &id in &read.batch.heads {
             self.stage_head(id, read.batch.segment);
         }
         for (&(id, index, place), entry) in read.batch.entries.iter().zip(&read.entries) {
+            // The entry may have been replaced or dropped while it was being read. Copying it then would bring back the
+            // old version at the next recovery.
             let now = self.index.groups.get(id).and_then(|group| group.place(index));
             if now == Some(place) {
                 record::put_entry(&mut self.staging, id, entry, true);
@@ -246,6 +265,7 @@ impl<D: Disk> Log<D> {
         let passed = failpoint::hit(Point::LogRewrite);
         let written =
             passed.map_err(|error| LogError::io("write", "the log", error)).and_then(|()| self.write());
+        // Leave no copies staged: they could be stale by the time of the caller's next write.
         if written.is_err() {
             self.drop_staged();
         }
@@ -254,7 +274,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Stages what `segment` holds of a group beside its entries.
+    /// Stages copies of a group's identity, hard state and snapshot point, for those that are stored in `segment`.
     fn stage_head(&mut self, id: u16, segment: u32) {
         let Some(group) = self.index.groups.get(id) else { return };
         let is_here = |place: Option<Place>| place.is_some_and(|place| place.segment == segment);
@@ -268,6 +288,7 @@ impl<D: Disk> Log<D> {
             self.staged_records += 1;
         }
         if is_here(mark.place) {
+            // Always copy it as a compaction. An install record would drop the entries that were appended since.
             record::put_mark(&mut self.staging, id, &mark.value, true);
             self.staged_records += 1;
         }

@@ -1,9 +1,9 @@
-//! Snapshot files: the state of one group at one index of its log.
+//! Snapshot files, each of which holds the state of one group at one index of its log.
 //!
 //! # Files
-//! `snap-<group>-<index>.snap` is complete and durable as soon as it has that name; until then it is
-//! `snap-<group>-<number>.tmp`, and such leftovers are removed by [`SnapshotFiles::load`]. Integers are
-//! little-endian, checksums are CRC32C (Castagnoli).
+//! A snapshot is written as `snap-<group>-<number>.tmp`, synced, and then renamed to `snap-<group>-<index>.snap`, so a
+//! file with the final name is always complete. [`SnapshotFiles::load`] removes leftover temporary files. Integers are
+//! little-endian, and checksums are CRC32C (Castagnoli). A file starts with a header:
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
@@ -19,11 +19,11 @@
 //! | 40 | n | membership; opaque |
 //! | 40 + n | 4 | CRC of all before |
 //!
-//! Every version keeps the places of the version, of n and of this checksum: only a version that matches it is believed, so
-//! that decay is not taken for a later release.
+//! Every format version keeps the positions of the version, of n and of this checksum. The version is trusted only if
+//! the checksum matches, so that corruption is not mistaken for a later release.
 //!
-//! then chunks: size of the data (4, not 0), CRC of the data (4), data; and a trailer, after which the file
-//! ends:
+//! Chunks follow, each with the size of its data (4 bytes, never 0), the CRC of its data (4 bytes) and the data. The
+//! file ends with a trailer:
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
@@ -33,11 +33,11 @@
 //! | 20 | 4 | CRC of the sizes and CRCs (8 bytes a chunk) of all chunks, in order |
 //! | 24 | 4 | CRC of bytes 0..24 of the trailer |
 //!
-//! A file travels to another node as it is, byte for byte.
+//! A snapshot is sent to another node as the file's exact bytes.
 //!
 //! # Order
-//! A snapshot is durable (its [`SnapshotJob`] has run) **before** the log's mark that relies on it is staged.
-//! So after a crash the snapshot of a group may be ahead of its mark, never behind it.
+//! A snapshot must be durable (its [`SnapshotJob`] has run) **before** the log's snapshot point that relies on it is
+//! staged. So after a crash a group's snapshot may be ahead of its snapshot point, but never behind it.
 
 use std::collections::BTreeMap;
 
@@ -50,10 +50,10 @@ use super::names::{is_temporary, parse_snapshot_name, snapshot_name, temporary_n
 use super::record::Fields;
 use crate::failpoint::{self, Point};
 
-/// Most bytes of one chunk.
+/// Maximum size of one chunk.
 pub const CHUNK_BYTES_MAX: usize = 1 << 30;
 
-/// Most bytes of the membership in a header.
+/// Maximum size of the membership in a header.
 pub const CONF_BYTES_MAX: usize = 1 << 20;
 
 const MAGIC: &[u8; 8] = b"RFSNAPSH";
@@ -63,10 +63,10 @@ const CRC_BYTES: usize = 4;
 const CHUNK_HEADER_BYTES: usize = 8;
 const TRAILER_BYTES: usize = 28;
 
-/// What a snapshot is of.
+/// A snapshot's metadata: its group and its position in that group's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotHeader {
-    /// The group.
+    /// The group's number.
     pub group: u16,
     /// Feature level of the state's encoding.
     pub feature_level: u16,
@@ -80,7 +80,7 @@ pub struct SnapshotHeader {
     pub conf: Bytes,
 }
 
-/// Why bytes are not those of a snapshot.
+/// Why bytes cannot be read as a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Damaged(&'static str),
@@ -112,7 +112,7 @@ impl SnapshotHeader {
         Ok(out)
     }
 
-    /// Returns the bytes of the whole header, given its fixed part.
+    /// Returns the size of the whole header, given its fixed part.
     fn encoded_bytes(fixed: &[u8]) -> Result<usize, Fault> {
         const SHORT: Fault = Fault::Damaged("the header is incomplete");
         let mut fields = Fields(fixed);
@@ -121,6 +121,7 @@ impl SnapshotHeader {
         }
         let mut fields = Fields(fixed.get(20..).ok_or(SHORT)?);
         let conf_bytes = fields.u32().ok_or(SHORT)? as usize;
+        // The checksum is not verified yet, so bound the size before anything is allocated for it.
         if CONF_BYTES_MAX < conf_bytes {
             return Err(Fault::Damaged("the membership in the header is too large"));
         }
@@ -131,6 +132,7 @@ impl SnapshotHeader {
         const DAMAGED: Fault = Fault::Damaged("the header does not match its checksum");
         let end = bytes.len().checked_sub(CRC_BYTES).ok_or(DAMAGED)?;
         let (body, crc) = bytes.split_at_checked(end).ok_or(DAMAGED)?;
+        // Verify the checksum before the version, so that a flipped bit is not taken for a later release.
         if Fields(crc).u32() != Some(crc32c::crc32c(body)) {
             return Err(DAMAGED);
         }
@@ -150,7 +152,7 @@ impl SnapshotHeader {
     }
 }
 
-/// Sums up chunks as they pass, for the trailer.
+/// Running totals over the chunks. The trailer stores them, to detect missing or reordered chunks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Totals {
     bytes: u64,
@@ -186,7 +188,7 @@ fn chunk_header(data: &[u8]) -> Result<[u8; CHUNK_HEADER_BYTES], LogError> {
     Ok(out)
 }
 
-/// The snapshots of all groups of one worker: at most one current file each.
+/// The snapshot files of all groups of one worker. Each group has at most one current snapshot.
 #[derive(Debug)]
 pub struct SnapshotFiles<D: Disk> {
     disk: D,
@@ -197,14 +199,14 @@ pub struct SnapshotFiles<D: Disk> {
 }
 
 impl<D: Disk> SnapshotFiles<D> {
-    /// Finds the snapshots on `disk`; removes what was left unfinished, and older ones than the newest of
-    /// each group.
+    /// Finds the snapshots on `disk`. Removes unfinished files, and all but the newest snapshot of each group.
     ///
     /// # Errors
     /// [`LogError::Io`].
     pub fn load(disk: D) -> Result<Self, LogError> {
         let folder = |action, error| LogError::io(action, "the snapshots", error);
-        // A name that is seen but not yet durable must not be the reason to remove another.
+        // Sync the folder first. A newer snapshot's name may be visible but not durable, and after removing the older
+        // one a crash would then lose both.
         disk.sync_folder().map_err(|error| folder("sync the folder of", error))?;
         let names = disk.list().map_err(|error| folder("list the folder of", error))?;
         let mut files = Self { disk, current: BTreeMap::new(), next_temporary: 0 };
@@ -218,12 +220,12 @@ impl<D: Disk> SnapshotFiles<D> {
         Ok(files)
     }
 
-    /// Returns the groups that have a snapshot, and its index.
+    /// Returns each group that has a snapshot, with that snapshot's index.
     pub fn current(&self) -> impl Iterator<Item = (u16, u64)> {
         self.current.iter().map(|(&group, &index)| (group, index))
     }
 
-    /// Starts writing a snapshot; it is dropped with its writer unless it is finished.
+    /// Starts writing a snapshot. Dropping the writer before it is finished removes the file.
     ///
     /// # Errors
     /// [`LogError::Full`], [`LogError::Io`], [`LogError::TooLarge`] for the membership.
@@ -234,8 +236,7 @@ impl<D: Disk> SnapshotFiles<D> {
         Ok(SnapshotWriter { output, header, totals: Totals::default() })
     }
 
-    /// Starts receiving a snapshot of `group` as raw bytes; it is dropped with its writer unless it is
-    /// finished.
+    /// Starts receiving a snapshot of `group` as raw bytes. Dropping the result before it is finished removes the file.
     ///
     /// # Errors
     /// [`LogError::Full`], [`LogError::Io`].
@@ -244,10 +245,11 @@ impl<D: Disk> SnapshotFiles<D> {
         Ok(IncomingSnapshot { output, verifier: Verifier::new(group) })
     }
 
-    /// Ends receiving: everything was verified as it came, and must now be all there.
+    /// Finishes receiving a snapshot, and returns the job that makes it durable. The bytes were verified as they
+    /// arrived, so this only checks that none are missing.
     ///
     /// # Errors
-    /// [`LogError::Received`] when bytes are missing; the file is dropped.
+    /// [`LogError::Received`] if bytes are missing. The file is then removed.
     pub fn finish_incoming(&mut self, incoming: IncomingSnapshot<D>) -> Result<SnapshotJob<D>, LogError> {
         let IncomingSnapshot { output, verifier } = incoming;
         match (verifier.state, verifier.header) {
@@ -256,14 +258,16 @@ impl<D: Disk> SnapshotFiles<D> {
         }
     }
 
-    /// Makes the snapshot of `group` at `index`, whose job has run, the current one, and removes the older one
-    /// (or itself, when a newer one came first). The removal happens here, on the calling thread, and is not
-    /// synced: what a crash brings back, the next load removes.
+    /// Makes the snapshot of `group` at `index` the current one, and removes the older one. Its job must have run.
+    ///
+    /// If a newer snapshot was completed first, this one is removed instead. The removal happens on the calling thread
+    /// and is not synced: if a crash brings the file back, the next load removes it.
     ///
     /// # Errors
     /// [`LogError::Io`].
     pub fn complete(&mut self, group: u16, index: u64) -> Result<(), LogError> {
         match self.current.insert(group, index) {
+            // With an equal index both are the same file, which must not be removed.
             Some(old) if old != index => {
                 self.current.insert(group, old.max(index));
                 self.remove_file(&snapshot_name(group, old.min(index)))
@@ -272,7 +276,8 @@ impl<D: Disk> SnapshotFiles<D> {
         }
     }
 
-    /// Removes a snapshot of `group` whose job has run but which is not wanted; never the current one.
+    /// Removes a snapshot of `group` whose job has run but which is no longer needed. The current snapshot is never
+    /// removed.
     ///
     /// # Errors
     /// [`LogError::Io`].
@@ -284,7 +289,8 @@ impl<D: Disk> SnapshotFiles<D> {
         }
     }
 
-    /// Removes the snapshot of `group`, after its removal from the log is durable.
+    /// Removes the snapshot of `group`. Call it only once the group's removal from the log is durable, or a crash could
+    /// leave a snapshot point without its snapshot.
     ///
     /// # Errors
     /// [`LogError::Io`].
@@ -295,11 +301,12 @@ impl<D: Disk> SnapshotFiles<D> {
         }
     }
 
-    /// Opens the current snapshot of `group`; it stays readable when a newer one replaces it. `None` when
-    /// there is none.
+    /// Opens the current snapshot of `group`, or returns `None` if it has none. The reader stays valid when a newer
+    /// snapshot replaces the file.
     ///
     /// # Errors
-    /// [`LogError::Damaged`], [`LogError::Version`]: the node must stop. [`LogError::Io`].
+    /// After [`LogError::Damaged`] or [`LogError::Version`] the node must stop. [`LogError::Io`] if the file cannot be
+    /// read.
     pub fn open(&self, group: u16) -> Result<Option<SnapshotReader<D>>, LogError> {
         match self.current.get(&group) {
             Some(&index) => {
@@ -323,7 +330,7 @@ impl<D: Disk> SnapshotFiles<D> {
     }
 }
 
-/// A temporary file that is being written; removed when dropped, unless it was renamed.
+/// A temporary file that is being written. It is removed on drop unless it has been renamed.
 #[derive(Debug)]
 struct Output<D: Disk> {
     disk: D,
@@ -346,7 +353,7 @@ impl<D: Disk> Output<D> {
 impl<D: Disk> Drop for Output<D> {
     fn drop(&mut self) {
         if !self.is_kept {
-            // What cannot be removed now is removed by the next load.
+            // If the removal fails, the next load removes the file.
             let _ = self.disk.remove(&self.name);
         }
     }
@@ -361,11 +368,12 @@ pub struct SnapshotWriter<D: Disk> {
 }
 
 impl<D: Disk> SnapshotWriter<D> {
-    /// Appends one chunk of at most [`CHUNK_BYTES_MAX`] bytes; an empty one is skipped.
+    /// Appends one chunk of at most [`CHUNK_BYTES_MAX`] bytes. An empty chunk is skipped.
     ///
     /// # Errors
-    /// [`LogError::TooLarge`]; [`LogError::Full`], [`LogError::Io`]: drop the writer.
+    /// [`LogError::TooLarge`] for an oversized chunk. After [`LogError::Full`] or [`LogError::Io`], drop the writer.
     pub fn chunk(&mut self, data: &[u8]) -> Result<(), LogError> {
+        // A size of 0 marks the trailer, so an empty chunk cannot be stored.
         if data.is_empty() {
             return Ok(());
         }
@@ -376,23 +384,24 @@ impl<D: Disk> SnapshotWriter<D> {
         Ok(())
     }
 
-    /// Returns the bytes of the file so far.
+    /// Returns the number of bytes written so far.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.output.bytes
     }
 
-    /// Ends the file; it counts when the job has run and [`SnapshotFiles::complete`] was called.
+    /// Writes the trailer and returns the job that makes the file durable. The snapshot becomes current once that job
+    /// has run and [`SnapshotFiles::complete`] is called.
     ///
     /// # Errors
-    /// [`LogError::Full`], [`LogError::Io`]; the file is dropped.
+    /// [`LogError::Full`] or [`LogError::Io`]. The file is then removed.
     pub fn finish(mut self) -> Result<SnapshotJob<D>, LogError> {
         self.output.append(&self.totals.encode())?;
         Ok(SnapshotJob { output: self.output, header: self.header })
     }
 }
 
-/// Receives a snapshot as raw bytes, in order, and verifies them as they come.
+/// Receives a snapshot as raw bytes, in order, and verifies them as they arrive.
 #[derive(Debug)]
 pub struct IncomingSnapshot<D: Disk> {
     output: Output<D>,
@@ -400,12 +409,14 @@ pub struct IncomingSnapshot<D: Disk> {
 }
 
 impl<D: Disk> IncomingSnapshot<D> {
-    /// Appends the next bytes; `content` gets what they hold of chunks, piece by piece. It may be damaged until the chunk is
-    /// whole, so nothing that is made of it counts before [`SnapshotFiles::finish_incoming`].
+    /// Appends the next bytes, and passes the chunk data in them to `content`, piece by piece.
+    ///
+    /// A chunk's checksum is verified only at its end, so nothing built from that data may be used until
+    /// [`SnapshotFiles::finish_incoming`] succeeds.
     ///
     /// # Errors
-    /// [`LogError::Received`] at the first byte that cannot be right, [`LogError::Version`];
-    /// [`LogError::Full`], [`LogError::Io`]. Drop the writer then.
+    /// [`LogError::Received`] as soon as the bytes are known to be wrong, [`LogError::Version`], [`LogError::Full`] or
+    /// [`LogError::Io`]. Drop the snapshot after any error.
     pub fn write(&mut self, bytes: &[u8], content: impl FnMut(&[u8])) -> Result<(), LogError> {
         self.verifier.feed(bytes, content).map_err(|fault| match fault {
             Fault::Damaged(what) => LogError::Received { offset: self.output.bytes, what },
@@ -415,20 +426,20 @@ impl<D: Disk> IncomingSnapshot<D> {
         self.output.append(bytes)
     }
 
-    /// Returns the bytes received so far: the offset from which the sender goes on.
+    /// Returns the number of bytes received so far, which is the offset at which the sender continues.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.output.bytes
     }
 
-    /// Returns the header, once it has come.
+    /// Returns the header, or `None` if it has not fully arrived yet.
     #[must_use]
     pub fn header(&self) -> Option<&SnapshotHeader> {
         self.verifier.header.as_ref()
     }
 }
 
-/// Makes a snapshot durable under its name; may run on any thread and blocks for as long as the disk takes.
+/// Makes a snapshot durable under its final name. It can run on any thread, and blocks on the disk.
 #[must_use = "the snapshot is dropped unless the job runs"]
 #[derive(Debug)]
 pub struct SnapshotJob<D: Disk> {
@@ -437,36 +448,42 @@ pub struct SnapshotJob<D: Disk> {
 }
 
 impl<D: Disk> SnapshotJob<D> {
-    /// Returns what the snapshot is of.
+    /// Returns the snapshot's header.
     #[must_use]
     pub fn header(&self) -> &SnapshotHeader {
         &self.header
     }
 
-    /// Opens the file as it is: whole, not durable yet.
+    /// Opens the temporary file, which is complete but not yet durable.
     ///
     /// # Errors
-    /// [`LogError::Damaged`], [`LogError::Version`]: it is of no use. [`LogError::Io`].
+    /// After [`LogError::Damaged`] or [`LogError::Version`] the snapshot is unusable. [`LogError::Io`] if the file
+    /// cannot be read.
     pub fn open(&self) -> Result<SnapshotReader<D>, LogError> {
         let Output { disk, name, .. } = &self.output;
         SnapshotReader::open(disk, name.clone(), self.header.group, self.header.index)
     }
 
-    /// Syncs the file, gives it its name, syncs the folder.
+    /// Syncs the file, renames it to its final name, and syncs the folder.
     ///
     /// # Errors
-    /// [`LogError::Full`], [`LogError::Io`]; the snapshot does not count, the older one stays. If the folder could not be synced
-    /// ([`LogError::is_failed_sync`]), names of the log's files may be lost too, and the node must stop.
+    /// After [`LogError::Full`] or [`LogError::Io`] the snapshot must not be used, and the older one stays current. If
+    /// the folder could not be synced ([`LogError::is_failed_sync`]), names of the log's files may be lost too, and the
+    /// node must stop.
     pub fn run(mut self) -> Result<(), LogError> {
         let Output { disk, file, name, .. } = &self.output;
+        // Sync before the rename: otherwise a crash could leave an incomplete file under the final name, and the next
+        // load would remove the older snapshot in its favour.
         let synced = failpoint::hit(Point::SnapshotSync).and_then(|()| file.sync());
-        // The next snapshot is another file, so it is as with a failed write.
+        // Unlike a failed sync of the log, this is no worse than a failed write: the file is dropped, and the next
+        // attempt writes a new one.
         synced.map_err(|error| LogError::io("write out", name, error))?;
         let target = snapshot_name(self.header.group, self.header.index);
         let renamed = failpoint::hit(Point::SnapshotRename).and_then(|()| disk.rename(name, &target));
         renamed.map_err(|error| LogError::io("rename", name, error))?;
         let disk = disk.clone();
         self.output.is_kept = true;
+        // The rename is durable only after the folder is synced. Until then the log must not be compacted.
         let synced = failpoint::hit(Point::SnapshotRenamed).and_then(|()| disk.sync_folder());
         synced.map_err(|error| LogError::io("sync the folder of", target, error))?;
         failpoint::pass(Point::SnapshotDurable);
@@ -481,13 +498,13 @@ pub struct SnapshotReader<D: Disk> {
     name: String,
     header: SnapshotHeader,
     bytes: u64,
-    /// Where the next chunk starts; the chunks end at `chunks_end`.
+    /// Offset of the next chunk. The chunks end at `chunks_end`.
     at: u64,
     chunks_end: u64,
     totals: Totals,
-    /// What the trailer says.
+    /// The trailer as stored in the file, which `totals` must match after the last chunk.
     expected: [u8; TRAILER_BYTES],
-    /// Raw bytes that were read, and what has verified them.
+    /// Offset of the next byte for [`Self::next_raw`]. `verifier` has checked the bytes before it.
     raw_at: u64,
     verifier: Verifier,
 }
@@ -516,9 +533,11 @@ impl<D: Disk> SnapshotReader<D> {
         let mut encoded = vec![0; header_bytes];
         file.read_at(0, &mut encoded).map_err(io_error)?;
         let header = SnapshotHeader::decode(&encoded).map_err(fault)?;
+        // A file that was renamed or copied by mistake has valid checksums, so compare its header with its name.
         if (header.group, header.index) != (group, index) {
             return Err(fault(Fault::Damaged("the header is that of another snapshot")));
         }
+        // Check the trailer now, so that a truncated file is rejected before any chunk is loaded.
         let mut expected = [0; TRAILER_BYTES];
         file.read_at(chunks_end, &mut expected).map_err(io_error)?;
         if expected[..4] != [0; 4] || Fields(&expected[24..]).u32() != Some(crc32c::crc32c(&expected[..24])) {
@@ -530,23 +549,24 @@ impl<D: Disk> SnapshotReader<D> {
         Ok(Self { file, name, header, bytes, at, chunks_end, totals, expected, raw_at: 0, verifier })
     }
 
-    /// Returns what the snapshot is of.
+    /// Returns the snapshot's header.
     #[must_use]
     pub fn header(&self) -> &SnapshotHeader {
         &self.header
     }
 
-    /// Appends the next raw bytes of the file to `out`, at most `bytes`, and verifies them as they pass. Returns how many; 0 at
-    /// its end. After an error `out` may hold some that are damaged.
+    /// Appends up to `bytes` further raw bytes of the file to `out`, verifying them on the way. Returns their number,
+    /// or 0 at the end of the file. After an error, `out` may hold damaged bytes.
     ///
     /// # Errors
-    /// [`LogError::Damaged`], [`LogError::Version`]: the file is of no use. [`LogError::Io`].
+    /// After [`LogError::Damaged`] or [`LogError::Version`] the file is unusable. [`LogError::Io`] if the read fails.
     pub fn next_raw(&mut self, bytes: usize, out: &mut Vec<u8>) -> Result<usize, LogError> {
         let left = usize::try_from(self.bytes - self.raw_at).unwrap_or(usize::MAX);
         let start = out.len();
         out.resize(start + bytes.min(left), 0);
         let raw = out.get_mut(start..).unwrap_or_default();
         self.file.read_at(self.raw_at, raw).map_err(|error| LogError::io("read", &self.name, error))?;
+        // Verify on the sending side too, so that a damaged local file is not mistaken for a bad transfer.
         let fed = self.verifier.feed(raw, |_| {});
         let is_cut = raw.len() == left && self.verifier.state != State::Done;
         let fault = match fed {
@@ -564,10 +584,11 @@ impl<D: Disk> SnapshotReader<D> {
         }
     }
 
-    /// Returns the next chunk, verified; `None` after the last, when the trailer fits to all of them.
+    /// Returns the next verified chunk. Returns `None` after the last one, provided that the trailer matches the
+    /// chunks.
     ///
     /// # Errors
-    /// [`LogError::Damaged`]: the node must stop. [`LogError::Io`].
+    /// After [`LogError::Damaged`] the node must stop. [`LogError::Io`] if the read fails.
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, LogError> {
         if self.at == self.chunks_end {
             if self.totals.encode() != self.expected {
@@ -584,7 +605,7 @@ impl<D: Disk> SnapshotReader<D> {
         let (Some(size), Some(crc)) = (fields.u32(), fields.u32()) else {
             return Err(self.damaged("a chunk is incomplete"));
         };
-        // The file bounds the memory that a damaged size can ask for.
+        // Check the size against the file's length, so that a damaged size cannot cause a huge allocation.
         if size == 0 || left - (CHUNK_HEADER_BYTES as u64) < u64::from(size) {
             return Err(self.damaged("the size of a chunk is wrong"));
         }
@@ -610,22 +631,22 @@ impl<D: Disk> SnapshotReader<D> {
     }
 }
 
-/// Verifies a snapshot as its bytes pass, in pieces of any size; keeps no chunk in memory.
+/// Verifies a snapshot as a stream, in pieces of any size, without keeping a chunk in memory.
 #[derive(Debug)]
 struct Verifier {
     group: u16,
     header: Option<SnapshotHeader>,
     state: State,
-    /// The part of a header or trailer that has come.
+    /// The bytes of a header or trailer that have arrived so far.
     pending: Vec<u8>,
     totals: Totals,
 }
 
-/// What comes next: `Fixed -> Header -> (Chunk -> Data)* -> Trailer -> Done`.
+/// The part of the file that is expected next: `Fixed -> Header -> (Chunk -> Data)* -> Trailer -> Done`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Fixed,
-    /// The rest of the header, of so many bytes in all.
+    /// The rest of the header. The value is the size of the whole header.
     Header(usize),
     Chunk,
     Data {
@@ -642,7 +663,7 @@ impl Verifier {
         Self { group, header: None, state: State::Fixed, pending: Vec::new(), totals: Totals::default() }
     }
 
-    /// Takes the next bytes; `content` gets what they hold of chunks.
+    /// Verifies the next bytes, and passes the chunk data in them to `content`.
     fn feed(&mut self, mut bytes: &[u8], mut content: impl FnMut(&[u8])) -> Result<(), Fault> {
         while !bytes.is_empty() {
             let wanted = match self.state {
@@ -659,6 +680,7 @@ impl Verifier {
                 }
                 State::Done => return Err(Fault::Damaged("there are bytes after the trailer")),
             };
+            // A header or trailer may be split across calls, so buffer it until it is complete.
             let (part, rest) = bytes.split_at((wanted - self.pending.len()).min(bytes.len()));
             self.pending.extend_from_slice(part);
             bytes = rest;
@@ -680,10 +702,10 @@ impl Verifier {
         Ok(())
     }
 
-    /// Takes in a header or trailer that is all there.
+    /// Processes the complete header or trailer in `pending`.
     fn take_pending(&mut self) -> Result<(), Fault> {
         match self.state {
-            // The fixed part stays pending: it is a part of the header.
+            // Keep the fixed part in `pending`, since the header's checksum covers it.
             State::Fixed => self.state = State::Header(SnapshotHeader::encoded_bytes(&self.pending)?),
             State::Header(_) => {
                 let header = SnapshotHeader::decode(&self.pending)?;
@@ -714,7 +736,7 @@ impl Verifier {
         };
         let left = size as usize;
         if left == 0 {
-            // The start of the trailer; it stays pending.
+            // A size of 0 starts the trailer, so keep these bytes in `pending`.
             self.state = State::Trailer;
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Making writes durable, on another thread than the one that writes.
+//! Makes writes durable on another thread, so that the worker does not block on the disk.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,17 +10,17 @@ use super::{LogError, segment_name};
 use crate::failpoint::{self, Point};
 use std::sync::Arc;
 
-/// The part of a segment that a job reserves, for what is written until the next job runs: those writes then do not wait
-/// until the file system has found room, which on ext4 they do for as long as a sync looks for some.
+/// A job preallocates one part in this many of a segment, for the writes until the next job. Otherwise those writes
+/// would wait for block allocation, which on ext4 stalls while a sync is allocating too.
 const RESERVED_PART: u64 = 4;
-/// No room is reserved where less than this is free, in bytes: the disk would count as full too early.
+/// Nothing is preallocated if fewer bytes than this are free, or the disk would count as full too early.
 const RESERVED_FREE_MIN: u64 = 2 << 30;
 
-/// What a [`Log`](super::Log) and its jobs share.
+/// The state shared between a [`Log`](super::Log) and its sync jobs.
 #[derive(Debug)]
 pub(super) struct Shared {
     state: Mutex<State>,
-    /// Held while a job runs: jobs of one log run one after the other.
+    /// Held while a job runs, so that the jobs of one log run one at a time.
     running: Mutex<()>,
 }
 
@@ -28,15 +28,15 @@ pub(super) struct Shared {
 struct State {
     /// All writes up to this number are durable.
     synced: u64,
-    /// Jobs were handed out for all writes up to this number.
+    /// Jobs have been handed out for all writes up to this number.
     requested: u64,
-    /// Room is reserved in the segment of this sequence, up to this length.
+    /// The sequence of the segment with preallocated space, and the length up to which it is preallocated.
     reserved: (u32, u64),
-    /// A sync has failed: what is durable is unknown.
+    /// Set once a job has failed. From then on it is unknown what is durable.
     has_failed: bool,
-    /// Sequences of dead segments that are still to be deleted, oldest first.
+    /// Sequences of the dead segments that are waiting for deletion, oldest first.
     retired: VecDeque<u32>,
-    /// Jobs were handed out for all retired segments up to this sequence.
+    /// Jobs have been handed out for all retired segments up to this sequence.
     retired_requested: u32,
 }
 
@@ -65,8 +65,8 @@ impl Shared {
         self.state.lock().retired.push_back(sequence);
     }
 
-    /// Notes that a job is handed out for the writes up to `written` and returns up to where they are
-    /// durable; `None` when there is nothing to do.
+    /// Records that a job is handed out for the writes up to `written`, and returns the number of the last durable
+    /// write. Returns `None` if there is nothing new to do or a job has failed.
     pub(super) fn take_request(&self, written: u64) -> Option<u64> {
         let mut state = self.state.lock();
         let retired = state.retired.back().copied().unwrap_or(0);
@@ -79,22 +79,24 @@ impl Shared {
     }
 }
 
-/// Makes all writes up to [`Self::through`] durable, then deletes segments that died before.
+/// Makes all writes up to [`Self::through`] durable, then deletes the segments that were retired before the job was
+/// made.
 ///
-/// It may run on any thread, and blocks for as long as the disk takes. Jobs of one log run one after the
-/// other; a job that is dropped without having run is covered by the next.
+/// It can run on any thread, and blocks on the disk. The jobs of one log run one at a time. If a job is dropped without
+/// running, the next one covers its work.
 #[must_use = "nothing is durable until the job has run"]
 #[derive(Debug)]
 pub struct SyncJob<D: Disk> {
     disk: D,
     shared: Arc<Shared>,
     files: Vec<(u32, D::File)>,
-    /// Length that the last of them may get, in bytes.
+    /// The length to which the last of `files` may grow, in bytes.
     segment_bytes: u64,
+    /// Whether any of `files` is new, so that the folder must be synced too.
     has_new_names: bool,
     through: u64,
-    /// Retired segments up to this sequence may be deleted: each later segment that existed is among `files`
-    /// or durable.
+    /// Retired segments up to this sequence may be deleted. Every later segment that existed when the job was made is
+    /// in `files` or already durable.
     delete_up_to: u32,
     has_run: bool,
 }
@@ -112,26 +114,28 @@ impl<D: Disk> SyncJob<D> {
         Self { disk, shared, files, segment_bytes, has_new_names, through, delete_up_to, has_run: false }
     }
 
-    /// Returns the number of the last write that is durable when this job is done.
+    /// Returns the number of the last write that this job makes durable.
     #[must_use]
     pub fn through(&self) -> u64 {
         self.through
     }
 
-    /// Does the work.
+    /// Syncs the log, then deletes retired segments.
     ///
     /// # Errors
-    /// [`LogError::Io`] when a sync fails. What is durable is then unknown, and no later sync can tell: the system may
-    /// hold the lost pages for clean. The log of this job accepts nothing more, every later job fails with
-    /// [`LogError::Failed`], the node must stop, and its replicas are to be treated as after a crash of the machine:
-    /// recovery writes again what it still finds, but some may be gone.
+    /// [`LogError::Io`] if a sync fails. It is then unknown what is durable, and no later sync can tell, because the
+    /// kernel may have marked the lost pages as clean. The log accepts nothing more, every later job fails with
+    /// [`LogError::Failed`], and the node must stop. Treat its replicas as after a machine crash: recovery rewrites
+    /// what it still finds, but some writes may be gone.
     pub fn run(mut self) -> Result<(), LogError> {
         let shared = Arc::clone(&self.shared);
         let _running = shared.running.lock();
         self.has_run = true;
+        // Never sync again after a failure: the retry could report success without writing the lost pages.
         if shared.has_failed() {
             return Err(LogError::Failed);
         }
+        // Delete only after the sync: until the records that replace a segment are durable, a crash would lose both.
         let result = self.sync().and_then(|()| self.delete_retired());
         if result.is_err() {
             shared.state.lock().has_failed = true;
@@ -145,18 +149,21 @@ impl<D: Disk> SyncJob<D> {
             let synced = failpoint::hit(Point::LogSync).and_then(|()| file.sync());
             synced.map_err(|error| LogError::io("sync", segment_name(*sequence), error))?;
         }
+        // Syncing a file does not make its name durable. A crash could still lose a whole new segment.
         if self.has_new_names {
             let passed = failpoint::hit(Point::LogSyncFolder);
             passed.map_err(|error| LogError::io("sync the folder of", "the log", error))?;
             self.sync_folder()?;
         }
         failpoint::pass(Point::LogSynced);
+        // Publish the number only now that both data and names are durable, since acknowledgements and recovery rely on
+        // it. Jobs may run out of order, so never move it back.
         let mut state = self.shared.state.lock();
         state.synced = state.synced.max(self.through);
         Ok(())
     }
 
-    /// Reserves room for the writes to come, once half of what was reserved before is used.
+    /// Preallocates space for future writes, once half of the previous preallocation is used.
     fn reserve(&self) {
         let Some((sequence, file)) = self.files.last() else { return };
         let Ok(written) = file.bytes() else { return };
@@ -172,7 +179,8 @@ impl<D: Disk> SyncJob<D> {
         self.shared.state.lock().reserved = (*sequence, to);
     }
 
-    /// Deletes one segment at a time, each durably before the next, so that no crash leaves a gap.
+    /// Deletes the retired segments, oldest first. Each deletion is synced before the next, so that a crash cannot
+    /// leave a gap in the sequence.
     fn delete_retired(&self) -> Result<(), LogError> {
         loop {
             let first = self.shared.state.lock().retired.front().copied();
@@ -201,6 +209,7 @@ impl<D: Disk> SyncJob<D> {
 impl<D: Disk> Drop for SyncJob<D> {
     fn drop(&mut self) {
         if !self.has_run {
+            // Withdraw this job's request. Otherwise no later job would be made for its writes and deletions.
             let mut state = self.shared.state.lock();
             state.requested = state.requested.min(state.synced);
             state.retired_requested = 0;

@@ -1,6 +1,7 @@
-//! Something for each group, found without a search.
+//! A table with constant-time lookup by group number.
 
-/// Values by the numbers of groups, which are small: 8 bytes for each number up to the largest.
+/// Maps group numbers to values. The numbers are small, so it is an array that costs 8 bytes per number up to the
+/// largest.
 #[derive(Debug, Default)]
 pub(super) struct ByGroup<T> {
     table: Vec<Option<Box<T>>>,
@@ -24,7 +25,7 @@ impl<T: Default> ByGroup<T> {
         self.table.get_mut(usize::from(group))?.take()
     }
 
-    /// All from the number `first` on, in order.
+    /// Iterates over the groups from number `first` on, in ascending order.
     pub(super) fn iter_from(&self, first: u16) -> impl Iterator<Item = (u16, &T)> {
         let values = self.table.iter().skip(usize::from(first));
         (first..=u16::MAX).zip(values).filter_map(|(group, value)| Some((group, value.as_deref()?)))

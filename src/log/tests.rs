@@ -1,4 +1,4 @@
-//! Behaviour of the log, and random runs against a model with crashes at any step.
+//! Unit tests of the log, and random runs against a model with crashes at any step.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::mem_disk::Rng;
 use super::*;
 
-/// A folder that is removed with its guard.
+/// A temporary folder, removed on drop.
 pub(super) struct TempFolder(PathBuf);
 
 impl TempFolder {
@@ -45,7 +45,7 @@ pub(super) fn sync(log: &mut Log<MemDisk>) {
     }
 }
 
-/// Frees room as a worker does, whose other thread reads at once; writes at most once.
+/// Runs maintenance like a worker whose rewrite job finishes immediately. Makes at most one write.
 pub(super) fn maintain<D: Disk>(log: &mut Log<D>) -> Result<(), LogError> {
     let before = log.written();
     log.maintain()?;
@@ -282,7 +282,7 @@ fn a_write_that_cannot_be_taken_back_ends_the_log() {
     assert!(matches!(log.write(), Err(LogError::Failed)));
 }
 
-/// Eleven writes, each synced, over several segments.
+/// Returns a disk with eleven writes, each synced, in segments of `segment_bytes`.
 fn synced_log(segment_bytes: u64) -> MemDisk {
     let mut disk = MemDisk::new();
     let (mut log, _) = open(&disk, segment_bytes);
@@ -301,7 +301,7 @@ fn reports_every_flipped_byte_that_was_durable() {
     assert!(2 < names.len());
     for (i, name) in names.iter().enumerate() {
         let bytes = disk.open(name).unwrap().bytes().unwrap();
-        // The last write is not proven durable by a later one.
+        // No later write proves that the last one was durable, so damage to it looks like a torn tail.
         let last_write = (WRITE_HEADER_BYTES + RECORD_HEADER_BYTES + ENTRY_HEADER_BYTES + 9) as u64;
         let end = if i + 1 == names.len() { bytes - last_write } else { bytes };
         for at in 0..end {
@@ -409,7 +409,7 @@ fn works_in_a_folder_and_syncs_on_another_thread() {
     assert_eq!(log.read(1, 47, 51, 9999).unwrap(), entries);
 }
 
-/// What a group must hold, in the simplest form.
+/// The expected state of one group, in the simplest form.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ModelGroup {
     pub(super) identity: Identity,
@@ -437,18 +437,18 @@ impl ModelGroup {
     }
 }
 
-/// A log on a disk that crashes, beside the states it should have after each write.
+/// A log on a disk that crashes, with the expected state after each write.
 struct Simulation {
     rng: Rng,
     seed: u64,
     disk: MemDisk,
     log: Log<MemDisk>,
     options: LogOptions,
-    /// With what is staged.
+    /// The expected state including the staged records.
     staged: Model,
     /// The state after each write, by its number.
     history: Vec<Model>,
-    /// Writes that some finished job made durable.
+    /// Number of the last write that a finished job made durable.
     durable: u64,
     jobs: Vec<SyncJob<MemDisk>>,
     rewrite: Option<RewriteJob<MemDisk>>,
@@ -602,7 +602,7 @@ impl Simulation {
             self.history.push(self.history[self.history.len() - 1].clone());
         }
         if result.is_err() {
-            // It drops what it staged itself; with records of ours staged it writes nothing.
+            // `maintain` drops its own staged copies, and writes nothing while our records are staged.
             self.log.drop_staged();
             self.staged = self.history[self.history.len() - 1].clone();
         }
@@ -611,7 +611,7 @@ impl Simulation {
         self.rewrite = job.or_else(|| self.rewrite.take());
     }
 
-    /// What is read is copied after whatever comes meanwhile.
+    /// Runs the pending rewrite job. Its entries are copied by a later step, after whatever happens in between.
     fn read_rewrite(&mut self) {
         let Some(job) = self.rewrite.take() else { return };
         match self.log.rewrite_read(job.run()) {
@@ -640,7 +640,7 @@ impl Simulation {
             self.disk.kill();
         }
         let mut is_lossy = is_machine;
-        // Now and then recovery is itself cut short, at any step.
+        // Sometimes recovery itself is interrupted, at any step.
         while self.rng.below(3) == 0 {
             self.disk.power_off_after(self.rng.next() % 5);
             let _ = Log::open(self.disk.clone(), self.options);
@@ -673,7 +673,7 @@ impl Simulation {
         self.check();
     }
 
-    /// Compares all that can be read with the model as of the last write.
+    /// Compares everything readable with the model as of the last write.
     fn check(&mut self) {
         self.log.check_invariants();
         let written = &self.history[self.history.len() - 1];
@@ -695,7 +695,7 @@ impl Simulation {
     }
 }
 
-/// Random operations, failures and crashes against a model: `SEED=n` runs that one alone, `SEEDS=n` so many.
+/// Runs random operations, failures and crashes against a model. `SEED=n` runs one seed, and `SEEDS=n` the first n.
 #[test]
 fn keeps_every_promise_in_random_runs_with_crashes() {
     let seeds = match std::env::var("SEED") {
@@ -729,7 +729,7 @@ fn keeps_every_promise_in_random_runs_with_crashes() {
     }
 }
 
-/// Bytes of any kind in place of a segment: an error or an empty log, never a panic.
+/// Arbitrary corruption of a segment gives an error or a usable log, never a panic.
 #[test]
 fn survives_any_bytes() {
     let valid = synced_log(4096);

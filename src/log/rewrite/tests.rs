@@ -1,9 +1,11 @@
-//! Dead segments are deleted, live entries copied out of old ones, and nothing else changes.
+//! Tests that dead segments are deleted and live entries are copied out of old ones, without changing the log's
+//! content.
 
 use super::super::tests::{entry, maintain, open, put, segments, sync};
 use super::super::*;
 
-/// Fills several segments with a group that is then compacted, and has the log look for what is live in the first.
+/// Fills several segments with a group, compacts that group, and lets the log search the first segment for live
+/// records.
 fn outgrow_first_segment(log: &mut Log<MemDisk>) {
     for index in 1..=40 {
         put(log, 1, &[entry(index, 1, &"x".repeat(100))]).unwrap();
@@ -38,7 +40,7 @@ fn a_job_makes_durable_what_replaced_a_segment_and_then_deletes_it() {
     assert_eq!(log.group_bytes(1), 0);
 }
 
-/// Segments die before they were ever synced; the job that would delete them is cut short at any step.
+/// Segments die before they are ever synced, and the job that would delete them is interrupted at every step.
 #[test]
 fn a_dead_segment_that_is_not_durable_is_no_torn_tail() {
     for seed in 0..100 {
@@ -124,7 +126,7 @@ fn what_is_replaced_or_dead_while_it_is_read_is_not_copied() {
     log.check_invariants();
     assert!(!segments(&disk).contains(&segment_name(1)), "{:?}", segments(&disk));
     assert_eq!(log.read(9, 1, 3, 999).unwrap(), [entry(1, 1, "stays"), entry(2, 2, "replaces")]);
-    // What recovery makes of the copies.
+    // Recovery must rebuild the same state from the copies.
     disk.kill();
     let (log, _) = open(&disk, 2000);
     assert_eq!((log.last_index(9), log.first_index(8), log.group(7)), (2, 2, None));

@@ -169,7 +169,7 @@ fn a_snapshot_of_another_draft_is_refused_by_name() {
     assert!(refused.contains("snap-3-10.snap: it was written with draft 20"), "{refused}");
 }
 
-/// Replaces a snapshot with a crash after each step, in each way.
+/// Replaces a snapshot, crashing after each disk operation and with many crash images.
 #[test]
 fn a_crash_leaves_the_old_or_the_new() {
     let (mut olds, mut news) = (0, 0);
@@ -185,7 +185,7 @@ fn a_crash_leaves_the_old_or_the_new() {
             } else {
                 disk.crash(seed);
             }
-            // A crash while the leftovers are removed, too.
+            // Also crash while the leftover files are being removed.
             disk.power_off_after(seed % 4);
             let _ = SnapshotFiles::load(disk.clone());
             disk.crash(seed + 1000);
