@@ -1,28 +1,29 @@
-//! A cache line of a slot's table: ten references, and of each what tells it from most others.
+//! One bucket of a slot's hash table: a cache line with ten record references and a few hash bits for each, so that a
+//! lookup rarely reads a record of another key.
 
-/// References in a bucket.
+/// Number of references in a bucket.
 pub(crate) const CELLS: usize = 10;
 
-/// A count of overflows that is not kept exactly any more.
+/// An overflow count that has saturated, and is no longer exact.
 const OVERFLOW_MAX: u8 = u8::MAX;
 
 /// One cache line: tags, positions, and 32-bit references to records.
 ///
-/// The position is the part of a hash that decides where in its segment a reference stands, so that a segment is rebuilt
-/// without a look at its records. A tag of 0 is a vacant cell.
+/// A position is the part of a hash that selects the bucket within a segment. Storing it lets a segment be rebuilt
+/// without reading its records. A tag of 0 marks a vacant cell.
 #[derive(Debug, Clone, Copy, Default)]
 #[repr(C, align(64))]
 pub(crate) struct Bucket {
     tags: [u8; CELLS],
     positions: [u8; CELLS],
-    /// References that were to stand here or before, found no vacant cell and stand behind; as F14 (Folly) counts them.
-    /// At [`OVERFLOW_MAX`] it stays, until the segment is rebuilt.
+    /// Number of references that found this bucket full and were stored in a later one, as in Folly's F14. Once it
+    /// reaches [`OVERFLOW_MAX`], it stays there until the segment is rebuilt.
     overflow: u8,
     spare: [u8; 3],
     refs: [u32; CELLS],
 }
 
-/// A reference and the part of its hash that a bucket keeps.
+/// A record reference with the hash bits that a bucket stores for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Cell {
     pub(crate) tag: u8,
@@ -31,7 +32,7 @@ pub(crate) struct Cell {
 }
 
 impl Bucket {
-    /// The cells that hold this tag and position.
+    /// Indexes of the cells that have this tag and position.
     #[inline]
     pub(crate) fn matches(&self, tag: u8, position: u8) -> impl Iterator<Item = usize> {
         let mut bits = self.tag_bits(tag);
@@ -47,18 +48,18 @@ impl Bucket {
         })
     }
 
-    /// The references in use.
+    /// The occupied cells, with their indexes.
     pub(crate) fn cells(&self) -> impl Iterator<Item = (usize, Cell)> {
         (0..CELLS).filter_map(|i| Some((i, self.cell(i)?)))
     }
 
-    /// What stands in a cell; `None`: it is vacant.
+    /// The content of cell `i`; `None` if it is vacant.
     pub(crate) fn cell(&self, i: usize) -> Option<Cell> {
         let cell = Cell { tag: self.tags[i], position: self.positions[i], item: self.refs[i] };
         (cell.tag != 0).then_some(cell)
     }
 
-    /// A vacant cell.
+    /// Index of the first vacant cell; `None` if the bucket is full.
     #[inline]
     pub(crate) fn vacant(&self) -> Option<usize> {
         let bits = self.tag_bits(0);
@@ -84,23 +85,24 @@ impl Bucket {
         self.refs[i] = item;
     }
 
-    /// Whether a search goes on in the next bucket.
+    /// Whether a lookup must continue in the next bucket.
     #[inline]
     pub(crate) fn overflows(&self) -> bool {
         self.overflow != 0
     }
 
-    /// References that passed.
+    /// Number of references that overflowed past this bucket.
     pub(crate) fn overflow(&self) -> u8 {
         self.overflow
     }
 
-    /// A reference passes; `is_exact`: that can be taken back.
+    /// Counts a reference that overflows past this bucket. Without `is_exact`, the count saturates and cannot be
+    /// undone.
     pub(crate) fn pass(&mut self, is_exact: bool) {
         self.overflow = if is_exact { self.overflow.saturating_add(1) } else { OVERFLOW_MAX };
     }
 
-    /// A reference that passed is gone.
+    /// Uncounts a reference that had overflowed past this bucket.
     pub(crate) fn unpass(&mut self) {
         if self.overflow != OVERFLOW_MAX {
             debug_assert!(self.overflow != 0, "what passed was counted");
@@ -108,7 +110,7 @@ impl Bucket {
         }
     }
 
-    /// The highest bit of each byte whose cell has this tag.
+    /// A mask in which the highest bit of byte i is set if cell i has this tag.
     #[inline]
     fn tag_bits(&self, tag: u8) -> u128 {
         const ONES: u128 = u128::from_le_bytes([1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 0, 0, 0, 0, 0, 0]);
@@ -116,7 +118,8 @@ impl Bucket {
         let mut bytes = [0; 16];
         bytes[..CELLS].copy_from_slice(&self.tags);
         let differing = u128::from_le_bytes(bytes) ^ (ONES * u128::from(tag));
-        // The highest bit of a byte's sum is 0 only if its low bits are; no sum carries into the next byte.
+        // Find the zero bytes. The highest bit of a byte's sum is 0 only if its low bits are, and no sum carries into
+        // the next byte.
         !(((differing & LOW) + LOW) | differing) & (ONES << 7)
     }
 }

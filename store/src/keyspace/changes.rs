@@ -1,7 +1,8 @@
-//! What has changed, for whoever watches keys: keyspace events, clients' caches, clients that wait for elements.
+//! Records which keys a command changed, for keyspace notifications, client-side caching and blocked clients.
 //!
-//! The list is of this replica alone, and never reaches the state, a digest or a reply. The same events set the
-//! [marks](crate::keyspace::watch_versions) of WATCH, which do: to add or drop an event of a command takes a feature level.
+//! The list of changes is local to this replica, and never affects the state, a digest or a reply. However, the same
+//! events update the [watch versions](crate::keyspace::watch_versions), which are replicated. Adding or dropping an
+//! event of a command therefore needs a feature level.
 
 use ringfort_resp::Command;
 
@@ -12,44 +13,45 @@ use crate::{Name, Store, keyspace::watch_versions::WatchVersions};
 pub struct Change {
     /// What happened.
     pub event: Event,
-    /// The key; empty when all keys went.
+    /// The key; empty for [`Event::Flush`].
     pub key: Vec<u8>,
-    /// Its database.
+    /// The key's database.
     pub database: u8,
-    /// Whether the key was not there before.
+    /// Whether the change created the key.
     pub is_new: bool,
-    /// The index of its entry, as [`Store::set_index`] has it.
+    /// Log index of the entry that made the change, as set by [`Store::set_index`].
     pub index: u64,
-    /// That of its operation within the entry, as [`Store::set_position`] has it.
+    /// Position of the operation within its entry, as set by [`Store::set_position`].
     pub position: usize,
-    /// Counts the entry's changes of all classes, so it is the same on all replicas that watch any.
+    /// Sequence number of the change within its entry. Changes of all classes are counted, so the number is the same on
+    /// all replicas that record any class.
     pub number: u64,
 }
 
-/// What happens to keys.
+/// A keyspace event, as in Redis's notifications.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
     /// A string was set.
     Set,
-    /// A string became longer.
+    /// A string was appended to.
     Append,
     /// A part of a string was overwritten.
     SetRange,
-    /// An integer was added.
+    /// A string was incremented by an integer.
     IncrBy,
-    /// A number was added.
+    /// A string was incremented by a floating-point number.
     IncrByFloat,
     /// Fields were set.
     HSet,
     /// Fields were removed.
     HDel,
-    /// An integer was added to a field.
+    /// A hash field was incremented by an integer.
     HIncrBy,
-    /// A number was added to a field.
+    /// A hash field was incremented by a floating-point number.
     HIncrByFloat,
-    /// Fields are to expire.
+    /// Hash fields got an expiry.
     HExpire,
-    /// Fields are not to expire any more.
+    /// The expiry of hash fields was removed.
     HPersist,
     /// Fields have expired.
     HExpired,
@@ -65,9 +67,9 @@ pub enum Event {
     SUnionStore,
     /// A difference was stored.
     SDiffStore,
-    /// Elements were put in front of a list.
+    /// Elements were pushed to the head of a list.
     LPush,
-    /// Elements were put at the end of a list.
+    /// Elements were pushed to the tail of a list.
     RPush,
     /// The first elements of a list were removed.
     LPop,
@@ -75,29 +77,29 @@ pub enum Event {
     RPop,
     /// An element of a list was replaced.
     LSet,
-    /// An element was put beside another one.
+    /// An element was inserted before or after another one.
     LInsert,
-    /// Equal elements of a list were removed.
+    /// Elements of a list were removed by value.
     LRem,
-    /// A list was cut to a part of it.
+    /// A list was trimmed.
     LTrim,
     /// Members of a sorted set were added, or have new scores.
     ZAdd,
-    /// A number was added to a score.
+    /// A score was incremented.
     ZIncr,
     /// Members of a sorted set were removed.
     ZRem,
-    /// Members were removed by their numbers.
+    /// Members were removed by rank.
     ZRemRangeByRank,
-    /// Members were removed by their scores.
+    /// Members were removed by score.
     ZRemRangeByScore,
-    /// Members were removed by their texts.
+    /// Members were removed by lexicographical range.
     ZRemRangeByLex,
-    /// The members with the least scores were removed.
+    /// The members with the lowest scores were removed.
     ZPopMin,
-    /// The members with the greatest scores were removed.
+    /// The members with the highest scores were removed.
     ZPopMax,
-    /// A part of a sorted set was stored.
+    /// A range of a sorted set was stored.
     ZRangeStore,
     /// A union of sorted sets was stored.
     ZUnionStore,
@@ -105,9 +107,9 @@ pub enum Event {
     ZInterStore,
     /// A difference of sorted sets was stored.
     ZDiffStore,
-    /// What GEOSEARCHSTORE found was stored.
+    /// The result of GEOSEARCHSTORE was stored.
     GeoSearchStore,
-    /// What GEORADIUS found was stored.
+    /// The result of GEORADIUS was stored.
     GeoRadiusStore,
     /// Bits of a string were set.
     SetBit,
@@ -121,19 +123,19 @@ pub enum Event {
     XDel,
     /// The last ID of a stream was set.
     XSetId,
-    /// A consumer group was made.
+    /// A consumer group was created.
     XGroupCreate,
-    /// A group was moved to another ID.
+    /// The last delivered ID of a consumer group was set.
     XGroupSetId,
     /// A group was removed.
     XGroupDestroy,
-    /// A consumer was made.
+    /// A consumer was created.
     XGroupCreateConsumer,
     /// A consumer was removed.
     XGroupDelConsumer,
-    /// What SORT made was stored.
+    /// The result of SORT was stored.
     SortStore,
-    /// The key was made of a payload.
+    /// The key was created by RESTORE.
     Restore,
     /// The key was deleted.
     Del,
@@ -141,29 +143,29 @@ pub enum Event {
     RenameFrom,
     /// A key was renamed; this is its new name.
     RenameTo,
-    /// A copy was made; this is its name.
+    /// A key was copied; this is the copy's name.
     CopyTo,
-    /// The key went to another database.
+    /// The key was moved to another database.
     MoveFrom,
-    /// The key came from another database.
+    /// The key was moved here from another database.
     MoveTo,
-    /// The key is to expire.
+    /// The key got an expiry.
     Expire,
-    /// The key is not to expire any more.
+    /// The key's expiry was removed.
     Persist,
     /// The key has expired.
     Expired,
-    /// The key had to make room.
+    /// The key was evicted.
     Evicted,
     /// All keys of the database are gone, by a flush or a swap; Redis has no event for it.
     Flush,
 }
 
-/// Kinds of events, each a bit of what [`Store::record_changes`] takes.
+/// A class of events. Each is one bit of the mask that [`Store::record_changes`] takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u16)]
 pub enum EventClass {
-    /// What any key can meet (`g`).
+    /// Events that apply to keys of any type (`g`).
     Generic = 1,
     /// Strings (`$`).
     String = 1 << 1,
@@ -184,12 +186,12 @@ pub enum EventClass {
 }
 
 impl EventClass {
-    /// All of them, some more than once.
+    /// Iterates over all classes, with repetitions.
     pub fn all() -> impl Iterator<Item = Self> {
         Event::ALL.into_iter().map(|(.., class)| class)
     }
 
-    /// Its letter in `notify-keyspace-events`.
+    /// The class's letter in `notify-keyspace-events`.
     pub fn letter(self) -> u8 {
         b"g$shxelzt"[(self as u16).ilog2() as usize]
     }
@@ -264,17 +266,17 @@ impl Event {
         (Self::Flush, "flush", EventClass::Generic),
     ];
 
-    /// Its name, as subscribers see it.
+    /// The event's name, as subscribers see it.
     pub fn name(self) -> &'static str {
         Self::ALL[self as usize].1
     }
 
-    /// Its class.
+    /// The event's class.
     pub fn class(self) -> EventClass {
         Self::ALL[self as usize].2
     }
 
-    /// What a command does to the values that it writes.
+    /// The event that a command causes for the values that it writes.
     fn of(command: Command) -> Self {
         match command {
             Command::Append => Self::Append,
@@ -325,28 +327,29 @@ impl Event {
     }
 }
 
-/// What the operation that is being applied does to the values that it writes.
+/// Determines which event is recorded when the current operation writes a value.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Cause {
-    /// What this command does to all of them.
+    /// The usual event of this command.
     Command(Command),
-    /// This.
+    /// An event that the command has chosen explicitly.
     Event(Event),
-    /// One and then the other.
+    /// Two events, in this order.
     Both(Event, Event),
 }
 
-/// The changes since they were last taken.
+/// The changes that were recorded since they were last taken.
 #[derive(Debug)]
 pub(crate) struct Changes {
-    /// Whether any class is wanted or there are marks: the one thing that a write asks.
+    /// Whether any class is recorded or WATCH is tracked. If not, this flag is all that a write checks.
     is_observed: bool,
+    /// Bit mask of the [`EventClass`]es that are recorded.
     wanted: u16,
     marks: Option<Box<WatchVersions>>,
-    /// Of the entry that is being applied.
+    /// Log index of the entry that is being applied.
     pub(crate) index: u64,
     position: usize,
-    /// The entry of the last change that was observed, and its number there.
+    /// Log index of the last observed change, and its sequence number within that entry.
     last: (u64, u64),
     pub(crate) cause: Cause,
     list: Vec<Change>,
@@ -368,7 +371,7 @@ impl Default for Changes {
 }
 
 impl Changes {
-    /// A value was written.
+    /// Records that a value was written, with the event that `cause` determines.
     #[inline]
     pub(crate) fn push_written(&mut self, name: Name<'_>) {
         if self.is_observed {
@@ -384,7 +387,7 @@ impl Changes {
         }
     }
 
-    /// The same, perhaps under a new key.
+    /// Like [`Changes::push_written`], for a write that may have created the key.
     #[inline]
     pub(crate) fn push_put(&mut self, name: Name<'_>, is_new: bool) {
         if self.is_observed {
@@ -396,7 +399,7 @@ impl Changes {
         }
     }
 
-    /// Something else happened.
+    /// Records a specific event.
     #[inline]
     pub(crate) fn push(&mut self, event: Event, name: Name<'_>) {
         if self.is_observed {
@@ -404,7 +407,7 @@ impl Changes {
         }
     }
 
-    /// Something happened to a stream that was there. As in Redis, WATCH sees only what changes its entries.
+    /// Records an event of an existing stream. As in Redis, WATCH sees only the events that change its entries.
     pub(crate) fn push_of_stream(&mut self, event: Event, name: Name<'_>) {
         if matches!(event, Event::XAdd | Event::XTrim | Event::XDel) {
             self.push(event, name);
@@ -413,7 +416,7 @@ impl Changes {
         }
     }
 
-    /// All keys of a database went; `has_keys`: others came in their place.
+    /// Records that a flush or swap removed all keys of a database. `has_keys`: a swap brought in other keys.
     pub(crate) fn push_turnover(&mut self, database: u8, has_keys: bool) {
         if let Some(marks) = &mut self.marks {
             marks.turn_over(database, has_keys, self.index);
@@ -446,6 +449,8 @@ impl Changes {
 
     fn push_wanted(&mut self, event: Event, Name { key, database }: Name<'_>) {
         let Self { index, position, .. } = *self;
+        // Number the change even if its class is not recorded: replicas that record different classes must agree on the
+        // numbers.
         let number = if self.last.0 == index { self.last.1 + 1 } else { 0 };
         self.last = (index, number);
         if self.wanted & event.class() as u16 != 0 {
@@ -463,24 +468,24 @@ impl Changes {
 }
 
 impl Store {
-    /// Says which changes are wanted from now on: an [`EventClass`] a bit, 0 for none. Those are kept until they are taken, so
-    /// whoever wants some takes them after each operation.
+    /// Sets which changes are recorded from now on: a bit mask of [`EventClass`]es, or 0 for none. Recorded changes
+    /// accumulate without limit, so the caller must call [`Store::take_changes`] after each operation.
     pub fn record_changes(&mut self, classes: u16) {
         self.changes.want(classes);
     }
 
-    /// Says which operation of its entry is applied next.
+    /// Sets the position, within its entry, of the operation that is applied next.
     #[inline]
     pub fn set_position(&mut self, position: usize) {
         self.changes.position = position;
     }
 
-    /// The classes of changes that are wanted.
+    /// The bit mask of the [`EventClass`]es that are recorded.
     pub fn recorded_classes(&self) -> u16 {
         self.changes.wanted
     }
 
-    /// Takes the changes since the last time, in their order.
+    /// Takes the changes that were recorded since the last call, in order.
     pub fn take_changes(&mut self) -> Vec<Change> {
         core::mem::take(&mut self.changes.list)
     }

@@ -1,4 +1,5 @@
-//! How many keys each table has, with prefix sums: the table of the n-th key in O(log tables).
+//! Key counts per table with prefix sums, which find the table of the n-th key in O(log tables). Used to pick random
+//! keys.
 
 /// A binary indexed tree (Fenwick 1994) over the number of keys of each table.
 ///
@@ -8,17 +9,17 @@
 pub(crate) struct KeyCounts(Vec<u32>);
 
 impl KeyCounts {
-    /// Makes the counts of so many empty tables.
+    /// Creates the counts for `tables` empty tables.
     pub(crate) fn new(tables: usize) -> Self {
         Self(vec![0; tables + 1])
     }
 
-    /// A table has one key more.
+    /// Counts one more key in a table.
     pub(crate) fn add(&mut self, table: usize) {
         self.change(table, 1);
     }
 
-    /// A table has one key less.
+    /// Counts one key fewer in a table.
     pub(crate) fn sub(&mut self, table: usize) {
         self.change(table, u32::MAX);
     }
@@ -31,7 +32,8 @@ impl KeyCounts {
         }
     }
 
-    /// The table of the n-th key (from 0) when all keys are lined up table by table; n is below their number.
+    /// The table that holds key number `nth`, counting from 0 through the tables in order. `nth` must be below the
+    /// total.
     pub(crate) fn table_of(&self, mut nth: u32) -> usize {
         let mut at = 0;
         let mut step = (self.0.len()).next_power_of_two() / 2;

@@ -1,5 +1,5 @@
-//! The databases of a partition. Each has tables of its own, and no record says in which it stands: so to empty one or to swap two
-//! moves a pointer, and a walk over one meets no key of another.
+//! The numbered databases of a partition. Each has its own tables, and records do not store their database. Flushing or
+//! swapping a database therefore only moves a pointer, and iterating over one never meets the keys of another.
 
 use crate::{
     DATABASES, Name, Policy,
@@ -7,7 +7,7 @@ use crate::{
     record::{Record, hash_key},
 };
 
-/// The databases by their numbers. One that was never written to costs nothing; nothing else tells it from an empty one.
+/// The databases, by number. A database is allocated on its first write, and behaves as an empty one until then.
 #[derive(Debug)]
 pub(crate) struct Databases {
     slots_len: usize,
@@ -22,15 +22,16 @@ pub(crate) struct Database {
     pub(crate) totals: Totals,
 }
 
-/// Sums over records.
+/// Sums over a set of records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
     pub(crate) keys: usize,
+    /// Number of keys that have an expiry.
     pub(crate) expires: usize,
     pub(crate) logical_bytes: u64,
 }
 
-/// A record, and the database in which it stands.
+/// A record together with its database.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NamedRecord<'a> {
     pub(crate) database: u8,
@@ -38,7 +39,7 @@ pub(crate) struct NamedRecord<'a> {
 }
 
 impl Databases {
-    /// Makes empty databases of so many slots.
+    /// Creates empty databases with `slots_len` slots each.
     pub(crate) fn new(slots_len: usize) -> Self {
         Self { slots_len, all: Default::default() }
     }
@@ -53,13 +54,13 @@ impl Databases {
         self.all.get(usize::from(number))?.as_deref()
     }
 
-    /// A database that is to be written to.
+    /// Returns a database for writing, and allocates it if necessary.
     #[inline]
     pub(crate) fn open(&mut self, number: u8) -> &mut Database {
         self.all[usize::from(number)].get_or_insert_with(|| Database::new(self.slots_len))
     }
 
-    /// Leaves an empty database in the place of this one.
+    /// Takes a database out, and leaves an empty one in its place.
     pub(crate) fn take(&mut self, number: u8) -> Option<Box<Database>> {
         self.all.get_mut(usize::from(number))?.take()
     }
@@ -68,7 +69,7 @@ impl Databases {
         self.all.swap(one.into(), other.into());
     }
 
-    /// Those that may have keys, and their numbers.
+    /// Iterates over the allocated databases, with their numbers.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u8, &Database)> {
         (0..DATABASES).filter_map(|number| Some((number, self.get(number)?)))
     }
@@ -82,7 +83,8 @@ impl Databases {
         self.get(number).map(|database| database.totals).unwrap_or_default()
     }
 
-    /// The first `max` keys of all databases that expire no later than `until_ms`, each behind its expiry, the soonest first.
+    /// Up to `max` keys of all databases that expire no later than `until_ms`, as pairs of expiry and record, soonest
+    /// first.
     pub(crate) fn soonest(&self, until_ms: u64, max: usize) -> Vec<(u64, NamedRecord<'_>)> {
         let mut found = Vec::new();
         for (database, Database { tables, .. }) in self.iter() {
@@ -96,7 +98,8 @@ impl Databases {
         found
     }
 
-    /// The database of the n-th of the keys that `count` counts, when all are lined up: its number, itself, and n within it.
+    /// Finds key number `nth` among the keys that `count` counts, going through the databases in order. Returns the
+    /// database's number, the database, and the key's number within it.
     pub(crate) fn of_nth(
         &self,
         mut nth: usize,
@@ -120,36 +123,37 @@ impl Database {
         Box::new(Self { tables, counts, totals: Totals::default() })
     }
 
-    /// Counts `new` in place of `old`, here and in the sums over `all` databases.
+    /// Replaces `old` by `new` in this database's totals, and in the totals of `all` databases.
     #[inline]
     pub(crate) fn recount(&mut self, all: &mut Totals, old: Totals, new: Totals) {
         self.totals.replace(old, new);
         all.replace(old, new);
     }
 
-    /// A random record of the slot of the n-th key: with a random n each is as likely as any other. O(log slots).
+    /// A random record from the slot that holds key number `nth`. With a random `nth`, all records are equally likely.
+    /// O(log slots).
     pub(crate) fn random_near(&self, nth: usize, random: impl FnMut() -> usize) -> Option<Record<'_>> {
         self.tables.random_of(self.counts.table_of(nth as u32), random)
     }
 }
 
 impl Totals {
-    /// Those of no record.
+    /// The totals of no records.
     pub(crate) const NONE: Self = Self::of_bytes(0);
 
-    /// Those of one key.
+    /// The totals of a single key.
     #[inline]
     pub(crate) fn of_key(logical_bytes: u64, expires_at_ms: Option<u64>) -> Self {
         Self { keys: 1, expires: usize::from(expires_at_ms.is_some()), logical_bytes }
     }
 
-    /// Those of one record.
+    /// The totals of a single record.
     #[inline]
     pub(crate) fn of(record: Record<'_>) -> Self {
         Self::of_key(record.logical_bytes(), record.expires_at_ms())
     }
 
-    /// Those of the elements of a large collection.
+    /// Totals with bytes but no key, for the elements of a large collection.
     pub(crate) const fn of_bytes(logical_bytes: u64) -> Self {
         Self { keys: 0, expires: 0, logical_bytes }
     }
@@ -159,7 +163,7 @@ impl Totals {
         if policy.is_volatile() { self.expires } else { self.keys }
     }
 
-    /// Counts `new` in place of `old`.
+    /// Subtracts `old` and adds `new`.
     #[inline]
     pub(crate) fn replace(&mut self, old: Self, new: Self) {
         self.keys = self.keys + new.keys - old.keys;

@@ -1,4 +1,7 @@
-//! How a command changes a collection: it is taken out of its record, changed, and put back.
+//! Changing a collection: it is taken out of its record, passed to the command's closure, and stored again.
+//!
+//! The code here handles what all such commands share: the type check, conversion between the compact and the large
+//! form, deletion of a collection that has become empty, keyspace events, and the counting of work.
 
 use crate::{
     Event, Store,
@@ -13,24 +16,25 @@ use crate::{
     },
 };
 
-/// Memory that is kept for the next compact collection.
+/// Maximum capacity of the edit buffer that is kept for the next compact collection.
 const MEMORY_KEPT_BYTES: usize = 1 << 16;
 
-/// A command opens its collection once, or a second time to store the copy that its task has changed. What happens once for a
-/// command, in however many turns it runs, belongs to the first pass.
+/// A command opens its collection once, and a second time if it ran as a task and must store the changed copy. Whatever
+/// must happen exactly once per command, however many turns it takes, belongs to the first pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pass {
-    /// Removes some due fields, and counts the work of opening the collection.
+    /// Removes some expired fields, and counts the work of opening the collection.
     First,
+    /// Stores the result of a task.
     Second,
 }
 
 impl Store {
-    /// Has `change` change the collection of a key, which is empty if there is none. One that is left without elements is no key
-    /// any more; the expiry stays what it was.
+    /// Calls `change` on a key's collection, or on an empty one if the key does not exist. The key keeps its expiry,
+    /// and is deleted if no elements remain.
     ///
     /// # Errors
-    /// The key holds another type; or that of `change`, which has changed nothing then.
+    /// The key holds another type, or `change` failed. A `change` that fails must have changed nothing.
     pub(crate) fn edit<C: Collection, T>(
         &mut self,
         place: KeyPlace,
@@ -41,7 +45,7 @@ impl Store {
         self.edit_with(place, key, Pass::First, change)
     }
 
-    /// As [`Store::edit`], for a caller that counts the work of `change` itself.
+    /// Like [`Store::edit`], for a caller that counts the work of `change` itself.
     pub(crate) fn edit_with<C: Collection, T>(
         &mut self,
         place: KeyPlace,
@@ -96,11 +100,12 @@ impl Store {
         debug_assert!(done.is_ok() || !collection.is_changed(), "a command that is refused changes nothing");
         if collection.is_changed() {
             if at.is_some() && collection.is_empty() {
+                // The key is about to be deleted. As in Redis, the command's own event precedes the `del` event.
                 self.changes.push_written(place.name(key));
             } else if let Cause::Both(_, Event::HDel) = self.changes.cause
                 && at.is_none()
             {
-                // HSETEX with a time that is past: the key came and went.
+                // HSETEX with an expiry in the past: the key was created and deleted at once.
                 self.changes.push_written(place.name(key));
                 self.changes.push(Event::Del, place.name(key));
             }
@@ -152,12 +157,12 @@ impl Store {
         done
     }
 
-    /// Has a key hold this collection and nothing else, without an expiry; removes the key when it is empty.
+    /// Replaces a key's value by `collection`, without an expiry. Deletes the key if the collection is empty.
     pub(crate) fn put_collection(&mut self, place: KeyPlace, key: &[u8], collection: impl Collection) {
         self.put_form(place, self.find_at(place, key), key, collection.close(), None);
     }
 
-    /// The same with an expiry, where the record of the key was just found, or none.
+    /// Like [`Store::put_collection`], with an expiry. `at` is the key's current position, or `None` if the key is new.
     pub(crate) fn put_form(
         &mut self,
         place: KeyPlace,
@@ -182,14 +187,14 @@ impl Store {
         }
     }
 
-    /// Keeps the memory of a compact collection for the next one.
+    /// Keeps the buffer of a compact collection for the next edit.
     fn keep(&mut self, form: Form) {
         if let Form::Compact(run) = form {
             self.keep_memory(run.into_memory());
         }
     }
 
-    /// Gives back what was taken of `memory`, unless it has grown large.
+    /// Returns the edit buffer to the store for reuse, unless it has grown large.
     pub(crate) fn keep_memory(&mut self, memory: Vec<u8>) {
         if memory.capacity() <= MEMORY_KEPT_BYTES {
             self.memory = memory;

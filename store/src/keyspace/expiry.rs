@@ -1,8 +1,9 @@
-//! When keys expire: for each segment of the tables a time before which none of its keys does.
+//! Finds expired keys without an index entry per key: each segment of the tables has a lower bound on its keys'
+//! expiries.
 //!
-//! A key with an expiry costs its 8 bytes in the record and nothing here. Writes only ever lower a bound; it is exact again
-//! after the segment was searched, which happens when its time has come and takes a look at some 60 records. A key that is
-//! overwritten or deleted before its time leaves a bound too low only if it was the first of its segment to expire.
+//! An expiry costs 8 bytes in the record and nothing here. Writes only ever lower a bound. Once a bound has passed, its
+//! segment of about 60 records is searched, which makes the bound exact again. A key that is overwritten or deleted
+//! early leaves the bound too low only if it was the first of its segment to expire.
 
 mod batch;
 
@@ -11,16 +12,16 @@ pub use batch::ExpiredBatch;
 use core::{cell::Cell, cmp::Reverse};
 use std::collections::BinaryHeap;
 
-/// Bounds under one of the next level.
+/// Number of bounds that one element of the next level summarises.
 const FANOUT: usize = 64;
 
-/// No key of the segment expires.
+/// The bound of a segment in which no key expires.
 pub(crate) const NEVER: u64 = u64::MAX;
 
-/// A lower bound for each segment, by number, and minima over them.
+/// A lower bound on the expiries in each segment, and a tree of minima over these bounds.
 ///
 /// # Invariants
-/// An element of a level is the least of the [`FANOUT`] elements of the level below; the last level has one element.
+/// Each element is the minimum of [`FANOUT`] elements of the level below. The last level has one element.
 #[derive(Debug, Default)]
 pub(crate) struct Bounds {
     levels: Vec<Vec<Cell<u64>>>,
@@ -37,7 +38,7 @@ impl Bounds {
         self.levels.last().map_or(NEVER, |top| top[0].get())
     }
 
-    /// A key of the segment expires at `at_ms`.
+    /// Lowers a segment's bound to `at_ms`, unless it is already that low.
     pub(crate) fn lower(&mut self, segment: u32, at_ms: u64) {
         if at_ms == NEVER {
             return;
@@ -53,7 +54,7 @@ impl Bounds {
         }
     }
 
-    /// The first key of the segment expires at `at_ms`. O(log segments).
+    /// Sets a segment's bound to `at_ms`, the exact time of its first expiry. O(log segments).
     pub(crate) fn set(&self, segment: u32, at_ms: u64) {
         if self.get(segment) == at_ms {
             return;
@@ -68,7 +69,7 @@ impl Bounds {
         }
     }
 
-    /// The segments with keys that expire, the least bound first.
+    /// Iterates over the segments that have a bound, as pairs of bound and segment, lowest bound first.
     pub(crate) fn in_order(&self) -> impl Iterator<Item = (u64, u32)> {
         let mut heap = BinaryHeap::new();
         if let Some(top) = self.levels.last() {
@@ -90,11 +91,12 @@ impl Bounds {
         })
     }
 
-    /// The first segment from a number on with keys that expire.
+    /// The first segment at or after number `segment` that has a bound.
     pub(crate) fn next_from(&self, segment: u32) -> Option<u32> {
         self.next(0, segment as usize).map(|i| i as u32)
     }
 
+    /// The first index at or after `from` in `level` that has a bound. The levels above skip empty groups.
     fn next(&self, level: usize, from: usize) -> Option<usize> {
         let bounds = self.levels.get(level)?;
         let find =
@@ -106,6 +108,7 @@ impl Bounds {
         })
     }
 
+    /// Extends the levels to cover `segments` segments.
     fn make_room(&mut self, segments: usize) {
         let mut len = segments;
         for i in 0.. {
@@ -128,7 +131,7 @@ impl Bounds {
     /// Checks the invariant of the type.
     ///
     /// # Panics
-    /// When it does not hold.
+    /// If the invariant does not hold.
     pub(crate) fn check_invariants(&self) {
         for levels in self.levels.windows(2) {
             let least = (0..levels[0].len()).step_by(FANOUT).map(|group| least_of(&levels[0], group));
@@ -138,7 +141,7 @@ impl Bounds {
     }
 }
 
-/// The least of a group of bounds.
+/// The minimum of the [`FANOUT`] bounds that start at index `group`.
 fn least_of(level: &[Cell<u64>], group: usize) -> u64 {
     let end = level.len().min(group + FANOUT);
     level[group..end].iter().map(Cell::get).min().unwrap_or(NEVER)

@@ -1,4 +1,4 @@
-//! Strings that are changed where they stand: a bit of a long one costs no more than a bit of a short one.
+//! In-place changes of strings, so that setting a bit in a long string costs no more than in a short one.
 
 use super::{KeyPlace, Store};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
     record::{Content, packed::lengthen},
 };
 
-/// A string that is about to be written, or the place for one. Holds until the store changes.
+/// The result of looking up a string for a write; the key need not exist. Valid until the store changes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FoundString<'a> {
     place: KeyPlace,
@@ -16,7 +16,7 @@ pub(crate) struct FoundString<'a> {
 }
 
 impl Store {
-    /// Finds a string for a write, which is a use of it; removes it when it is past its expiry.
+    /// Looks up a string for a write, and counts that as a use. An expired key is removed.
     ///
     /// # Errors
     /// The key cannot be written, or holds another type.
@@ -31,7 +31,8 @@ impl Store {
         Ok((FoundString { place, key, at }, record.map(|record| record.string()).transpose()?))
     }
 
-    /// Has `change` change a string, and say whether it did. Zero bytes first make it `len_min` long, which the caller has checked.
+    /// Pads a string with zero bytes to `len_min`, creating it if necessary, and calls `change` on it. `change` returns
+    /// whether it changed anything. The caller has checked `len_min` against the size limit.
     #[inline]
     pub(crate) fn edit_string(
         &mut self,
@@ -51,17 +52,19 @@ impl Store {
             self.update(place, key, |tables, at, mark| {
                 tables.change(at, mark, |body| lengthen(body, len_min - len))
             });
+            // Growing may have moved the record.
             at = self.find_at(place, key).expect("its key is the same");
         }
         self.before_write(place);
         let body = self.databases.open(place.database).tables.body_mut(at);
+        // The value is the tail of the record's body.
         let start = body.len() - len.max(len_min);
         if change(&mut body[start..]) || len < len_min {
             self.changes.push_written(place.name(key));
         }
     }
 
-    /// Has a key, which is not past its expiry, hold another string. The expiry stays.
+    /// Replaces a key's value by a string, and keeps its expiry. The key must not have expired.
     pub(crate) fn replace_string(&mut self, place: KeyPlace, key: &[u8], value: &[u8]) {
         let at = self.find_at(place, key);
         let expires_at_ms = at.and_then(|at| self.record(place, at).expires_at_ms());

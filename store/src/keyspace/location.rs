@@ -1,6 +1,7 @@
-//! Commands whose first key has been located already, for its prefetch: its slot and hash are not reckoned again.
+//! Entry points for commands whose first key has already been located for prefetching. They avoid computing the key's
+//! slot and hash a second time.
 //!
-//! The spot must be what [`Store::key_location`] gives for that key; debug builds check it.
+//! The location must be what [`Store::key_location`] returns for that key. Debug builds check this.
 
 use ringfort_resp::{Command, ReplyWriter};
 
@@ -9,7 +10,7 @@ use crate::{
     keyspace::KeyPlace, record::Content,
 };
 
-/// The first argument of the command that is being executed, by its address and length, and its place.
+/// The place of the current command's first argument, which is identified by its address and length.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Located {
     address: usize,
@@ -18,7 +19,7 @@ pub(crate) struct Located {
 }
 
 impl Located {
-    /// The place of a name whose key is that very argument.
+    /// Returns the cached place if `name` refers to that very argument, in the same database.
     #[inline]
     pub(crate) fn place_of(self, name: Name<'_>) -> Option<KeyPlace> {
         let is_same = (self.address, self.len) == (name.key.as_ptr().addr(), name.key.len());
@@ -27,7 +28,7 @@ impl Located {
 }
 
 impl Store {
-    /// As [`Store::apply_begin`], with the spot of the first argument.
+    /// Like [`Store::apply_begin`], given the location of the first argument.
     #[inline]
     #[must_use]
     pub fn apply_at(
@@ -41,11 +42,13 @@ impl Store {
     ) -> Option<Task> {
         self.note_located(location, args);
         let task = self.apply_begin(ctx, command, args, steps, reply);
+        // The cache identifies the key by its address, so it must not outlive the arguments.
         self.located.set(None);
         task
     }
 
-    /// Applies a SET without options, whose reply is OK. `false`: it is too large, and nothing has changed.
+    /// Applies a SET without options; the caller writes the OK. Returns `false`, and changes nothing, if the key or
+    /// value is too long.
     #[inline]
     pub fn set_at(
         &mut self,
@@ -63,8 +66,8 @@ impl Store {
         true
     }
 
-    /// Answers a read in the database of `location`, which is that of the first argument. `false`: nothing is written, since a key
-    /// has expired, the value is large, or it takes long.
+    /// Executes a read, given the location of its first argument, which also selects the database. Returns `false` and
+    /// writes nothing if a key has expired, the value is large, or the read needs several turns.
     pub fn read_at(
         &self,
         location: KeyLocation,
@@ -85,7 +88,8 @@ impl Store {
         is_whole
     }
 
-    /// The same for a GET that counts as a use, of a string of up to `bytes_max`.
+    /// Executes a GET, and counts it as a use of the key. Returns `false` and writes nothing if the key has expired,
+    /// holds another type, or has a value longer than `bytes_max`.
     #[inline]
     pub fn get_at(
         &self,

@@ -1,15 +1,16 @@
-//! Hits, misses and expiries, for INFO. They belong to this replica alone: no digest, snapshot or reply has them.
+//! Counters of hits, misses and expiries, for INFO. They are local to this replica, and never enter a digest, a
+//! snapshot or a reply of the store.
 
 use core::cell::Cell;
 
 use crate::Store;
 
-/// How often reads found their key, and how often not.
+/// Keyspace hits and misses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lookups {
-    /// Found.
+    /// Lookups that found their key.
     pub hits: u64,
-    /// Not found.
+    /// Lookups that did not find their key.
     pub misses: u64,
 }
 
@@ -24,20 +25,20 @@ pub(crate) struct Counters {
 }
 
 impl Store {
-    /// The lookups so far.
+    /// The hits and misses so far.
     #[inline]
     pub fn lookups(&self) -> Lookups {
         Lookups { hits: self.counters.hits.get(), misses: self.counters.misses.get() }
     }
 
-    /// Sets them: back, after a read whose reply nobody gets.
+    /// Resets the hits and misses to an earlier reading, after a read whose reply is discarded.
     #[inline]
     pub fn set_lookups(&self, lookups: Lookups) {
         self.counters.hits.set(lookups.hits);
         self.counters.misses.set(lookups.misses);
     }
 
-    /// Keys that were removed at their expiry.
+    /// Number of keys that were removed because they expired.
     #[inline]
     pub fn expired_keys(&self) -> u64 {
         self.counters.expired

@@ -1,11 +1,11 @@
-//! What a key has for clients that wait for elements. Asking counts neither as a use nor as a lookup.
+//! Checks whether a key can serve a blocked client. The check counts neither as a use of the key nor as a hit or miss.
 
 use crate::{Name, Store};
 
-/// What a key holds.
+/// What a blocking pop would find at a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Poppable {
-    /// It is missing, or past its expiry.
+    /// The key does not exist, or has expired.
     Nothing,
     /// A list of this length.
     List(usize),
@@ -16,7 +16,7 @@ pub enum Poppable {
 }
 
 impl Store {
-    /// What a pop would find. O(1).
+    /// Returns what a pop would find at the key. O(1).
     pub fn poppable(&self, name: Name<'_>, now_ms: u64) -> Poppable {
         let Some(record) = self.record_of(name).filter(|record| !record.is_expired(now_ms)) else {
             return Poppable::Nothing;

@@ -1,32 +1,32 @@
-//! What a read sees of the keyspace: one database at one time.
+//! The view of the keyspace that read-only commands get: one database at one point in time.
 
 use crate::{ExpiredKey, LargeValue, Name, Store, Task, error::CommandError, record::Record};
 
-/// One read's view of the store at a time.
+/// The context of one read: its database, time and options, and its results other than the reply.
 pub(crate) struct Reader<'a> {
     store: &'a Store,
     pub(crate) database: u8,
     now_ms: u64,
-    /// Whether finding a key is a use of it.
+    /// Whether finding a key counts as a use of it, for eviction.
     is_use: bool,
-    /// For random elements; `None`: any will do.
+    /// Seed for random elements. `None` for a read outside the log, which may use any random source.
     seed: Option<u64>,
-    /// Whether keys past their expiry are just absent.
+    /// Whether expired keys are treated as absent without being reported.
     hides_expired: bool,
-    /// Keys found past their expiry; the reply is not to be written when there are any.
+    /// The expired keys that the read met. If there are any, the command must not write its reply.
     pub(crate) expired: Vec<ExpiredKey>,
     /// Whether a large value may be left out of the reply.
     takes_large: bool,
-    /// The value that is to be sent behind the reply, with a line end.
+    /// A large value that was left out of the reply. The caller sends it after the reply, followed by CRLF.
     pub(crate) large: Option<LargeValue>,
-    /// Steps of a turn.
+    /// Work budget per turn, in steps.
     pub(crate) steps: usize,
-    /// What makes the reply, if that takes long.
+    /// The task that will produce the reply, if the read needs several turns.
     pub(crate) task: Option<Task>,
 }
 
 impl<'a> Reader<'a> {
-    /// Makes a view of a database of `store` at `now_ms`; `is_use`: finding a key is a use of it.
+    /// Creates a view of one database at `now_ms`. `is_use`: finding a key counts as a use of it.
     pub(crate) fn new(store: &'a Store, database: u8, now_ms: u64, is_use: bool) -> Self {
         Self {
             store,
@@ -43,12 +43,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Has a long read leave a task, whose turns have so many steps.
+    /// Lets a long read return a task that does `steps` steps per turn.
     pub(crate) fn in_turns(self, steps: usize) -> Self {
         Self { steps, ..self }
     }
 
-    /// Has random elements follow from a seed: for a read that every replica executes.
+    /// Derives random elements from `seed`, for a logged read that every replica must answer alike.
     pub(crate) fn with_seed(self, seed: u64) -> Self {
         Self { seed: Some(seed), ..self }
     }
@@ -58,17 +58,18 @@ impl<'a> Reader<'a> {
         self.seed.is_some()
     }
 
-    /// A random number.
+    /// A random number, which for a logged read is its seed.
     pub(crate) fn random(&self) -> u64 {
         self.seed.unwrap_or_else(|| self.store.usage.random())
     }
 
-    /// Has GET leave a large value out of its reply.
+    /// Lets GET leave a large value out of its reply.
     pub(crate) fn taking_large(self) -> Self {
         Self { takes_large: true, ..self }
     }
 
-    /// Leaves the value of a record out of the reply, if it is large and that is wanted; returns its length.
+    /// Takes a record's value for sending separately, if it is large and the caller allows that. Returns its length if
+    /// so.
     pub(crate) fn take_large(&mut self, record: Record<'_>) -> Option<usize> {
         if self.takes_large {
             self.large = record.large_value();
@@ -76,17 +77,17 @@ impl<'a> Reader<'a> {
         self.large.as_ref().map(|value| value.as_ref().len())
     }
 
-    /// Has keys past their expiry be absent, without a note of them.
+    /// Treats expired keys as absent without reporting them.
     pub(crate) fn hiding_expired(self) -> Self {
         Self { hides_expired: true, ..self }
     }
 
-    /// The store, for what does not depend on the time.
+    /// The store, for queries that do not depend on the time.
     pub(crate) fn store(&self) -> &'a Store {
         self.store
     }
 
-    /// Number of keys of its database; those past their expiry count until they are removed.
+    /// Number of keys in the database, including expired keys that have not been removed yet.
     pub(crate) fn keys_len(&self) -> usize {
         self.store.databases.totals(self.database).keys
     }
@@ -96,7 +97,8 @@ impl<'a> Reader<'a> {
         self.now_ms
     }
 
-    /// Whether a hash with due fields is not to be shown: it has no others, or it is noted since the log's time must catch up first.
+    /// Whether a hash with expired fields must be hidden from this read: either all its fields have expired, or it is
+    /// reported as expired because the log time must first catch up with the time of the read.
     #[cold]
     fn is_withheld(&mut self, name: Name<'_>, record: Record<'_>) -> bool {
         let is_noted = !self.hides_expired && self.store.usage.log_time_ms < self.now_ms;
@@ -106,7 +108,8 @@ impl<'a> Reader<'a> {
         is_noted || record.is_expired(self.now_ms)
     }
 
-    /// The record of a key; notes it when it is past its expiry, or a field of it is.
+    /// Looks up a key. A key that has expired, or has expired fields, may be reported in `expired` and returned as
+    /// absent.
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Record<'a>>, CommandError> {
         let name = Name { key, database: self.database };
         self.store.count_key(key);

@@ -1,7 +1,8 @@
-//! Memory of emptied tables and large collections, given back in slices.
+//! Frees flushed tables and deleted large collections incrementally.
 //!
-//! FLUSHALL on a million keys must not free a hundred megabytes inside one `apply`, nor DEL a set of a million members: they are
-//! moved here, and each later `apply` frees a part, or the worker frees many when it is idle.
+//! FLUSHALL of a million keys must not free a hundred megabytes inside one `apply`, and neither must DEL of a set with
+//! a million members. Such garbage is moved here. Each later `apply` frees a little of it, and an idle worker frees
+//! more.
 
 use std::collections::VecDeque;
 
@@ -10,10 +11,11 @@ use crate::{
     types::large::{Body, LargeGarbage},
 };
 
-/// Leaves of large collections that a step frees where nothing else is done: some ten microseconds.
+/// Leaves of large collections that one step frees while the worker is idle. That takes some tens of microseconds at
+/// most.
 const LEAVES_AT_REST: usize = 64;
 
-/// What nothing refers to any more.
+/// Garbage that is waiting to be freed.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaim {
     tables: VecDeque<SlotTables>,
@@ -36,7 +38,7 @@ impl Reclaim {
         self.larges.push(body);
     }
 
-    /// Takes the large collection of a record that is about to go.
+    /// Takes the large collection, if any, of a record that is about to be removed or overwritten.
     pub(crate) fn release(&mut self, tables: &mut SlotTables, at: RecordPosition) {
         if let Some(large) = tables.take_large(at) {
             self.push_large(large.body);
@@ -49,20 +51,20 @@ impl Reclaim {
         self.tables.is_empty() && self.larges.is_empty()
     }
 
-    /// Frees up to `max` parts; returns whether any are left. A part is a leaf of a large collection, a long record, a directory,
-    /// or 256 KiB of short records, of which one step frees one at most.
+    /// Frees up to `max` pieces, and returns whether any remain. A piece is a leaf of a large collection, a long
+    /// record, a directory, or a 256 KiB chunk of short records. One call frees at most one chunk.
     pub(crate) fn step(&mut self, max: usize) -> bool {
         let left = self.step_larges(max);
         self.step_tables(left)
     }
 
-    /// As [`Reclaim::step`], with larger steps, for when there is nothing else to do.
+    /// Like [`Reclaim::step`] with larger steps, for an idle worker.
     pub(crate) fn step_at_rest(&mut self, max: usize) -> bool {
         let left = self.step_larges(max.saturating_mul(LEAVES_AT_REST));
         self.step_tables(left.div_ceil(LEAVES_AT_REST))
     }
 
-    /// Frees up to `max` leaves of large collections; returns how many it did not find.
+    /// Frees up to `max` leaves of large collections, and returns the unused part of `max`.
     fn step_larges(&mut self, max: usize) -> usize {
         let mut left = max;
         while left != 0 && (self.larges.step() || self.take_large()) {
@@ -81,7 +83,7 @@ impl Reclaim {
         !self.is_empty()
     }
 
-    /// Takes the next large collection out of the tables.
+    /// Moves one large collection from the flushed tables to the garbage. Returns `false` if they have none left.
     fn take_large(&mut self) -> bool {
         let large = self.tables.front_mut().and_then(SlotTables::pop_large);
         large.map(|large| self.larges.push(large.body)).is_some()

@@ -1,4 +1,4 @@
-//! The tables of a database: for each slot the references of its records, in buckets of a cache line, and the records.
+//! The hash tables of a database, one per slot, and the records that they refer to.
 //!
 //! ```text
 //! hash   [ d bits: segment ][ 8 bits: position in the segment ] ...            [ 8 bits: tag ]
@@ -6,21 +6,23 @@
 //! slot -> (directory of 2^D segments, when there are more than one) -> segment -> bucket -> record
 //! ```
 //!
-//! A slot has one segment of up to ten buckets; when that is full it splits by the next bit of the hash, as extendible
-//! hashing does (Fagin et al. 1979). So one slot can hold millions of keys, and no insert ever moves more than a segment's
-//! worth of references, but for the directory, which is copied when it doubles (4 bytes for each 40 to 80 keys).
-//! Within a segment the position is scaled to the number of buckets, so that a segment grows by one bucket at a time:
-//! all slots of a cluster grow at the same time, and with powers of two their memory would jump between half and full.
-//! A bucket that is full is followed by the next one. Positions stand in the buckets: growing, shrinking and joining
-//! segments touches no record, splitting does.
+//! A slot starts with one segment of up to ten buckets, each one cache line. A full segment splits on the next bit of
+//! the hash, as in extendible hashing (Fagin et al. 1979). One slot can thus hold millions of keys, and no insert moves
+//! more than one segment's references. The exception is the directory, which is copied when it doubles (4 bytes per 40
+//! to 80 keys).
 //!
-//! Segments are in the order of hashes, which is what SCAN goes by.
+//! Within a segment, the position is scaled to the number of buckets, so a segment can grow by one bucket at a time.
+//! That matters because all slots of a cluster grow together: with powers of two, their memory would jump between half
+//! and fully used. A full bucket overflows into the next one. A segment's array of buckets is called its *run*. Buckets
+//! store the positions, so growing, shrinking and joining segments reads no record; only splitting does.
 //!
-//! A record of up to 1018 bytes stands in the [`Arena`], a longer one in an allocation of its own. Each has one reference,
-//! so records are moved together by a walk over the segments ([`SlotTables::tidy`]).
+//! Segments are ordered by hash, and SCAN relies on that order.
 //!
-//! Keys whose hashes begin alike beyond what their number explains share a segment of more buckets: no directory grows
-//! beyond one entry for [`KEYS_PER_ENTRY_MIN`] keys. A search among them takes as long as there are such keys.
+//! A record of up to 1018 bytes is stored in the [`Arena`], a longer one in an allocation of its own. Each record has
+//! exactly one reference, so a pass over the segments can defragment the arena ([`SlotTables::tidy`]).
+//!
+//! A directory never grows beyond one entry per [`KEYS_PER_ENTRY_MIN`] keys. Keys with an improbably long common hash
+//! prefix share a segment with more buckets instead, and a lookup among them takes linear time.
 
 mod directory;
 mod due;
@@ -50,59 +52,65 @@ pub(crate) use slab::Slab;
 
 /// No segment or run.
 const NONE: u32 = u32::MAX;
-/// Bit of a reference or a run that stands in an allocation of its own.
+/// Set in a reference to a record or run that has its own allocation outside the arena.
 const BOXED: u32 = 1 << 31;
-/// Keys for each bucket after a segment was built anew; it grows above [`FULL`] and shrinks below [`SPARSE`].
+/// Keys per bucket after a segment is rebuilt. A segment grows above [`FULL`] and shrinks below [`SPARSE`].
 const USUAL: u32 = 8;
-/// Most keys for each four buckets.
+/// Maximum number of keys per four buckets.
 const FULL: u32 = 35;
-/// Fewest keys for each bucket.
+/// Minimum number of keys per bucket.
 const SPARSE: u32 = 7;
-/// Keys of a slot for each entry of its directory, at least.
+/// A directory doubles only if its slot then has at least this many keys per entry.
 const KEYS_PER_ENTRY_MIN: u32 = 16;
-/// Pages that one step of tidying looks at.
+/// Pages that one step of defragmentation examines.
 const TIDY_PAGES: usize = 64;
-/// Segments without keys that one step of tidying passes.
+/// Empty segments that one step of defragmentation may skip.
 const TIDY_EMPTY: usize = 64;
 
-/// The tables of some slots.
+/// The hash tables of a range of slots.
 ///
 /// # Invariants
-/// - A record stands in the segment that its key's hash leads to, at its position's bucket or behind it, and every bucket
-///   from the first to the one before it overflows.
-/// - A segment stands in `2^(D - d)` entries of its slot's directory, side by side: those that begin with its `d` bits.
-/// - The number of keys of a segment and of a slot are the sums over their cells.
-/// - No key of a segment expires before the segment's bound in `expiries`, and no field before that in `field_expiries`.
+/// - A record is in the segment that its key's hash selects, in its home bucket or a later one. All buckets from the
+///   home bucket up to, but excluding, the record's bucket are marked as overflowing.
+/// - A segment of depth `d` occupies `2^(D - d)` adjacent entries of its slot's directory: those that start with its
+///   `d` bits.
+/// - The key counts of a segment and of a slot equal their numbers of occupied cells.
+/// - No key of a segment expires before the segment's bound in `expiries`, and no field before its bound in
+///   `field_expiries`.
 #[derive(Debug)]
 pub(crate) struct SlotTables {
     slots: Vec<Slot>,
     segments: Vec<Segment>,
     free_segments: Vec<u32>,
     arena: Arena,
+    /// Records that are too long for the arena.
     boxed: Slab<Packed>,
     larges: LargeSlab,
+    /// Runs that are too long for the arena.
     long_runs: Slab<Box<[Bucket]>>,
     hash: fn(&[u8]) -> u64,
     expiries: Bounds,
     field_expiries: Bounds,
-    /// Number of the hashes with fields that expire.
+    /// Number of hashes that have fields with an expiry.
     timed_len: usize,
     tidying: Option<Tidying>,
-    /// Empty lists, for references on their way from one run to another.
+    /// Reusable buffers for the references that move from one run to another. Empty between operations.
     moving: [Vec<Cell>; 2],
 }
 
+/// A part of a slot's hash table, for all hashes with a common prefix.
 #[derive(Debug, Clone, Copy)]
 struct Segment {
+    /// Reference to the segment's buckets.
     run: u32,
     buckets: u32,
     len: u32,
     slot: u16,
-    /// Bits of the hash that led here.
+    /// Length of the hash prefix that selects this segment, in bits.
     depth: u8,
 }
 
-/// A key that expires.
+/// A key that has an expiry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Expiring<'a> {
     pub(crate) expires_at_ms: u64,
@@ -111,7 +119,7 @@ pub(crate) struct Expiring<'a> {
     pub(crate) record: Record<'a>,
 }
 
-/// Where a record stands, until the next change of its tables.
+/// The position of a record in the tables. Valid only until the tables change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RecordPosition {
     segment: u32,
@@ -120,27 +128,27 @@ pub(crate) struct RecordPosition {
     item: u32,
 }
 
-/// Where a walk over the records of all segments is.
+/// A cursor that cycles over the records of all segments, as in the CLOCK algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ClockHand {
     segment: u32,
-    /// The next cell, by number in the segment.
+    /// Index of the next cell within the segment.
     cell: u32,
-    /// Set when it begins another round.
+    /// Set when the cursor wraps around to the first segment.
     pub(crate) has_wrapped: bool,
 }
 
-/// Sparse pages are emptied.
+/// The phase of a running defragmentation, which empties sparse pages of the arena.
 #[derive(Debug, Clone, Copy)]
 enum Tidying {
-    /// They are being chosen.
+    /// The sparse pages are being chosen.
     Choosing,
-    /// The records and buckets of the segments from this one on move out of them.
+    /// Records and buckets are being moved out of the chosen pages. The number is the next segment to process.
     Moving(usize),
 }
 
 impl SlotTables {
-    /// Makes empty tables of so many slots for keys with this hash.
+    /// Creates empty tables for `slots` slots, with `hash` as the hash function of keys.
     pub(crate) fn new(slots: usize, hash: fn(&[u8]) -> u64) -> Self {
         Self {
             slots: (0..slots).map(|_| Slot::default()).collect(),
@@ -169,13 +177,14 @@ impl SlotTables {
         self.slots[slot].len as usize
     }
 
-    /// Where a key stands.
+    /// Looks up a key, and returns the position of its record.
     #[inline]
     pub(crate) fn find(&self, slot: usize, hash: u64, key: &[u8]) -> Option<RecordPosition> {
         self.probe(slot, hash, |at| self.record(at).key() == key)
     }
 
-    /// A record of a key with this hash, as far as the bits in `mask` go: the first 40 and the last 8 at least.
+    /// Finds a record whose key's hash equals `hash` in the bits of `mask`. The mask must include the first 40 and the
+    /// last 8 bits.
     pub(crate) fn with_hash(&self, slot: usize, hash: u64, mask: u64) -> Option<Record<'_>> {
         let is_wanted = |at| (self.hash_of(self.record(at)) ^ hash) & mask == 0;
         self.probe(slot, hash, is_wanted).map(|at| self.record(at))
@@ -185,13 +194,14 @@ impl SlotTables {
         (self.hash)(record.key())
     }
 
-    /// A record.
+    /// The record at a position.
     #[inline]
     pub(crate) fn record(&self, at: RecordPosition) -> Record<'_> {
         self.item(at.item)
     }
 
-    /// The records of a slot, in no particular order. Those of a segment are fetched together: they lie anywhere.
+    /// The records of a slot, in no particular order. They are scattered in memory, so each segment's records are
+    /// prefetched together.
     pub(crate) fn records_of(&self, slot: usize) -> impl Iterator<Item = Record<'_>> {
         let ids = self.slots[slot].segment_ids(&self.segments, 0);
         ids.flat_map(|id| {
@@ -200,8 +210,8 @@ impl SlotTables {
         })
     }
 
-    /// The records of a slot whose hash is `from` or more, and some others, in portions: all hashes of a portion are less
-    /// than those of the next one.
+    /// Iterates over a slot's records segment by segment, starting with the segment that covers the hash `from`. That
+    /// segment may include lower hashes. All hashes in a segment are less than those in the next.
     pub(crate) fn segments_of(
         &self,
         slot: usize,
@@ -210,7 +220,7 @@ impl SlotTables {
         self.slots[slot].segment_ids(&self.segments, from).map(|id| self.records_of_segment(id))
     }
 
-    /// Has the processor fetch one thing on the way to a hash; see [`PrefetchStage`].
+    /// Prefetches one stage of the lookup of a hash; see [`PrefetchStage`].
     #[inline(always)]
     pub(crate) fn prefetch(&self, slot: usize, hash: u64, stage: PrefetchStage) {
         if stage == PrefetchStage::Slot {
@@ -236,7 +246,7 @@ impl SlotTables {
         }
     }
 
-    /// Makes room in an empty slot for so many keys that come now, as far as one segment has it.
+    /// Preallocates an empty slot for `keys` keys, up to the capacity of one segment.
     pub(crate) fn reserve(&mut self, slot: usize, keys: u32) {
         debug_assert_eq!(self.slots[slot].len, 0, "only an empty slot");
         let id = self.new_segment(Segment { slot: slot as u16, ..Segment::UNUSED });
@@ -244,9 +254,10 @@ impl SlotTables {
         self.set_run(id, usual_buckets(keys).min(RUN_MAX as u32));
     }
 
-    /// Adds a record whose key is not there.
+    /// Inserts a record. Its key must not exist yet.
     pub(crate) fn insert(&mut self, slot: usize, hash: u64, mark: u32, content: Content<'_>) {
         let item = self.new_item(mark, content.body_len(), |body| content.write(body));
+        // Grow until the key's segment has room. After a split, the hash may select another segment.
         let id = loop {
             let id = match self.slots[slot].segment_of(hash) {
                 Some(id) => id,
@@ -286,7 +297,7 @@ impl SlotTables {
             self.expiries.lower(at.segment, expiry_of(&body).unwrap_or(NEVER));
             return;
         }
-        // In place: it may be long, and it is shared only if somebody reads it.
+        // A boxed record may be long, so change it in place. It is copied only if a reply still shares it.
         let packed = core::mem::take(self.boxed.get_mut(at.item & !BOXED));
         let mut body = packed.into_vec();
         change(&mut body);
@@ -294,7 +305,7 @@ impl SlotTables {
         *self.boxed.get_mut(at.item & !BOXED) = Packed::new(body, mark);
     }
 
-    /// The body of a record, whose value is to be changed where it stands.
+    /// The body of a record, for changing its value in place.
     #[inline]
     pub(crate) fn body_mut(&mut self, at: RecordPosition) -> &mut [u8] {
         if at.item & BOXED == 0 {
@@ -304,18 +315,18 @@ impl SlotTables {
         }
     }
 
-    /// Keeps a large collection for a record that is to come; returns its number.
+    /// Stores a large collection, and returns the number by which its record will refer to it.
     pub(crate) fn insert_large(&mut self, large: Large) -> u32 {
         self.larges.insert(Box::new(large))
     }
 
-    /// The large collection of a record, to be changed.
+    /// The large collection of a record; `None` if the record has none.
     pub(crate) fn large_mut(&mut self, at: RecordPosition) -> Option<&mut Large> {
         let number = self.record(at).large_number()?;
         Some(&mut **self.larges.get_mut(number))
     }
 
-    /// Takes the large collection away from a record that is about to go.
+    /// Takes the large collection out of a record that is about to be removed or overwritten.
     pub(crate) fn take_large(&mut self, at: RecordPosition) -> Option<Large> {
         let number = self.record(at).large_number()?;
         let large = self.larges.take(number)?;
@@ -323,7 +334,7 @@ impl SlotTables {
         Some(*large)
     }
 
-    /// Takes one of the large collections of tables that nobody uses any more.
+    /// Takes any one large collection out of tables that are being freed.
     pub(crate) fn pop_large(&mut self) -> Option<Large> {
         while let Some(large) = self.larges.items.pop() {
             if let Some(large) = large {
@@ -341,6 +352,7 @@ impl SlotTables {
         let home = home(position(hash, depth), buckets as usize);
         let run = self.run_mut(at.segment);
         run[at.bucket as usize].set(at.cell as usize, None);
+        // Undo the overflow counts that the insertion left between the home bucket and the record's bucket.
         let mut bucket = home;
         while bucket != at.bucket as usize {
             run[bucket].unpass();
@@ -355,8 +367,8 @@ impl SlotTables {
         }
     }
 
-    /// Does a step towards full pages when much memory lies free in many of them; returns whether more is to be done. A step
-    /// looks at one segment.
+    /// Does one step of defragmentation, starting one if the arena has much free space in sparse pages. A step
+    /// processes at most one segment. Returns whether work remains.
     pub(crate) fn tidy(&mut self, tidiness: Tidiness) -> bool {
         match self.tidying {
             None if self.arena.begin_tidying(tidiness) => self.tidying = Some(Tidying::Choosing),
@@ -379,7 +391,7 @@ impl SlotTables {
         self.tidying.is_some()
     }
 
-    /// Frees about `max` parts of tables that nobody uses any more; returns whether any are left.
+    /// Frees about `max` pieces of tables that are no longer in use. Returns whether any remain.
     pub(crate) fn dismantle(&mut self, max: usize) -> bool {
         for _ in 0..max {
             let directory = || self.slots.pop().map(|slot| slot.directory);
@@ -387,14 +399,14 @@ impl SlotTables {
                 || self.long_runs.items.pop().is_some()
                 || core::iter::from_fn(directory).any(|directory| directory.is_some());
             if !is_freed {
-                // Much for one step, and so the last.
+                // Freeing a chunk is expensive, so it ends this call.
                 return self.arena.drop_chunk();
             }
         }
         true
     }
 
-    /// The first of the cells that may hold a key with this hash that is the wanted one.
+    /// Probes the cells that may hold a key with this hash, and returns the first that `is_wanted` accepts.
     #[inline(always)]
     fn probe(
         &self,
@@ -438,6 +450,7 @@ impl SlotTables {
         }
     }
 
+    /// Allocates and writes a record, in the arena if it fits. Returns its reference.
     fn new_item(&mut self, mark: u32, body_len: usize, write: impl FnOnce(&mut [u8])) -> u32 {
         match self.arena.alloc_record(body_len) {
             Some(object) => {
@@ -504,32 +517,34 @@ impl Segment {
 }
 
 impl<'a> Expiring<'a> {
+    /// The sort key, which does not depend on the layout of the tables.
     fn order(&self) -> (u64, usize, u64, &'a [u8]) {
         (self.expires_at_ms, self.slot, self.hash, self.record.key())
     }
 }
 
-/// What a bucket keeps of a hash to tell it from others; never 0.
+/// The hash byte that a bucket stores to filter out other keys. Never 0, which marks a vacant cell.
 fn tag(hash: u64) -> u8 {
     (hash as u8).max(1)
 }
 
-/// The 8 bits of a hash behind those that led to the segment.
+/// The 8 bits of a hash that follow the segment's prefix.
 fn position(hash: u64, depth: u8) -> u8 {
     (hash << depth >> 56) as u8
 }
 
-/// The bucket where a search for a position begins.
+/// The bucket at which the lookup of a position starts.
 fn home(position: u8, buckets: usize) -> usize {
     (usize::from(position) * buckets) >> 8
 }
 
-/// Buckets for so many keys.
+/// Number of buckets that a rebuilt segment with `len` keys gets.
 fn usual_buckets(len: u32) -> u32 {
     len.div_ceil(USUAL)
 }
 
-/// Puts a reference into the first vacant cell from a bucket on; returns its bucket. There is a vacant cell.
+/// Stores a reference in the first vacant cell from bucket `start` on, and returns its bucket. The run must have a
+/// vacant cell.
 fn place(run: &mut [Bucket], start: usize, cell: Cell) -> usize {
     let is_exact = run.len() <= RUN_MAX;
     let mut bucket = start;

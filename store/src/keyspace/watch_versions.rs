@@ -1,88 +1,94 @@
-//! When keys last changed, for WATCH: a table of log indexes that knows no key and no watcher.
+//! Tells whether a key has changed since a log index, for WATCH, without storing any key or client.
 //!
-//! A change writes the index of its entry at two places, which follow from the name's hash. The lower of a name's two marks is
-//! not before its last change: no change is missed, and one is told without need only when others have hit both places.
+//! A fixed table holds log indexes. A change writes the index of its entry into two cells, which are chosen by the hash
+//! of the key's name. The lower of a key's two cells is therefore never before its last change. No change is missed,
+//! and a false positive needs changes of other keys in both cells.
 //!
-//! The marks are replicated state, since EXEC depends on them. As bytes, all little endian:
+//! The table is replicated state, because the outcome of EXEC depends on it. Its encoding, all little endian:
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
-//! | 0 | 8 | index at which the table began |
-//! | 8 | 16 × 24 | of each database its [`Turnover`] |
-//! | 392 | n × 10 | place (2) and index (8) of each mark that was set, by place |
+//! | 0 | 8 | log index at which tracking started |
+//! | 8 | 16 × 24 | the [`Turnover`] of each database |
+//! | 392 | n × 10 | cell number (2) and log index (8) of each cell that is set, ordered by cell |
 
 use crate::{DATABASES, Name, Store};
 
-/// Marks of a partition. With 100 other keys changed between WATCH and EXEC, one EXEC in 400 fails without need.
+/// Cells per partition. With 100 other keys changed between WATCH and EXEC, one EXEC in 400 fails needlessly.
 const MARKS_LEN: usize = 4096;
 
-/// The table.
+/// The table of log indexes at which keys last changed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct WatchVersions {
-    /// Changes up to this index are unknown.
+    /// Log index at which tracking started. Changes up to this index are unknown.
     began: u64,
     turnovers: [Turnover; DATABASES as usize],
     indexes: Vec<u64>,
 }
 
-/// When all keys of a database last changed at once, by a flush or a swap, which mark no single key.
+/// The log indexes at which a flush or swap last replaced all keys of a database. These operations update no cells.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Turnover {
-    /// Its keys went.
+    /// When the database's keys were last removed.
     went: u64,
-    /// Keys of another database came.
+    /// When a swap last brought in keys of another database.
     came: u64,
-    /// Keys came that went by a later turnover: nobody can tell any more which they were.
+    /// When a swap last brought in keys that a later flush or swap removed again. Which keys they were is no longer
+    /// known.
     came_and_went: u64,
 }
 
 impl Store {
-    /// Tells the log index of the entry that is applied from now on.
+    /// Sets the log index of the entry that is applied from now on.
     #[inline]
     pub fn set_index(&mut self, index: u64) {
         self.changes.index = index;
     }
 
-    /// Has changes marked from the present index on, unless they are already.
+    /// Starts tracking changes for WATCH at the current log index, unless they are tracked already.
     pub fn track(&mut self) {
         if !self.is_tracking() {
             self.changes.set_marks(Some(WatchVersions::new(self.changes.index)));
         }
     }
 
-    /// Forgets the marks, and sets no more.
+    /// Stops tracking changes for WATCH, and drops the table.
     pub fn untrack(&mut self) {
         self.changes.set_marks(None);
     }
 
-    /// Whether changes are marked.
+    /// Whether changes are tracked for WATCH.
     #[inline]
     pub fn is_tracking(&self) -> bool {
         self.changes.marks().is_some()
     }
 
-    /// Whether a key is there and not past its expiry. It does not count as used.
+    /// Whether a key exists and has not expired at `now_ms`. Does not count as a use of the key.
     pub fn exists_at<'a>(&self, name: impl Into<Name<'a>>, now_ms: u64) -> bool {
         self.record_of(name.into()).is_some_and(|record| !record.is_expired(now_ms))
     }
 
-    /// Whether a key may have changed after the entry `index`, when it `existed` or not. Without marks from then on it may.
+    /// Whether a key may have changed after the log entry `index`. `existed` says whether it existed at that entry.
+    /// Returns `true` if changes have not been tracked since then.
     pub fn has_changed<'a>(&self, name: impl Into<Name<'a>>, index: u64, existed: bool, now_ms: u64) -> bool {
         let name = name.into();
         let Some(marks) = self.changes.marks() else { return true };
         let Some(turnover) = marks.turnovers.get(usize::from(name.database)) else { return true };
         let record = self.record_of(name);
+        // A flush or swap counts only if it could have affected this key. As in Redis, flushing does not change a
+        // missing key.
         let turned = match (existed, record) {
             (true, _) => turnover.went,
             (false, Some(_)) => turnover.came,
             (false, None) => turnover.came_and_went,
         };
+        // Expiry changes a key or its fields before the deletion is logged, so the table alone would miss it.
         index < marks.last_change(name).max(turned)
             || existed != self.exists_at(name, now_ms)
             || record.is_some_and(|record| record.has_due_fields(now_ms))
     }
 
-    /// Appends the marks, 41 KiB at most; nothing when there are none.
+    /// Appends the encoded table, at most 41 KiB. Appends nothing if changes are not tracked.
     pub fn encode_watch_versions(&self, out: &mut Vec<u8>) {
         let Some(marks) = self.changes.marks() else { return };
         out.extend_from_slice(&marks.began.to_le_bytes());
@@ -95,7 +101,7 @@ impl Store {
         }
     }
 
-    /// Takes what [`Store::encode_watch_versions`] wrote in place of its own marks; returns whether the bytes were that.
+    /// Replaces the table by what [`Store::encode_watch_versions`] wrote. Returns `false` if the bytes are malformed.
     #[must_use]
     pub fn decode_watch_versions(&mut self, bytes: &[u8]) -> bool {
         self.changes.set_marks(WatchVersions::decode(bytes));
@@ -122,27 +128,28 @@ impl WatchVersions {
         rest.is_empty().then_some(marks)
     }
 
-    /// A key has changed.
+    /// Records that a key changed at log index `index`.
     pub(crate) fn mark(&mut self, name: Name<'_>, index: u64) {
         for place in places(name) {
             self.indexes[place] = index;
         }
     }
 
-    /// All keys of a database went; `has_keys`: others came in their place.
+    /// Records that a flush or swap removed all keys of a database. `has_keys`: a swap brought in other keys.
     pub(crate) fn turn_over(&mut self, database: u8, has_keys: bool, index: u64) {
         let turnover = &mut self.turnovers[usize::from(database)];
         let came = if has_keys { index } else { turnover.came };
         *turnover = Turnover { went: index, came, came_and_went: turnover.came };
     }
 
-    /// An index that is not before the last change of a key.
+    /// An upper bound on the log index of a key's last change.
     fn last_change(&self, name: Name<'_>) -> u64 {
         let [one, other] = places(name).map(|place| self.indexes[place]);
         one.min(other).max(self.began)
     }
 }
 
+/// The two cells of a key. This mapping is part of the stored format.
 fn places(name: Name<'_>) -> [usize; 2] {
     let hash = name.hash();
     [hash, hash >> 32].map(|bits| (bits % MARKS_LEN as u64) as usize)
@@ -152,7 +159,8 @@ fn places(name: Name<'_>) -> [usize; 2] {
 mod tests {
     use crate::{Name, commands::testing::Session};
 
-    /// Whether the key `{t}` has changed by the commands and the milliseconds behind `|`.
+    /// Runs a case, and returns whether the key `{t}` changed after the WATCH, which `|` stands for. A number advances
+    /// the clock by that many milliseconds.
     fn has_changed(case: &str) -> bool {
         let mut session = Session::of_tag();
         let mut look = (0, false);

@@ -1,4 +1,4 @@
-//! Collections in the store: by themselves, and as replicated state.
+//! Tests of collections in the store, on their own and as replicated state.
 
 use std::sync::LazyLock;
 
@@ -77,7 +77,7 @@ fn integers_of_a_set_are_in_order_until_something_else_comes() {
     session.script("OBJECT ENCODING s -> $8|listpack\nTYPE s -> +set");
 }
 
-/// Members, fields and values: integers, texts, such as make a collection large, and such as fill a leaf alone.
+/// The n-th test value: an integer, a short text, a text that makes a collection large, or one that fills a leaf alone.
 fn word(n: usize) -> Vec<u8> {
     match n % 16 {
         0..9 => (n * n * 7).to_string().into_bytes(),
@@ -87,10 +87,10 @@ fn word(n: usize) -> Vec<u8> {
 }
 
 const KEYS_LEN: usize = 8;
-/// The slots of the replicas: few, since they are checked all the time.
+/// The slot range of the replicas. It is small, because all slots are checked after every operation.
 const SLOTS: [u16; 2] = [12_000, 12_100];
 
-/// Keys in these slots, two of them in one.
+/// Keys in [`SLOTS`]. Two of them share a slot.
 static KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let own = |key: &String| (SLOTS[0]..=SLOTS[1]).contains(&ringfort_ring::slot_of(key.as_bytes()).0);
     let keys: Vec<String> = (0..).map(|n| n.to_string()).filter(own).take(KEYS_LEN - 1).collect();
@@ -128,16 +128,16 @@ enum Op {
         first: usize,
         n: usize,
     },
-    /// Removes so many elements of a list, or all others.
+    /// Removes `n` elements of a list, or with `is_kept` all the others.
     RemoveItems {
         key: usize,
         at: usize,
         n: usize,
         is_kept: bool,
     },
-    /// A command of the table.
+    /// One command, as a line of text.
     Line(String),
-    /// Several.
+    /// Several commands.
     Lines(Vec<String>),
     Pass {
         ms: u64,
@@ -265,7 +265,7 @@ fn sorted_lines() -> impl Strategy<Value = Op> {
     .prop_map(Op::Line)
 }
 
-/// Commands of bitmaps, HyperLogLog and places.
+/// Bitmap, HyperLogLog and geo commands.
 fn value_lines() -> impl Strategy<Value = Op> {
     let keys = || prop::array::uniform2((0..KEYS_LEN).prop_map(|key| KEYS[key].as_str()));
     let offset = || prop_oneof![9 => 0..99, 3 => 0..20_000, 1 => 524_000..530_000];
@@ -284,7 +284,8 @@ fn value_lines() -> impl Strategy<Value = Op> {
     .prop_map(Op::Line)
 }
 
-/// Commands of streams, some at a time, so that there are entries and a group. `#` is a number, `?` a value.
+/// Stream commands, several at a time so that there are entries and a group. `@` stands for the key, `#` for a number
+/// and `?` for a value.
 fn stream_lines() -> impl Strategy<Value = Op> {
     const LINES: &str = "XADD @ MAXLEN ~ # * other ?,XADD @ * f ? g #,XTRIM @ MAXLEN ~ #,XTRIM @ MINID 1-#,XDEL @ 1-# 1-1# 1-2,\
         XSETID @ 2-# ENTRIESADDED 9#,XREADGROUP GROUP g c# COUNT # STREAMS @ >,XREADGROUP GROUP g c STREAMS @ @ > 0,\
@@ -302,15 +303,15 @@ fn stream_lines() -> impl Strategy<Value = Op> {
     })
 }
 
-/// A replica: what it is called in a failure, and its state.
+/// A replica, with a name for failure messages.
 struct Replica {
     name: &'static str,
     store: Store,
-    /// The snapshot that is being written, and what must come out.
+    /// The bytes of the running snapshot so far, and the digest that it must restore to.
     snapshot: Option<(Vec<u8>, u64)>,
-    /// Whether all of it was taken while a command took its turns.
+    /// Whether the snapshot was completed between the turns of a command.
     is_written: bool,
-    /// Elements of a turn.
+    /// Work budget per turn, in steps.
     steps: usize,
 }
 
@@ -327,7 +328,7 @@ impl Replica {
         Self { name, store, snapshot: None, is_written: false, steps: usize::MAX }
     }
 
-    /// Executes an operation of the log; its reply.
+    /// Executes a logged operation, and returns its reply followed by the key's content.
     fn apply(&mut self, ctx: &ApplyContext, op: &Op) -> String {
         let store = &mut self.store;
         (store.usage.log_time_ms, store.stamp) = (ctx.log_time_ms, ctx.seed);
@@ -407,7 +408,7 @@ impl Replica {
                 let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
                 let mut task = store.apply_begin(ctx, command, &words[1..], self.steps, reply);
                 while let Some(rest) = &mut task {
-                    // Snapshots go on between the turns.
+                    // A running snapshot continues between the turns.
                     if let Some((written, _)) = &mut self.snapshot
                         && !self.is_written
                     {
@@ -430,7 +431,7 @@ impl Replica {
         format!("{reply:?}, then {}", self.content(&key))
     }
 
-    /// What a key holds, in the order in which a client would see it, found in all ways that there are.
+    /// A key's content in the order that a client sees. Also checks that all ways of accessing it agree.
     fn content(&self, key: &[u8]) -> String {
         let record = self.store.find(self.store.place(key).unwrap(), key);
         if let Some(Ok(hash)) = record.map(Record::hash) {
@@ -468,7 +469,7 @@ impl Replica {
         format!("{:?}", record.map(Record::string))
     }
 
-    /// What reads that could tell of a collection's shape answer when the log has them, in a transaction.
+    /// The replies of logged reads, as in a transaction, that could reveal a collection's internal layout.
     fn logged_reads(&mut self, ctx: &ApplyContext) -> Vec<String> {
         const READS: &str = "MEMORY USAGE @,OBJECT ENCODING @,OBJECT REFCOUNT @,DUMP @,HSCAN @ 0 COUNT 3,\
             SSCAN @ 0 COUNT 3,ZSCAN @ 0 COUNT 3,HRANDFIELD @ 3,SRANDMEMBER @ -3,ZRANDMEMBER @ 9,SUNION @ @,\
@@ -483,7 +484,7 @@ impl Replica {
         lines.map(read).collect()
     }
 
-    /// The versions of all keys, by which they are evicted.
+    /// The versions of all keys, on which their eviction is conditional.
     fn versions(&self) -> Vec<Option<u64>> {
         let version = |key: &String| {
             let place = self.store.place(key.as_bytes()).unwrap();
@@ -492,7 +493,8 @@ impl Replica {
         KEYS.iter().map(version).collect()
     }
 
-    /// Writes on at its snapshot; a whole one is restored. Returns what came out.
+    /// Writes the next `bytes` of a snapshot, starting one if necessary. Once it is complete, returns the restored
+    /// store.
     fn snapshot_next(&mut self, bytes: usize) -> Option<Store> {
         if self.snapshot.is_none() {
             self.snapshot = Some((Vec::new(), self.store.digest()));
@@ -516,8 +518,8 @@ impl Replica {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
-    /// One log on three replicas: one that takes no snapshots and a turn for each command, one that writes them while the log
-    /// goes on and long commands take their turns, and one that is restored from its own again and again.
+    /// Applies one log to three replicas. The first takes no snapshots and runs each command in one turn. The second
+    /// writes snapshots while commands run in several turns. The third is repeatedly restored from its own snapshot.
     #[test]
     fn replicas_are_equal_whatever_snapshots_they_took_or_came_from(ops in ops()) {
         let mut replicas = [Replica::new("plain"), Replica::new("writing"), Replica::new("restored")];
@@ -582,7 +584,7 @@ fn a_large_collection_is_written_and_freed_in_bounded_steps() {
     session.script("OBJECT ENCODING s -> $9|hashtable\nCOPY s t -> :1\nMSET a 1 {s}b 2 -> +OK");
     let digest = session.store.digest();
     session.store.snapshot_begin_at(3);
-    // Writing to its slot serialises nothing of it.
+    // A write to the collection's slot must not serialise the collection.
     session.run("DEL {s}b");
     session.store.edit(place, b"s", |set: &mut SetMut| Ok(set.remove(Element::Integer(77)))).unwrap();
     assert!(session.store.snapshot_ahead_bytes() < 200);

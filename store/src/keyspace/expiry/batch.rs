@@ -7,7 +7,7 @@ use core::ops::ControlFlow;
 
 use crate::{ExpiredKey, Name, Store, record::Record, types::large_hash::SWEPT_MAX};
 
-/// Most bytes of key names in one batch. The last name may pass it.
+/// Maximum bytes of key names in one batch. The last name may exceed the limit.
 const NAME_BYTES_MAX: usize = 256 << 10;
 
 /// Expired keys, and hashes with expired fields.
@@ -85,7 +85,7 @@ impl Search {
     }
 
     fn add_key(&mut self, database: u8, record: Record<'_>) -> ControlFlow<()> {
-        // A hash whose fields have all expired goes as a whole, under the condition of the present time.
+        // A hash whose fields have all expired is deleted as a whole, with the current time as the condition.
         let at_ms = record.expires_at_ms().filter(|at_ms| *at_ms <= self.now_ms).unwrap_or(self.now_ms);
         self.push(Name { key: record.key(), database }, at_ms, 1)?;
         self.batch.freed_bytes += record.logical_bytes();
@@ -110,7 +110,7 @@ impl Search {
         outcome
     }
 
-    /// Adds one operation that deletes so many keys or fields, unless the batch is full.
+    /// Adds one operation that deletes `deletions` keys or fields, unless the batch is full.
     fn push(&mut self, name: Name<'_>, at_ms: u64, deletions: u64) -> ControlFlow<()> {
         if self.deletions_left == 0 || self.name_bytes >= NAME_BYTES_MAX {
             return ControlFlow::Break(());
@@ -162,7 +162,7 @@ mod tests {
                 (freed..=freed + 10 * (100 + SWEPT_MAX)).contains(&batch.freed_bytes),
                 "{freed}: {batch:?}"
             );
-            // A hash that goes as a whole counts once, whatever its size.
+            // A hash that is deleted as a whole counts once, whatever its size.
             let whole = 300 * batch.keys.iter().filter(|key| key.key == b"over").count() as u64;
             assert!(store.expired_keys() + store.expired_fields() - before - whole < 100 + SWEPT_MAX);
             if !batch.has_more {

@@ -1,26 +1,28 @@
-//! From a hash to its segment, within a slot.
+//! The directory of extendible hashing, which maps a hash to its segment within a slot.
 
 use super::Segment;
 
 /// One slot's segments.
 #[derive(Debug, Default)]
 pub(super) struct Slot {
+    /// Number of keys in the slot.
     pub(super) len: u32,
-    /// Its segment, unless there is a directory.
+    /// The slot's single segment. `None` if the slot is empty or has a directory.
     pub(super) only: Option<u32>,
     pub(super) directory: Option<Box<Directory>>,
 }
 
-/// Which segment comes next for each value of the first `depth` bits of a hash.
+/// Maps each value of the first `depth` bits of a hash to a segment.
 #[derive(Debug)]
 pub(super) struct Directory {
     pub(super) depth: u8,
+    /// Number of distinct segments in `entries`.
     pub(super) segments: u32,
     pub(super) entries: Vec<u32>,
 }
 
 impl Slot {
-    /// The segment that a hash leads to.
+    /// The segment for a hash; `None` if the slot is empty.
     #[inline]
     pub(super) fn segment_of(&self, hash: u64) -> Option<u32> {
         match &self.directory {
@@ -29,7 +31,7 @@ impl Slot {
         }
     }
 
-    /// The segments in the order of hashes, from that of a hash on.
+    /// Iterates over the segments in hash order, starting with the one that covers the hash `from`.
     pub(super) fn segment_ids(&self, segments: &[Segment], from: u64) -> impl Iterator<Item = u32> {
         let (entries, depth) = match &self.directory {
             None => (self.only.as_slice(), 0),
@@ -46,7 +48,7 @@ impl Slot {
 }
 
 impl Directory {
-    /// The entries whose prefix begins with the first `depth` bits of a hash.
+    /// The entries whose prefix starts with the first `depth` bits of a hash.
     pub(super) fn entries_of(&mut self, hash: u64, depth: u8) -> &mut [u32] {
         let span = 1 << (self.depth - depth);
         let first = prefix(hash, depth) * span;

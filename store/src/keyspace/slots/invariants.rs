@@ -7,7 +7,7 @@ impl SlotTables {
     /// Checks every invariant of the type.
     ///
     /// # Panics
-    /// When one does not hold.
+    /// If an invariant does not hold.
     pub(crate) fn check_invariants(&self) {
         self.arena.check_invariants();
         self.expiries.check_invariants();
@@ -73,7 +73,7 @@ impl SlotTables {
         assert_eq!(long_runs, self.long_runs.len(), "a long run has one segment");
     }
 
-    /// Returns the number of its boxed records.
+    /// Checks one segment, and returns the number of its boxed records.
     fn check_segment(&self, slot: usize, id: u32) -> usize {
         let segment = &self.segments[id as usize];
         let run = self.run(segment);

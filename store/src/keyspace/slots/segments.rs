@@ -1,4 +1,4 @@
-//! How segments begin, grow, split, join and end.
+//! Creating, growing, splitting, joining and freeing segments.
 
 use super::{
     BOXED, KEYS_PER_ENTRY_MIN, NONE, Segment, SlotTables, Tidying,
@@ -13,11 +13,12 @@ use crate::{
     record::arena::{RUN_MAX, Ref},
 };
 
-/// Most keys of a segment that joins another.
+/// Two segments are joined only if they have at most this many keys together.
 const JOINED_LEN_MAX: u32 = 48;
-/// Bits of a hash that a directory may use: fewer than a cursor of SCAN has, so that a position lies in one segment.
+/// Maximum depth of a directory. A SCAN cursor has more hash bits than this, so a cursor position lies within one
+/// segment.
 const DEPTH_MAX: u8 = 32;
-/// Longest list of references that is kept for the next time: twice those of a usual segment.
+/// Maximum capacity of a buffer of references that is kept for reuse: twice the cells of a full-sized segment.
 const MOVING_KEPT: usize = 2 * RUN_MAX * CELLS;
 
 impl SlotTables {
@@ -34,7 +35,7 @@ impl SlotTables {
         }
     }
 
-    /// Takes a segment that has no run back.
+    /// Puts a segment on the free list. Its run must have been freed already.
     fn free_segment(&mut self, id: u32) {
         self.segments[id as usize] = Segment::UNUSED;
         self.expiries.set(id, NEVER);
@@ -42,7 +43,7 @@ impl SlotTables {
         self.free_segments.push(id);
     }
 
-    /// Gives a segment a run of empty buckets; the caller has the old one.
+    /// Gives a segment a new run of empty buckets. The caller must free the old run.
     pub(super) fn set_run(&mut self, id: u32, buckets: u32) {
         let n = buckets as usize;
         let object = if 0 < n && n <= RUN_MAX { self.arena.alloc_run(n) } else { None };
@@ -64,7 +65,7 @@ impl SlotTables {
         }
     }
 
-    /// Makes room in a segment.
+    /// Makes room in a full segment, by adding buckets or by splitting it.
     pub(super) fn grow(&mut self, slot: usize, id: u32, hash: u64) {
         let segment = &self.segments[id as usize];
         if (segment.buckets as usize) < RUN_MAX {
@@ -72,10 +73,12 @@ impl SlotTables {
         } else if self.may_split(slot, segment.depth) {
             self.split(slot, id, hash);
         } else {
+            // The directory may not double, so the segment grows beyond the usual size instead.
             self.rebuild(id, segment.buckets + segment.buckets / 8);
         }
     }
 
+    /// Whether a segment of this depth can split without making the directory too large for the slot's keys.
     fn may_split(&self, slot: usize, depth: u8) -> bool {
         let slot = &self.slots[slot];
         let directory_depth = slot.directory.as_ref().map_or(0, |directory| directory.depth);
@@ -99,7 +102,7 @@ impl SlotTables {
         self.run(segment).iter().flat_map(Bucket::cells).map(|(_, cell)| cell)
     }
 
-    /// Keeps the lists for the next time, unless they have become long.
+    /// Keeps the buffers for reuse, unless they have grown large.
     fn end_moving(&mut self, moving: [Vec<Cell>; 2]) {
         self.moving = moving.map(|mut cells| {
             cells.clear();
@@ -107,10 +110,11 @@ impl SlotTables {
         });
     }
 
-    /// Fills an empty run.
+    /// Inserts `cells` into a segment's empty run.
     fn fill(&mut self, id: u32, cells: &[Cell]) {
         let run = self.run_mut(id);
-        // Where one position has more keys than buckets hold, the search for room begins where it ended for the last one.
+        // In a long run, many keys may share a home bucket. Resume the search for a vacant cell where the previous one
+        // ended, or filling would take quadratic time.
         let is_long = RUN_MAX < run.len();
         let mut last = (0, None);
         for cell in cells {
@@ -121,12 +125,13 @@ impl SlotTables {
         }
     }
 
-    /// Splits a segment in two by the next bit of the hashes; `hash` is one that leads there.
+    /// Splits a segment in two on the next bit of the hashes. `hash` is any hash that selects the segment.
     fn split(&mut self, slot: usize, id: u32, hash: u64) {
         let old = self.segments[id as usize];
         let depth = old.depth + 1;
         let mut moving = core::mem::take(&mut self.moving);
         let [low, high] = &mut moving;
+        // Distribute the references. The new positions need one more bit of each hash, so the keys are hashed again.
         for cell in self.cells_of(&old) {
             let hash = self.hash_of(self.item(cell.item));
             let half = if hash >> (64 - depth) & 1 == 0 { &mut *low } else { &mut *high };
@@ -141,8 +146,11 @@ impl SlotTables {
         }
         self.free_run(&old);
         self.end_moving(moving);
+        // Either half may hold the first key to expire, so both keep the old bounds.
         self.expiries.lower(other, self.expiries.get(id));
         self.field_expiries.lower(other, self.field_expiries.get(id));
+        // Point the upper half of the old segment's directory entries to the new segment, doubling the directory if
+        // needed.
         let slot = &mut self.slots[slot];
         slot.only = None;
         let directory = slot
@@ -156,14 +164,14 @@ impl SlotTables {
         let entries = directory.entries_of(hash, old.depth);
         let half = entries.len() / 2;
         entries[half..].fill(other);
-        // The walk of a move that is under way may have passed the place of the new segment.
+        // A running defragmentation may already have passed the new segment's number, and would miss its records.
         if let Some(Tidying::Moving(_)) = self.tidying {
             self.tidy_segment(id);
             self.tidy_segment(other);
         }
     }
 
-    /// Joins the segment of `hash` with its neighbour when both together are small; returns whether it did.
+    /// Joins the segment of `hash` with its sibling if they have few keys together. Returns whether it did.
     pub(super) fn join(&mut self, slot: usize, hash: u64) -> bool {
         let Some(directory) = &mut self.slots[slot].directory else { return false };
         let id = directory.entries[prefix(hash, directory.depth)];
@@ -182,6 +190,7 @@ impl SlotTables {
         if directory.segments == 1 {
             (self.slots[slot].only, self.slots[slot].directory) = (Some(id), None);
         }
+        // The bit that distinguished the siblings becomes the top bit of each position, so no key is hashed again.
         let is_high = |hash: u64| (hash >> (64 - segment.depth) & 1) as u8;
         let mut moving = core::mem::take(&mut self.moving);
         for (segment, bit) in [(segment, is_high(hash)), (other_segment, is_high(other_hash))] {
@@ -197,13 +206,14 @@ impl SlotTables {
         self.expiries.lower(id, self.expiries.get(other));
         self.field_expiries.lower(id, self.field_expiries.get(other));
         self.free_segment(other);
+        // A running defragmentation may have passed this segment but not its sibling, whose records it would then miss.
         if let Some(Tidying::Moving(_)) = self.tidying {
             self.tidy_segment(id);
         }
         true
     }
 
-    /// Takes an empty slot's segments away.
+    /// Frees the segments of a slot that has become empty.
     pub(super) fn clear(&mut self, slot: usize) {
         let slot = core::mem::take(&mut self.slots[slot]);
         let ids: Vec<u32> = slot.segment_ids(&self.segments, 0).collect();

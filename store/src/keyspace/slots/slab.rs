@@ -1,8 +1,8 @@
-//! What does not fit the arena: one allocation each, under a number.
+//! Storage for objects that do not fit into the arena. Each has its own allocation, and is referred to by number.
 
 use super::BOXED;
 
-/// Values with small numbers.
+/// A vector of values that are addressed by small numbers, which are reused.
 #[derive(Debug)]
 pub(crate) struct Slab<T> {
     pub(super) items: Vec<Option<T>>,
@@ -21,7 +21,7 @@ impl<T> Slab<T> {
         self.items.len() - self.free.len()
     }
 
-    /// Keeps a value; returns its number, below 2^31.
+    /// Stores a value, and returns its number, which is below 2^31.
     pub(super) fn insert(&mut self, item: T) -> u32 {
         let id = self.free.pop().unwrap_or_else(|| {
             self.items.push(None);
@@ -32,23 +32,23 @@ impl<T> Slab<T> {
         id
     }
 
-    /// Drops a value; its number is given again.
+    /// Drops a value, and frees its number for reuse.
     pub(super) fn remove(&mut self, id: u32) {
         self.take(id);
     }
 
-    /// The same, but returns the value.
+    /// Like [`Slab::remove`], but returns the value.
     pub(super) fn take(&mut self, id: u32) -> Option<T> {
         self.free.push(id);
         self.items[id as usize].take()
     }
 
-    /// The value of a number that [`Slab::insert`] gave.
+    /// The value with a number that [`Slab::insert`] returned.
     pub(crate) fn get(&self, id: u32) -> &T {
         self.items[id as usize].as_ref().expect("a reference is good until it is freed")
     }
 
-    /// The same, to be changed.
+    /// Like [`Slab::get`], for changing the value.
     pub(super) fn get_mut(&mut self, id: u32) -> &mut T {
         self.items[id as usize].as_mut().expect("a reference is good until it is freed")
     }

@@ -1,4 +1,4 @@
-//! Tests of the tables against a map, with hashes that an enemy would choose.
+//! Tests of the tables against a map, including adversarial hash functions.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -9,7 +9,7 @@ use crate::record::hash_key;
 
 const SLOTS_LEN: usize = 3;
 
-/// Hashes: the real one, and such as an enemy would choose.
+/// The real hash function, and adversarial ones.
 const HASHES: [fn(&[u8]) -> u64; 6] = [
     hash_key,
     // All the same.
@@ -184,7 +184,7 @@ proptest! {
     }
 }
 
-/// Keys of one slot.
+/// Number of keys in the tests of large tables.
 const MANY: u32 = if cfg!(miri) { 500 } else { 50_000 };
 
 #[test]

@@ -1,4 +1,4 @@
-//! Ways through the records that follow no key: by expiry, round the segments, and at random.
+//! Visiting records without a key to look up: in order of expiry, cyclically, and at random.
 
 use super::{BOXED, ClockHand, Expiring, RecordPosition, SlotTables};
 use crate::{
@@ -12,16 +12,16 @@ use crate::{
     },
 };
 
-/// Cells that one step of a walk passes.
+/// Maximum number of cells that one call of [`SlotTables::walk`] examines.
 const WALK_CELLS: usize = 1024;
-/// Segments that one search for due fields looks at.
+/// Maximum number of segments that one search for expired fields examines.
 const DUE_SEGMENTS_MAX: usize = 512;
-/// Cells that are tried in search of a random record before the segments are walked.
+/// Random cells that are tried in search of a record, before falling back to a scan of the segments.
 const DRAWS_MAX: usize = 64;
 
 impl SlotTables {
     /// The first `max` keys that expire no later than `until_ms`, ordered by expiry, slot, hash and key. Searches each
-    /// segment whose bound has come; O(1) if none has.
+    /// segment whose bound has passed; O(1) if there is none.
     pub(crate) fn soonest(&self, until_ms: u64, max: usize) -> Vec<Expiring<'_>> {
         let mut found: Vec<Expiring<'_>> = Vec::new();
         let mut until_ms = until_ms;
@@ -40,6 +40,7 @@ impl SlotTables {
                 }
             }
             self.expiries.set(id, least);
+            // With `max` keys found, only segments with a bound up to the latest of them can still change the result.
             if max <= found.len() {
                 found.sort_unstable_by_key(Expiring::order);
                 found.truncate(max);
@@ -50,19 +51,20 @@ impl SlotTables {
         found
     }
 
-    /// Number of the hashes with fields that expire.
+    /// Number of hashes that have fields with an expiry.
     pub(crate) fn timed_len(&self) -> usize {
         self.timed_len
     }
 
-    /// A hash has come or changed that has fields that expire, or had some.
+    /// Updates the count and the bound of field expiries after a hash was inserted or changed. `was_timed`: it had
+    /// fields with an expiry before.
     pub(crate) fn note_fields(&mut self, at: RecordPosition, was_timed: bool) {
         let first = self.record(at).field_expiry();
         self.timed_len = self.timed_len + usize::from(first.is_some()) - usize::from(was_timed);
         self.field_expiries.lower(at.segment, first.unwrap_or(NEVER));
     }
 
-    /// Hashes with fields that are due, segment by segment, the longest overdue first.
+    /// Iterates over the hashes with expired fields, segment by segment, oldest bound first.
     pub(crate) fn with_due_fields(&self, now_ms: u64) -> impl Iterator<Item = Record<'_>> {
         let due = self.field_expiries.in_order().take_while(move |(bound, _)| *bound <= now_ms);
         due.take(DUE_SEGMENTS_MAX).flat_map(move |(_, id)| {
@@ -73,8 +75,8 @@ impl SlotTables {
         })
     }
 
-    /// A random one of the keys that expire in the first segment behind number `after` that has any, or in the first of all;
-    /// and that segment's number. `None`: no key expires.
+    /// Finds the next segment after number `after`, wrapping around, that has keys with an expiry. Returns its number
+    /// and a random one of those keys; `None` if no key has an expiry.
     pub(crate) fn expiring_after(
         &self,
         after: Option<u32>,
@@ -85,8 +87,8 @@ impl SlotTables {
         Some((id, expiring().nth(random() % expiring().count().max(1))?))
     }
 
-    /// The next record in a walk over all segments, which never ends; `of_expiring`: of those that expire. `None`: much was
-    /// passed and none found.
+    /// Advances the clock hand to the next record, cycling over all segments. With `of_expiring`, only keys with an
+    /// expiry count. Returns `None` if [`WALK_CELLS`] cells held no such record.
     pub(crate) fn walk(&self, hand: &mut ClockHand, of_expiring: bool) -> Option<Record<'_>> {
         for _ in 0..WALK_CELLS {
             let run = self.segments.get(hand.segment as usize).map_or(&[][..], |segment| self.run(segment));
@@ -114,7 +116,7 @@ impl SlotTables {
         None
     }
 
-    /// The first segment from a number on that has keys that expire, or the first of all.
+    /// The first segment at or after number `from`, wrapping around, that has keys with an expiry.
     fn next_expiring(&self, from: u32) -> Option<u32> {
         let mut from = from;
         loop {
@@ -122,6 +124,7 @@ impl SlotTables {
             if self.records_of_segment(id).any(|record| record.expires_at_ms().is_some()) {
                 return Some(id);
             }
+            // The bound was stale. Clearing it also guarantees that this loop ends.
             self.expiries.set(id, NEVER);
             from = id + 1;
         }
@@ -144,19 +147,21 @@ impl SlotTables {
         self.run(&self.segments[id as usize]).iter().for_each(|bucket| self.prefetch_records(bucket));
     }
 
-    /// One of the records of a slot, each as likely as any other unless many hashes begin alike; `random` gives random
-    /// numbers. `None`: it is empty.
+    /// A random record of a slot; `None` if the slot is empty. All records are equally likely, unless many hashes share
+    /// a prefix. `random` supplies random numbers.
     pub(crate) fn random_of(&self, slot: usize, mut random: impl FnMut() -> usize) -> Option<Record<'_>> {
         let (slot, len) = (&self.slots[slot], self.len_of(slot));
         if len == 0 {
             return None;
         }
+        // Rejection sampling: draw a random cell, and try again if it is vacant.
         let mut draw = || {
             let (id, buckets_max) = match &slot.directory {
                 None => (slot.only?, 1),
                 Some(directory) => {
                     let i = random() % directory.entries.len();
-                    // Each segment by its first entry alone, else those of many entries came more often.
+                    // Accept a segment only at its first directory entry, or segments with many entries would be drawn
+                    // more often.
                     let is_first = i == 0 || directory.entries[i - 1] != directory.entries[i];
                     (is_first.then_some(directory.entries[i])?, RUN_MAX)
                 }
@@ -169,6 +174,7 @@ impl SlotTables {
         match cell {
             Some(cell) => Some(self.item(cell.item)),
             None => {
+                // All draws missed: take the first record from a random segment on.
                 let from = (random() as u64) << 32;
                 let segments =
                     slot.segment_ids(&self.segments, from).chain(slot.segment_ids(&self.segments, 0));
