@@ -1,19 +1,20 @@
-//! Which keys go when a partition is full. The leader chooses and proposes; every replica deletes what the log says.
+//! Chooses which keys to evict when a partition is full. The leader chooses and proposes them, and every replica
+//! deletes what the log says.
 //!
-//! The policies that go by use (LRU and LFU) are served by S3-FIFO (Yang et al., "FIFO queues are all you need for cache
-//! eviction", SOSP 2023) in a form that takes a byte or three for each key: most keys are never asked for again, so new
-//! keys have a tenth of the room in which to be used, and leave first.
+//! The LRU and LFU policies are implemented by S3-FIFO (Yang et al., "FIFO queues are all you need for cache eviction",
+//! SOSP 2023), in a form that needs one to three bytes per key. Most keys are never requested again, so a new key must
+//! prove itself in a small queue of a tenth of the keys, and is evicted first otherwise.
 //!
 //! ```text
-//! added -> newcomers (in order, a tenth of the keys) --- unused ---> evicted, remembered as a ghost
-//!             |                                                        | added again
-//!             +-- used, or was a ghost --> the rest <------------------+ (as a newcomer)
-//!                                            |
-//!                                a hand goes round the tables: one use less each time; at none: evicted
+//! added -> small queue (FIFO, a tenth of the keys) --- unused ---> evicted, remembered as a ghost
+//!             |                                                      | added again
+//!             +-- used, or was a ghost --> main set <----------------+ (through the small queue)
+//!                                             |
+//!                     a clock hand cycles over the tables and takes one use off each key; at zero: evicted
 //! ```
 //!
-//! Unlike in the paper the rest is no queue but a walk over the segments, and a ghost that returns passes through the
-//! newcomers. How much that and other policies miss: `examples/eviction.rs`.
+//! There are two differences from the paper: the main set is not a queue but a walk over the segments, and a returning
+//! ghost passes through the small queue. `examples/eviction.rs` measures the miss rates of this and other policies.
 
 mod ghost_queue;
 pub(crate) mod growth;
@@ -31,81 +32,82 @@ use crate::{
 use ghost_queue::GhostQueue;
 pub(crate) use small_queue::SmallQueue;
 
-/// One part in so many of all keys is to be newcomers.
+/// The small queue's target size is the number of keys divided by this.
 const NEW_PART: usize = 10;
-/// Uses of a new key that make it stay: one shows that it is in use now, two that it is used more often than others.
+/// Uses that promote a key from the small queue under LRU: one use shows that the key is in use now.
 const STAY_USES_LRU: u32 = 1;
+/// Uses that promote a key under LFU: two uses show that it is used more often than others.
 const STAY_USES_LFU: u32 = 2;
-/// Most keys that are looked at for one victim, for each of `maxmemory-samples`: then the least used one goes.
+/// Keys examined per victim, as a multiple of `maxmemory-samples`. After that, the least used of them is evicted.
 const LOOKS_PER_SAMPLE: u32 = 16;
-/// Keys drawn for one victim of a random policy before it is given up: one that is not on its way out yet is found even
-/// when nearly all are.
+/// Draws per victim under a random policy, before giving up. That finds a key that has not been chosen yet even if
+/// nearly all have.
 const RANDOM_DRAWS_MAX: usize = 256;
-/// Random keys looked at for one that expires, before the segments with such keys are walked instead.
+/// Random keys that are tried in search of one with an expiry, before walking the segments that have such keys.
 const DRAWS_MAX: usize = 8;
 
-/// A key that is to go, as it was judged.
+/// A key that was chosen for eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Victim {
     /// The key.
     pub key: Vec<u8>,
-    /// Its database.
+    /// The key's database.
     pub database: u8,
-    /// The state of its record: the condition under which it may be deleted.
+    /// The version of the record when it was chosen. The eviction takes effect only if the version is still the same.
     pub digest: u64,
-    /// Logical bytes that it frees.
+    /// Logical bytes that the eviction frees.
     pub bytes: u64,
-    /// Names it until [`Evictor::forget`].
+    /// Identifies the victim to [`Evictor::forget`].
     pub hash: u64,
 }
 
 impl Victim {
-    /// What [`Store::evict`] takes.
+    /// The key with its database, as [`Store::evict`] takes it.
     pub fn name(&self) -> Name<'_> {
         Name { key: &self.key, database: self.database }
     }
 }
 
-/// What a leader remembers between victims.
+/// The state that a leader keeps between choices of victims. It is not replicated.
 #[derive(Debug, Default)]
 pub struct Evictor {
-    /// Number of the next newcomer to be judged.
+    /// Sequence number of the next entry of the small queue to examine.
     next: u64,
-    /// Where the walk over all keys is: in which database, and where there.
+    /// The database that the clock hand is in.
     database: u8,
     hand: ClockHand,
-    /// Newcomers that were evicted.
+    /// Keys that were recently evicted from the small queue.
     ghosts: GhostQueue,
-    /// Victims that are proposed and not deleted yet.
+    /// Hashes of the victims that have been proposed but not deleted yet.
     chosen: HashSet<u64>,
-    /// The segment at which the draw from those with expiries is, in each database.
+    /// For each database, the segment from which `volatile-random` last took a key with an expiry.
     cursors: [Option<u32>; DATABASES as usize],
     random: u64,
 }
 
 impl Evictor {
-    /// Makes one that draws its samples from `seed`.
+    /// Creates an evictor whose random choices derive from `seed`.
     pub fn new(seed: u64) -> Self {
         Self { random: seed, ..Self::default() }
     }
 
-    /// Keeps a key that is already on its way out from being chosen. Returns the argument for [`Evictor::forget`].
+    /// Keeps a key that is already being deleted from being chosen. Returns the argument for [`Evictor::forget`].
     pub fn exclude(&mut self, name: Name<'_>) -> u64 {
         let hash = name.hash();
         self.chosen.insert(hash);
         hash
     }
 
-    /// A victim was deleted, or will not be: it may be chosen again.
+    /// Allows a key to be chosen again, once its eviction has been applied or abandoned.
     pub fn forget(&mut self, hash: u64) {
         self.chosen.remove(&hash);
     }
 }
 
 impl Store {
-    /// Removes a key when its record has this version; returns whether it did.
+    /// Removes a key if its record still has this version, and returns whether it did.
     ///
-    /// The condition lets a write that was committed in between win.
+    /// The condition lets a write win that was committed after the leader chose the key.
     pub fn evict<'a>(&mut self, name: impl Into<Name<'a>>, version: u64) -> bool {
         let name = name.into();
         let Ok(place) = self.locate(name) else { return false };
@@ -113,9 +115,10 @@ impl Store {
             && self.remove_as(Event::Evicted, place, name.key)
     }
 
-    /// Chooses keys until they free `bytes`, at most `max`; fewer when there are no more that may go. None is chosen
-    /// again before [`Evictor::forget`].
+    /// Chooses up to `max` keys, until they free `bytes` or no evictable key is left. A chosen key is not chosen again
+    /// until it is passed to [`Evictor::forget`].
     pub fn victims(&self, evictor: &mut Evictor, bytes: u64, max: usize) -> Vec<Victim> {
+        // `volatile-ttl` goes by expiry. Fetch extra keys, because the first ones may have been chosen already.
         let soonest_len = match self.limit().policy {
             Policy::VolatileTtl => max.saturating_add(evictor.chosen.len()),
             _ => 0,
@@ -153,7 +156,7 @@ impl Store {
         }
     }
 
-    /// A key that is used little.
+    /// Chooses a victim under LRU or LFU: the first unused key, or else the least used of those examined.
     fn unused<'a>(&'a self, evictor: &mut Evictor) -> Option<NamedRecord<'a>> {
         let mut least: Option<(u32, NamedRecord<'a>)> = None;
         for _ in 0..self.limit().samples.clamp(1, SAMPLES_MAX) * LOOKS_PER_SAMPLE {
@@ -172,7 +175,7 @@ impl Store {
         least.map(|(_, record)| record)
     }
 
-    /// The place of the next newcomer to be judged, if there are more of them than need be.
+    /// Takes the next packed place from the small queue, if the queue is above its target size.
     fn next_newcomer(&self, evictor: &mut Evictor) -> Option<u64> {
         if self.small_queue.len_from(evictor.next) * NEW_PART <= self.candidates_len() {
             return None;
@@ -182,7 +185,8 @@ impl Store {
         Some(place)
     }
 
-    /// Has a newcomer go (0) or stay; returns how much it is worth. `None`: it may not go.
+    /// Evicts a key of the small queue or promotes it to the main set. Returns it with its priority, where 0 means
+    /// evict. `None` if the key is gone, already promoted or not evictable.
     fn judge_newcomer(&self, evictor: &mut Evictor, place: u64) -> Option<(u32, NamedRecord<'_>)> {
         let mut new = self.records_at(place).filter(|named| is_new(named.record.mark()));
         let (named, hash) = new.find_map(|named| Some((named, self.candidate(evictor, named)?)))?;
@@ -197,12 +201,14 @@ impl Store {
         Some((uses + 1, named))
     }
 
-    /// Takes a use off the next key that the hand comes to; returns how many it had. `None`: it may not go.
+    /// Advances the clock hand, and takes one use off the key there. Returns the key with its priority, where 0 means
+    /// evict. `None` if there is no evictable key at the hand.
     fn judge_next(&self, evictor: &mut Evictor) -> Option<(u32, NamedRecord<'_>)> {
         let named @ NamedRecord { record, .. } = self.walk(evictor)?;
         let uses = uses(record.mark());
         if is_new(record.mark()) {
-            // It has its time as a newcomer; or it is forgotten among them, and judged when the hand comes again.
+            // The key is still in the small queue, or was dropped from it unexamined. Spare it in this round: it joins
+            // the main set, and is examined when the hand comes again.
             record.set_mark(judged_mark(record.mark(), uses));
             return self.candidate(evictor, named).map(|_| (uses + USES_MAX, named));
         }
@@ -210,14 +216,15 @@ impl Store {
         self.candidate(evictor, named).map(|_| (uses, named))
     }
 
-    /// The hash of a key, if it may go.
+    /// The hash of a key, if the policy may evict it and it has not been chosen already.
     fn candidate(&self, evictor: &Evictor, named: NamedRecord<'_>) -> Option<u64> {
         let hash = named.name().hash();
         let may_go = !self.limit().policy.is_volatile() || named.record.expires_at_ms().is_some();
         (may_go && !evictor.chosen.contains(&hash)).then_some(hash)
     }
 
-    /// The next key that the hand comes to. It goes through one database after the other, so that it meets all keys equally often.
+    /// The next key at the clock hand. The hand finishes one database before the next, so it visits all keys equally
+    /// often.
     fn walk(&self, evictor: &mut Evictor) -> Option<NamedRecord<'_>> {
         let (databases, policy) = (self.databases(), self.limit().policy);
         let step = |Evictor { database, hand, .. }: &mut Evictor| {
@@ -236,7 +243,7 @@ impl Store {
         step(evictor)
     }
 
-    /// A random key, of those that expire where only they may go.
+    /// Draws a random key; under a volatile policy, a key with an expiry.
     fn draw(&self, evictor: &mut Evictor) -> Option<NamedRecord<'_>> {
         let mut random = || next_random(&mut evictor.random) as usize;
         let (policy, nth) = (self.limit().policy, random().checked_rem(self.candidates_len())?);
@@ -250,7 +257,7 @@ impl Store {
                 return Some(NamedRecord { database, record });
             }
         }
-        // Few keys expire: from one segment after the other.
+        // Few keys have an expiry, so take one from each segment that has any, in turn.
         let cursor = &mut evictor.cursors[usize::from(database)];
         let (segment, record) = keys.tables.expiring_after(*cursor, random)?;
         *cursor = Some(segment);
@@ -370,7 +377,7 @@ mod tests {
                 session.run(&format!("SET {i} v EX 1000"));
                 (0..4).for_each(|_| drop(session.read(&format!("GET {i}"))));
             }
-            // As a replica that has just become the leader: it has judged none of them.
+            // Like a replica that has just become leader, this evictor has examined none of the keys.
             let victims = session.store.victims(&mut Evictor::new(1), u64::MAX, 400);
             assert_eq!(victims.len(), 400, "{policy:?}");
         }

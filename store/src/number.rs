@@ -1,8 +1,8 @@
-//! Numbers as Redis reads them.
+//! Parses numbers exactly as Redis does.
 
 pub(crate) mod extended;
 
-/// Longest decimal form of an `i64`, its sign included.
+/// Maximum length of an `i64` in decimal, including its sign.
 const DIGITS_MAX: usize = 20;
 
 /// Reads a signed 64-bit integer exactly as Redis's `string2ll` does: an optional `-`, then digits without a leading

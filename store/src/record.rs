@@ -1,4 +1,4 @@
-//! One key and its value in one piece of memory.
+//! A record: one key with its expiry and value, in one contiguous piece of memory.
 
 pub(crate) mod arena;
 pub(crate) mod packed;
@@ -23,23 +23,23 @@ use crate::{
     },
 };
 
-/// Seed of the key hash: fixed, because digests and snapshots order by it on every replica.
+/// Seed of the key hash. It is fixed, because digests and snapshots depend on the hash and must match on every replica.
 const KEY_SEED: u64 = 0x5269_6e67_666f_7274;
 
-/// What each database adds to the hash of its keys: nothing in database 0.
+/// Multiplied by the database's number and added to a key's hash, so that database 0 adds nothing.
 const DATABASE_HASH: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// What enters the digest in place of an expiry when a record has none; larger than every expiry.
+/// Enters the digest in place of the expiry for a record without one. It is larger than any valid expiry.
 const NO_EXPIRY: u64 = u64::MAX;
 
 /// Latest expiry, milliseconds since 1970: Redis keeps it in a signed 64-bit integer.
 pub(crate) const EXPIRY_MS_MAX: u64 = i64::MAX as u64;
 
-/// Deterministic cost of a record beside its key, value and expiry, bytes: header, table slot at 7/8 load and the
-/// allocator's share. Counted the same on every replica and by every version of the layout.
+/// The overhead that each record adds to the logical size, in bytes. It approximates the header, a table cell at 7/8
+/// load and the allocator's overhead. It must stay the same on every replica and in every version of the layout.
 pub(crate) const LOGICAL_OVERHEAD_BYTES: u64 = 32;
 
-/// Deterministic cost of an expiry, bytes.
+/// The bytes that an expiry adds to the logical size.
 pub(crate) const LOGICAL_EXPIRY_BYTES: u64 = 8;
 
 /// Set when an expiry is stored.
@@ -48,36 +48,36 @@ const FLAG_EXPIRY: u8 = 1;
 /// Set when the key's length takes two bytes.
 const FLAG_LONG_KEY: u8 = 2;
 
-/// Where the [`Kind`] stands among the flags: three bits.
+/// Position of the three bits of the [`Kind`] in the flags.
 const KIND_SHIFT: u32 = 2;
 const KIND_BITS: u8 = 7 << KIND_SHIFT;
 
 /// Set when the value is the number of a [`Large`].
 const FLAG_LARGE: u8 = 1 << 5;
 
-/// Set when the body has the 8 bytes of an expiry, in use or not.
+/// Set when the body has the 8-byte expiry field, whether it is in use or not.
 const FLAG_EXPIRY_FIELD: u8 = 1 << 6;
 
-/// A value of at least so many bytes keeps the field for an expiry while it has none, so that EXPIRE and PERSIST need not move
-/// the value. That costs 0.2 % of its memory at most.
+/// A value of at least this many bytes always has the expiry field, so that EXPIRE and PERSIST need not move the value.
+/// That costs at most 0.2 % of its memory.
 const KEPT_FIELD_VALUE_BYTES: usize = 4096;
 
-/// Most bytes of a body before its key.
+/// Maximum size of the header that precedes the key in a body.
 const HEAD_BYTES_MAX: usize = 1 + 2 + 8;
 
-/// Databases: 0 to 15, as a Redis has them that nobody configured.
+/// Number of databases, 0 to 15, as in Redis's default configuration.
 pub const DATABASES: u8 = 16;
 
-/// What a record is found by.
+/// A key together with its database, which identifies a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name<'a> {
     /// The key.
     pub key: &'a [u8],
-    /// Its database, below [`DATABASES`].
+    /// The key's database, below [`DATABASES`].
     pub database: u8,
 }
 
-/// What a record holds. The numbers are part of the formats of records and snapshots.
+/// The type of a record's value. The numbers are part of the record and snapshot formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
@@ -86,24 +86,24 @@ pub(crate) enum Kind {
     Set = 2,
     SortedSet = 3,
     Hash = 4,
-    /// Always large.
+    /// Streams have no compact form.
     Stream = 5,
     /// A set whose members are integers, in ascending order.
     Integers = 6,
 }
 
 impl Kind {
-    /// The kind of a number.
+    /// The kind with this number; `None` if there is none.
     pub(crate) fn from_bits(bits: u8) -> Option<Self> {
         [Self::String, Self::List, Self::Set, Self::SortedSet, Self::Hash, Self::Stream, Self::Integers]
             .into_iter()
             .find(|kind| *kind as u8 == bits)
     }
 
-    /// Checks the value of a record that somebody else wrote, and that is not large.
+    /// Validates a string or compact value that comes from outside, such as a snapshot.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The value is malformed.
     pub(crate) fn check(self, value: &[u8]) -> Result<(), Malformed> {
         match self {
             Self::String => Ok(()),
@@ -119,7 +119,7 @@ impl Kind {
         }
     }
 
-    /// What TYPE calls it.
+    /// The name that TYPE replies with.
     pub(crate) fn type_name(self) -> &'static str {
         match self {
             Self::String => "string",
@@ -132,26 +132,27 @@ impl Kind {
     }
 }
 
-/// The key holds a value of another type than the command is for.
+/// The key's type is not the one that the command needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WrongType;
 
-/// A record, as it stands in the store.
+/// A view of a record in the store.
 ///
-/// Its body:
+/// The layout of its body:
 ///
 /// | offset | size | field |
 /// | --- | --- | --- |
-/// | 0 | 1 | flags: bit 0 an expiry is stored, 1 the key's length takes two bytes, 2 to 4 [`Kind`], 5 large, 6 the expiry's field is there |
+/// | 0 | 1 | flags. Bit 0: has an expiry; 1: key length takes two bytes; 2 to 4: [`Kind`]; 5: large; 6: expiry field present |
 /// | 1 | 1 or 2 | length k of the key, little endian |
 /// | then | 0 or 8 | expiry, milliseconds since 1970, little endian |
 /// | then | k | key |
 /// | then | rest | value |
 ///
-/// The value of a collection is a [run](crate::types::compact) of its elements, or when it is large the number of a [`Large`], little
-/// endian.
+/// The value of a compact collection is a [run](crate::types::compact) of its elements. The value of a large collection
+/// is the number of its [`Large`], little endian.
 ///
-/// Beside the body stands the mark of its use (see [`Usage`](crate::eviction::memory::Usage)), which is no part of its content.
+/// The usage mark (see [`Usage`](crate::eviction::memory::Usage)) is stored next to the body, and is not part of the
+/// content.
 ///
 /// # Invariants
 /// The body has exactly this form, the key is at most [`KEY_BYTES_MAX`] and the value at most [`VALUE_BYTES_MAX`] long. A
@@ -160,13 +161,13 @@ pub(crate) struct WrongType;
 pub(crate) struct Record<'a> {
     mark: &'a Cell<u32>,
     body: &'a [u8],
-    /// What has the body, if it stands in an allocation of its own.
+    /// The owner of the body, if it has its own allocation outside the arena.
     packed: Option<&'a Packed>,
-    /// Those of its tables.
+    /// The large collections of the record's database.
     larges: &'a LargeSlab,
 }
 
-/// What a record is to hold. The caller has checked the lengths.
+/// The content with which a record is written. The caller has checked the lengths.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Content<'a> {
     pub(crate) name: Name<'a>,
@@ -174,11 +175,12 @@ pub(crate) struct Content<'a> {
     /// Whether the value is the number of a [`Large`].
     pub(crate) is_large: bool,
     pub(crate) value: &'a [u8],
-    /// When it expires, milliseconds since 1970; `None`: never.
+    /// Expiry in milliseconds since 1970; `None` if the key does not expire.
     pub(crate) expires_at_ms: Option<u64>,
 }
 
-/// A value of 64 KiB or more, as a read found it: shared with its record, which is copied before it changes.
+/// A string of 64 KiB or more that a read returns without copying. It shares its memory with the record, which is
+/// copied on write.
 #[derive(Clone, PartialEq, Eq)]
 pub struct LargeValue {
     record: Arc<Vec<u8>>,
@@ -197,7 +199,7 @@ impl core::fmt::Debug for LargeValue {
     }
 }
 
-/// What a record's first bytes say.
+/// The decoded header of a record's body.
 struct Header {
     expires_at_ms: Option<u64>,
     key_start: usize,
@@ -211,18 +213,18 @@ impl<'a, K: AsRef<[u8]> + ?Sized> From<&'a K> for Name<'a> {
 }
 
 impl<'a> Name<'a> {
-    /// A key of database 0.
+    /// The name of a key in database 0.
     pub fn of_first(key: &'a [u8]) -> Self {
         Self { key, database: 0 }
     }
 
-    /// A hash that tells it from the same key of another database.
+    /// A hash of key and database, so that equal keys in different databases differ.
     pub(crate) fn hash(self) -> u64 {
         hash_key(self.key).wrapping_add(u64::from(self.database).wrapping_mul(DATABASE_HASH))
     }
 }
 
-/// The hash under which a key stands in its slot's table.
+/// The hash by which a key is found in its slot's table.
 pub(crate) fn hash_key(key: &[u8]) -> u64 {
     XxHash3_64::oneshot_with_seed(KEY_SEED, key)
 }
@@ -232,7 +234,7 @@ pub(crate) fn digest(name: Name<'_>, kind: Kind, value: &[u8], expires_at_ms: Op
     XxHash3_64::oneshot_with_seed(digest_seed(name, kind, expires_at_ms), value)
 }
 
-/// What a record's digest begins with.
+/// The seed of a record's digest, which covers its name, kind and expiry.
 pub(crate) fn digest_seed(name: Name<'_>, kind: Kind, expires_at_ms: Option<u64>) -> u64 {
     let mut seed = expires_at_ms.unwrap_or(NO_EXPIRY);
     if (name.database, kind) != (0, Kind::String) {
@@ -242,7 +244,7 @@ pub(crate) fn digest_seed(name: Name<'_>, kind: Kind, expires_at_ms: Option<u64>
 }
 
 impl<'a> Content<'a> {
-    /// A string.
+    /// The content of a string record.
     pub(crate) fn new(name: Name<'a>, value: &'a [u8], expires_at_ms: Option<u64>) -> Self {
         debug_assert!(name.key.len() <= KEY_BYTES_MAX);
         debug_assert!(value.len() <= VALUE_BYTES_MAX);
@@ -254,7 +256,7 @@ impl<'a> Content<'a> {
         self.head().1 + self.name.key.len() + self.value.len()
     }
 
-    /// Writes the record's body, which has the length [`Content::body_len`].
+    /// Writes the record's body. `body` must have the length [`Content::body_len`].
     pub(crate) fn write(&self, body: &mut [u8]) {
         let (head, head_len) = self.head();
         body[..head_len].copy_from_slice(&head[..head_len]);
@@ -263,12 +265,12 @@ impl<'a> Content<'a> {
         value.copy_from_slice(self.value);
     }
 
-    /// The record's deterministic size, as [`Record::logical_bytes`]; without what is in a [`Large`].
+    /// The logical size, as in [`Record::logical_bytes`] but without the elements of a [`Large`].
     pub(crate) fn logical_bytes(&self) -> u64 {
         logical_bytes(self.name.key.len() + self.value.len(), self.expires_at_ms)
     }
 
-    /// The record's part of the digest.
+    /// The record's contribution to the store's digest.
     pub(crate) fn digest(&self) -> u64 {
         digest(self.name, self.kind, self.value, self.expires_at_ms)
     }
@@ -279,7 +281,7 @@ impl<'a> Content<'a> {
     }
 }
 
-/// The bytes of a body before its key, and how many of them there are; `kind`: the flags that say what the value is.
+/// Encodes the header that precedes the key, and returns it with its length. `kind` has the flags for the value's type.
 #[inline]
 fn head(
     kind: u8,
@@ -340,22 +342,22 @@ impl<'a> Record<'a> {
         Self { mark, body, packed: None, larges }
     }
 
-    /// The record whose body stands in an allocation of its own.
+    /// A record whose body has its own allocation.
     pub(crate) fn of_packed(packed: &'a Packed, larges: &'a LargeSlab) -> Self {
         Self { mark: packed.tag_cell(), body: packed, packed: Some(packed), larges }
     }
 
-    /// The mark of its use.
+    /// The record's usage mark.
     pub(crate) fn mark(self) -> u32 {
         self.mark.get()
     }
 
-    /// Notes a use.
+    /// Sets the usage mark. Reads do this too, through a shared reference.
     pub(crate) fn set_mark(self, mark: u32) {
         self.mark.set(mark);
     }
 
-    /// Its body.
+    /// The whole body: header, key and value.
     pub(crate) fn body(self) -> &'a [u8] {
         self.body
     }
@@ -367,29 +369,29 @@ impl<'a> Record<'a> {
         &self.body[header.key_start..header.value_start]
     }
 
-    /// What it holds.
+    /// The type of the value.
     pub(crate) fn kind(self) -> Kind {
         Kind::from_bits((self.body[0] & KIND_BITS) >> KIND_SHIFT).expect("a record has a kind")
     }
 
-    /// Whether it holds a large collection.
+    /// Whether the value is a large collection.
     #[inline]
     pub(crate) fn is_large(self) -> bool {
         self.body[0] & FLAG_LARGE != 0
     }
 
-    /// The number of its large collection.
+    /// The number of the record's large collection; `None` if it has none.
     pub(crate) fn large_number(self) -> Option<u32> {
         let number = if self.is_large() { self.stored().first_chunk() } else { None };
         number.map(|number| u32::from_le_bytes(*number))
     }
 
-    /// Its large collection.
+    /// The record's large collection; `None` if it has none.
     pub(crate) fn large(self) -> Option<&'a Large> {
         self.large_number().map(|number| &**self.larges.get(number))
     }
 
-    /// Where in the body the value begins.
+    /// Offset of the value in the body.
     #[inline]
     fn value_start(self) -> usize {
         Header::of(self.body).value_start
@@ -398,13 +400,13 @@ impl<'a> Record<'a> {
     /// The value of a string.
     ///
     /// # Errors
-    /// It is no string.
+    /// The key holds another type.
     #[inline]
     pub(crate) fn string(self) -> Result<&'a [u8], WrongType> {
         if self.body[0] & KIND_BITS == 0 { Ok(self.stored()) } else { Err(WrongType) }
     }
 
-    /// Its value, of any type.
+    /// The value, of any type.
     #[inline]
     pub(crate) fn value(self) -> Value<'a> {
         match self.large() {
@@ -413,45 +415,45 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// A hash.
+    /// The value as a hash.
     ///
     /// # Errors
-    /// It is none.
+    /// The key holds another type.
     pub(crate) fn hash(self) -> Result<Hash<'a>, WrongType> {
         self.value().hash()
     }
 
-    /// A set.
+    /// The value as a set.
     ///
     /// # Errors
-    /// It is none.
+    /// The key holds another type.
     pub(crate) fn set(self) -> Result<Set<'a>, WrongType> {
         self.value().set()
     }
 
-    /// A list.
+    /// The value as a list.
     ///
     /// # Errors
-    /// It is none.
+    /// The key holds another type.
     pub(crate) fn list(self) -> Result<List<'a>, WrongType> {
         self.value().list()
     }
 
-    /// A sorted set.
+    /// The value as a sorted set.
     ///
     /// # Errors
-    /// It is none.
+    /// The key holds another type.
     pub(crate) fn sorted_set(self) -> Result<SortedSet<'a>, WrongType> {
         self.value().sorted_set()
     }
 
-    /// What stands behind the key, whatever it is.
+    /// The raw bytes of the value, whatever its type.
     #[inline]
     pub(crate) fn stored(self) -> &'a [u8] {
         &self.body[self.value_start()..]
     }
 
-    /// The value without a copy, if it is a large string.
+    /// Shares the value without copying it; `None` unless it is a large string.
     pub(crate) fn large_value(self) -> Option<LargeValue> {
         let record = self.packed?.share()?;
         self.string().ok()?;
@@ -459,13 +461,13 @@ impl<'a> Record<'a> {
         (SHARED_BYTES_MIN <= large.as_ref().len()).then_some(large)
     }
 
-    /// When it expires, milliseconds since 1970; `None`: never.
+    /// Expiry in milliseconds since 1970; `None` if the key does not expire.
     #[inline]
     pub(crate) fn expires_at_ms(self) -> Option<u64> {
         if self.body[0] & FLAG_EXPIRY == 0 { None } else { Header::of(self.body).expires_at_ms }
     }
 
-    /// Whether its time has come at `now_ms`, or that of all its fields.
+    /// Whether the key has expired at `now_ms`, or is a hash whose fields have all expired.
     #[inline]
     pub(crate) fn is_expired(self, now_ms: u64) -> bool {
         self.body[0] & (FLAG_EXPIRY | FLAG_LARGE) != 0
@@ -473,40 +475,41 @@ impl<'a> Record<'a> {
                 || self.timed_hash().is_some_and(|hash| hash.is_over(now_ms)))
     }
 
-    /// A hash with fields that expire, if it is one.
+    /// The value, if it is a hash that has fields with an expiry.
     #[inline]
     pub(crate) fn timed_hash(self) -> Option<&'a LargeHash> {
         const LARGE_HASH: u8 = FLAG_LARGE | (Kind::Hash as u8) << KIND_SHIFT;
         if self.body[0] & (FLAG_LARGE | KIND_BITS) == LARGE_HASH { self.large()?.timed_hash() } else { None }
     }
 
-    /// When its first field expires.
+    /// The earliest expiry of a hash field; `None` if no field has one.
     #[inline]
     pub(crate) fn field_expiry(self) -> Option<u64> {
         self.timed_hash()?.first_expiry()
     }
 
-    /// Whether the time of a field has come at `now_ms`.
+    /// Whether any hash field has expired at `now_ms`.
     #[inline]
     pub(crate) fn has_due_fields(self, now_ms: u64) -> bool {
         is_due(self.field_expiry(), now_ms)
     }
 
-    /// Its deterministic size, bytes: the same on every replica, whatever its layout in memory.
+    /// The logical size in bytes. It is the same on every replica, whatever the layout in memory.
     pub(crate) fn logical_bytes(self) -> u64 {
         let header = Header::of(self.body);
         let bytes = logical_bytes(self.body.len() - header.key_start, header.expires_at_ms);
         if self.is_large() { bytes + self.large().map_or(0, Large::logical_bytes) } else { bytes }
     }
 
-    /// A number that changes with it and its expiry, for the conditional deletion of a victim.
+    /// A number that changes whenever the value or the expiry does. Eviction is conditional on it.
     pub(crate) fn version(self, database: u8) -> u64 {
+        // Hashing a large collection would take too long, so its stamp stands in for its content.
         let Some(large) = self.large() else { return self.digest(database) };
         let expiry = self.expires_at_ms().map_or(0, |at| XxHash3_64::oneshot(&at.to_le_bytes()));
         large.stamp ^ expiry
     }
 
-    /// Its part of the digest.
+    /// The record's contribution to the store's digest.
     pub(crate) fn digest(self, database: u8) -> u64 {
         let name = Name { key: self.key(), database };
         if let Some(large) = self.large() {
@@ -516,7 +519,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Overwrites a body's value from `offset` on, behind zero bytes where the value ends before. O(patch) when the value need
+/// Overwrites a body's value from `offset` on, padding it with zero bytes if it is shorter. O(patch) if the value need
 /// not grow.
 pub(crate) fn overwrite(body: &mut Vec<u8>, offset: usize, patch: &[u8]) {
     let start = Header::of(body).value_start + offset;
@@ -532,7 +535,7 @@ pub(crate) fn expiry_of(body: &[u8]) -> Option<u64> {
     Header::of(body).expires_at_ms
 }
 
-/// Changes the expiry in a body. A long value stays where it is, except once if it has grown from a short one.
+/// Changes the expiry in a body. A long value is not moved, except once if it has grown from a short one.
 pub(crate) fn set_expiry(body: &mut Vec<u8>, expires_at_ms: Option<u64>) {
     let header = Header::of(body);
     let (kind, key_len) = (body[0] & (KIND_BITS | FLAG_LARGE), header.value_start - header.key_start);
@@ -552,7 +555,7 @@ mod tests {
         body
     }
 
-    /// Has `check` look at the record of a body, in both forms.
+    /// Calls `check` on the record of a body, both in its arena form and in its packed form.
     fn with_record(body: &[u8], check: impl Fn(Record<'_>)) {
         let larges = LargeSlab::default();
         check(Record::new(&Cell::new(0), body, &larges));

@@ -1,7 +1,11 @@
-//! The state as bytes, slot by slot, while writes go on.
+//! Serialises the state slot by slot while writes continue.
 //!
-//! All integers are little endian. A snapshot is a head, any number of slot blocks (each slot at most once, in any
-//! order, empty slots left out) and an end:
+//! The snapshot must show the state at its start. It walks the slots in order, and a slot that is about to change
+//! before the walk reaches it is serialised at once. For large collections only the root is taken then, because writers
+//! copy the nodes that they change.
+//!
+//! All integers are little endian. A snapshot is a head, any number of slot blocks and an end. Each slot appears at
+//! most once and in any order, and empty slots are left out.
 //!
 //! | part | offset | size | field |
 //! | --- | --- | --- | --- |
@@ -11,20 +15,20 @@
 //! | slot | 0 | 2 | slot |
 //! | | 2 | 4 | number n of its records, at least 1 |
 //! | | 6 | | n records, ordered by (hash of the name, key, database) |
-//! | record | 0 | 1 | bits 0 to 2 [`Kind`](crate::record::Kind), and which of the fields below are there: [`IN_DATABASE`], [`IN_PARTS`], [`EXPIRES`] |
+//! | record | 0 | 1 | [`Kind`](crate::record::Kind) in bits 0 to 2, and the flags [`IN_DATABASE`], [`IN_PARTS`], [`EXPIRES`] |
 //! | | 1 | 2 | length k of the key |
-//! | | 3 | 4 | length v of the value; 0 in parts |
+//! | | 3 | 4 | length v of the value; 0 for a large collection |
 //! | | 7 | 0 or 8 | expiry, milliseconds since 1970 |
 //! | | then | 0 or 1 | database, if it is not 0 |
 //! | | then | k | key |
-//! | | then | v | value: of a compact collection as [there](crate::types::compact) |
-//! | | then | 0 or 8 | of a large collection: its stamp, and behind that its [parts](parts) |
-//! | end | 0 | 2 | [`END`], which is no slot |
+//! | | then | v | value: a string, or a [compact collection](crate::types::compact) |
+//! | | then | 0 or 8 | only for a large collection: its stamp, followed by its [parts](parts) |
+//! | end | 0 | 2 | [`END`], which is not a valid slot |
 //! | | 2 | 8 | number of records |
 //! | | 10 | 8 | digest of the content, as [`Store::digest`] |
 //!
-//! Equal content gives equal blocks; only their order tells which slots were written to meanwhile. A slot that is about to
-//! change is serialised at once, but of its large collections only the roots are taken: whoever writes copies what it changes.
+//! Equal content gives equal blocks. Only the order of the blocks reveals which slots were written to during the
+//! snapshot.
 
 mod parts;
 pub(crate) mod restore;
@@ -45,26 +49,27 @@ use crate::{
 
 pub(crate) use parts::{PART_HEAD_BYTES, PartsReader, PartsWriter};
 
-/// Bit of a record's kind: an expiry follows.
+/// Flag in a record's first byte: an expiry follows.
 pub(crate) const EXPIRES: u8 = 0x80;
-/// Bit of a record's kind: the value comes in parts.
+/// Flag in a record's first byte: the value is a large collection, and follows in parts.
 pub(crate) const IN_PARTS: u8 = 0x40;
-/// Bit of a record's kind: a database follows.
+/// Flag in a record's first byte: a database number follows.
 pub(crate) const IN_DATABASE: u8 = 0x20;
-/// Elements of a large collection that are serialised at once, bytes.
+/// A large collection with fewer bytes than this is serialised with its slot, instead of part by part later.
 const LARGE_BYTES_MIN: u64 = 4096;
-/// In place of a slot: the end of the snapshot.
+/// Marks the end of the snapshot, in place of a slot number.
 pub(crate) const END: u16 = u16::MAX;
-/// Bytes of a record beside its expiry, key and value.
+/// Size of a serialised record's fixed header.
 pub(crate) const RECORD_HEAD_BYTES: usize = 7;
 
-/// The format's version at a feature level. Version 1 has strings of database 0 alone, and gives those the same bytes.
+/// The format version for a feature level. Version 1 has only strings in database 0, and encodes them as version 2
+/// does.
 pub(crate) fn version(level: u16) -> u8 {
     if level < level::COLLECTIONS { 1 } else { 2 }
 }
 
-/// Bytes of the records of a snapshot of so many keys of so many logical bytes; with large collections fewer. Its slots come to
-/// 6 bytes each, its head and end to 23.
+/// The size of the records in a snapshot of `keys` keys with `logical_bytes`. It is an upper bound if there are large
+/// collections. Each slot adds 6 bytes, and the head and end add 23.
 #[must_use]
 pub fn snapshot_bytes(keys: u64, logical_bytes: u64) -> u64 {
     logical_bytes.saturating_sub(keys.saturating_mul(LOGICAL_OVERHEAD_BYTES - RECORD_HEAD_BYTES as u64))
@@ -73,26 +78,29 @@ pub fn snapshot_bytes(keys: u64, logical_bytes: u64) -> u64 {
 /// A snapshot that is being written.
 ///
 /// # Invariants
-/// - A slot is *written* once its parts are in `ahead` or were handed out. Until then its records as of the beginning stand
-///   in `frozen`, and in those databases of the store that have an origin.
+/// - A slot is *written* once its parts are in `ahead` or have been output. Until then, its records as of the
+///   snapshot's start are in `frozen` and in those databases of the store that have an origin.
 /// - Every slot below `next` is written.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     first: u16,
+    /// Index of the next slot of the walk.
     next: usize,
     is_written: Vec<bool>,
-    /// What comes next: the head, blocks of slots that were written to, the rest of a block with a large collection.
+    /// Output that precedes the next slot of the walk: the head, slots that were serialised before a write, and the
+    /// remainder of a block with a large collection.
     ahead: VecDeque<Part>,
     ahead_bytes: usize,
-    /// Of each database of the store the number that it had at the beginning; `None`: all its keys came later.
+    /// For each database of the store, the number that it had when the snapshot started; swaps change it. `None` if all
+    /// its keys are newer than the snapshot.
     origins: [Option<u8>; DATABASES as usize],
-    /// The tables that flushes took away, each behind its origin.
+    /// The tables of flushed databases that the snapshot still needs, each with its original number.
     frozen: Vec<(u8, SlotTables)>,
     keys: u64,
     digest: u64,
 }
 
-/// What is to be handed out.
+/// A piece of pending output.
 #[derive(Debug)]
 enum Part {
     Bytes(Vec<u8>),
@@ -100,26 +108,28 @@ enum Part {
 }
 
 impl Store {
-    /// Begins a snapshot of the current state; one that is running is aborted.
+    /// Starts a snapshot of the current state. A running snapshot is aborted.
     pub fn snapshot_begin(&mut self) {
         self.snapshot_begin_at(level::NEWEST);
     }
 
-    /// The same in the form of a feature level.
+    /// Like [`Store::snapshot_begin`], in the format of a feature level.
     ///
-    /// Below [`level::COLLECTIONS`] there are no collections and no databases but 0: no entry of such a level makes any.
+    /// Below [`level::COLLECTIONS`] the format has only strings in database 0. Entries of those levels create nothing
+    /// else.
     pub fn snapshot_begin_at(&mut self, level: u16) {
         self.snapshot_abort();
         self.snapshot = Some(Snapshot::new(self.first_slot(), self.last_slot(), level, self.databases()));
     }
 
-    /// Appends whole slots to `out`, or parts of large collections, until at least `bytes` (at least 1) were appended or the end
-    /// is reached. Returns true at the end: the snapshot is complete and no longer runs. Without a running snapshot nothing is
-    /// appended.
+    /// Appends whole slots, or parts of large collections, to `out` until it has grown by `bytes` (at least 1) or the
+    /// snapshot ends. Returns `true` once the snapshot is complete and no longer running. If none is running, appends
+    /// nothing and returns `true`.
     pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
         let Some(mut snapshot) = self.snapshot.take() else { return true };
         let enough = out.len().saturating_add(bytes.max(1));
         while out.len() < enough {
+            // Pending output comes first, because it may be the remainder of a block that has been started.
             if let Some(part) = snapshot.ahead.pop_front() {
                 snapshot.hand_out(part, out, &mut self.garbage);
             } else if snapshot.next < self.databases().slots_len() {
@@ -134,7 +144,7 @@ impl Store {
         false
     }
 
-    /// Gives up the running snapshot, if any.
+    /// Aborts the running snapshot, if any. Its memory is freed incrementally.
     pub fn snapshot_abort(&mut self) {
         if let Some(mut snapshot) = self.snapshot.take() {
             self.garbage.extend(snapshot.take_frozen());
@@ -146,8 +156,9 @@ impl Store {
         }
     }
 
-    /// Bytes of slots that were serialised ahead of the walk, because they were written to, and wait to be taken; at most
-    /// the size of the snapshot. A caller that sees much of it calls [`Store::snapshot_next`] before it applies more.
+    /// Bytes of slots that were serialised ahead of the walk because of writes, and are waiting to be output. This can
+    /// grow to the size of the snapshot, so a caller that sees a high value calls [`Store::snapshot_next`] before
+    /// applying more.
     pub fn snapshot_ahead_bytes(&self) -> usize {
         self.snapshot.as_ref().map_or(0, |snapshot| snapshot.ahead_bytes)
     }
@@ -176,12 +187,13 @@ impl Snapshot {
         }
     }
 
-    /// Whether it reads from a database of the store.
+    /// Whether the snapshot still reads from this database of the store.
     pub(crate) fn needs(&self, database: u8) -> bool {
         self.origins[usize::from(database)].is_some()
     }
 
-    /// Serialises a slot that is about to change in a database, unless it is written or not read from there.
+    /// Serialises slot `i` before it changes in `database`, unless it is already written or that database is not
+    /// needed.
     pub(crate) fn write_ahead(&mut self, database: u8, i: usize, databases: &Databases) {
         if !self.needs(database) || core::mem::replace(&mut self.is_written[i], true) {
             return;
@@ -194,12 +206,12 @@ impl Snapshot {
         rest.into_iter().for_each(|part| self.push(part));
     }
 
-    /// Keeps the tables of a database that it needs, in place of serialising them.
+    /// Takes over the tables of a flushed database, instead of serialising them at once.
     pub(crate) fn freeze(&mut self, database: u8, tables: SlotTables) {
         self.frozen.extend(self.origins[usize::from(database)].take().map(|origin| (origin, tables)));
     }
 
-    /// Two databases of the store have changed places.
+    /// Follows a swap of two databases of the store.
     pub(crate) fn swap(&mut self, one: u8, other: u8) {
         self.origins.swap(one.into(), other.into());
     }
@@ -213,7 +225,8 @@ impl Snapshot {
         self.ahead.push_back(part);
     }
 
-    /// Appends the next part, or one of those of a large collection.
+    /// Appends a pending part to `out`. Of a large collection, only the next part is appended, and the remainder is
+    /// queued again.
     fn hand_out(&mut self, part: Part, out: &mut Vec<u8>, garbage: &mut Reclaim) {
         self.ahead_bytes -= part.bytes_len();
         match part {
@@ -222,7 +235,7 @@ impl Snapshot {
                 None => self.ahead.push_front(Part::Large(parts)),
                 Some(digest) => {
                     self.digest = self.digest.wrapping_add(digest);
-                    // Its nodes may be nobody else's by now.
+                    // The snapshot may be the last owner of these nodes, so free them incrementally.
                     garbage.push_large(parts.into_body());
                 }
             },
@@ -234,13 +247,14 @@ impl Snapshot {
         let i = self.next;
         self.next += 1;
         if !core::mem::replace(&mut self.is_written[i], true) {
-            // Nothing else waits, or it would have come first.
+            // Writing directly to `out` is safe: the caller has drained `ahead`.
             let rest = self.write(i, databases, out);
             rest.into_iter().for_each(|part| self.push(part));
         }
     }
 
-    /// Appends the block of a slot, if it has keys, up to its first large collection; returns the rest.
+    /// Appends the block of slot `i`, if it has keys, up to the first large collection that is deferred. Returns the
+    /// remainder.
     fn write(&mut self, i: usize, databases: &Databases, out: &mut Vec<u8>) -> Vec<Part> {
         let live = databases
             .iter()
@@ -254,12 +268,14 @@ impl Snapshot {
         if records.is_empty() {
             return Vec::new();
         }
+        // Sort, so that the bytes do not depend on this replica's table layout.
         records.sort_unstable_by(|(a, x), (b, y)| a.cmp(b).then_with(|| x.name().cmp(&y.name())));
         out.extend_from_slice(&(self.first + i as u16).to_le_bytes());
         out.extend_from_slice(&(records.len() as u32).to_le_bytes());
         self.keys += records.len() as u64;
         let mut rest = Vec::new();
         for (_, named @ NamedRecord { database, record }) in records {
+            // Records after a deferred collection must be deferred too, to stay in order.
             let out = match rest.last_mut() {
                 Some(Part::Bytes(bytes)) => bytes,
                 _ => &mut *out,
@@ -303,7 +319,7 @@ impl Snapshot {
 }
 
 impl Part {
-    /// Bytes that it has in memory of its own.
+    /// Bytes of memory that the part holds. A large collection shares its nodes, and counts as 0.
     fn bytes_len(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
@@ -312,7 +328,7 @@ impl Part {
     }
 }
 
-/// Writes a record; of one that is large all before its stamp.
+/// Serialises a record. For a large collection, it stops before the stamp.
 fn write_record(named: NamedRecord<'_>, out: &mut Vec<u8>) {
     let (name, record, expiry) = (named.name(), named.record, named.record.expires_at_ms());
     let value = if record.is_large() { &[][..] } else { record.stored() };

@@ -1,20 +1,22 @@
-//! Commands that take long run in several turns, so that they hold nobody up.
+//! Runs long commands over several turns of the worker, so that they do not stall other clients.
 //!
-//! The part of a command that grows with a collection is written once, as an `async` closure that counts its work with a
-//! [`Pace`]. There is no executor and no waker: `await` only marks where it can stop. When the work is short, the closure runs at
-//! once, on what the store has, and allocates nothing. Else it becomes a [`Task`], which has its own roots of the trees and its
-//! own copy of the arguments, and does one slice with each [`Task::resume`].
+//! The part of a command that grows with a collection is written once, as an `async` closure that counts its work with
+//! a [`Pace`]. There is no executor and no waker: `await` only marks where the closure can pause. If the work is short,
+//! the closure runs to completion at once, directly on the store and without allocating. Otherwise it becomes a
+//! [`Task`], which holds its own roots of the trees and a copy of the arguments, and does one slice of work per
+//! [`Task::resume`].
 //!
 //! | the command | calls | and its task |
 //! | --- | --- | --- |
-//! | reads values | [`Reader::walk`](crate::keyspace::Reader::walk) | sees them as they were, whatever is written meanwhile |
-//! | makes a value of others | [`Store::compute`] | stores it in its last turn |
-//! | changes a collection | [`Store::edit_in_turns`] | changes a copy, which takes the original's place in its last turn |
-//! | changes streams | [`Store::edit_streams_in_turns`] | does the same with each |
+//! | reads values | [`Reader::walk`](crate::keyspace::Reader::walk) | sees them as they were at its start, whatever is written meanwhile |
+//! | derives a value from others | [`Store::compute`] | stores the result in its last turn |
+//! | changes a collection | [`Store::edit_in_turns`] | changes a copy, which replaces the original in its last turn |
+//! | changes streams | [`Store::edit_streams_in_turns`] | changes copies, which replace the originals in its last turn |
 //!
 //! # Invariants
-//! - Between two turns the store holds nothing half done.
-//! - Where a command stops changes neither its reply, its result nor its [work](Store::work), so replicas need not agree on that.
+//! - Between two turns, the store holds no partial result.
+//! - Where a command pauses affects neither its reply, its result nor its [work](Store::work), so replicas may slice it
+//!   differently.
 
 mod inputs;
 mod pace;
@@ -48,36 +50,37 @@ pub(crate) use pace::{
     BYTES_PER_STEP, CHANGE, LOOKUP, PARSED_BYTES_PER_STEP, Pace, Pause, SEARCH, SPLIT, WRITE,
 };
 
-/// Work of up to so many turns is done at once: a task costs copies, and turns of the worker.
+/// Work of up to this many turns is done at once, because a task costs copies and extra turns of the worker.
 const TURNS_AT_ONCE: usize = 16;
 
-/// Steps of work for which one leaf of garbage is freed: nobody builds leaves faster than they go.
+/// One leaf of garbage is freed per this many steps of work, so no command can create leaves faster than they are
+/// freed.
 const STEPS_PER_FREED_LEAF: usize = CHANGE / 2;
 
-/// What is left of a command that was not refused; `None`: its reply is written.
+/// The outcome of starting a command: `Ok(None)` if its reply has been written, or a task that will produce the reply.
 pub(crate) type Started = Result<Option<Task>, CommandError>;
 
-/// A command that needs more turns.
+/// A command that needs more turns to finish.
 #[must_use]
 pub struct Task {
     future: Pin<Box<dyn Future<Output = Vec<u8>>>>,
-    /// A future cannot borrow what is somebody else's between two turns. So the store is moved here for a turn, in exchange
-    /// for an empty one.
+    /// The future cannot borrow the store, which others use between turns. Instead, the store is swapped in here for
+    /// the duration of a turn, in exchange for an empty one.
     lent: Rc<RefCell<Store>>,
     steps: usize,
     needs_keyspace: bool,
 }
 
-/// What a command works with.
+/// The context in which the closure of a command runs.
 pub(crate) struct Call<'a> {
-    /// The arguments that it handed in.
+    /// The arguments that the command passed along with its closure.
     pub(crate) args: &'a [&'a [u8]],
-    /// What is written here is taken back when the command is refused.
+    /// The reply. Whatever was written here is discarded if the command fails.
     pub(crate) reply: ReplyWriter<'a>,
     pub(crate) pace: Pace,
-    /// What is to be freed little by little.
+    /// Collections that the command has discarded, to be freed incrementally.
     pub(crate) garbage: Vec<Body>,
-    /// Where its reply begins.
+    /// Offset at which this command's reply starts.
     pub(crate) start: usize,
 }
 
@@ -106,7 +109,8 @@ impl Task {
         Self { future: Box::pin(future), lent, steps, needs_keyspace: true }
     }
 
-    /// One that calls `slice` in each turn, until that returns the reply. Nothing else may be applied meanwhile.
+    /// Creates a task that calls `slice` once per turn until it returns the reply. Nothing else may be applied
+    /// meanwhile.
     pub fn from_slices(steps: usize, mut slice: impl FnMut(&mut Store) -> Option<Vec<u8>> + 'static) -> Self {
         let lent = Rc::new(RefCell::new(Store::new(0, 0)));
         let store = Rc::clone(&lent);
@@ -115,10 +119,10 @@ impl Task {
         Self { future: Box::pin(future), lent, steps, needs_keyspace: true }
     }
 
-    /// Does the work of one turn, on the store that began it. Returns the reply when that was the last one.
+    /// Does one turn of work. `store` must be the store that started the task. Returns the reply after the last turn.
     ///
     /// # Panics
-    /// When it is done already.
+    /// If the task has already finished.
     pub fn resume(&mut self, store: &mut Store) -> Option<Vec<u8>> {
         store.count_spent(self.steps);
         store.free_garbage(self.steps);
@@ -128,7 +132,8 @@ impl Task {
         reply
     }
 
-    /// Whether nothing may be applied until it is done: it writes, or looks for keys as it goes.
+    /// Whether nothing may be applied until the task has finished, because it writes or looks up further keys as it
+    /// runs.
     pub fn needs_keyspace(&self) -> bool {
         self.needs_keyspace
     }
@@ -168,15 +173,16 @@ pub(crate) fn at_once<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl Store {
-    /// Frees as much garbage as so many steps of work may have made.
+    /// Frees as much garbage as `steps` steps of work can have created.
     fn free_garbage(&mut self, steps: usize) {
         self.garbage.step(steps.div_ceil(STEPS_PER_FREED_LEAF));
     }
 
-    /// As [`Store::edit`], for a change that may take long: about as many steps as `cost` says.
+    /// Like [`Store::edit`], for a change that may take long. `cost` estimates its steps, and decides whether it
+    /// becomes a task.
     ///
     /// # Errors
-    /// As there.
+    /// The key holds another type, or `change` failed.
     #[inline]
     pub(crate) fn edit_in_turns<C: Collection + 'static>(
         &mut self,
@@ -188,6 +194,7 @@ impl Store {
     ) -> Started {
         let steps_max = self.steps.saturating_mul(TURNS_AT_ONCE);
         let mut call = Call::new(args, reply, Pace::UNLIMITED);
+        // If the change is long, this pass only opens the collection and hands the closure back unused.
         let long = self.edit_with(place, key, Pass::First, |collection: &mut C| {
             match steps_max < cost(collection) {
                 true => Ok(Some(change)),
@@ -200,6 +207,8 @@ impl Store {
         Ok(long.map(|change| self.edit_later((place, key), args, reply.protocol(), change)))
     }
 
+    /// Creates a task that changes a copy of the collection, and swaps it in at the end. A snapshot between two turns
+    /// thus never sees a partial change.
     #[cold]
     fn edit_later<C: Collection + 'static>(
         &self,

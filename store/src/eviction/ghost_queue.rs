@@ -1,21 +1,21 @@
-//! Keys that were evicted a while ago, by some bits of their hashes.
+//! The ghost queue of S3-FIFO: fingerprints of recently evicted keys.
 
-/// Fewest cells.
+/// Minimum number of cells.
 const LEN_MIN: usize = 64;
 
-/// A table of fingerprints. One that comes to the place of another takes it, so that a table with a place for each key in the
-/// store forgets after about as many evictions, some sooner and some later.
+/// A table of one-byte fingerprints, in which a new one overwrites whatever is in its cell. With one cell per key of
+/// the store, it forgets a key after about as many evictions as the store has keys.
 #[derive(Debug, Default)]
 pub(super) struct GhostQueue(Vec<u8>);
 
 impl GhostQueue {
-    /// Remembers a key of a store of so many.
+    /// Remembers an evicted key. `keys` is the size of the store, to which the table grows.
     pub(super) fn insert(&mut self, hash: u64, keys: usize) {
         while self.0.len() < keys.max(LEN_MIN) {
             if self.0.is_empty() {
                 self.0 = vec![0; LEN_MIN];
             } else {
-                // A key is looked for by one bit more of its hash: at either place.
+                // The index gains one bit of the hash, so each fingerprint must be present in both halves.
                 self.0.extend_from_within(..);
             }
         }
@@ -36,7 +36,7 @@ impl GhostQueue {
     }
 }
 
-/// The bits of a hash that are kept; never 0.
+/// The bits of a hash that are stored. Never 0, which marks an empty cell.
 fn fingerprint(hash: u64) -> u8 {
     ((hash >> 56) as u8).max(1)
 }
@@ -60,7 +60,7 @@ mod tests {
         assert!(900 < known(&mut copy, &hashes[9000..]) * 2, "of the last ones more than half");
         assert_eq!(known(&mut copy, &hashes[9000..]), 0, "each is forgotten when it was asked for");
         assert!(known(&mut copy, &hashes[..5000]) < 100);
-        // It grows without forgetting any.
+        // The table grows without forgetting any key.
         let before = known(&mut GhostQueue(ghosts.0.clone()), &hashes);
         ghosts.insert(hashes[9999], 5000);
         assert_eq!(ghosts.0.len(), 8192);

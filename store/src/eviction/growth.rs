@@ -1,4 +1,5 @@
-//! How much a command may make the keyspace grow: what a leader makes room for before it proposes one.
+//! Bounds how much a command can grow the keyspace, so that the leader can evict enough keys before it proposes the
+//! command.
 
 use ringfort_rdb::Value;
 use ringfort_resp::{Command, level};
@@ -20,39 +21,40 @@ use crate::{
     },
 };
 
-/// Longest text of an integer that INCR and its kin write, bytes.
+/// Maximum length of the integer that INCR and related commands write, in bytes.
 const NUMBER_BYTES_MAX: u64 = 20;
-/// Longest text of any number that INCRBYFLOAT writes.
+/// Maximum length of the number that INCRBYFLOAT writes, in bytes.
 const FLOAT_BYTES_MAX: usize = 5000;
-/// Most that it adds to the digits of two numbers: a carry, a point and what stands behind it.
+/// Maximum bytes that INCRBYFLOAT adds to the longer operand: a carry, a decimal point and the decimals.
 const FRACTION_BYTES_MAX: usize = 20;
-/// Most that an element costs beside its text, compact or large.
+/// Maximum overhead of an element beyond its text, in a compact or large collection.
 const ELEMENT_BYTES_MAX: u64 = 16;
-/// The same of an element of a list, beside its bytes as they are encoded.
+/// Maximum overhead of a list element beyond its encoded bytes.
 const ITEM_BYTES_MAX: u64 = 2;
-/// The same of a score or a member, beside its text twice.
+/// Maximum overhead of a score or member of a sorted set, beyond twice its text.
 const SCORED_BYTES_MAX: u64 = 24;
-/// Entries of a range that are walked over to tell its size.
+/// The size of a range is computed exactly if it has at most this many entries, and estimated otherwise.
 const WALKED_MAX: usize = 1000;
-/// Bytes of the entries of a payload that are read to tell its size.
+/// Bytes of a RESTORE payload's entries that are read to estimate its size.
 pub(crate) const SAMPLE_BYTES: u64 = 128 << 10;
-/// Most that a collection costs beside its record and elements.
+/// Maximum overhead of a collection beyond its record and elements.
 pub(crate) const COLLECTION_BYTES_MAX: u64 = 128;
 
 impl Store {
-    /// Most logical bytes by which a command makes the keyspace grow, as far as its arguments and the present keys tell.
-    /// Only an estimate for a RESTORE of many entries, a part of a large collection, and what SORT finds by GET.
+    /// An upper bound on the logical bytes by which a command grows database 0, given its arguments and the current
+    /// keys. It is only an estimate for RESTORE of many entries, for a part of a large collection, and for what SORT
+    /// finds with GET.
     pub fn growth_max(&self, command: Command, args: &[&[u8]]) -> u64 {
         self.growth_max_in(0, command, args)
     }
 
-    /// The same in any database.
+    /// Like [`Store::growth_max`], in any database.
     pub fn growth_max_in(&self, database: u8, command: Command, args: &[&[u8]]) -> u64 {
         Estimator { store: self, database }.growth_max(command, args)
     }
 }
 
-/// Tells growth by the keys of one database.
+/// Computes growth bounds against the keys of one database.
 struct Estimator<'a> {
     store: &'a Store,
     database: u8,
@@ -60,6 +62,7 @@ struct Estimator<'a> {
 
 impl Estimator<'_> {
     fn growth_max(&self, command: Command, args: &[&[u8]]) -> u64 {
+        // The growth of a string key, given its new length as a function of the old one.
         let pair = |key: &[u8], value_len: &dyn Fn(u64) -> u64| {
             let old = self.record_of(key);
             let (old_bytes, old_value_len) =
@@ -67,7 +70,7 @@ impl Estimator<'_> {
             let overhead = LOGICAL_OVERHEAD_BYTES + LOGICAL_EXPIRY_BYTES;
             let new_value_len = value_len(old_value_len);
             if new_value_len > VALUE_BYTES_MAX as u64 {
-                return 0; // it will be refused
+                return 0; // the command will be refused
             }
             (overhead + key.len() as u64 + new_value_len).saturating_sub(old_bytes)
         };
@@ -106,7 +109,7 @@ impl Estimator<'_> {
                 let Ok(options) = CopyOptions::parse(options, self.database, level::NEWEST) else { return 0 };
                 self.sources_growth_max(&[source], Name { key, database: options.database })
             }
-            // A guess: the next entry makes up for what a script adds beyond its arguments.
+            // Only a guess. If a script adds more than its arguments, eviction catches up with the next entry.
             (_, [_, _, rest @ ..]) if command.is_script() => {
                 rest.iter().map(|arg| len(arg) + LOGICAL_OVERHEAD_BYTES).sum()
             }
@@ -124,7 +127,7 @@ impl Estimator<'_> {
             ) => stream::growth_max(self.store, self.database, command, args),
             (Command::Move | Command::SwapDb, _) => 0,
             (Command::SUnionStore, [target, sources @ ..]) => self.joined_growth_max(sources, target),
-            // The result is a part of the smallest source, or of the first one.
+            // An intersection is a subset of its smallest source, and a difference of its first source.
             (Command::SInterStore, [target, sources @ ..]) => {
                 let bytes = |key: &&&[u8]| self.record_of(key).map_or(0, Record::logical_bytes);
                 let smallest = sources.iter().min_by_key(bytes);
@@ -202,7 +205,7 @@ impl Estimator<'_> {
                     each.saturating_mul(query.gets.len() as u64).min(each.max(MADE_BYTES_MAX as u64)),
                 )
             }
-            // It will be refused.
+            // Without REPLACE, RESTORE is refused for a key that exists and cannot expire first.
             (Command::Restore, [key, _, _])
                 if self
                     .record_of(key)
@@ -231,7 +234,7 @@ impl Estimator<'_> {
             (Command::Rename | Command::RenameNx, [source, target]) => {
                 self.record_of(source).map_or(0, |_| len(target).saturating_sub(len(source)))
             }
-            // An expiry at most.
+            // Any other command adds at most an expiry.
             (_, [key, ..]) => {
                 let key = self.record_of(key).filter(|record| record.expires_at_ms().is_none());
                 key.map_or(0, |_| LOGICAL_EXPIRY_BYTES)
@@ -240,13 +243,13 @@ impl Estimator<'_> {
         }
     }
 
-    /// The same where `target` comes to hold the members of these sets, or some of them.
+    /// Growth bound for storing some or all members of the sets `sources` in `target`.
     fn joined_growth_max(&self, sources: &[&[u8]], target: &[u8]) -> u64 {
         let target = Name { key: target, database: self.database };
         self.sources_growth_max(sources, target) + self.joining_growth_max(sources)
     }
 
-    /// The same where `target` comes to hold no more than what all of these keys hold.
+    /// Growth bound for storing in `target` no more than the `sources` hold together.
     fn sources_growth_max(&self, sources: &[&[u8]], target: Name<'_>) -> u64 {
         let bytes = |key: &[u8]| self.record_of(key).map(Record::logical_bytes);
         let stored: u64 = sources.iter().filter_map(|key| bytes(key)).sum();
@@ -257,7 +260,7 @@ impl Estimator<'_> {
         new_bytes.saturating_sub(self.store.record_of(target).map_or(0, Record::logical_bytes))
     }
 
-    /// The same where the fields among these words get an expiry, which makes their hash large.
+    /// Growth bound for giving an expiry to the fields among `words`, which also makes the hash large.
     fn expiries_growth_max(&self, key: &[u8], words: &[&[u8]]) -> u64 {
         let compact =
             self.record_of(key).and_then(|record| record.hash().ok()).filter(|hash| !hash.is_large());
@@ -266,7 +269,7 @@ impl Estimator<'_> {
         LOGICAL_TIMED_BYTES + grown + added
     }
 
-    /// What more it costs when the members of compact sets come into a large one.
+    /// The extra bytes that members of compact sets need once they are in a large set.
     fn joining_growth_max(&self, sources: &[&[u8]]) -> u64 {
         let compact = |key: &&[u8]| self.record_of(key).filter(|record| !record.is_large())?.set().ok();
         let members: usize = sources.iter().filter_map(compact).map(Set::len).sum();
@@ -277,7 +280,7 @@ impl Estimator<'_> {
         COLLECTION_BYTES_MAX + members as u64 * ELEMENT_BYTES_MAX
     }
 
-    /// The growth by a search of places; `None`: it stores nothing.
+    /// Growth bound for a geo search that stores its result; `None` if it stores nothing.
     fn found_growth_max(&self, command: Command, args: &[&[u8]]) -> Option<u64> {
         let source = GeoQuery::source(command, args).ok()?;
         let set = self.record_of(source)?.sorted_set().ok()?;
@@ -288,7 +291,7 @@ impl Estimator<'_> {
         ))
     }
 
-    /// Most bytes of a sorted set of all that a key holds.
+    /// An upper bound on the bytes of a sorted set with all members of this key.
     fn scored_bytes_max(&self, key: &[u8]) -> u64 {
         let Some(record) = self.record_of(key) else { return 0 };
         let set = record.set().map(|set| (set.len(), set.bytes_len()));
@@ -297,7 +300,7 @@ impl Estimator<'_> {
         scored_entry_bytes(len, bytes)
     }
 
-    /// The same where `target` comes to hold a collection whose entries have at most so many bytes.
+    /// Growth bound for replacing `target` by a collection whose entries have at most `bytes`.
     fn replacing_growth_max(&self, target: &[u8], bytes: u64) -> u64 {
         if bytes == 0 {
             return 0;
@@ -307,12 +310,12 @@ impl Estimator<'_> {
         new_bytes.saturating_sub(old_bytes)
     }
 
-    /// The same where these elements, and maybe more that are none, come to the collection of a key.
+    /// Growth bound for adding `elements` to a key's collection. They may include arguments that are not elements.
     fn elements_growth_max(&self, key: &[u8], elements: &[&[u8]]) -> u64 {
         self.entries_growth_max(key, elements, false)
     }
 
-    /// The same; `is_scored`: they are scores and members of a sorted set.
+    /// Like [`Estimator::elements_growth_max`]. `is_scored`: the elements are scores and members of a sorted set.
     fn entries_growth_max(&self, key: &[u8], elements: &[&[u8]], is_scored: bool) -> u64 {
         let cost = |text: &&[u8]| match is_scored {
             true => 2 * text.len() as u64 + SCORED_BYTES_MAX,
@@ -330,11 +333,11 @@ impl Estimator<'_> {
             Kind::List => list.becomes_large(elements.iter().map(|text| text.len()).sum()),
             kind => self.store.thresholds().may_pass(kind, entries, elements),
         };
-        // What it has costs more when it becomes large.
+        // The existing entries take more room if the collection becomes large.
         let joins = entries != 0 && (is_long || may_pass);
         let again = if is_scored { scored.bytes_len() as u64 } else { 0 };
         let grown = if joins { COLLECTION_BYTES_MAX + entries as u64 * ELEMENT_BYTES_MAX + again } else { 0 };
-        // Where it has expired, another one is made.
+        // The key may expire before the command is applied, and a new collection is created then.
         added + if record.expires_at_ms().is_some() { grown.max(new_bytes) } else { grown }
     }
 
@@ -343,18 +346,20 @@ impl Estimator<'_> {
     }
 }
 
-/// Most bytes of so many members of a sorted set, which have so many as they are encoded, and of their scores: large, it has all
-/// of them twice.
+/// An upper bound on the size of `len` sorted set entries whose encoded members have `bytes` in total. A large sorted
+/// set stores each member and score twice.
 fn scored_entry_bytes(len: usize, bytes: usize) -> u64 {
     2 * (bytes + len * ENCODED_BYTES_MAX) as u64 + len as u64 * ELEMENT_BYTES_MAX
 }
 
-/// What `count` of `len` entries have of their bytes, generously: they may be the longer ones.
+/// Estimates the size of `count` out of `len` entries with `bytes` in total. It errs high, since they may be the longer
+/// ones.
 fn share(bytes: u64, count: usize, len: usize) -> u64 {
     bytes.min(SAMPLE_BYTES + 2 * bytes.div_ceil(len.max(1) as u64) * count as u64)
 }
 
-/// Most bytes of the entries of a payload, and of an expiry. Of a long one the first entries stand for the rest.
+/// An upper bound on the bytes of a RESTORE payload's entries and expiry. For a long payload it is extrapolated from
+/// the first entries.
 fn restored_bytes(payload: &[u8]) -> u64 {
     let Ok(mut parts) = open_payload(payload) else { return 0 };
     let cost = |text: &[u8]| Element::new(text).encoded_len();
@@ -378,14 +383,14 @@ fn restored_bytes(payload: &[u8]) -> u64 {
             Ok(Value::SortedSet(set)) => {
                 set.iter().map(|(member, _)| scored_entry_bytes(1, cost(member))).sum()
             }
-            Ok(Value::Stream(_)) | Err(_) => return 0, // it will be refused
+            Ok(Value::Stream(_)) | Err(_) => return 0, // the command will be refused
         };
     }
     let read = (payload.len() - parts.bytes_left()) as u64;
     LOGICAL_EXPIRY_BYTES + (bytes * payload.len() as u64 / read).min(MADE_BYTES_MAX as u64)
 }
 
-/// Most bytes of the text of a sum of two numbers. One with an exponent may have any number of digits.
+/// Maximum length of the text of the sum of two numbers. If either has an exponent, the sum may have any length.
 fn sum_len_max(a: &[u8], b: &[u8]) -> usize {
     let is_plain = |text: &[u8]| text.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-' | b'+'));
     if is_plain(a) && is_plain(b) { a.len().max(b.len()) + FRACTION_BYTES_MAX } else { FLOAT_BYTES_MAX }
@@ -434,7 +439,7 @@ mod tests {
             let grown = session.store.logical_bytes().saturating_sub(before);
             assert!(grown <= bound && bound <= grown + 60, "{line}: {grown} of {bound}");
         }
-        // Nobody gives way to what will be refused.
+        // No key may be evicted for a command that will be refused.
         for (offset, patch) in [(i64::MAX, "x"), (i64::MAX, ""), (VALUE_BYTES_MAX as i64, "x")] {
             let args = [&b"k"[..], &offset.to_string().into_bytes(), patch.as_bytes()];
             let bound = session.store.growth_max(Command::SetRange, &args);

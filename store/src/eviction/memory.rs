@@ -1,4 +1,4 @@
-//! `maxmemory` of one partition: the limit, and how each record's use is remembered.
+//! `maxmemory` for one partition: the limit, the policy, and the usage mark with which each record tracks its accesses.
 
 use core::cell::Cell;
 
@@ -7,44 +7,45 @@ use crate::Thresholds;
 /// Highest value of `maxmemory-samples` that has an effect.
 pub(crate) const SAMPLES_MAX: u32 = 64;
 
-/// Set in the mark of a record that eviction has not judged yet.
+/// Set in the usage mark of a record that entered the small queue and has not been promoted yet.
 const NEW: u32 = 1 << 31;
-/// The count of uses since eviction looked last, in a mark: its unit, and its highest value.
+/// One use, in the mark's count of uses since eviction last examined the record.
 const USE: u32 = 1 << 29;
+/// The value at which that count of uses saturates.
 pub(crate) const USES_MAX: u32 = 3;
-/// What is left of a mark for the time of the last use.
+/// Mask of the mark's bits that hold the time of the last use, or Redis's LFU data.
 const TIME: u32 = USE - 1;
-/// The count of uses of a new record under an LFU policy, so that it is not the first to go.
+/// Initial LFU counter of a record, so that a new key is not the first to be evicted.
 const LFU_NEW: u32 = 5;
-/// The highest count of uses.
+/// Maximum value of the LFU counter.
 pub(crate) const LFU_MAX: u32 = 255;
 const MINUTE_MS: u64 = 60_000;
 
-/// What becomes of a partition that is full: Redis's `maxmemory-policy`. The numbers are part of the log format.
+/// What happens when a partition is full: Redis's `maxmemory-policy`. The numbers are part of the log format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Policy {
     /// Commands that may need memory are refused.
     #[default]
     NoEviction = 0,
-    /// The key used longest ago goes.
+    /// Evicts the least recently used key.
     AllKeysLru = 1,
-    /// The key used least often goes.
+    /// Evicts the least frequently used key.
     AllKeysLfu = 2,
-    /// Any key goes.
+    /// Evicts a random key.
     AllKeysRandom = 3,
-    /// Of the keys that expire, the one used longest ago goes.
+    /// Evicts the least recently used of the keys with an expiry.
     VolatileLru = 4,
-    /// Of the keys that expire, the one used least often goes.
+    /// Evicts the least frequently used of the keys with an expiry.
     VolatileLfu = 5,
-    /// Any key that expires goes.
+    /// Evicts a random key with an expiry.
     VolatileRandom = 6,
-    /// The key that expires first goes.
+    /// Evicts the key that expires first.
     VolatileTtl = 7,
 }
 
 impl Policy {
-    /// Every policy under its name, in Redis's order.
+    /// Every policy with its name, in Redis's order.
     pub const ALL: [(&'static str, Self); 8] = [
         ("volatile-lru", Self::VolatileLru),
         ("volatile-lfu", Self::VolatileLfu),
@@ -56,12 +57,12 @@ impl Policy {
         ("noeviction", Self::NoEviction),
     ];
 
-    /// The policy of a name, in any case.
+    /// Looks up a policy by name, ignoring case.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, policy)| *policy)
     }
 
-    /// Its name.
+    /// The policy's name, as in `maxmemory-policy`.
     pub fn name(self) -> &'static str {
         Self::ALL.iter().find(|(_, policy)| *policy == self).map_or("", |(name, _)| name)
     }
@@ -71,36 +72,37 @@ impl Policy {
         self != Self::NoEviction
     }
 
-    /// Whether only keys that expire may go.
+    /// Whether only keys with an expiry may be evicted.
     pub fn is_volatile(self) -> bool {
         matches!(self, Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl)
     }
 
-    /// Whether uses are counted in place of remembering the last one.
+    /// Whether the policy goes by the frequency of use instead of the last use.
     pub fn is_lfu(self) -> bool {
         matches!(self, Self::AllKeysLfu | Self::VolatileLfu)
     }
 }
 
-/// How much a partition may hold and what happens beyond: replicated state, so that every replica judges a command alike.
+/// A partition's memory limit and eviction settings. They are replicated, so that all replicas accept or refuse a
+/// command alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryLimit {
-    /// Most logical bytes; 0 = no limit.
+    /// Maximum logical bytes; 0 means no limit.
     pub quota_bytes: u64,
-    /// What happens beyond.
+    /// What happens when the quota is exceeded.
     pub policy: Policy,
-    /// How many records are looked at for one victim at most: 16 times as many; above 64 it has no effect.
+    /// `maxmemory-samples`: at most 16 times this many records are examined per victim. Values above 64 act as 64.
     pub samples: u32,
-    /// How much slower a count of uses grows the higher it is.
+    /// `lfu-log-factor`: the higher it is, the more uses it takes to increment a high LFU counter.
     pub lfu_log_factor: u32,
-    /// Minutes after which a count of uses falls by one; 0 = never.
+    /// `lfu-decay-time`: minutes without use after which an LFU counter is decremented; 0 means never.
     pub lfu_decay_min: u32,
-    /// Up to where collections take little room.
+    /// The sizes up to which collections use the compact encoding.
     pub thresholds: Thresholds,
 }
 
 impl Default for MemoryLimit {
-    /// No limit, and Redis's values for the rest.
+    /// No limit, and Redis's defaults for the other settings.
     fn default() -> Self {
         Self {
             quota_bytes: 0,
@@ -114,7 +116,7 @@ impl Default for MemoryLimit {
 }
 
 impl MemoryLimit {
-    /// Whether eviction judges a new record by its uses, with this expiry.
+    /// Whether a new record with this expiry enters the small queue, which only LRU and LFU policies with a quota use.
     pub(crate) fn judges(&self, expires_at_ms: Option<u64>) -> bool {
         self.quota_bytes != 0
             && match self.policy {
@@ -126,9 +128,12 @@ impl MemoryLimit {
             }
     }
 
-    /// Its encoding, little endian: quota (8), policy (1), samples (4), LFU log factor (4), LFU decay time (4); then, unless they
-    /// are the defaults, as below [`level::COLLECTIONS`](ringfort_resp::level::COLLECTIONS) they always are, the thresholds
-    /// (4 each); those of sorted sets, which are the last two, only when they are others than the defaults.
+    /// Encodes the limit, little endian: quota (8 bytes), policy (1), samples (4), LFU log factor (4), LFU decay time
+    /// (4).
+    ///
+    /// The thresholds follow (4 bytes each) unless all have their defaults, as they always do below
+    /// [`level::COLLECTIONS`](ringfort_resp::level::COLLECTIONS). The last two, for sorted sets, are written only if
+    /// they differ from their defaults.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = self.quota_bytes.to_le_bytes().to_vec();
         bytes.push(self.policy as u8);
@@ -142,7 +147,7 @@ impl MemoryLimit {
         bytes
     }
 
-    /// Reads it; `None` when it is malformed.
+    /// Decodes what [`MemoryLimit::encode`] wrote; `None` if it is malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (quota, rest) = bytes.split_first_chunk()?;
         let (policy, words) = rest.split_first()?;
@@ -168,26 +173,26 @@ impl MemoryLimit {
     }
 }
 
-/// How the use of records is remembered: 32 bits in each, which belong to this replica alone. They never reach a reply to
-/// a write, a digest or a snapshot.
+/// Computes usage marks. Each record has a mark of 32 bits, which is local to this replica: it never affects the reply
+/// to a write, a digest or a snapshot.
 ///
-/// | bits | under an LFU policy | else |
+/// | bits | under an LFU policy | otherwise |
 /// | --- | --- | --- |
-/// | 31 | eviction has not judged the record yet | the same |
-/// | 29, 30 | uses since eviction looked last, up to 3 | the same |
+/// | 31 | the record has not been promoted from the small queue | the same |
+/// | 29, 30 | uses since eviction last examined it, up to 3 | the same |
 /// | 24 to 28 | unused | time of the last use, seconds (29 bits, they wrap in 17 years) |
 /// | 8 to 23 | minutes of the last use (they wrap), as in Redis | |
 /// | 0 to 7 | logarithmic count of uses, as in Redis | |
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     pub(crate) limit: MemoryLimit,
-    /// Time of the entry that is being applied.
+    /// Log time of the entry that is being applied.
     pub(crate) log_time_ms: u64,
     random: Cell<u64>,
 }
 
 impl Usage {
-    /// A random number of this replica's own.
+    /// A random number from this replica's local generator. It must not affect replicated state.
     pub(crate) fn random(&self) -> u64 {
         let mut random = self.random.get();
         let drawn = next_random(&mut random);
@@ -195,7 +200,7 @@ impl Usage {
         drawn
     }
 
-    /// The mark of a new record; `is_new`: eviction is to judge it.
+    /// The usage mark of a new record. `is_new`: the record enters the small queue.
     pub(crate) fn new_mark(&self, is_new: bool) -> u32 {
         let time = if self.limit.policy.is_lfu() {
             lfu(self.log_time_ms, LFU_NEW)
@@ -205,13 +210,13 @@ impl Usage {
         time | if is_new { NEW } else { 0 }
     }
 
-    /// The mark of a record with the mark `old` after one more use.
+    /// Returns the mark `old` updated for one more use.
     pub(crate) fn used_mark(&self, old: u32, now_ms: u64) -> u32 {
         let uses = (uses(old) + 1).min(USES_MAX) * USE;
         (old & NEW) | uses | self.used_time(old, now_ms)
     }
 
-    /// The mark `old` of a record that was restored with an idle time or a count of uses. The policy heeds one of them.
+    /// Returns the mark `old` updated with the IDLETIME or FREQ of a RESTORE. The policy decides which of them applies.
     pub(crate) fn restored_mark(&self, old: u32, idle_s: Option<u64>, count: Option<u8>) -> u32 {
         let time = match self.limit.policy.is_lfu() {
             true => lfu(self.log_time_ms, count.map_or(LFU_NEW, u32::from)),
@@ -229,13 +234,13 @@ impl Usage {
         }
         let count = self.lfu_count(old, now_ms);
         let draw = self.random();
-        // One use in (count above new) x factor + 1 counts.
+        // As in Redis, a use increments the counter with probability 1 / ((count - LFU_NEW) * factor + 1).
         let odds = u64::from(count.saturating_sub(LFU_NEW)) * u64::from(self.limit.lfu_log_factor) + 1;
         let is_counted = count < LFU_MAX && draw.is_multiple_of(odds);
         lfu(now_ms, count + u32::from(is_counted))
     }
 
-    /// The count of uses in a mark, less what time has taken off.
+    /// The LFU counter in a mark, after decay.
     pub(crate) fn lfu_count(&self, mark: u32, now_ms: u64) -> u32 {
         let minutes = minutes(now_ms).wrapping_sub(mark >> 8) & 0xffff;
         let decay = minutes.checked_div(self.limit.lfu_decay_min).unwrap_or(0);
@@ -243,28 +248,28 @@ impl Usage {
     }
 }
 
-/// Seconds since a record with this mark was used; 0 when it was used by a clock ahead of ours.
+/// Seconds since the last use that a mark records; 0 if that use was stamped by a clock that is ahead of ours.
 pub(crate) fn idle_seconds(mark: u32, now_ms: u64) -> u32 {
     let seconds = used_at(now_ms).wrapping_sub(mark) & TIME;
     if seconds <= TIME / 2 { seconds } else { 0 }
 }
 
-/// Whether eviction has not judged a record with this mark yet.
+/// Whether a record with this mark has yet to be promoted from the small queue.
 pub(crate) fn is_new(mark: u32) -> bool {
     mark & NEW != 0
 }
 
-/// Uses of a record with this mark since eviction looked last.
+/// The uses that a mark has counted since eviction last examined its record.
 pub(crate) fn uses(mark: u32) -> u32 {
     mark / USE % (USES_MAX + 1)
 }
 
-/// The mark `old` after eviction has judged the record, with this count of uses.
+/// Returns the mark `old` after eviction has examined the record: it is in the main set, with `uses` uses.
 pub(crate) fn judged_mark(old: u32, uses: u32) -> u32 {
     (old & TIME) | (uses * USE)
 }
 
-/// The next number of a sequence (SplitMix64).
+/// Advances a SplitMix64 generator, and returns its next number.
 pub(crate) fn next_random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *state;

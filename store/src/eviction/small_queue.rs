@@ -1,26 +1,27 @@
-//! Keys that eviction has not judged yet, in the order in which they came.
+//! The small queue of S3-FIFO: recently added keys, in order of insertion.
 
 use std::collections::VecDeque;
 
 use crate::keyspace::KeyPlace;
 
-/// One part in so many of all keys is new at most; those before are judged with the rest.
+/// The queue keeps at most the number of keys divided by this. Older entries are dropped, which leaves their keys to
+/// the clock hand.
 const KEPT: usize = 8;
-/// But so many are kept in any case.
+/// Entries that are kept however few keys there are.
 const KEPT_MIN: usize = 64;
-/// Most that one push drops: memory of keys that are gone is given up little by little.
+/// Maximum number of entries that one push drops, so that the queue shrinks gradually after keys are deleted.
 const DROPPED_MAX: usize = 2;
 
-/// The places of the last keys that were added, 8 bytes each. Some may be gone, or have been added again.
+/// The packed places of the most recently added keys, 8 bytes each. A key may since have been deleted or added again.
 #[derive(Debug, Default)]
 pub(crate) struct SmallQueue {
     places: VecDeque<u64>,
-    /// Number of the first one.
+    /// Sequence number of the first entry.
     first: u64,
 }
 
 impl SmallQueue {
-    /// Adds a key to `keys` others.
+    /// Appends a key. `keys` is the number of evictable keys, which limits the queue's length.
     pub(crate) fn push(&mut self, place: KeyPlace, keys: usize) {
         let kept = (keys / KEPT).max(KEPT_MIN);
         for _ in 0..DROPPED_MAX.min((self.places.len() + 1).saturating_sub(kept)) {
@@ -28,30 +29,31 @@ impl SmallQueue {
             self.first += 1;
         }
         if self.places.len() == self.places.capacity() {
-            // Not twice as much: there are few left over, and little is copied at once.
+            // Grow by an eighth instead of doubling, so that little capacity is left unused.
             self.places.reserve_exact(self.places.len() / 8 + KEPT_MIN);
         }
         self.places.push_back(place.packed());
     }
 
-    /// Forgets all.
+    /// Drops all entries. Sequence numbers continue.
     pub(crate) fn clear(&mut self) {
         self.first = self.end();
         self.places = VecDeque::new();
     }
 
-    /// The first one whose number is `from` or more: its number and its place.
+    /// The first entry with a sequence number of at least `from`, as its number and packed place.
     pub(crate) fn next(&self, from: u64) -> Option<(u64, u64)> {
         let number = self.start(from);
         self.places.get((number - self.first) as usize).map(|place| (number, *place))
     }
 
-    /// How many there are whose number is `from` or more.
+    /// Number of entries with a sequence number of at least `from`.
     pub(crate) fn len_from(&self, from: u64) -> usize {
         (self.end() - self.start(from)) as usize
     }
 
-    /// The first number from this one on. One that was not given yet is of the store that stood here before: it says nothing.
+    /// The first sequence number in the queue that is at least `from`. A `from` beyond the end belongs to a store that
+    /// this one has replaced, and is ignored.
     fn start(&self, from: u64) -> u64 {
         if self.end() < from { self.first } else { from.max(self.first) }
     }
@@ -80,7 +82,7 @@ mod tests {
         assert_eq!(small_queue.next(999), Some((999, place(999).packed())));
         assert_eq!((small_queue.next(1000), small_queue.len_from(1000)), (None, 0));
         assert_eq!(small_queue.len_from(1001), 100, "a number of another store");
-        // Fewer keys: two go for one that comes.
+        // With fewer keys, each push drops two entries.
         (0..10).for_each(|n| small_queue.push(place(n), 0));
         assert_eq!(small_queue.len_from(0), 90);
         small_queue.clear();

@@ -1,29 +1,30 @@
-//! Numbers of the x87's 80-bit format, which is what C's `long double` is on the machines Redis is known from.
+//! Software arithmetic in the x87's 80-bit format, which is C's `long double` on the x86 machines that Redis usually
+//! runs on.
 //!
-//! INCRBYFLOAT reads, adds and writes such numbers. Here all three are done in integers, rounded to the nearest and ties
-//! to even as the x87 does, so that every replica on every machine has the same bytes, and the same as Redis's.
+//! INCRBYFLOAT parses, adds and formats such numbers. All three steps use integer arithmetic here, and round to nearest
+//! with ties to even as the x87 does. Every replica on every CPU thus produces the same bytes as Redis.
 
 use core::cmp::Ordering;
 
 /// Bits of the significand.
 const BITS: u32 = 64;
-/// Exponent of the least bit of the smallest number: 2^-16445.
+/// Exponent of the lowest bit of the smallest number, 2^-16445.
 const EXPONENT_MIN: i32 = -16445;
-/// Exponent of the least bit of the largest numbers, which are below 2^16384.
+/// Exponent of the lowest bit of the largest numbers, which are below 2^16384.
 const EXPONENT_MAX: i32 = 16384 - BITS as i32;
-/// Longest text that is read, bytes (Redis: `MAX_LONG_DOUBLE_CHARS`, less the end of the C string).
+/// Maximum length of a text that is parsed, in bytes: Redis's `MAX_LONG_DOUBLE_CHARS` minus the terminating zero.
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
 /// Decimals that are written (Redis: `%.17Lf`).
 const DECIMALS: usize = 17;
-/// A decimal or binary exponent beyond this, either way, is as good as infinite for a text of `TEXT_BYTES_MAX`.
+/// Exponents are clamped to this magnitude. For a text of at most `TEXT_BYTES_MAX`, it is as good as infinite.
 const EXPONENT_CLAMP: i64 = 1 << 20;
 
-/// What a text says.
+/// A parsed number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Number {
     /// A number that the format can hold, rounded.
     Finite(Extended),
-    /// `inf` or `infinity` with a sign or none.
+    /// `inf` or `infinity`, with an optional sign.
     Infinite,
 }
 
@@ -39,8 +40,9 @@ pub(crate) struct Extended {
 }
 
 impl Number {
-    /// Reads a text as C's `strtold` does and Redis's `string2ld` allows: decimal or hexadecimal, the whole text, no blank
-    /// before it, no NaN, neither too large nor so small that it would be zero.
+    /// Parses a text as C's `strtold` does, with the restrictions of Redis's `string2ld`. The whole text must be a
+    /// decimal or hexadecimal number without leading blanks. Returns `None` for NaN, on overflow, and on underflow to
+    /// zero.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         if TEXT_BYTES_MAX < text.len() {
             return None;
@@ -61,8 +63,8 @@ impl Number {
     }
 }
 
-/// Steps of work to read a number from this text, or to write it as this text. Both compute with all its decimal places, those
-/// that an exponent stands for too, in a time that grows with their square.
+/// Steps of work to parse a number from this text, or to format one as this text. Both take time quadratic in the
+/// number of decimal places, including those that an exponent stands for.
 pub(crate) fn conversion_steps(text: &[u8]) -> usize {
     const SHORT_STEPS: usize = 24;
     if text.len() > TEXT_BYTES_MAX {
@@ -75,13 +77,13 @@ pub(crate) fn conversion_steps(text: &[u8]) -> usize {
 }
 
 impl Extended {
-    /// The number nearest to `significand * 2^exponent`; `None` when that is too large.
+    /// The number nearest to `significand * 2^exponent`; `None` on overflow.
     ///
-    /// For a number with more bits behind these, the last bit is set if any of those is: it then must not be one of the
-    /// first 66.
+    /// If the exact number has further bits, the caller sets the last bit when any of them is set (a sticky bit). That
+    /// bit must not be among the first 66.
     fn round(is_negative: bool, significand: u128, exponent: i32) -> Option<Self> {
         let len = u128::BITS - significand.leading_zeros();
-        // How many low bits fall away: those beyond the width, and those below the smallest number.
+        // The low bits to drop: those beyond the format's width, and those below the smallest number.
         let excess = len.cast_signed() - BITS.cast_signed();
         let dropped = excess.max(EXPONENT_MIN.saturating_sub(exponent));
         let (mut kept, mut exponent) = if dropped <= 0 {
@@ -99,6 +101,7 @@ impl Extended {
         } else {
             (0, EXPONENT_MIN)
         };
+        // Rounding up may carry into a 65th bit.
         if kept == 1 << BITS {
             kept >>= 1;
             exponent += 1;
@@ -109,12 +112,12 @@ impl Extended {
         (exponent <= EXPONENT_MAX).then_some(Self { is_negative, significand: kept as u64, exponent })
     }
 
-    /// The sum, rounded; `None` when it is too large.
+    /// The rounded sum; `None` on overflow.
     pub(crate) fn checked_add(self, other: Self) -> Option<Self> {
-        // The one with the larger exponent has its highest bit set, and so is the larger number.
+        // The operand with the larger exponent has its highest bit set, so it has the larger magnitude.
         let is_ordered = (other.exponent, other.significand) <= (self.exponent, self.significand);
         let (large, small) = if is_ordered { (self, other) } else { (other, self) };
-        // 62 bits below the larger one's last, one above its first for the carry.
+        // Keep 62 guard bits below the larger operand's last bit, and one bit above its first for the carry.
         const ROOM: u32 = 62;
         let distance = large.exponent.abs_diff(small.exponent);
         let large_bits = u128::from(large.significand) << ROOM;
@@ -124,16 +127,16 @@ impl Extended {
         let sum = if large.is_negative == small.is_negative {
             large_bits + shifted
         } else {
-            // What was shifted out is taken off as well: one less, and a rest again.
+            // The bits that were shifted out are subtracted too: borrow one, which again leaves a remainder.
             large_bits - shifted - u128::from(has_rest)
         };
-        // Far below the last bit that is kept, a rest only has to be there.
+        // Append a sticky bit. So far below the last kept bit, it matters only whether there is a remainder.
         let sum = sum << 1 | u128::from(has_rest);
         Self::round(large.is_negative, sum, large.exponent - ROOM.cast_signed() - 1)
     }
 }
 
-/// Writes the number as Redis does for people: 17 decimals, without the zeros and the point at the end; no `-0`.
+/// Formats the number as Redis's human-readable mode does: 17 decimals without trailing zeros or point, and never `-0`.
 impl core::fmt::Display for Extended {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut text = if self.exponent < 0 {
@@ -167,16 +170,16 @@ fn rounded_shr(n: u128, shift: u32) -> u128 {
     kept + u128::from(half < dropped || (half == dropped && kept & 1 == 1))
 }
 
-/// Digits with at most one point, and what stands behind them.
+/// A parsed run of digits with at most one point, and the text that follows it.
 struct Digits<'a> {
     /// Values of the digits without leading zeros.
     values: Vec<u8>,
-    /// How many of them stand behind the point.
+    /// Number of digits after the point.
     behind_point: i64,
     rest: &'a [u8],
 }
 
-/// Reads digits of a base; `None` when there is none.
+/// Parses digits in `base`; `None` if there is no digit.
 fn digits(text: &[u8], base: u32) -> Option<Digits<'_>> {
     let mut digits = Digits { values: Vec::new(), behind_point: 0, rest: &[] };
     let (mut has_point, mut has_digit) = (false, false);
@@ -199,7 +202,8 @@ fn digits(text: &[u8], base: u32) -> Option<Digits<'_>> {
     has_digit.then_some(digits)
 }
 
-/// The exponent behind the digits, 0 for none; `None` when what stands there is none.
+/// Parses the exponent that follows the digits and starts with `mark`. An empty text gives 0, and an invalid one
+/// `None`.
 fn exponent(text: &[u8], mark: u8) -> Option<i64> {
     let [first, rest @ ..] = text else { return Some(0) };
     if first.to_ascii_lowercase() != mark {
@@ -247,7 +251,7 @@ fn parse_hexadecimal(text: &[u8]) -> Option<Extended> {
     if digits.values.is_empty() {
         return Extended::round(false, 0, 0);
     }
-    // 27 digits are 108 bits or, after a first digit of 1, at least 105: enough to round, and a rest below them.
+    // 27 digits have 105 to 108 bits, which is enough to round. The other digits only set the sticky bit.
     let (head, tail) = digits.values.split_at(digits.values.len().min(27));
     let significand = head.iter().fold(0, |n: u128, digit| n << 4 | u128::from(*digit));
     let has_rest = tail.iter().any(|digit| *digit != 0);
@@ -256,13 +260,14 @@ fn parse_hexadecimal(text: &[u8]) -> Option<Extended> {
     nonzero(Extended::round(false, significand << 1 | u128::from(has_rest), scale)?)
 }
 
-/// Reads a double behind its `0x`: the nearest one, infinite if it is too large, and whether the text says zero.
+/// Parses a hexadecimal double after its `0x`. Returns the nearest double, infinite on overflow, and whether the text
+/// denotes exactly zero.
 pub(crate) fn parse_hexadecimal_double(text: &[u8]) -> Option<(f64, bool)> {
-    /// Exponent of the least bit of the smallest double.
+    /// Exponent of the lowest bit of the smallest double.
     const DOUBLE_EXPONENT_MIN: i32 = -1074;
     let digits = digits(text, 16)?;
     let scale = exponent(digits.rest, b'p')? - 4 * digits.behind_point;
-    // 15 digits have at least 57 bits: enough to round, and a rest below them.
+    // 15 digits have at least 57 bits, which is enough to round. The other digits only set the sticky bit.
     let (head, tail) = digits.values.split_at(digits.values.len().min(15));
     let significand = head.iter().fold(0, |n: u64, digit| n << 4 | u64::from(*digit));
     if significand == 0 {
@@ -275,7 +280,7 @@ pub(crate) fn parse_hexadecimal_double(text: &[u8]) -> Option<(f64, bool)> {
     let dropped =
         (len - f64::MANTISSA_DIGITS.cast_signed()).max(DOUBLE_EXPONENT_MIN.saturating_sub(scale)).max(0);
     let kept = rounded_shr(significand, dropped.unsigned_abs()) as f64;
-    // Both steps are exact: what is kept has few enough bits, and no bit below the least one.
+    // The conversion and the multiplication are exact: `kept` has at most 53 bits, and none below the smallest double.
     let power = |exponent: i32| match exponent {
         ..-1022 => f64::from_bits(1 << (exponent - DOUBLE_EXPONENT_MIN)),
         -1022..=1023 => f64::from_bits(((exponent + 1023) as u64) << (f64::MANTISSA_DIGITS - 1)),
@@ -285,9 +290,9 @@ pub(crate) fn parse_hexadecimal_double(text: &[u8]) -> Option<(f64, bool)> {
     Some((if kept == 0.0 { 0.0 } else { kept * power(exponent) }, false))
 }
 
-/// The number nearest to a fraction above 0; `None` when that is too large or is zero.
+/// The number nearest to a positive fraction; `None` on overflow, or on underflow to zero.
 fn nearest(mut numerator: Natural, mut denominator: Natural) -> Option<Extended> {
-    // Scaled so that the quotient has 67 or 68 bits.
+    // Scale so that the quotient has 67 or 68 bits, then divide bit by bit.
     let shift = denominator.bits() as i32 - numerator.bits() as i32 + 67;
     let scaled = if 0 <= shift { &mut numerator } else { &mut denominator };
     scaled.shift_left(shift.unsigned_abs());
@@ -309,7 +314,7 @@ fn nonzero(number: Extended) -> Option<Extended> {
     (number.significand != 0).then_some(number)
 }
 
-/// A natural number: 32 bits a limb, the least first, no zero limb last.
+/// An unsigned big integer in limbs of 32 bits, least significant first. The last limb is never zero.
 #[derive(Debug, Clone, Default)]
 struct Natural(Vec<u32>);
 
@@ -365,7 +370,7 @@ impl Natural {
         by_len.then_with(|| self.0.iter().rev().cmp(other.0.iter().rev()))
     }
 
-    /// Takes off `other`, which is not larger.
+    /// Subtracts `other`, which must not be larger.
     fn subtract(&mut self, other: &Self) {
         let mut has_borrow = false;
         for (i, limb) in self.0.iter_mut().enumerate() {
@@ -499,7 +504,7 @@ mod tests {
             parse("0x1000000000000000100000000000000000000000000000001"),
             parse("0x1000000000000000200000000000000000000000000000000")
         );
-        // Half of the smallest number is zero, and refused; a little more is the smallest.
+        // Half of the smallest number rounds to zero and is refused; slightly more rounds to the smallest number.
         assert_eq!(parse("0x1p-16446"), None);
         assert_eq!(parse("0x1.00001p-16446"), parse("0x1p-16445"));
     }

@@ -1,52 +1,58 @@
-//! Memory of records and buckets: objects of a few sizes in pages of 4 KiB, named by 31 bits.
+//! An allocator for records and buckets. It has a few size classes in pages of 4 KiB, and its references take 31 bits.
 //!
-//! Each database of a store has its own. A node has its slots in 16 to 1024 stores, so what an arena costs beyond its objects is to grow
-//! with them: a page belongs to objects of one size, and each size in use leaves half a page unused on average.
-//! Of 64 stores with 15,000 keys of 16 bytes and values of 32, each has 205 pages of records of 56 bytes and some 30 pages
-//! of buckets in about three sizes: 6 KiB unused of 960, or 0.4 bytes a key. Values of 16 to 64 bytes take seven sizes,
-//! 14 KiB more. Pages of 64 KiB would leave 16 times that unused: 6 bytes a key, or 14. An empty arena has no pages.
-//! One arena for all stores of a worker would leave less, but the stores could no longer be built, moved to another
-//! thread or dropped each for itself.
+//! Each database of a store has its own arena, and a node has 16 to 1024 stores, so the overhead per arena must be
+//! small. A page holds objects of one size, and each size in use leaves half a page unused on average. An empty arena
+//! has no pages.
 //!
-//! Pages are cut from chunks of 256 KiB that are reserved at once and take memory as their pages are used. A page that is
-//! empty can be used for another size; beyond a few its memory goes back to the system. To empty sparse pages, whoever has
-//! the references moves their objects: [`Arena::choose`], [`Arena::is_sparse`], [`Arena::relocate`].
+//! For example, take 64 stores with 15,000 keys each, with keys of 16 bytes and values of 32. Each store has 205 pages
+//! of 56-byte records and about 30 pages of buckets in about three sizes. That leaves 6 KiB of 960 unused, or 0.4 bytes
+//! per key. Values of 16 to 64 bytes need seven sizes, and waste 14 KiB more. Pages of 64 KiB would waste 16 times as
+//! much: 6 or 14 bytes per key. One arena for all stores of a worker would waste less, but a store could then no longer
+//! be built, moved to another thread or dropped on its own.
+//!
+//! Pages come from chunks of 256 KiB, which are mapped at once and consume memory only as their pages are used. An
+//! empty page can be reused for another size, and all but a few empty pages are returned to the system. The arena
+//! cannot move objects by itself: to defragment it, the owner of the references uses [`Arena::choose`],
+//! [`Arena::is_sparse`] and [`Arena::relocate`].
 #![expect(unsafe_code, reason = "records of any length and marks that reads change, in one piece of memory")]
 
 use core::{cell::Cell, ptr::NonNull};
 
 use crate::keyspace::bucket::Bucket;
 
-/// Bytes of a page: what a system gives and takes.
+/// Size of a page: the unit in which the operating system hands out and takes back memory.
 const PAGE_BYTES: usize = 4096;
 /// Pages of a chunk.
 const CHUNK_PAGES: usize = if cfg!(test) { 4 } else { 64 };
 const CHUNK_BYTES: usize = CHUNK_PAGES * PAGE_BYTES;
-/// Objects begin at multiples of so many bytes.
+/// Alignment of objects, and the unit in which references count.
 const UNIT: usize = 8;
 const PAGE_UNITS: u32 = (PAGE_BYTES / UNIT) as u32;
-/// Pages that references can name: 16 GiB.
+/// Number of pages that references can address: 16 GiB.
 const PAGES_MAX: usize = 1 << (31 - PAGE_UNITS.trailing_zeros());
 
-/// Sizes of records: multiples of 8 bytes up to 256, then as many as fit a page 15, 14, ... times.
+/// Size classes of records: multiples of 8 bytes up to 256, then the largest sizes that fit into a page 15, 14, ..., 4
+/// times.
 const RECORD_SIZES: [u16; 43] = record_sizes();
-/// Most buckets in one object.
+/// Maximum number of buckets in one object.
 pub(crate) const RUN_MAX: usize = 10;
 const CLASSES: usize = RECORD_SIZES.len() + RUN_MAX;
-/// Bytes of a record's object before its body: mark (4), length of the body (2).
+/// Bytes that precede a record's body: the usage mark (4) and the body's length (2).
 const HEAD_BYTES: usize = 6;
-/// Longest body of a record.
+/// Maximum length of a record's body in the arena.
 pub(crate) const BODY_BYTES_MAX: usize = RECORD_SIZES[RECORD_SIZES.len() - 1] as usize - HEAD_BYTES;
 
-/// No object, page or class.
+/// Ends a page's free list.
 const NONE: u16 = u16::MAX;
+/// The `listed` of a page that is not in its class's list of open pages.
 const UNLISTED: u32 = u32::MAX;
+/// The class of an empty page.
 const NO_CLASS: u8 = u8::MAX;
 
-/// Empty pages whose memory is kept, beside one in so many of all.
+/// Empty pages that are not returned to the system: this many, plus one per [`EMPTY_KEPT_RATIO`] pages.
 const EMPTY_KEPT: usize = 1;
 const EMPTY_KEPT_RATIO: usize = 128;
-/// Fewer free bytes than this are left where they are.
+/// Defragmentation does not start for fewer free bytes than this.
 const WASTE_BYTES_MIN: usize = if cfg!(test) { 2 } else { 4 } * PAGE_BYTES;
 
 const fn record_sizes() -> [u16; 43] {
@@ -60,17 +66,17 @@ const fn record_sizes() -> [u16; 43] {
     sizes
 }
 
-/// Names an object of an arena: its place in units of 8 bytes, below 2^31.
+/// A reference to an object of an arena: its offset in units of 8 bytes, below 2^31.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ref(u32);
 
 impl Ref {
-    /// Its number, below 2^31.
+    /// The reference as a number below 2^31.
     pub(crate) fn number(self) -> u32 {
         self.0
     }
 
-    /// The reference with a number that [`Ref::number`] gave.
+    /// The inverse of [`Ref::number`].
     pub(crate) fn from_number(number: u32) -> Self {
         Self(number)
     }
@@ -79,53 +85,57 @@ impl Ref {
         (self.0 / PAGE_UNITS) as usize
     }
 
-    /// Bytes from the page's start.
+    /// Offset within the page, in bytes.
     fn offset(self) -> usize {
         (self.0 % PAGE_UNITS) as usize * UNIT
     }
 }
 
-/// How much may be free before objects are moved together.
+/// The share of free space at which defragmentation starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tidiness {
-    /// While commands wait: a sixth.
+    /// While commands are running: one sixth.
     Busy,
-    /// When there is time: one part in 32.
+    /// While the worker is idle: one part in 32.
     Idle,
 }
 
-/// Objects of fixed sizes.
+/// An allocator of objects in fixed size classes.
 ///
 /// # Invariants
-/// - A chunk is initialised memory of [`CHUNK_BYTES`] bytes at a multiple of [`PAGE_BYTES`], which this value owns.
-/// - A page has a class, and objects of that class's size one behind the other, or is empty.
-/// - An open page of a class has room, is not sparse, and stands in the class's list at `listed`; no other page is listed.
-/// - Callers use a reference from [`Arena::alloc_record`] or [`Arena::alloc_run`] until they free it, as what it was
-///   allocated as. (One that is used later names other bytes of the arena; nothing is read or written outside of it.)
+/// - A chunk is initialised memory of [`CHUNK_BYTES`] bytes, aligned to [`PAGE_BYTES`] and owned by the arena.
+/// - A page is either empty, or has a class and holds an array of objects of that class's size.
+/// - A page is *open* if it has room and is not sparse. Exactly the open pages are in their class's list, at index
+///   `listed`.
+/// - Callers use a reference from [`Arena::alloc_record`] or [`Arena::alloc_run`] only until they free it, and only as
+///   the type that it was allocated as. A stale reference addresses other bytes of the arena, but never memory outside
+///   it.
 #[derive(Debug)]
 pub(crate) struct Arena {
     chunks: Vec<Chunk>,
     pages: Vec<Page>,
     classes: [Class; CLASSES],
-    /// Empty pages; the memory of the last `kept` of them was not given back.
+    /// Empty pages. The memory of the last `kept` of them has not been returned to the system.
     empty: Vec<u32>,
     kept: usize,
-    /// Bytes of objects, and of free places for objects in pages that have a class.
+    /// Bytes of all allocated objects.
     live_bytes: usize,
+    /// Bytes of the free cells in pages that have a class.
     free_bytes: usize,
-    /// Where the search for sparse pages goes on.
+    /// The next page that [`Arena::choose`] examines.
     choosing: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Page {
     class: u8,
-    /// Whether its objects are to move away: no new ones come.
+    /// Whether the page is being evacuated. No new objects are allocated in it.
     is_sparse: bool,
+    /// Number of allocated objects.
     live: u16,
-    /// Places from here on were never used.
+    /// Index of the first cell that has never been used.
     fresh: u16,
-    /// A free place before that, which holds the number of the next one.
+    /// Head of the free list. Each free cell stores the index of the next one.
     free: u16,
     listed: u32,
 }
@@ -135,7 +145,7 @@ struct Class {
     open: Vec<u32>,
     pages: u32,
     live: u32,
-    /// Pages that may still be chosen as sparse: as many as the other pages have room for.
+    /// Number of pages that may still be chosen as sparse: as many as the other pages can take the objects of.
     excess: u32,
 }
 
@@ -154,7 +164,7 @@ impl Default for Arena {
     }
 }
 
-/// The class of records with a body of so many bytes.
+/// The size class for a record with a body of `body_len` bytes.
 fn class_of(body_len: usize) -> usize {
     let size = body_len + HEAD_BYTES;
     if size <= 256 {
@@ -176,8 +186,8 @@ fn capacity_of_class(class: usize) -> usize {
 }
 
 impl Arena {
-    /// Allocates a record; `None` when its body is longer than [`BODY_BYTES_MAX`] or all references are in use. The
-    /// content is what [`Arena::write`] puts there.
+    /// Allocates a record, which the caller then fills with [`Arena::write`]. `None` if the body is longer than
+    /// [`BODY_BYTES_MAX`], or the arena's address space is exhausted.
     pub(crate) fn alloc_record(&mut self, body_len: usize) -> Option<Ref> {
         if BODY_BYTES_MAX < body_len {
             return None;
@@ -185,7 +195,7 @@ impl Arena {
         self.alloc(class_of(body_len))
     }
 
-    /// Allocates 1 to [`RUN_MAX`] empty buckets; `None` when all references are in use.
+    /// Allocates a run of 1 to [`RUN_MAX`] empty buckets; `None` if the arena's address space is exhausted.
     pub(crate) fn alloc_run(&mut self, buckets: usize) -> Option<Ref> {
         assert!(0 < buckets && buckets <= RUN_MAX, "a run has 1 to {RUN_MAX} buckets");
         let run = self.alloc(RECORD_SIZES.len() + buckets - 1)?;
@@ -210,11 +220,13 @@ impl Arena {
         if page.live == 0 {
             self.close(id);
         } else if !page.is_sparse && usize::from(page.live) + 1 == capacity {
+            // The page was full, and has room again.
             self.list(id);
         }
     }
 
-    /// Whether a record with a body of this length takes the same place as this one.
+    /// Whether a record with a body of `body_len` bytes has the same size class as `object`, and can replace it in
+    /// place.
     pub(crate) fn fits(&self, object: Ref, body_len: usize) -> bool {
         body_len <= BODY_BYTES_MAX && usize::from(self.pages[object.page()].class) == class_of(body_len)
     }
@@ -223,15 +235,15 @@ impl Arena {
     #[inline]
     pub(crate) fn record(&self, object: Ref) -> (&Cell<u32>, &[u8]) {
         let start = self.start(object);
-        // SAFETY: a multiple of 8 below the page's last byte, in memory that lives as long as `self`. Whatever is there is
-        // a number; it is changed through this cell or by those who have `&mut self`. Bodies begin behind it.
+        // SAFETY: the address is a multiple of 8 within a page, in memory that lives as long as `self`. Any bytes are a
+        // valid `u32`, and they change only through this cell or through `&mut self`. The body starts after them.
         let mark = unsafe { &*start.cast::<Cell<u32>>() };
         let mut len = [0; 2];
         len.copy_from_slice(self.bytes(object, 4, 2));
         (mark, self.bytes(object, HEAD_BYTES, usize::from(u16::from_ne_bytes(len))))
     }
 
-    /// The body of a record, to be changed.
+    /// The body of a record, for changing it in place.
     pub(crate) fn body_mut(&mut self, object: Ref) -> &mut [u8] {
         let len = self.record(object).1.len();
         &mut self.bytes_mut(object, HEAD_BYTES + len)[HEAD_BYTES..]
@@ -247,23 +259,24 @@ impl Arena {
         body(rest);
     }
 
-    /// Buckets.
+    /// The buckets of a run.
     #[inline]
     pub(crate) fn run(&self, object: Ref, buckets: usize) -> &[Bucket] {
         let start = self.run_start(object, buckets);
-        // SAFETY: checked to lie in one page at a multiple of 64 bytes; any bytes are buckets; nobody changes them without
-        // `&mut self`.
+        // SAFETY: `run_start` checked that the run lies within one page and is aligned to 64 bytes. Any bytes are valid
+        // buckets, and they change only through `&mut self`.
         unsafe { core::slice::from_raw_parts(start, buckets) }
     }
 
-    /// Buckets, to be changed.
+    /// The buckets of a run, for changing them.
     pub(crate) fn run_mut(&mut self, object: Ref, buckets: usize) -> &mut [Bucket] {
         let start = self.run_start(object, buckets);
-        // SAFETY: as above, and `&mut self` excludes all others.
+        // SAFETY: `run_start` checked bounds and alignment, any bytes are valid buckets, and `&mut self` excludes other
+        // access.
         unsafe { core::slice::from_raw_parts_mut(start, buckets) }
     }
 
-    /// Has the processor fetch the first two cache lines of a record.
+    /// Prefetches the first two cache lines of a record.
     #[inline]
     pub(crate) fn prefetch_record(&self, object: Ref) {
         let start = self.start(object);
@@ -271,13 +284,14 @@ impl Arena {
         prefetch(start.wrapping_add(size_of::<Bucket>()));
     }
 
-    /// Has the processor fetch a bucket of a run.
+    /// Prefetches one bucket of a run.
     #[inline]
     pub(crate) fn prefetch_bucket(&self, object: Ref, bucket: usize) {
         prefetch(self.start(object).wrapping_add(bucket * size_of::<Bucket>()));
     }
 
-    /// Whether so much is free that it pays to move objects together. Then the search for sparse pages begins.
+    /// Starts the search for sparse pages if enough space is free to make defragmentation worthwhile. Returns whether
+    /// it did.
     pub(crate) fn begin_tidying(&mut self, tidiness: Tidiness) -> bool {
         let part = match tidiness {
             Tidiness::Busy => 5,
@@ -293,13 +307,15 @@ impl Arena {
             excess += class.excess as usize;
         }
         self.choosing = 0;
+        // Worthwhile only if at least half of the free bytes can be regained as whole pages.
         excess * PAGE_BYTES * 2 >= self.free_bytes
     }
 
-    /// Looks at the next `max` pages and chooses sparse ones; returns whether it has seen all.
+    /// Examines the next `max` pages, and marks the sparse ones for evacuation. Returns whether all pages have been
+    /// examined.
     ///
-    /// Sparse is a page with no more objects than the mean of its class, as long as the pages that stay have room for all
-    /// of the objects.
+    /// A page is sparse if it has no more objects than its class's mean, as long as the remaining pages have room for
+    /// all objects.
     pub(crate) fn choose(&mut self, max: usize) -> bool {
         let end = self.pages.len().min(self.choosing + max);
         for id in self.choosing..end {
@@ -318,13 +334,13 @@ impl Arena {
         end == self.pages.len()
     }
 
-    /// Whether an object is to be moved.
+    /// Whether an object is in a page that is being evacuated.
     #[inline]
     pub(crate) fn is_sparse(&self, object: Ref) -> bool {
         self.pages[object.page()].is_sparse
     }
 
-    /// Moves an object and frees its old place; returns its new reference. It stays when there is no other place.
+    /// Moves an object to another page, and returns its new reference. If nothing can be allocated, the object stays.
     pub(crate) fn relocate(&mut self, object: Ref) -> Ref {
         let class = usize::from(self.pages[object.page()].class);
         let Some(new) = self.alloc(class) else { return object };
@@ -336,23 +352,23 @@ impl Arena {
         new
     }
 
-    /// Gives one chunk back; the arena is not used any more. `false`: there is none left.
+    /// Frees one chunk of an arena that is no longer in use. Returns `false` if none was left.
     pub(crate) fn drop_chunk(&mut self) -> bool {
         self.chunks.pop().is_some()
     }
 
-    /// Whether pages are still to be emptied.
+    /// Whether any page is still being evacuated.
     pub(crate) fn has_sparse_pages(&self) -> bool {
         self.pages.iter().any(|page| page.is_sparse)
     }
 
-    /// Bytes of objects.
+    /// Bytes of all allocated objects.
     #[cfg(test)]
     pub(crate) fn live_bytes(&self) -> usize {
         self.live_bytes
     }
 
-    /// Pages that have a class.
+    /// Number of pages that are not empty.
     #[cfg(test)]
     pub(crate) fn pages_in_use(&self) -> usize {
         self.pages.len() - self.empty.len()
@@ -361,7 +377,7 @@ impl Arena {
     /// Checks every invariant of the type.
     ///
     /// # Panics
-    /// When one does not hold.
+    /// If an invariant does not hold.
     pub(crate) fn check_invariants(&self) {
         let (mut live_bytes, mut free_bytes) = (0, 0);
         let mut classes = [(0_u32, 0_u32, 0_usize); CLASSES];
@@ -439,7 +455,7 @@ impl Arena {
         Some(object)
     }
 
-    /// Makes a page of an empty one or a new one.
+    /// Opens a page for a class, reusing an empty page if there is one.
     fn open(&mut self, class: usize) -> Option<u32> {
         let id = match self.empty.pop() {
             Some(id) => {
@@ -462,7 +478,7 @@ impl Arena {
         Some(id as u32)
     }
 
-    /// Makes a page without objects an empty one.
+    /// Takes a page whose last object was freed away from its class, and adds it to the empty pages.
     fn close(&mut self, id: usize) {
         self.unlist(id);
         let class = usize::from(self.pages[id].class);
@@ -471,6 +487,7 @@ impl Arena {
         self.pages[id] = Page::EMPTY;
         self.empty.push(id as u32);
         self.kept += 1;
+        // Keep a few empty pages for reuse, and return the memory of the oldest one beyond that.
         if EMPTY_KEPT + self.pages.len() / EMPTY_KEPT_RATIO < self.kept {
             let oldest = self.empty[self.empty.len() - self.kept] as usize;
             self.chunks[oldest / CHUNK_PAGES].give_back(oldest % CHUNK_PAGES);
@@ -496,7 +513,7 @@ impl Arena {
         }
     }
 
-    /// Where an object begins: always within a chunk, at a multiple of 8.
+    /// The address of an object. It is always within a chunk, and a multiple of 8.
     #[inline]
     fn start(&self, object: Ref) -> *mut u8 {
         let page = object.page();
@@ -504,7 +521,7 @@ impl Arena {
         chunk.start.as_ptr().wrapping_add(page % CHUNK_PAGES * PAGE_BYTES + object.offset())
     }
 
-    /// Where an object begins of which `len` bytes are to be used.
+    /// The address of an object, after checking that `len` bytes from there lie within its page.
     #[inline]
     fn start_of(&self, object: Ref, len: usize) -> *mut u8 {
         assert!(object.offset() + len <= PAGE_BYTES, "an object lies in one page");
@@ -519,14 +536,14 @@ impl Arena {
     #[inline]
     fn bytes(&self, object: Ref, from: usize, len: usize) -> &[u8] {
         let start = self.start_of(object, from + len).wrapping_add(from);
-        // SAFETY: checked to lie in one page, whose memory is initialised and lives as long as `self`. Behind the mark
-        // nothing is changed without `&mut self`.
+        // SAFETY: checked to lie in one page, whose memory is initialised and lives as long as `self`. Apart from the
+        // usage mark, nothing changes without `&mut self`.
         unsafe { core::slice::from_raw_parts(start, len) }
     }
 
     fn bytes_mut(&mut self, object: Ref, len: usize) -> &mut [u8] {
         let start = self.start_of(object, len);
-        // SAFETY: as above, and `&mut self` excludes all others.
+        // SAFETY: checked to lie in one page of initialised memory, and `&mut self` excludes other access.
         unsafe { core::slice::from_raw_parts_mut(start, len) }
     }
 }
@@ -536,7 +553,7 @@ impl Page {
         Self { class: NO_CLASS, is_sparse: false, live: 0, fresh: 0, free: NONE, listed: UNLISTED };
 }
 
-/// Has the processor fetch a cache line; any address will do.
+/// Prefetches a cache line. Any address is allowed.
 #[inline]
 pub(crate) fn prefetch<T>(address: *const T) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
@@ -549,13 +566,13 @@ pub(crate) fn prefetch<T>(address: *const T) {
     let _ = address;
 }
 
-/// [`CHUNK_BYTES`] of memory of the system: zero at first, taken page by page when they are written.
+/// A mapping of [`CHUNK_BYTES`] zeroed bytes. Each page consumes memory only once it is written.
 #[derive(Debug)]
 struct Chunk {
     start: NonNull<u8>,
 }
 
-// SAFETY: it owns its memory alone.
+// SAFETY: a chunk is the sole owner of its memory.
 unsafe impl Send for Chunk {}
 
 #[cfg(not(miri))]
@@ -572,16 +589,16 @@ impl Chunk {
             )
         };
         let start = start.ok().and_then(|start| NonNull::new(start.cast()));
-        // As every other allocation that fails.
+        // Fail like any other allocation.
         Self { start: start.unwrap_or_else(|| std::alloc::handle_alloc_error(Self::LAYOUT)) }
     }
 
-    /// Gives the memory of a page back to the system; it reads as zero afterwards.
+    /// Returns the memory of a page to the system. The page reads as zero afterwards.
     fn give_back(&mut self, page: usize) {
         assert!(page < CHUNK_PAGES, "a page lies in its chunk");
         let start = self.start.as_ptr().wrapping_add(page * PAGE_BYTES);
-        // SAFETY: the page is this chunk's, and `&mut self` excludes all who could look at it. It is a hint: whether it is
-        // followed does not matter.
+        // SAFETY: the page belongs to this chunk, and `&mut self` excludes other access. The call is only a hint, so
+        // its failure does not matter.
         let _ = unsafe { rustix::mm::madvise(start.cast(), PAGE_BYTES, rustix::mm::Advice::LinuxDontNeed) };
     }
 }
@@ -594,11 +611,11 @@ impl Drop for Chunk {
     }
 }
 
-/// Miri knows no mappings.
+/// Miri does not support these mappings, so chunks come from the global allocator there.
 #[cfg(miri)]
 impl Chunk {
     fn new() -> Self {
-        // SAFETY: the layout has a size.
+        // SAFETY: the layout's size is not zero.
         let start = NonNull::new(unsafe { std::alloc::alloc_zeroed(Self::LAYOUT) });
         Self { start: start.unwrap_or_else(|| std::alloc::handle_alloc_error(Self::LAYOUT)) }
     }

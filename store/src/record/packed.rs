@@ -1,41 +1,43 @@
-//! A boxed slice whose length word has room for a tag: the table's entry stays two words, and a tag is read and written
-//! without a look at the bytes. Long slices can be shared, so that a value of megabytes is sent without a copy.
+//! Storage for a record that is too long for the arena: a boxed slice whose length word also holds a 32-bit tag. The
+//! handle stays two words, and the tag can be accessed without touching the bytes. Long slices are reference-counted,
+//! so that a value of megabytes can be sent without copying it.
 #![expect(unsafe_code, reason = "a slice's length in half a word; Box<[u8]> cannot give the other half away")]
 
 use core::{cell::Cell, mem::ManuallyDrop, ops::Deref, ptr::NonNull};
 use std::sync::Arc;
 
-/// Length from which on bytes can be shared.
+/// Minimum length of bytes that can be shared.
 pub(crate) const SHARED_BYTES_MIN: usize = 64 << 10;
 
-/// Long bytes keep room for at most one more in so many, so that those which grow byte by byte are seldom copied.
+/// Shareable bytes keep spare capacity of up to their length divided by this, so that growing byte by byte rarely
+/// copies them.
 const SPARE_RATIO: usize = 8;
 
 /// Bytes that can be shared.
 type Shared = Arc<Vec<u8>>;
 
-/// At most `u32::MAX` bytes and 32 bits beside them, in two words.
+/// Up to `u32::MAX` bytes and a 32-bit tag, in two words.
 ///
 /// # Invariants
-/// - Fewer than [`SHARED_BYTES_MIN`] bytes: `start` is that of a `Box<[u8]>` with `len` bytes that this value owns.
-/// - Else: `start` came out of `Arc::into_raw` of a [`Shared`] with `len` bytes; this value holds one count of it.
+/// - With fewer than [`SHARED_BYTES_MIN`] bytes, `start` points to a `Box<[u8]>` of `len` bytes that this value owns.
+/// - Otherwise `start` is from `Arc::into_raw` of a [`Shared`] with `len` bytes, and this value holds one strong count.
 pub(crate) struct Packed {
     start: NonNull<u8>,
     len: u32,
     tag: Cell<u32>,
 }
 
-// SAFETY: it owns its bytes alone, as the box that it was made of did, or shares them as an Arc does.
+// SAFETY: the bytes are either owned exclusively, as by a `Box`, or shared through an `Arc`.
 unsafe impl Send for Packed {}
 
-/// What a [`Packed`] owns.
+/// The allocation that a [`Packed`] owns.
 enum Owned {
     Alone(Box<[u8]>),
     Shared(Shared),
 }
 
 impl Packed {
-    /// Takes bytes of which there are at most `u32::MAX`.
+    /// Takes ownership of at most `u32::MAX` bytes.
     pub(crate) fn new(mut bytes: Vec<u8>, tag: u32) -> Self {
         let len = u32::try_from(bytes.len()).expect("a record is far shorter than 4 GiB");
         let start = match bytes.len() < SHARED_BYTES_MIN {
@@ -52,7 +54,7 @@ impl Packed {
         NonNull::new(Arc::into_raw(bytes).cast_mut()).expect("an Arc is never null").cast()
     }
 
-    /// The bytes, to be changed; their allocation is the same unless they are shared.
+    /// Converts into a vector. The allocation is reused unless it is currently shared.
     pub(crate) fn into_vec(self) -> Vec<u8> {
         let this = ManuallyDrop::new(self);
         // SAFETY: `this` is never used again nor dropped, so what it owns has one owner.
@@ -62,7 +64,7 @@ impl Packed {
         }
     }
 
-    /// The bytes, to be changed where they stand; they are copied first if somebody shares them.
+    /// The bytes, for changing them in place. They are copied first if they are currently shared.
     #[inline]
     pub(crate) fn make_mut(&mut self) -> &mut [u8] {
         if !self.is_shared() {
@@ -77,7 +79,7 @@ impl Packed {
         unsafe { self.start.cast::<Vec<u8>>().as_mut() }
     }
 
-    /// The bytes, if they can be shared.
+    /// Another reference to the bytes; `None` if they are too short to be shared.
     pub(crate) fn share(&self) -> Option<Shared> {
         if !self.is_shared() {
             return None;
@@ -92,7 +94,7 @@ impl Packed {
         self.tag.get()
     }
 
-    /// Where the tag stands.
+    /// The cell that holds the tag.
     pub(crate) fn tag_cell(&self) -> &Cell<u32> {
         &self.tag
     }
@@ -101,23 +103,23 @@ impl Packed {
         SHARED_BYTES_MIN <= self.len as usize
     }
 
-    /// What it owns.
+    /// Reconstructs the owned allocation.
     ///
     /// # Safety
     /// `self` must not be used afterwards.
     unsafe fn owned(&self) -> Owned {
         if self.is_shared() {
-            // SAFETY: by the type's invariant; the caller sees to it that nobody else gives the count back.
+            // SAFETY: by the type's invariant; the caller ensures that the count is not released a second time.
             return Owned::Shared(unsafe { Arc::from_raw(self.start.as_ptr().cast::<Vec<u8>>()) });
         }
         let slice = NonNull::slice_from_raw_parts(self.start, self.len as usize);
-        // SAFETY: by the type's invariant this is the box; the caller sees to it that nobody else frees it.
+        // SAFETY: by the type's invariant this is the box; the caller ensures that it is not freed a second time.
         Owned::Alone(unsafe { Box::from_raw(slice.as_ptr()) })
     }
 }
 
-/// Makes room for `more` bytes behind those that are to be packed. Long ones get spare room, so that growing takes amortised
-/// O(`more`).
+/// Reserves `more` bytes in a vector that will be packed. Long vectors get spare capacity, so that growing takes
+/// amortised O(`more`).
 pub(crate) fn reserve_more(bytes: &mut Vec<u8>, more: usize) {
     let len = bytes.len() + more;
     if bytes.capacity() < len {
@@ -125,7 +127,7 @@ pub(crate) fn reserve_more(bytes: &mut Vec<u8>, more: usize) {
     }
 }
 
-/// Appends so many zeroes to bytes that are to be packed. Amortised O(`more`) for long ones.
+/// Appends `more` zero bytes to a vector that will be packed. Amortised O(`more`) for long vectors.
 pub(crate) fn lengthen(bytes: &mut Vec<u8>, more: usize) {
     reserve_more(bytes, more);
     bytes.resize(bytes.len() + more, 0);
@@ -200,7 +202,7 @@ mod tests {
         bytes[0] = 8;
         assert_eq!((first[0], bytes[0]), (7, 8));
         drop(second);
-        // Bytes that nobody shares any more keep their place when they are changed.
+        // Bytes that are no longer shared are changed without being copied.
         let packed = Packed::new(bytes, 0);
         drop(packed.share());
         let start = packed.as_ptr();

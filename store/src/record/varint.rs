@@ -1,11 +1,12 @@
-//! Numbers in as few bytes as they need: seven bits in each, least first, the highest bit set in all but the last.
+//! Variable-length integers (LEB128): seven bits per byte, least significant first, with the highest bit set in all
+//! bytes but the last.
 
-/// Most bytes of a number.
+/// Maximum length of one encoded number.
 const BYTES_MAX: usize = 10;
-/// Most numbers that are written together.
+/// Maximum count of numbers that are encoded together.
 const NUMBERS_MAX: usize = 4;
 
-/// Up to [`NUMBERS_MAX`] numbers, one behind the other.
+/// A buffer of up to [`NUMBERS_MAX`] encoded numbers.
 pub(crate) struct Varints {
     bytes: [u8; NUMBERS_MAX * BYTES_MAX],
     len: usize,
@@ -36,7 +37,7 @@ impl Varints {
     }
 }
 
-/// Takes a number off the front; `None` when there is none in its shortest form.
+/// Decodes a number from the front of `bytes`. `None` if it is truncated, overflows, or is not in its shortest form.
 #[inline]
 pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     let first = *bytes.split_off_first()?;
@@ -54,7 +55,7 @@ pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Takes several numbers off the front.
+/// Decodes `N` numbers from the front of `bytes`.
 #[inline]
 pub(crate) fn take_many<const N: usize>(bytes: &mut &[u8]) -> Option<[u64; N]> {
     let mut numbers = [0; N];

@@ -1,13 +1,13 @@
-//! A large collection as part after part, written and read in bounded steps.
+//! The snapshot format of a large collection: a sequence of parts, so that it can be written and read in bounded steps.
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 4 | length p, little endian; 0 ends the collection |
-//! | 4 | p | whole entries in canonical order (lists, sorted sets: their own): an [`Element`] each, or two (hashes, sorted sets) |
+//! | 4 | p | whole entries in canonical order (lists and sorted sets: their own order); one [`Element`] each, or two for hashes and sorted sets |
 //!
-//! The entries of a stream are the items of its image (`stream/image.rs`).
-//! A part has at most [`PART_BYTES_MAX`], unless it is one entry. Where parts end follows from the entries alone.
-//! [Fields that expire](crate::types::large_hash) have entries of their own.
+//! The entries of a stream are the items of its image (`types/stream/image.rs`). A part has at most [`PART_BYTES_MAX`]
+//! bytes, unless it is a single entry. The boundaries between parts depend only on the entries. [Hash fields with an
+//! expiry](crate::types::large_hash) have their own entry format.
 
 use core::fmt;
 
@@ -25,32 +25,32 @@ use crate::{
     },
 };
 
-/// Most bytes of a part with more than one entry.
+/// Maximum size of a part with more than one entry.
 const PART_BYTES_MAX: usize = 64 << 10;
-/// Most bytes of one entry: two elements with their lengths, and an expiry.
+/// Maximum size of one entry: two elements with their lengths, and an expiry.
 const ENTRY_BYTES_MAX: usize = 2 * (VALUE_BYTES_MAX + 5) + TIMED_HEAD_BYTES;
-/// Bytes of a part's length.
+/// Size of a part's length field.
 pub(crate) const PART_HEAD_BYTES: usize = 4;
 
-/// Writes a large collection as it was when this was made.
+/// Serialises a large collection as it was when the writer was created.
 #[derive(Debug)]
 pub(crate) struct PartsWriter {
     large: Large,
     digest_seed: u64,
     digest: Option<Box<Digest>>,
-    /// The next entry.
+    /// Index of the next entry to write.
     next: u64,
 }
 
 impl PartsWriter {
-    /// Takes the collection of a record.
+    /// Shares the large collection of a record, so that later writes to the key do not affect the writer.
     pub(crate) fn new(named: NamedRecord<'_>, large: &Large) -> Self {
         let digest_seed = digest_seed(named.name(), named.record.kind(), named.record.expires_at_ms());
         let large = Large { stamp: large.stamp, body: large.body.share() };
         Self { large, digest_seed, digest: None, next: 0 }
     }
 
-    /// Appends the next part; the last one has length 0, and gives the record's part of the digest.
+    /// Appends the next part. After the final, empty part, returns the record's contribution to the digest.
     pub(crate) fn write(&mut self, out: &mut Vec<u8>) -> Option<u64> {
         let digest =
             self.digest.get_or_insert_with(|| Box::new(Digest::new(self.digest_seed, self.large.stamp)));
@@ -64,7 +64,7 @@ impl PartsWriter {
         (entries == 0).then(|| digest.finish())
     }
 
-    /// What is to be freed.
+    /// Releases the collection, for the caller to free incrementally.
     pub(crate) fn into_body(self) -> Body {
         self.large.body
     }
@@ -102,10 +102,10 @@ fn take_element<'a>(rest: &mut &'a [u8]) -> Result<Element<'a>, Malformed> {
 }
 
 impl PartsReader {
-    /// Begins with what stands before the parts.
+    /// Starts a collection, given the record's fields that precede the parts.
     ///
     /// # Errors
-    /// This kind is never large.
+    /// `kind` has no large form.
     pub(crate) fn new(
         name: Name<'_>,
         kind: Kind,
@@ -125,19 +125,19 @@ impl PartsReader {
         Ok(Self { key: key.to_vec(), database, expires_at_ms, stamp, digest, entries })
     }
 
-    /// The length of the part that begins with these bytes.
+    /// Decodes the length field of a part.
     ///
     /// # Errors
-    /// No part is that long.
+    /// The length exceeds that of any valid part.
     pub(crate) fn part_len(head: [u8; PART_HEAD_BYTES]) -> Result<usize, Malformed> {
         let len = u32::from_le_bytes(head) as usize;
         if len <= ENTRY_BYTES_MAX { Ok(len) } else { Err(Malformed) }
     }
 
-    /// Takes the entries of the next part.
+    /// Adds the entries of the next part.
     ///
     /// # Errors
-    /// They are malformed or out of order.
+    /// The entries are malformed or out of order.
     pub(crate) fn read(&mut self, part: &[u8]) -> Result<(), Malformed> {
         let (mut rest, mut entries) = (part, 0);
         while !rest.is_empty() {
@@ -170,20 +170,20 @@ impl PartsReader {
         Ok(())
     }
 
-    /// What its record is called.
+    /// The name of the collection's record.
     pub(crate) fn name(&self) -> Name<'_> {
         Name { key: &self.key, database: self.database }
     }
 
-    /// When its record expires.
+    /// The expiry of the collection's record.
     pub(crate) fn expires_at_ms(&self) -> Option<u64> {
         self.expires_at_ms
     }
 
-    /// The key, the collection, which has an entry at least, and its record's part of the digest.
+    /// Returns the key, the collection, and the record's contribution to the digest.
     ///
     /// # Errors
-    /// It has none.
+    /// The collection has no entries, or is an invalid stream.
     pub(crate) fn finish(self) -> Result<(Vec<u8>, Large, u64), Malformed> {
         let body = match self.entries {
             Entries::Set(members) => Body::Set(members.finish()),

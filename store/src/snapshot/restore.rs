@@ -1,4 +1,4 @@
-//! Snapshot bytes -> store. The format is described in `snapshot.rs`.
+//! Builds a store from the bytes of a snapshot, and validates them. The format is described in `snapshot.rs`.
 
 use ringfort_resp::level;
 
@@ -16,30 +16,32 @@ const SLOT_BYTES: usize = 2;
 const BLOCK_HEAD_BYTES: usize = SLOT_BYTES + 4;
 const END_BYTES: usize = SLOT_BYTES + 16;
 const STAMP_BYTES: usize = 8;
-/// Bytes of the next piece that are first looked at for the end of a part that began in the one before; then twice as many, ...
+/// Bytes of a new piece that are first appended to complete a part from the previous piece. The amount doubles until it
+/// suffices.
 const REST_BYTES_MIN: usize = 256;
 
-/// Why bytes are no snapshot of this partition. The store under construction is lost; ask for another snapshot.
+/// The reason why bytes are not a valid snapshot of this partition. The partly built store is lost; request another
+/// snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// Of another feature level than was said, or of one that this program does not know.
+    /// The format version does not match the stated feature level, or is unknown to this program.
     #[error("snapshot has format version {0}, which is not that of its feature level")]
     Version(u8),
-    /// Of another partition.
+    /// The snapshot is of another partition.
     #[error("snapshot is of slots {first} to {last}")]
     OtherSlots {
-        /// Its first slot.
+        /// The snapshot's first slot.
         first: u16,
-        /// Its last slot.
+        /// The snapshot's last slot.
         last: u16,
     },
-    /// A slot that is not of this partition, comes twice or has no record.
+    /// A slot belongs to another partition, appears twice or has no records.
     #[error("snapshot has an invalid block for slot {0}")]
     Slot(u16),
-    /// A record of an unknown kind, too long, of another slot, or of a key that came before.
+    /// A record is malformed, too long, of an unknown kind, in the wrong slot, or a duplicate.
     #[error("snapshot has an invalid record in slot {0}")]
     Record(u16),
-    /// The count or the digest at the end is not that of the records.
+    /// The count or the digest at the end does not match the records.
     #[error("snapshot's content does not match its digest")]
     Digest,
     /// Bytes after the end.
@@ -53,9 +55,10 @@ pub enum RestoreError {
     Failed,
 }
 
-/// Builds a store out of a snapshot's bytes, in pieces of any size.
+/// Builds a store from a snapshot's bytes, which may arrive in pieces of any size.
 ///
-/// Keeps at most one incomplete record or part of a large collection beside the piece at hand; what the bytes claim sizes no allocation above a kilobyte.
+/// Besides the current piece, it buffers at most one incomplete record or part of a large collection. A length field in
+/// the input never causes an allocation of more than a kilobyte before the data has arrived.
 ///
 /// ```text
 ///        head            slot, count > 0            last record
@@ -64,19 +67,19 @@ pub enum RestoreError {
 ///                  +-------------------> End        any --(error)--> Failed
 /// ```
 ///
-/// While `parts` has a large collection, all that comes belongs to it.
+/// While `parts` is set, all input belongs to that large collection.
 #[derive(Debug)]
 pub struct Restorer {
     store: Store,
     version: u8,
-    /// The oldest one that the head may state in its place.
+    /// The oldest format version that is accepted in place of `version`.
     version_min: u8,
     state: State,
     /// Whether the next record is the first of its slot.
     is_first: bool,
     /// A large collection that is being built, and its slot.
     parts: Option<(u16, Box<PartsReader>)>,
-    /// Bytes that are not a whole part yet.
+    /// Bytes of an incomplete part from earlier pieces.
     rest: Vec<u8>,
     digest: u64,
 }
@@ -91,18 +94,18 @@ enum State {
 }
 
 impl Store {
-    /// Makes a restorer of a snapshot of the slots `first..=last`, of any version.
+    /// Creates a restorer for a snapshot of the slots `first..=last`, in any format version.
     ///
     /// # Panics
-    /// When `first..=last` is no range of slots.
+    /// If `first..=last` is not a valid range of slots.
     pub fn restorer(first: u16, last: u16) -> Restorer {
         Restorer { version_min: version(level::FIRST), ..Self::restorer_at(first, last, level::NEWEST) }
     }
 
-    /// The same of one that has the form of a feature level.
+    /// Creates a restorer that accepts only the format of this feature level.
     ///
     /// # Panics
-    /// When `first..=last` is no range of slots.
+    /// If `first..=last` is not a valid range of slots.
     pub fn restorer_at(first: u16, last: u16, level: u16) -> Restorer {
         Restorer {
             store: Self::new(first, last),
@@ -118,26 +121,27 @@ impl Store {
 }
 
 impl Restorer {
-    /// The limit and the log time of the state that the snapshot is of: the keys count as used then.
+    /// Sets the memory limit and the log time of the snapshot's state. Restored keys count as used at that time.
     pub fn set_limit(&mut self, limit: MemoryLimit, log_time_ms: u64) {
         self.store.usage.limit = limit;
         self.store.usage.log_time_ms = log_time_ms;
     }
 
-    /// Takes the next piece.
+    /// Consumes the next piece of the snapshot.
     ///
     /// # Errors
-    /// The bytes are no snapshot of this partition; every later call fails as well.
+    /// The bytes are not a valid snapshot of this partition. Every later call fails as well.
     pub fn push(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
         let mut piece = piece;
-        // Only the part that began in the piece before is put together anew.
+        // First complete the part that started in an earlier piece. Only this part is copied; the others are parsed in
+        // place.
         let mut rest = core::mem::take(&mut self.rest);
         let mut more = REST_BYTES_MIN;
         while !rest.is_empty() && !piece.is_empty() {
             let had = rest.len();
             rest.extend_from_slice(&piece[..more.min(piece.len())]);
             if let Some(len) = self.part_or_fail(&rest)? {
-                // It was not whole before.
+                // The part was incomplete with `had` bytes, so `len` exceeds `had`.
                 piece = &piece[len - had..];
                 rest.clear();
             } else {
@@ -159,14 +163,14 @@ impl Restorer {
         self.part(bytes).inspect_err(|_| self.state = State::Failed)
     }
 
-    /// Ends the restoration.
+    /// Returns the restored store.
     ///
     /// # Errors
-    /// The end did not come, or a piece was invalid.
+    /// The snapshot is incomplete, or a piece was invalid.
     pub fn finish(self) -> Result<Store, RestoreError> {
         match self.state {
             State::End => {
-                // Restoring is no work of the turn that applies the next entry.
+                // Do not charge the work of restoring to the turn that applies the next entry.
                 self.store.take_spent();
                 Ok(self.store)
             }
@@ -175,7 +179,7 @@ impl Restorer {
         }
     }
 
-    /// Consumes one whole part at the start of `bytes`; its length, or `None` when it is not whole yet.
+    /// Consumes one part at the start of `bytes`, and returns its length; `None` if it is still incomplete.
     fn part(&mut self, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
         match self.state {
             State::Failed => Err(RestoreError::Failed),
@@ -257,7 +261,8 @@ impl Restorer {
             return Err(invalid);
         }
         let place = self.place_of_new(slot, name)?;
-        // The block does not say how many records each database has; most partitions use one.
+        // Preallocate the slot. The block does not say how many records each database has, but most partitions use only
+        // one.
         if core::mem::take(&mut self.is_first)
             && self.store.len() / 2 <= self.store.databases().totals(name.database).keys
         {
@@ -297,7 +302,7 @@ impl Restorer {
         Ok(Some(PART_HEAD_BYTES + len))
     }
 
-    /// Where a record belongs whose key did not come before.
+    /// The place for a restored key. Fails if the key belongs to another slot or is a duplicate.
     fn place_of_new(&self, slot: u16, name: Name<'_>) -> Result<KeyPlace, RestoreError> {
         let invalid = RestoreError::Record(slot);
         if ringfort_ring::slot_of(name.key).0 != slot {
@@ -356,7 +361,7 @@ mod tests {
         (bytes, session.store.digest())
     }
 
-    /// With these every collection is large.
+    /// Thresholds under which every collection is large.
     const LARGE: Thresholds = Thresholds {
         hash_entries: 0,
         hash_value_bytes: 0,
@@ -367,7 +372,7 @@ mod tests {
         sorted_set_value_bytes: 0,
     };
 
-    /// Makes a set of integers and a hash with each of them.
+    /// Creates a set, a hash and a sorted set, each with these integers.
     fn add(store: &mut Store, name: Name<'_>, numbers: Range<i64>) {
         let texts: Vec<_> = numbers.map(|n| n.to_string()).collect();
         let elements = || texts.iter().map(|text| Element::new(text.as_bytes()));
@@ -388,7 +393,7 @@ mod tests {
         store.edit(place, &key, fill).unwrap();
     }
 
-    /// Makes a compact list and a large one.
+    /// Creates a compact list and a large one.
     fn add_lists(store: &mut Store, [compact, large]: [&[u8]; 2], texts: &[&[u8]]) {
         let place = store.locate(Name::of_first(compact)).unwrap();
         let mut items = Appender::default();
@@ -472,7 +477,7 @@ mod tests {
             );
             error == Some(RestoreError::Truncated)
         };
-        // Sets: no member, one, an integer as a text; integers in order, and not.
+        // Sets: empty, one member, an integer encoded as text; then integer sets in and out of order.
         assert!(!with(2, 2, &[0, 0]));
         assert!(with(2, 4, &[1, 0, 1, b'x']));
         assert!(!with(2, 5, &[1, 0, 2, b'1', b'0']));
@@ -486,14 +491,14 @@ mod tests {
         // Lists: no element, and the same one twice.
         assert!(!with(1, 2, &[0, 0]));
         assert!(with(1, 6, &[2, 0, 1, b'x', 1, b'x']));
-        // Sorted sets: no score, one that is none, one; members in order, out of it, and twice.
+        // Sorted sets: a missing, an invalid and a valid score; then members in order, out of order and duplicated.
         assert!(!with(3, 4, &[1, 0, 1, b'x']));
         assert!(!with(3, 6, &[1, 0, 1, b'x', 1, 0x40]) && !with(3, 7, &[1, 0, 1, b'x', 2, 0x7f, 0xf8]));
         assert!(with(3, 6, &[1, 0, 1, b'x', 1, b'1']));
         assert!(with(3, 10, &[2, 0, 1, b'x', 1, b'1', 1, b'y', 1, b'1']));
         assert!(!with(3, 10, &[2, 0, 1, b'y', 1, b'1', 1, b'x', 1, b'1']));
         assert!(!with(3, 10, &[2, 0, 1, b'x', 1, b'1', 1, b'x', 1, b'2']));
-        // Large ones: no entry, one, the same twice, a part that is too long; strings and integers are none.
+        // Large collections: empty, one entry, a duplicate, an overlong part. Strings and integer sets are never large.
         let stamp = [7; 8];
         let parts = |kind, parts: &[u8]| with(IN_PARTS | kind, 0, &[&stamp, parts].concat());
         assert!(!parts(2, &[0, 0, 0, 0]));

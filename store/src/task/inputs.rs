@@ -1,5 +1,5 @@
-//! Work that follows from the values of some keys. It changes nothing, so it is simply tried: when it turns out to be long, it
-//! begins anew as a task.
+//! Work that only reads the values of some keys. Since it changes nothing, it is first tried at once. If it turns out
+//! to be long, it is abandoned and restarted as a task.
 
 use core::{cell::RefCell, pin::pin};
 use std::collections::BTreeMap;
@@ -18,16 +18,17 @@ use crate::{
     },
 };
 
-/// What a command reads.
+/// The inputs of a command's closure.
 #[derive(Clone, Copy)]
 pub(crate) struct Inputs<'a> {
-    /// Of its keys, in their order.
+    /// The values of the command's keys, in order.
     pub(crate) values: &'a [Value<'a>],
     keyspace: Keyspace<'a>,
     database: u8,
     pub(crate) now_ms: u64,
 }
 
+/// Access to the store: direct when the command runs at once, or through the cell of its task.
 #[derive(Clone, Copy)]
 enum Keyspace<'a> {
     Here(&'a Store),
@@ -40,7 +41,7 @@ impl<'a> Inputs<'a> {
         self.values.first().copied().unwrap_or_default()
     }
 
-    /// Has `look` look at other keys; those past their expiry are absent. A read that does so says
+    /// Calls `look` with a reader for looking up further keys. Expired keys are absent. A read that uses this must call
     /// [`Reader::needs_keyspace`].
     pub(crate) fn look<T>(&self, look: impl FnOnce(&mut Reader<'_>) -> T) -> T {
         let at =
@@ -51,17 +52,18 @@ impl<'a> Inputs<'a> {
         }
     }
 
-    /// Up to where collections are compact.
+    /// The sizes up to which collections use the compact encoding.
     pub(crate) fn thresholds(&self) -> Thresholds {
         self.look(|reader| *reader.store().thresholds())
     }
 }
 
 impl<'a> Reader<'a> {
-    /// Has `body` write the reply of a read of these keys, now or as [`Reader::task`]; not if one is past its expiry.
+    /// Runs `body` on the values of `keys` to write a read's reply, either at once or as [`Reader::task`]. Does nothing
+    /// if an expired key was reported.
     ///
     /// # Errors
-    /// A key is of another partition; or that of `body`.
+    /// A key belongs to another partition, or `body` failed.
     pub(crate) fn walk(
         &mut self,
         keys: &[&[u8]],
@@ -84,7 +86,8 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Says that what [`Reader::walk`] has left to do [looks](Inputs::look) at other keys.
+    /// Declares that the task left by [`Reader::walk`] [looks up](Inputs::look) further keys, so nothing may be applied
+    /// while it runs.
     pub(crate) fn needs_keyspace(&mut self) {
         self.task.iter_mut().for_each(|task| task.needs_keyspace = true);
     }
@@ -97,7 +100,8 @@ impl<'a> Reader<'a> {
         keys.iter().map(|key| self.value(key)).collect()
     }
 
-    /// Returns what `body` returns, unless it takes long, and the steps that it counted.
+    /// Tries to run `body` to completion. Returns its result, or `None` if it takes too long, and the steps that it
+    /// counted.
     fn try_at_once<T>(
         &self,
         values: &[Value<'_>],
@@ -111,7 +115,7 @@ impl<'a> Reader<'a> {
         let made = poll(pin!(body(Inputs { values, keyspace, database, now_ms }, &mut call)));
         self.store().count_work(call.pace.spent());
         if made.is_none() {
-            // The task starts over, and a replica with larger slices does the work only once.
+            // The task starts over. A replica with larger slices does the work only once, and both must count the same.
             self.store().discard_work_since(work_before);
         }
         if !matches!(made, Some(Ok(_))) {
@@ -120,6 +124,7 @@ impl<'a> Reader<'a> {
         (made, call.pace.spent())
     }
 
+    /// Creates a task that runs `body` on owned copies of the values, and passes its result to `finish`.
     #[cold]
     fn defer<T>(
         &self,
@@ -141,7 +146,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Keeps values, and tells where each is: a key that is named a thousand times is copied once.
+/// Makes owned copies of `values`, and returns the index of each value's copy. A key that is named many times is copied
+/// once.
 fn keep(values: &[Value<'_>]) -> (Vec<OwnedValue>, Vec<usize>) {
     let (mut kept, mut seen) = (Vec::new(), BTreeMap::new());
     let place = |value: &Value<'_>| {
@@ -155,10 +161,10 @@ fn keep(values: &[Value<'_>]) -> (Vec<OwnedValue>, Vec<usize>) {
 }
 
 impl Store {
-    /// Has `body` make something of the values of these keys and write the reply, and `finish` store it.
+    /// Runs `body` on the values of `keys` to compute a result and write the reply. `finish` then stores the result.
     ///
     /// # Errors
-    /// A key is of another partition; or that of `body`.
+    /// A key belongs to another partition, or `body` failed.
     pub(crate) fn compute<T>(
         &mut self,
         keys: &[&[u8]],
@@ -168,6 +174,7 @@ impl Store {
         finish: impl FnOnce(&mut Self, T) + 'static,
     ) -> Started {
         let now_ms = self.usage.log_time_ms;
+        // Remove expired keys first, so that the reader below has none to report.
         for key in keys {
             self.touch(self.place(key)?, key, now_ms);
         }
@@ -182,7 +189,7 @@ impl Store {
         Ok(None)
     }
 
-    /// The same for a collection that `target` is to hold in place of whatever it holds, without an expiry.
+    /// Like [`Store::compute`], for a collection that replaces the value of `target` and has no expiry.
     pub(crate) fn compute_into<C: Collection>(
         &mut self,
         target: &[u8],

@@ -1,4 +1,5 @@
-//! How work is counted. A *step* is what it takes to walk over a short element, some 30 ns.
+//! Counts a command's work, and pauses it when its turn is over. A *step* is the cost of visiting one short element,
+//! about 30 ns.
 
 use core::{
     cmp::Ordering,
@@ -16,33 +17,35 @@ pub(crate) const WRITE: usize = 8;
 pub(crate) const SEARCH: usize = 8;
 /// Steps of a change of a tree.
 pub(crate) const CHANGE: usize = 16;
-/// Steps to cut a tree in two.
+/// Steps to split a tree in two.
 pub(crate) const SPLIT: usize = 4 * CHANGE;
 /// Bytes that are copied, hashed or compared in a step.
 pub(crate) const BYTES_PER_STEP: usize = 64;
-/// Bytes that are looked at one by one in a step: by a parser, a checksum or a pattern.
+/// Bytes that a parser, a checksum or a pattern processes one by one in a step.
 pub(crate) const PARSED_BYTES_PER_STEP: usize = 8;
 
-/// Short items that are sorted in one piece, and the steps that each takes then.
+/// Number of short items that are sorted without a pause.
 const RUN_LEN: usize = 512;
+/// Steps per item of such a run.
 const RUN_STEPS: usize = 3;
-/// Short items that are merged between two looks at the pace, and the steps that they take together.
+/// Number of short items that are merged without a pause.
 const MERGED_LEN: usize = 64;
+/// Steps for merging that many items.
 const MERGED_STEPS: usize = 24;
 
-/// Counts the steps of a command, and says when its turn is over.
+/// Counts the steps of a command, and signals when its turn is over.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// Of a turn.
+    /// Steps per turn.
     steps: usize,
     spent: usize,
-    /// The turn is over when more than this is spent.
+    /// The turn is over once `spent` exceeds this.
     until: usize,
-    /// Whether there is one turn only: what is not done then is thrown away.
+    /// Whether this is a trial run, which is abandoned if it does not finish in one turn.
     is_trial: bool,
 }
 
-/// Awaited, it ends the turn if that is due.
+/// A future that yields once if the turn is over, and is ready at once otherwise.
 #[must_use]
 pub(crate) struct Pause(bool);
 
@@ -59,22 +62,22 @@ impl Pace {
     /// Never pauses.
     pub(crate) const UNLIMITED: Self = Self::of_turns(usize::MAX);
 
-    /// Pauses after so many steps, again and again.
+    /// A pace that pauses after every `steps` steps.
     pub(super) const fn of_turns(steps: usize) -> Self {
         Self { steps, spent: 0, until: steps, is_trial: false }
     }
 
-    /// Pauses as soon as it is known that so many steps will not do.
+    /// A pace for a trial run, which pauses as soon as it is clear that `steps` steps will not suffice.
     pub(super) const fn of_trial(steps: usize) -> Self {
         Self { is_trial: true, ..Self::of_turns(steps) }
     }
 
-    /// Steps so far.
+    /// Steps counted so far.
     pub(super) fn spent(&self) -> usize {
         self.spent
     }
 
-    /// Counts steps.
+    /// Counts steps. Await the result to pause if the turn is over.
     #[inline]
     pub(crate) fn spend(&mut self, steps: usize) -> Pause {
         self.spent += steps;
@@ -85,32 +88,34 @@ impl Pace {
         Pause(is_over)
     }
 
-    /// Counts steps of work on an element, and its bytes.
+    /// Counts `steps` for an element, plus the steps for its bytes.
     #[inline]
     pub(crate) fn spend_on(&mut self, steps: usize, element: Element<'_>) -> Pause {
         self.spend(steps + element.encoded_len() / BYTES_PER_STEP)
     }
 
-    /// At least so many steps are to come: a trial that cannot succeed ends before it has wasted them.
+    /// Announces at least `steps` more steps, so that a trial that cannot finish ends before wasting them.
     #[inline]
     pub(crate) fn expect(&self, steps: usize) -> Pause {
         Pause(self.is_trial && self.until - self.spent < steps)
     }
 
-    /// Sorts items that refer to so many bytes in all. Equal ones keep their order. O(n) when they are in order.
+    /// A stable merge sort that can pause. `bytes` is the total size of the data that the items refer to. O(n) for
+    /// sorted input.
     pub(crate) async fn sort<T: Copy>(
         &mut self,
         items: &mut [T],
         bytes: usize,
         order: impl Fn(&T, &T) -> Ordering,
     ) {
-        // Most comparisons end at the first bytes.
+        // Most comparisons end within the first bytes, so only a sixteenth of the mean length is charged.
         let weight = 1 + bytes / items.len().max(1) / (16 * BYTES_PER_STEP);
         let mut width = RUN_LEN.div_ceil(weight);
         for run in items.chunks_mut(width) {
             run.sort_by(&order);
             self.spend(run.len() * RUN_STEPS * weight).await;
         }
+        // Merge pairs of runs bottom-up, skipping pairs that are already in order.
         let mut left = Vec::with_capacity(if width < items.len() { items.len() } else { 0 });
         while width < items.len() {
             for pair in items.chunks_mut(2 * width).filter(|pair| width < pair.len()) {
@@ -133,8 +138,8 @@ impl Pace {
     }
 }
 
-/// Merges some more of `left`, a copy of the first run of `pair`, and of its second run, to the front of `pair`. Takes and
-/// returns how many of each are there.
+/// Merges up to [`MERGED_LEN`] more items to the front of `pair`, from `left` (a copy of its first run) and from its
+/// second run. Takes and returns how many items of each run have been merged.
 fn merge<T: Copy>(
     left: &[T],
     pair: &mut [T],

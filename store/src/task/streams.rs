@@ -1,4 +1,4 @@
-//! How a command changes streams. It checks everything before, so that the change itself cannot fail.
+//! Changing streams. A command validates everything beforehand, so that the change itself cannot fail.
 
 use std::collections::BTreeMap;
 
@@ -17,24 +17,25 @@ use crate::{
 };
 
 impl Store {
-    /// The stream of a key that is about to be written.
+    /// Looks up a stream that is about to be written; `None` if the key does not exist. An expired key is removed.
     ///
     /// # Errors
-    /// The key holds another type, or is of another partition.
+    /// The key holds another type, or belongs to another partition.
     pub(crate) fn touch_stream(&mut self, key: &[u8]) -> Result<Option<&Stream>, CommandError> {
-        // Every caller goes on to search for a group or an entry.
+        // Every caller next searches for a group or an entry, so count that search here.
         self.count_work(SEARCH);
         let record = self.touch(self.place(key)?, key, self.usage.log_time_ms);
         Ok(record.map(Record::value).unwrap_or_default().stream()?)
     }
 
-    /// Has a key that is not there hold a stream.
+    /// Stores a stream under a key that does not exist yet, and records `event`.
     pub(crate) fn put_stream(&mut self, place: KeyPlace, key: &[u8], stream: Stream, event: Event) {
         self.changes.cause = Cause::Event(event);
         self.put_large(place, None, key, Large { stamp: self.stamp, body: stream.into_body() }, None);
     }
 
-    /// Has `change` change the stream that stands there. The caller tells of it.
+    /// Calls `change` on the stream at `at`; `None` if the record is not a stream. The caller records the keyspace
+    /// event.
     #[inline]
     pub(crate) fn update_stream<T>(
         &mut self,
@@ -52,10 +53,10 @@ impl Store {
         done
     }
 
-    /// Has `change` change the stream that was just found under a key, and tells of the event that it returns.
+    /// Calls `change` on the stream that was just found under `key`, and records the event that it returns.
     ///
     /// # Errors
-    /// The key is of another partition.
+    /// The key belongs to another partition.
     pub(crate) fn edit_stream(
         &mut self,
         key: &[u8],
@@ -68,10 +69,11 @@ impl Store {
         Ok(())
     }
 
-    /// The same for each of some keys in their order, where all together take about `cost` steps.
+    /// Like [`Store::edit_stream`] for each key in order, and as a task if `cost`, the estimated total of steps, is
+    /// high.
     ///
     /// # Errors
-    /// A key is of another partition.
+    /// A key belongs to another partition.
     pub(crate) fn edit_streams_in_turns(
         &mut self,
         keys: &[&[u8]],
@@ -102,13 +104,15 @@ impl Store {
         let (database, now_ms) = (self.database, self.usage.log_time_ms);
         let keys: Vec<_> = keys.iter().map(|key| key.to_vec()).collect();
         Task::new(args, protocol, self.steps, async move |store, call| {
-            // A key that is named twice has one copy.
+            // Work on copies, so that the store holds no partial change between turns. A key that is named twice has
+            // one copy.
             let (mut copies, mut events) = (BTreeMap::new(), Vec::new());
             for name in keys.iter().map(|key| Name { key, database }) {
                 let share = || store.borrow().stream_at(name, now_ms).map(Stream::share).unwrap_or_default();
                 let copy = copies.entry(name.key).or_insert_with(share);
                 events.extend(change(copy, call).await.map(|event| (event, name)));
             }
+            // Swap in all copies within one turn.
             let mut store = store.borrow_mut();
             for (key, copy) in copies {
                 store.edit_stream(key, |stream| {

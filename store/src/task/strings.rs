@@ -1,5 +1,5 @@
-//! Long work on strings. To keep them for a task would be to copy them, so it finds them anew in each turn, and nothing is
-//! applied meanwhile.
+//! Long work on strings. A task could keep a string only by copying it, so it looks the string up again in each turn
+//! instead, and nothing is applied until it finishes.
 
 use ringfort_resp::ReplyWriter;
 
@@ -12,7 +12,8 @@ use crate::{
 };
 
 impl Inputs<'_> {
-    /// Has `look` look at the string of a key. That is neither a hit nor a use.
+    /// Calls `look` with the string of a key, or `None` if the key does not exist. This counts neither as a hit nor as
+    /// a use.
     pub(crate) fn string<T>(
         &self,
         key: &[u8],
@@ -30,7 +31,8 @@ impl Inputs<'_> {
 }
 
 impl Reader<'_> {
-    /// As [`Reader::walk`], for keys that were just [asked for](Reader::get). They are the arguments of the call.
+    /// Like [`Reader::walk`], for string keys that were just [looked up](Reader::get). `body` receives the keys as its
+    /// arguments.
     pub(crate) fn walk_strings(
         &mut self,
         keys: &[&[u8]],
@@ -44,7 +46,7 @@ impl Reader<'_> {
 }
 
 impl Store {
-    /// As [`Store::compute`], but `body` finds the values by [`Inputs::string`].
+    /// Like [`Store::compute`], but `body` reads the values through [`Inputs::string`].
     pub(crate) fn compute_of_strings<T>(
         &mut self,
         keys: &[&[u8]],

@@ -7,17 +7,19 @@ use crate::{
     commands::testing::{CONTEXT, START_MS, Session, apply},
 };
 
-/// Elements of each collection, and the steps of a turn.
+/// Number of elements in each collection.
 const LEN: usize = 2000;
+/// Work budget per turn.
 const STEPS: usize = 20;
 
-/// Long reads of values, and those that look for keys as they go.
+/// Long reads that need only the values of their own keys.
 const READS: &str = "SMEMBERS s; SRANDMEMBER s 1500; SRANDMEMBER s -3000; SINTER s t; SUNION s t; SDIFF s t; SINTERCARD 2 s t; \
     HGETALL h; HKEYS h; HVALS h; HRANDFIELD h 900 WITHVALUES; LRANGE l 0 -1; LPOS l none; LPOS l 3 COUNT 0 RANK -1; \
     ZRANGE z 0 -1 REV WITHSCORES; ZRANDMEMBER z -900; ZUNION 2 z s; ZINTER 2 z y WITHSCORES; ZDIFF 2 z y; ZINTERCARD 2 z s; \
     SORT_RO l; SORT_RO s ALPHA LIMIT 0 1; SORT_RO z BY nosort; DUMP l; DUMP s; DUMP h; DUMP z; \
     XRANGE x - +; XREVRANGE x + -; XREAD STREAMS x x 0 9; XPENDING x g - + 900; XINFO STREAM x FULL COUNT 0; DUMP x; \
     GEOSEARCH z FROMMEMBER 1 BYRADIUS 1 km DESC WITHDIST";
+/// Long reads that look up keys as they run.
 const LOOKING_READS: &str = "KEYS *7*; SORT_RO s BY {s}*; SORT_RO s BY {s}* ALPHA; SORT_RO s BY nosort GET {s}*; \
     BITCOUNT bits; BITPOS bits 1; PFCOUNT a b c d e f g a b c d e f g a b";
 /// Long writes; `...` stands for many numbers.
@@ -64,7 +66,7 @@ fn filled() -> Store {
     store
 }
 
-/// The reply of a task that takes several turns.
+/// Runs a task to its end and returns its reply, checking that it takes several turns and leaves no partial result.
 #[track_caller]
 fn finish(task: Option<Task>, store: &mut Store) -> Vec<u8> {
     let (mut task, digest) = (task.expect("it is long"), store.digest());
@@ -75,7 +77,7 @@ fn finish(task: Option<Task>, store: &mut Store) -> Vec<u8> {
     core::iter::repeat_with(|| task.resume(store)).find_map(|reply| reply).unwrap()
 }
 
-/// Applies a command to one store at once, and to another one in turns.
+/// Applies a command to one store at once and to another in turns, and checks that the results are equal.
 fn compare(command: Command, args: &[&[u8]]) -> Store {
     let (mut whole, mut sliced, mut expected, mut early) = (filled(), filled(), Vec::new(), Vec::new());
     whole.record_changes(u16::MAX);

@@ -6,17 +6,19 @@ use ringfort_resp::{Command, ScanArgs};
 
 use crate::{Name, Store, VALUE_BYTES_MAX, record::Record, types::element::Element};
 
-/// Logical bytes for one unit: of elements that are searched or sorted; of bytes that are copied; of a search that mostly ends
-/// early.
+/// Logical bytes per unit, for elements that are combined or sorted.
 const COMBINED: u64 = 8;
+/// Logical bytes per unit, for bytes that are copied.
 const COPIED: u64 = 64;
+/// Logical bytes per unit, for a search that usually ends early.
 const SEARCHED: u64 = 512;
 
-/// Units for a key that KEYS or SCAN looks at.
+/// Units for each key that KEYS or SCAN examines.
 const KEY_UNITS: u64 = 4;
 
 impl Store {
-    /// Returns the units of a command at feature level 6; `words` begin with its name. The same on every replica.
+    /// Returns the units that a command costs at feature level 6, the same on every replica. `words` starts with the
+    /// command's name.
     #[inline]
     pub fn estimated_work(&self, database: u8, command: Command, words: &[&[u8]]) -> u64 {
         use Command as C;
@@ -32,7 +34,7 @@ impl Store {
                 sources().min().unwrap_or(0) / COMBINED
             }
             C::SDiff | C::SDiffStore | C::ZDiff | C::ZDiffStore => sources().next().unwrap_or(0) / COMBINED,
-            // Of the last three: what they replace. What they add is charged as growth.
+            // For the last three, the first key is the value that they replace. What they add is charged as growth.
             C::Sort | C::SortRo | C::ZRangeStore | C::GeoSearchStore | C::Restore => {
                 sizes().next().unwrap_or(0) / COMBINED
             }
@@ -50,7 +52,7 @@ impl Store {
             | C::GeoRadiusRo
             | C::GeoRadiusByMember
             | C::GeoRadiusByMemberRo => sizes().next().unwrap_or(0) / SEARCHED,
-            // They pass over pending entries that are not idle.
+            // These commands skip over pending entries that have not been idle long enough.
             C::XPending | C::XAutoClaim => {
                 let stream = words.get(1).and_then(|key| self.stream_at(Name { key, database }, 0));
                 stream.map_or(0, |stream| stream.groups.logical_bytes()) / SEARCHED
