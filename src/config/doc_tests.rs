@@ -1,32 +1,33 @@
-//! `docs/configuration.md` says what the code does: its keys, their defaults, the values of limits.
+//! Checks the manual against the code: config keys, defaults, settings, the values of limits, and links between pages.
 
 use super::read::KEYS;
 use super::*;
 use ringfort_wire::settings;
 use std::collections::BTreeMap;
 
-const PAGE: &str = include_str!("../../docs/configuration.md");
+const CONFIGURATION: &str = include_str!("../../docs/configuration.md");
+const LIMITS: &str = include_str!("../../docs/limits.md");
 
-/// The cells of the rows of one chapter's tables, headings left out.
-fn rows(chapter: &str) -> Vec<Vec<&'static str>> {
-    let start = PAGE.find(&format!("\n## {chapter}\n")).unwrap_or_else(|| panic!("no chapter {chapter}"));
-    let text = &PAGE[start + 4..];
+/// Returns the cells of each row of the table in one chapter of `page`, without the header row.
+fn rows(page: &'static str, chapter: &str) -> Vec<Vec<&'static str>> {
+    let start = page.find(&format!("\n## {chapter}\n")).unwrap_or_else(|| panic!("no chapter {chapter}"));
+    let text = &page[start + 4..];
     let text = text.split("\n## ").next().unwrap_or(text);
     let lines = text.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |"));
     let rows = lines.map(|line| line.split(" | ").map(str::trim).collect::<Vec<_>>());
     rows.filter(|row| !row[0].starts_with("---")).skip(1).collect()
 }
 
-/// The words of a cell that stand between backticks.
+/// Returns the parts of a cell that are in backticks.
 fn quoted(cell: &'static str) -> impl Iterator<Item = &'static str> {
     cell.split('`').skip(1).step_by(2)
 }
 
-/// The page's keys: section, key, default.
+/// Returns the section, name and default of each documented config key.
 fn keys() -> Vec<(&'static str, &'static str, &'static str)> {
     let mut section = "";
     let mut keys = Vec::new();
-    for row in rows("Keys") {
+    for row in rows(CONFIGURATION, "Keys") {
         let name = quoted(row[0]).next().unwrap_or_else(|| panic!("no name in {row:?}"));
         if row[0].starts_with("**") {
             section = name;
@@ -41,13 +42,15 @@ fn keys() -> Vec<(&'static str, &'static str, &'static str)> {
 fn every_key_has_its_row_and_every_row_its_key() {
     let mut known: Vec<_> =
         KEYS[1..].iter().flat_map(|(of, keys)| keys.iter().map(|key| (*of, *key))).collect();
-    let mut told: Vec<_> = keys().into_iter().map(|(section, key, _)| (section, key)).collect();
+    let mut documented: Vec<_> = keys().into_iter().map(|(section, key, _)| (section, key)).collect();
     known.sort_unstable();
-    told.sort_unstable();
-    assert_eq!(told, known);
+    documented.sort_unstable();
+    assert_eq!(documented, known);
 }
 
-/// A file with the required keys of the page, three nodes and TLS, and `more` lines (section, line).
+/// Builds a config file with three nodes, TLS and every key that the page calls required.
+///
+/// `without` omits one (section, key), and `more` adds one (section, line).
 fn file(without: Option<(&str, &str)>, more: Option<(&str, &str)>) -> String {
     let mut text = String::new();
     let mut port = 7000;
@@ -89,11 +92,11 @@ fn defaults_are_those_of_the_page() {
     let mut checked = 0;
     for (section, key, default) in keys() {
         let value = default.trim_matches('`');
-        // Else it has none, or one that depends on another key.
+        // Skip keys that have no default, or a default that depends on another key.
         if !default.contains("none") && !default.contains("with") {
             let text = file(None, Some((section, &format!("{key} = {value}"))));
             let mut given = Config::parse(&text, "x.toml").unwrap_or_else(|error| panic!("{key}: {error}"));
-            // Lines may have moved.
+            // The TLS section records line numbers, which the added line may have shifted.
             given.tls.clone_from(&bare.tls);
             assert_eq!(given, bare, "{key} = {value} is not the default");
             checked += 1;
@@ -102,7 +105,7 @@ fn defaults_are_those_of_the_page() {
     assert!(checked >= 6, "{checked}");
 }
 
-/// The text of every constant of the workspace, by its name.
+/// Maps the name of each constant in the product's crates to the source text of its values.
 fn constants() -> BTreeMap<String, Vec<String>> {
     let mut constants: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -135,7 +138,7 @@ fn constants() -> BTreeMap<String, Vec<String>> {
     constants
 }
 
-/// The ways in which the page may write a value; empty for one that is no number.
+/// Returns the ways in which the page may write a constant's value, or nothing if the value is not a number.
 fn forms(name: &str, value: &str) -> Vec<String> {
     let (text, unit_us) = match value.strip_prefix("Duration::from_") {
         Some(value) if value.starts_with("secs(") => (&value[5..value.len() - 1], 1_000_000),
@@ -165,7 +168,7 @@ fn forms(name: &str, value: &str) -> Vec<String> {
     plain.chain(of(1 << 10, "KiB")).chain(of(1 << 20, "MiB")).chain(of(1 << 30, "GiB")).collect()
 }
 
-/// The value of numbers joined by `*`, `+`, `-` or `<<`, from left to right.
+/// Evaluates numbers joined by `*`, `+`, `-` or `<<`, from left to right.
 fn product(text: &str) -> Option<u64> {
     let mut words = text.split(' ');
     let number = |word: &str| word.trim_end_matches("u64").replace('_', "").parse::<u64>().ok();
@@ -183,7 +186,7 @@ fn product(text: &str) -> Option<u64> {
     Some(value)
 }
 
-/// Whether `text` holds `value`, not as a part of a longer number.
+/// Whether `text` contains `value`, other than as part of a longer number.
 fn holds(text: &str, value: &str) -> bool {
     text.match_indices(value).any(|(at, _)| {
         let after = text[at + value.len()..].trim_start_matches(',');
@@ -196,14 +199,14 @@ fn holds(text: &str, value: &str) -> bool {
 fn limits_have_the_values_of_the_code() {
     let constants = constants();
     let mut checked = 0;
-    for row in rows("Fixed limits") {
+    for row in [rows(LIMITS, "Client limits"), rows(LIMITS, "Internal limits")].concat() {
         for name in quoted(row[3]).filter(|name| name.contains('_') && name.to_uppercase() == **name) {
             let values = constants.get(name).unwrap_or_else(|| panic!("there is no constant {name}"));
             let forms: Vec<String> = values.iter().flat_map(|value| forms(name, value)).collect();
-            let told = format!("{} {}", row[1], row[2]);
+            let documented = format!("{} {}", row[1], row[2]);
             assert!(
-                forms.iter().any(|form| holds(&told, form)),
-                "{name} is {values:?}, the page says: {told}"
+                forms.iter().any(|form| holds(&documented, form)),
+                "{name} is {values:?}, the page says: {documented}"
             );
             checked += 1;
         }
@@ -213,10 +216,10 @@ fn limits_have_the_values_of_the_code() {
 
 #[test]
 fn settings_have_their_rows_with_their_defaults() {
-    let rows = rows("Settings of the cluster");
-    let told: Vec<_> = rows.iter().map(|row| quoted(row[0]).next().unwrap_or_default()).collect();
+    let rows = rows(CONFIGURATION, "Settings of the cluster");
+    let documented: Vec<_> = rows.iter().map(|row| quoted(row[0]).next().unwrap_or_default()).collect();
     let settings = || settings::ALL.iter().filter(|setting| setting.fixed.is_none());
-    assert_eq!(told, settings().map(|setting| setting.name).collect::<Vec<_>>());
+    assert_eq!(documented, settings().map(|setting| setting.name).collect::<Vec<_>>());
     for (setting, row) in settings().zip(&rows) {
         let default = match setting.name {
             settings::MAXMEMORY | settings::PROTECTED_MODE => "the file's".to_owned(),
@@ -227,7 +230,7 @@ fn settings_have_their_rows_with_their_defaults() {
     }
 }
 
-/// The name of a heading in a link, as GitHub makes it.
+/// Returns the link anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
     kept.map(|c| if c == ' ' { '-' } else { c.to_ascii_lowercase() }).collect()
@@ -236,7 +239,8 @@ fn anchor(heading: &str) -> String {
 #[test]
 fn links_between_pages_lead_somewhere() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let docs = std::fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());
+    let folders = ["docs", "docs/internals"].map(|name| std::fs::read_dir(root.join(name)).unwrap());
+    let docs = folders.into_iter().flatten().map(|entry| entry.unwrap().path());
     let pages = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md"].map(|name| root.join(name));
     let mut links = 0;
     for page in pages.into_iter().chain(docs.filter(|path| path.extension().is_some_and(|e| e == "md"))) {
