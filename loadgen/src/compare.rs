@@ -1,4 +1,4 @@
-//! `compare`: the same load to several targets in turn, round after round, so that what the machine does meanwhile hits all.
+//! Compares servers by sending the same load to each in turn. Several short rounds spread background noise evenly.
 
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -9,100 +9,100 @@ use crate::load::stats::{Counts, Latency, Point};
 use crate::load::{self, LoadError, Summary};
 use crate::routes::Routes;
 
-/// Most rounds: each keeps its histogram, a quarter of a megabyte.
+/// Maximum number of rounds. Each keeps a histogram of a quarter of a megabyte.
 const ROUNDS_MAX: usize = 100;
 
 /// What to compare.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The load; its target does not matter. If it is for a cluster, targets that are none are asked as they are.
+    /// The load to send; its target is ignored. Cluster mode applies only to the targets that are cluster nodes.
     pub load: load::Options,
-    /// At least two.
+    /// The servers to compare: at least two. The second is the baseline.
     pub targets: Vec<Target>,
-    /// How often each has its turn.
+    /// Number of rounds. Each round loads every target once.
     pub rounds: usize,
 }
 
 /// A server to compare.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// What reports call it.
+    /// The name shown in reports.
     pub name: String,
-    /// Address, host:port.
+    /// The address, as `host:port`.
     pub address: String,
-    /// Its processes on this machine, whose CPU time is to be measured.
+    /// IDs of the server's processes on this machine, whose CPU time is measured. May be empty.
     pub pids: Vec<u32>,
 }
 
-/// What came out.
+/// The results of a comparison.
 #[derive(Debug, Clone, Serialize)]
 pub struct Comparison {
-    /// In the order of the options.
+    /// The results of each target, in the order of the options.
     pub targets: Vec<Outcome>,
-    /// Each target but the second, divided by the second.
+    /// The ratio of every other target to the second one.
     pub ratios: Vec<Ratio>,
 }
 
-/// What was measured of one target.
+/// The results of one target.
 #[derive(Debug, Clone, Serialize)]
 pub struct Outcome {
-    /// Its name.
+    /// The target's name.
     pub name: String,
-    /// Its address.
+    /// The target's address.
     pub address: String,
-    /// Over the rounds.
+    /// Median and range of each metric over the rounds.
     pub figures: Figures<Spread>,
     /// Operations that did not succeed, in all rounds.
     pub errors: u64,
     /// Latencies of all rounds together.
     pub latency: Latency,
-    /// Their distribution.
+    /// The latency distribution of all rounds together.
     pub latency_curve: Vec<Point>,
-    /// Each round.
+    /// The summary of each round.
     pub rounds: Vec<Summary>,
 }
 
-/// How one target did beside another, round by round.
+/// The metrics of one target divided by those of another, round by round.
 #[derive(Debug, Clone, Serialize)]
 pub struct Ratio {
     /// Name of the target.
     pub of: String,
-    /// Name of the one that it is divided by.
+    /// Name of the baseline target.
     pub to: String,
-    /// Over the rounds.
+    /// Median and range of each ratio over the rounds.
     pub figures: Figures<Spread>,
 }
 
-/// What is compared.
+/// The metrics that are compared.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Figures<T> {
-    /// Operations a second.
+    /// Operations per second.
     pub ops_per_second: T,
-    /// Median latency.
+    /// Median latency in microseconds.
     pub p50_us: T,
-    /// 99th percentile.
+    /// 99th percentile of the latency, in microseconds.
     pub p99_us: T,
-    /// 99.9th percentile.
+    /// 99.9th percentile of the latency, in microseconds.
     pub p999_us: T,
-    /// CPU time of the target's processes for each operation, if they are known.
+    /// The server's CPU time per operation in microseconds; `None` if its processes were not given.
     pub cpu_us: Option<T>,
 }
 
-/// A figure over the rounds.
+/// Median and range of one metric over the rounds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Spread {
     /// Median.
     pub median: f64,
-    /// Smallest.
+    /// Minimum.
     pub min: f64,
-    /// Largest.
+    /// Maximum.
     pub max: f64,
 }
 
-/// Runs the comparison. Blocks.
+/// Runs the comparison, and blocks until it is finished.
 ///
 /// # Errors
-/// The options are wrong, a target cannot be reached, or one of its processes is not there.
+/// The options are invalid, a target is unreachable, or one of its processes does not exist.
 pub fn run(options: &Options) -> Result<Comparison, LoadError> {
     if options.targets.len() < 2 || options.rounds == 0 || options.rounds > ROUNDS_MAX {
         return Err(LoadError::Usage("a comparison needs two targets, and 1 to 100 rounds"));
@@ -125,7 +125,7 @@ pub fn run(options: &Options) -> Result<Comparison, LoadError> {
     for round in 1..=options.rounds {
         for ((target, load), taken) in options.targets.iter().zip(&loads).zip(&mut rounds) {
             if load.progress {
-                // A closed standard error is no reason to stop.
+                // Keep running even if standard error is closed.
                 let _ = writeln!(io::stderr(), "round {round} of {}: {}", options.rounds, target.name);
             }
             taken.push(Taken::run(target, load)?);
@@ -136,7 +136,7 @@ pub fn run(options: &Options) -> Result<Comparison, LoadError> {
     Ok(Comparison { targets: targets.collect(), ratios })
 }
 
-/// Each target but the second, divided by the second.
+/// Divides the metrics of every other target by those of the second one, round by round.
 fn ratios(options: &Options, rounds: &[Vec<Taken>]) -> Vec<Ratio> {
     let mut ratios = Vec::new();
     for (target, taken) in options.targets.iter().zip(rounds) {
@@ -150,14 +150,14 @@ fn ratios(options: &Options, rounds: &[Vec<Taken>]) -> Vec<Ratio> {
     ratios
 }
 
-/// Whether a node of a cluster answers there.
+/// Whether `address` returns a cluster's slot map.
 fn is_cluster(address: &str) -> Result<bool, LoadError> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LoadError::Start)?;
     Ok(runtime.block_on(Routes::fetch(&[address.to_owned()])).is_ok())
 }
 
-/// One round of one target.
+/// The results of one target in one round.
 #[derive(Debug, Clone)]
 struct Taken {
     figures: Figures<f64>,
@@ -227,7 +227,7 @@ impl Figures<Spread> {
 }
 
 impl Spread {
-    /// Of figures that can be compared; of none, or of no number among them, all is 0.
+    /// Computes the median and range. Returns zeros if there are no values, or if any is not finite.
     fn of(figures: impl Iterator<Item = f64>) -> Self {
         let mut sorted: Vec<f64> = figures.collect();
         sorted.sort_by(f64::total_cmp);
@@ -242,7 +242,7 @@ impl Spread {
     }
 }
 
-/// User and system time of processes so far, with the kernel's precision of a tick (10 ms).
+/// Total user and system time of the processes so far. The resolution is one kernel tick (10 ms).
 fn cpu_time(pids: &[u32]) -> Result<Duration, LoadError> {
     let mut ticks = 0;
     for &pid in pids {
@@ -256,7 +256,8 @@ fn cpu_time(pids: &[u32]) -> Result<Duration, LoadError> {
     Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
 }
 
-/// The sum of utime and stime, fields 14 and 15; the name, field 2, may hold blanks and parentheses.
+/// Sums utime and stime, fields 14 and 15 of `/proc/PID/stat`. Parsing starts after the process name, field 2, which
+/// may contain spaces and parentheses.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
     let mut next = || fields.next()?.parse::<u64>().ok();

@@ -1,4 +1,4 @@
-//! One client connection.
+//! A client connection: connects, authenticates, writes commands and reads replies.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,27 +12,27 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::reply::{self, Reply};
 
-/// Time for one address to accept a connection when the caller sets no limit: about when Linux itself gives up.
+/// Connection timeout per address if the caller sets none. Linux gives up after about this long anyway.
 const OPEN_MAX: Duration = Duration::from_secs(120);
-/// Bytes asked for in one read.
+/// Buffer space reserved for one read.
 const READ_BYTES: usize = 64 * 1024;
-/// Longest reply accepted.
+/// Maximum size of a reply.
 const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// Environment variable with the password of the server's user `default`; a server without passwords takes any.
+/// The environment variable with the password of the user `default`. A server without passwords accepts any.
 pub const PASSWORD: &str = "RINGFORT_PASSWORD";
-/// Longest reply to AUTH.
+/// Maximum size of the reply to AUTH.
 const AUTH_REPLY_BYTES_MAX: usize = 512;
 
 /// Connects to `address` (host:port), and authenticates if there is a [`PASSWORD`].
 ///
 /// # Errors
-/// The connection was refused, or the password was: then the text is the server's.
+/// The connection failed, or the password was rejected. In the second case the error text is the server's.
 pub async fn open(address: &str) -> io::Result<TcpStream> {
     open_within(address, OPEN_MAX).await
 }
 
-/// Connects to the first address of a name that works. Each has `limit` of its own, and the lookup does not count.
+/// Connects to the first address of a host name that works. `limit` applies to each address, and excludes the lookup.
 async fn open_within(address: &str, limit: Duration) -> io::Result<TcpStream> {
     resolver().connect(address, LOOKUP_WAIT_MAX, limit, open_at).await
 }
@@ -67,7 +67,7 @@ async fn authenticate(stream: &mut TcpStream, password: &str) -> io::Result<()> 
 pub struct Conn {
     stream: TcpStream,
     buf: Vec<u8>,
-    /// Bytes of `buf` that replies already returned took.
+    /// Length of the reply returned last. It stays at the front of `buf` until the next read.
     taken: usize,
 }
 
@@ -75,7 +75,7 @@ impl Conn {
     /// Connects to `address` (host:port).
     ///
     /// # Errors
-    /// The connection was refused, or did not come about within `limit` at any address of the host.
+    /// The connection was refused, or no address of the host accepted it within `limit`.
     pub async fn connect(address: &str, limit: Duration) -> io::Result<Self> {
         let stream = open_within(address, limit).await?;
         Ok(Self { stream, buf: Vec::new(), taken: 0 })
@@ -84,15 +84,15 @@ impl Conn {
     /// Writes `bytes`.
     ///
     /// # Errors
-    /// The connection failed, or did not take the bytes until `deadline`. Some may have been sent.
+    /// The connection failed, or `deadline` passed. Some of the bytes may have been sent.
     pub async fn send(&mut self, bytes: &[u8], deadline: Instant) -> io::Result<()> {
         timeout_at(deadline, self.stream.write_all(bytes)).await?
     }
 
-    /// The next reply.
+    /// Reads the next reply.
     ///
     /// # Errors
-    /// The connection failed or ended, brought what is no reply, or nothing whole until `deadline`. It is of no more use.
+    /// The connection failed or was closed, the data is not RESP, or `deadline` passed. Discard the connection then.
     pub async fn reply(&mut self, deadline: Instant) -> io::Result<Reply<'_>> {
         match reply::parse(self.frame(deadline).await?) {
             Ok(Some((reply, _))) => Ok(reply),
@@ -100,21 +100,21 @@ impl Conn {
         }
     }
 
-    /// The next reply with all its elements. After a time-out it may be asked for again.
+    /// Reads the next reply and parses all its elements. After a timeout, it is safe to call this again.
     pub(crate) async fn value(&mut self, deadline: Instant) -> io::Result<Value> {
         let parsed = parse(self.frame(deadline).await?).map_err(io::Error::other)?;
         Ok(parsed.ok_or(io::ErrorKind::UnexpectedEof)?.0)
     }
 
-    /// The server sees the connection's end; what it still sends can be read.
+    /// Shuts down the write half. The server sees EOF, but its replies can still be read.
     pub(crate) async fn close_for_writing(&mut self) -> io::Result<()> {
         self.stream.shutdown().await
     }
 
-    /// The bytes of the next reply.
+    /// Reads the next reply, and returns its raw bytes.
     ///
     /// # Errors
-    /// As [`Self::reply`].
+    /// The connection failed or was closed, the data is not RESP, or `deadline` passed.
     pub async fn frame(&mut self, deadline: Instant) -> io::Result<&[u8]> {
         self.buf.drain(..self.taken);
         self.taken = 0;
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
     use tokio::net::TcpListener;
 
-    /// What [`authenticate`] says of a server that expects the password `secret word`, and answers with `reply`.
+    /// Runs [`authenticate`] against a mock server that expects the password `secret word` and sends `reply`.
     async fn auth(reply: &[u8]) -> io::Result<()> {
         const COMMAND: &[u8] = b"*3\r\n$4\r\nAUTH\r\n$7\r\ndefault\r\n$11\r\nsecret word\r\n";
         let listener = TcpListener::bind("127.0.0.1:0").await?;

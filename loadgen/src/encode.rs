@@ -1,4 +1,4 @@
-//! Commands -> bytes.
+//! Encodes commands in RESP.
 
 /// Appends a command as an array of bulk strings.
 pub fn command(out: &mut Vec<u8>, args: &[&[u8]]) {
@@ -15,7 +15,7 @@ pub fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Appends `kind`, `n` and CRLF.
+/// Appends the header of an array or a bulk string: the type byte `kind`, the length `n`, and CRLF.
 pub fn header(out: &mut Vec<u8>, kind: u8, mut n: usize) {
     let mut digits = [0_u8; 20];
     let mut at = digits.len();

@@ -1,13 +1,13 @@
-//! Load generator and checker of acknowledged writes, for any server that speaks the Redis protocol.
+//! A load generator and a consistency checker for any server that speaks the Redis protocol.
 //!
-//! - [`check`]: did the server keep every write it acknowledged, exactly once, and how long was it away?
-//! - [`linear`]: is the history of one key linearizable, whatever commands it saw?
-//! - [`nemesis`]: breaks a cluster meanwhile: kills, pauses, cuts links, fills disks.
-//! - [`load`]: fill it with keys; send a mix of commands and measure latencies, in a closed or an open loop.
-//! - [`compare`]: the same load to several servers, in turn.
-//! - [`report`]: what [`load`] or [`compare`] measured, as one HTML file.
-//! - [`cli`]: the command line.
-//! - [`reply`], [`encode`], [`conn`], [`routes`]: just enough of the protocol, on the client's side.
+//! - [`check`] verifies that every acknowledged write took effect exactly once, and measures outages.
+//! - [`linear`] decides whether the history of one string key is linearizable.
+//! - [`nemesis`] injects faults during a check: it kills and pauses nodes, cuts links and fills disks.
+//! - [`load`] fills a server with keys, or sends a mix of commands and measures latency in a closed or an open loop.
+//! - [`compare`] sends the same load to several servers in turn.
+//! - [`report`] renders the results of [`load`] or [`compare`] as one HTML file.
+//! - [`cli`] is the command line.
+//! - [`reply`], [`encode`], [`conn`] and [`routes`] are a minimal Redis client.
 
 pub mod check;
 pub mod cli;

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // A run that has lost a thread would report wrong figures, or never end.
+    // Abort on any panic: a run that has lost a thread would report wrong numbers, or never end.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);

@@ -1,11 +1,11 @@
-//! The nemesis: breaks a running `ringfort up` cluster on this machine, again and again, while a check goes on.
+//! The nemesis (Jepsen's term): injects faults into a local `ringfort up` cluster while a check runs.
 //!
-//! It finds the nodes through the target and their processes through INFO. Before each fault it waits until the cluster is
-//! whole again: every node serves, every group has a leader, every replica is in sync. So no more than one node is broken at
-//! a time, unless a kind with `-all` is wanted.
+//! It finds the nodes through the target, and their process IDs through INFO. Before each fault it waits until the
+//! cluster is healthy again: every node is up, every group has a leader, and every replica is in sync. So at most one
+//! node is faulty at a time, except with the kinds that end in `-all`.
 //!
-//! Nothing stays broken when this process dies: cuts and full disks carry their own end, and each process that is stopped
-//! has a helper process that wakes it a second after its time.
+//! No fault outlives this process for long. Network cuts and disk faults expire by themselves, and each paused process
+//! has a helper process that resumes it one second after the planned end.
 
 mod cluster;
 mod schedule;
@@ -27,69 +27,71 @@ use schedule::{Action, End, Fault, Schedule};
 
 pub use schedule::Kind;
 
-/// How much longer a sync takes on a slow disk, ms.
+/// Extra time that each fsync takes on a slow disk, in milliseconds.
 const SYNC_LONGER_MS: &str = "2000";
-/// Longest that the cluster may take until it is whole again after a fault.
+/// How long the cluster may take to become healthy after a fault.
 const WHOLE_MAX: Duration = Duration::from_secs(60);
-/// Time between two looks at the cluster.
+/// Time between two health checks.
 const LOOK: Duration = Duration::from_millis(100);
-/// How much longer than planned a cut or a full disk may last when nobody ends it.
+/// A fault expires this long after its planned end, in case the nemesis is no longer there to heal it.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// What to break, and how often.
+/// Which faults to inject, and how often.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Chosen from at random.
+    /// The kinds of faults, from which each fault is chosen at random.
     pub kinds: Vec<Kind>,
-    /// Time from one fault to the next; longer while the cluster is not whole.
+    /// Time between faults. The next one is delayed while the cluster is not healthy.
     pub every: Duration,
 }
 
-/// A fault that was done.
+/// A fault that was injected.
 #[derive(Debug, Clone, Serialize)]
 pub struct Done {
-    /// Its kind.
+    /// The kind of fault.
     pub kind: Kind,
-    /// What it was.
+    /// A description of the fault.
     pub text: String,
-    /// When it began, in seconds from the start of the check.
+    /// When the fault started, in seconds from the start of the check.
     pub at_s: f64,
-    /// The longest outage that it caused, in milliseconds: the one that it began in, or that began before the next fault.
+    /// The longest outage attributed to the fault, in milliseconds: one during which it started, or one that started
+    /// between it and the next fault.
     pub outage_ms: f64,
 }
 
-/// What became of a kind of fault.
+/// Outage statistics for one kind of fault.
 #[derive(Debug, Clone, Serialize)]
 pub struct Row {
-    /// The kind.
+    /// The kind of fault.
     pub kind: Kind,
-    /// How many there were.
+    /// Number of faults of this kind.
     pub count: usize,
     /// Median of the outages, in milliseconds.
     pub p50_ms: f64,
-    /// Their 99th percentile.
+    /// 99th percentile of the outages, in milliseconds.
     pub p99_ms: f64,
-    /// The longest.
+    /// The longest outage, in milliseconds.
     pub longest_ms: f64,
 }
 
-/// What a nemesis did and saw.
+/// The faults that a nemesis injected, and the problems that it found.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Report {
     /// The faults, in order.
     pub faults: Vec<Done>,
-    /// The same by kind.
+    /// Outage statistics for each kind of fault.
     pub kinds: Vec<Row>,
-    /// What was wrong: a cluster that did not become whole, replicas that differ, a fault that could not be done.
+    /// Problems found: a cluster that did not recover, replicas that differ, or a fault that could not be injected.
     pub problems: Vec<String>,
 }
 
 impl Report {
-    /// Gives each outage (from, to, in nanoseconds from the start) to its fault, and sums up by kind.
+    /// Attributes each outage to a fault, and computes the statistics by kind. An outage is given by its start and end,
+    /// in nanoseconds from the start of the check.
     pub(crate) fn attribute(&mut self, outages: &[(u64, u64)]) {
         let starts: Vec<u64> = self.faults.iter().map(|fault| (fault.at_s * 1e9) as u64).collect();
         for &(from, to) in outages {
-            // The first fault within it; else the last one before it.
+            // Blame the first fault that started during the outage, or else the last one before it.
             let next = starts.partition_point(|start| *start < from);
             let within = starts.get(next).is_some_and(|start| *start <= to);
             let fault = if within {
@@ -107,7 +109,7 @@ impl Report {
         }
         let rows = by_kind.into_iter().map(|(kind, mut outages)| {
             outages.sort_by(f64::total_cmp);
-            // Nearest rank.
+            // Percentiles use the nearest-rank method.
             let at = |part: f64| {
                 outages[((part * outages.len() as f64).ceil() as usize).clamp(1, outages.len()) - 1]
             };
@@ -126,10 +128,10 @@ pub(crate) struct Nemesis {
 }
 
 impl Nemesis {
-    /// Finds the cluster of `target` and begins; times count from `start`.
+    /// Discovers the cluster behind `target` and starts injecting faults. Times are reported relative to `start`.
     ///
     /// # Errors
-    /// The cluster is none of this machine, or its processes take no faults; the text says what to do.
+    /// The cluster is not on this machine, or its processes do not accept faults. The text says what to do.
     pub(crate) async fn start(
         target: &str,
         options: &Options,
@@ -140,6 +142,7 @@ impl Nemesis {
         let cluster = Cluster::find(target)
             .await
             .map_err(|error| format!("no cluster to break at {target}: {error}"))?;
+        // Fail now, rather than at the first fault, if a process was started without `--faults`.
         if options.kinds.iter().any(|kind| kind.needs_faults()) {
             let ends = (0..cluster.nodes.len()).map(End::Node).chain([End::Proxy]);
             for address in ends.filter_map(|end| cluster.address(end)) {
@@ -159,15 +162,15 @@ impl Nemesis {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
         let thread = std::thread::Builder::new().name("nemesis".to_owned()).spawn(move || {
-            // The check has ended when nobody takes it.
+            // Sending fails only if the check has already ended.
             let _ = report_out.send(runtime.block_on(run.run(stopped)));
         });
         Ok(Self { stop, report, _thread: thread.map_err(|error| error.to_string())? })
     }
 
-    /// Ends it: mends what is broken, waits until the cluster is whole, and compares the replicas.
+    /// Stops injecting faults, heals the current one, waits until the cluster is healthy, and compares the replicas.
     pub(crate) async fn stop(self) -> Report {
-        // It has ended when nobody listens.
+        // Sending fails only if the nemesis has already ended.
         let _ = self.stop.send(());
         let lost =
             || Report { problems: vec!["the nemesis ended by itself".to_owned()], ..Report::default() };
@@ -193,6 +196,7 @@ impl Run {
                 _ = &mut stopped => break,
             }
             due = tokio::time::Instant::now().max(due) + self.every;
+            // Wait for recovery first: a fault on top of the previous one could take out a majority.
             let whole = self.whole();
             tokio::select! {
                 result = whole => if let Err(why) = result {
@@ -222,7 +226,7 @@ impl Run {
         self.report
     }
 
-    /// Does a fault and, after its time, undoes it. Returns whether the check ended meanwhile.
+    /// Injects a fault, and heals it when its time is up. Returns whether the check ended in the meantime.
     async fn carry_out(&self, fault: &Fault, stopped: &mut oneshot::Receiver<()>) -> io::Result<bool> {
         let limit = millis(fault.length + GRACE);
         match &fault.action {
@@ -296,7 +300,7 @@ impl Run {
         Ok(pids)
     }
 
-    /// Waits until the cluster is whole; the error is the last look's.
+    /// Waits until the cluster is healthy. On timeout, returns the reason that the last health check gave.
     async fn whole(&self) -> Result<(), String> {
         let deadline = Instant::now() + WHOLE_MAX;
         let mut seen = BTreeSet::new();
@@ -315,7 +319,7 @@ impl Run {
         }
         let deadline = Instant::now() + WHOLE_MAX;
         loop {
-            // The answer is as of the last question.
+            // A node returns the digests that the previous request started computing, so ask twice.
             let _ = self.cluster.compare_digests().await;
             sleep(3 * LOOK).await;
             match self.cluster.compare_digests().await {
@@ -339,7 +343,7 @@ impl Run {
 
     fn say(&self, text: &str) {
         if self.is_loud {
-            // A closed standard error is no reason to stop.
+            // Keep running even if standard error is closed.
             let _ = writeln!(io::stderr(), "{:6.1} s  nemesis: {text}", self.start.elapsed().as_secs_f64());
         }
     }
@@ -349,7 +353,8 @@ fn millis(time: Duration) -> String {
     time.as_millis().to_string()
 }
 
-/// A process that stands still for as long as this lives; if this process dies, for a second longer than planned.
+/// Keeps a process stopped with SIGSTOP until it is dropped. If this process dies first, a helper resumes the other one
+/// a second later than planned.
 #[derive(Debug)]
 struct Paused {
     pid: Pid,
@@ -358,11 +363,12 @@ struct Paused {
 
 impl Paused {
     fn new(pid: Pid, length: Duration) -> io::Result<Self> {
+        // Start the helper before sending SIGSTOP, so that the process is never stopped without it.
         let script =
             format!("sleep {:.1}; kill -CONT {}", (length + GRACE).as_secs_f64(), pid.as_raw_nonzero());
         let helper = Command::new("sh")
             .args(["-c", &script])
-            // Ctrl-C of the terminal must not reach it.
+            // Use a separate process group, so that Ctrl-C in the terminal does not kill the helper.
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -376,7 +382,7 @@ impl Paused {
 
 impl Drop for Paused {
     fn drop(&mut self) {
-        // It fails when the process is gone, which is as good.
+        // An error means that the process is gone, so there is nothing to resume.
         let _ = kill_process(self.pid, Signal::CONT);
         let _ = self.helper.kill();
         let _ = self.helper.wait();
@@ -397,9 +403,9 @@ mod tests {
         let mut report = Report { faults, ..Report::default() };
         let ms = |n: u64| n * 1_000_000;
         report.attribute(&[
-            (ms(100), ms(400)),   // before all
-            (ms(990), ms(1690)),  // the first within
-            (ms(1500), ms(1600)), // after it, shorter
+            (ms(100), ms(400)),   // before the first fault
+            (ms(990), ms(1690)),  // contains the first fault
+            (ms(1500), ms(1600)), // after the first fault, and shorter
             (ms(5100), ms(5500)),
             (ms(9000), ms(9900)),
         ]);

@@ -1,4 +1,4 @@
-//! Reply bytes, as a client reads them.
+//! A zero-copy view of RESP replies, for the client side.
 
 use ringfort_resp::reply::{ReplyError, frame_len, integer};
 
@@ -34,12 +34,12 @@ impl Reply<'_> {
 /// Reads the first whole reply in `buf`; returns it with its length in bytes, or `None` when it is not complete.
 ///
 /// # Errors
-/// The bytes are no reply: the connection is of no more use.
+/// The data is not RESP. The connection is unusable then.
 pub fn parse(buf: &[u8]) -> Result<Option<(Reply<'_>, usize)>, ReplyError> {
     Ok(frame_len(buf)?.map(|len| (view(&buf[..len]), len)))
 }
 
-/// Views one whole reply.
+/// Interprets `frame`, which must be exactly one valid reply.
 fn view(frame: &[u8]) -> Reply<'_> {
     let line_end = memchr::memchr(b'\n', frame).unwrap_or(frame.len() - 1);
     let line = &frame[1..line_end - 1];

@@ -1,6 +1,6 @@
-//! The seeded generator behind keys, mixes and schedules.
+//! The seeded random number generator for keys, workloads and fault schedules.
 
-/// SplitMix64 (Steele, Lea, Flood 2014): one multiply chain a number, equal seeds give equal streams.
+/// SplitMix64 (Steele, Lea, Flood 2014): a cheap generator that gives the same sequence for the same seed.
 #[derive(Debug, Clone)]
 pub struct Rng(u64);
 

@@ -1,4 +1,4 @@
-//! Which node of a cluster serves a slot (`--cluster`).
+//! The client-side slot map for `--cluster`: which node serves which slot.
 
 use std::io;
 use std::time::Duration;
@@ -11,22 +11,23 @@ use tokio::time::Instant;
 use crate::conn::Conn;
 use crate::encode;
 
-/// Longest that one node is asked for.
+/// Timeout of one connection attempt or request while fetching the slot map.
 const FETCH_MAX: Duration = Duration::from_secs(1);
 
-/// A map of slots to addresses: a cache, corrected by `MOVED`.
+/// A cached map from slots to node addresses, which `MOVED` replies update.
 #[derive(Debug, Clone, Default)]
 pub struct Routes {
     addresses: Vec<String>,
-    /// By slot: an index into `addresses`.
+    /// For each slot, an index into `addresses`; `None` if no node serves it.
     by_slot: Vec<Option<u16>>,
 }
 
 impl Routes {
-    /// Asks the addresses in turn for `CLUSTER SLOTS`. A proxy of Ringfort stands for its nodes.
+    /// Asks the addresses in turn for `CLUSTER SLOTS`. For a Ringfort proxy, it asks the nodes behind the proxy
+    /// instead.
     ///
     /// # Errors
-    /// No address gave a map; the last one's reason.
+    /// No address returned a slot map. The error is that of the last one.
     pub async fn fetch(addresses: &[String]) -> io::Result<Self> {
         let mut last = io::Error::other("no address to ask");
         for address in addresses {
@@ -41,10 +42,10 @@ impl Routes {
         Err(last)
     }
 
-    /// Asks the nodes that are known, then `address`.
+    /// Fetches the slot map again, asking the known nodes first and then `address`.
     ///
     /// # Errors
-    /// As [`Self::fetch`].
+    /// No address returned a slot map.
     pub async fn renewed(&self, address: &str) -> io::Result<Self> {
         Self::fetch(&[self.addresses(), &[address.to_owned()]].concat()).await
     }
@@ -52,6 +53,7 @@ impl Routes {
     async fn fetch_from(address: &str) -> io::Result<Self> {
         let mut conn = Conn::connect(address, FETCH_MAX).await?;
         let mut routes = Self::ask(&mut conn, address).await?;
+        // A proxy presents itself as a cluster of one node, so check whether there are nodes behind it.
         if routes.as_ref().is_none_or(|routes| routes.addresses.len() == 1)
             && let Some(nodes) = nodes_behind(&mut conn).await
         {
@@ -72,7 +74,7 @@ impl Routes {
         Ok(call(conn, &[b"CLUSTER", b"SLOTS"]).await?.and_then(|value| Self::from_slots(&value, host)))
     }
 
-    /// Reads the reply to `CLUSTER SLOTS`; `host` stands for nodes that do not know their own.
+    /// Parses the reply to `CLUSTER SLOTS`. `host` is used for nodes that report an empty host.
     fn from_slots(value: &Value, host: &str) -> Option<Self> {
         let mut routes = Self { addresses: Vec::new(), by_slot: vec![None; usize::from(SLOTS)] };
         let Value::Array(ranges) = value else { return None };
@@ -91,7 +93,7 @@ impl Routes {
         (!routes.addresses.is_empty()).then_some(routes)
     }
 
-    /// Learns from the text of a `MOVED SLOT HOST:PORT` error; false when it is something else.
+    /// Updates the map from the text of a `MOVED SLOT HOST:PORT` error. Returns `false` for any other text.
     pub fn learn(&mut self, text: &[u8]) -> bool {
         let Ok(text) = std::str::from_utf8(text) else { return false };
         let mut words = text.split(' ');
@@ -106,24 +108,24 @@ impl Routes {
         true
     }
 
-    /// The node that serves `key`, when somebody does.
+    /// The address of the node that serves `key`, if any does.
     pub fn of_key(&self, key: &[u8]) -> Option<&str> {
         self.address(slot_of(key))
     }
 
-    /// The node that serves `slot`, when somebody does.
+    /// The address of the node that serves `slot`, if any does.
     pub fn address(&self, slot: Slot) -> Option<&str> {
         let index = (*self.by_slot.get(usize::from(slot.0))?)?;
         self.addresses.get(usize::from(index)).map(String::as_str)
     }
 
-    /// Whether the node at `address` serves a slot.
+    /// Whether the node at `address` serves at least one slot.
     pub fn serves(&self, address: &str) -> bool {
         let index = self.addresses.iter().position(|known| known == address);
         index.is_some_and(|index| self.by_slot.iter().flatten().any(|&of_slot| usize::from(of_slot) == index))
     }
 
-    /// All nodes that serve slots, in the order of their first.
+    /// The addresses of all nodes in the map, in order of first appearance.
     pub fn addresses(&self) -> &[String] {
         &self.addresses
     }

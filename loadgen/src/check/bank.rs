@@ -1,12 +1,13 @@
-//! Transactions: what is sent, and the judgement on what EXEC answers. Pure.
+//! The bank workload, which checks that transactions are atomic and isolated. This module encodes the transactions and
+//! checks EXEC's replies; it does no I/O.
 //!
 //! A *bank* is five keys of one slot: four accounts that start at 0, and a counter that every transfer increments.
 //!
-//! | transaction | commands | what it shows |
+//! | transaction | commands | what it detects |
 //! | --- | --- | --- |
-//! | transfer | DECRBY, INCRBY | lost and duplicated transfers, as of any counter |
-//! | watched transfer | WATCH and GET of two accounts; inside, GET and SET of both | the same; an EXEC over a changed key |
-//! | audit | GET of every key | half a transfer: the sum is not 0; a stale counter |
+//! | transfer | DECRBY, INCRBY | lost and duplicated transfers, through the counter |
+//! | watched transfer | WATCH and GET of two accounts, then GET and SET of both in MULTI | also an EXEC that ignored a changed key |
+//! | audit | GET of every key | a partial transfer (the sum is not 0); a stale counter |
 
 use std::fmt;
 
@@ -17,12 +18,12 @@ use super::history::{History, Kind, ObjectId};
 use crate::encode::command;
 use crate::rng::Rng;
 
-/// Enough for every node of a small cluster to lead some.
+/// Number of banks: enough that every node of a small cluster leads some of them.
 const BANKS: usize = 16;
 pub(super) const ACCOUNTS: usize = 4;
 const AMOUNT_MAX: u64 = 1000;
 
-/// How many transactions were answered. Their violations count in the [`super::Report`].
+/// Counts of completed transactions. Their violations are counted in the [`super::Report`].
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 #[non_exhaustive]
 pub struct Transactions {
@@ -30,14 +31,15 @@ pub struct Transactions {
     pub transfers: u64,
     /// Transfers with WATCH that were committed.
     pub watched_transfers: u64,
-    /// Transfers with WATCH whose EXEC answered nil.
+    /// Transfers with WATCH that were aborted: EXEC returned nil.
     pub conflicts: u64,
-    /// Sums that were read inside EXEC.
+    /// Committed transactions that read all accounts of a bank and checked their sum.
     pub audits: u64,
 }
 
 impl Transactions {
-    /// Whether each kind was committed at least once. A server that refuses them all violates nothing.
+    /// Whether each kind of transaction was committed at least once. Otherwise a clean report proves nothing, because a
+    /// server that rejects every transaction has no violations either.
     pub fn is_conclusive(&self) -> bool {
         self.transfers > 0 && self.watched_transfers > 0 && self.audits > 0
     }
@@ -53,11 +55,12 @@ impl fmt::Display for Transactions {
     }
 }
 
-/// The banks of a run, each named by its counter; none in a run without transactions.
+/// The banks of a run, each identified by its counter key. Empty in a run without transactions.
 #[derive(Debug, Default)]
 pub(super) struct Banks {
     pub(super) counters: Vec<ObjectId>,
     pub(super) answered: Transactions,
+    /// Index of the bank that was picked last.
     last: usize,
 }
 
@@ -67,7 +70,7 @@ impl Banks {
         Self { counters: counters.collect(), ..Self::default() }
     }
 
-    /// Half of the time the bank that was picked last, so that clients meet.
+    /// Picks a bank. Half of the time it is the previous one again, so that clients contend.
     pub(super) fn pick(&mut self, rng: &mut Rng) -> ObjectId {
         if rng.below(2) == 0 {
             self.last = rng.index(self.counters.len());
@@ -76,12 +79,12 @@ impl Banks {
     }
 }
 
-/// The keys of the accounts beside a counter.
+/// Returns the account keys of the bank whose counter key is `counter`.
 pub(super) fn accounts(counter: &str) -> [Vec<u8>; ACCOUNTS] {
     std::array::from_fn(|n| format!("{counter}:{n}").into_bytes())
 }
 
-/// An amount on its way between two accounts.
+/// An amount to move between two different accounts of a bank.
 #[derive(Debug)]
 pub(super) struct Transfer {
     pub(super) from: Vec<u8>,
@@ -106,13 +109,13 @@ impl Transfer {
 #[derive(Debug)]
 pub(super) enum Transaction {
     Transfer(Transfer),
-    /// With the balances that were read after WATCH.
+    /// A transfer under WATCH, with the two balances that were read before MULTI.
     Watched(Transfer, [i64; 2]),
     Audit,
 }
 
 impl Transaction {
-    /// Appends its commands, and returns their number.
+    /// Appends the commands on the accounts to `out`, and returns their number.
     pub(super) fn encode(&self, counter: &str, out: &mut Vec<u8>) -> usize {
         match self {
             Self::Transfer(Transfer { from, to, amount }) => {
@@ -136,7 +139,7 @@ impl Transaction {
         }
     }
 
-    /// What is wrong with the replies to its commands.
+    /// Checks the replies to the commands on the accounts. Returns a description of the violation, if there is one.
     pub(super) fn complaint(&self, replies: &[Value]) -> Option<String> {
         if let Some(error) = replies.iter().find_map(Value::as_error) {
             return Some(format!("a part of a transaction failed: {error}"));
@@ -150,6 +153,7 @@ impl Transaction {
             return Some("an account holds no number".to_owned());
         };
         if let Self::Watched(_, seen) = self {
+            // The reads inside MULTI must match the reads after WATCH, or EXEC should have aborted.
             return (balances != seen)
                 .then(|| format!("EXEC succeeded although watched keys went from {seen:?} to {balances:?}"));
         }
@@ -158,7 +162,7 @@ impl Transaction {
     }
 }
 
-/// The number in a reply to GET.
+/// Parses the reply to a GET of an account. A missing key is 0; `None` means that the value is not an integer.
 pub(super) fn balance(reply: &Value) -> Option<i64> {
     match reply {
         Value::Null => Some(0),

@@ -1,4 +1,4 @@
-//! One client of a check: chooses operations, sends them, records how they end.
+//! One client of a check: it chooses operations, sends them and records their outcomes in the history.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,23 +15,23 @@ use crate::conn::Conn;
 use crate::reply::Reply;
 use crate::rng::Rng;
 
-/// Pause after anything but success. Short, for it limits how exactly an outage's end is seen.
+/// Pause after a failure. It is short because it limits how precisely the end of an outage is measured.
 pub(super) const BACK_OFF: Duration = Duration::from_millis(5);
-/// Longest that one connection attempt may take.
+/// Timeout of one connection attempt.
 pub(super) const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// A client this far behind its rate lets the arrears go.
+/// A client that falls this far behind its target rate drops the backlog instead of catching up.
 const BEHIND_MAX: Duration = Duration::from_secs(1);
-/// With transactions, one takes the place of one batch in so many.
+/// With transactions enabled, one batch in this many is replaced by a transaction.
 const TRANSACTION_ONE_IN: u64 = 4;
 
 /// What an error reply says about a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Failure {
-    /// It was not done and will not be.
+    /// The write did not take effect and never will.
     NotDone,
-    /// It may have been done.
+    /// The write may or may not have taken effect.
     Unknown,
-    /// As unknown, but an answer that this checker does not expect.
+    /// An error that the checker does not know. It is treated like `Unknown`.
     Unexpected,
 }
 
@@ -78,13 +78,13 @@ struct Client {
     shared: Rc<RefCell<Shared>>,
     id: u16,
     rng: Rng,
-    /// By address; outside of a cluster one at most.
+    /// Open connections by address. Without cluster mode there is at most one.
     conns: BTreeMap<String, Conn>,
-    /// Next target to connect to, modulo their number.
+    /// Index of the target to connect to, modulo the number of targets.
     target: usize,
-    /// Places whose last write did not succeed and which this client goes on trying.
+    /// Plan entries whose last write failed. This client retries them to detect the end of the outage.
     held: Vec<Place>,
-    /// When the next operation is due at the wanted rate.
+    /// When the next batch is due at the target rate.
     due: Instant,
 }
 
@@ -96,19 +96,20 @@ enum Wish {
 }
 
 impl Client {
-    /// Sends one batch and takes its replies; false when the run is over.
+    /// Sends one batch and receives its replies. Returns `false` when the run is over.
     async fn turn(&mut self) -> bool {
         if self.shared.borrow().is_over() {
             return false;
         }
         let has_banks = !self.shared.borrow().banks.counters.is_empty();
-        // Who holds a place is timing an outage.
+        // A client that is timing an outage must keep retrying its write, so it sends no transaction.
         if has_banks && self.held.is_empty() && self.rng.below(TRANSACTION_ONE_IN) == 0 {
             self.transact().await;
             return true;
         }
         let (address, wishes) = self.choose();
         self.pace(wishes.len()).await;
+        // Start the outage clock before connecting: time without a connection counts as outage too.
         let begun = self.want(&wishes);
         let is_all_well = match self.connected(&address).await {
             Some(mut conn) => {
@@ -148,10 +149,10 @@ impl Client {
         sleep(BACK_OFF).await;
     }
 
-    /// The places held, filled up to a batch of random length; all for one address.
+    /// Chooses the next batch and its address: the writes to retry, plus random operations up to a random length.
     fn choose(&mut self) -> (String, Vec<Wish>) {
         let shared = self.shared.borrow();
-        // In a cluster each node that holds one of them has its turn.
+        // In a cluster the batch goes to the node of its first operation. Rotate, so that every write is retried.
         if !self.held.is_empty() {
             self.held.rotate_left(1);
         }
@@ -179,7 +180,7 @@ impl Client {
         (first, wishes)
     }
 
-    /// Waits until `n` operations are due.
+    /// Waits until the next batch is due, and advances the schedule by `n` operations.
     async fn pace(&mut self, n: usize) {
         let interval = {
             let options = &self.shared.borrow().options;
@@ -194,7 +195,7 @@ impl Client {
         self.due += interval;
     }
 
-    /// Tells the outage clock that writes are wanted, and returns since when.
+    /// Starts the outage clock for the writes in a batch, and returns the current time.
     fn want(&self, wishes: &[Wish]) -> u64 {
         let mut shared = self.shared.borrow_mut();
         let now = shared.now();
@@ -207,7 +208,7 @@ impl Client {
         now
     }
 
-    /// The connection, made anew when there is none; one attempt.
+    /// Takes the open connection to `address`, or makes one attempt to connect.
     async fn connected(&mut self, address: &str) -> Option<Conn> {
         if let Some(conn) = self.conns.remove(address) {
             return Some(conn);
@@ -224,7 +225,7 @@ impl Client {
         }
     }
 
-    /// No connection: nothing was sent, nothing enters the history, but the buckets go on waiting.
+    /// Handles a batch that could not be sent. Nothing enters the history, but the outage clocks keep running.
     fn fail_all(&mut self, wishes: &[Wish]) {
         for wish in wishes {
             if let Wish::Write(place) = *wish {
@@ -233,7 +234,8 @@ impl Client {
         }
     }
 
-    /// Returns whether the connection is still of use, and whether every operation succeeded.
+    /// Sends a batch and records its replies. Returns whether the connection is still usable, and whether every
+    /// operation succeeded.
     async fn exchange(&mut self, conn: &mut Conn, wishes: &[Wish], begun: u64) -> (bool, bool) {
         let mut out = Vec::new();
         let operations = self.begin(wishes, &mut out);
@@ -241,6 +243,7 @@ impl Client {
         let mut broken = conn.send(&out, deadline).await.err();
         let mut is_all_well = true;
         for (wish, operation) in wishes.iter().zip(&operations) {
+            // Once the connection has broken, the remaining operations of the batch have an unknown outcome.
             let reply = match broken {
                 Some(_) => None,
                 None => match conn.reply(deadline).await {
@@ -277,7 +280,7 @@ impl Client {
         wishes.iter().map(&mut begin).collect()
     }
 
-    /// Records how an operation ended; `None`: without a reply. Returns whether it succeeded.
+    /// Records the outcome of an operation, and returns whether it succeeded. `reply` is `None` if none arrived.
     fn end(&mut self, wish: Wish, operation: &Operation, reply: Option<Reply<'_>>, begun: u64) -> bool {
         let is_done = {
             let shared = &mut *self.shared.borrow_mut();
@@ -296,7 +299,7 @@ impl Client {
         is_done
     }
 
-    /// A write did not succeed: keeps trying its place, unless another client does so for its bucket.
+    /// Handles a failed write. This client keeps retrying it, unless another one already retries in the same bucket.
     fn fail(&mut self, place: Place) {
         let shared = &mut *self.shared.borrow_mut();
         let bucket = shared.plan.bucket(place);
@@ -316,13 +319,14 @@ impl Client {
     }
 }
 
-/// What a reply (`None`: there was none) says about an operation.
+/// Derives the outcome of an operation from its reply, which is `None` if none arrived.
 fn judge_reply<'a>(shared: &mut Shared, operation: &Operation, reply: Option<Reply<'a>>) -> Outcome<'a> {
     let Some(reply) = reply else { return Outcome::Unknown };
     if let Reply::Error(text) = reply {
         shared.take_error(text);
         let is_unknown_command =
             text.starts_with(b"ERR syntax error") || text.starts_with(b"ERR unknown command");
+        // Only mixed keys use IFEQ and DELIFEQ, which not every server supports. Stop sending them.
         if is_unknown_command && shared.history.kind(operation.object) == Kind::Mixed {
             shared.history.set_lacks_compare();
             return Outcome::Failed;

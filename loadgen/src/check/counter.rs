@@ -1,22 +1,24 @@
-//! A counter: INCR and GET.
+//! The checker for a counter key, which is written with INCR and read with GET.
 
 use super::history::{Outcome, Phase, Tally};
 
 /// The history of one counter that starts at 0 and is only ever incremented by 1.
 ///
-/// - The replies of acknowledged INCRs are all different, and larger than every value known when the INCR was invoked:
-///   otherwise an increment was **lost**.
-/// - No value exceeds the number of INCRs sent less those answered as not done: otherwise one was **duplicated**.
-/// - A read is no smaller than every value (and the number of acknowledgements) known when it was invoked: otherwise it
-///   is **stale**; the last read of all: **lost**.
+/// - Each acknowledged INCR must return a unique value that is larger than every value known when it was invoked.
+///   Otherwise an increment was **lost**.
+/// - No value may exceed the number of INCRs that were sent and not rejected. Otherwise an increment was
+///   **duplicated**.
+/// - A read must return at least the largest value, and the number of acknowledgements, known when it was invoked.
+///   Otherwise it is **stale**, or for the final read, increments were **lost**.
 #[derive(Debug, Default)]
 pub(super) struct Counter {
     sent: u64,
     failed: u64,
     acknowledged: u64,
     largest: u64,
-    /// Bit n: the reply n was acknowledged.
+    /// Bit set of the values that acknowledged INCRs returned.
     seen: Vec<u64>,
+    /// Batch and value of the last acknowledged INCR.
     last_ack: (u64, u64),
     repeated: u64,
     missing_at_end: u64,
@@ -38,7 +40,7 @@ impl Counter {
         None
     }
 
-    /// What a read or an INCR invoked now must not be below.
+    /// The value that the counter is known to have reached. An operation invoked now must not see less.
     pub(super) fn floor(&self) -> u64 {
         self.largest.max(self.acknowledged)
     }
@@ -105,11 +107,13 @@ impl Counter {
         None
     }
 
+    /// Raises `floor` to the last INCR of the same batch: a pipelined command must see its connection's earlier writes.
     fn read_floor(&self, floor: u64, batch: u64) -> u64 {
         if batch == self.last_ack.0 { floor.max(self.last_ack.1) } else { floor }
     }
 
-    /// A value above what was sent; it is not kept, so that one surplus is counted once and `seen` stays small.
+    /// Checks that `value` does not exceed the number of increments sent. Callers discard a value that is reported, so
+    /// that one surplus is counted once and `seen` stays small.
     fn judge_excess(&mut self, value: u64) -> Option<String> {
         let possible = self.sent - self.failed;
         if value <= possible {

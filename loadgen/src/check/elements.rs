@@ -1,5 +1,6 @@
-//! A set, hash or leaderboard, element by element: SADD, SREM and SMEMBERS; HSET, HDEL, HINCRBY and HGETALL; ZADD, ZREM,
-//! ZINCRBY and ZRANGE.
+//! The checker for sets, hashes and leaderboards (sorted sets), which tracks each element separately.
+//!
+//! It uses SADD, SREM and SMEMBERS; HSET, HDEL, HINCRBY and HGETALL; ZADD, ZREM, ZINCRBY and ZRANGE.
 
 use ringfort_resp::reply::array_elements;
 
@@ -7,41 +8,41 @@ use super::history::{Kind, Outcome, Phase, Tally, Time};
 use crate::reply::{self, Reply};
 use crate::rng::Rng;
 
-/// Writes that a key takes before a fresh one replaces it: each read is compared with all of its elements.
+/// A key is replaced after this many writes, because each read is compared with all of its elements.
 const WRITES_MAX: u64 = 1024;
-/// Elements that a client writes in turn.
+/// Number of elements that each client writes in a key.
 const OWN_ELEMENTS: usize = 4;
-/// Values of HSET are so far apart that increments of one never give another.
+/// Distance between the values that HSET and ZADD write, so that incrementing one never yields another.
 const STEP: u64 = 1_000_000;
-/// What follows the members' names in a large leaderboard: too much for a sorted set's compact form.
+/// Padding of member names in a large leaderboard, which makes them too long for the compact encoding.
 const PADDING_BYTES: usize = 64;
-/// One leaderboard of so many is large.
+/// One leaderboard in this many is large.
 const LARGE_ONE_OF: u32 = 3;
-/// Not known to be done yet.
+/// The completion time of a write that is not yet known to have taken effect.
 const NEVER: Time = Time::MAX;
 
 /// The history of one set, hash or leaderboard.
 ///
-/// Each element is written by one client alone, one write after the other; when nobody knows what became of one, it was
-/// the element's last. So what an element holds is known exactly, but for its last write, and:
+/// Each element has a single writer, which sends one write at a time and abandons the element after a write with an
+/// unknown outcome. So the state of an element is known exactly, apart from its last write. The rules are:
 ///
-/// - Each reply to a write must be the one that the element's state before it gives. Otherwise:
+/// - The reply to a write must match the element's previous state:
 ///
 ///   | reply | counted as |
 ///   | --- | --- |
-///   | SADD or HSET: 1 for what was there | **duplicated**: it was added twice |
-///   | SADD or HSET: 0 for what was not there | **duplicated**: this is the reply of a second execution |
-///   | SREM or HDEL: 1 for what was not there | **duplicated**: it was removed twice |
-///   | SREM or HDEL: 0 for what was there | **lost** |
-///   | HINCRBY: above, below the next number | **duplicated**, **lost** |
+///   | SADD or HSET returns 1 for an existing element | **duplicated**: it was added twice |
+///   | SADD or HSET returns 0 for a missing element | **duplicated**: the reply is from a second execution |
+///   | SREM or HDEL returns 1 for a missing element | **duplicated**: it was removed twice |
+///   | SREM or HDEL returns 0 for an existing element | **lost** |
+///   | HINCRBY returns too much, or too little | **duplicated**, or **lost** |
 ///
-/// - A read must show each element as it was at some moment between the last write known to be done before the read was
-///   invoked, and now. Otherwise the read is **stale** if it ever was so (at the last read: the write is **lost**), and if it
-///   never was, a write took effect twice or although it was refused (**duplicated**).
-/// - An element shown more than once in a reply is **duplicated**; one that nobody sent means that what was there is **lost**.
+/// - A read must show each element in a state no older than the last write known to be complete when the read was
+///   invoked. An older state makes the read **stale**, or in the final read, the write **lost**. A state that the
+///   element never had means that a write took effect twice, or despite being rejected (**duplicated**).
+/// - An element that appears twice in a reply is **duplicated**. One that no client wrote counts as **lost** data.
 ///
-/// A leaderboard is judged as a hash whose values are the scores. A read that does not have its members in the order of their
-/// scores, then names, is **stale**.
+/// A leaderboard is checked like a hash whose values are the scores. In addition, a read is **stale** if its members
+/// are not sorted by score and then by name.
 #[derive(Debug)]
 pub(super) struct Elements {
     object: u32,
@@ -54,34 +55,35 @@ pub(super) struct Elements {
     tally: Tally,
 }
 
-/// What an element holds: the number of a hash's field, a score, 0 for a member of a set; `None`: it is not there.
+/// The state of an element: a hash field's value, a score, or 0 for a set member. `None` means that it is absent.
 type State = Option<u64>;
 
 #[derive(Debug)]
 struct Element {
     client: u16,
-    /// What it held in the course of time, each but the first state by a write that was not refused.
+    /// The element's successive states: the initial one, then one for each write that was not rejected.
     steps: Vec<Step>,
-    /// The write under way.
+    /// The write in flight.
     sent: Option<Change>,
     life: Life,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Life {
+    /// The element is still being written.
     Written,
-    /// Nobody knows what became of the last write: no other follows.
+    /// The last write has an unknown outcome, so no further write is sent.
     Retired,
-    /// A fault was counted that leaves open what it holds: judged no more.
+    /// A violation was counted that leaves the state unknown, so the element is no longer checked.
     Spoilt,
 }
 
 #[derive(Debug)]
 struct Step {
     state: State,
-    /// When it was known to be done: by its acknowledgement, or the first read that showed it.
+    /// When the write was known to be complete: at its acknowledgement, or at the first read that showed it.
     done: Time,
-    /// The batch in which it was acknowledged: later reads on the same connection must see it.
+    /// The batch of the write, once it is acknowledged. Later reads in that batch must see it.
     batch: Option<u64>,
 }
 
@@ -109,7 +111,7 @@ impl Change {
         }
     }
 
-    /// What the element holds afterwards, and the reply.
+    /// Returns the element's state after this change, and the expected reply.
     fn apply(self, before: State) -> (State, u64) {
         match self {
             Self::Put(value) => (Some(value), u64::from(before.is_none())),
@@ -127,7 +129,8 @@ impl Element {
         self.steps.last().and_then(|step| step.state)
     }
 
-    /// The first of its steps that explains what a read saw; `Err`: whether it was ever so.
+    /// Finds the first step that a read may legally have seen with the state `seen`. If there is none, the error says
+    /// whether the element ever had that state.
     fn explain(&self, seen: State, batch: u64, invoked: Time) -> Result<usize, bool> {
         let is_due = |step: &Step| step.done < invoked || step.batch == Some(batch);
         let first = self.steps.iter().rposition(is_due).unwrap_or(0);
@@ -159,12 +162,13 @@ impl Elements {
         self.writes >= WRITES_MAX
     }
 
-    /// Begins a write of one of the client's elements: returns the element's number, and appends the command to `out`.
+    /// Starts a write to one of the client's elements. Appends the command to `out`, and returns the element's number.
     pub(super) fn begin_write(&mut self, key: &str, client: u16, out: &mut Vec<u8>) -> u32 {
         self.writes += 1;
         let number = self.choose(client);
         let element = &self.elements[number];
-        // Only a new field counts from 0: one that did so again would hold what it held before.
+        // Never increment a deleted field: it would count from 0 again and repeat an earlier value, which could hide a
+        // stale read.
         let may_count = self.kind != Kind::Set && (element.state().is_some() || element.steps.len() == 1);
         let change = match self.rng.below(8) {
             0..3 => Change::Remove,
@@ -181,7 +185,7 @@ impl Elements {
             Change::Put(_) | Change::Remove => String::new(),
         };
         if !value.is_empty() {
-            // A score stands before its member.
+            // ZADD and ZINCRBY take the score before the member.
             words.insert(if self.kind == Kind::Leaderboard { 2 } else { 3 }, value.as_bytes());
         }
         crate::encode::command(out, &words);
@@ -194,7 +198,7 @@ impl Elements {
         element.steps.push(Step { state: change.apply(element.state()).0, done: NEVER, batch: None });
     }
 
-    /// One of the client's elements that has no write under way; a new one if they are few.
+    /// Picks one of the client's elements with no write in flight, or adds one if the client has too few.
     fn choose(&mut self, client: u16) -> usize {
         let own = |&n: &usize| self.elements[n].client == client && self.elements[n].life == Life::Written;
         let own: Vec<usize> = (0..self.elements.len()).filter(own).collect();
@@ -245,7 +249,7 @@ impl Elements {
         Some(format!("{verb} {name} was answered {shown} instead of {due}: it was {held}"))
     }
 
-    /// Whether a read shows that something acknowledged is gone.
+    /// Whether this reply to a read lacks an acknowledged write.
     pub(super) fn lacks_something(&self, reply: Reply<'_>, batch: u64, invoked: Time) -> bool {
         let Ok(View { states, .. }) = self.decode(reply) else { return true };
         let mut pairs = self.elements.iter().zip(states);
@@ -283,6 +287,7 @@ impl Elements {
             }
             let was_ever = match element.explain(seen, batch, invoked) {
                 Ok(step) => {
+                    // The read proves that this write is complete, so later reads must see it too.
                     let step = &mut element.steps[step];
                     step.done = step.done.min(now);
                     continue;
@@ -318,7 +323,7 @@ impl Elements {
         Tally { lost: self.tally.lost + self.missing_at_end, ..self.tally }
     }
 
-    /// What the reply to SMEMBERS, HGETALL or ZRANGE says.
+    /// Parses the reply to SMEMBERS, HGETALL or ZRANGE.
     fn decode(&self, reply: Reply<'_>) -> Result<View, Garbled> {
         let Reply::Array(frame) = reply else { return Err(Garbled::Foreign(format!("{reply:?}"))) };
         let mut states = vec![None; self.elements.len()];
@@ -348,22 +353,22 @@ impl Elements {
     }
 }
 
-/// What a read shows.
+/// The contents of a collection as one read returned them.
 #[derive(Debug)]
 struct View {
-    /// By element.
+    /// The state of each element, indexed by its number.
     states: Vec<State>,
-    /// A member of a leaderboard that is not at the rank of its score.
+    /// A leaderboard member whose rank does not match its score, if there is one.
     misplaced: Option<usize>,
 }
 
-/// A whole number; a server may write a score with an exponent.
+/// Parses a non-negative integer. It goes through `f64` because a server may format a score with an exponent.
 fn decode_number(text: &str) -> Option<u64> {
     let number: f64 = text.parse().ok()?;
     (number >= 0.0 && number.fract() == 0.0).then_some(number as u64)
 }
 
-/// The text of a bulk string.
+/// Returns the text of an encoded bulk string; `None` for any other reply.
 pub(super) fn text(frame: &[u8]) -> Option<&str> {
     match reply::parse(frame) {
         Ok(Some((Reply::Bulk(text), _))) => std::str::from_utf8(text).ok(),
@@ -371,7 +376,7 @@ pub(super) fn text(frame: &[u8]) -> Option<&str> {
     }
 }
 
-/// Why a reply says nothing of the elements.
+/// Why a reply cannot be mapped to the elements: it repeats one, or contains data that no client wrote.
 #[derive(Debug)]
 enum Garbled {
     Repeated(String),
@@ -386,7 +391,7 @@ fn describe(kind: Kind, state: State) -> String {
     }
 }
 
-/// Members, fields and jobs bear the number of their key, so that no other key's are taken for them.
+/// Builds the name of a member, field or job. It includes the key's number, so that data from another key is detected.
 pub(super) fn encode_name(object: u32, number: usize) -> String {
     format!("{object:05x}:{number}")
 }
@@ -406,7 +411,7 @@ mod tests {
     const STALE: Tally = Tally { stale: 1, ..CLEAN };
     const DUPLICATED: Tally = Tally { duplicated: 1, ..CLEAN };
 
-    /// One element of a hash, its writes and reads one after the other.
+    /// Runs sequential writes and reads on one field of a hash.
     struct Script {
         elements: Elements,
         now: Time,
@@ -419,7 +424,7 @@ mod tests {
             Self { elements, now: 0 }
         }
 
-        /// Begins a write, and ends it with `outcome` as the only one of its batch.
+        /// Runs a write in a batch of its own, with the given `outcome`.
         fn write(mut self, change: Change, outcome: &Outcome<'_>) -> Self {
             self.elements.begin(0, change);
             self.now += 10;
@@ -431,7 +436,7 @@ mod tests {
             self.write(change, &Outcome::Done(Reply::Integer(reply)))
         }
 
-        /// Reads it at one moment.
+        /// Runs an instantaneous read that returns `state`.
         fn read(mut self, state: State, phase: Phase) -> Self {
             self.now += 10;
             let frame = frame(state);
@@ -473,7 +478,7 @@ mod tests {
             (&[(PUT, 1), (Remove, 0)], LOST),
             (&[(Increment, 1), (Increment, 3)], DUPLICATED),
             (&[(Increment, 1), (Increment, 1)], LOST),
-            // What follows a fault is not counted again.
+            // Violations after the first one on an element are not counted.
             (&[(Increment, 1), (Increment, 1), (Increment, 1)], LOST),
         ] {
             let script =

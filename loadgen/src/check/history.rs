@@ -1,4 +1,4 @@
-//! What the clients did and saw, and the judgement on it. Pure: no clock, no socket; time comes in as an argument.
+//! Records the operations of all clients and checks them, key by key. It does no I/O, and time is passed in.
 
 use std::collections::VecDeque;
 
@@ -13,34 +13,34 @@ use crate::reply::Reply;
 /// Nanoseconds since the run began.
 pub type Time = u64;
 
-/// Complaints kept word for word; all of them are counted.
+/// Maximum number of violations whose description is kept. All violations are counted.
 const COMPLAINTS_MAX: usize = 20;
-/// Keys written last, from which half of the reads are drawn.
+/// Number of recently written keys that are remembered. Half of the reads go to them.
 const RECENT_MAX: usize = 64;
 
-/// The data type of a key.
+/// The workload that runs on a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// SET of values that are each written once.
+    /// A string written by SET, with a unique value each time.
     Register,
-    /// INCR.
+    /// A string written by INCR.
     Counter,
-    /// APPEND of tokens that are each sent once.
+    /// A string written by APPEND, with a unique token each time.
     List,
-    /// Compare-and-set, INCR, DEL and others.
+    /// A string written by compare-and-set, INCR, DEL and other commands.
     Mixed,
-    /// SADD and SREM of members that one client each writes.
+    /// A set written by SADD and SREM. Each member has a single writer.
     Set,
-    /// HSET, HDEL and HINCRBY of fields that one client each writes.
+    /// A hash written by HSET, HDEL and HINCRBY. Each field has a single writer.
     Hash,
-    /// RPUSH of jobs that are each sent once, and LPOP.
+    /// A list written by LPOP and by RPUSH of unique jobs.
     Queue,
-    /// ZADD, ZREM and ZINCRBY of members that one client each writes.
+    /// A sorted set written by ZADD, ZREM and ZINCRBY. Each member has a single writer.
     Leaderboard,
 }
 
 impl Kind {
-    /// Appends the command that reads all of such a key.
+    /// Appends the command that reads the whole value of a key of this kind.
     fn encode_read(self, key: &[u8], out: &mut Vec<u8>) {
         let words: &[&[u8]] = match self {
             Self::Register | Self::Counter | Self::List | Self::Mixed => &[b"GET", key],
@@ -53,34 +53,34 @@ impl Kind {
     }
 }
 
-/// Whether the run still goes on, or a read is the last one of its key.
+/// Whether a read happens during the run or is the final read of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// What is missing may only be an old view: stale.
+    /// During the run. A missing write may only be an outdated view, so the read counts as stale.
     Run,
-    /// What is missing is gone: lost.
+    /// The final read. A missing write counts as lost.
     Final,
 }
 
 /// How an operation ended.
 #[derive(Debug)]
 pub enum Outcome<'a> {
-    /// The server answered.
+    /// The server executed the operation and replied.
     Done(Reply<'a>),
-    /// The server said that it was not done.
+    /// The server said that it did not execute the operation.
     Failed,
-    /// Nobody knows whether it was or will be done.
+    /// The operation may have been executed, may be executed later, or never.
     Unknown,
 }
 
-/// Counted violations.
+/// Counts of violations, by kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Acknowledged operations whose effect is gone.
     pub lost: u64,
     /// Operations that saw an older state than one acknowledged before they began.
     pub stale: u64,
-    /// Operations that took effect more often than they were sent (or although they were refused).
+    /// Operations that took effect more often than they were sent, or despite being rejected.
     pub duplicated: u64,
 }
 
@@ -99,40 +99,43 @@ impl Tally {
     }
 }
 
-/// An operation on its way: begun with [`History::begin_write`] or [`History::begin_read`], ended once with [`History::end`].
+/// An operation in flight. [`History::begin_write`] or [`History::begin_read`] creates it, and it must be passed to
+/// [`History::end`] once.
 #[derive(Debug)]
 pub struct Operation {
-    /// The object it works on.
+    /// The key that the operation reads or writes.
     pub object: ObjectId,
     is_write: bool,
     batch: u64,
+    /// Number of the write, or of the element written, within its key.
     number: u32,
+    /// What was known at the invocation, which the reply must not fall behind. Its unit depends on the kind of key.
     floor: u64,
     invoked: Time,
 }
 
 impl Operation {
-    /// Whether it writes.
+    /// Whether the operation is a write.
     pub fn is_write(&self) -> bool {
         self.is_write
     }
 
-    /// When it began.
+    /// When the operation was invoked.
     pub fn invoked(&self) -> Time {
         self.invoked
     }
 }
 
-/// One key of the server, and its history.
+/// Identifies a key and its history within a [`History`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectId(u32);
 
-/// Who sends an operation: the client, and the number of the batch it writes at once (unique over all clients).
+/// The client and the pipelined batch that an operation belongs to.
 #[derive(Debug, Clone, Copy)]
 pub struct Sender {
     /// The client's number.
     pub client: u16,
-    /// The batch's number.
+    /// The batch's number, which is unique across all clients.
     pub batch: u64,
 }
 
@@ -160,8 +163,9 @@ pub struct History {
     recent: VecDeque<ObjectId>,
     complaints: Vec<String>,
     recorded: u64,
-    /// The server has shown that it does not know IFEQ and DELIFEQ.
+    /// The server has rejected IFEQ or DELIFEQ as unknown.
     lacks_compare: bool,
+    /// Violations that were found outside the per-key checkers.
     extra: Tally,
 }
 
@@ -186,7 +190,7 @@ impl History {
         &self.objects[object.0 as usize].key
     }
 
-    /// The data type of the key.
+    /// The workload that runs on the key.
     pub fn kind(&self, object: ObjectId) -> Kind {
         match &self.objects[object.0 as usize].judge {
             Judge::Register(_) => Kind::Register,
@@ -198,12 +202,12 @@ impl History {
         }
     }
 
-    /// All keys.
+    /// Iterates over all keys.
     pub fn objects(&self) -> impl Iterator<Item = ObjectId> + use<> {
         (0..self.objects.len() as u32).map(ObjectId)
     }
 
-    /// Whether the key has taken all the writes it should, so that a fresh one must replace it.
+    /// Whether the key has reached its limit of writes and must be replaced by a new one.
     pub fn is_full(&self, object: ObjectId) -> bool {
         match &self.objects[object.0 as usize].judge {
             Judge::List(list) => list.is_full(),
@@ -214,22 +218,22 @@ impl History {
         }
     }
 
-    /// Operations recorded so far; the memory they take is about 48 bytes each.
+    /// Number of writes recorded so far. Each takes about 48 bytes of memory.
     pub fn recorded(&self) -> u64 {
         self.recorded
     }
 
-    /// The `n`th of the keys written last (modulo their number).
+    /// Returns the `n`th recently written key, modulo their number. `None` if no write has ended yet.
     pub fn recent(&self, n: usize) -> Option<ObjectId> {
         if self.recent.is_empty() { None } else { self.recent.get(n % self.recent.len()).copied() }
     }
 
-    /// The server does not know IFEQ and DELIFEQ: they are not sent any more.
+    /// Stops generating IFEQ and DELIFEQ, because the server does not support them.
     pub fn set_lacks_compare(&mut self) {
         self.lacks_compare = true;
     }
 
-    /// Begins a write of `object` (SET, INCR, APPEND or one of many, by its kind): appends the command to `out`.
+    /// Starts a write that suits the kind of `object`, and appends its command to `out`.
     pub fn begin_write(&mut self, object: ObjectId, by: Sender, now: Time, out: &mut Vec<u8>) -> Operation {
         self.recorded += 1;
         let Object { key, judge, .. } = &mut self.objects[object.0 as usize];
@@ -266,7 +270,7 @@ impl History {
         Operation { object, is_write: true, batch: by.batch, number, floor, invoked: now }
     }
 
-    /// Begins a read of all of `object` (GET, SMEMBERS, HGETALL, LRANGE or ZRANGE): appends the command to `out`.
+    /// Starts a read of the whole value of `object`, and appends its command to `out`.
     pub fn begin_read(&mut self, object: ObjectId, by: Sender, now: Time, out: &mut Vec<u8>) -> Operation {
         self.kind(object).encode_read(self.key(object).as_bytes(), out);
         let floor = match &mut self.objects[object.0 as usize].judge {
@@ -279,7 +283,7 @@ impl History {
         Operation { object, is_write: false, batch: by.batch, number: 0, floor, invoked: now }
     }
 
-    /// Ends an operation; a read by its reply, if there was one.
+    /// Records the outcome of an operation, and checks its reply if there is one.
     pub fn end(&mut self, operation: &Operation, outcome: &Outcome<'_>, now: Time, phase: Phase) {
         let Operation { object, batch, number, floor, invoked, .. } = *operation;
         let Object { key, judge, .. } = &mut self.objects[object.0 as usize];
@@ -326,35 +330,35 @@ impl History {
         }
     }
 
-    /// Whether this reply to a read would, as the last one of its key, mean that something is lost. Such a read is worth
-    /// repeating once: when the second one is in order, the first was only stale.
+    /// Whether this reply would count as a loss if it were the final read of its key. The caller should repeat such a
+    /// read once: if the second reply is correct, the first was only stale.
     pub fn would_lose(&self, operation: &Operation, reply: Reply<'_>) -> bool {
         let Operation { object, batch, floor, invoked, .. } = *operation;
         match &self.objects[object.0 as usize].judge {
             Judge::Register(register) => register.is_older(register_value(reply, object), floor, batch),
             Judge::Counter(counter) => counter.is_below(counter_value(reply), floor, batch),
             Judge::List(list) => list.lacks_something(list_value(reply), floor, batch, invoked),
-            // Its whole history is judged at once.
+            // A mixed key is checked only at the end, as a whole history.
             Judge::Mixed(_) => false,
             Judge::Elements(elements) => elements.lacks_something(reply, batch, invoked),
             Judge::Queue(queue) => queue.lacks_something(reply, Call { invoked: floor, batch }),
         }
     }
 
-    /// Notes that the last read of a key lacked something which a later one showed.
+    /// Records that the final read of a key was stale: it lacked a write that the repeated read showed.
     pub fn set_stale_at_end(&mut self, object: ObjectId) {
         self.extra.stale += 1;
         let text = format!("at the end: {}: a read was stale, the next one in order", self.key(object));
         self.complain(text);
     }
 
-    /// Notes that a transaction beside this key saw what no order of whole transactions explains.
+    /// Records that a transaction on this bank saw a state that no serial order of transactions explains.
     pub(super) fn add_stale(&mut self, object: ObjectId, now: Time, complaint: &str) {
         self.extra.stale += 1;
         self.complain(format!("{:.3} s: {}: {complaint}", now as f64 / 1e9, self.key(object)));
     }
 
-    /// Takes over the judgement on a key or channel whose history is kept elsewhere.
+    /// Adds the violations of a key or channel whose history was checked elsewhere.
     pub(super) fn add_verdict(&mut self, name: &str, tally: Tally, complaints: &[String]) {
         self.extra.add(tally);
         for complaint in complaints {
@@ -362,17 +366,17 @@ impl History {
         }
     }
 
-    /// Notes that the last read of a key could not be had.
+    /// Records that the final read of a key failed.
     pub fn set_unread(&mut self, object: ObjectId) {
         self.objects[object.0 as usize].is_unread = true;
     }
 
-    /// Keys of which nothing is known: the last read could not be had, or the history not be decided.
+    /// Number of unverified keys: their final read failed, or their history was too complex to decide.
     pub fn unread(&self) -> u64 {
         self.objects.iter().filter(|object| object.is_unread).count() as u64
     }
 
-    /// Judges what only the whole history shows. Call once, after the last reads.
+    /// Runs the checks that need the whole history. Call it once, after the final reads.
     pub fn finish(&mut self) {
         let mut complaints = Vec::new();
         for Object { key, judge, is_unread } in &mut self.objects {
@@ -408,7 +412,7 @@ impl History {
         sum
     }
 
-    /// The first complaints, in words.
+    /// Descriptions of the first violations.
     pub fn complaints(&self) -> &[String] {
         &self.complaints
     }
@@ -420,7 +424,7 @@ impl History {
     }
 }
 
-/// The number of a register's value: 0 for a missing key, `None` for a value of nobody's.
+/// Parses a register's value into the number of its write: 0 for a missing key, `None` if no client wrote it.
 fn register_value(reply: Reply<'_>, object: ObjectId) -> Option<u32> {
     match reply {
         Reply::Null => Some(0),

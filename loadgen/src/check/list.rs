@@ -1,18 +1,23 @@
-//! An append-list: APPEND of tokens that are each sent once, GET.
+//! The checker for an append-only list, which is a string written with APPEND of unique tokens and read with GET.
 
 use super::history::{Outcome, Phase, Tally, Time};
 
-/// Bytes of one token: five hexadecimal digits of the object, three of the token, `;`.
+/// Length of a token: five hexadecimal digits for the key, three for the token's number, and `;`.
 pub(super) const TOKEN_BYTES: usize = 9;
-/// Tokens a list takes before a fresh key replaces it: keeps its value below 10 KB, so that reading it is cheap.
+/// A list is replaced after this many tokens. That keeps its value below 10 KB, so that reads stay cheap.
 pub(super) const TOKENS_MAX: usize = 1024;
 
 /// The history of one append-list.
 ///
-/// Every read must hold each token at most once (else **duplicated**), hold every token acknowledged before the read
-/// was invoked (else **stale**; at the last read: **lost**), keep the real-time order of appends and each client's own
-/// order (else **stale**: an append worked on an old state), and extend what earlier reads showed (else **lost**). An
-/// APPEND's reply is the length after it, which says where its token must stand.
+/// Every read must:
+///
+/// - contain each token at most once (otherwise **duplicated**);
+/// - contain every token acknowledged before the read was invoked (otherwise **stale**, or **lost** in the final read);
+/// - respect the real-time order of appends and each client's own order (otherwise **stale**: an append ran on an
+///   outdated state);
+/// - extend what earlier reads returned (otherwise **lost**).
+///
+/// APPEND returns the new length, which fixes the position of its token.
 #[derive(Debug)]
 pub(super) struct List {
     object: u32,
@@ -22,6 +27,7 @@ pub(super) struct List {
     /// The longest sequence of tokens that a read showed.
     shown: Vec<u16>,
     missing_at_end: u64,
+    /// Replies that contradict an earlier prefix of the list, or contain foreign data.
     forked: u64,
     stale: u64,
     repeated: u64,
@@ -38,7 +44,7 @@ struct Token {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Pending or unknown: may be there or not.
+    /// In flight or with an unknown outcome: the token may or may not be in the list.
     Open,
     Failed,
     Acknowledged {
@@ -72,7 +78,7 @@ impl List {
         self.tokens.len() as u32 - 1
     }
 
-    /// `floor` is what [`Self::write_floor`] said when the APPEND was invoked.
+    /// Records the outcome of an APPEND. `floor` is what [`Self::write_floor`] returned when it was invoked.
     pub(super) fn end_write(
         &mut self,
         number: u32,
@@ -109,17 +115,17 @@ impl List {
         None
     }
 
-    /// Bytes that an APPEND invoked now must find there already.
+    /// Minimum length in bytes that an APPEND invoked now must find.
     pub(super) fn write_floor(&self) -> u64 {
         (self.acknowledged.max(self.shown.len()) * TOKEN_BYTES) as u64
     }
 
-    /// Tokens that a read invoked now must show at least.
+    /// Minimum number of tokens that a read invoked now must return.
     pub(super) fn read_floor(&self) -> u64 {
         self.shown.len() as u64
     }
 
-    /// Whether a read of `bytes` shows that something acknowledged or seen before is gone.
+    /// Whether a read that returned `bytes` lacks a token that was acknowledged or read before.
     pub(super) fn lacks_something(&self, bytes: &[u8], floor: u64, batch: u64, invoked: Time) -> bool {
         match self.decode(bytes) {
             Ok(order) => {
@@ -182,7 +188,7 @@ impl List {
         }
     }
 
-    /// Bytes -> token numbers.
+    /// Parses a value into token numbers. The error describes a token that no client appended.
     fn decode(&self, bytes: &[u8]) -> Result<Vec<u16>, String> {
         let mut order = Vec::with_capacity(bytes.len() / TOKEN_BYTES);
         for chunk in bytes.chunks(TOKEN_BYTES) {
@@ -214,7 +220,7 @@ impl List {
             .then(|| format!("{refused} appends took effect although they were answered as not done"))
     }
 
-    /// Tokens not in `order` that were acknowledged before `invoked`, or earlier in the read's own batch.
+    /// Counts the tokens missing from `order` that were acknowledged before `invoked` or earlier in the read's batch.
     fn missing(&self, order: &[u16], batch: u64, invoked: Time) -> u64 {
         let mut is_there = vec![false; self.tokens.len()];
         for &n in order {
@@ -233,6 +239,8 @@ impl List {
         for (position, &n) in order.iter().enumerate() {
             let token = &self.tokens[usize::from(n)];
             let last = last_of_client.entry(token.client).or_insert(n);
+            // An acknowledged token must not follow one that was invoked after its acknowledgement, nor a later token
+            // of its own client, and it must end at the length that its APPEND returned.
             let is_overtaken = match token.state {
                 State::Acknowledged { at, end_bytes } => {
                     at < latest_invoked || n < *last || end_bytes != ((position + 1) * TOKEN_BYTES) as u64
@@ -252,7 +260,7 @@ impl List {
     }
 }
 
-/// Writes the text of token `number` of `object`.
+/// Returns the text of token `number` of `object`.
 pub(super) fn encode_token(object: u32, number: u32) -> String {
     format!("{object:05x}{number:03x};")
 }
@@ -266,7 +274,7 @@ fn decode_token(chunk: &[u8]) -> Option<(u32, u16)> {
     Some((object, number))
 }
 
-/// Whether one of the two begins with the other.
+/// Whether either slice is a prefix of the other.
 fn is_prefix(a: &[u16], b: &[u16]) -> bool {
     a.iter().zip(b).all(|(x, y)| x == y)
 }

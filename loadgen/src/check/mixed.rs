@@ -1,26 +1,27 @@
-//! A register with compare-and-set: SET, SETNX, SET IFEQ, GETSET, GETDEL, DEL, DELIFEQ, INCR and GET on one key.
+//! The checker for a compare-and-set register: SET, SETNX, SET IFEQ, GETSET, GETDEL, DEL, DELIFEQ, INCR and GET on one
+//! key.
 
 use super::history::{Outcome, Phase, Tally, Time};
 use crate::linear::{self, Answer, Call, Fault, Op};
 use crate::reply::Reply;
 use crate::rng::Rng;
 
-/// Writes that a key takes before a fresh one replaces it: its whole history is kept until the end.
+/// A key is replaced after this many writes, because its whole history is kept until the end of the run.
 const WRITES_MAX: usize = 1024;
-/// Reads that are kept of one key, the last ones of all aside.
+/// Maximum number of reads recorded for one key, not counting the final reads.
 const READS_MAX: usize = 4096;
-/// Values are so far apart that INCRs of one never give another.
+/// Distance between written values, so that incrementing one never yields another.
 const STEP: u64 = 1_000_000;
 
-/// The history of one such key; at the end it must be linearizable ([`linear`], exact). When it is not, the first call that
-/// no order explains counts as **stale**, whether it saw too little or too much.
+/// The history of one mixed key, which [`linear`] checks for linearizability at the end of the run. A history that is
+/// not linearizable counts as one **stale** operation, whether that saw too few writes or too many.
 #[derive(Debug)]
 pub(super) struct Mixed {
-    /// The writes, in the order of their begin; `None`: surely not done.
+    /// The writes in order of invocation. `None` stands for a write that was rejected.
     writes: Vec<Option<Call>>,
     reads: Vec<Call>,
     rng: Rng,
-    /// The value that was sent last: what a compare-and-set expects.
+    /// The value sent last, from which a compare-and-set derives its expected value.
     last: u64,
     tally: Tally,
 }
@@ -31,7 +32,7 @@ impl Mixed {
             writes: Vec::new(),
             reads: Vec::new(),
             rng: Rng::new(u64::from(object), 2),
-            // Another key's value is not taken for one of this key.
+            // Give each key its own range of values, so that a value from another key is detected.
             last: u64::from(object) * STEP * (2 * WRITES_MAX as u64),
             tally: Tally::default(),
         }
@@ -41,10 +42,11 @@ impl Mixed {
         self.writes.len() >= WRITES_MAX
     }
 
-    /// Begins a write: its number and its command. `has_compare`: the server knows IFEQ and DELIFEQ.
+    /// Starts a random write, and returns its number and command. `has_compare` says whether the server supports IFEQ
+    /// and DELIFEQ.
     pub(super) fn begin_write(&mut self, now: Time, has_compare: bool) -> (u32, &Op) {
         let text = |value: u64| value.to_string().into_bytes();
-        // What the key may hold now, or after a few INCRs.
+        // Expect the value sent last, or that value after a few INCRs, so that compare-and-set often succeeds.
         let expected = text(self.last + self.rng.below(3));
         let draw = self.rng.below(100);
         let is_compare = (26..62).contains(&draw);
@@ -85,7 +87,8 @@ impl Mixed {
         self.reads.push(Call { op: Op::Get, begin: invoked, end: Some((now, answer)) });
     }
 
-    /// Judges the history; `Err`: it could not be decided.
+    /// Checks the history, and returns a description of the violation if there is one. `Err` means that the search gave
+    /// up.
     pub(super) fn finish(&mut self) -> Result<Option<String>, String> {
         let calls: Vec<Call> = self.writes.iter().flatten().chain(&self.reads).cloned().collect();
         match linear::check(&calls) {

@@ -1,43 +1,48 @@
-//! The checker of acknowledged writes.
+//! A Jepsen-style consistency checker: did the server keep every acknowledged write, exactly once?
 //!
-//! Clients write and read for a while; then everything is read once more. What they did and saw is judged by
-//! [`history::History`]. Eight kinds of keys, spread evenly over the slots:
+//! Clients write and read for a while, and then every key is read a final time. [`history::History`] records and checks
+//! their operations. There are eight kinds of keys, spread evenly over the slots:
 //!
-//! | kind | write | what its history shows |
+//! | kind | writes | what it detects |
 //! | --- | --- | --- |
-//! | register | SET of a value written once | stale reads; lost last writes; the whole history is linearizable (exact) |
-//! | counter | INCR | lost and duplicated increments, by the replies and by the final value |
-//! | list | APPEND of a token sent once | lost, duplicated and reordered appends, one by one |
-//! | mixed | SET, SETNX, SET IFEQ, GETSET, GETDEL, DEL, DELIFEQ, INCR | the whole history is linearizable (exact) |
-//! | set | SADD, SREM of members that one client each writes | lost and stale members, writes done twice, one by one |
-//! | hash | HSET, HDEL, HINCRBY of fields that one client each writes | the same of fields and their values |
-//! | queue | RPUSH of a job sent once, LPOP | lost, duplicated and reordered jobs, one by one |
-//! | leaderboard | ZADD, ZREM, ZINCRBY of members that one client each writes | as of a hash; ranks that scores exclude |
+//! | register | SET of unique values | stale reads, a lost last write, any history that is not linearizable |
+//! | counter | INCR | lost and duplicated increments, from the replies and the final value |
+//! | list | APPEND of unique tokens | each lost, duplicated or reordered append |
+//! | mixed | SET, SETNX, SET IFEQ, GETSET, GETDEL, DEL, DELIFEQ, INCR | any history that is not linearizable |
+//! | set | SADD, SREM; one writer per member | each lost or stale member, and writes executed twice |
+//! | hash | HSET, HDEL, HINCRBY; one writer per field | each lost or stale field, and writes executed twice |
+//! | queue | RPUSH of unique jobs, LPOP | each lost, duplicated or reordered job |
+//! | leaderboard | ZADD, ZREM, ZINCRBY; one writer per member | the anomalies of a hash, and ranks that contradict scores |
 //!
-//! A server that does not know sets, hashes, lists or sorted sets is checked without them.
-//! [`run_with_transactions`] adds transfers between accounts; `bank.rs` says how they are judged.
-//! [`run_with`] can also add queues, channels and streams with clients that wait; see `delivery/`.
+//! Sets, hashes, lists and sorted sets are skipped if the server does not support them. [`run_with_transactions`] adds
+//! transfers between accounts (see `bank.rs`). [`run_with`] can also add queues, channels and streams with blocked or
+//! subscribed clients (see `delivery/`).
 //!
-//! Three quarters of the keys are written by one client alone, the others by all; every client reads every key, half of
-//! the time one that was written a moment ago. Each client has one batch of up to `pipeline` commands on the way. A list,
-//! mixed key or collection that has taken its share of writes is replaced by a fresh key, and read again at the end like all others.
+//! Three quarters of the keys have a single writer, and the rest are written by all clients. Every client reads every
+//! key, and half of its reads go to a recently written one. Each client has one batch of up to `pipeline` commands in
+//! flight. A list, mixed key or collection that reaches its limit of writes is replaced by a new key, but still gets
+//! its final read.
 //!
 //! # Outcomes
-//! An operation is *acknowledged* (answered), *failed* (an error that says it was not done, see [`classify`]) or
-//! *unknown*: a time-out, a connection that broke after the request was sent, any other error. An unknown operation may take
-//! effect once at any later time or never; both are right.
+//! An operation is *acknowledged*, *failed* (the error says that it was not executed, see [`classify`]) or *unknown* (a
+//! timeout, a connection that broke after the request was sent, or any other error). An unknown operation may take
+//! effect once at any later time, or never; both are correct.
 //!
-//! # Outage
-//! Writes are timed by 64 buckets of slots: from the begin of the first write that did not succeed (waiting for a
-//! connection counts) to the next success in that bucket. One client that failed on a bucket goes on trying there, every
-//! few milliseconds, so that an outage's end is seen at once; the others go elsewhere.
+//! # Outages
+//! The slots are divided into 64 buckets. An outage lasts from the start of the first unsuccessful write, including the
+//! wait for a connection, to the next successful write in the same bucket. One of the clients that failed in a bucket
+//! retries there every few milliseconds, so that the end of the outage is detected promptly. The others move on.
 //!
-//! With a nemesis ([`crate::nemesis`]) each outage is put down to the fault that began in it, or else to the last one before.
+//! With a [`crate::nemesis`], each outage is attributed to the fault that started during it, or else to the last fault
+//! before it.
 //!
-//! # Counting
-//! `lost` counts acknowledged writes that are gone; `stale` counts operations that saw an older state than one known to
-//! be complete before they began, and transactions and calls on mixed keys that no order explains; `duplicated` counts surplus effects, also those of operations answered as not done.
-//! Each is a lower bound; 0 means that none was found.
+//! # Violations
+//! - `lost` counts acknowledged writes that have disappeared.
+//! - `stale` counts operations that saw an older state than one known to be complete before they started. It also
+//!   counts transactions, and operations on mixed keys, that no serial order explains.
+//! - `duplicated` counts surplus effects, including those of operations that the server rejected.
+//!
+//! Each count is a lower bound, and 0 means that none was found.
 
 pub mod history;
 pub mod outage;
@@ -83,47 +88,47 @@ pub use bank::Transactions;
 pub use client::{Failure, classify};
 pub use delivery::{Deliveries, Delivery};
 
-/// Longest that a first connection is tried for.
+/// How long the first connection is retried.
 const FIRST_CONNECT_MAX: Duration = Duration::from_secs(5);
-/// Longest that the last reads are retried for.
+/// How long the final reads are retried.
 const VERIFY_MAX: Duration = Duration::from_secs(30);
-/// Operations after which a run ends early, so that its history stays below a few gigabytes.
+/// A run ends early after this many writes, so that its history stays below a few gigabytes.
 const RECORDED_MAX: u64 = 50_000_000;
-/// The map of a cluster is asked for no more often than this.
+/// Minimum time between two requests for a cluster's slot map.
 const ROUTES_AGE_MIN: Duration = Duration::from_millis(50);
-/// What every server knows.
+/// The kinds of keys that need only string commands, which every server supports.
 const KINDS: [Kind; 4] = [Kind::Register, Kind::Counter, Kind::List, Kind::Mixed];
-/// Different error texts that are counted apart.
+/// Maximum number of distinct error texts that are counted.
 const ERROR_TEXTS_MAX: usize = 32;
 
-/// What to check.
+/// The configuration of a check.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Addresses (host:port). Clients spread over them, and go on to the next when one fails.
+    /// Addresses as `host:port`. Clients are spread over them, and fail over to the next one.
     pub targets: Vec<String>,
-    /// Clients, each with a connection of its own.
+    /// Number of clients, each with its own connection.
     pub clients: u16,
     /// How long to write and read.
     pub duration: Duration,
-    /// Operations a second over all clients; `None`: as fast as answers come.
+    /// Operations per second across all clients. `None` sends as fast as replies arrive.
     pub rate: Option<f64>,
-    /// Keys in use at a time.
+    /// Number of keys in use at any time.
     pub keys: u32,
-    /// Longest batch of commands that a client has on the way.
+    /// Maximum number of commands that a client has in flight.
     pub pipeline: u16,
     /// Share of reads, in percent.
     pub reads_percent: u8,
-    /// Time after which an unanswered operation is given up as unknown, and its connection closed.
+    /// How long a client waits for a reply. Then the outcome is unknown, and it closes the connection.
     pub timeout: Duration,
-    /// Ask for `CLUSTER SLOTS`, send each key to the node that serves its slot, and follow `MOVED`.
+    /// Whether to fetch `CLUSTER SLOTS`, send each key to the node that serves its slot, and follow `MOVED`.
     pub is_cluster: bool,
-    /// Names of keys, choice of operations; two runs with one seed differ only in timing and in the keys' prefix.
+    /// Seeds the key names and the operations. Two runs with the same seed differ only in timing and key prefix.
     pub seed: u64,
-    /// Leave the keys on the server.
+    /// Whether to leave the keys on the server at the end.
     pub keep: bool,
-    /// A line each second to standard error.
+    /// Whether to print a progress line to standard error every second.
     pub progress: bool,
-    /// Break the cluster meanwhile.
+    /// The faults to inject during the check, if any.
     pub nemesis: Option<nemesis::Options>,
 }
 
@@ -168,86 +173,86 @@ impl Options {
     }
 }
 
-/// Why there is no report.
+/// Why a check could not run.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
-    /// The options contradict each other.
+    /// The options are invalid.
     #[error("{0}")]
     Usage(String),
-    /// No connection came about, or the server wants a password.
+    /// No connection could be established, or the server requires a password.
     #[error("cannot connect to {target}: {source}")]
     Connect {
         /// The last address tried.
         target: String,
-        /// Its error.
+        /// The error of that attempt.
         #[source]
         source: std::io::Error,
     },
-    /// The cluster cannot be broken; says what to do.
+    /// The nemesis cannot inject faults into this cluster. The text says what to do.
     #[error("{0}")]
     Nemesis(String),
-    /// The machine refused a thread or a runtime.
+    /// The operating system could not create a thread or a runtime.
     #[error("cannot start: {0}")]
     Start(#[source] std::io::Error),
 }
 
-/// What was found.
+/// The results of a check.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Report {
-    /// Names this run; its keys begin with `rfcheck:RUN:`.
+    /// The run's ID. Its keys start with `rfcheck:RUN:`.
     pub run: String,
-    /// The seed it ran with.
+    /// The seed of the run.
     pub seed: u64,
     /// Acknowledged writes.
     pub acknowledged: u64,
-    /// Acknowledged writes that are gone.
+    /// Acknowledged writes that have disappeared.
     pub lost: u64,
     /// Operations that saw a state older than one acknowledged before they began.
     pub stale: u64,
     /// Surplus effects of writes.
     pub duplicated: u64,
-    /// Writes of which nobody knows whether they took effect.
+    /// Writes that may or may not have taken effect.
     pub unknown: u64,
-    /// Writes answered as not done.
+    /// Writes that the server rejected without executing them.
     pub failed: u64,
     /// Reads that were answered.
     pub reads: u64,
-    /// Reads that were not.
+    /// Reads that failed or got no reply.
     pub reads_failed: u64,
     /// Keys written.
     pub keys: u64,
-    /// Keys that the last reads could not reach within 30 s, or whose history was too tangled to be decided; nothing is known
-    /// about them.
+    /// Keys that were not verified: the final reads could not reach them within 30 s, or their history was too complex
+    /// to decide.
     pub keys_unread: u64,
-    /// The longest time in which no write to some bucket of slots succeeded while a client tried, in milliseconds.
+    /// The longest time in which clients tried to write to a bucket of slots and none succeeded, in milliseconds.
     pub longest_outage_ms: f64,
-    /// When it began, in seconds from the start.
+    /// When the longest outage started, in seconds from the start of the run.
     pub longest_outage_at_s: f64,
-    /// First and last slot of its bucket.
+    /// First and last slot of the bucket with the longest outage.
     pub longest_outage_slots: [u16; 2],
     /// Buckets (of 64) whose longest outage was above 100 ms.
     pub buckets_out_100_ms: u64,
-    /// Connections that broke or could not be made.
+    /// Connections that broke or could not be established.
     pub connections_broken: u64,
     /// How long the clients ran, in seconds.
     pub seconds: f64,
-    /// The run ended before its time, after 50 million operations, so that its history fits into memory.
+    /// Whether the run ended early, after 50 million writes, so that its history fits into memory.
     pub is_cut_short: bool,
-    /// Error replies and how often each came (the first 32 texts).
+    /// How often each error occurred, for the first 32 distinct texts.
     pub errors: BTreeMap<String, u64>,
-    /// The first violations, in words.
+    /// Descriptions of the first violations.
     pub violations: Vec<String>,
-    /// What was not checked, because the server does not know its commands (or did not say so in time): `sets`, `hashes`,
-    /// `lists`, `sorted sets`.
+    /// Types that were skipped because the server does not support their commands, or did not answer the probe in time:
+    /// `sets`, `hashes`, `lists`, `sorted sets`.
     pub left_out: Vec<String>,
-    /// What was broken meanwhile.
+    /// The faults that the nemesis injected, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nemesis: Option<nemesis::Report>,
 }
 
 impl Report {
-    /// Whether nothing was lost, stale or duplicated, every key could be read at the end, and after a nemesis the cluster
-    /// became whole with equal replicas.
+    /// Whether the check passed: nothing was lost, stale or duplicated, every key was verified, and after any faults
+    /// the cluster recovered with identical replicas.
     pub fn is_clean(&self) -> bool {
         let is_whole = self.nemesis.as_ref().is_none_or(|nemesis| nemesis.problems.is_empty());
         is_whole && self.is_exact()
@@ -258,7 +263,7 @@ impl Report {
     }
 }
 
-/// The one line that a run ends with.
+/// Prints the summary line with which a run ends.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -274,28 +279,30 @@ impl fmt::Display for Report {
     }
 }
 
-/// Runs a check to its end, on a thread of its own (so it may be called from within a runtime). Blocks for the duration,
-/// the last time-out, and up to 30 s of last reads.
+/// Runs a check to completion. Blocks for the duration, one more timeout, and up to 30 s of final reads.
+///
+/// The check runs on its own thread, so this may be called from within an async runtime.
 ///
 /// # Errors
-/// The options are wrong, no connection came about within 5 s, or a target wants a password and there is none.
+/// The options are invalid, no connection was established within 5 s, or a target requires a password and none is set.
 pub fn run(options: &Options) -> Result<Report, CheckError> {
     run_until(options, core::future::pending())
 }
 
-/// As [`run`]; the clients end before their time when `end` does. It runs on the check's own runtime.
+/// Runs a check like [`run`], but stops the clients early when `end` completes. `end` is polled on the check's own
+/// runtime.
 ///
 /// # Errors
-/// As of [`run`].
+/// The options are invalid, or no target accepts the clients; see [`run`].
 pub fn run_until(options: &Options, end: impl Future<Output = ()> + Send) -> Result<Report, CheckError> {
     run_with(options, &Extras::default(), end).map(|findings| findings.report)
 }
 
-/// As [`run_until`], with a transaction in place of every fourth batch. A clean report says something about them only if
-/// [`Transactions::is_conclusive`].
+/// Runs a check like [`run_until`], with a transaction in place of every fourth batch. A clean report covers
+/// transactions only if [`Transactions::is_conclusive`].
 ///
 /// # Errors
-/// As of [`run`].
+/// The options are invalid, or no target accepts the clients; see [`run`].
 pub fn run_with_transactions(
     options: &Options,
     end: impl Future<Output = ()> + Send,
@@ -304,35 +311,35 @@ pub fn run_with_transactions(
     Ok((findings.report, findings.transactions.unwrap_or_default()))
 }
 
-/// What is checked besides single commands.
+/// Optional workloads that are checked in addition to single commands.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Extras {
-    /// As in [`run_with_transactions`].
+    /// Whether a transaction replaces every fourth batch, as in [`run_with_transactions`].
     pub has_transactions: bool,
-    /// These have clients and a pace of their own, and need targets that serve every key.
+    /// The deliveries to check. They have their own clients and rate, and need targets that serve every key.
     pub deliveries: Vec<Delivery>,
 }
 
-/// A report, and how much of the [`Extras`] it covers.
+/// A report, together with how much work the [`Extras`] did.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct Findings {
-    /// Counts the violations of the extras too.
+    /// The report, which includes the violations that the extras found.
     #[serde(flatten)]
     pub report: Report,
-    /// If they were asked for.
+    /// Counts of transactions; `None` if they were not enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transactions: Option<Transactions>,
-    /// Those that were asked for.
+    /// Counts for the deliveries that were enabled.
     #[serde(skip_serializing_if = "Deliveries::is_empty")]
     pub deliveries: Deliveries,
 }
 
-/// As [`run_until`], with `extras`.
+/// Runs a check like [`run_until`], with the additional workloads in `extras`.
 ///
 /// # Errors
-/// As of [`run`].
+/// The options are invalid, or no target accepts the clients; see [`run`].
 pub fn run_with(
     options: &Options,
     extras: &Extras,
@@ -355,7 +362,7 @@ pub fn run_with(
     })
 }
 
-/// What all clients of a run share; they live on one thread.
+/// The state that all clients of a run share. They all run on one thread.
 #[derive(Debug)]
 struct Shared {
     options: Options,
@@ -365,11 +372,11 @@ struct Shared {
     plan: Plan,
     banks: Banks,
     deliveries: Deliveries,
-    /// With `is_cluster`.
+    /// The slot map, in cluster mode.
     routes: Option<Routes>,
     routes_age: Instant,
     batches: u64,
-    /// Whether somebody wants the run to end before its time.
+    /// Whether the caller has asked the run to end early.
     is_ended: bool,
     report: Report,
 }
@@ -391,14 +398,15 @@ impl Shared {
             || self.history.recorded() >= RECORDED_MAX
     }
 
-    /// The node that serves `object` in a cluster, else (or when nobody does) the target number `target`, modulo their number.
+    /// The address to which to send a command on `object`: the node that serves it, in cluster mode. Otherwise, or if
+    /// no node does, the target with index `target`, modulo the number of targets.
     fn address(&self, object: ObjectId, target: usize) -> String {
         let node = self.routes.as_ref().and_then(|routes| routes.of_key(self.history.key(object).as_bytes()));
         let targets = &self.options.targets;
         node.unwrap_or(&targets[target % targets.len()]).to_owned()
     }
 
-    /// Records and counts how an operation of a client ended.
+    /// Records the outcome of a client's operation in the history and in the report.
     fn end(&mut self, operation: &Operation, outcome: &Outcome<'_>, now: u64) {
         self.history.end(operation, outcome, now, Phase::Run);
         let report = &mut self.report;
@@ -411,10 +419,10 @@ impl Shared {
         } += 1;
     }
 
-    /// Counts an error reply, and learns from a redirection.
+    /// Counts an error reply, and updates the slot map if it is a `MOVED`.
     fn take_error(&mut self, text: &[u8]) {
         let is_learned = self.routes.as_mut().is_some_and(|routes| routes.learn(text));
-        // In a cluster each MOVED differs, and is its way to say where a slot is now.
+        // Count redirections under one text: each names another slot, and they are normal in a cluster.
         self.count_error(&if is_learned { "MOVED".into() } else { String::from_utf8_lossy(text) });
     }
 
@@ -434,7 +442,8 @@ async fn drive(
     end: impl Future<Output = ()>,
 ) -> Result<Findings, CheckError> {
     let connected = connect_once(options).await;
-    // First, for a node that wants a password gives no map either.
+    // Check for a missing password before reporting a connection error: a node that requires one also refuses to send
+    // its slot map.
     probe::admission(&options.targets).await?;
     let routes = connected?;
     let run = format!("{:016x}", run_id(options.seed));
@@ -477,6 +486,7 @@ async fn drive(
         () = &mut all => {}
         () = end => {
             shared.borrow_mut().is_ended = true;
+            // Let the batches in flight finish, so that their outcomes enter the history.
             all.await;
         }
     }
@@ -484,12 +494,13 @@ async fn drive(
         progress.abort();
     }
     let seconds = shared.borrow().start.elapsed().as_secs_f64();
-    // Replicas can be compared only when nobody writes.
+    // Wait for all writers before stopping the nemesis, which compares the replicas.
     join(deliveries).await;
     if let Some(nemesis) = nemesis {
         let report = nemesis.stop().await;
         shared.borrow_mut().report.nemesis = Some(report);
     }
+    // The final reads come last, when no client is writing and the faults are healed.
     teller::close_banks(&shared).await;
     verify::run(&shared).await;
     let mut shared = shared.borrow_mut();
@@ -501,7 +512,7 @@ async fn drive(
     })
 }
 
-/// Waits for all tasks, and passes a panic on.
+/// Waits for all tasks, and propagates their panics.
 async fn join(tasks: Vec<JoinHandle<()>>) {
     for task in tasks {
         if let Err(error) = task.await
@@ -538,7 +549,7 @@ fn conclude(shared: &mut Shared) -> Report {
     }
 }
 
-/// Tries until one target accepts a connection (in a cluster: says which node serves which slot).
+/// Retries until a target accepts a connection. In cluster mode, it must also return the slot map.
 async fn connect_once(options: &Options) -> Result<Option<Routes>, CheckError> {
     let deadline = Instant::now() + FIRST_CONNECT_MAX;
     for target in options.targets.iter().cycle() {
@@ -558,7 +569,7 @@ async fn connect_once(options: &Options) -> Result<Option<Routes>, CheckError> {
     Ok(None)
 }
 
-/// Asks for the map of a cluster again, unless somebody did a moment ago.
+/// Fetches the cluster's slot map again, unless another client has just done so.
 async fn refresh_routes(shared: &RefCell<Shared>) {
     let addresses = {
         let mut shared = shared.borrow_mut();
@@ -567,6 +578,7 @@ async fn refresh_routes(shared: &RefCell<Shared>) {
             return;
         }
         let addresses = [routes.addresses(), &shared.options.targets].concat();
+        // Set the time before fetching, so that other clients do not fetch concurrently.
         shared.routes_age = Instant::now();
         addresses
     };
@@ -575,7 +587,7 @@ async fn refresh_routes(shared: &RefCell<Shared>) {
     }
 }
 
-/// Another number for each run, so that no run meets the keys of another.
+/// Returns a unique ID for this run, so that it never touches the keys of another.
 fn run_id(seed: u64) -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_nanos() as u64);
     crate::rng::mix(since_epoch ^ (u64::from(std::process::id()) << 40)) ^ seed
@@ -591,7 +603,7 @@ async fn show_progress(shared: Rc<RefCell<Shared>>) {
         let Tally { lost, stale, duplicated } = shared.history.tally();
         let report = &shared.report;
         let operations = report.acknowledged + report.reads;
-        // A closed standard error is no reason to stop a check.
+        // Keep checking even if standard error is closed.
         let _ = writeln!(
             std::io::stderr(),
             "{:3.0} s {:6} op/s  lost {lost}, stale {stale}, twice {duplicated}, unknown {}, failed {}, gap {} ms",

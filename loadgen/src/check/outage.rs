@@ -1,58 +1,59 @@
-//! How long writes were not served, by bucket of slots. Pure: time comes in as an argument.
+//! Measures how long writes were unavailable, for each bucket of slots. It reads no clock; time is passed in.
 
 use super::history::Time;
 
-/// Equal ranges of slots that are timed apart; a bucket holds one partition of a cluster of 64.
+/// Number of equal slot ranges that are timed separately. In a cluster of 64 partitions, each is one partition.
 pub const BUCKETS: usize = 64;
 
-/// Outages from this length on are noted one by one, in nanoseconds.
+/// Outages of at least this many nanoseconds are recorded individually.
 const NOTED_MIN: Time = 20_000_000;
-/// Most outages that are noted; the longest of each bucket is known all the same.
+/// Maximum number of outages recorded individually. The longest one of each bucket is tracked regardless.
 const NOTED_MAX: usize = 1 << 20;
 
-/// The longest time in which no write to a bucket succeeded while somebody tried.
+/// Tracks outages: periods in which clients tried to write to a bucket and no write succeeded.
 #[derive(Debug)]
 pub struct Outages {
     buckets: [Bucket; BUCKETS],
-    /// Begin and end of each.
+    /// Start and end of each recorded outage.
     noted: Vec<(Time, Time)>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Bucket {
-    /// Since when somebody waits: the begin of the first write that has not been followed by a success.
+    /// Start of the first write that no success has followed yet. `None` if no client is waiting.
     waiting_since: Option<Time>,
     pending: u32,
     longest: Time,
     longest_from: Time,
+    /// Whether a client has taken on retrying this bucket.
     is_held: bool,
 }
 
 /// The longest outage of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Longest {
-    /// Which bucket.
+    /// Index of the bucket.
     pub bucket: usize,
-    /// When it began.
+    /// When the outage started.
     pub from: Time,
-    /// How long it was, in nanoseconds.
+    /// Length of the outage in nanoseconds.
     pub length: Time,
 }
 
 impl Outages {
-    /// Creates the buckets, nobody waiting.
+    /// Creates a tracker with no outages.
     pub fn new() -> Self {
         Self { buckets: [Bucket::default(); BUCKETS], noted: Vec::new() }
     }
 
-    /// Somebody wants to write.
+    /// Records that a client is about to write to `bucket`.
     pub fn begin(&mut self, bucket: usize, now: Time) {
         let bucket = &mut self.buckets[bucket];
         bucket.pending += 1;
         bucket.waiting_since.get_or_insert(now);
     }
 
-    /// A write that was begun at `begun` succeeded.
+    /// Records the success of a write that started at `begun`, which ends the bucket's outage.
     pub fn succeed(&mut self, bucket: usize, begun: Time, now: Time) {
         let bucket = &mut self.buckets[bucket];
         bucket.pending -= 1;
@@ -62,17 +63,18 @@ impl Outages {
         self.note(since, now);
     }
 
-    /// A write did not succeed: the bucket goes on waiting.
+    /// Records a failed write. The bucket's outage continues.
     pub fn fail(&mut self, bucket: usize) {
         self.buckets[bucket].pending -= 1;
     }
 
-    /// Takes the duty to try this bucket again and again until a write succeeds; false when somebody has it already.
+    /// Makes the caller responsible for retrying this bucket until a write succeeds. Returns `false` if another client
+    /// already is.
     pub fn hold(&mut self, bucket: usize) -> bool {
         !std::mem::replace(&mut self.buckets[bucket].is_held, true)
     }
 
-    /// Gives the duty back.
+    /// Ends the responsibility that [`Self::hold`] assigned.
     pub fn release(&mut self, bucket: usize) {
         self.buckets[bucket].is_held = false;
     }
@@ -88,7 +90,7 @@ impl Outages {
         self.longest()
     }
 
-    /// Begin and end of the outages of all buckets that are over and lasted 20 ms or more, in the order of their ends.
+    /// Start and end of every finished outage of 20 ms or more, ordered by their ends.
     pub fn noted(&self) -> &[(Time, Time)] {
         &self.noted
     }
@@ -99,7 +101,7 @@ impl Outages {
         }
     }
 
-    /// The longest outage that is over.
+    /// The longest outage that has ended.
     pub fn longest(&self) -> Longest {
         let worst = self.buckets.iter().enumerate().max_by_key(|(n, b)| (b.longest, std::cmp::Reverse(*n)));
         let (bucket, worst) = worst.expect("there is at least one bucket");

@@ -1,4 +1,4 @@
-//! Which keys there are, and which operation comes next.
+//! Creates the keys of a check, assigns them to writers, and picks the key for each operation.
 
 use super::Options;
 use super::history::{History, Kind, ObjectId};
@@ -8,7 +8,7 @@ use crate::rng::Rng;
 /// Share of keys that all clients write, in percent.
 const SHARED_PERCENT: u64 = 25;
 
-/// A place in the plan. Its key changes when a list is full, all else stays.
+/// Index of an entry in the plan. The entry's key is replaced when it is full, but its kind, bucket and writers stay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place(usize);
 
@@ -25,14 +25,14 @@ struct Seat {
 pub(super) struct Plan {
     prefix: String,
     seats: Vec<Seat>,
-    /// By client: the places it may write.
+    /// The entries that each client may write, indexed by client.
     writable: Vec<Vec<Place>>,
 }
 
 impl Plan {
-    /// Adds `options.keys` keys to `history`. Key i lies in bucket i mod 64; kind and writer follow from the seed, but
-    /// each client gets at least one key of its own, and each of `kinds` at least one that all share, if there are enough
-    /// keys. One kind is as frequent as the others.
+    /// Adds `options.keys` keys to `history`. Key i is in bucket i mod 64, and its kind and writer are drawn uniformly
+    /// from the seed. If there are enough keys, each client gets at least one of its own, and each of `kinds` at least
+    /// one that all clients share.
     pub(super) fn new(run: &str, options: &Options, kinds: &[Kind], history: &mut History) -> Self {
         let clients = usize::from(options.clients);
         let mut rng = Rng::new(options.seed, u64::MAX);
@@ -61,13 +61,13 @@ impl Plan {
         plan
     }
 
-    /// A place that `client` may write.
+    /// Picks a random entry that `client` may write.
     pub(super) fn pick_write(&self, client: u16, rng: &mut Rng) -> Place {
         let places = &self.writable[usize::from(client)];
         places[rng.index(places.len())]
     }
 
-    /// A key to read: half of the time one that was written a moment ago.
+    /// Picks a key to read. Half of the time it is a recently written one.
     pub(super) fn pick_read(&self, history: &History, rng: &mut Rng) -> ObjectId {
         let coin = rng.next_u64();
         match history.recent((coin >> 32) as usize) {
@@ -76,7 +76,7 @@ impl Plan {
         }
     }
 
-    /// The key to write at a place; a fresh one when the former is full.
+    /// Returns the key to write for an entry, replacing it first if it is full.
     pub(super) fn object(&mut self, place: Place, history: &mut History) -> ObjectId {
         let Seat { object, kind, bucket, generation } = self.seats[place.0];
         if !history.is_full(object) {
@@ -87,17 +87,18 @@ impl Plan {
         object
     }
 
-    /// The key at a place, full or not; a fresh one would lie in the same bucket, but maybe at another node.
+    /// Returns an entry's current key, even if it is full. Its replacement will be in the same bucket, but possibly on
+    /// another node.
     pub(super) fn current(&self, place: Place) -> ObjectId {
         self.seats[place.0].object
     }
 
-    /// The bucket of a place's slots.
+    /// The bucket of slots that an entry's keys belong to.
     pub(super) fn bucket(&self, place: Place) -> usize {
         self.seats[place.0].bucket
     }
 
-    /// The first name of its kind that lies in `bucket`; a name hits it with probability 1/64.
+    /// Finds a key name whose slot is in `bucket` by trying salts. Each succeeds with probability 1/64.
     fn key(&self, number: usize, bucket: usize, generation: u32) -> String {
         (0_u32..)
             .map(|salt| format!("{}:{number}.{generation}.{salt}", self.prefix))

@@ -1,4 +1,4 @@
-//! What a server is asked before a check: whether it lets the clients in, and which types it knows.
+//! Probes a server before a check: whether it requires a password, and which data types it supports.
 
 use std::io;
 use std::time::Duration;
@@ -11,9 +11,10 @@ use super::{CheckError, FIRST_CONNECT_MAX, Options};
 use crate::conn::{Conn, PASSWORD};
 use crate::reply::Reply;
 
-/// Longest that one connection attempt may take.
+/// Timeout of one connection attempt.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// What a server is asked for first, by a write that changes nothing: its name, and what follows the key.
+/// The optional kinds of keys. Each has its name in the report, and a probe: a write that changes nothing, given as the
+/// command and the arguments after the key.
 pub(super) const NEWER_KINDS: [(Kind, &str, &[&[u8]]); 4] = [
     (Kind::Set, "sets", &[b"SREM", b"none"]),
     (Kind::Hash, "hashes", &[b"HDEL", b"none"]),
@@ -21,7 +22,7 @@ pub(super) const NEWER_KINDS: [(Kind, &str, &[&[u8]]); 4] = [
     (Kind::Leaderboard, "sorted sets", &[b"ZREM", b"none"]),
 ];
 
-/// Fails if a target wants a password. One that does not answer is left to the clients, which go on to the next.
+/// Fails if a target requires a password. An unreachable target is no error, because the clients fail over.
 pub(super) async fn admission(targets: &[String]) -> Result<(), CheckError> {
     let deadline = Instant::now() + FIRST_CONNECT_MAX;
     for target in targets {
@@ -36,7 +37,7 @@ pub(super) async fn admission(targets: &[String]) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// The newer kinds of keys whose commands the server knows; none if it does not answer in time.
+/// Returns the optional kinds of keys that the server supports; none if it does not answer in time.
 pub(super) async fn known_kinds(options: &Options, run: &str) -> Vec<Kind> {
     let deadline = Instant::now() + FIRST_CONNECT_MAX;
     for target in options.targets.iter().cycle() {
@@ -60,12 +61,12 @@ async fn ask_for_kinds(
     for (kind, _, command) in NEWER_KINDS {
         let command = [&[command[0], key.as_bytes()], &command[1..]].concat();
         let mut refused = refusal(target, &command, deadline).await?;
-        // Only a key's leader holds a write against the feature level.
+        // Follow a redirection, because only the key's leader checks a write against the feature level.
         let moved = refused.as_deref().and_then(|text| text.strip_prefix("MOVED ")?.split_once(' '));
         if let Some((_, leader)) = moved.filter(|_| options.is_cluster) {
             refused = refusal(leader, &command, deadline).await?;
         }
-        // Unknown, or not yet to be used while a cluster is upgraded.
+        // `ERR` means that the command is unknown, or disabled until the cluster's upgrade is finished.
         if !refused.is_some_and(|text| text.starts_with("ERR ")) {
             kinds.push(kind);
         }

@@ -1,4 +1,4 @@
-//! A queue in a list: RPUSH of jobs that are each sent once, LPOP, LRANGE.
+//! The checker for a FIFO queue, which is a list written with LPOP and RPUSH of unique jobs, and read with LRANGE.
 
 use ringfort_resp::reply::array_elements;
 
@@ -7,29 +7,30 @@ use super::history::{Outcome, Phase, Tally};
 use crate::reply::Reply;
 use crate::rng::Rng;
 
-/// Writes that a key takes before a fresh one replaces it: each reply is compared with all of its jobs.
+/// A key is replaced after this many writes, because each reply is compared with all of its jobs.
 const WRITES_MAX: usize = 512;
-/// Jobs that wait in a short queue at most, half as many on average: it is often empty.
+/// Maximum length of a short queue. It is half as long on average, and often empty.
 const SHORT_LEN: u64 = 4;
-/// The same of a long one.
+/// Maximum length of a long queue.
 const LONG_LEN: u64 = 24;
-/// What follows the name of a job in a long queue: eight of them are too much for a list's compact form.
+/// Padding of the jobs in a long queue. Eight such jobs are too large for the compact encoding.
 const PADDING_BYTES: usize = 1024;
-/// One queue of so many is long.
+/// One queue in this many is long.
 const LONG_ONE_OF: u32 = 5;
 
 /// The history of one queue, which any client may push to and pop from.
 ///
-/// Of each job it notes the first reply that proves it *pushed* (its acknowledgement, a read that shows it), and the first that
-/// proves it *gone* (a pop that returns it, a job pushed after it, or nothing; a read without it).
+/// For each job it records two observations. The first reply that proves it was *pushed* is its acknowledgement, or a
+/// read that shows it. The first reply that proves it is *gone* is a read without it, or a pop that returns this job, a
+/// later job or nil.
 ///
 /// | seen | counted as |
 /// | --- | --- |
-/// | a job twice in a read, popped twice, or there although its push was refused | **duplicated** |
-/// | a job popped or read after it was gone: it was overtaken, or a view was old | **stale** |
-/// | jobs in another order than they were pushed in, or than an earlier read showed | **stale** |
-/// | at the last read: a job that is neither there nor popped; one that is both | **lost** |
-/// | something that nobody sent | **lost** |
+/// | a job appears twice in a read, is popped twice, or appears although its push was rejected | **duplicated** |
+/// | a job is popped or read after it was gone: it was overtaken, or a view was outdated | **stale** |
+/// | the order of jobs contradicts the order of their pushes, or an earlier read | **stale** |
+/// | in the final read, a job is neither present nor popped, or is both | **lost** |
+/// | a value that no client pushed | **lost** |
 ///
 /// Each pop with an unknown outcome excuses one missing job at the front.
 #[derive(Debug)]
@@ -38,9 +39,9 @@ pub(super) struct Queue {
     rng: Rng,
     padding: String,
     len_max: u64,
-    /// Its length if every write were done; only steers the choice between push and pop.
+    /// The length if every write succeeded. It only steers the choice between push and pop.
     len: u64,
-    /// Counts begins and ends of operations: their order is all that matters, and no two are equal.
+    /// A logical clock that ticks at each invocation and completion. Only their order matters, and no two are equal.
     clock: u64,
     writes: Vec<Write>,
     jobs: Vec<Job>,
@@ -54,15 +55,15 @@ enum Write {
     Pop(Call),
 }
 
-/// The begin of an operation.
+/// The invocation of an operation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Call {
-    /// By the queue's own clock.
+    /// Time of the invocation on the queue's logical clock.
     pub(super) invoked: u64,
     pub(super) batch: u64,
 }
 
-/// An operation that was answered, and when.
+/// An operation whose reply proves something about a job, and the logical time of that reply.
 #[derive(Debug, Clone, Copy)]
 struct Proof {
     call: Call,
@@ -74,7 +75,7 @@ struct Job {
     push: Call,
     pushed: Option<Proof>,
     gone: Option<Proof>,
-    /// The job that a read showed right behind it.
+    /// The job that a read showed directly behind this one.
     next: Option<usize>,
     fate: Fate,
 }
@@ -84,12 +85,12 @@ enum Fate {
     Open,
     Refused,
     Popped,
-    /// Counted as duplicated: judged no more.
+    /// Already counted as duplicated, and no longer checked.
     Spoilt,
 }
 
 impl Proof {
-    /// Whether `later` must find what this proves: it began afterwards, or stands further back in the same batch.
+    /// Whether `later` must see this observation's effect: it was invoked after the reply, or later in the same batch.
     fn precedes(self, later: Call) -> bool {
         self.at < later.invoked || (self.call.batch == later.batch && self.call.invoked < later.invoked)
     }
@@ -131,13 +132,13 @@ impl Queue {
         self.tally
     }
 
-    /// The time of an operation that begins or ends now.
+    /// Advances the logical clock, and returns the time for an operation that starts or ends now.
     pub(super) fn tick(&mut self) -> u64 {
         self.clock += 1;
         self.clock
     }
 
-    /// Begins a push or a pop: returns the write's number, and appends the command to `out`.
+    /// Starts a push or a pop. Appends the command to `out`, and returns the write's number.
     pub(super) fn begin_write(&mut self, key: &str, batch: u64, out: &mut Vec<u8>) -> u32 {
         if self.rng.below(self.len_max + 1) <= self.len {
             crate::encode::command(out, &[b"LPOP", key.as_bytes()]);
@@ -184,6 +185,7 @@ impl Queue {
     fn end_pop(&mut self, reply: Reply<'_>, pop: Proof) -> Option<String> {
         let number = match reply {
             Reply::Null => {
+                // The queue was empty, so every job pushed before this pop is gone.
                 self.note_gone(pop.call, &[], pop);
                 return None;
             }
@@ -203,12 +205,13 @@ impl Queue {
         let (push, is_back) = (job.push, job.is_gone_before(pop.call));
         job.pushed.get_or_insert(pop);
         job.gone.get_or_insert(pop);
+        // The queue is FIFO, so every job pushed before the popped one is gone too.
         self.note_gone(push, &[], pop);
         self.tally.stale += u64::from(is_back);
         is_back.then(|| format!("job {number} was popped after a later one, or after a reply that lacked it"))
     }
 
-    /// Whether a read, as the last one, shows that something acknowledged is gone.
+    /// Whether this reply, as the final read, shows that an acknowledged push or pop was lost.
     pub(super) fn lacks_something(&self, reply: Reply<'_>, read: Call) -> bool {
         self.decode(reply).is_none_or(|shown| self.lost(&shown, read) > 0)
     }
@@ -270,13 +273,14 @@ impl Queue {
         None
     }
 
-    /// Acknowledged pushes and pops without an effect on `shown`, which was read while nothing was under way.
+    /// Counts the acknowledged pushes and pops that had no effect on `shown`, which was read with nothing in flight.
     fn lost(&self, shown: &[usize], read: Call) -> u64 {
         let front = shown.first().map(|&number| &self.jobs[number]);
         let (mut certain, mut maybe_popped) = (0, 0_u64);
         for (number, job) in self.jobs.iter().enumerate().filter(|(_, job)| job.is_pushed_before(read)) {
             match (job.fate, shown.contains(&number)) {
                 (Fate::Popped, true) => certain += 1,
+                // A job that belongs behind the front of the queue cannot have been taken by an unknown pop.
                 (Fate::Open, false) if front.is_some_and(|front| front.is_pushed_before(job.push)) => {
                     certain += 1
                 }
@@ -287,7 +291,7 @@ impl Queue {
         certain + maybe_popped.saturating_sub(self.unknown_pops)
     }
 
-    /// Notes that all jobs pushed before `call` are gone, but for those `shown`.
+    /// Records that all jobs pushed before `call` are gone, except those in `shown`.
     fn note_gone(&mut self, call: Call, shown: &[usize], proof: Proof) {
         for (number, job) in self.jobs.iter_mut().enumerate() {
             if job.gone.is_none() && job.is_pushed_before(call) && !shown.contains(&number) {
@@ -296,14 +300,14 @@ impl Queue {
         }
     }
 
-    /// Counts a job as duplicated, once.
+    /// Counts a job as duplicated, at most once, and describes the violation.
     fn duplicated(&mut self, number: usize, what: &str) -> Option<String> {
         let is_new = std::mem::replace(&mut self.jobs[number].fate, Fate::Spoilt) != Fate::Spoilt;
         self.tally.duplicated += u64::from(is_new);
         is_new.then(|| format!("job {number} {what}"))
     }
 
-    /// The jobs in the reply to LRANGE; `None` if it holds anything else.
+    /// Parses the reply to LRANGE into job numbers. Returns `None` if it contains anything but this queue's jobs.
     fn decode(&self, reply: Reply<'_>) -> Option<Vec<usize>> {
         let Reply::Array(frame) = reply else { return None };
         array_elements(frame)?.into_iter().map(|word| self.decode_job(text(word)?)).collect()
@@ -319,11 +323,11 @@ impl Queue {
 mod tests {
     use super::*;
 
-    /// Judges a history, and returns what is lost, stale and duplicated.
+    /// Checks a history, and returns the counts of lost, stale and duplicated operations.
     ///
-    /// Batches follow each other with `;` between them. Operations with `,` between them are in one batch, with `|` in
-    /// batches that are under way together. Jobs are numbered as they are pushed; `pop`, `read` and `last` name those they
-    /// return. `?` is an unknown outcome, `!` a refusal.
+    /// `;` separates sequential batches, `|` concurrent batches, and `,` the operations of one batch. Jobs are numbered
+    /// in the order they are pushed; `pop`, `read` and `last` list the jobs they return. `?` is an unknown outcome and
+    /// `!` a rejection.
     fn judge(history: &str) -> [u64; 3] {
         let (mut queue, mut batch, mut has_complained) = (Queue::new(1), 0, false);
         for together in history.split(';') {

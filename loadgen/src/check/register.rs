@@ -1,24 +1,25 @@
-//! A register: SET of values that are each written once, GET.
+//! The checker for a register, which is a string written with SET of unique values and read with GET.
 
 use super::history::{Outcome, Phase, Tally, Time};
 
-/// A write not seen to be done yet.
+/// The completion time of a write that is not yet known to have taken effect.
 const NEVER: Time = Time::MAX;
 
 /// The history of one register. Value 0 is the missing key, values from 1 are its SETs in the order of invocation.
 ///
-/// Each write takes effect once, at some point between its invocation and the moment it is known to be done: its
-/// acknowledgement, or the first reply that showed its value. (A write of unknown outcome may take effect late, even
-/// after later writes; so the largest number is not always the newest value.) Two rules follow:
+/// Each write takes effect once, between its invocation and the moment it is known to be complete: its acknowledgement,
+/// or the first reply that showed its value. A write with an unknown outcome may take effect after later writes, so the
+/// largest number is not always the newest value. Two rules are checked:
 ///
-/// 1. While the run goes on: a read is **stale** when its value was done before some other write was invoked which in
-///    turn was done before the read was invoked.
-/// 2. At the end, exact: with unique values a history is linearizable if and only if no two *forward zones* overlap
+/// 1. During the run: a read is **stale** if its value was overwritten for certain, that is, by a write that was
+///    invoked after the value's write completed, and that completed before the read was invoked.
+/// 2. At the end, exactly: a history with unique values is linearizable if and only if no two *forward zones* overlap
 ///    and no *backward zone* lies within a forward zone (Gibbons and Korach, "Testing Shared Memories", 1997, §4).
 #[derive(Debug)]
 pub(super) struct Register {
     values: Vec<Value>,
-    /// The latest invocation among the writes that are done: what a read invoked now must not be older than.
+    /// The latest invocation time among completed writes. A read invoked now must not return a value that was complete
+    /// before then.
     floor: Time,
     /// Batch and invocation of the last acknowledged write: a later read on the same connection must see it.
     last_ack: (u64, Time),
@@ -28,7 +29,8 @@ pub(super) struct Register {
 #[derive(Debug)]
 struct Value {
     invoked: Time,
-    /// The earliest finish and the latest start among the write and the reads of this value: the ends of its zone.
+    /// The earliest completion among the write and the reads of this value. With `last_start`, their latest invocation,
+    /// it bounds the value's zone, which is a forward zone if the completion comes first.
     first_finish: Time,
     last_start: Time,
     is_failed: bool,
@@ -60,12 +62,12 @@ impl Register {
         }
     }
 
-    /// What a read invoked now must not be older than.
+    /// The latest invocation time among completed writes. Pass it to `end_read` for a read that is invoked now.
     pub(super) fn floor(&self) -> u64 {
         self.floor
     }
 
-    /// Whether a read of `number` shows that an acknowledged write is gone.
+    /// Whether a read that returned value `number` has missed a completed write.
     pub(super) fn is_older(&self, number: Option<u32>, floor: u64, batch: u64) -> bool {
         let floor = if batch == self.last_ack.0 { floor.max(self.last_ack.1) } else { floor };
         match number.and_then(|n| self.values.get(n as usize)) {
@@ -74,7 +76,7 @@ impl Register {
         }
     }
 
-    /// Judges a read; `number` is `None` for a value that nobody wrote.
+    /// Checks a read. `number` is `None` for a value that no client wrote.
     pub(super) fn end_read(
         &mut self,
         number: Option<u32>,
@@ -86,6 +88,7 @@ impl Register {
             self.tally.lost += 1;
             return Some("holds a value that nobody wrote".to_owned());
         };
+        // Reading a value proves that its write is complete, even if it was never acknowledged.
         value.first_finish = value.first_finish.min(now);
         value.last_start = value.last_start.max(invoked);
         self.floor = self.floor.max(value.invoked);
@@ -106,6 +109,7 @@ impl Register {
 
     /// The exact check over the whole history (rule 2).
     pub(super) fn finish(&mut self) -> Option<String> {
+        // Skip the check if a violation was already counted, so that it is not counted twice.
         if self.tally != Tally::default() || self.is_linearizable() {
             return None;
         }
@@ -126,7 +130,7 @@ impl Register {
             return false;
         }
         backward.iter().all(|&(high, low)| {
-            // Forward zones do not overlap: only the last one that begins before `low` can hold [low, high].
+            // Forward zones do not overlap, so only the last one that starts before `low` can contain `low..=high`.
             let after = forward.partition_point(|zone| zone.0 < low);
             after == 0 || forward[after - 1].1 <= high
         })

@@ -1,5 +1,5 @@
-//! The judge against thousands of random, concurrent histories of a simulated server: it must not complain about a correct
-//! one, whatever is pipelined, refused, cut off and done late; and must see an acknowledged write that was dropped.
+//! Tests the checker on thousands of random, concurrent histories from a simulated server. It must accept every correct
+//! history, despite pipelining, rejections, disconnects and late execution, and must detect injected bugs.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,9 +12,9 @@ const CLIENTS: usize = 4;
 const STEPS: usize = 400;
 const SEEDS: u64 = 1_000;
 
-/// What the server holds; like Redis, a string.
+/// A string value in the simulated server; `None` if the key is missing.
 type Value = Option<String>;
-/// Or a hash or leaderboard; a set has empty values.
+/// A hash, leaderboard or set in the simulated server. Set members have empty values.
 type Elements = BTreeMap<String, String>;
 
 #[derive(Debug)]
@@ -22,7 +22,7 @@ enum Answer {
     Ok,
     Integer(i64),
     Value(Value),
-    /// An array, encoded.
+    /// An encoded array.
     Elements(Vec<u8>),
     Refused,
 }
@@ -43,9 +43,9 @@ struct Simulation {
     value: Value,
     elements: Elements,
     jobs: VecDeque<String>,
-    /// By client: the batch on its way.
+    /// The batch in flight for each client.
     sent: Vec<VecDeque<Sent>>,
-    /// Commands whose connection is gone; each may still be done, once, in any order.
+    /// Commands whose connection broke. Each may still be executed once, in any order.
     adrift: Vec<Vec<String>>,
     acknowledged: u64,
     refuses: bool,
@@ -54,7 +54,7 @@ struct Simulation {
 impl Simulation {
     fn new(kind: Kind, seed: u64) -> Self {
         let mut history = History::default();
-        // The shape of a queue or leaderboard follows from its key's number.
+        // The size of a queue or leaderboard depends on its key's number, so vary that number.
         if matches!(kind, Kind::Queue | Kind::Leaderboard) {
             for n in 0..seed % 16 {
                 history.add(format!("unused{n}"), kind);
@@ -90,7 +90,7 @@ impl Simulation {
     }
 
     fn step(&mut self) {
-        // Often no time passes between two events.
+        // Time often stands still, so that the checker sees events with equal timestamps.
         self.now += self.rng.below(3);
         let client = self.rng.index(CLIENTS);
         if self.sent[client].is_empty() {
@@ -118,7 +118,7 @@ impl Simulation {
         }
     }
 
-    /// The server takes the client's next command.
+    /// Executes or rejects the client's next command on the server.
     fn execute(&mut self, client: usize) {
         let is_refused = self.refuses && self.rng.below(20) == 0;
         let Some(next) = self.sent[client].iter().position(|sent| sent.answer.is_none()) else { return };
@@ -127,7 +127,7 @@ impl Simulation {
         self.sent[client][next].answer = Some(answer);
     }
 
-    /// The client sees its next answer.
+    /// Delivers the client's next reply, if the server has produced it.
     fn deliver(&mut self, client: usize) {
         let is_there = self.sent[client].front().is_some_and(|sent| sent.answer.is_some());
         let Some(Sent { operation, answer, .. }) = self.sent[client].pop_front_if(|_| is_there) else {
@@ -144,7 +144,7 @@ impl Simulation {
         self.history.end(&operation, &outcome, self.now, Phase::Run);
     }
 
-    /// The client's connection breaks.
+    /// Breaks the client's connection, which leaves its operations with an unknown outcome.
     fn cut(&mut self, client: usize) {
         for Sent { operation, command, answer } in std::mem::take(&mut self.sent[client]) {
             self.history.end(&operation, &Outcome::Unknown, self.now, Phase::Run);
@@ -154,7 +154,7 @@ impl Simulation {
         }
     }
 
-    /// A command whose connection is gone is done after all.
+    /// Executes one of the commands whose connection broke.
     fn land(&mut self) {
         if !self.adrift.is_empty() {
             let at = self.rng.index(self.adrift.len());
@@ -172,7 +172,7 @@ impl Simulation {
         }
     }
 
-    /// Reads what there is now.
+    /// Reads the server's current value and records the read in the history.
     fn read_all(&mut self, by: Sender, phase: Phase) {
         let mut out = Vec::new();
         let read = self.history.begin_read(self.object, by, self.now, &mut out);
@@ -198,7 +198,7 @@ fn view(value: &Value) -> Reply<'_> {
     value.as_ref().map_or(Reply::Null, |text| Reply::Bulk(text.as_bytes()))
 }
 
-/// Name and arguments of an encoded command without line ends in them.
+/// Splits an encoded command into its name and arguments, which must not contain line breaks.
 fn words(bytes: &[u8]) -> Vec<String> {
     let text = std::str::from_utf8(bytes).expect("the checker sends text");
     text.split("\r\n").skip(2).step_by(2).map(str::to_owned).collect()
@@ -328,13 +328,14 @@ fn a_dropped_acknowledged_write_is_lost() {
             let mut simulation = Simulation::new(kind, seed);
             simulation.run();
             simulation.adrift.clear();
-            // All is quiet, and read once: an unknown write that nobody saw might have come after the one that is dropped.
+            // Read once while idle. Otherwise an unobserved unknown write could explain the loss, by having overwritten
+            // the dropped write.
             let by = Sender { client: 0, batch: u64::MAX - 2 };
             simulation.now += 1;
             let read = simulation.history.begin_read(simulation.object, by, simulation.now, &mut Vec::new());
             let outcome = Outcome::Done(view(&simulation.value));
             simulation.history.end(&read, &outcome, simulation.now, Phase::Run);
-            // One more write is acknowledged, and not done.
+            // Acknowledge one more write, and then undo it.
             let before = simulation.value.clone();
             simulation.now += 1;
             while simulation.acknowledged == 0 || simulation.value == before {
@@ -362,7 +363,7 @@ fn a_mixed_key_that_ends_with_what_nobody_wrote_is_seen() {
     for seed in 0..SEEDS {
         let mut simulation = Simulation::new(Kind::Mixed, seed);
         simulation.run();
-        // Values are so far apart that no INCRs lead from one to the next.
+        // Written values are so far apart that no sequence of INCRs reaches this one.
         simulation.value = Some("500000".to_owned());
         let (tally, _) = simulation.judge();
         assert_eq!((tally.lost, tally.stale), (0, 1), "seed {seed}: {tally:?}");
@@ -383,7 +384,7 @@ fn an_increment_of_a_mixed_key_done_twice_is_seen() {
         let read = simulation.history.begin_read(simulation.object, by, simulation.now, &mut Vec::new());
         let outcome = Outcome::Done(view(&simulation.value));
         simulation.history.end(&read, &outcome, simulation.now, Phase::Run);
-        // Every increment that was sent has been done; then there are more than ever were asked for.
+        // Every increment that was sent has been executed. Now execute more than were ever sent.
         for _ in 0..STEPS {
             apply(&mut simulation.value, &["INCR".to_owned()]);
         }
@@ -405,10 +406,10 @@ fn a_write_done_twice_is_duplicated() {
     }
     for seed in 0..SEEDS {
         let mut simulation = Simulation::new(Kind::Counter, seed);
-        // A refusal that is cut off is unknown, and would excuse the surplus.
+        // A rejection lost in a disconnect is an unknown outcome, which would excuse the surplus.
         simulation.refuses = false;
         simulation.run();
-        // Every unknown increment lands, and then one too many.
+        // Execute every unknown increment, and then one too many.
         while !simulation.adrift.is_empty() {
             simulation.land();
         }
@@ -418,7 +419,7 @@ fn a_write_done_twice_is_duplicated() {
     }
 }
 
-/// Runs a simulation of a collection until nothing is under way; all that was sent has been done, and was read once.
+/// Simulates a collection until every command sent has been executed, and then reads it once.
 fn quiet(kind: Kind, seed: u64) -> Simulation {
     let mut simulation = Simulation::new(kind, seed);
     simulation.refuses = false;
@@ -432,8 +433,9 @@ fn quiet(kind: Kind, seed: u64) -> Simulation {
     simulation
 }
 
-/// Client 0 writes until a command `name` adds or removes an element, or increments one: that one the server does so many
-/// times, and answers as at the last, or only, time. Returns what there was before it.
+/// Writes as client 0 until a command `name` adds, removes or increments an element. The server executes that command
+/// `times` times and sends the last reply; with 0 it replies but undoes the write. Returns the elements as they were
+/// before that command.
 fn write(simulation: &mut Simulation, name: &str, times: usize) -> Elements {
     loop {
         simulation.batches += 1;
@@ -495,7 +497,7 @@ fn a_write_of_an_element_done_twice_is_seen() {
             let mut simulation = quiet(kind, seed);
             write(&mut simulation, name, 2);
             let (tally, complaints) = simulation.judge();
-            // A removal that finds nothing may as well mean that what was to be removed is lost.
+            // A removal that finds nothing looks the same as a lost element.
             let is_removal = ["SREM", "HDEL", "ZREM"].contains(&name);
             let due = Tally { lost: u64::from(is_removal), stale: 0, duplicated: u64::from(!is_removal) };
             assert_eq!(tally, due, "{name} seed {seed}: {complaints:?}");

@@ -1,4 +1,4 @@
-//! Sends the transactions of [`super::bank`], and records how they end.
+//! Sends the transactions of [`super::bank`], and records their outcomes.
 
 use std::cell::RefCell;
 use std::io;
@@ -15,10 +15,10 @@ use crate::encode::command;
 use crate::reply::Reply;
 use crate::rng::Rng;
 
-/// Reads every bank's sum once more. Then removes its accounts, unless they are to be kept.
+/// Audits every bank a final time, and then deletes its accounts unless they are to be kept.
 pub(super) async fn close_banks(shared: &RefCell<Shared>) {
     if shared.borrow().banks.answered.audits == 0 {
-        return; // no transfer was sent
+        return; // Transfers start only after an audit, so none was sent.
     }
     let deadline = Instant::now() + VERIFY_MAX;
     let banks = shared.borrow().banks.counters.clone();
@@ -42,7 +42,7 @@ pub(super) async fn close_banks(shared: &RefCell<Shared>) {
     }
 }
 
-/// A client at one bank.
+/// A client that runs transactions on one bank.
 pub(super) struct Teller<'a> {
     pub(super) shared: &'a RefCell<Shared>,
     pub(super) conn: &'a mut Conn,
@@ -51,9 +51,10 @@ pub(super) struct Teller<'a> {
 }
 
 impl Teller<'_> {
-    /// Runs one transaction. After `false` the connection is of no more use: it is broken, or may still watch keys.
+    /// Runs one random transaction. After `false` the connection must be closed: it is broken, or may still watch keys.
     pub(super) async fn transact(&mut self, rng: &mut Rng) -> bool {
-        // A server without MULTI would execute the commands of a transfer one by one.
+        // Send only audits until one has succeeded: a server without MULTI would execute a transfer's commands one by
+        // one.
         let knows_multi = self.shared.borrow().banks.answered.audits > 0;
         let transfer = Transfer::draw(self.shared.borrow().history.key(self.bank), rng);
         let transaction = match rng.below(3) {
@@ -79,7 +80,7 @@ impl Teller<'_> {
             for account in &accounts {
                 command(&mut out, &[b"DEL", account]);
             }
-            // What cannot be removed now stays.
+            // Cleanup is best effort.
             self.call(&out, accounts.len()).await;
         }
         is_audited
@@ -95,7 +96,8 @@ impl Teller<'_> {
         Some([balance(from)?, balance(to)?])
     }
 
-    /// Sends MULTI, the counter's command, those of the accounts, and EXEC. Returns whether it was committed or met a conflict.
+    /// Sends MULTI, the command on the counter, the commands on the accounts, and EXEC. Returns `true` if the
+    /// transaction was committed or aborted by WATCH.
     async fn exec(&mut self, transaction: &Transaction) -> bool {
         let mut out = Vec::new();
         command(&mut out, &[b"MULTI"]);
@@ -109,6 +111,7 @@ impl Teller<'_> {
             (operation, 1 + transaction.encode(shared.history.key(self.bank), &mut out))
         };
         command(&mut out, &[b"EXEC"]);
+        // MULTI and EXEC add two replies to those of the queued commands.
         let replies = self.call(&out, queued + 2).await;
 
         let shared = &mut *self.shared.borrow_mut();
@@ -146,7 +149,7 @@ impl Teller<'_> {
         matches!(outcome, Outcome::Done(_))
     }
 
-    /// The replies to `count` commands; none if the connection broke. Counts the first error.
+    /// Sends `count` commands and returns their replies, or none if the connection broke. Counts the first error reply.
     async fn call(&mut self, commands: &[u8], count: usize) -> Vec<Value> {
         let deadline = Instant::now() + self.shared.borrow().options.timeout;
         let result = exchange(self.conn, commands, count, deadline).await;

@@ -1,11 +1,11 @@
-//! Known-bad histories are caught, each as what it is; good ones with every excuse the rules allow pass.
+//! Tests that the checker classifies known-bad histories correctly, and accepts good ones that use every allowance.
 
 use super::history::{History, Kind, ObjectId, Operation, Outcome, Phase, Sender, Tally, Time};
 use super::list::encode_token;
 use super::{Failure, classify};
 use crate::reply::Reply;
 
-/// One key and a clock that the test moves.
+/// The history of one key, with timestamps chosen by the test.
 struct Script {
     history: History,
     object: ObjectId,
@@ -76,7 +76,7 @@ impl Script {
     }
 }
 
-/// The empty text stands for the missing key.
+/// Builds the reply to a GET. An empty `value` stands for a missing key.
 fn bulk(value: &str) -> Reply<'_> {
     if value.is_empty() { Reply::Null } else { Reply::Bulk(value.as_bytes()) }
 }
@@ -279,7 +279,7 @@ fn counter_with_no_number_lost_its_value() {
 
 // Lists
 
-/// Three acknowledged appends, one after the other.
+/// Builds a history of three sequential, acknowledged appends.
 fn list_of_three() -> Script {
     let mut script = Script::new(Kind::List);
     for n in 1..=3 {

@@ -1,4 +1,4 @@
-//! The last reads, and the removal of the keys.
+//! The end of a check: reads every key a final time, and then deletes the keys.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,19 +12,19 @@ use super::{Shared, VERIFY_MAX};
 use crate::conn::Conn;
 use crate::reply::Reply;
 
-/// Keys read or removed at a time.
+/// Number of keys read or deleted in one batch.
 const BATCH: usize = 64;
 /// Pause after an error, and before a suspicious key is read again.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Longest that one connection attempt may take.
+/// Timeout of one connection attempt.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// Longest that one batch may take.
+/// Timeout of one batch of reads.
 const BATCH_MAX: Duration = Duration::from_secs(5);
-/// Longest that the removal of the keys may take.
+/// Timeout for deleting all keys.
 const REMOVE_MAX: Duration = Duration::from_secs(10);
 
-/// Reads every key once more. A read that lacks something is repeated, because only the second tells an old view
-/// (stale) from a loss. Then removes the keys, unless they are to be kept.
+/// Reads every key a final time, and then deletes the keys unless they are to be kept. A read that lacks a write is
+/// repeated, because only a second read distinguishes a stale view from a loss.
 pub(super) async fn run(shared: &Rc<RefCell<Shared>>) {
     let mut reader = Reader { shared: Rc::clone(shared), conns: BTreeMap::new(), target: 0 };
     let all: Vec<_> = shared.borrow().history.objects().collect();
@@ -51,7 +51,8 @@ struct Reader {
 }
 
 impl Reader {
-    /// Returns the keys whose read lacked something (at the first attempt; the second is final).
+    /// Reads `objects`, retrying failures. The first attempt returns the keys whose read lacked a write; the second
+    /// attempt is final and returns none.
     async fn read_all(&mut self, objects: &[ObjectId], attempt: Attempt) -> Vec<ObjectId> {
         let deadline = Instant::now() + VERIFY_MAX;
         let mut left = objects.to_vec();
@@ -81,7 +82,7 @@ impl Reader {
         suspicious
     }
 
-    /// Reads some keys, and returns those that were not answered.
+    /// Reads one batch of keys, and returns the keys whose read failed.
     async fn read(
         &mut self,
         address: &str,
@@ -118,6 +119,7 @@ impl Reader {
             let now = shared.now();
             let history = &mut shared.history;
             match (history.would_lose(operation, reply), attempt) {
+                // Keep this read out of the history until the second attempt shows whether it was stale or a loss.
                 (true, Attempt::First) => suspicious.push(operation.object),
                 (is_loss, _) => {
                     if attempt == Attempt::Second && !is_loss {
@@ -135,7 +137,7 @@ impl Reader {
         let deadline = Instant::now() + REMOVE_MAX;
         for (address, objects) in self.by_address(objects) {
             for batch in objects.chunks(BATCH) {
-                // What cannot be removed now stays.
+                // Cleanup is best effort.
                 let Some(mut conn) = self.connected(&address).await else { break };
                 let out = remove(&self.shared.borrow().history, batch);
                 if conn.send(&out, deadline).await.is_err() {

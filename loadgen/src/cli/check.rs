@@ -1,4 +1,4 @@
-//! `check`.
+//! The `check` subcommand: its flags, output and exit code.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -9,22 +9,22 @@ use crate::check::{self, Delivery, Extras, Findings, Options, Report, Transactio
 use crate::nemesis::{self, Kind, Row};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Exit code of a run that was ended without a verdict, as shells have it.
+/// Exit code of a run that was interrupted before it had a result. Shells use it for SIGINT.
 const INTERRUPTED: i32 = 130;
 
-/// Check that no acknowledged write is lost, read stale or done twice, and time the longest outage.
+/// Check that no acknowledged write is lost or duplicated and no read is stale, and measure the longest outage.
 ///
 /// Clients write numbered values, increment counters, append tokens, push and pop
-/// jobs of queues, and change elements of sets, hashes and leaderboards, in keys
-/// of their own and in keys they share, and read them from everywhere; at the end
-/// everything is read once more and compared with what was acknowledged. Types
-/// that a server lacks are left out. Kill nodes meanwhile. Ctrl-C or SIGTERM ends
-/// it early, with its verdict. The last line is
+/// jobs, and modify sets, hashes and sorted sets, in private and in shared keys.
+/// Every client reads every key. At the end all keys are read again and compared
+/// with the acknowledged writes. Types that the server lacks are skipped. You can
+/// kill nodes while it runs. Ctrl-C or SIGTERM ends the run early and still prints
+/// the result. The last line is
 ///
 ///   acknowledged N, lost 0, stale 0, duplicated 0, unknown U, longest outage X ms
 ///
-/// Exit code: 0 all in order; 1 something lost, stale, duplicated or unreadable;
-/// 2 usage, no connection at all, or no password (RINGFORT_PASSWORD).
+/// Exit code: 0 passed; 1 something was lost, stale, duplicated or unreadable;
+/// 2 wrong usage, no connection, or a missing password (RINGFORT_PASSWORD).
 #[derive(Debug, clap::Args)]
 #[command(
     verbatim_doc_comment,
@@ -34,52 +34,53 @@ Examples:
   ringfort-loadgen check --target 127.0.0.1:6379 --duration 10m --rate 5000 --nemesis kill,pause,partition,disk-full"
 )]
 pub(super) struct Args {
-    /// Address; several, with commas between: clients go on to the next when one fails
+    /// Server address, or several separated by commas; clients fail over to the next one
     #[arg(long, value_name = "ADDR", required = true, value_delimiter = ',', value_parser = super::address)]
     target: Vec<String>,
-    /// Clients, each with a connection of its own
+    /// Number of clients, each with its own connection
     #[arg(long, default_value_t = 16)]
     clients: u16,
     /// How long to write and read
     #[arg(long, default_value = "30s", value_parser = super::duration)]
     duration: Duration,
-    /// Operations a second over all clients [default: as fast as answers come]
+    /// Operations per second across all clients [default: as fast as replies arrive]
     #[arg(long, value_name = "OPS")]
     rate: Option<f64>,
-    /// Keys in use at a time, spread evenly over the slots
+    /// Number of keys in use at any time, spread evenly over the slots
     #[arg(long, value_name = "N", default_value_t = 1024)]
     keys: u32,
-    /// Longest batch of commands that a client has on the way
+    /// Maximum number of commands that a client has in flight
     #[arg(long, value_name = "P", default_value_t = 4)]
     pipeline: u16,
     /// Share of reads, in percent
     #[arg(long, value_name = "PERCENT", default_value_t = 40)]
     reads: u8,
-    /// Time after which an unanswered operation counts as unknown
+    /// How long to wait for a reply before the outcome counts as unknown
     #[arg(long, default_value = "10s", value_parser = super::duration)]
     timeout: Duration,
-    /// The target is a node of a cluster: ask it for CLUSTER SLOTS, go straight to each slot's node, follow MOVED
+    /// Treat the target as a cluster node: fetch CLUSTER SLOTS, send each key to its node, and follow MOVED
     #[arg(long)]
     cluster: bool,
-    /// Also move amounts between keys of one slot with MULTI, EXEC and WATCH: their sum must never change. Exit with 1 unless
-    /// transfers with and without WATCH were committed
+    /// Also transfer amounts between keys of one slot with MULTI, EXEC and WATCH, and check that their sum never
+    /// changes. Exits with 1 unless transfers with and without WATCH were committed
     #[arg(long)]
     transactions: bool,
-    /// Also send numbered items to clients that wait: none may be lost, doubled or out of order, and every wait must end. Needs
-    /// a proxy or a single server. Exit with 1 unless each kind delivered something
+    /// Also send numbered items to blocked or subscribed clients, and check that none is lost, duplicated or reordered
+    /// and that no client hangs. Needs a proxy or a single server. Exits with 1 unless each kind delivered something
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     deliveries: Vec<Delivery>,
-    /// Break the cluster of a 'ringfort up' on this machine meanwhile: kill, pause, partition, disk-full, disk-slow (these three
-    /// need 'up --faults'), stop, transfer; of all nodes at once: kill-all, pause-all, disk-full-all
+    /// Inject faults into a cluster started with 'ringfort up' on this machine: kill, pause, stop, transfer, partition,
+    /// disk-full, disk-slow; on all nodes at once: kill-all, pause-all, disk-full-all. Partitions and disk faults need
+    /// 'up --faults'
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     nemesis: Vec<Kind>,
-    /// Time from one fault to the next
+    /// Time between faults
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = super::duration, requires = "nemesis")]
     fault_every: Duration,
-    /// Exit with 1 also when a request failed: a planned hand-over fails none
+    /// Also exit with 1 if any request failed; a planned leadership transfer fails none
     #[arg(long)]
     strict: bool,
-    /// Chooses keys, operations and faults; printed, so that a run can be repeated [default: from the clock]
+    /// Seed for keys, operations and faults; it is printed so that a run can be repeated [default: from the clock]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
     /// Write the report to FILE as JSON
@@ -88,7 +89,7 @@ pub(super) struct Args {
     /// Leave the keys on the server
     #[arg(long)]
     keep: bool,
-    /// No line each second
+    /// Do not print a progress line every second
     #[arg(long)]
     quiet: bool,
 }
@@ -107,7 +108,7 @@ pub(super) fn main(args: Args) -> ExitCode {
         }
     };
     let Findings { report, transactions, deliveries } = &findings;
-    // A closed standard output is no reason to change the exit code.
+    // Ignore write errors: a closed standard output must not change the exit code.
     let _ = out.write_all(describe(report, options.is_cluster).as_bytes());
     if let Some(transactions) = transactions {
         let _ = writeln!(out, "{transactions}");
@@ -131,12 +132,12 @@ pub(super) fn main(args: Args) -> ExitCode {
     if is_good && is_conclusive && is_written { ExitCode::SUCCESS } else { ExitCode::from(1) }
 }
 
-/// Ctrl-C or SIGTERM. Another one ends the process, for the last reads may take long.
+/// Completes on Ctrl-C or SIGTERM. A second signal exits the process, because the final reads can take long.
 async fn asked_to_end() {
     let (Ok(mut interrupt), Ok(mut terminate)) =
         (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
     else {
-        // The signals do what they always do.
+        // The handlers could not be installed, so the signals keep their default action.
         return core::future::pending().await;
     };
     let mut next = async move || {
@@ -178,7 +179,7 @@ fn seed_from_clock() -> u64 {
     now.map_or(0, |time| u64::from(time.subsec_nanos()))
 }
 
-/// Everything but the last line.
+/// Formats the details of a report, which precede its summary line.
 fn describe(report: &Report, was_cluster: bool) -> String {
     use std::fmt::Write as _;
     let mut text = String::new();

@@ -1,4 +1,4 @@
-//! `compare`.
+//! The `compare` subcommand: its flags and its table of results.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -10,10 +10,10 @@ use crate::report;
 
 use super::load::{Load, exit, refuse, say, title, write_timeline};
 
-/// Send the same load to two targets or more, in turn, and compare what comes of it.
+/// Send the same load to two or more targets in turn, and compare the results.
 ///
-/// Each round gives every target its turn (a b, a b, ...), so that what else the machine does hits all of them. Printed are
-/// the medians over the rounds with the smallest and the largest, and the same of each round's ratio to b.
+/// Each round loads every target once (a b, a b, ...), so that background noise affects all of them alike. The output
+/// shows the median, minimum and maximum over the rounds, for each target and for its ratio to b.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -21,29 +21,29 @@ Examples:
   ringfort-loadgen compare --a ringfort=127.0.0.1:7001 --b redis=127.0.0.1:6379 --cluster --rounds 7 --duration 5s \\
       --mix set --pipeline 64 --pids ringfort=4711,4712,4713 --pids redis=4720")]
 pub(super) struct Args {
-    /// A target, [NAME=]HOST:PORT
+    /// The first target, as [NAME=]HOST:PORT
     #[arg(long, value_name = "TARGET", value_parser = target)]
     a: Named,
-    /// The one that the others are divided by
+    /// The baseline target, by which the others are divided
     #[arg(long, value_name = "TARGET", value_parser = target)]
     b: Named,
-    /// One more
+    /// An additional target
     #[arg(long, value_name = "TARGET", value_parser = target)]
     also: Vec<Named>,
-    /// How often each has its turn
+    /// Number of rounds
     #[arg(long, value_name = "N", default_value_t = 5)]
     rounds: usize,
-    /// Measure also the CPU time of these processes of a target, NAME=PID,PID (on this machine)
+    /// Also measure the CPU time of a target's processes on this machine, as NAME=PID,PID
     #[arg(long, value_name = "PIDS", value_parser = pids)]
     pids: Vec<(String, Vec<u32>)>,
     #[command(flatten)]
     load: Load,
-    /// Write everything to FILE as JSON
+    /// Write all results to FILE as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
 }
 
-/// A target with the name that it was given.
+/// A target address with its optional name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Named {
     name: Option<String>,
@@ -104,13 +104,13 @@ impl Args {
     }
 }
 
-/// What is compared, in a line.
+/// Describes the comparison in one line.
 fn heading(options: &Options) -> String {
     let seconds = options.load.duration.as_secs_f64();
     format!("{}, {} rounds of {seconds} s", title(&options.load), options.rounds)
 }
 
-/// A column for each target and each ratio: medians, with the smallest and the largest behind them.
+/// Formats a table with a column for each target and each ratio. A cell shows the median, minimum and maximum.
 fn describe(comparison: &Comparison) -> String {
     let mut columns =
         vec![["", "op/s", "p50 ms", "p99 ms", "p99.9 ms", "CPU us/op", "errors"].map(str::to_owned)];
@@ -151,7 +151,7 @@ fn column(
     ]
 }
 
-/// Reads `NAME=host:port` or `host:port`.
+/// Parses `NAME=host:port` or `host:port`.
 fn target(text: &str) -> Result<Named, String> {
     let Some((name, address)) = text.split_once('=') else {
         return Ok(Named { name: None, address: super::address(text)? });
@@ -163,7 +163,7 @@ fn target(text: &str) -> Result<Named, String> {
     Ok(Named { name: Some(name.to_owned()), address: super::address(address)? })
 }
 
-/// Reads `NAME=PID,PID`.
+/// Parses `NAME=PID,PID`.
 fn pids(text: &str) -> Result<(String, Vec<u32>), String> {
     const USAGE: &str = "expected NAME=PID,PID, such as a=4711";
     let (name, pids) = text.split_once('=').ok_or(USAGE)?;

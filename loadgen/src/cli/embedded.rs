@@ -1,4 +1,4 @@
-//! The load generator as subcommands of `ringfort`: the same flags, with examples under that name.
+//! Exposes the load generator as subcommands of `ringfort`, with the same flags but their own examples.
 
 use std::process::ExitCode;
 
@@ -35,7 +35,7 @@ pub struct Check(Box<check::Args>);
 pub struct Bench(Box<Command>);
 
 impl Check {
-    /// Runs the check to its verdict.
+    /// Runs the check and prints its result.
     pub fn run(self) -> ExitCode {
         check::main(*self.0)
     }

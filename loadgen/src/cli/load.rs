@@ -1,4 +1,4 @@
-//! `fill` and `run`.
+//! The `fill` and `run` subcommands: their flags and output.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -11,90 +11,90 @@ use crate::load::ycsb::{Form, Letter, Ycsb};
 use crate::load::{self, LoadError, Options, Summary};
 use crate::report;
 
-/// The name of standard output as a file.
+/// The file name that stands for standard output.
 const STDOUT: &str = "-";
 
-/// By how many, with which keys.
+/// Flags for the clients and the keys, shared by `fill`, `run` and `compare`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Clients {
-    /// Connections
+    /// Number of connections
     #[arg(long, default_value_t = 50)]
     clients: usize,
-    /// Threads that they are spread over
+    /// Number of threads that the connections are spread over
     #[arg(long, default_value_t = 1)]
     threads: usize,
-    /// Commands that a client sends at once
+    /// Number of commands that a client sends in one batch
     #[arg(long, value_name = "P", default_value_t = 16)]
     pipeline: usize,
-    /// Number of keys: key:000000000000 and on (YCSB: user:000000000000 and on)
+    /// Number of keys, named from key:000000000000 up (YCSB: user:000000000000)
     #[arg(long, value_name = "N", default_value_t = 1_000_000)]
     keys: u64,
-    /// Length of values, of those of a hash's fields, of other elements (5 at least) and of each field of a record of YCSB
+    /// Length in bytes of string values, hash values, other elements (at least 5) and each field of a YCSB record
     #[arg(long, value_name = "B", default_value_t = 100)]
     value_bytes: usize,
-    /// Elements of a hash, set, list or sorted set, of a mix or of 'fill --type'; YCSB's records have ten
+    /// Number of elements in a hash, set, list or sorted set, for --mix and 'fill --type'; YCSB records always have ten
     #[arg(long, value_name = "N", default_value_t = ELEMENTS, value_parser = clap::value_parser!(u32).range(1..=i64::from(ELEMENTS_MAX)))]
     elements: u32,
-    /// Equal seeds give equal streams of commands
+    /// Random seed; the same seed gives the same commands
     #[arg(long, value_name = "S", default_value_t = 1)]
     seed: u64,
-    /// How YCSB keeps a record: string, or hash (as YCSB's Redis binding does); the same for 'fill' and 'run'
+    /// How a YCSB record is stored: string, or hash as in YCSB's Redis binding; must match between 'fill' and 'run'
     #[arg(long, value_name = "FORM", default_value = "string", requires = "workload")]
     records: Form,
-    /// No line each second
+    /// Do not print a progress line every second
     #[arg(long)]
     quiet: bool,
 }
 
-/// What to send for how long.
+/// Flags for the workload and its duration, shared by `run` and `compare`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Load {
     #[command(flatten)]
     clients: Clients,
-    /// How long
+    /// How long to send load
     #[arg(long, default_value = "10s", value_parser = super::duration)]
     duration: Duration,
-    /// Requests a second over all clients (open loop; the pipeline does not matter)
+    /// Requests per second across all clients; makes the loop open and ignores --pipeline
     #[arg(long, value_name = "OPS")]
     rate: Option<f64>,
-    /// Requests of an open loop that are due together, for one client
+    /// Number of requests that an open loop sends together on one connection
     #[arg(long, value_name = "N", default_value_t = 1, requires = "rate")]
     burst: u32,
-    /// The target is a node of a cluster: each client talks straight to one of its nodes, about that node's keys
+    /// Treat the target as a cluster node: each client connects to one node and uses only that node's keys
     #[arg(long)]
     cluster: bool,
-    /// Commands and weights, of get, set, incr, append, mget, mset, del, hset, hget, hgetall, sadd, srem, sismember, smembers,
-    /// lpush, lpop, lrange, zadd, zrange (ranges: the first 100); incr uses keys counter:N, append append:N, those of collections
-    /// hash:N, set:N, list:N and zset:N
+    /// Commands and their weights: get, set, incr, append, mget, mset, del, hset, hget, hgetall, sadd, srem, sismember,
+    /// smembers, lpush, lpop, lrange, zadd, zrange. Ranges read the first 100 elements. incr uses the keys counter:N,
+    /// append uses append:N, and collections use hash:N, set:N, list:N and zset:N
     #[arg(long, default_value = "get=90,set=10")]
     mix: Mix,
-    /// A core workload of YCSB instead, on records that 'fill' with the same flag wrote: ycsb-a (50 % read, 50 % update), ycsb-b
-    /// (95, 5), ycsb-c (read only), ycsb-d (95 % read of the latest, 5 % insert), ycsb-e (95 % scan, 5 % insert), ycsb-f (50 %
-    /// read, 50 % read-modify-write)
+    /// Run a YCSB core workload instead, on records written by 'fill' with the same flag: ycsb-a (50 % read, 50 %
+    /// update), ycsb-b (95 % read, 5 % update), ycsb-c (read only), ycsb-d (95 % read latest, 5 % insert), ycsb-e (95 %
+    /// scan, 5 % insert), ycsb-f (50 % read, 50 % read-modify-write)
     #[arg(long, value_name = "NAME", conflicts_with_all = ["mix", "multi_keys"])]
     workload: Option<Letter>,
-    /// uniform, zipf:THETA, scrambled:THETA, latest:THETA, hotspot:KEYS:ACCESSES (fractions) or sequential [default: uniform;
-    /// YCSB: scrambled:0.99, ycsb-d latest:0.99]
+    /// Key distribution: uniform, zipf:THETA, scrambled:THETA, latest:THETA, hotspot:KEYS:ACCESSES (fractions) or
+    /// sequential [default: uniform; YCSB: scrambled:0.99, ycsb-d latest:0.99]
     #[arg(long, value_name = "DIST")]
     distribution: Option<Distribution>,
-    /// Keys in one MGET or MSET
+    /// Number of keys in one MGET or MSET
     #[arg(long, value_name = "N", default_value_t = 10)]
     multi_keys: usize,
-    /// Write a row for each interval: to FILE, as CSV if it ends with .csv, else as lines of JSON; without FILE after the
-    /// summary, as CSV
+    /// Write one row per interval to FILE: CSV if its name ends in .csv, otherwise JSON lines. Without FILE, print CSV
+    /// after the summary
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDOUT)]
     pub(super) timeline: Option<PathBuf>,
-    /// Length of a row of the timeline [default: 1s; with --html a hundredth of the duration, 100ms to 1s]
+    /// Time covered by one row of the timeline [default: 1s; with --html a hundredth of the duration, 100ms to 1s]
     #[arg(long, value_name = "TIME", value_parser = super::duration)]
     interval: Option<Duration>,
-    /// Write a report with plots to FILE: one HTML file that needs nothing else
+    /// Write a self-contained HTML report with plots to FILE
     #[arg(long, value_name = "FILE")]
     pub(super) html: Option<PathBuf>,
 }
 
-/// Write N keys, key:000000000000 and on (other types: hash:, set:, list:, zset:), once each.
+/// Write N keys once each, from key:000000000000 up (other types: hash:, set:, list:, zset:).
 ///
-/// A write that is refused or whose connection breaks is repeated; exit code 1 when nothing went on for 30 s.
+/// A write is retried if it is rejected or its connection breaks. Exits with 1 after 30 s without progress.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -107,21 +107,21 @@ pub(super) struct FillArgs {
     target: String,
     #[command(flatten)]
     clients: Clients,
-    /// The target is a node of a cluster: write each key to its node
+    /// Treat the target as a cluster node, and write each key to the node that serves it
     #[arg(long)]
     cluster: bool,
-    /// What to write: string, hash, set, list or zset, for the commands of 'run --mix'
+    /// Data type to write for the commands of 'run --mix': string, hash, set, list or zset
     #[arg(long = "type", value_name = "TYPE", default_value = "string", conflicts_with = "workload")]
     kind: Kind,
-    /// Write the records of a workload of YCSB instead: ycsb-a to ycsb-f
+    /// Write the records of a YCSB workload instead: ycsb-a to ycsb-f
     #[arg(long, value_name = "NAME")]
     workload: Option<Letter>,
-    /// Write the summary and each second to FILE as JSON
+    /// Write the summary and the timeline to FILE as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
 }
 
-/// The type of what 'fill' writes.
+/// The data type that `fill` writes.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Kind {
     String,
@@ -133,9 +133,9 @@ enum Kind {
 
 /// Send a mix of commands and measure throughput and latency.
 ///
-/// Without --rate the loop is closed: each client sends P commands, takes their replies, sends the next. With --rate it
-/// is open: each request leaves at its scheduled time whether or not answers came, and its latency counts from then, so
-/// that a stall shows up in full.
+/// Without --rate the loop is closed: each client sends P commands and waits for their replies before it sends more.
+/// With --rate the loop is open: each request is sent at its scheduled time, whether or not replies have arrived. Its
+/// latency counts from that time, so a stall shows up in full.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -194,7 +194,7 @@ pub(super) fn run(args: RunArgs) -> ExitCode {
         let page = report::of_run(&title(&options), &options.target, &summary);
         super::written(&path, |out| out.write_all(page.as_bytes()))
     });
-    // Errors are measured like anything else; a run without one good answer is a failure.
+    // Error replies are part of the measurement. The run fails only if no operation succeeded.
     exit(summary.operations > summary.errors && is_json_written && is_timeline_written && is_html_written)
 }
 
@@ -247,7 +247,7 @@ impl Load {
     }
 }
 
-/// What is sent, in a line.
+/// Describes the workload in one line.
 pub(super) fn title(options: &Options) -> String {
     let loop_kind =
         options.rate.map_or_else(|| format!("P={}", options.pipeline), |rate| format!("rate {rate}/s"));
@@ -262,7 +262,7 @@ pub(super) fn title(options: &Options) -> String {
     )
 }
 
-/// A closed standard output is no reason to change the exit code.
+/// Prints a title and a text. Write errors are ignored, so that a closed standard output does not change the exit code.
 pub(super) fn say(title: &str, text: &str) {
     let _ = writeln!(std::io::stdout(), "{title}\n{text}");
 }
@@ -276,13 +276,13 @@ pub(super) fn exit(is_good: bool) -> ExitCode {
     if is_good { ExitCode::SUCCESS } else { ExitCode::from(1) }
 }
 
-/// Writes rows to a file, or to standard output; says so when it cannot.
+/// Writes timeline rows to a file or to standard output. Returns `false` if that failed.
 pub(super) fn write_timeline<'a>(
     path: &Path,
     rows: impl IntoIterator<Item = (Option<Origin<'a>>, &'a Row)>,
 ) -> bool {
     if path == Path::new(STDOUT) {
-        // Who has closed it wants no more.
+        // Print no error: a reader that closed the pipe wants no more output.
         return timeline::write(&mut std::io::stdout().lock(), true, rows).is_ok();
     }
     let is_csv = path.extension().is_some_and(|extension| extension == "csv");

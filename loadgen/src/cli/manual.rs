@@ -1,4 +1,4 @@
-//! `completions` and `man`.
+//! The `completions` and `man` subcommands.
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -9,14 +9,14 @@ use clap_complete::Shell;
 
 use super::Cli;
 
-/// Print the completion script of a shell.
+/// Print a shell completion script.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   source <(ringfort-loadgen completions bash)
   ringfort-loadgen completions zsh > ~/.zfunc/_ringfort-loadgen")]
 pub(super) struct CompletionsArgs {
-    /// The shell
+    /// The shell to generate completions for
     #[arg(value_enum, value_name = "SHELL")]
     shell: Shell,
 }
@@ -28,7 +28,7 @@ Examples:
   ringfort-loadgen man ~/.local/share/man/man1
   man ringfort-loadgen-check")]
 pub(super) struct ManArgs {
-    /// The folder, made when missing
+    /// Output folder; created if it is missing
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
@@ -36,7 +36,7 @@ pub(super) struct ManArgs {
 pub(super) fn completions(args: CompletionsArgs) -> ExitCode {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "ringfort-loadgen", &mut script);
-    // A reader that has gone away is no error.
+    // A closed pipe is not an error.
     let _ = io::stdout().write_all(&script);
     ExitCode::SUCCESS
 }

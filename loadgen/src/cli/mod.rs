@@ -1,4 +1,4 @@
-//! The command line. Exit codes: 0 done, 1 failed (or a violation was found), 2 usage or no connection.
+//! The command line. Exit codes: 0 success, 1 failure or a violation, 2 wrong usage or no connection.
 
 mod check;
 mod compare;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 
-/// Measures and checks a server that speaks the Redis protocol.
+/// Benchmark and check a server that speaks the Redis protocol.
 #[derive(Debug, Parser)]
 #[command(
     version,
@@ -58,7 +58,7 @@ impl Command {
     }
 }
 
-/// Reads a duration: `30s`, `500ms`, `2m`, `1h`; a bare number is seconds.
+/// Parses a duration such as `30s`, `500ms`, `2m` or `1h`. A bare number means seconds.
 fn duration(text: &str) -> Result<Duration, String> {
     let at = text.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(text.len());
     let (number, unit) = text.split_at(at);
@@ -73,7 +73,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(number * scale).map_err(|error| error.to_string())
 }
 
-/// Reads `host:port`.
+/// Checks that `text` has the form `host:port`.
 fn address(text: &str) -> Result<String, String> {
     match text.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.to_owned()),
@@ -81,7 +81,7 @@ fn address(text: &str) -> Result<String, String> {
     }
 }
 
-/// Writes `report` to a file; says so when it cannot.
+/// Writes `report` to a file as JSON. On failure, prints the error and returns `false`.
 fn write_json(path: &Path, report: &impl serde::Serialize) -> bool {
     written(path, |out| {
         serde_json::to_writer_pretty(&mut *out, report)?;
@@ -89,7 +89,7 @@ fn write_json(path: &Path, report: &impl serde::Serialize) -> bool {
     })
 }
 
-/// Writes a file; says so when it cannot.
+/// Creates a file and fills it with `write`. On failure, prints the error and returns `false`.
 fn written(path: &Path, write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) -> bool {
     let result = File::create(path).and_then(|file| write(&mut BufWriter::new(file)));
     if let Err(error) = &result {

@@ -1,6 +1,6 @@
-//! What one string key does when one command after the other takes effect: the sequential specification.
+//! The sequential specification of one string key: what each command does, and what it replies.
 
-/// A value; `None`: the key does not exist.
+/// The value of a string key; `None` if the key does not exist.
 pub type Value = Option<Vec<u8>>;
 
 /// A command on one string key, as in Redis (DELIFEQ and IFEQ: as in Valkey).
@@ -14,9 +14,9 @@ pub enum Op {
     SetNx(Vec<u8>),
     /// `SET value IFEQ expected`: a compare-and-set.
     SetIfEq {
-        /// What the key must hold.
+        /// The value that the key must have.
         expected: Vec<u8>,
-        /// What it then holds.
+        /// The new value.
         value: Vec<u8>,
     },
     /// `GETSET value`.
@@ -33,26 +33,26 @@ pub enum Op {
     Append(Vec<u8>),
 }
 
-/// What a client was told.
+/// The reply to a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// `+OK`.
     Ok,
-    /// A number.
+    /// An integer reply.
     Integer(i64),
-    /// A value, or that there is none.
+    /// A bulk string, or nil.
     Value(Value),
-    /// An INCR of what is no number, or is too large: nothing was done.
+    /// The error of an INCR on a value that is not an integer or would overflow. The key is unchanged.
     NotInteger,
 }
 
 impl Op {
-    /// Whether it can change anything.
+    /// Whether the command can change the key.
     pub fn is_write(&self) -> bool {
         *self != Self::Get
     }
 
-    /// Whether a call that was answered so has changed nothing, whenever it took effect.
+    /// Whether `answer` proves that this command changed nothing, no matter when it took effect.
     pub(super) fn is_idle(&self, answer: &Answer) -> bool {
         match self {
             Self::Get => true,
@@ -79,7 +79,7 @@ impl Op {
         }
     }
 
-    /// Takes effect on `before`: the value after it, and the answer.
+    /// Applies the command to the value `before`. Returns the new value and the reply.
     pub fn apply(&self, before: &Value) -> (Value, Answer) {
         let exists = i64::from(before.is_some());
         let is_equal = |expected: &Vec<u8>| before.as_ref() == Some(expected);
@@ -110,7 +110,7 @@ impl Op {
     }
 }
 
-/// The number that a value stands for: 0 for none; only its one shortest form counts.
+/// Parses a value as INCR does: a missing key is 0, and only the canonical form of an integer is accepted.
 fn integer(value: &Value) -> Option<i64> {
     let Some(bytes) = value else { return Some(0) };
     let number: i64 = std::str::from_utf8(bytes).ok()?.parse().ok()?;
@@ -121,7 +121,7 @@ fn integer(value: &Value) -> Option<i64> {
 mod tests {
     use super::*;
 
-    /// The answers are Redis's: a real server gives the same ones (`tests/differential`).
+    /// The expected replies are those of a real server (see `tests/differential`).
     #[test]
     fn commands_do_what_redis_does() {
         let v = |text: &str| text.as_bytes().to_vec();

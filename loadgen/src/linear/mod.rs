@@ -1,20 +1,22 @@
-//! Linearizability of one string key under any mix of commands (Herlihy and Wing 1990): whether one order of the calls
-//! explains every answer, in which each takes effect at some instant between its begin and its end.
+//! Decides whether the history of one string key is linearizable (Herlihy and Wing 1990): whether some order of the
+//! calls explains every reply, with each call taking effect at an instant between its invocation and its completion.
 //!
 //! Keys are independent, so a history is checked key by key (P-compositionality: Horn and Kroening 2015, after Herlihy
-//! and Wing's theorem 1). Each is searched as by Wing and Gong (1993) with the memory of Lowe ("Testing for
-//! linearizability", 2017), in the form that Lowe calls just-in-time: the events go by in the order of time, and what is
-//! kept is a set of *configurations* - a value, and which of the open calls have taken effect. When a call ends, each
-//! configuration is carried on by every sequence of open calls that ends with it; those that cannot are dropped, and when
-//! none is left no order explains the history. Exact: both answers are proofs.
+//! and Wing's theorem 1). The search is Wing and Gong's (1993) with Lowe's memoization ("Testing for linearizability",
+//! 2017), in the form that Lowe calls just-in-time linearization. It processes events in time order, and keeps a set of
+//! *configurations*. Each is a value together with the open calls that have already taken effect. When a call
+//! completes, each configuration is extended by every sequence of open calls that ends with that call. Configurations
+//! that cannot be extended are dropped, and if none is left, the history is not linearizable. The algorithm is exact:
+//! both results are proofs.
 //!
-//! A call whose outcome nobody knows stays open for ever: it may take effect once at any later time, or never. Three
-//! observations keep the set small, none loses an answer:
+//! A call with an unknown outcome stays open forever, because it may take effect once at any later time, or never.
+//! Three optimizations keep the set small without changing the result:
 //!
-//! - a call whose answer says that it changes nothing (a read, a compare-and-set that failed) takes effect as soon as it can;
-//! - of two configurations that differ only in calls of unknown outcome, one that used fewer of them can do all that the
-//!   other one can;
-//! - of two equal calls of unknown outcome the earlier one is used first.
+//! - A call whose reply shows that it changed nothing (a read, a failed compare-and-set) takes effect as early as
+//!   possible.
+//! - If two configurations differ only in their unknown calls, the one that has used a subset of them subsumes the
+//!   other.
+//! - Of two identical unknown calls, the earlier one is used first.
 
 mod cell;
 #[cfg(test)]
@@ -25,44 +27,44 @@ pub use cell::{Answer, Op, Value};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
-/// Most open calls of known outcome at a time.
+/// Maximum number of concurrent calls with a known outcome: one for each bit of `Configuration::done`.
 const OPEN_MAX: usize = 128;
-/// Most configurations that the end of one call may lead to; beyond, the history is [`Fault::TooHard`].
+/// Maximum number of configurations explored for one completion. Beyond it, the history is [`Fault::TooHard`].
 const CONFIGURATIONS_MAX: usize = 200_000;
-/// Values that a fault names.
+/// Maximum number of possible values that an error lists.
 const VALUES_NAMED: usize = 4;
 
-/// One command and what came of it. A command that was surely not executed is no call.
+/// One command in a history, with its outcome. Leave out commands that were certainly not executed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
     /// The command.
     pub op: Op,
-    /// When it was sent.
+    /// When the command was sent.
     pub begin: u64,
-    /// When its answer came, and the answer; `None`: nobody knows what became of it.
+    /// When the reply arrived, and the reply. `None` if the outcome is unknown.
     pub end: Option<(u64, Answer)>,
 }
 
 /// Why a history was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// No order of the calls explains it.
+    /// No order of the calls explains the replies.
     #[error("no order explains {call}: before it the key held {}", values(.before))]
     NotLinearizable {
-        /// The first call that cannot have been answered so.
+        /// The first call whose reply is impossible.
         call: Call,
-        /// Some of the values that the key may have had before.
+        /// Some of the values that the key could have had before that call.
         before: Vec<Value>,
     },
-    /// The search was given up: too many calls were open at a time.
+    /// The search gave up, because too many calls were concurrent.
     #[error("undecided: too many calls were open at {at}")]
     TooHard {
-        /// When.
+        /// The time of the event at which the search gave up.
         at: u64,
     },
 }
 
-/// `begin-end COMMAND -> answer`.
+/// Formats the call as `begin-end COMMAND -> answer`.
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (command, words) = self.op.words();
@@ -92,15 +94,17 @@ fn values(before: &[Value]) -> String {
     before.iter().map(name).collect::<Vec<_>>().join(" or ")
 }
 
-/// A value, and the calls that have taken effect: open ones of known outcome by their place, others by their number.
+/// A possible state of the search: the key's value, and the open calls that have already taken effect.
 #[derive(Debug, Clone)]
 struct Configuration {
     value: Value,
+    /// Bit set of the calls with a known outcome, by their index in `Open::known`.
     done: u128,
+    /// Ascending indexes into `Open::unknown`.
     used: Vec<u32>,
 }
 
-/// Configurations none of which makes another one needless.
+/// A set of configurations in which none subsumes another.
 #[derive(Debug, Default)]
 struct Configurations {
     by_state: BTreeMap<(Value, u128), Vec<Vec<u32>>>,
@@ -108,7 +112,7 @@ struct Configurations {
 }
 
 impl Configurations {
-    /// Adds one; false when one that can do as much is there.
+    /// Adds a configuration and removes those that it subsumes. Returns `false` if it is itself subsumed.
     fn insert(&mut self, c: &Configuration) -> bool {
         let used = self.by_state.entry((c.value.clone(), c.done)).or_default();
         if used.iter().any(|fewer| is_subset(fewer, &c.used)) {
@@ -128,23 +132,24 @@ impl Configurations {
     }
 }
 
-/// Whether the ascending `a` is part of the ascending `b`.
+/// Whether `a` is a subset of `b`. Both must be sorted in ascending order.
 fn is_subset(a: &[u32], b: &[u32]) -> bool {
     let mut b = b.iter();
     a.iter().all(|x| b.any(|y| x == y))
 }
 
-/// The calls under way at one moment.
+/// The calls that are in flight at one moment.
 #[derive(Debug)]
 struct Open<'a> {
-    /// By place.
+    /// Calls with a known outcome. `None` is a free index, which the next call reuses.
     known: Vec<Option<&'a Call>>,
-    /// In the order of their begin.
+    /// Calls with an unknown outcome, in order of invocation.
     unknown: Vec<&'a Op>,
 }
 
 impl Open<'_> {
-    /// Lets every open call take effect that changes nothing whenever it does, if it can now: it might not later.
+    /// Applies every open call that changes nothing and whose reply matches the current value. That costs nothing now,
+    /// and might be impossible later.
     fn settle(&self, c: &mut Configuration) {
         for (place, call) in self.known.iter().enumerate() {
             if let Some(Call { op, end: Some((_, answer)), .. }) = call
@@ -157,7 +162,7 @@ impl Open<'_> {
         }
     }
 
-    /// The configurations that one more call may lead to.
+    /// Iterates over the configurations that are reachable from `c` by applying one more call.
     fn next<'a>(&'a self, c: &'a Configuration) -> impl Iterator<Item = Configuration> + 'a {
         let known = self.known.iter().enumerate().filter_map(move |(place, call)| {
             let Call { op, end: Some((_, answer)), .. } = (*call)? else { return None };
@@ -167,6 +172,7 @@ impl Open<'_> {
         });
         let is_free = |n: usize| c.used.binary_search(&(n as u32)).is_err();
         let unknown = self.unknown.iter().enumerate().filter_map(move |(n, op)| {
+            // Of identical unknown calls, try only the earliest unused one.
             if !is_free(n) || (0..n).any(|earlier| is_free(earlier) && self.unknown[earlier] == *op) {
                 return None;
             }
@@ -179,22 +185,23 @@ impl Open<'_> {
     }
 }
 
-/// Checks the calls of one key, which begins without a value.
+/// Checks that the calls on one key are linearizable. The key starts without a value.
 ///
-/// Cost: about linear in the calls; exponential at worst in those that are open at the same time.
+/// The cost is roughly linear in the number of calls, and at worst exponential in the number of concurrent ones.
 ///
 /// # Errors
-/// No order of the calls explains the answers, or the search was given up.
+/// No order of the calls explains the replies, or the search gave up.
 pub fn check(calls: &[Call]) -> Result<(), Fault> {
     let mut events: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * calls.len());
     for (i, call) in calls.iter().enumerate() {
         match &call.end {
             Some((end, _)) => events.extend([(call.begin, false, i), (*end, true, i)]),
             None if call.op.is_write() => events.push((call.begin, false, i)),
+            // A read without a reply constrains nothing.
             None => {}
         }
     }
-    // What ends when another begins may come after it: begins go first.
+    // At equal times, invocations sort before completions, so that the two calls count as concurrent.
     events.sort_unstable();
     let mut open = Open { known: Vec::new(), unknown: Vec::new() };
     let mut places = vec![0; calls.len()];
@@ -227,7 +234,8 @@ pub fn check(calls: &[Call]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Carries the configurations on until the call at `place` has taken effect, and forgets it. `None`: too many.
+/// Extends the configurations until the open call with index `place` has taken effect, and then clears its bit. Returns
+/// `None` if there are too many configurations.
 fn end(configurations: Configurations, open: &Open<'_>, place: usize) -> Option<Configurations> {
     let mut seen = Configurations::default();
     let mut next = Configurations::default();
@@ -247,7 +255,7 @@ fn end(configurations: Configurations, open: &Open<'_>, place: usize) -> Option<
             return None;
         }
     }
-    // Breadth first, so that those with fewer used calls come before those that they make needless.
+    // Search breadth first, so that configurations with fewer used calls come before those that they subsume.
     while let Some(c) = queue.pop_front() {
         for after in open.next(&c) {
             if !take(after, &mut queue) {

@@ -1,17 +1,18 @@
-//! Known-bad histories are refused, each beside a good twin; and the search agrees with one that tries every order.
+//! Tests that known-bad histories are rejected while similar good ones pass, and that the search agrees with brute
+//! force.
 
 use super::{Answer, Call, Fault, Op, Value, check};
 use crate::rng::Rng;
 
-/// Random histories that are compared with the reference.
+/// Number of random histories that are compared with the brute-force search.
 const HISTORIES: u64 = 20_000;
 
 fn bytes(text: &str) -> Vec<u8> {
     text.as_bytes().to_vec()
 }
 
-/// Reads one line of a history: `begin-end COMMAND -> answer`. `begin-?` ends nowhere: its outcome is unknown. An answer
-/// is `OK`, `:n`, `nil`, `NaN` (no number) or a value.
+/// Parses one call, written as `begin-end COMMAND -> answer`. `begin-?` has an unknown outcome. An answer is `OK`,
+/// `:n`, `nil`, `NaN` (not an integer) or a value.
 fn call(line: &str) -> Call {
     let (span, rest) = line.trim().split_once(' ').unwrap();
     let (begin, end) = span.split_once('-').unwrap();
@@ -45,7 +46,7 @@ fn calls(script: &str) -> Vec<Call> {
     script.split('/').map(call).collect()
 }
 
-/// Name, a history that must be refused, and one like it that must pass.
+/// Each case has a name, a history that must be rejected, and a similar one that must pass.
 const TWINS: &[(&str, &str, &str)] = &[
     (
         "stale read",
@@ -163,13 +164,13 @@ fn a_fault_names_the_call_and_what_was_there() {
 
 #[test]
 fn what_is_too_hard_is_not_passed_in_silence() {
-    // Every order of so many appends of unknown outcome is another value.
+    // Each order of these unknown appends gives a different value, so the search explodes.
     let mut history: Vec<Call> = (0..12).map(|n| call(&format!("1-? APPEND {n}"))).collect();
     history.push(call("2-3 GET -> none of them"));
     assert_eq!(check(&history), Err(Fault::TooHard { at: 3 }));
 }
 
-/// Tries every order: the definition, word for word. For a few calls.
+/// Decides linearizability by trying every order, straight from the definition. Feasible for a few calls only.
 fn try_all_orders(calls: &[Call]) -> bool {
     fn go(calls: &[Call], done: u32, value: &Value) -> bool {
         let is_left = |i: &usize| done & 1 << i == 0;
@@ -203,7 +204,7 @@ fn random_op(rng: &mut Rng) -> Op {
     }
 }
 
-/// The history of `len` calls that took effect one after the other at the times 2, 4, 6, ...
+/// Generates a linearizable history of `len` calls, which take effect at the times 2, 4, 6, ...
 fn true_history(rng: &mut Rng, len: u64, overlap: u64, unknown_one_in: u64) -> Vec<Call> {
     let mut value = None;
     let mut history = Vec::new();
@@ -257,7 +258,7 @@ fn long_histories_with_unknown_calls_are_decided() {
         let mut rng = Rng::new(seed, 1);
         let mut history = true_history(&mut rng, 1_000, 8, 200);
         assert_eq!(check(&history), Ok(()), "seed {seed}");
-        // The last known answer that is a value becomes one that nobody wrote.
+        // Replace the last value that was returned with one that no call wrote.
         let last = history.iter_mut().rev().find_map(|c| match &mut c.end {
             Some((_, Answer::Value(value))) => Some(value),
             _ => None,

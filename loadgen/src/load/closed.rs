@@ -1,4 +1,4 @@
-//! The closed loop: a client sends a batch, takes its replies, sends the next.
+//! The closed loop: each client sends a batch, and waits for its replies before it sends the next.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,23 +15,23 @@ use super::workload::{Generator, Op, first_key};
 use crate::conn;
 use crate::routes::Routes;
 
-/// Pause after a broken connection or an error reply (`fill`).
+/// Pause after a broken connection, and in `fill` also after an error reply.
 const BACK_OFF: Duration = Duration::from_millis(50);
-/// Bytes asked for in one read.
+/// Buffer space reserved for one read.
 const READ_BYTES: usize = 64 * 1024;
 /// Time without progress after which `fill` gives up.
 const STALLED_MAX: Duration = Duration::from_secs(30);
 
-/// One client.
+/// One client of a closed loop, or of `fill`.
 pub(super) struct Client<'a> {
     target: &'a str,
     generator: Generator,
     pipeline: usize,
     counts: &'a SharedCounts,
     flight: Flight,
-    /// Commands to send.
+    /// Encoded commands that have not been written yet.
     out: Vec<u8>,
-    /// Replies not yet taken.
+    /// Received bytes that have not been processed yet.
     buf: Vec<u8>,
 }
 
@@ -53,10 +53,11 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Sends the mix until `deadline`; what a broken connection leaves unanswered is counted and not sent again.
+    /// Sends the workload until `deadline`. Operations lost to a broken connection are counted, and not retried.
     pub(super) async fn run(&mut self, mut seat: Option<Seat>, deadline: Instant) {
         let mut stream = None;
         while Instant::now() < deadline {
+            // In a cluster, fetch the slot map again before each new connection.
             if stream.is_none()
                 && let Some(seat) = &mut seat
             {
@@ -74,9 +75,9 @@ impl<'a> Client<'a> {
             self.generate(seat.as_ref());
             let is_idle = self.flight.is_empty();
             match self.exchange(connected).await {
-                // A node without slots.
+                // The batch was empty, because this node serves no slots. Reconnect to pick another node.
                 Ok(_) if is_idle => stream = None,
-                // Other errors are counted; this one says that the map is old.
+                // The slot map is outdated. Other error replies are only counted.
                 Ok(Some(error)) if seat.is_some() && error.starts_with("MOVED") => stream = None,
                 Ok(_) => {}
                 Err(_) => {
@@ -88,12 +89,12 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Counts what is on its way as unanswered.
+    /// Counts the operations in flight as unanswered.
     pub(super) fn give_up(&mut self) {
         self.counts.lock().broken += self.flight.clear(&self.generator);
     }
 
-    /// Writes the keys `keys`, each batch again until every reply is in order.
+    /// Writes the keys in the range `keys`. A batch is retried until all of its writes succeed.
     pub(super) async fn fill(mut self, is_cluster: bool, keys: std::ops::Range<u64>) -> io::Result<()> {
         let mut nodes = Nodes { routes: is_cluster.then(Routes::default), streams: BTreeMap::new() };
         let mut next = keys.start;
@@ -128,7 +129,7 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
-    /// Writes the keys `keys`, each at its node; returns the first refusal.
+    /// Writes each key in `keys` to the node that serves it. Returns the first error reply, if there is one.
     async fn write(&mut self, keys: std::ops::Range<u64>, nodes: &mut Nodes) -> io::Result<Option<String>> {
         let mut parts: BTreeMap<&str, (Vec<u8>, Vec<Op>)> = BTreeMap::new();
         let mut command = Vec::new();
@@ -162,7 +163,7 @@ impl<'a> Client<'a> {
         Ok(None)
     }
 
-    /// Makes a batch, in a cluster one of the seat's keys.
+    /// Generates a batch. In a cluster, it uses only keys of the client's node.
     fn generate(&mut self, seat: Option<&Seat>) {
         self.out.clear();
         for _ in 0..self.pipeline {
@@ -175,14 +176,15 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Sends what there is to send until nothing is on its way any more; returns the first error reply.
+    /// Sends the pending commands, and reads replies until no operation is in flight. Returns the first error reply.
     ///
     /// # Errors
-    /// The connection is of no more use. What is on its way then stays in `flight`.
+    /// The connection is unusable. The unanswered operations stay recorded as in flight.
     async fn exchange(&mut self, stream: &mut TcpStream) -> io::Result<Option<String>> {
         let sent = Instant::now();
         self.buf.clear();
         loop {
+            // A reply can trigger more commands, as in a read-modify-write, so write in every iteration.
             if !self.out.is_empty() {
                 stream.write_all(&self.out).await?;
                 self.out.clear();
@@ -207,14 +209,14 @@ impl<'a> Client<'a> {
     }
 }
 
-/// Whether the same write will be refused again whenever it comes.
+/// Whether this error reply is permanent, so that retrying the write is pointless.
 fn is_final(refusal: &str) -> bool {
     refusal.starts_with("ERR unknown command") || refusal.starts_with("WRONGTYPE")
 }
 
-/// Where `fill` writes.
+/// The servers to which `fill` writes, and its connections to them.
 struct Nodes {
-    /// Of a cluster.
+    /// The slot map, in cluster mode.
     routes: Option<Routes>,
     streams: BTreeMap<String, TcpStream>,
 }

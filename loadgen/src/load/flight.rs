@@ -1,4 +1,4 @@
-//! Operations on their way on one connection, and what each reply means for them.
+//! Tracks the operations in flight on one connection, and matches each reply to its operation.
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,26 +8,26 @@ use ringfort_resp::reply::{ReplyError, frame_len};
 use super::stats::Counts;
 use super::workload::{Generator, Op, Step};
 
-/// The replies that one connection owes, in order.
+/// The replies that one connection is waiting for, in order.
 #[derive(Debug, Default)]
 pub(super) struct Flight {
     waiting: VecDeque<Waiting>,
-    /// A reply before the last one of the foremost operation was an error.
+    /// Whether an earlier reply of the oldest operation was an error. An operation can have several commands.
     has_failed: bool,
     /// The first error reply.
     error: Option<String>,
 }
 
-/// A reply that is to come.
+/// A reply that has not arrived yet.
 #[derive(Debug)]
 struct Waiting {
-    /// When its operation was due, nanoseconds since some start.
+    /// When the operation was due, in nanoseconds since a start that the caller chooses.
     due_ns: u64,
     step: Step,
 }
 
 impl Flight {
-    /// Adds an operation whose first commands are on their way.
+    /// Adds an operation whose first commands have been queued for sending.
     pub(super) fn add(&mut self, op: Op, due_ns: u64) {
         for _ in 0..op.more {
             self.waiting.push_back(Waiting { due_ns, step: Step::More });
@@ -39,16 +39,16 @@ impl Flight {
         self.waiting.is_empty()
     }
 
-    /// Replies that are to come.
+    /// Number of replies that have not arrived yet.
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Takes the whole replies at the front of `buf`, counts the operations that they end, and appends the commands that
-    /// follow from them to `out`; returns the bytes taken.
+    /// Consumes the complete replies at the front of `buf`, and returns their length in bytes. Counts the operations
+    /// that they complete, and appends any follow-up commands to `out`.
     ///
     /// # Errors
-    /// The bytes are no replies, or nobody waits for them: the connection is of no more use.
+    /// The data is not RESP, or there are more replies than commands. The connection is unusable then.
     pub(super) fn take(
         &mut self,
         buf: &[u8],
@@ -58,7 +58,7 @@ impl Flight {
         counts: &mut Counts,
     ) -> io::Result<usize> {
         let mut taken = 0;
-        // Operations that began together, as those of a batch, are counted together.
+        // Operations with the same due time, such as those of one batch, are recorded in the histogram together.
         let (mut began_ns, mut ended) = (0, 0);
         while let Some(len) = reply_len(&buf[taken..]).map_err(io::Error::other)? {
             let reply = &buf[taken..taken + len];
@@ -77,6 +77,7 @@ impl Flight {
                 }
                 Step::Update(key) if !is_error => {
                     generator.update(key, out);
+                    // Keep the due time, so that the latency covers both the read and the write.
                     self.add(Op::ONE_COMMAND, due_ns);
                     continue;
                 }
@@ -101,12 +102,12 @@ impl Flight {
         Ok(taken)
     }
 
-    /// The text of the first error reply since this was asked last.
+    /// Takes the text of the first error reply since the last call.
     pub(super) fn take_error(&mut self) -> Option<String> {
         self.error.take()
     }
 
-    /// The connection broke: nothing is on its way any more. Returns the number of operations that were.
+    /// Discards all operations in flight after the connection broke, and returns their number.
     pub(super) fn clear(&mut self, generator: &Generator) -> u64 {
         self.has_failed = false;
         let mut operations = 0;
@@ -120,7 +121,7 @@ impl Flight {
     }
 }
 
-/// Length of the first reply; the commonest one is known at a glance.
+/// Returns the length of the first reply, or `None` if it is incomplete. `+OK` has a fast path.
 fn reply_len(buf: &[u8]) -> Result<Option<usize>, ReplyError> {
     if buf.starts_with(b"+OK\r\n") { Ok(Some(5)) } else { frame_len(buf) }
 }
@@ -134,7 +135,7 @@ mod tests {
     use super::super::ycsb::{Form, Letter, Ycsb};
     use super::*;
 
-    /// A connection with its generator, and the clock at 100 ns.
+    /// A mock connection with its generator. All replies arrive at 100 ns.
     struct Client {
         generator: Generator,
         records: Arc<Records>,
@@ -163,7 +164,7 @@ mod tests {
             }
         }
 
-        /// Takes `replies`; returns the names of the commands that follow.
+        /// Processes `replies`, and returns the names of the follow-up commands.
         fn take(&mut self, replies: &[u8]) -> Vec<String> {
             self.out.clear();
             let taken = self.flight.take(replies, 100, &mut self.generator, &mut self.out, &mut self.counts);
@@ -186,7 +187,7 @@ mod tests {
         assert_eq!(client.done(), (0, 0));
         assert!(client.take(b":0\r\n").is_empty());
         assert_eq!(client.done(), (1, 0));
-        // From its start, not from its second command's.
+        // The latency counts from the start of the operation, not from its second command.
         assert!((0.089..0.091).contains(&client.counts.latency().max_us), "{:?}", client.counts.latency());
     }
 

@@ -1,4 +1,4 @@
-//! Which key: the distributions, and the count of records that inserts raise.
+//! Chooses keys: the key distributions, and the number of records, which grows with inserts.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,30 +10,30 @@ use parking_lot::Mutex;
 
 use crate::rng::{Rng, mix};
 
-/// Skew of the zipfian distributions unless another is named: YCSB's constant.
+/// Default skew of the zipfian distributions, as in YCSB.
 pub(super) const THETA: f64 = 0.99;
-/// Ranks that a scrambled zipfian draws from before it spreads them over the keys, as YCSB's does.
+/// Number of ranks that the scrambled zipfian distribution draws from before it hashes them to keys, as in YCSB.
 const SCRAMBLED_RANKS: u64 = 10_000_000_000;
 
 /// How keys are chosen.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Distribution {
-    /// Each key alike.
+    /// Every key is equally likely.
     Uniform,
-    /// Key number r - 1 with probability proportional to 1 / r^theta: neighbours are popular together.
+    /// Key number r - 1 has a probability proportional to 1 / r^theta, so the popular keys are adjacent.
     Zipf(f64),
-    /// Zipfian ranks of 10^10, each hashed to a key: the popular keys lie anywhere.
+    /// A zipfian distribution over 10^10 ranks, each hashed to a key, so the popular keys are scattered.
     Scrambled(f64),
-    /// The newest key most often, with zipfian ranks from there.
+    /// A zipfian distribution in which the newest key has rank 1.
     Latest(f64),
     /// The first `keys` (a fraction) of the keys get `accesses` (a fraction) of the accesses.
     Hotspot {
         /// Fraction of the keys that are hot.
         keys: f64,
-        /// Fraction of the accesses that go there.
+        /// Fraction of the accesses that go to the hot keys.
         accesses: f64,
     },
-    /// One after the other; each client begins at another place.
+    /// Keys in order. Each client starts at a different key.
     Sequential,
 }
 
@@ -77,16 +77,16 @@ impl fmt::Display for Distribution {
     }
 }
 
-/// The records that exist: those that were filled, and those that inserts of this run added.
+/// Tracks which records exist: those written by `fill`, plus the inserts of this run.
 ///
-/// Inserts are answered in any order; a reader of the latest must not ask for what is still on its way.
+/// Inserts complete in any order, and a read of the latest record must not ask for one that is still in flight.
 #[derive(Debug)]
 pub(super) struct Records {
     /// Number of the next insert.
     next: AtomicU64,
-    /// What [`Self::end`] tells.
+    /// All records with lower numbers exist.
     end: AtomicU64,
-    /// Answered inserts behind one that is not.
+    /// Completed inserts that are ahead of one still in flight.
     ahead: Mutex<BTreeSet<u64>>,
 }
 
@@ -95,12 +95,12 @@ impl Records {
         Self { next: AtomicU64::new(filled), end: AtomicU64::new(filled), ahead: Mutex::default() }
     }
 
-    /// The number of a record to insert.
+    /// Allocates the number of the next record to insert.
     pub(super) fn take(&self) -> u64 {
         self.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Insert `number` is over. A failed one too: the numbers behind it must not wait for ever.
+    /// Marks insert `number` as finished. Call it for a failed insert too, or `end` would never advance past it.
     pub(super) fn settle(&self, number: u64) {
         let mut ahead = self.ahead.lock();
         ahead.insert(number);
@@ -111,13 +111,13 @@ impl Records {
         self.end.store(end, Ordering::Relaxed);
     }
 
-    /// All records below this exist.
+    /// Returns the number below which all records exist.
     pub(super) fn end(&self) -> u64 {
         self.end.load(Ordering::Relaxed)
     }
 }
 
-/// Draws keys.
+/// Draws key numbers from a distribution.
 #[derive(Debug)]
 pub(super) enum Chooser {
     Uniform { keys: u64 },
@@ -129,7 +129,7 @@ pub(super) enum Chooser {
 }
 
 impl Chooser {
-    /// Of client number `client` of `clients`, over `keys` keys and what inserts add to `records`.
+    /// Creates the chooser for client number `client` of `clients`, over `keys` keys and the inserts in `records`.
     pub(super) fn new(
         distribution: Distribution,
         keys: u64,
@@ -142,7 +142,7 @@ impl Chooser {
             Distribution::Scrambled(theta) => {
                 Self::Scrambled { zipf: Zipf::new(SCRAMBLED_RANKS, theta), keys }
             }
-            // The ranks are those of the records at the start: a run's inserts hardly change the law.
+            // The number of ranks is fixed at the start, because one run's inserts hardly change the distribution.
             Distribution::Latest(theta) => {
                 Self::Latest { zipf: Zipf::new(keys, theta), records: Arc::clone(records) }
             }
@@ -178,8 +178,8 @@ impl Chooser {
     }
 }
 
-/// Ranks `1..=n` with probability proportional to `1 / rank^theta`, in constant time and without a table: rejection
-/// inversion (Hörmann and Derflinger, "Rejection-inversion to generate variates from monotone discrete distributions", 1996).
+/// Samples ranks in `1..=n` with probability proportional to `1 / rank^theta`, in constant time and without a table
+/// (Hörmann and Derflinger, "Rejection-inversion to generate variates from monotone discrete distributions", 1996).
 #[derive(Debug)]
 pub(super) struct Zipf {
     n: f64,
@@ -244,13 +244,13 @@ mod tests {
         counts.iter().map(|&n| f64::from(n) / f64::from(DRAWS)).collect()
     }
 
-    /// The probability of the popular ranks of `n`.
+    /// Returns the function that gives the expected probability of each of `n` ranks.
     fn zipf_law(n: u32, theta: f64) -> impl Fn(u32) -> f64 {
         let sum: f64 = (1..=n).map(|rank| f64::from(rank).powf(-theta)).sum();
         move |rank| f64::from(rank).powf(-theta) / sum
     }
 
-    /// Within five standard deviations.
+    /// Whether an observed frequency is within five standard deviations of the expected one.
     fn is_near(seen: f64, due: f64) -> bool {
         (seen - due).abs() < 5.0 * (due / f64::from(DRAWS)).sqrt()
     }
@@ -293,7 +293,7 @@ mod tests {
         // The sum over 10^10 ranks, which YCSB holds as a constant.
         let due = 1.0 / 26.469_028_201_78;
         let most = seen.iter().copied().fold(0.0, f64::max);
-        // The key of rank 1 also has a thousandth of the many ranks without weight.
+        // The key of rank 1 also gets a thousandth of the long tail of other ranks.
         assert!((due..due + 0.002).contains(&most), "{most} {due}");
         assert_eq!(seen[mix(1) as usize % 1000], most);
         let low: f64 = seen[..500].iter().sum();

@@ -1,7 +1,8 @@
-//! Load: `fill` writes keys, `run` sends a mix and measures.
+//! The load generator: `fill` writes keys, and `run` sends a workload and measures throughput and latency.
 //!
-//! Cost of the generator itself: commands are copied from templates, P of them into one buffer and one write; replies are
-//! counted, most of them not read. Each thread has its own runtime and its share of the clients.
+//! The generator must cost less CPU than the server that it measures. So commands are copied from templates, a batch
+//! goes out in one write, and most replies are counted without being parsed. Each thread has its own runtime and its
+//! own share of the clients.
 
 pub mod stats;
 pub mod timeline;
@@ -31,70 +32,70 @@ use workload::{Generator, KEYS_MAX, Workload};
 
 /// Shortest interval of a timeline.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// From one line of progress to the next.
+/// Time between progress lines.
 const PROGRESS: Duration = Duration::from_secs(1);
 
-/// What to send, by whom, for how long.
+/// The configuration of a run or a fill.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Address, host:port.
+    /// The server's address, as `host:port`.
     pub target: String,
-    /// Connections.
+    /// Number of connections.
     pub clients: usize,
-    /// Threads they are spread over.
+    /// Number of threads that the connections are spread over.
     pub threads: usize,
-    /// Commands a client sends at once (closed loop).
+    /// Number of commands that a client sends in one batch, in a closed loop.
     pub pipeline: usize,
-    /// How long (`run`).
+    /// How long `run` sends load.
     pub duration: Duration,
-    /// Requests a second over all clients: an open loop. `None`: a closed loop.
+    /// Requests per second across all clients, for an open loop. `None` selects a closed loop.
     pub rate: Option<f64>,
-    /// Requests of an open loop that are due together and go to one client.
+    /// Number of requests that an open loop sends together on one connection.
     pub burst: u32,
-    /// The target is a node of a cluster: each client talks straight to one of its nodes, about that node's keys (commands
-    /// with one key); `fill` writes each key to its node.
+    /// Whether the target is a cluster node. In `run`, each client then connects to one node and sends single-key
+    /// commands for that node's keys. `fill` writes each key to the node that serves it.
     pub is_cluster: bool,
-    /// Commands and keys.
+    /// The commands and keys to use.
     pub workload: Workload,
-    /// Length of a row of the timeline.
+    /// Time covered by one row of the timeline.
     pub interval: Duration,
-    /// A line each second to standard error.
+    /// Whether to print a progress line to standard error every second.
     pub progress: bool,
 }
 
-/// Why nothing was measured.
+/// Why a run or a fill failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The options contradict each other.
+    /// The options are invalid.
     #[error("{0}")]
     Usage(&'static str),
     /// The target cannot be reached.
     #[error("cannot connect to {target}: {source}")]
     Connect {
-        /// Its address.
+        /// The target's address.
         target: String,
-        /// Why.
+        /// The error of the connection attempt.
         #[source]
         source: std::io::Error,
     },
-    /// A process whose CPU time is wanted cannot be read.
+    /// The CPU time of a server process cannot be read.
     #[error("process {pid}: {source}")]
     Process {
-        /// Its id.
+        /// The process ID.
         pid: u32,
-        /// Why.
+        /// The error from reading `/proc`.
         #[source]
         source: std::io::Error,
     },
     /// `fill` made no progress for 30 s.
     #[error("fill stopped: {0}")]
     Fill(#[source] std::io::Error),
-    /// The machine refused a runtime.
+    /// The operating system could not create a runtime or a timer.
     #[error("cannot start: {0}")]
     Start(#[source] std::io::Error),
 }
 
-/// What was measured.
+/// The results of a run or a fill.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Summary {
     /// Operations answered, error replies included.
@@ -107,37 +108,38 @@ pub struct Summary {
     pub broken: u64,
     /// Operations that were due but not sent, because too many were waiting (open loop).
     pub not_sent: u64,
-    /// How long it took.
+    /// Duration in seconds.
     pub seconds: f64,
-    /// Operations a second.
+    /// Operations per second.
     pub ops_per_second: f64,
-    /// Closed loop: from the batch's write to the reply. Open loop: from the scheduled time to the reply.
+    /// Latency percentiles. Latency counts from the write of the batch in a closed loop, and from the scheduled time in
+    /// an open loop.
     pub latency: Latency,
     /// The distribution of the latencies.
     pub latency_curve: Vec<Point>,
-    /// What the generator itself took, microseconds of CPU for each operation.
+    /// The load generator's own CPU time per operation, in microseconds.
     pub generator_cpu_us: f64,
-    /// Each interval of the run.
+    /// One row for each interval of the run.
     pub timeline: Vec<Row>,
-    /// All that was counted.
+    /// The raw counts and the latency histogram.
     #[serde(skip)]
     pub counts: Counts,
 }
 
-/// Sends the mix for the duration. Blocks.
+/// Sends the workload, and blocks for the configured duration.
 ///
 /// # Errors
-/// The options are wrong, or nothing listens at the target.
+/// The options are invalid, or the target is unreachable.
 pub fn run(options: &Options) -> Result<Summary, LoadError> {
     options.validate()?;
     drive(options, |part, open, start| Box::pin(part.run(open, start)))
 }
 
-/// Writes each key once: with the first command of the mix (a collection with all of its elements), or as an insert of YCSB.
-/// Blocks.
+/// Writes each key once, and blocks until that is done. It uses the first command of the mix, or a YCSB insert. A
+/// collection is written with all of its elements.
 ///
 /// # Errors
-/// As [`run`]; or the server refused writes or was away for 30 s.
+/// The options are invalid, the target is unreachable, or no write succeeded for 30 s.
 pub fn fill(options: &Options) -> Result<Summary, LoadError> {
     options.validate()?;
     drive(options, |part, _, _| Box::pin(part.fill()))
@@ -166,10 +168,10 @@ impl Options {
     }
 }
 
-/// The share of one thread.
+/// The part of the load that one thread generates.
 struct Part {
     options: Options,
-    /// The thread's clients, of all clients.
+    /// The numbers of this thread's clients.
     clients: std::ops::Range<usize>,
     counts: Arc<SharedCounts>,
     records: Arc<Records>,
@@ -178,7 +180,8 @@ struct Part {
 type Work = std::pin::Pin<Box<dyn Future<Output = Result<(), LoadError>>>>;
 
 impl Part {
-    /// What an open loop does before its time runs: its requests must not wait for connections.
+    /// Connects the clients of an open loop before the clock starts, so that connecting does not count as latency.
+    /// Returns `None` for a closed loop.
     async fn prepare(&self) -> Option<open::Clients> {
         self.options.rate?;
         let clients = self.clients.clone().map(|client| (self.generator(client), self.seat(client)));
@@ -204,7 +207,7 @@ impl Part {
                     let mut client =
                         closed::Client::new(&options.target, generator, options.pipeline, &counts);
                     let run = client.run(seat, deadline);
-                    // A server that hangs must not hold the end of the run.
+                    // A hung server must not keep the run from ending.
                     if tokio::time::timeout_at((deadline + open::DRAIN_MAX).into(), run).await.is_err() {
                         client.give_up();
                     }
@@ -258,7 +261,7 @@ async fn join<T>(tasks: Vec<tokio::task::JoinHandle<T>>) -> Vec<T> {
     results
 }
 
-/// Whether the target takes clients like ours. All host names are looked up here, before the measurement starts.
+/// Checks that the target accepts a connection. All host names are looked up here, before the measurement starts.
 fn try_connect(options: &Options) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(crate::conn::open(&options.target))?;
@@ -269,7 +272,7 @@ fn try_connect(options: &Options) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Runs the parts on their threads; meanwhile collects their counts each second.
+/// Runs `work` on each thread, and collects the threads' counts while they run.
 fn drive(
     options: &Options,
     work: fn(Part, Option<open::Clients>, Instant) -> Work,
@@ -280,7 +283,7 @@ fn drive(
     let running = AtomicUsize::new(threads);
     let records = Arc::new(Records::new(options.workload.keys));
     let cpu = cpu_time();
-    // One start for all, when all are ready.
+    // All threads share one start time, taken once all of them are ready.
     let (ready, first) = (Barrier::new(threads + 1), OnceLock::new());
     let start = || {
         ready.wait();
@@ -333,6 +336,7 @@ fn cpu_time() -> Duration {
     Duration::try_from(time).unwrap_or_default()
 }
 
+/// Gathers the threads' counts into timeline rows, progress lines and totals, until all threads have finished.
 fn collect<T>(
     options: &Options,
     shared: &[Arc<SharedCounts>],
@@ -347,7 +351,7 @@ fn collect<T>(
     while !is_over {
         let next = if is_late { progress.next() } else { rows.next().min(progress.next()) };
         std::thread::park_timeout(next.saturating_sub(start.elapsed()));
-        // A thread that panicked never says that it is done.
+        // Check the handles too: a thread that panicked never decrements `running`.
         is_over = running.load(Ordering::Acquire) == 0 || handles.iter().all(|handle| handle.is_finished());
         let now = start.elapsed();
         if !is_over && now < next {
@@ -359,7 +363,7 @@ fn collect<T>(
         rows.add(&fresh);
         progress.add(&fresh);
         total.absorb(&mut fresh);
-        // What is left when the time is over belongs to the last row.
+        // Replies that arrive after the end of the run go into the last row.
         is_late = !options.duration.is_zero() && now >= options.duration;
         if is_over || (now >= rows.next() && !is_late) {
             timeline.extend(rows.cut(now));
@@ -372,7 +376,7 @@ fn collect<T>(
         }
     }
     let seconds = start.elapsed().as_secs_f64();
-    // The drain after an open loop's end is not part of its time.
+    // The time spent waiting for an open loop's last replies does not count towards its duration.
     let seconds = if options.rate.is_some() { seconds.min(options.duration.as_secs_f64()) } else { seconds };
     Summary {
         operations: total.operations,
@@ -391,7 +395,7 @@ fn collect<T>(
 }
 
 fn show(options: &Options, row: &Row, total: &Counts) {
-    // A closed standard error is no reason to stop.
+    // Keep running even if standard error is closed.
     let _ = writeln!(
         std::io::stderr(),
         "{:5.1} s {:7} op  p50 {:.2} p99 {:.2} max {:.1} ms  errors {}  {}",

@@ -1,10 +1,13 @@
-//! The open loop: requests leave at their scheduled time, whether or not answers came, and latency counts from then.
+//! The open loop: requests are sent on schedule whether or not replies have arrived, and latency counts from the
+//! scheduled time.
 //!
-//! A closed loop slows down with the server, so it never sees the requests that users would have sent meanwhile
-//! ("coordinated omission", Tene 2013). Here request k of a thread is due at `start + k / rate` and goes to client k
-//! modulo their number; in bursts of B it is due when the first of its B is, and they go to one client. A timer of the
-//! kernel (the runtime's have a precision of a millisecond) wakes the sender, which sends all that is due. While a
-//! connection is broken its requests wait, and their latency goes on counting.
+//! A closed loop slows down with the server, so it misses the requests that users would have sent during a stall
+//! ("coordinated omission", Tene 2013). Here, request k of a thread is due at `start + k / rate`, and goes to client k
+//! modulo the number of clients. The requests of a burst are all due with its first one, and go to the same client.
+//!
+//! A kernel timer wakes the sender, because the runtime's timers have a resolution of only a millisecond. The sender
+//! then sends everything that is due. While a connection is down, its requests queue up and their latency keeps
+//! growing.
 
 use std::cell::RefCell;
 use std::io;
@@ -26,22 +29,22 @@ use super::stats::SharedCounts;
 use super::workload::Generator;
 use crate::conn;
 
-/// The sender is woken no more often than this: at high rates several requests leave together, at most this late.
+/// Minimum sleep of the sender at high rates. Several requests are then sent together, at most this late.
 const TICK: Duration = Duration::from_micros(50);
-/// Longest wait for the connections at the start.
+/// Timeout for the initial connections.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Pause after a connection broke.
 const BACK_OFF: Duration = Duration::from_millis(20);
-/// Bytes of requests that wait for one connection at most; what is due beyond is counted as not sent.
+/// Maximum bytes queued for one connection. Further requests are counted as not sent.
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Requests of one connection without an answer at most.
+/// Maximum number of unanswered requests on one connection.
 const UNANSWERED_MAX: usize = 1_000_000;
-/// Time for the last answers.
+/// How long to wait for the last replies after the run has ended.
 pub(super) const DRAIN_MAX: Duration = Duration::from_secs(2);
-/// Bytes asked for in one read.
+/// Buffer space reserved for one read.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The clients of one thread, connected.
+/// The clients of one thread of an open loop.
 pub(super) struct Clients {
     target: String,
     clients: Vec<Rc<RefCell<Client>>>,
@@ -50,24 +53,24 @@ pub(super) struct Clients {
 #[derive(Debug)]
 struct Client {
     generator: Generator,
-    /// In a cluster.
+    /// The node that this client uses, in cluster mode.
     seat: Option<Seat>,
     stream: Option<Rc<TcpStream>>,
-    /// Requests not yet taken by the socket.
+    /// Encoded requests that have not been written to the socket yet.
     out: Vec<u8>,
-    /// Those without an answer, those in `out` included.
+    /// All unanswered requests, including those still in `out`.
     flight: Flight,
 }
 
 impl Clients {
-    /// Connects the clients, so that the first requests need not wait for it. Who cannot be connected now is tried again later.
+    /// Connects the clients in advance, so that the first requests do not wait. A client that fails is retried later.
     pub(super) async fn connect(target: String, generators: Vec<(Generator, Option<Seat>)>) -> Self {
         let connect = generators.into_iter().map(|(generator, seat)| {
             let target = target.clone();
             tokio::task::spawn_local(async move {
                 let (stream, out, flight) = (None, Vec::new(), Flight::default());
                 let client = RefCell::new(Client { generator, seat, stream, out, flight });
-                // Whatever the reason, the reader tries again.
+                // Ignore a failure: the client's reader task connects again.
                 let _ = tokio::time::timeout(CONNECT_MAX, connect(&client, &target)).await;
                 Rc::new(client)
             })
@@ -76,11 +79,11 @@ impl Clients {
         Self { target, clients }
     }
 
-    /// Sends so many requests a second, so many at a time, from `start` to `deadline`, then waits a little for the last
-    /// answers.
+    /// Sends requests from `start` to `deadline`, and then waits briefly for the last replies. `pace` is the rate in
+    /// requests per second and the burst size.
     ///
     /// # Errors
-    /// The kernel gave no timer.
+    /// The kernel timer could not be created or set.
     pub(super) async fn run(
         self,
         pace: (f64, u32),
@@ -129,6 +132,7 @@ async fn send(
         let now_ns = start.elapsed().as_nanos() as u64;
         let mut touched = 0..0;
         let mut not_sent = 0;
+        // Due times come from the request's number, not from the clock, so a late wake-up does not shift the schedule.
         let (mut due_ns, first) = ((number as f64 * interval_ns) as u64, number);
         while due_ns <= now_ns && due_ns < end_ns {
             let client = &mut *clients[(number % clients.len() as u64) as usize].borrow_mut();
@@ -142,12 +146,12 @@ async fn send(
             counts.due += (number - first) * burst;
             counts.not_sent += not_sent;
         }
-        // A socket that was full is tried again when its turn comes round.
+        // Flush only the clients that got a request. A full socket is retried with its next request.
         for at in touched.take(clients.len()) {
             clients[at % clients.len()].borrow_mut().flush();
         }
         if due_ns >= end_ns {
-            // The run lasts to its end.
+            // All requests are sent, but the run lasts until its deadline.
             tokio::time::sleep_until(deadline.into()).await;
             return Ok(());
         }
@@ -156,7 +160,7 @@ async fn send(
 }
 
 impl Client {
-    /// Adds the next request; false when too many wait, or no key is known to be its node's.
+    /// Queues the next request. Returns `false` if the backlog is full, or no key of this client's node was found.
     fn add(&mut self, due_ns: u64) -> bool {
         if self.out.len() > WAITING_BYTES_MAX || self.flight.len() >= UNANSWERED_MAX {
             return false;
@@ -171,14 +175,14 @@ impl Client {
         true
     }
 
-    /// The connection broke; returns how many requests stay without an answer.
+    /// Drops a broken connection, and returns the number of requests that stay unanswered.
     fn give_up(&mut self) -> u64 {
         self.stream = None;
         self.out.clear();
         self.flight.clear(&self.generator)
     }
 
-    /// Writes what the socket takes. An error shows up at the reader.
+    /// Writes as much as the socket accepts. Errors are left for the reader task to detect.
     fn flush(&mut self) {
         let Some(stream) = &self.stream else { return };
         let mut sent = 0;
@@ -192,7 +196,7 @@ impl Client {
     }
 }
 
-/// Takes replies, and connects again whenever that ends.
+/// The reader task of a client: processes replies, and reconnects whenever the connection ends.
 async fn read(client: Rc<RefCell<Client>>, target: String, start: Instant, counts: Arc<SharedCounts>) {
     loop {
         let stream = client.borrow().stream.clone();
@@ -202,7 +206,7 @@ async fn read(client: Rc<RefCell<Client>>, target: String, start: Instant, count
         };
         if let Ok(stream) = stream {
             client.borrow_mut().flush();
-            // Whatever the reason, the connection is of no more use.
+            // This returns only when the connection is unusable, and the reason does not matter.
             let _ = take_replies(&client, &stream, start, &counts).await;
             counts.lock().broken += client.borrow_mut().give_up();
         }
@@ -210,7 +214,7 @@ async fn read(client: Rc<RefCell<Client>>, target: String, start: Instant, count
     }
 }
 
-/// Connects to the target, in a cluster to the client's node.
+/// Connects to the target or, in cluster mode, to the client's node.
 async fn connect(client: &RefCell<Client>, target: &str) -> io::Result<Rc<TcpStream>> {
     let seat = client.borrow().seat.clone();
     let seat = match seat {
@@ -253,12 +257,12 @@ async fn take_replies(
         }
         drop(counts);
         buf.drain(..taken);
-        // What follows from the replies; or what a full socket did not take.
+        // Send any follow-up commands, and whatever a full socket did not accept earlier.
         client.flush();
     }
 }
 
-/// A timer of the kernel, with its precision, in the same poll as the sockets.
+/// A high-resolution kernel timer (timerfd) that is polled together with the sockets.
 struct Pacer {
     timer: AsyncFd<OwnedFd>,
     sleep_min: Duration,
@@ -273,7 +277,7 @@ impl Pacer {
             reason = "unsound for types that lie about their descriptor, which OwnedFd does not; what replaces it is an unsafe fn"
         )]
         let timer = AsyncFd::new(timer)?;
-        // Never 0, which would stop the timer.
+        // Never sleep for 0, which would disarm the timer.
         let sleep_min = if rate * TICK.as_secs_f64() > 1.0 { TICK } else { Duration::from_nanos(1) };
         Ok(Self { timer, sleep_min })
     }

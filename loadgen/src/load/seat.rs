@@ -1,4 +1,4 @@
-//! A client's place in a cluster.
+//! Assigns each client to one node of a cluster.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use ringfort_ring::slot::Slot;
 
 use crate::routes::Routes;
 
-/// The node of a cluster that a client talks to: number `client` modulo the nodes that serve slots.
+/// The cluster node that a client uses: number `client`, modulo the number of nodes that serve slots.
 #[derive(Debug, Clone)]
 pub(super) struct Seat {
     client: usize,
@@ -15,15 +15,15 @@ pub(super) struct Seat {
 }
 
 impl Seat {
-    /// That of client number `client`, who knows no node yet.
+    /// Creates the assignment for client number `client`. It has no node until [`Self::renewed`] is called.
     pub(super) fn new(client: usize) -> Self {
         Self { client, routes: Routes::default(), address: String::new() }
     }
 
-    /// Asks where slots are, the nodes known first, then `target`.
+    /// Fetches the slot map and picks the node again. It asks the known nodes first, and then `target`.
     ///
     /// # Errors
-    /// No node told.
+    /// No node returned a slot map.
     pub(super) async fn renewed(&self, target: &str) -> io::Result<Self> {
         let routes = self.routes.renewed(target).await?;
         let nodes = routes.addresses();
@@ -31,7 +31,7 @@ impl Seat {
         Ok(Self { client: self.client, routes, address })
     }
 
-    /// The node; nothing before [`Self::renewed`].
+    /// The node's address. Empty before [`Self::renewed`].
     pub(super) fn address(&self) -> &str {
         &self.address
     }
@@ -41,7 +41,7 @@ impl Seat {
         self.routes.address(slot) == Some(self.address.as_str())
     }
 
-    /// Learns from an error reply when it is MOVED; whether the node has nothing left to serve then.
+    /// Updates the slot map if `error` is a `MOVED`. Returns `true` if that leaves the node without any slot.
     pub(super) fn is_lost_by(&mut self, error: &str) -> bool {
         self.routes.learn(error.as_bytes()) && !self.routes.serves(&self.address)
     }

@@ -1,15 +1,15 @@
-//! Counts and latencies, per second and in all.
+//! Operation counts and latency histograms.
 
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-/// Longest latency told apart, nanoseconds: one minute; what lasts longer counts as that.
+/// Upper bound of the histogram in nanoseconds: one minute. Longer latencies are recorded as this value.
 const LATENCY_NS_MAX: u64 = 60_000_000_000;
 /// Significant decimal digits of a latency.
 const DIGITS: u8 = 3;
 
-/// What one thread has counted since it was last asked.
+/// Operation counts and a latency histogram, for one interval or a whole run.
 #[derive(Debug, Clone)]
 pub struct Counts {
     latencies_ns: Histogram<u64>,
@@ -21,7 +21,7 @@ pub struct Counts {
     pub broken: u64,
     /// Operations that were due but not sent, because too many were waiting (open loop).
     pub not_sent: u64,
-    /// Operations whose time has come (open loop).
+    /// Operations whose scheduled time has passed (open loop).
     pub due: u64,
     /// The first error reply.
     pub first_error: Option<String>,
@@ -39,7 +39,7 @@ impl Counts {
     /// Counts `n` operations that took `ns` nanoseconds each.
     pub fn record(&mut self, ns: u64, n: u64) {
         if n == 0 {
-            // The histogram would take the latency for its longest all the same.
+            // Recording zero operations would still raise the histogram's maximum.
             return;
         }
         self.operations += n;
@@ -51,7 +51,7 @@ impl Counts {
         self.first_error.get_or_insert_with(|| text.to_owned());
     }
 
-    /// Counts what `other` counted as well.
+    /// Adds the counts of `other` to these.
     pub fn add(&mut self, other: &Self) {
         self.latencies_ns.add(&other.latencies_ns).expect("all histograms have one range");
         self.operations += other.operations;
@@ -68,7 +68,7 @@ impl Counts {
         other.reset();
     }
 
-    /// Forgets all.
+    /// Resets all counts to zero.
     pub fn reset(&mut self) {
         let Self { latencies_ns, operations, errors, broken, not_sent, due, first_error } = self;
         latencies_ns.reset();
@@ -83,7 +83,8 @@ impl Counts {
         self.errors + self.broken + self.not_sent
     }
 
-    /// The distribution of the latencies, ten points for each nine of the quantile, as far as there are operations.
+    /// Samples the latency distribution: ten points for each nine of the quantile (90 %, 99 %, ...), as far as the
+    /// number of operations allows.
     pub fn curve(&self) -> Vec<Point> {
         let h = &self.latencies_ns;
         let count = h.len() as f64;
@@ -122,28 +123,28 @@ pub struct Latency {
     pub mean_us: f64,
     /// Median.
     pub p50_us: f64,
-    /// 90 % are not above.
+    /// 90th percentile.
     pub p90_us: f64,
-    /// 99 %.
+    /// 99th percentile.
     pub p99_us: f64,
-    /// 99.9 %.
+    /// 99.9th percentile.
     pub p999_us: f64,
-    /// 99.99 %.
+    /// 99.99th percentile.
     pub p9999_us: f64,
-    /// The longest.
+    /// Maximum.
     pub max_us: f64,
 }
 
 /// A point of the distribution of latencies.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Point {
-    /// The part of the operations, from 1 down, that take longer: 0.01 at the 99th percentile.
+    /// The fraction of operations that take longer: 0.01 at the 99th percentile.
     pub beyond: f64,
-    /// The others take this at most, microseconds.
+    /// The latency at this quantile, in microseconds.
     pub us: f64,
 }
 
-/// A [`Counts`] that its thread fills and another empties each second.
+/// The [`Counts`] of one load thread, which the main thread drains at each interval.
 pub type SharedCounts = Mutex<Counts>;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The bytes of commands: all but a few digits is copied.
+//! Pre-encoded commands. Generating a command copies a template and fills in a few digits.
 
 use crate::encode;
 use crate::rng::Rng;
@@ -7,12 +7,12 @@ use crate::rng::Rng;
 const DIGITS: usize = 12;
 /// Decimal digits of the number of an element of a collection.
 pub(super) const ELEMENT_DIGITS: usize = 5;
-/// Elements of one collection at most.
+/// Maximum number of elements in one collection.
 pub const ELEMENTS_MAX: u32 = 100_000;
 /// The lowest score; its last [`ELEMENT_DIGITS`] digits are replaced.
 const SCORE: &[u8] = b"100000";
 
-/// The bytes of one command but for the digits of its keys.
+/// An encoded command with gaps for the digits of its keys.
 #[derive(Debug)]
 pub(super) struct Template {
     name: &'static str,
@@ -24,21 +24,21 @@ pub(super) struct Template {
     element: Option<Element>,
 }
 
-/// What a command on one element of a collection says besides.
+/// The variable parts of a command on one element of a collection.
 #[derive(Debug)]
 struct Element {
-    /// Where its digits stand in `after_digits`.
+    /// Offset of the element's digits in `after_digits`.
     at: usize,
-    /// Where those of its score do.
+    /// Offset of the score's digits in `after_digits`, for ZADD.
     score_at: Option<usize>,
-    /// Arguments for each.
+    /// Number of arguments per element.
     args: usize,
-    /// How many a key has at most.
+    /// Number of distinct elements per key.
     count: u32,
 }
 
 impl Template {
-    /// The command `name` of `keys` times a key `prefix` and digits, followed by `args`.
+    /// Creates a template for the command `name` on `keys` keys. Each key is `prefix` plus digits, followed by `args`.
     pub(super) fn new(name: &'static str, prefix: &str, keys: usize, args: &[&[u8]]) -> Self {
         let mut head = Vec::new();
         encode::header(&mut head, b'*', 1 + keys * (1 + args.len()));
@@ -53,8 +53,8 @@ impl Template {
         Self { name, head, before_digits, after_digits, keys, element: None }
     }
 
-    /// The command `name` on one of `count` elements of a key: `before`, digits and `after` are its name, then comes `value`,
-    /// if there is one.
+    /// Creates a template for the command `name` on one of a key's `count` elements. The element's name is `before`,
+    /// its digits and `after`. It is followed by `value`, if there is one.
     pub(super) fn of_element(
         (name, prefix): (&'static str, &str),
         count: u32,
@@ -69,7 +69,8 @@ impl Template {
         Self { element: Some(place), ..Self::new(name, prefix, 1, &args) }
     }
 
-    /// The command `name` with a score and one of `count` members of a key: digits and `after` are its name.
+    /// Creates a template for the command `name` with a score and one of a key's `count` members. The member's name is
+    /// its digits followed by `after`.
     pub(super) fn of_scored((name, prefix): (&'static str, &str), count: u32, after: &[u8]) -> Self {
         let member = [&[b'0'; ELEMENT_DIGITS], after].concat();
         let mut lines = b"\r\n".to_vec();
@@ -80,7 +81,7 @@ impl Template {
         Self { element: Some(place), ..Self::new(name, prefix, 1, &[SCORE, &member]) }
     }
 
-    /// Appends the command; it is about the first element of its key until [`Self::choose_element`].
+    /// Appends the command. It names element 0 of its key unless [`Self::choose_element`] is called next.
     pub(super) fn write(&self, out: &mut Vec<u8>, mut key: impl FnMut() -> u64) {
         out.extend_from_slice(&self.head);
         for _ in 0..self.keys {
@@ -90,7 +91,8 @@ impl Template {
         }
     }
 
-    /// Makes the command at the end of `out` one about any element of its key, if it is about one.
+    /// Rewrites the command at the end of `out` to name a random element and score. Does nothing if it names no
+    /// element.
     pub(super) fn choose_element(&self, out: &mut [u8], rng: &mut Rng) {
         if let Some(element) = &self.element {
             self.number(out, element.at, rng.below(u64::from(element.count)));
@@ -100,7 +102,7 @@ impl Template {
         }
     }
 
-    /// Appends the command for a key that is new; a collection gets all of its elements at once.
+    /// Appends the command that creates `key`. A collection gets all of its elements at once.
     pub(super) fn write_first(&self, out: &mut Vec<u8>, key: u64) {
         let Some(element) = &self.element else {
             return self.write(out, || key);
@@ -110,7 +112,7 @@ impl Template {
         out.extend_from_slice(&self.before_digits);
         out.extend_from_slice(&digits(key));
         for number in 0..element.count {
-            // The line of the key has ended after its first element.
+            // `after_digits` starts with the CRLF that ends the key, which only the first element needs.
             let end = if number == 0 { 0 } else { 2 };
             out.extend_from_slice(&self.after_digits[end..]);
             self.number(out, element.at, u64::from(number));
@@ -120,7 +122,7 @@ impl Template {
         }
     }
 
-    /// Puts the last digits of `number` into the element that was just written, at that place of `after_digits`.
+    /// Writes the last digits of `number` into the element at the end of `out`, at offset `at` of `after_digits`.
     fn number(&self, out: &mut [u8], at: usize, number: u64) {
         let at = out.len() - self.after_digits.len() + at;
         out[at..at + ELEMENT_DIGITS].copy_from_slice(&digits(number)[DIGITS - ELEMENT_DIGITS..]);

@@ -1,4 +1,4 @@
-//! What happened when: a row for each interval of a run.
+//! The timeline of a run: one row of counts and latencies for each interval.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -7,33 +7,34 @@ use serde::Serialize;
 
 use super::stats::Counts;
 
-/// One interval of a run. Operations count when they are answered, their latency from when they were due (open loop).
+/// One interval of a run. An operation counts in the row in which its reply arrives.
 ///
-/// So a stall shows as rows without operations whose `waiting` grows, and then as one with the latencies of all that waited.
+/// In an open loop, latency counts from the scheduled time. So a stall appears as rows without operations in which
+/// `waiting` grows, followed by one row with the latencies of all the delayed operations.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Row {
-    /// Its end, since the start.
+    /// End of the interval, in seconds since the start of the run.
     pub at_s: f64,
-    /// Its length.
+    /// Length of the interval in seconds.
     pub seconds: f64,
     /// Operations answered, error replies included.
     pub operations: u64,
-    /// Operations answered well.
+    /// Operations that got a reply other than an error.
     pub succeeded: u64,
     /// Error replies, broken and unsent operations.
     pub errors: u64,
-    /// Operations that were due at its end and had no answer yet (open loop).
+    /// Operations that were due but still unanswered at the end of the interval (open loop).
     pub waiting: u64,
-    /// Median latency.
+    /// Median latency in microseconds.
     pub p50_us: f64,
-    /// 99th percentile.
+    /// 99th percentile of the latency, in microseconds.
     pub p99_us: f64,
-    /// Longest.
+    /// Maximum latency in microseconds.
     pub max_us: f64,
 }
 
 impl Row {
-    /// Whether nothing succeeded in it.
+    /// Whether no operation succeeded in this interval.
     pub fn is_outage(&self) -> bool {
         self.succeeded == 0
     }
@@ -54,11 +55,11 @@ impl Row {
     }
 }
 
-/// Cuts a run into rows.
+/// Accumulates counts and splits them into rows.
 #[derive(Debug)]
 pub(super) struct Cutter {
     interval: Duration,
-    /// Where the row began that is being counted.
+    /// Start of the current row, relative to the start of the run.
     began: Duration,
     counts: Counts,
     waiting: u64,
@@ -69,21 +70,22 @@ impl Cutter {
         Self { interval, began: Duration::ZERO, counts: Counts::default(), waiting: 0 }
     }
 
-    /// When the row is to be cut, since the start.
+    /// When the current row should end, relative to the start of the run.
     pub(super) fn next(&self) -> Duration {
-        // In step with the start, however late a cut was.
+        // Stay aligned to multiples of the interval, however late the previous row ended.
         let cuts = self.began.as_nanos() / self.interval.as_nanos() + 1;
         Duration::from_nanos((self.interval.as_nanos() * cuts) as u64)
     }
 
-    /// Adds what was counted until now.
+    /// Adds `counts` to the current row.
     pub(super) fn add(&mut self, counts: &Counts) {
         self.counts.add(counts);
         self.waiting =
             (self.waiting + counts.due).saturating_sub(counts.operations + counts.broken + counts.not_sent);
     }
 
-    /// Ends the row at `now`, or `None` when nothing is in it: the end of a run needs no row of its own.
+    /// Ends the current row at `now`. Returns `None` for an empty row shorter than half an interval, as at the end of a
+    /// run.
     pub(super) fn cut(&mut self, now: Duration) -> Option<Row> {
         let length = now.saturating_sub(self.began);
         let is_empty = self.counts.operations + self.counts.failed() == 0 && length < self.interval / 2;
@@ -94,19 +96,19 @@ impl Cutter {
     }
 }
 
-/// Where a row comes from, in a comparison.
+/// The target and round that a row belongs to, in a comparison.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Origin<'a> {
     /// Name of the target.
     pub target: &'a str,
-    /// Round, from 1.
+    /// Number of the round, starting at 1.
     pub round: usize,
 }
 
-/// Writes rows as CSV with a line of names, or each as a JSON object on a line of its own.
+/// Writes rows as CSV with a header line, or as one JSON object per line.
 ///
 /// # Errors
-/// Those of `out`.
+/// Writing to `out` failed.
 pub fn write<'a>(
     out: &mut impl Write,
     is_csv: bool,
@@ -131,7 +133,7 @@ pub fn write<'a>(
             writeln!(out, "{}{names}", origin.map_or("", |_| "target,round,"))?;
         }
         if let Some(Origin { target, round }) = origin {
-            // Names of targets are letters, digits and a few signs that need no quotes.
+            // Target names contain no characters that need quoting in CSV.
             write!(out, "{target},{round},")?;
         }
         let Row { at_s, seconds, operations, succeeded, errors, waiting, p50_us, p99_us, max_us } = row;

@@ -1,4 +1,4 @@
-//! Which command on which key, and its bytes.
+//! Workloads: chooses the command and the key of each operation, and encodes it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,14 +14,14 @@ use crate::rng::Rng;
 pub use super::keys::Distribution;
 pub use super::template::ELEMENTS_MAX;
 
-/// Keys are numbered below this, so that their names have one length.
+/// Maximum number of keys. Their numbers have twelve digits, so that all names have the same length.
 pub const KEYS_MAX: u64 = 1_000_000_000_000;
-/// Commands drawn at most until one is for the node in question: a node with 1 % of the keys is missed by all of them with
-/// probability 10^-9 or so.
+/// Maximum number of commands drawn to find one for a given node. For a node with 1 % of the keys, all of them miss
+/// with a probability of about 10^-9.
 const DRAWS_MAX: u32 = 2_000;
-/// Sum of the weights of a mix at most.
+/// Maximum sum of the weights in a mix.
 const WEIGHTS_MAX: u64 = 1_000_000;
-/// Elements of a collection, unless a mix says otherwise: as many as a record of YCSB has fields.
+/// Default number of elements in a collection: the number of fields in a YCSB record.
 pub const ELEMENTS: u32 = 10;
 
 /// A command of a mix.
@@ -31,9 +31,9 @@ pub enum Verb {
     Get,
     /// `SET key:N value`
     Set,
-    /// `INCR counter:N` (its own keys: the values of `key:N` are no numbers)
+    /// `INCR counter:N`. It has its own keys, because the values of `key:N` are not numbers.
     Incr,
-    /// `APPEND append:N value` (its own keys: they grow)
+    /// `APPEND append:N value`. It has its own keys, because they keep growing.
     Append,
     /// `MGET key:N ...`
     Mget,
@@ -47,7 +47,7 @@ pub enum Verb {
     Hget,
     /// `HGETALL hash:N`
     Hgetall,
-    /// `SADD set:N M` (M begins with its number, and is as long as a value)
+    /// `SADD set:N M`. The member M starts with its number, and is as long as a value.
     Sadd,
     /// `SREM set:N M`
     Srem,
@@ -57,7 +57,7 @@ pub enum Verb {
     Smembers,
     /// `LPUSH list:N M`
     Lpush,
-    /// `LPOP list:N` (finds what `fill` or LPUSH left there)
+    /// `LPOP list:N`. It pops what `fill` or LPUSH has added.
     Lpop,
     /// `LRANGE list:N 0 99`
     Lrange,
@@ -97,12 +97,12 @@ pub struct Mix {
 }
 
 impl Mix {
-    /// Nothing but `verb`.
+    /// Creates a mix that contains only `verb`.
     pub fn only(verb: Verb) -> Self {
         Self { weights: vec![(verb, 1)], elements: ELEMENTS }
     }
 
-    /// The same commands on collections with so many different elements: `1..=ELEMENTS_MAX`.
+    /// Sets the number of distinct elements per collection, clamped to `1..=ELEMENTS_MAX`.
     #[must_use]
     pub fn with_elements(self, elements: u32) -> Self {
         Self { elements: elements.clamp(1, ELEMENTS_MAX), ..self }
@@ -146,17 +146,17 @@ impl fmt::Display for Mix {
 /// What a client sends.
 #[derive(Debug, Clone)]
 pub struct Workload {
-    /// Which commands.
+    /// The commands to send.
     pub commands: Commands,
-    /// How keys are chosen; `None`: as `commands` would have it.
+    /// How keys are chosen. `None` selects the default for `commands`.
     pub distribution: Option<Distribution>,
     /// Number of keys, `1..=KEYS_MAX`.
     pub keys: u64,
-    /// Length of values (YCSB: of a field).
+    /// Length of values in bytes; for YCSB, of each field.
     pub value_bytes: usize,
     /// Keys in one MGET or MSET.
     pub multi_keys: usize,
-    /// Equal seeds give equal streams of commands.
+    /// The random seed. The same seed gives the same commands.
     pub seed: u64,
 }
 
@@ -170,7 +170,7 @@ pub enum Commands {
 }
 
 impl Commands {
-    /// Whether one key's node is all that an operation needs, whatever its key.
+    /// Whether the workload can run directly against cluster nodes: each operation must involve only one node.
     pub fn suits_a_cluster(&self) -> bool {
         match self {
             Self::Mix(mix) => !mix.weights.iter().any(|(verb, _)| matches!(verb, Verb::Mget | Verb::Mset)),
@@ -199,27 +199,27 @@ impl Workload {
     }
 }
 
-/// An operation whose first commands were written.
+/// Describes the replies to expect for an operation whose first commands have been encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Op {
-    /// Replies before the last one.
+    /// Number of replies before the last one.
     pub(super) more: u32,
-    /// What the last one means.
+    /// What to do when the last reply arrives.
     pub(super) last: Step,
 }
 
 /// What a reply means for its operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// It is done.
+    /// The operation is complete.
     Last,
-    /// The next reply belongs to it too.
+    /// The next reply belongs to the same operation.
     More,
-    /// It is done, and a record of this number exists.
+    /// The operation is complete, and has inserted the record with this number.
     Inserted(u64),
-    /// The record is known; now it is written ([`Generator::update`]).
+    /// The record with this number has been read, and must now be written ([`Generator::update`]).
     Update(u64),
-    /// The keys are known; now their records are read ([`Generator::read_all`]).
+    /// The reply lists the keys of a scan, whose records must now be read ([`Generator::read_all`]).
     ReadAll,
 }
 
@@ -227,7 +227,7 @@ impl Op {
     pub(super) const ONE_COMMAND: Self = Self { more: 0, last: Step::Last };
 }
 
-/// Writes the commands of one client.
+/// Generates the commands of one client.
 #[derive(Debug)]
 pub(super) struct Generator {
     rng: Rng,
@@ -239,7 +239,7 @@ pub(super) struct Generator {
 #[derive(Debug)]
 enum Source {
     Mix {
-        /// Each with the weights of itself and all before it.
+        /// Each template with its cumulative weight.
         templates: Vec<(u64, Template)>,
         weights: u64,
     },
@@ -280,8 +280,7 @@ impl Generator {
         }
     }
 
-    /// Appends the next operation whose key's slot is one of the client's; `None` when none was found in many draws.
-    /// For operations with one key.
+    /// Appends the next single-key operation whose slot satisfies `is_own`. Returns `None` if many draws found none.
     pub(super) fn next_in(&mut self, out: &mut Vec<u8>, is_own: impl Fn(Slot) -> bool) -> Option<Op> {
         let start = out.len();
         for _ in 0..DRAWS_MAX {
@@ -294,7 +293,7 @@ impl Generator {
         None
     }
 
-    /// Appends what writes key number `key` for the first time. For mixes of one command.
+    /// Appends the commands that create key number `key`. Of a mix, only the first command is used.
     pub(super) fn at(&self, key: u64, out: &mut Vec<u8>) -> Op {
         match &self.source {
             Source::Mix { templates, .. } => {
@@ -322,13 +321,13 @@ impl Generator {
         }
     }
 
-    /// An insert is over, well or not.
+    /// Marks an insert as finished, whether or not it succeeded.
     pub(super) fn settle(&self, number: u64) {
         self.records.settle(number);
     }
 }
 
-/// The key of the one command in `command`, whose first key is its first argument.
+/// Extracts the first argument, which is the key, from an encoded command.
 pub(super) fn first_key(command: &[u8]) -> &[u8] {
     let key = command.split(|&byte| byte == b'\n').nth(4).unwrap_or_default();
     key.strip_suffix(b"\r").unwrap_or(key)
@@ -364,7 +363,7 @@ fn template(verb: Verb, workload: &Workload, elements: u32) -> Template {
     }
 }
 
-/// A value: hexadecimal noise, neither all equal (a server may compress that) nor binary.
+/// Generates a value of random hexadecimal digits. A server might compress a value of identical bytes.
 pub(super) fn noise(workload: &Workload, len: usize) -> Vec<u8> {
     let mut rng = Rng::new(workload.seed, u64::MAX);
     (0..len).map(|_| b"0123456789abcdef"[rng.index(16)]).collect()
@@ -450,7 +449,7 @@ mod tests {
         );
     }
 
-    /// The words of the one command in `out`.
+    /// Splits the single command in `out` into its name and arguments.
     fn words(out: &[u8]) -> Vec<&str> {
         assert_eq!(ringfort_resp::reply::frame_len(out), Ok(Some(out.len())));
         std::str::from_utf8(out).expect("ASCII").split("\r\n").skip(2).step_by(2).collect()

@@ -1,13 +1,15 @@
-//! The core workloads of YCSB, as a Redis client can do them.
+//! The core workloads of YCSB, mapped to Redis commands.
 //!
-//! A to E are table 2 of Cooper, Silberstein, Tam, Ramakrishnan, Sears, "Benchmarking Cloud Serving Systems with YCSB"
-//! (SoCC 2010); F came later, with the YCSB distribution. A record has ten fields; a read reads all of them, an update writes
-//! one of them, a scan reads 1 to 100 records that follow each other, all lengths alike. Differences:
+//! Workloads A to E are table 2 of Cooper, Silberstein, Tam, Ramakrishnan, Sears, "Benchmarking Cloud Serving Systems
+//! with YCSB" (SoCC 2010); F was added later, in the YCSB distribution. A record has ten fields. A read returns all of
+//! them, an update writes one, and a scan reads 1 to 100 consecutive records, with all lengths equally likely.
 //!
-//! - A record's key is `user:` and its number, so scans follow the numbers (YCSB's numbers are hashed by default). Which
-//!   record is popular is scattered all the same, but for D: [`Distribution::Scrambled`], [`Distribution::Latest`].
-//! - Only E keeps the index that scans need (YCSB's Redis binding writes it in every workload).
-//! - The popularity of records does not follow the inserts of the run, but for D.
+//! Differences from YCSB:
+//!
+//! - A record's key is `user:` plus its number, so scans follow the numbers, whereas YCSB hashes them by default.
+//!   Popular records are still scattered ([`Distribution::Scrambled`]), except in D ([`Distribution::Latest`]).
+//! - Only E maintains the index that scans need. YCSB's Redis binding writes it in every workload.
+//! - Only in D does the popularity of records follow the inserts of the run.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,25 +22,25 @@ use super::workload::{Op, Step, Workload, noise};
 use crate::encode;
 use crate::rng::Rng;
 
-/// Fields of a record.
+/// Number of fields in a record.
 const FIELDS: usize = 10;
-/// Records of the longest scan.
+/// Maximum number of records in a scan.
 const SCAN_RECORDS_MAX: u64 = 100;
-/// Names of records, before the digits.
+/// Key prefix of records.
 const PREFIX: &str = "user:";
-/// The sorted set of all records by number, as in YCSB's Redis binding but for the scores.
+/// Key of the sorted set that indexes all records. Unlike in YCSB's Redis binding, the score is the record's number.
 const INDEX: &[u8] = b"ycsb:index";
 
-/// A workload, and how its records are kept.
+/// A YCSB workload, and how its records are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ycsb {
-    /// Which.
+    /// The workload.
     pub letter: Letter,
-    /// How records are kept.
+    /// How records are stored.
     pub form: Form,
 }
 
-/// A workload.
+/// One of YCSB's core workloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Letter {
     /// Update heavy: read 50 %, update 50 %.
@@ -55,13 +57,13 @@ pub enum Letter {
     F,
 }
 
-/// How records are kept.
+/// How a YCSB record is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Form {
-    /// A string of all fields; an update is SETRANGE, a scan one MGET, whose keys the client knows.
+    /// One string with all fields. An update is a SETRANGE, and a scan is one MGET of consecutive keys.
     #[default]
     String,
-    /// A hash, and for E a sorted set of all keys, which a scan reads first: YCSB's Redis binding.
+    /// A hash, as in YCSB's Redis binding. Workload E also has a sorted set of all keys, which a scan reads first.
     Hash,
 }
 
@@ -117,7 +119,7 @@ enum Kind {
 }
 
 impl Letter {
-    /// The commoner operation, its percentage, and the other one.
+    /// Returns the workload's main operation, its percentage, and the other operation.
     fn operations(self) -> (Kind, u64, Kind) {
         match self {
             Self::A => (Kind::Read, 50, Kind::Update),
@@ -141,12 +143,12 @@ impl Letter {
     }
 }
 
-/// Writes the commands of a workload.
+/// Generates the commands of a YCSB workload.
 #[derive(Debug)]
 pub(super) struct Source {
     ycsb: Ycsb,
     read: Template,
-    /// For each field.
+    /// One template for each field.
     updates: Vec<Template>,
     insert: Template,
 }
@@ -210,7 +212,7 @@ impl Source {
         Op::ONE_COMMAND
     }
 
-    /// Appends what inserts a record.
+    /// Appends the commands that insert a record.
     pub(super) fn insert(&self, number: u64, out: &mut Vec<u8>) -> Op {
         self.insert.write(out, || number);
         if self.ycsb != (Ycsb { letter: Letter::E, form: Form::Hash }) {
@@ -220,7 +222,7 @@ impl Source {
         Op { more: 1, last: Step::Last }
     }
 
-    /// Appends what writes one field.
+    /// Appends the command that updates one random field of a record.
     pub(super) fn update(&self, rng: &mut Rng, number: u64, out: &mut Vec<u8>) {
         self.updates[rng.index(FIELDS)].write(out, || number);
     }
@@ -288,7 +290,7 @@ mod tests {
         Generator::new(&workload(Ycsb { letter, form }), 0, 1, &Arc::new(Records::new(KEYS)))
     }
 
-    /// The name of the first command of each of 10,000 operations, and how often it came, in percent.
+    /// Generates 10,000 operations, and returns the percentage that starts with each command name.
     fn shares(letter: Letter, form: Form) -> BTreeMap<String, u32> {
         let mut generator = generator(letter, form);
         let mut shares = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! The cluster as the nemesis sees it: which processes there are, and how they do.
+//! The nemesis's view of the cluster: discovers its processes, checks their health, and compares their replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,19 +12,19 @@ use super::schedule::End;
 use crate::conn::Conn;
 use crate::encode;
 
-/// Longest that one process is asked for.
+/// Timeout of one request to a node or proxy.
 const ASK_MAX: Duration = Duration::from_secs(2);
-/// The name of a node's process, as the system has it.
+/// The name of a Ringfort process in `/proc/PID/comm`.
 const PROGRAM: &str = "ringfort";
 
-/// The nodes of the map, and the proxy.
+/// The nodes in the cluster map, and the proxy under test.
 #[derive(Debug)]
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
-    /// The client address of the proxy, if the target is one and no node.
+    /// The proxy's client address; `None` if the target is a node.
     pub(super) proxy: Option<String>,
     pub(super) partitions: u16,
-    /// By partition: the nodes that hold it.
+    /// The nodes that hold each partition, indexed by partition.
     placement: Vec<Placement>,
 }
 
@@ -33,11 +33,11 @@ struct Placement {
     replicas: Vec<String>,
 }
 
-/// A node of the map.
+/// A node in the cluster map.
 #[derive(Debug, Deserialize)]
 pub(super) struct Node {
     pub(super) id: String,
-    /// Its client port.
+    /// The address of the node's client port.
     pub(super) client: String,
 }
 
@@ -81,7 +81,7 @@ struct Digest {
 }
 
 impl Cluster {
-    /// Asks the target for the nodes, and sees that they are processes of this machine.
+    /// Fetches the cluster map from `target`, and verifies that all nodes are processes on this machine.
     pub(super) async fn find(target: &str) -> io::Result<Self> {
         let map: MapReply = json(target, &["RINGFORT", "MAP"]).await?;
         let own = process_id(target).await?;
@@ -97,7 +97,7 @@ impl Cluster {
         })
     }
 
-    /// A partition and a node that holds it; both numbers count modulo what there is.
+    /// Picks a partition and one of the nodes that hold it. Both arguments are taken modulo the available choices.
     pub(super) fn replica(&self, partition: u16, replica: usize) -> Option<(u16, &Node)> {
         let partition = partition.checked_rem(self.partitions)?;
         let replicas = &self.placement.get(usize::from(partition))?.replicas;
@@ -105,7 +105,7 @@ impl Cluster {
         Some((partition, self.nodes.iter().find(|node| node.id == *id)?))
     }
 
-    /// The address to which an end's commands go.
+    /// The client address of an endpoint, to which fault commands are sent.
     pub(super) fn address(&self, end: End) -> Option<&str> {
         match end {
             End::Node(n) => self.nodes.get(n).map(|node| node.client.as_str()),
@@ -113,7 +113,7 @@ impl Cluster {
         }
     }
 
-    /// The name under which an end is cut off.
+    /// The name by which `RINGFORT FAULT CUT` refers to an endpoint.
     pub(super) fn name(&self, end: End) -> &str {
         match end {
             End::Node(n) => self.nodes.get(n).map_or("", |node| &node.id),
@@ -121,8 +121,11 @@ impl Cluster {
         }
     }
 
-    /// Whether every node serves, every group has a leader and every replica holds what its leader holds; else why not.
-    /// `seen` collects the replicas that do over several looks: a leader hears of its followers at intervals only.
+    /// Checks that every node is up, every group has a leader, and every replica is in sync. The error says what is
+    /// not.
+    ///
+    /// `seen` accumulates the replicas found in sync over several calls, because a leader receives its followers'
+    /// progress only at intervals.
     pub(super) async fn is_whole(&self, seen: &mut BTreeSet<(Option<u16>, String)>) -> Result<(), String> {
         let look = self.look(seen).await;
         match look {
@@ -135,7 +138,8 @@ impl Cluster {
         }
     }
 
-    /// Returns which replica has not been seen in sync.
+    /// Polls every node once. Returns a description of a replica that has not been seen in sync yet, if there is one.
+    /// `Err` means that a node is down or the number of leaders is wrong.
     async fn look(&self, seen: &mut BTreeSet<(Option<u16>, String)>) -> Result<Option<String>, String> {
         let mut leaders = 0;
         let mut missing = None;
@@ -163,6 +167,7 @@ impl Cluster {
                 }
             }
         }
+        // The meta group has a leader too.
         let wanted = usize::from(self.partitions) + 1;
         if leaders == wanted {
             Ok(missing)
@@ -171,8 +176,8 @@ impl Cluster {
         }
     }
 
-    /// Compares all replicas; returns the partitions whose digests differ at one index. The error says why they cannot be
-    /// compared yet: some have not applied what others have.
+    /// Compares the digests of all replicas, and describes the partitions whose digests differ at the same log index.
+    /// `Err` says why they cannot be compared yet, for example because some replicas are behind.
     pub(super) async fn compare_digests(&self) -> Result<Vec<String>, String> {
         let mut seen: BTreeMap<Option<u16>, (u64, String, String)> = BTreeMap::new();
         let mut differ = Vec::new();
@@ -210,7 +215,7 @@ fn group_name(partition: Option<u16>) -> String {
     partition.map_or_else(|| "the meta group".to_owned(), |partition| format!("partition {partition}"))
 }
 
-/// The process that serves a client port, which must be one of Ringfort on this machine.
+/// Returns the ID of the process at `address`. Fails unless that ID belongs to a Ringfort process on this machine.
 pub(super) async fn process_id(address: &str) -> io::Result<i32> {
     let text = match ask(address, &["INFO", "server"]).await? {
         Value::Bulk(text) => String::from_utf8_lossy(&text).into_owned(),
@@ -218,6 +223,7 @@ pub(super) async fn process_id(address: &str) -> io::Result<i32> {
     };
     let id = text.lines().find_map(|line| line.strip_prefix("process_id:")?.trim().parse().ok());
     let id: i32 = id.ok_or_else(|| io::Error::other(format!("{address} does not tell its process")))?;
+    // The ID will be sent signals. If the server is remote, it may belong to an unrelated local process.
     let name = std::fs::read_to_string(format!("/proc/{id}/comm")).unwrap_or_default();
     if name.trim_end() == PROGRAM {
         Ok(id)
@@ -226,7 +232,7 @@ pub(super) async fn process_id(address: &str) -> io::Result<i32> {
     }
 }
 
-/// Sends a command; an error reply is an error.
+/// Sends one command on a new connection. An error reply is returned as `Err`.
 pub(super) async fn ask(address: &str, words: &[&str]) -> io::Result<Value> {
     let deadline = Instant::now() + ASK_MAX;
     let mut conn = Conn::connect(address, ASK_MAX).await?;

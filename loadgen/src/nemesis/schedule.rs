@@ -1,4 +1,4 @@
-//! Which fault comes next: pure, the same for the same seed and number of nodes.
+//! Generates the sequence of faults. It does no I/O, and depends only on the seed, the options and the nodes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,9 +8,9 @@ use serde::Serialize;
 
 use crate::rng::Rng;
 
-/// Shortest pause, cut or full disk.
+/// Minimum duration of a pause, a network cut or a disk fault.
 const LENGTH_MIN: Duration = Duration::from_millis(500);
-/// Partitions whose leaderships one `transfer` moves.
+/// Number of leaderships that one `transfer` fault moves.
 const TRANSFERS: usize = 8;
 
 /// A kind of fault.
@@ -23,15 +23,15 @@ pub enum Kind {
     KillAll,
     /// SIGSTOP for one node, SIGCONT some seconds later.
     Pause,
-    /// The same for all nodes.
+    /// SIGSTOP for all nodes at once, SIGCONT some seconds later.
     PauseAll,
-    /// Cut links: between nodes, or between the proxy and a node.
+    /// A network partition between nodes, or between the proxy and a node.
     Partition,
-    /// One node's disk takes nothing for some seconds.
+    /// One node's disk is full for some seconds.
     DiskFull,
-    /// The same for all nodes.
+    /// The disks of all nodes are full for some seconds.
     DiskFullAll,
-    /// One node's disk takes seconds for each sync, for some seconds.
+    /// Each fsync on one node takes seconds, for some seconds.
     DiskSlow,
     /// SIGTERM for one node: a planned stop.
     Stop,
@@ -40,7 +40,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them.
+    /// Every kind of fault.
     pub const ALL: [Self; 10] = [
         Self::Kill,
         Self::KillAll,
@@ -54,7 +54,7 @@ impl Kind {
         Self::Transfer,
     ];
 
-    /// Its name.
+    /// The kind's name on the command line and in reports.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -94,37 +94,37 @@ impl FromStr for Kind {
     }
 }
 
-/// An end of a link.
+/// One end of a network link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum End {
-    /// A node, by its place in the map.
+    /// A node, by its index in the cluster map.
     Node(usize),
-    /// The proxy that is checked.
+    /// The proxy under test.
     Proxy,
 }
 
-/// What is done.
+/// The concrete action of a fault. Nodes are given by their index in the cluster map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
     Kill(Vec<usize>),
     Pause(Vec<usize>),
-    /// Nothing that the second sends arrives at the first.
+    /// One-way cuts: in each pair, the first endpoint receives nothing from the second.
     Cut(Vec<(End, End)>),
     DiskFull(Vec<usize>),
     DiskSlow(usize),
     Stop(usize),
-    /// Partition and which of its replicas, each modulo their number.
+    /// Pairs of a partition and the replica that is to lead it, each modulo the available choices.
     Transfer(Vec<(u16, usize)>),
 }
 
-/// A fault.
+/// One scheduled fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Fault {
     pub(super) kind: Kind,
-    /// For people.
+    /// A description for the log and the report.
     pub(super) text: String,
     pub(super) action: Action,
-    /// How long it lasts, if it does not end by itself.
+    /// Time until the nemesis heals the fault. Zero for kills, stops and transfers.
     pub(super) length: Duration,
 }
 
@@ -139,7 +139,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// The series of a seed for nodes of these names; faults end well before the next one is due.
+    /// Creates the schedule for the nodes called `names`. Each fault ends well before the next one is due.
     pub(super) fn new(
         seed: u64,
         kinds: &[Kind],
@@ -182,7 +182,8 @@ impl Schedule {
         (Action::Transfer(moves.collect()), format!("transfer {TRANSFERS} leaderships"))
     }
 
-    /// One node from all, one direction only, a bridge, or the proxy and a node.
+    /// Picks a random network partition around `node`: full isolation, a one-way cut, a bridge (two nodes cannot reach
+    /// each other), or a cut from the proxy.
     fn partition(&mut self, node: usize) -> (Action, String) {
         let name = &self.names[node];
         let (me, others) = (End::Node(node), (0..self.names.len()).filter(|n| *n != node).map(End::Node));
@@ -250,7 +251,7 @@ mod tests {
                     assert_eq!(nodes.len(), 1)
                 }
                 Action::Cut(cuts) => {
-                    // Without some one node no cut is left between nodes.
+                    // All cuts between nodes must involve the same node, so that the others stay connected.
                     let is_between = |end: End, spared| end != End::Proxy && end != End::Node(spared);
                     let spares =
                         |n| cuts.iter().all(|&(at, from)| !is_between(at, n) || !is_between(from, n));
@@ -260,7 +261,7 @@ mod tests {
                 Action::Transfer(_) => panic!("nobody asked for a transfer"),
             }
         }
-        // Every shape of every node: 5 simple ones, 3 + 3 + 3 + 3 + 3 + 6 of partitions.
+        // Each node has 5 simple faults and 5 shapes of partition, and there are 6 ordered pairs for bridges.
         assert_eq!(texts.len(), 3 * 5 + 3 * 5 + 6, "{texts:?}");
     }
 

@@ -1,37 +1,37 @@
-//! Line charts as SVG: axes, lines, shaded bands. Colours are the page's, by class.
+//! Renders line charts as SVG, with axes, lines and shaded bands. Colours come from the page's CSS classes.
 
 use std::fmt::Write as _;
 
-/// Room for the labels around the plot.
+/// Left margin of the plot. The four margins leave room for the labels.
 const LEFT: f64 = 64.0;
 const RIGHT: f64 = 14.0;
 const TOP: f64 = 10.0;
 const BOTTOM: f64 = 42.0;
-/// Room that a label of the horizontal axis takes.
+/// Width reserved for one label on the horizontal axis.
 const LABEL: f64 = 64.0;
-/// Width of a character, about.
+/// Approximate width of a character.
 const CHARACTER: f64 = 7.0;
 
-/// A chart.
+/// A line chart.
 #[derive(Debug)]
 pub(super) struct Chart {
-    /// What it shows, for those who do not see it.
+    /// A description for screen readers.
     pub(super) label: String,
     pub(super) x: Axis,
     pub(super) y: Axis,
     pub(super) lines: Vec<Line>,
     /// Ranges of x that are shaded.
     pub(super) bands: Vec<(f64, f64)>,
-    /// Places on x with a thin line: where a round ends.
+    /// Positions on the x axis that get a thin vertical line, to show where a round ends.
     pub(super) marks: Vec<f64>,
 }
 
-/// A line, with gaps.
+/// A line in a chart, which may have gaps.
 #[derive(Debug)]
 pub(super) struct Line {
-    /// Classes, of the page's style.
+    /// The line's CSS classes.
     pub(super) class: String,
-    /// Parts of neighbouring points.
+    /// The line's connected segments, each a list of points.
     pub(super) parts: Vec<Vec<(f64, f64)>>,
 }
 
@@ -49,16 +49,16 @@ pub(super) struct Axis {
 pub(super) enum Unit {
     /// Seconds, linear.
     Seconds,
-    /// Operations a second, linear.
+    /// Operations per second, linear.
     Rate,
     /// Microseconds, logarithmic.
     Latency,
-    /// The part beyond a quantile, logarithmic, from 1 on the left to 0.1, 0.01, ...
+    /// The fraction of operations beyond a quantile, logarithmic: 1 on the left, then 0.1, 0.01, ...
     Beyond,
 }
 
 impl Axis {
-    /// Latencies from the shortest to the longest, rounded to 1, 2 or 5 of a decade.
+    /// Creates an axis that covers the given latencies. Its ends are rounded to 1, 2 or 5 times a power of ten.
     pub(super) fn latency(values_us: impl Iterator<Item = f64> + Clone) -> Self {
         let above_0 = values_us.filter(|us| *us > 0.0);
         let min = above_0.clone().fold(f64::INFINITY, f64::min);
@@ -69,14 +69,14 @@ impl Axis {
         Self { unit: Unit::Latency, min, max, title: "" }
     }
 
-    /// Rates from 0.
+    /// Creates an axis from 0 that covers the given rates.
     pub(super) fn rate(values: impl Iterator<Item = f64>) -> Self {
         let max = values.fold(1.0, f64::max);
         let max = (max / step(max, 5)).ceil() * step(max, 5);
         Self { unit: Unit::Rate, min: 0.0, max, title: "" }
     }
 
-    /// The part of the axis, 0 to 1, where `value` is.
+    /// The position of `value` on the axis, from 0 to 1.
     fn place(&self, value: f64) -> f64 {
         let of = |scale: fn(f64) -> f64| {
             let (min, max) = (scale(self.min), scale(self.max));
@@ -88,7 +88,7 @@ impl Axis {
         }
     }
 
-    /// At most about `count` values with labels.
+    /// Returns the ticks and their labels, at most about `count` of them.
     fn ticks(&self, count: usize) -> Vec<(f64, String)> {
         let ticks = match self.unit {
             Unit::Seconds | Unit::Rate => {
@@ -115,7 +115,7 @@ impl Axis {
 }
 
 impl Unit {
-    /// A value as people write it.
+    /// Formats a value with its unit.
     pub(super) fn label(self, value: f64) -> String {
         match self {
             Self::Seconds => format!("{} s", short(value)),
@@ -130,13 +130,13 @@ impl Unit {
     }
 }
 
-/// Six digits at most behind the point, and no zeros at the end.
+/// Formats a number with up to six decimals and no trailing zeros.
 fn short(value: f64) -> String {
     let text = format!("{value:.6}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// 1, 2 and 5 of the decade below `near`, of its own and of those above.
+/// Yields 1, 2 and 5 times each power of ten, in ascending order from the decade below `near`.
 fn steps(near: f64) -> impl DoubleEndedIterator<Item = f64> {
     let decade = near.log10().floor() as i32;
     (decade - 1..decade + 12).flat_map(|decade| [1.0, 2.0, 5.0].map(|n| n * 10_f64.powi(decade)))
@@ -146,14 +146,14 @@ fn is_decade(value: &f64) -> bool {
     (value.log10() - value.log10().round()).abs() < 1e-9
 }
 
-/// A round distance that divides `range` into at most `count` parts.
+/// Returns a round step that divides `range` into at most `count` parts.
 fn step(range: f64, count: usize) -> f64 {
     let least = (range / count.max(1) as f64).max(1e-6);
     steps(least).find(|step| *step >= least * 0.999_999).unwrap_or(least)
 }
 
 impl Chart {
-    /// Draws it in `width` by `height` units, which the page shows as pixels where there is room.
+    /// Renders the chart at `width` by `height` units. A unit is a pixel if the page is wide enough.
     pub(super) fn svg(&self, class: &str, width: f64, height: f64) -> String {
         let plot_width = width - LEFT - RIGHT;
         let plot_height = height - TOP - BOTTOM;
@@ -182,7 +182,7 @@ impl Chart {
                 y + 4.0
             );
         }
-        // Percentiles come as they are, however narrow: what would run into the label before, or over the edge, has none.
+        // Percentile ticks are fixed however narrow the chart is, so omit labels that would overlap or cross the edge.
         let mut free = f64::NEG_INFINITY;
         for (value, label) in self.x.ticks((plot_width / LABEL) as usize) {
             let (x, half) = (x(value), CHARACTER * label.chars().count() as f64 / 2.0);
@@ -210,7 +210,7 @@ impl Chart {
                     let _ = write!(svg, "{}{:.1} {:.1}", if n == 0 { 'M' } else { 'L' }, x(*px), y(*py));
                 }
                 if part.len() == 1 {
-                    // A dot: a path of no length shows by its round ends.
+                    // Draw a single point as a path of length zero, which its round line caps make visible.
                     svg.push_str("h0");
                 }
             }
@@ -291,7 +291,7 @@ mod tests {
             marks: vec![5.0],
         };
         let svg = chart.svg("wide", LEFT + RIGHT + 100.0, TOP + BOTTOM + 100.0);
-        // Half of the logarithm is half of the height; what is beyond the axis stays on its edge.
+        // The geometric mean is at half the height, and a value beyond the axis is clamped to its edge.
         assert!(svg.contains(r#"<path class="line s0" d="M64.0 110.0L114.0 60.0M164.0 10.0h0"/>"#), "{svg}");
         assert!(svg.contains(r#"class="band" x="124.0" y="10" width="30.0" height="100""#), "{svg}");
         assert!(svg.contains(r#"aria-label="a &lt; b""#) && svg.ends_with("</svg>"), "{svg}");

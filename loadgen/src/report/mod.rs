@@ -1,4 +1,4 @@
-//! A report as one HTML file that needs nothing else: a table, latencies by percentile, throughput and latencies over time.
+//! Renders a self-contained HTML report: a table, latency by percentile, and throughput and latency over time.
 
 mod chart;
 
@@ -10,18 +10,18 @@ use crate::load::stats::{Latency, Point};
 use crate::load::timeline::Row;
 use chart::{Axis, Chart, Line, Unit};
 
-/// Points of a line over time at most; more rows are drawn together.
+/// Maximum number of points in a time series. Beyond it, adjacent rows are merged.
 const POINTS_MAX: usize = 600;
-/// Colours of the page.
+/// Number of series colours in the style sheet.
 const COLOURS: usize = 6;
-/// Sizes of charts: the whole width, half of it, and that of a phone.
+/// Width and height of a full-width chart. `HALF` is for two side by side, and `NARROW` for a phone.
 const WIDE: (f64, f64) = (960.0, 300.0);
 const HALF: (f64, f64) = (470.0, 280.0);
 const NARROW: (f64, f64) = (360.0, 260.0);
-/// Where the percentiles' axis begins to make sense.
+/// The percentile axis extends at least to this fraction, which is the 90th percentile.
 const BEYOND_MAX: f64 = 0.1;
 
-/// The report of one run, `title` being what was sent.
+/// Renders the report of one run. `title` describes the workload.
 pub fn of_run(title: &str, target: &str, summary: &Summary) -> String {
     let series = Series {
         name: target,
@@ -35,7 +35,7 @@ pub fn of_run(title: &str, target: &str, summary: &Summary) -> String {
     page("Load", title, &[series], None)
 }
 
-/// The report of a comparison, `title` being what was sent.
+/// Renders the report of a comparison. `title` describes the workload.
 pub fn of_comparison(title: &str, comparison: &Comparison) -> String {
     let series: Vec<_> = comparison
         .targets
@@ -53,21 +53,21 @@ pub fn of_comparison(title: &str, comparison: &Comparison) -> String {
     page("Comparison", title, &series, Some(comparison))
 }
 
-/// One target.
+/// The data of one target.
 #[derive(Debug)]
 struct Series<'a> {
     name: &'a str,
     address: &'a str,
     latency: &'a Latency,
     curve: &'a [Point],
-    /// Of a comparison.
+    /// Medians and ranges over the rounds; `None` outside a comparison.
     figures: Option<&'a Figures<Spread>>,
     errors: u64,
     runs: Vec<&'a Summary>,
 }
 
 impl Series<'_> {
-    /// The rows of all rounds, one after the other on one clock that stands still between them.
+    /// Concatenates the rows of all rounds on one time axis, without the pauses between rounds.
     fn rows(&self) -> Vec<Row> {
         let mut before = 0.0;
         let mut rows = Vec::new();
@@ -78,7 +78,7 @@ impl Series<'_> {
         rows.chunks(rows.len().div_ceil(POINTS_MAX).max(1)).map(joined).collect()
     }
 
-    /// Where rounds end, but for the last.
+    /// The times at which one round ends and the next starts.
     fn ends(&self) -> Vec<f64> {
         let mut at = 0.0;
         let lengths = self.runs.iter().map(|run| run.timeline.last().map_or(0.0, |row| row.at_s));
@@ -93,7 +93,7 @@ impl Series<'_> {
     }
 }
 
-/// Several rows as one: of the latencies the longest.
+/// Merges consecutive rows into one. Counts are summed, and each latency is the maximum.
 fn joined(rows: &[Row]) -> Row {
     let mut joined = rows.last().copied().unwrap_or_default();
     for row in rows.iter().rev().skip(1) {
@@ -187,13 +187,13 @@ fn ratios_table(comparison: &Comparison) -> String {
     html
 }
 
-/// A median with its bounds below, if it is known.
+/// Renders a table cell with a median above its range, or a dash for `None`.
 fn spread_cell(spread: Option<Spread>, digits: usize) -> String {
     let Some(Spread { median, min, max }) = spread else { return "<td>-</td>".to_owned() };
     format!("<td>{median:.digits$}<small>{min:.digits$} – {max:.digits$}</small></td>")
 }
 
-/// Names and colours of the targets; of one alone nothing.
+/// Renders the legend of target names and colours. Empty if there is only one target.
 fn legend(series: &[Series<'_>]) -> String {
     if series.len() < 2 {
         return String::new();
@@ -216,7 +216,7 @@ fn colour(n: usize) -> String {
     format!("s{}", n % COLOURS)
 }
 
-/// A chart in two widths, of which the page shows the one that fits.
+/// Renders a chart in two widths. The style sheet shows the one that fits.
 fn drawn(chart: &Chart, class: &str, (width, height): (f64, f64)) -> String {
     format!("{}\n{}\n", chart.svg(class, width, height), chart.svg("narrow", NARROW.0, NARROW.1))
 }
@@ -241,14 +241,14 @@ fn percentiles(series: &[Series<'_>]) -> Chart {
     }
 }
 
-/// Operations a second that succeeded.
+/// Successful operations per second in a row.
 fn rate(row: &Row) -> f64 {
     row.succeeded as f64 / row.seconds.max(1e-9)
 }
 
 fn throughput(series: &[Series<'_>], rows: &[Vec<Row>]) -> Chart {
     let lines = rows.iter().enumerate().map(|(n, rows)| {
-        // In the middle of its row.
+        // Plot each row at the middle of its interval.
         let points = rows.iter().map(|row| (row.at_s - row.seconds / 2.0, rate(row))).collect();
         Line { class: colour(n), parts: vec![points] }
     });
@@ -271,7 +271,7 @@ fn time<'a>(rows: impl Iterator<Item = &'a Row>) -> Axis {
     Axis { unit: Unit::Seconds, min: 0.0, max, title: "time" }
 }
 
-/// Where nothing succeeded, neighbours as one.
+/// Returns the time ranges in which nothing succeeded, merging adjacent rows.
 fn outages(rows: &[Row]) -> Vec<(f64, f64)> {
     let mut outages: Vec<(f64, f64)> = Vec::new();
     for row in rows.iter().filter(|row| row.is_outage()) {
@@ -284,7 +284,7 @@ fn outages(rows: &[Row]) -> Vec<(f64, f64)> {
     outages
 }
 
-/// Of each target a chart of its own, all with the same axes.
+/// Renders one chart of latency over time for each target, all with the same axes.
 fn latencies(series: &[Series<'_>], rows: &[Vec<Row>]) -> String {
     let has_outages = rows.iter().flatten().any(Row::is_outage);
     let mut html = "<ul class=\"legend\">".to_owned();
@@ -339,7 +339,7 @@ fn latencies(series: &[Series<'_>], rows: &[Vec<Row>]) -> String {
     html
 }
 
-/// A line of the latencies over time.
+/// One of the lines in a chart of latency over time.
 struct Kind {
     class: &'static str,
     name: &'static str,
@@ -352,7 +352,7 @@ const LATENCIES: [Kind; 3] = [
     Kind { class: "max", name: "longest", of: |row| row.max_us },
 ];
 
-/// The points of a line, without those rows that had no answer.
+/// Builds the segments of a line, with a gap at each row without replies.
 fn parts(rows: &[Row], of: fn(&Row) -> f64) -> Vec<Vec<(f64, f64)>> {
     let point = |row: &Row| (row.at_s - row.seconds / 2.0, of(row));
     let parts = rows.split(|row| row.operations == 0);
@@ -394,7 +394,7 @@ fn notes(series: &[Series<'_>], is_comparison: bool) -> String {
     html
 }
 
-/// Text for HTML.
+/// Escapes text for HTML.
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

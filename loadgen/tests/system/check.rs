@@ -1,4 +1,4 @@
-//! `check` against a server that is correct, or wrong in one way. Each wrong way must be flagged as what it is.
+//! Runs `check` against a mock server that is correct or has one bug. Each bug must be reported as the right violation.
 
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
@@ -22,7 +22,7 @@ fn check(fault: Fault) -> Report {
     let report = check::run(&options(serve(fault))).expect("the server runs");
     assert!(report.acknowledged > 1000, "{report}");
     assert!(report.reads > 500, "{report:?}");
-    // 20,000 a second for 2 s, and the last batches.
+    // The rate allows 20,000 operations a second for 2 s, plus the last batches.
     assert!(report.acknowledged + report.reads <= 40_100, "{report:?}");
     assert_eq!(report.keys_unread, 0);
     assert_eq!(report.is_clean(), report.violations.is_empty(), "{report:?}");
@@ -60,7 +60,7 @@ fn a_server_that_refuses_writes_is_clean_with_failed_operations() {
 #[test]
 fn lost_sets_are_flagged() {
     let report = check(Fault::LosesSet);
-    // A lost SET is seen as stale until the next one covers it.
+    // A lost SET shows up only as stale reads, once the next SET overwrites it.
     assert!(report.lost + report.stale > 0, "{report:?}");
     assert_eq!(report.duplicated, 0, "{report:?}");
 }
@@ -207,7 +207,7 @@ fn writes_that_were_refused_and_done_are_flagged() {
 
 #[test]
 fn an_outage_is_timed() {
-    // Answers nothing for a while in the middle of the run: the lock of its data is held.
+    // Hold the server's lock in the middle of the run, so that it stops answering.
     let data = Arc::new(Mutex::new(Data::default()));
     let address = serve_data(Arc::clone(&data), Fault::None);
     let outage = std::thread::spawn(move || {
@@ -217,7 +217,7 @@ fn an_outage_is_timed() {
             std::thread::yield_now();
         }
         let _held = data.lock().expect("no thread panicked");
-        // The length of the outage is what is measured, so this sleep is no wait for a condition.
+        // This sleep is the outage being measured, not a wait for a condition.
         std::thread::sleep(Duration::from_millis(700));
     });
     let report = check::run(&options(address)).expect("the server runs");

@@ -1,4 +1,4 @@
-//! The built binary.
+//! Tests the `ringfort-loadgen` binary: its output files and exit codes.
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -15,7 +15,7 @@ fn text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).expect("UTF-8")
 }
 
-/// A folder that goes away with the test.
+/// A temporary folder that is deleted on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -36,7 +36,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What is left is the system's to clean.
+        // Cleanup is best effort.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }

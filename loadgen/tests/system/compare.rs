@@ -1,4 +1,4 @@
-//! `compare`.
+//! Tests `compare` against mock servers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `check --deliveries` against a server that takes messages and delivers none.
+//! Runs `check --deliveries` against a mock server that accepts messages but never delivers them.
 
 use std::net::TcpListener;
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::server::{Answer, Data, Fault, array, bulk, talk};
 
-/// The exit code of a check, and all that it printed. The server knows no streams.
+/// Runs a check, and returns its exit code and output. The server does not support streams.
 fn check(flags: &str) -> (Option<i32>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let target = listener.local_addr().expect("its address");

@@ -1,4 +1,4 @@
-//! `fill` and `run`.
+//! Tests `fill` and `run` against mock servers.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -185,7 +185,7 @@ fn open_loop_keeps_its_schedule_and_counts_a_stall_in_full() {
             std::thread::yield_now();
         }
         let _held = data.lock().expect("no thread panicked");
-        // The length of the stall is what is measured, so this sleep is no wait for a condition.
+        // This sleep is the stall being measured, not a wait for a condition.
         std::thread::sleep(Duration::from_millis(400));
     });
     let options = Options { rate: Some(1_000.0), duration: Duration::from_secs(1), ..options(target) };
@@ -194,10 +194,10 @@ fn open_loop_keeps_its_schedule_and_counts_a_stall_in_full() {
     // Each of the two threads rounds its share up.
     assert!((1_000..=1_002).contains(&summary.operations), "{summary:?}");
     assert_eq!((summary.broken, summary.not_sent), (0, 0), "{summary:?}");
-    // 400 of the 1,000 requests were due within the stall and waited 200 ms on average; a closed loop of 7 clients would
-    // have seen 7 slow ones.
+    // 400 of the 1,000 requests were due during the stall, and waited 200 ms on average. A closed loop of 7 clients
+    // would have seen only 7 slow ones.
     assert!(summary.latency.p90_us > 200_000.0, "{summary:?}");
-    // And the timeline has them: rows without answers while more and more wait, then the latencies of all.
+    // The timeline shows the stall: rows without replies in which `waiting` grows, and then the long latencies.
     let stalled: Vec<_> = summary.timeline.iter().filter(|row| row.is_outage()).collect();
     assert!(stalled.is_sorted_by_key(|row| row.waiting), "{summary:?}");
     assert!(stalled.last().is_some_and(|row| row.waiting > 100), "{summary:?}");
@@ -216,7 +216,7 @@ fn bursts_of_an_open_loop_are_whole_and_keep_its_rate() {
         ..options(target)
     };
     let summary = load::run(&options).expect("the server runs");
-    // One is due every 50 ms, the first at once.
+    // A burst is due every 50 ms, starting at once.
     assert_eq!((summary.operations, summary.errors, summary.not_sent), (500, 0, 0), "{summary:?}");
     assert!(!data.lock().expect("no thread panicked").values.is_empty());
 }

@@ -1,4 +1,4 @@
-//! The load generator against a server within the test.
+//! Tests the load generator against mock servers that run inside the test process.
 
 mod check;
 mod cli;

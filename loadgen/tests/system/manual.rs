@@ -1,4 +1,4 @@
-//! Manual pages and completions.
+//! Tests the generated manual pages and shell completions.
 
 use std::process::{Command, Output};
 

@@ -1,4 +1,4 @@
-//! A minimal server that is correct, or wrong in one way.
+//! A minimal mock Redis server that is correct, or has one selectable bug.
 
 use ringfort_loadgen::linear::{self, Op};
 use ringfort_ring::slot::{SLOTS, slot_of};
@@ -7,15 +7,15 @@ use std::io::{BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-/// What the server does wrong, at every 100th write (reads: every 100th read).
+/// How the server misbehaves. Most faults affect only every 100th operation (see `ONE_OF` and `ORDERED_ONE_OF`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
     /// Acknowledges a SET without doing it.
     LosesSet,
-    /// Acknowledges an APPEND, and forgets it a little later.
+    /// Acknowledges an APPEND without doing it.
     LosesAppend,
-    /// Answers an INCR rightly, but keeps the former value.
+    /// Answers an INCR correctly, but keeps the old value.
     LosesIncr,
     /// Applies an APPEND twice and answers as if once.
     AppendsTwice,
@@ -37,46 +37,47 @@ pub(crate) enum Fault {
     LosesZadd,
     /// Applies a ZINCRBY twice.
     IncrementsScoreTwice,
-    /// Ranks members by their names.
+    /// Sorts a sorted set by name instead of by score.
     RanksByName,
-    /// Knows no collections: not wrong.
+    /// Does not support collections. This is not a bug.
     LacksElements,
-    /// Is at a feature level without lists and sorted sets: not wrong.
+    /// Is at a feature level without lists and sorted sets. This is not a bug.
     LacksOrdered,
-    /// Answers everything with NOAUTH: not wrong.
+    /// Answers every command with NOAUTH. This is not a bug.
     WantsPassword,
-    /// Does a compare-and-set whatever the key holds.
+    /// Lets every compare-and-set succeed, whatever the key holds.
     ComparesNothing,
-    /// Answers a read from before the key's last write.
+    /// Answers a read with the value from before the key's last write.
     StaleReads,
-    /// Refuses a write with an error that means "not done", and does it.
+    /// Executes a write, but replies with an error that means "not executed".
     DoesWhatItRefuses,
-    /// Cuts the connection after a write, done or not: not wrong.
+    /// Closes the connection instead of replying to a write, which it may have executed. This is not a bug.
     CutsConnections,
-    /// Refuses writes without doing them: not wrong.
+    /// Rejects writes without executing them. This is not a bug.
     Refuses,
 }
 
-/// Which write or read of a hundred is treated wrongly.
+/// A fault affects one operation in this many.
 const ONE_OF: u64 = 100;
-/// The same of lists and sorted sets, whose writes are a small part of all.
+/// A fault on lists or sorted sets affects one operation in this many, because their writes are a small share of all.
 const ORDERED_ONE_OF: u64 = 5;
 
 #[derive(Debug, Default)]
 pub(crate) struct Data {
     pub(crate) values: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// Hashes, and sets, whose members have no value; of each hash `values` has a byte for each HSET.
+    /// Hashes, and sets as hashes with empty values. Each HSET also appends a byte to the key in `values`, as a
+    /// counter.
     elements: BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>,
     lists: BTreeMap<Vec<u8>, VecDeque<Vec<u8>>>,
     /// Sorted sets.
     scores: BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, u64>>,
     /// Each key's value before its last write.
     before: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// Writes; with [`Fault::StaleReads`], and reads.
+    /// Number of writes so far. With [`Fault::StaleReads`], GETs count too.
     pub(crate) count: u64,
 }
 
-/// What a connection does after a command.
+/// The server's response to a command: a reply, or closing the connection.
 pub(crate) enum Answer {
     Reply(Vec<u8>),
     Cut,
@@ -87,7 +88,7 @@ pub(crate) fn serve(fault: Fault) -> String {
     serve_data(Arc::default(), fault)
 }
 
-/// Like [`serve`], with data that the test can look into.
+/// Starts a server like [`serve`], on data that the test can inspect.
 pub(crate) fn serve_data(data: Arc<Mutex<Data>>, fault: Fault) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
@@ -133,7 +134,7 @@ pub(crate) fn serve_follower(leader: &str) -> String {
     address
 }
 
-/// What node `own` answers when it is asked for the map, or for a key of the other node.
+/// Returns the reply of node `own` to `CLUSTER SLOTS`, or a `MOVED` for another node's key. `None` for its own keys.
 fn route(args: &[Vec<u8>], own: usize, addresses: &[String; 2]) -> Option<Answer> {
     if args[0] == b"CLUSTER" {
         let ranges = addresses.iter().zip([(0, SLOTS / 2 - 1), (SLOTS / 2, SLOTS - 1)]);
@@ -311,7 +312,7 @@ impl Data {
         Answer::Reply(format!(":{reply}\r\n").into_bytes())
     }
 
-    /// What YCSB and reads of whole hashes and sets need beyond single strings.
+    /// Executes the extra commands that YCSB needs, and reads of hashes and sets. Returns `None` for other commands.
     fn execute_on_records(&mut self, args: &[Vec<u8>]) -> Option<Vec<u8>> {
         let number = |arg: &[u8]| std::str::from_utf8(arg).ok()?.parse::<usize>().ok();
         Some(match args[0].as_slice() {
@@ -348,7 +349,7 @@ impl Data {
     fn get(&mut self, key: &Vec<u8>, fault: Fault) -> Vec<u8> {
         let value = if fault == Fault::StaleReads {
             self.count += 1;
-            // The reads at the end come without writes between them; they are answered rightly, so that nothing is lost.
+            // A stale final read is repeated, and the second read is correct, so nothing counts as lost.
             match self.before.get(key) {
                 Some(before) if self.count.is_multiple_of(ONE_OF) => before.as_ref(),
                 _ => self.values.get(key),
@@ -363,7 +364,7 @@ impl Data {
     }
 }
 
-/// Executes a write of a hash or set; returns its reply.
+/// Executes a write on a hash or set, and returns its integer reply.
 fn write(elements: &mut BTreeMap<Vec<u8>, Vec<u8>>, args: &[Vec<u8>]) -> i64 {
     let mut add =
         |name: &Vec<u8>, value: &[u8]| i64::from(elements.insert(name.clone(), value.to_vec()).is_none());

@@ -1,4 +1,4 @@
-//! `check --transactions` against a server whose transactions are correct, or wrong in one way.
+//! Runs `check --transactions` against a mock server whose transactions are correct or have one bug.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -10,26 +10,26 @@ use ringfort_loadgen::check::{self, Options, Report, Transactions};
 
 use crate::server::{Answer, Data, Fault, array, bulk, talk};
 
-/// Which EXEC has the flaw.
+/// The flaw affects one EXEC in this many.
 const ONE_OF: u64 = 3;
-/// A run ends when the server has seen so many EXECs, and so many over a changed key.
+/// A run ends once the server has seen this many EXECs, and `ENOUGH_CONFLICTS` of them had a changed watched key.
 const ENOUGH_EXECS: u64 = 300;
 const ENOUGH_CONFLICTS: u64 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flaw {
     None,
-    /// Cuts the connection at EXEC, done or not: not wrong.
+    /// Closes the connection instead of replying to EXEC, which it may have executed. This is not a bug.
     Cuts,
-    /// Answers nil after every WATCH: not wrong, and of no use.
+    /// Aborts every transaction that uses WATCH. This is no violation, but makes the run inconclusive.
     AlwaysConflicts,
     LacksMulti,
     IgnoresWatch,
-    /// Forgets the last command.
+    /// Skips the last command of a transaction.
     Tears,
     Loses,
     Repeats,
-    /// Answers nil after WATCH, and executes.
+    /// Executes a watched transaction, but replies nil as if it had aborted.
     DeniesWhatItDoes,
 }
 
@@ -38,7 +38,7 @@ type Numbers = BTreeMap<Vec<u8>, i64>;
 
 #[derive(Default)]
 struct Server {
-    /// The keys of banks.
+    /// The accounts and counters of the banks.
     numbers: Numbers,
     others: Data,
     execs: u64,

@@ -1,4 +1,4 @@
-//! Subscribers.
+//! The subscribers of the pub/sub workload.
 
 use std::io;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use super::link::Link;
 use super::round::{FOREIGN, Round, Topic, text};
 use crate::rng::Rng;
 
-/// A subscriber leaves after so many messages at most, so that subscriptions also begin amid faults.
+/// A subscriber disconnects after at most this many messages, so that subscriptions also start during faults.
 const MESSAGES_MAX: usize = 2000;
-/// How often a subscriber who hears nothing looks whether more is to come.
+/// How often an idle subscriber checks whether more messages can still arrive.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Subscribes on a fresh connection, and listens until that ends, or the topic does.
+/// Subscribes on a new connection, and records messages until the subscription or the topic ends.
 pub(super) async fn listen(round: &Round, topic: &Topic, link: &mut Link<'_>, rng: &mut Rng) {
     let line = match (round.way, rng.below(2)) {
         (Way::ShardChannels, _) => format!("SSUBSCRIBE {}", topic.name),
@@ -38,6 +38,7 @@ pub(super) async fn listen(round: &Round, topic: &Topic, link: &mut Link<'_>, rn
         }
         let Ok(message) = link.take(read) else { break };
         items.push(match message.elements() {
+            // The server ends a shard subscription by itself with this message.
             Some([kind, ..]) if text(kind) == Some("sunsubscribe") => break,
             Some([.., channel, payload]) if text(channel) == Some(&topic.name) => topic.item(payload),
             _ => FOREIGN,
@@ -47,7 +48,7 @@ pub(super) async fn listen(round: &Round, topic: &Topic, link: &mut Link<'_>, rn
     topic.ledger.borrow_mut().subscriptions.push(Subscription { span, items });
 }
 
-/// Whether the publisher goes on, or its last message may still arrive.
+/// Whether the publisher is still running, or its last message may still arrive.
 fn is_more_due(topic: &Topic, items: &[usize], so_far: Span) -> bool {
     let ledger = topic.ledger.borrow();
     let is_owed = |(item, sent): (usize, Span)| so_far.begun < sent.begun && !items.contains(&item);

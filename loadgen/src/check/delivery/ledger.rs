@@ -1,26 +1,27 @@
-//! What was sent to one topic and received from it, and the judgement on that. Pure: times come in as arguments.
+//! Records what was sent to one topic and received from it, and checks that history. It does no I/O and reads no clock.
 //!
-//! An item is known by its number. One that was acknowledged precedes all with higher numbers; one with an unknown outcome
-//! may arrive at any later time, or never.
+//! Items are identified by their sequence number. An acknowledged item must be delivered before all items with higher
+//! numbers. An item whose send has an unknown outcome may arrive at any later time, or never.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::check::history::{Tally, Time};
 
-/// First come, first served: nobody waits while so many items go by, since a topic has far fewer receivers.
+/// A blocked client that gets nothing while this many items are sent has been starved: clients are served first come,
+/// first served, and a topic has far fewer receivers than this.
 pub(super) const PASSED_MAX: usize = 64;
 
-/// Later than anything that a client did.
+/// The timestamp of the final reads: later than every client operation.
 const AT_LAST: Time = Time::MAX / 2;
 
-/// From a request to its end.
+/// The time from the invocation of a request to its completion.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Span {
     pub(super) begun: Time,
     pub(super) ended: Time,
 }
 
-/// How a write ended.
+/// The outcome of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     Done,
@@ -28,42 +29,43 @@ pub(super) enum Fate {
     Unknown,
 }
 
-/// What one connection received, from the confirmation to its end.
+/// The items that one connection received, from the confirmation of its subscription to its end.
 #[derive(Debug)]
 pub(super) struct Subscription {
     pub(super) span: Span,
     pub(super) items: Vec<usize>,
 }
 
-/// A wait that was given up without any reply.
+/// A blocking command that the client abandoned because no reply arrived in time.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Silence {
     pub(super) span: Span,
+    /// Whether the command had a timeout of its own, in which case the server owed a reply.
     pub(super) had_timeout: bool,
 }
 
 /// The history of a topic.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    /// Longest that a server may take to deliver, or to do what nobody waits for any more.
+    /// How long a server may take to deliver an item, or to execute a command whose client has given up.
     pub(super) patience: Time,
-    /// By number.
+    /// Outcome and time of each send, indexed by item number.
     pub(super) sent: Vec<(Fate, Span)>,
-    /// Items that were popped, moved, or read by a group as new.
+    /// Items that were popped, moved, or read by a consumer group as new entries.
     pub(super) taken: Vec<(usize, Span)>,
-    /// Pops with an unknown outcome: each may have taken one item for good.
+    /// Pops with an unknown outcome. Each may have removed one item permanently.
     pub(super) unknown_pops: Vec<Span>,
-    /// Pops that were abandoned: each may have taken one item and put it back.
+    /// Abandoned pops. Each may have removed one item and put it back.
     pub(super) abandoned_pops: Vec<Span>,
     pub(super) silences: Vec<Silence>,
     pub(super) subscriptions: Vec<Subscription>,
-    /// Pending entries that were delivered again.
+    /// Pending stream entries that XAUTOCLAIM delivered again.
     pub(super) claimed: Vec<(usize, Span)>,
-    /// XACKs, and when they ended.
+    /// The item, outcome and completion time of each XACK.
     pub(super) acks: Vec<(usize, Fate, Time)>,
 }
 
-/// What the last reads of a topic found.
+/// What the final reads of a topic returned.
 #[derive(Debug)]
 pub(super) enum Remains {
     Queue { left: Vec<usize> },
@@ -72,10 +74,11 @@ pub(super) enum Remains {
     Stream { entries: Vec<usize>, pending: Vec<usize> },
 }
 
-/// The judgement on a topic.
+/// The result of checking a topic.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
     pub(super) tally: Tally,
+    /// Items that were missing or late for a reason that the guarantees allow.
     pub(super) excused: usize,
     pub(super) complaints: Vec<String>,
 }
@@ -121,7 +124,8 @@ impl Ledger {
         verdict.tally.stale += self.complain(&late, "overtaken", verdict);
     }
 
-    /// Where a delivery removes nothing, no failure is an excuse. What was delivered must be among `passed`.
+    /// Checks a topic whose deliveries keep the item on the server (BLMOVE, streams), so that no failure excuses a
+    /// loss. `all` must contain every acknowledged item, and `passed` every delivered one.
     fn judge_kept(&self, all: &[usize], passed: &[usize], verdict: &mut Verdict) {
         let kept = self.first_sights(in_a_row(all, 0), verdict);
         let taken = self.first_sights(self.taken.iter().copied(), verdict);
@@ -137,6 +141,8 @@ impl Ledger {
         let seen = self.first_sights(in_a_row(items, 0), verdict);
         let last = seen.keys().next_back();
         let mut missed = self.missing(&seen);
+        // A subscriber is owed a message that was published after it subscribed, if it received a later one or stayed
+        // connected for the whole grace period.
         missed.retain(|item| {
             let (_, sent) = self.sent[*item];
             span.begun < sent.begun && (Some(item) < last || sent.ended + self.patience <= span.ended)
@@ -145,7 +151,8 @@ impl Ledger {
         verdict.tally.stale += self.complain(&self.overtaken(&seen), "overtaken", verdict);
     }
 
-    /// `pending` was read after the group had read the whole stream.
+    /// Checks that stream entries stay pending exactly until their XACK. `pending` must have been read after the group
+    /// consumed the whole stream.
     fn judge_acks(&self, entries: &[usize], pending: &[usize], verdict: &mut Verdict) {
         let mut dropped: BTreeSet<usize> = entries.iter().copied().collect();
         let mut acked = BTreeMap::new();
@@ -164,13 +171,14 @@ impl Ledger {
         verdict.tally.duplicated += self.complain(&again, "delivered after an XACK", verdict);
     }
 
+    /// Whether the server should have answered this blocking command: it had a timeout, or many items passed it by.
     fn was_owed_a_reply(&self, Silence { span, had_timeout }: &Silence) -> bool {
-        // The last items may have come at the end of an outage.
+        // Ignore the last items: they may have been sent at the very end of an outage.
         let has_passed = |sent: Span| span.begun < sent.begun && sent.ended + self.patience / 5 < span.ended;
         *had_timeout || self.acknowledged().filter(|&(_, sent)| has_passed(sent)).count() >= PASSED_MAX
     }
 
-    /// When each item was seen first. Counts what must not have been seen, or not again.
+    /// Returns when each item was first seen. Reports items that were never sent, were rejected, or appear twice.
     fn first_sights(&self, sights: impl Iterator<Item = (usize, Span)>, verdict: &mut Verdict) -> Sights {
         let mut first = Sights::new();
         let [mut foreign, mut refused, mut twice] = [const { BTreeSet::new() }; 3];
@@ -192,7 +200,7 @@ impl Ledger {
         self.acknowledged().map(|(item, _)| item).filter(|item| !seen.contains_key(item)).collect()
     }
 
-    /// Acknowledged items that were asked for only after a later one had arrived.
+    /// Returns the acknowledged items whose delivery was requested only after a later item had been delivered.
     fn overtaken(&self, seen: &Sights) -> BTreeSet<usize> {
         let (mut late, mut earliest) = (BTreeSet::new(), Time::MAX);
         for (&item, span) in seen.iter().rev() {
@@ -204,8 +212,8 @@ impl Ledger {
         late
     }
 
-    /// Takes one of `items` away for each of `pops` that can have met it: one that was sent in time, and not yet overtaken
-    /// for longer than any pop takes.
+    /// Removes from `items` one item for each of `pops` that could have taken it. That requires that the item was sent
+    /// in time for the pop, and that no later item was delivered more than the grace period before the pop.
     fn unexcused(
         &self,
         mut items: BTreeSet<usize>,
@@ -226,7 +234,7 @@ impl Ledger {
         items
     }
 
-    /// Puts a violation by `items` into words, if there are any, and returns their number.
+    /// Adds a description of the violation `what` if `items` is not empty, and returns the number of items.
     fn complain(&self, items: &BTreeSet<usize>, what: &str, verdict: &mut Verdict) -> u64 {
         if let Some(&first) = items.first() {
             let sent = self.sent.get(first).map(|(_, span)| span.begun as f64 / 1e9);
@@ -237,10 +245,10 @@ impl Ledger {
     }
 }
 
-/// By item.
+/// When each item was first seen, by item number.
 type Sights = BTreeMap<usize, Span>;
 
-/// As if `items` were seen one after the other.
+/// Gives `items` consecutive timestamps from `from`, as if they had been seen one after the other.
 fn in_a_row(items: &[usize], from: Time) -> impl Iterator<Item = (usize, Span)> {
     items.iter().zip(from..).map(|(&item, at)| (item, Span { begun: at, ended: at }))
 }

@@ -1,4 +1,4 @@
-//! A client's connection, which goes on to the next target when it breaks.
+//! A client connection that fails over to the next target when it breaks.
 
 use std::cell::RefCell;
 use std::io;
@@ -12,17 +12,17 @@ use crate::check::Shared;
 use crate::check::client::{CONNECT_MAX, Failure, classify};
 use crate::conn::Conn;
 
-/// Pause after a failure. These clients time no outage, so they need not hurry.
+/// Pause after a failure. These clients do not measure outages, so they need not retry quickly.
 const BACK_OFF: Duration = Duration::from_millis(50);
 
 /// Why a command has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Miss {
-    /// It was not sent, or answered as not done.
+    /// The command was not sent, or the server said that it was not executed.
     Refused,
-    /// Any other error, or a connection that broke.
+    /// The outcome is unknown: any other error reply, or a broken connection.
     Unknown,
-    /// Nothing came in time.
+    /// No reply arrived in time.
     Silence,
 }
 
@@ -30,7 +30,7 @@ pub(super) type Answer = Result<Value, Miss>;
 
 pub(super) struct Link<'a> {
     shared: &'a RefCell<Shared>,
-    /// Modulo the number of targets.
+    /// Index of the current target, modulo the number of targets.
     pub(super) target: usize,
     pub(super) conn: Option<Conn>,
     has_failed: bool,
@@ -41,12 +41,13 @@ impl<'a> Link<'a> {
         Self { shared, target, conn: None, has_failed: false }
     }
 
-    /// Sends a command, whose words have spaces between them.
+    /// Sends a command, given as words separated by spaces, and waits for its reply.
     pub(super) async fn call(&mut self, line: &str) -> Answer {
         self.wait(line, Duration::ZERO).await.0
     }
 
-    /// As [`Self::call`], for a command that may take `longer` than others.
+    /// Sends a blocking command and waits for its reply, extending the timeout by `longer`. Also returns when the call
+    /// started and ended.
     pub(super) async fn wait(&mut self, line: &str, longer: Duration) -> (Answer, Span) {
         let begun = self.shared.borrow().now();
         let answer = match self.send(&[line]).await {
@@ -56,7 +57,7 @@ impl<'a> Link<'a> {
         (answer, Span { begun, ended: self.shared.borrow().now() })
     }
 
-    /// Sends commands at once; connects first if need be.
+    /// Sends commands in one write, connecting first if necessary.
     pub(super) async fn send(&mut self, lines: &[impl AsRef<str>]) -> Result<(), Miss> {
         if std::mem::take(&mut self.has_failed) {
             sleep(BACK_OFF).await;
@@ -74,14 +75,14 @@ impl<'a> Link<'a> {
         self.conn.insert(conn).send(&out, deadline).await.map_err(|error| self.broke(&error))
     }
 
-    /// The next reply.
+    /// Reads the next reply, extending the timeout by `longer`.
     pub(super) async fn answer(&mut self, longer: Duration) -> Answer {
         let deadline = self.deadline() + longer;
         let read = self.conn.as_mut().ok_or(Miss::Unknown)?.value(deadline).await;
         self.take(read)
     }
 
-    /// Counts what went wrong with a read.
+    /// Classifies the result of a read, and counts it in the report if it is an error.
     pub(super) fn take(&mut self, read: io::Result<Value>) -> Answer {
         let value = read.map_err(|error| self.broke(&error))?;
         let Some(text) = value.as_error() else { return Ok(value) };
@@ -111,7 +112,7 @@ impl<'a> Link<'a> {
     }
 }
 
-/// What an answer says of a write.
+/// Derives the outcome of a write from its reply.
 pub(super) fn fate(answer: &Answer) -> Fate {
     match answer {
         Ok(_) => Fate::Done,

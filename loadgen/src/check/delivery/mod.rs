@@ -1,8 +1,8 @@
-//! Checks what is delivered to clients that wait: jobs of queues, messages of channels, entries of streams.
+//! Checks deliveries to blocked and subscribed clients: jobs from queues, messages from channels, entries from streams.
 //!
-//! Each way of delivery runs in rounds. A round has a few fresh *topics* (keys or channels), each with one sender, who
-//! numbers its *items*, and with receivers. What they do and see goes into the topic's ledger, which is judged when the round
-//! ends. So a history stays short, and the topics wander over the partitions.
+//! Each delivery mechanism is tested in rounds. A round creates a few new *topics* (keys or channels). Each topic has
+//! one sender, which numbers its *items*, and several receivers. Their operations are recorded in the topic's history,
+//! which is checked when the round ends. Rounds keep each history short, and spread the topics over the partitions.
 
 mod channels;
 mod ledger;
@@ -30,7 +30,7 @@ use super::Shared;
 pub enum Delivery {
     /// BLPOP and BZPOPMIN over several keys, and BLMOVE
     Queues,
-    /// BLPOP by clients that hang up while they wait; Redis may lose a job then
+    /// BLPOP by clients that disconnect while blocked; Redis can lose a job in that case
     HangUps,
     /// SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE
     Channels,
@@ -38,7 +38,7 @@ pub enum Delivery {
     Streams,
 }
 
-/// The commands by which items travel.
+/// The commands through which items are sent and received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
     Lists,
@@ -60,7 +60,7 @@ const WAYS: [(Delivery, Way, &str); 7] = [
     (Delivery::Streams, Way::Streams, "streams"),
 ];
 
-/// How much was delivered in each way. Violations are counted in the [`Report`](super::Report).
+/// Delivery counts for each mechanism. Violations are counted in the [`Report`](super::Report).
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Deliveries(BTreeMap<&'static str, Counts>);
 
@@ -68,25 +68,25 @@ pub struct Deliveries(BTreeMap<&'static str, Counts>);
 struct Counts {
     /// Items that were acknowledged to their sender.
     sent: usize,
-    /// Once for each receiver.
+    /// Deliveries. An item counts once for each client that received it.
     delivered: usize,
     /// Items that were missing or late for a reason that the guarantees allow.
     excused: usize,
 }
 
 impl Deliveries {
-    /// Whether something was delivered in every way that was checked.
+    /// Whether every mechanism that was checked delivered at least one item.
     pub fn is_conclusive(&self) -> bool {
         self.0.values().all(|counts| counts.delivered > 0)
     }
 
-    /// Whether none was checked.
+    /// Whether no delivery mechanism was checked.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// A line for each way.
+/// Prints one line for each mechanism.
 impl fmt::Display for Deliveries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|(way, Counts { sent, delivered, excused })| {
@@ -95,7 +95,7 @@ impl fmt::Display for Deliveries {
     }
 }
 
-/// Starts a task for each way. It ends when the run is over and its last round is judged.
+/// Starts one task for each wanted mechanism. A task ends when the run is over and its last round has been checked.
 pub(super) fn spawn(shared: &Rc<RefCell<Shared>>, wanted: &[Delivery]) -> Vec<JoinHandle<()>> {
     let ways = WAYS.into_iter().filter(|(delivery, ..)| wanted.contains(delivery));
     ways.map(|(_, way, name)| spawn_local(round::run_all(Rc::clone(shared), way, name))).collect()

@@ -1,4 +1,4 @@
-//! Workers that wait for jobs in lists and sorted sets.
+//! The receivers of the queue workloads, which block on lists and sorted sets.
 
 use std::io;
 use std::time::Duration;
@@ -12,13 +12,15 @@ use super::link::{Answer, Link, Miss};
 use super::round::{FOREIGN, Round, Topic, draw_timeout, text};
 use crate::rng::Rng;
 
-/// A proxy holds a nil back for a second while a pop is under way. So a nil that comes sooner has left no pop behind.
+/// A proxy delays a nil reply by a second while a pop is in flight. So a nil that is less late than this has left no
+/// pop behind.
 const NIL_LATE: Duration = Duration::from_millis(900);
-/// Where clients hang up, one wait in so many ends that way, after so long at most.
+/// In the hang-up workload, the client disconnects during one blocking command in this many.
 const HANG_UP_ONE_IN: u64 = 4;
+/// Longest time that a client stays blocked before it disconnects, in milliseconds.
 const HANG_UP_MS_MAX: u64 = 30;
 
-/// Waits once for a job of `own` or, unless it is moved, of some other topics.
+/// Sends one blocking pop and records its outcome. It names `own` and, except for BLMOVE, some other topics too.
 pub(super) async fn pop(round: &Round, own: &Topic, link: &mut Link<'_>, rng: &mut Rng) {
     let is_named = |topic: &&Topic| topic.name == own.name || (round.way != Way::Moves && rng.below(2) == 0);
     let mut topics: Vec<&Topic> = round.topics.iter().filter(is_named).collect();
@@ -51,6 +53,7 @@ pub(super) async fn pop(round: &Round, own: &Topic, link: &mut Link<'_>, rng: &m
     if miss == Miss::Silence {
         own.ledger.borrow_mut().silences.push(Silence { span, had_timeout: !timeout.is_zero() });
     }
+    // The pop may have taken an item from any of its keys, so it is recorded in each topic.
     for topic in topics {
         let mut ledger = topic.ledger.borrow_mut();
         ledger.abandoned_pops.push(span);
@@ -58,8 +61,9 @@ pub(super) async fn pop(round: &Round, own: &Topic, link: &mut Link<'_>, rng: &m
     }
 }
 
-/// Waits on a connection of its own, closes that for writing, and reads on: so no job is lost on the wire. An end without a
-/// reply means that none was taken, if `link` shows that the server's process has lived through it.
+/// Sends the blocking command `line` on a separate connection, closes that for writing, and keeps reading, so that a
+/// job already on the wire is not lost. An EOF without a reply means that no job was taken, provided that a PING on
+/// `link` shows that the server process survived.
 async fn hang_up(round: &Round, link: &mut Link<'_>, line: &str, after: Duration) -> Answer {
     link.call("PING").await.map_err(|_| Miss::Refused)?;
     let mut leaver = Link::new(&round.shared, link.target);
@@ -75,7 +79,7 @@ async fn hang_up(round: &Round, link: &mut Link<'_>, line: &str, after: Duration
     }
 }
 
-/// The job in the reply to a wait for `topics`.
+/// Extracts the topic and the item from the reply to a blocking pop on `topics`.
 fn job<'a>(reply: &Value, topics: &[&'a Topic]) -> Option<(&'a Topic, usize)> {
     let (topic, value) = match reply.elements() {
         Some([key, value, ..]) => (topics.iter().find(|topic| text(key) == Some(&topic.name))?, value),
@@ -84,7 +88,7 @@ fn job<'a>(reply: &Value, topics: &[&'a Topic]) -> Option<(&'a Topic, usize)> {
     Some((topic, topic.item(value)))
 }
 
-/// Where BLMOVE puts the jobs; in the topic's slot.
+/// The list to which BLMOVE moves the jobs of `topic`. It has the topic's hash slot.
 pub(super) fn destination(topic: &Topic) -> String {
     format!("{}:moved", topic.name)
 }
@@ -96,7 +100,8 @@ pub(super) async fn remains(way: Way, topic: &Topic, link: &mut Link<'_>) -> Opt
         Some(reply.elements()?.iter().map(|value| topic.item(value)).collect())
     };
     Some(if way == Way::Moves {
-        // In this order a late move between the reads makes a job miss, and they are repeated.
+        // Read the destination first. A late move between the two reads then makes a job look missing, which triggers
+        // another read, instead of duplicated.
         Remains::Moves { moved: read(&destination(topic)).await?, left: read(&topic.name).await? }
     } else {
         Remains::Queue { left: read(&topic.name).await? }

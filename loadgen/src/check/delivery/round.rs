@@ -1,4 +1,4 @@
-//! A round: its topics, their senders, and the order in which everybody ends.
+//! One round of a delivery check: it creates topics, runs their senders and receivers, and checks the histories.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -15,18 +15,18 @@ use crate::check::history::Time;
 use crate::check::{Shared, VERIFY_MAX, join};
 use crate::rng::Rng;
 
-/// Long enough for a wait or a subscription to meet several faults.
+/// Length of a round: long enough for a blocking command or a subscription to span several faults.
 const LENGTH: Duration = Duration::from_secs(30);
 const TOPICS: usize = 4;
 const RECEIVERS: usize = 2 * TOPICS;
-/// A sender's longest batch and pause: 50 items a second, so that receivers mostly wait.
+/// A sender's largest batch. With the pauses it sends about 50 items a second, so that receivers are mostly blocked.
 const BATCH_MAX: usize = 4;
 const PAUSE_MS_MAX: u64 = 100;
-/// Of blocking commands. Some run out just as an item comes; 0 never does.
+/// Timeouts of blocking commands. Some expire just as an item arrives; 0 never expires.
 const TIMEOUTS_MS: [u64; 4] = [20, 100, 1000, 0];
-/// Time between two tries of the last reads.
+/// Pause between two attempts at the final reads.
 const READ_AGAIN: Duration = Duration::from_millis(200);
-/// The number of an item that is not of its topic.
+/// The item number for a value that does not belong to its topic.
 pub(super) const FOREIGN: usize = usize::MAX;
 
 pub(super) struct Round {
@@ -34,14 +34,14 @@ pub(super) struct Round {
     pub(super) way: Way,
     pub(super) topics: [Topic; TOPICS],
     end: Instant,
-    /// Senders go on while somebody may be in a wait that only an item ends.
+    /// Receivers still running. Senders must outlast them, because a command without a timeout needs an item to end.
     waiters: Cell<usize>,
 }
 
 pub(super) struct Topic {
     pub(super) name: String,
     pub(super) ledger: RefCell<Ledger>,
-    /// When its sender ended.
+    /// When the topic's sender finished; `None` while it is running.
     pub(super) closed: Cell<Option<Time>>,
 }
 
@@ -87,7 +87,7 @@ impl Round {
     }
 
     async fn receive(self: Rc<Self>, id: usize, mut rng: Rng) {
-        // Who shares a topic begins at different targets.
+        // Receivers of the same topic start at different targets.
         let (topic, mut link) = (&self.topics[id * TOPICS / RECEIVERS], Link::new(&self.shared, id));
         while !self.is_over() {
             match self.way {
@@ -105,7 +105,7 @@ impl Round {
 
     async fn send(self: Rc<Self>, id: usize, mut rng: Rng) {
         let (topic, mut link) = (&self.topics[id], Link::new(&self.shared, id));
-        // Subscribers end after their publisher, to hear its last message.
+        // Senders outlast blocked receivers. Subscribers instead outlast the publisher, to receive its last message.
         let ends_last = !matches!(self.way, Way::Channels | Way::ShardChannels);
         while !self.is_over() || (ends_last && self.waiters.get() > 0) {
             sleep(Duration::from_millis(rng.below(PAUSE_MS_MAX))).await;
@@ -130,18 +130,18 @@ impl Round {
         topic.closed.set(Some(self.now()));
     }
 
-    /// Judges a topic, and removes its keys unless they are to be kept.
+    /// Checks a topic's history, and then deletes its keys unless they are to be kept.
     async fn close(self: Rc<Self>, id: usize, way_name: &'static str) {
         let (topic, mut link) = (&self.topics[id], Link::new(&self.shared, id));
         let (sent, delivered) = {
             let ledger = topic.ledger.borrow();
             (ledger.acknowledged().count(), ledger.delivered())
         };
-        // A server that lacks the commands would fail the last reads too.
+        // Skip the final reads if nothing was sent: a server that lacks the commands would fail them too.
         let verdict =
             if sent + delivered == 0 { Some(Verdict::default()) } else { self.judge(topic, &mut link).await };
         if !self.shared.borrow().options.keep {
-            // What cannot be removed now stays.
+            // Cleanup is best effort.
             let _ = link.call(&format!("DEL {} {}", topic.name, queues::destination(topic))).await;
         }
         let shared = &mut *self.shared.borrow_mut();
@@ -154,7 +154,8 @@ impl Round {
         counts.excused += excused;
     }
 
-    /// Reads what remains, and again while something is missing: it may be on its way back. `None`: no read succeeded.
+    /// Reads the topic's final state and checks the history. Retries while an item is missing, because an abandoned pop
+    /// may still be putting it back. Returns `None` if no read succeeded.
     async fn judge(&self, topic: &Topic, link: &mut Link<'_>) -> Option<Verdict> {
         let (mut verdict, mut deadline) = (None, Instant::now() + VERIFY_MAX);
         while Instant::now() < deadline {
@@ -169,6 +170,7 @@ impl Round {
                 if verdict.insert(topic.ledger.borrow().judge(&remains)).tally.lost == 0 {
                     break;
                 }
+                // After the first successful read, wait only one request timeout for missing items.
                 deadline = deadline.min(link.deadline());
             }
             sleep(READ_AGAIN).await;
@@ -189,7 +191,7 @@ impl Topic {
         }
     }
 
-    /// The number of an item, or [`FOREIGN`].
+    /// Parses the number of an item. Returns [`FOREIGN`] if the value is not from this topic.
     pub(super) fn item(&self, value: &Value) -> usize {
         text(value).and_then(|text| text.strip_prefix(&self.name)?.parse().ok()).unwrap_or(FOREIGN)
     }

@@ -1,4 +1,4 @@
-//! Consumers in a stream's group.
+//! The consumers of the stream workload, which share one consumer group.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use super::link::{Link, Miss, fate};
 use super::round::{FOREIGN, Round, Topic, draw_timeout, text};
 use crate::rng::Rng;
 
-/// One entry in so many is left pending, and one turn in so many claims such entries.
+/// One entry in this many is left pending, and one request in this many claims such entries.
 const ONE_IN: u64 = 8;
-/// Far more entries than a round has.
+/// A COUNT that covers every entry of a round.
 const ALL: usize = 100_000;
 
 /// Reads, claims and acknowledges entries until the round is over.
@@ -33,7 +33,7 @@ pub(super) async fn consume(round: &Round, topic: &Topic, link: &mut Link<'_>, r
     }
 }
 
-/// `Some` if the group is there now.
+/// Creates the consumer group if it is missing. Returns `None` if that failed.
 async fn create_group(topic: &Topic, link: &mut Link<'_>) -> Option<()> {
     link.send(&[format!("XGROUP CREATE {} group 0 MKSTREAM", topic.name)]).await.ok()?;
     let deadline = link.deadline();
@@ -67,15 +67,17 @@ async fn claim(topic: &Topic, link: &mut Link<'_>, consumer: u64) -> Vec<(String
 pub(super) async fn remains(topic: &Topic, link: &mut Link<'_>) -> Option<Remains> {
     let key = &topic.name;
     let items = |list: &Value| Some(entries(topic, list)?.into_iter().map(|(_, item)| item).collect());
-    // An outage may have outlasted the consumers. A group that was lost shows all the same: it delivers everything again.
+    // An outage may have kept the consumers from creating the group. Creating it here does not hide a lost group,
+    // because a new one delivers every entry again.
     create_group(topic, link).await?;
     let all = link.call(&format!("XRANGE {key} - +")).await.ok()?;
+    // Consume the rest of the stream, so that every entry without an XACK is pending.
     link.call(&format!("XREADGROUP GROUP group last STREAMS {key} >")).await.ok()?;
     let claimed = link.call(&format!("XAUTOCLAIM {key} group last 0 0 COUNT {ALL}")).await.ok()?;
     Some(Remains::Stream { entries: items(&all)?, pending: items(at(&claimed, 1)?)? })
 }
 
-/// The ID and the item of each entry.
+/// Parses a list of stream entries into their IDs and item numbers.
 fn entries(topic: &Topic, list: &Value) -> Option<Vec<(String, usize)>> {
     let decode = |entry| Some((text(at(entry, 0)?)?, topic.item(at(at(entry, 1)?, 1)?)));
     let all = list.elements()?.iter().map(|entry| decode(entry).unwrap_or(("0", FOREIGN)));

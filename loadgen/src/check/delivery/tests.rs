@@ -1,4 +1,4 @@
-//! Histories that each verdict must accept or refuse.
+//! Histories that the delivery checker must accept or reject.
 
 use super::ledger::{Fate, Ledger, PASSED_MAX, Remains, Silence, Span, Subscription};
 use crate::check::history::{Tally, Time};
@@ -9,10 +9,12 @@ const LOST: Tally = Tally { lost: 1, ..CLEAN };
 const STALE: Tally = Tally { stale: 1, ..CLEAN };
 const DUPLICATED: Tally = Tally { duplicated: 1, ..CLEAN };
 
-/// Steps follow each other with `;` between them. The last says what remains, in two lists with `/` between them.
+/// Checks a history written as steps separated by `;`. The last step gives the final state, as two lists separated by
+/// `/`.
 ///
-/// Items are numbered as they are sent; those of one `take` are taken at the same time. `?` is an unknown outcome, `!` a
-/// refusal. `heard`, `silent` and `overdue` end what `begin` began, and `later` lets all patience run out.
+/// Items are numbered in the order they are sent, and the items of one `take` are taken concurrently. `?` is an unknown
+/// outcome and `!` a rejection. `heard`, `silent` and `overdue` end the subscription or wait that `begin` started, and
+/// `later` lets the grace period pass.
 fn judge(history: &str) -> Tally {
     let mut ledger = Ledger { patience: PATIENCE, ..Ledger::default() };
     let (mut now, mut begun, mut remains) = (0, 0, Remains::Channel);
