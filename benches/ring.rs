@@ -1,6 +1,7 @@
-//! Lookup, balance and movement of the ring beside its alternatives: a ketama-style ring, rendezvous and jump hash.
+//! Compares Ringfort's ring with a ketama-style ring, rendezvous hashing and jump hashing: lookup time, balance, and
+//! how many keys move when a node joins or leaves.
 //!
-//! Run with `cargo bench --bench ring`. First the table of balance and movement, then the timings.
+//! Run it with `cargo bench --bench ring`. It prints the table of balance and movement first, then the timings.
 #![expect(clippy::print_stdout, reason = "the table is this program's output")]
 
 use std::hint::black_box;
@@ -9,16 +10,16 @@ use criterion::{BenchmarkId, Criterion, criterion_group};
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount, Placement, place, slot_of};
 use twox_hash::XxHash3_64;
 
-/// Keys of the table, `user:0` and so on.
+/// Number of keys for the table of balance and movement, named `user:0` and up.
 const KEYS: usize = 200_000;
 
-/// Numbers of nodes in the table and the lookups.
+/// Cluster sizes that are compared.
 const SIZES: [usize; 3] = [3, 5, 10];
 
-/// Points of a server on the ketama ring, as in libketama.
+/// Points per server on the ketama ring, as in libketama.
 const KETAMA_POINTS: u64 = 160;
 
-/// Finds the node of a key.
+/// A scheme that maps keys to nodes.
 trait Lookup {
     /// Index of the node that owns `key`.
     fn owner(&self, key: &[u8]) -> usize;
@@ -43,7 +44,7 @@ impl Lookup for Table {
     }
 }
 
-/// 160 points a server, binary search (xxh3 where libketama has MD5).
+/// A ketama ring with 160 points per server and binary search. It hashes with xxh3, where libketama uses MD5.
 struct Ketama(Vec<(u64, usize)>);
 
 impl Ketama {
@@ -92,7 +93,7 @@ impl Lookup for Jump {
     }
 }
 
-/// Mixes two words (the finalizer of SplitMix64 over their sum of odd multiples).
+/// Hashes two words: the SplitMix64 finalizer over the XOR of their multiples by odd constants.
 fn mix(a: u64, b: u64) -> u64 {
     let mut z = a.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ b.wrapping_add(1).wrapping_mul(0xD6E8_FEB8_6659_FD93);
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -120,7 +121,7 @@ fn placed(previous: Option<&Placement>, nodes: &[usize], count: u16, replicas: u
     place(previous, &specs(nodes), partitions(count), replicas).expect("valid input")
 }
 
-/// Owners of every key: one for the alternatives, R for Ringfort.
+/// The nodes that hold each key: one for the other schemes, and one per replica for Ringfort.
 type Owners = Vec<Vec<usize>>;
 
 fn keys() -> impl Iterator<Item = Vec<u8>> {
@@ -136,7 +137,7 @@ fn replicas(placement: &Placement, count: u16) -> Owners {
     keys().map(|key| seats(key).replicas.iter().map(number).collect()).collect()
 }
 
-/// Keys of the fullest node against the mean.
+/// The number of keys on the fullest node, divided by the mean.
 fn balance(owners: &Owners, nodes: usize) -> f64 {
     let mut counts = vec![0_usize; nodes];
     for node in owners.iter().flatten() {
@@ -146,14 +147,14 @@ fn balance(owners: &Owners, nodes: usize) -> f64 {
     most as f64 * nodes as f64 / all as f64
 }
 
-/// Copies of keys that some node has to receive.
+/// The number of key copies that must be sent to a new owner.
 fn moved(old: &Owners, new: &Owners) -> f64 {
     let arrived =
         |(old, new): (&Vec<usize>, &Vec<usize>)| new.iter().filter(|node| !old.contains(node)).count();
     old.iter().zip(new).map(arrived).sum::<usize>() as f64
 }
 
-/// One row: the owners before, after one node joined, and after one left.
+/// Prints one row of the table from the owners before a change, after a node joined, and after a node left.
 fn row(name: &str, nodes: usize, before: &Owners, joined: &Owners, left: Option<&Owners>) {
     let copies = (before.len() * before[0].len()) as f64;
     let on_join = moved(before, joined) / (copies / (nodes + 1) as f64);
@@ -164,8 +165,8 @@ fn row(name: &str, nodes: usize, before: &Owners, joined: &Owners, left: Option<
     println!("{nodes:>3}  {name:<22} {:>8.3} {on_join:>13.3} {on_leave:>13}", balance(before, nodes));
 }
 
-/// Balance and movement. The minimum is the fair share of the node that joins or leaves. `balance` counts keys, so
-/// for Ringfort it holds the spread of the keys over the partitions too. The last node is the one that leaves.
+/// Prints balance and movement. The minimum movement is the fair share of the node that joins or leaves, which is
+/// always the last node. Balance counts keys, so for Ringfort it includes the uneven spread of keys over partitions.
 fn print_table() {
     println!("{KEYS} keys, equal weights; balance = max / mean; join and leave = moved / minimum");
     println!("  N  scheme                  balance          join         leave");
@@ -190,7 +191,7 @@ fn print_table() {
     println!();
 }
 
-/// Time for one lookup; each iteration looks up the next of 1024 keys.
+/// Measures one lookup. The iterations cycle through 1024 keys.
 fn lookup(criterion: &mut Criterion) {
     for bytes in [16_usize, 64] {
         let mut group = criterion.benchmark_group(format!("lookup/{bytes}-byte key"));
@@ -218,7 +219,7 @@ fn lookup(criterion: &mut Criterion) {
     }
 }
 
-/// Time to compute a placement: the first one, and after one node joined.
+/// Measures computing a placement, from scratch and after one node has joined.
 fn placement(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("place");
     group.sample_size(10);

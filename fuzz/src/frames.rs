@@ -1,9 +1,9 @@
-//! Frames of the peer port and what stands in them: handshakes, requests, replies, Raft messages, entries, the cluster map.
+//! Fuzzes the peer protocol: framing, handshakes, requests, replies, Raft messages, log entries and the cluster map.
 //!
-//! - Where frames end does not depend on how the bytes are cut; none is longer than its limit.
-//! - No body of any kind panics, and what a body claims to hold sizes no allocation.
-//! - What was decoded and encoded again is decoded as the same.
-//! - No handshake is accepted whose proof is not the one that the secret gives.
+//! - Frame boundaries do not depend on how the input is split, and no frame exceeds its limit.
+//! - No frame body causes a panic, and no length field alone determines the size of an allocation.
+//! - Decoding, encoding and decoding again gives the same value.
+//! - A handshake is accepted only with the proof that the peer secret yields.
 
 use ringfort::meta::{Change as MapChange, MetaMachine};
 use ringfort::shard::membership::{Change, Membership};
@@ -23,7 +23,8 @@ use std::sync::OnceLock;
 
 use super::input::{Input, pieces};
 
-/// Runs the target. Layout: kind (1), seed of the pieces (1), then frames, or what [`body`] decodes behind its number (1).
+/// Runs the target. Input layout, with sizes in bytes: mode (1), split seed (1), then either frames, or a kind (1) and
+/// the bytes for [`body`].
 pub fn run(data: &[u8]) {
     let mut input = Input(data);
     let (kind, seed) = (input.u8(), input.u8());
@@ -34,7 +35,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// A frame's kind, its body, and what it took.
+/// The kind and body of each frame in a stream, and the error that ended the stream, if any.
 type Cut = (Vec<(Kind, Vec<u8>)>, Option<WireError>);
 
 fn cut<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Cut {
@@ -69,7 +70,7 @@ fn stream(bytes: &[u8], seed: u8) {
     }
 }
 
-/// Decodes a body as what its frame's kind says; from 128 on: parts of bodies, and what the log holds.
+/// Decodes `bytes` as the body of a frame of `kind`. Kinds from 128 up select nested formats and log contents.
 pub fn body(kind: u8, bytes: &[u8]) {
     match kind {
         1 => round_trip(bytes, Hello::decode, |hello, out| hello.encode(out)),
@@ -152,7 +153,7 @@ pub fn body(kind: u8, bytes: &[u8]) {
     }
 }
 
-/// What is decoded, encoded into a frame and decoded again is the same.
+/// Checks that a decoded body encodes to the same bytes, and decodes again to the same value.
 fn round_trip<'a, T: PartialEq + core::fmt::Debug>(
     bytes: &'a [u8],
     decode: impl Fn(&'a [u8]) -> Result<T, WireError>,
@@ -162,7 +163,7 @@ fn round_trip<'a, T: PartialEq + core::fmt::Debug>(
     let mut frame = Vec::new();
     encode(&value, &mut frame);
     let body = frame::next(&frame).expect("it is a frame").expect("it is whole").body;
-    // Bytes behind the last field are not looked at; the others are as they were.
+    // The decoder ignores bytes after the last field, so only a prefix has to match.
     assert!(bytes.starts_with(body), "{value:?} is encoded as other bytes");
     assert_eq!(decode(&bytes[..body.len()]).as_ref(), Ok(&value));
 }
@@ -232,7 +233,7 @@ fn use_map(map: &ClusterMap) {
     }
 }
 
-/// A small map of three nodes.
+/// Returns a small cluster map with three nodes.
 pub fn sample_map() -> ClusterMap {
     let node = |n: u8| MapNode {
         id: NodeId(format!("n{n}")),
@@ -270,7 +271,7 @@ pub fn sample_map() -> ClusterMap {
     }
 }
 
-/// The entry that gives the meta group its first map.
+/// Returns the log entry that gives the meta group its first map.
 pub fn first_map_entry() -> &'static [u8] {
     static ENTRY: OnceLock<Vec<u8>> = OnceLock::new();
     ENTRY.get_or_init(|| meta_entry(&MapChange { expected_epoch: 0, map: sample_map() }.encode()))
@@ -282,7 +283,7 @@ fn meta_entry(body: &[u8]) -> Vec<u8> {
     builder.finish_at(1, 1, 2)
 }
 
-/// A change, applied twice by two replicas: they agree, and the map stays one that everybody can read.
+/// Applies a change twice on each of two replicas. They must agree, and the resulting map must still be valid.
 fn meta(body: &[u8]) {
     let [mut one, mut other] = [(); 2].map(|()| MetaMachine::default());
     for machine in [&mut one, &mut other] {
@@ -293,7 +294,7 @@ fn meta(body: &[u8]) {
     }
     assert_eq!(one.digest(), other.digest());
     let map = one.map().expect("it was set");
-    // A whole new map is proposed by nodes alone, which made it themselves; a change must keep it consistent.
+    // Only a `MetaWrite` must keep the map valid. A whole new map is trusted, because only nodes propose one.
     if MetaWrite::from_json(body).is_ok() {
         assert_eq!(ClusterMap::from_json(&map.to_json()).as_ref(), Ok(map));
         assert!(1 <= map.epoch);
@@ -305,7 +306,7 @@ const SECRET: &[u8] = b"0123456789abcdef";
 const NONCE_NODE: [u8; 32] = [2; 32];
 const NONCE_CALLER: [u8; 32] = [1; 32];
 
-/// The hello with which this target's own caller opens a link.
+/// Returns the hello with which this target's initiator opens a link.
 pub fn sample_hello() -> Hello {
     Hello {
         feature_level: 1,
@@ -319,12 +320,12 @@ pub fn sample_hello() -> Hello {
     }
 }
 
-/// The answer of the node.
+/// Returns the responder's answer to the hello.
 pub fn sample_ack() -> HelloAck {
     HelloAck { feature_level: 1, cluster_id: 2, store_id: 3, workers: 4, node: "n2".to_owned() }
 }
 
-/// The frames that the caller of a link sends, and those of the node.
+/// Runs a valid handshake, and returns the bytes that the initiator and the responder sent.
 pub fn recorded_handshake() -> [Vec<u8>; 2] {
     let secret = PeerSecret::new(SECRET).expect("it is long enough");
     let (mut caller_out, mut node_out) = (Vec::new(), Vec::new());
@@ -338,7 +339,7 @@ pub fn recorded_handshake() -> [Vec<u8>; 2] {
     [caller_out, node_out]
 }
 
-/// Frames to a node, and to a caller, with and without a secret.
+/// Feeds frames to a responder and to an initiator, each with and without a peer secret.
 fn handshake(bytes: &[u8]) {
     let (frames, _) = cut([bytes]);
     let secret = PeerSecret::new(SECRET).expect("it is long enough");
@@ -350,7 +351,7 @@ fn handshake(bytes: &[u8]) {
             let mut out = Vec::new();
             seen.push((*kind, body.clone()));
             match node.take(*kind, body, &mut out) {
-                // Only who knows the secret can make a proof, and here that is the recorded caller alone.
+                // A proof requires the secret, so only a replay of the recorded handshake may be accepted.
                 Ok(Some(_)) if secret.is_some() => assert_eq!(seen, recorded[0], "who proved this?"),
                 Ok(_) => assert!(cut([out.as_slice()]).1.is_none(), "it answers with frames"),
                 Err(_) => {

@@ -1,11 +1,12 @@
-//! What the fuzz targets do with their bytes.
+//! The bodies of the fuzz targets.
 //!
-//! Each module has one function `run`, which panics when a law of the code under test is broken: libFuzzer calls it from
-//! `fuzz_targets/`, and `tests/fuzz/main.rs` of the main workspace calls it for the corpora and for changed copies of them.
-//! The laws are listed at the top of each module.
+//! Each module lists its properties at the top, and has a function `run` that panics if an input violates one.
+//! libFuzzer calls it from `fuzz_targets/`. `tests/fuzz/main.rs` in the main workspace calls it on the corpora and on
+//! mutated copies of them.
 //!
-//! A target reads its input front to back by [`input::Input`], and `tests/fuzz/seeds.rs` writes the same layout out of real
-//! encodings; so a corpus begins deep in the formats.
+//! A target reads its input front to back with [`input::Input`]. `tests/fuzz/seeds.rs` builds seeds in the same layout
+//! from real encodings, so that fuzzing starts from valid data. In the descriptions of layouts, a number in parentheses
+//! is a size in bytes.
 
 pub mod frames;
 pub mod input;
@@ -16,10 +17,10 @@ pub mod resp;
 pub mod snapshot;
 pub mod text;
 
-/// A target: its name, which is that of its corpus's folder, and what it does.
+/// A fuzz target: its name, which is also the folder of its corpus, and its function.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// All of them.
+/// The fuzz targets in this crate.
 pub const TARGETS: [Target; 7] = [
     ("resp", resp::run),
     ("reply", reply::run),

@@ -1,9 +1,9 @@
-//! Segment files -> log.
+//! Fuzzes the recovery of the log from its segment files.
 //!
-//! - Any bytes in segment files end in a log or in an error, never in a panic or an allocation beyond the files.
-//! - What is recovered holds the log's own invariants, can be read, written to and recovered again as the same.
-//! - After a crash, or damage of a few bytes, of a real log, what is recovered is its state after one of its writes: after a
-//!   crash of the process the last one, of the machine none before the last that was synced.
+//! - Any bytes in segment files yield a log or an error, never a panic or an allocation larger than the files.
+//! - A recovered log satisfies its invariants, can be read and written, and recovers to the same state again.
+//! - After a crash, or corruption of a few bytes, a real log recovers to its state after one of its writes. After a
+//!   process crash that is the last write. After a machine crash it is the last synced write or a later one.
 
 use bytes::Bytes;
 use ringfort::log::{
@@ -13,10 +13,10 @@ use ringfort::log::{
 
 use super::input::Input;
 
-/// Groups that a script uses.
+/// Number of Raft groups that the steps of [`crashed`] use.
 const GROUPS: u16 = 3;
 
-/// Runs the target. Layout: kind (1), then that of [`raw`], [`forged`] or [`crashed`].
+/// Runs the target. Layout: mode (1), then the input of [`raw`], [`forged`] or [`crashed`].
 pub fn run(data: &[u8]) {
     let mut input = Input(data);
     match input.u8() % 3 {
@@ -26,13 +26,13 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// All of the log that can be seen: each group's state and entries.
+/// The observable state of a log: the recovered state and the entries of each group.
 type State = Vec<(Option<Recovered>, Vec<LogEntry>)>;
 
 fn state(log: &Log<MemDisk>, groups: impl IntoIterator<Item = u16>) -> State {
     let of = |group| {
         let (first, last) = (log.first_index(group), log.last_index(group));
-        // One after another, as a follower far behind is sent them, and all in one piece.
+        // Read all live entries at once, and then check each one's index and term.
         let all = if first <= last {
             log.read(group, first, last + 1, usize::MAX).expect("a live entry can be read")
         } else {
@@ -55,7 +55,7 @@ fn options(last_stop: LastStop) -> LogOptions {
     LogOptions { segment_bytes: 400, feature_level: 1, last_stop }
 }
 
-/// Opens the log, and when that succeeds sees that it can be used.
+/// Opens the log. If that succeeds, checks that it can be read, reopened, appended to and recovered after a crash.
 fn open_and_use(mut disk: MemDisk, last_stop: LastStop) {
     let Ok((mut log, recovered)) = Log::open(disk.clone(), options(last_stop)) else { return };
     log.check_invariants();
@@ -70,7 +70,7 @@ fn open_and_use(mut disk: MemDisk, last_stop: LastStop) {
 
     let entry = LogEntry { index: log.last_index(7).saturating_add(1), term: 1, kind: 0, data: Bytes::new() };
     if log.stage_entries(7, &[entry]).is_err() || log.write().is_err() {
-        return; // the numbers of entries, writes or segments are used up
+        return; // The entry, write or segment numbers are exhausted.
     }
     log.check_invariants();
     let after = state(&log, groups.clone());
@@ -91,7 +91,7 @@ fn put_file(disk: &MemDisk, sequence: u32, bytes: &[u8]) {
     write().expect("the disk works");
 }
 
-/// Files as they are. Layout: last stop (1), then files, each behind its length.
+/// Recovers from arbitrary files. Layout: how the node last stopped (1), then up to three length-prefixed files.
 fn raw(input: &mut Input<'_>) {
     let disk = MemDisk::new();
     let stop = last_stop(input.u8());
@@ -103,8 +103,8 @@ fn raw(input: &mut Input<'_>) {
     open_and_use(disk, stop);
 }
 
-/// Files whose checksums are right and whose fields are anything. Layout: last stop (1), then numbers and bytes as they are
-/// asked for below.
+/// Recovers from files with valid checksums and arbitrary fields, which gets the fuzzer past the checksum tests.
+/// Layout: how the node last stopped (1), then the fields in the order in which they are read below.
 fn forged(input: &mut Input<'_>) {
     let disk = MemDisk::new();
     let stop = last_stop(input.u8());
@@ -173,19 +173,19 @@ fn forged_record(input: &mut Input<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(&framed);
 }
 
-/// Appends the checksum of all from `start` on.
+/// Appends the checksum of `out[start..]`.
 fn seal(out: &mut Vec<u8>, start: usize) {
     let crc = crc32c::crc32c(&out[start..]);
     out.extend_from_slice(&crc.to_le_bytes());
 }
 
-/// A real log, then a crash or damage. Layout: steps, see below; 0 ends them.
+/// Builds a real log, and then crashes or corrupts it. Layout: steps as decoded below, ended by step 0.
 fn crashed(input: &mut Input<'_>) {
     let mut disk = MemDisk::new();
     let (mut log, _) = Log::open(disk.clone(), options(LastStop::Machine)).expect("an empty disk is a log");
-    // The state after each write, and the number of the last synced one.
+    // The state after each write, indexed by the write's number.
     let mut states = vec![state(&log, 0..GROUPS)];
-    // What was read of an old segment is copied after whatever came meanwhile.
+    // A segment rewrite is finished one maintenance step after it was started, so that other writes come in between.
     let mut rewrite = None;
     loop {
         let step = input.u8();
@@ -235,7 +235,7 @@ fn crashed(input: &mut Input<'_>) {
             Ok(()) | Err(LogError::Compacted { .. } | LogError::Beyond { .. }) => {}
             Err(error) => panic!("{error}"),
         }
-        // Several records make one write now and then.
+        // Sometimes skip the write, so that several records go out together.
         if step < 0xc0 {
             log.write().expect("the disk works");
         }
@@ -286,7 +286,7 @@ fn crashed(input: &mut Input<'_>) {
     open_and_use(disk, LastStop::Machine);
 }
 
-/// Changes a byte of a file, or cuts it.
+/// Corrupts one byte of a file, or truncates it.
 fn damage(disk: &MemDisk, input: &mut Input<'_>) {
     let names = disk.list().expect("the disk works");
     let name = &names[usize::from(input.u8()) % names.len()];
@@ -295,7 +295,7 @@ fn damage(disk: &MemDisk, input: &mut Input<'_>) {
     let at = u64::from(input.u16()) % bytes;
     match input.u8() {
         0 => file.truncate(at).expect("the disk works"),
-        // A file that was cut to nothing has no byte to change.
+        // Ignore the error for an empty file, which has no byte to flip.
         mask => drop(disk.flip(name, at, mask)),
     }
 }

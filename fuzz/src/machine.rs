@@ -1,10 +1,10 @@
-//! Entries -> the state of a partition.
+//! Fuzzes the state machine of a partition with log entries.
 //!
-//! - No entry panics; one that is malformed changes nothing.
-//! - Two replicas that apply the same entries give the same answers and have the same digest, though only one of them
-//!   serves reads and writes a snapshot meanwhile.
-//! - A third one that begins with that snapshot has it too, at every entry behind it.
-//! - Reads change no digest; the store's invariants hold.
+//! - No entry causes a panic, and a malformed entry changes nothing.
+//! - Two replicas that apply the same entries give the same replies and have the same digest, even though one serves
+//!   reads and the other writes a snapshot in the meantime.
+//! - A third replica that starts from a snapshot agrees with them on every later entry.
+//! - Reads do not change the digest, and the store's invariants hold.
 
 use ringfort::meta::MetaMachine;
 use ringfort::shard::machine::{PartitionMachine, ReadOutcome};
@@ -18,13 +18,14 @@ use std::sync::OnceLock;
 
 use super::input::Input;
 
-/// Last slot of the partition; few of them, because each has a table.
+/// Last slot of the partition. There are few slots, because each one allocates a table.
 pub const LAST_SLOT: u16 = 63;
 
-/// Most entries of one script.
+/// Maximum number of entries applied for one input.
 const ENTRIES_MAX: usize = 100;
 
-/// Runs the target. Layout: kind (1), then a script (see [`apply_script`]), or an entry as it is for each kind of group.
+/// Runs the target. Layout: mode (1), then a sequence of entries (see [`apply_script`]). Mode 0xff is instead followed
+/// by one raw entry, which is applied to a partition and to the meta group.
 pub fn run(data: &[u8]) {
     let mut input = Input(data);
     if input.u8() == 0xff {
@@ -48,6 +49,7 @@ pub fn run(data: &[u8]) {
             2 => read(&leader, exec, &mut input),
             _ => {}
         }
+        // The follower's snapshot advances only a little per entry, so that writes happen while it is in progress.
         if let Some(bytes) = &mut snapshot
             && follower.snapshot_next(64, bytes)
         {
@@ -69,7 +71,7 @@ pub fn run(data: &[u8]) {
     leader.store().check_invariants();
 }
 
-/// Applies entries as the target does. Layout: for each a byte that is skipped, then that of [`entry`].
+/// Applies the entries that `input` describes. Layout of each: one ignored byte, then the input of [`entry`].
 pub fn apply_script(machine: &mut PartitionMachine, input: &mut Input<'_>) {
     let mut evictor = Evictor::new(7);
     for index in 1..=ENTRIES_MAX as u64 {
@@ -91,7 +93,7 @@ fn apply(machine: &mut PartitionMachine, index: u64, entry: &[u8]) -> Vec<String
     answers
 }
 
-/// All of a snapshot.
+/// Takes a complete snapshot of `machine`.
 pub fn snapshot(machine: &mut PartitionMachine) -> Vec<u8> {
     let mut bytes = Vec::new();
     machine.snapshot_begin();
@@ -99,17 +101,17 @@ pub fn snapshot(machine: &mut PartitionMachine) -> Vec<u8> {
     bytes
 }
 
-/// Restores a snapshot that comes in pieces.
+/// Restores a partition from the pieces of a snapshot.
 ///
 /// # Errors
-/// It is none.
+/// The bytes are not a valid snapshot.
 pub fn restore<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<PartitionMachine, String> {
     let mut restorer = PartitionMachine::new(0, LAST_SLOT).restorer();
     pieces.into_iter().try_for_each(|piece| restorer.push(piece))?;
     restorer.finish()
 }
 
-/// An entry for the partition and for the meta group, whatever it is.
+/// Applies arbitrary bytes as one entry, to a partition and to the meta group.
 fn one_entry(bytes: &[u8]) {
     let mut machine = PartitionMachine::new(0, LAST_SLOT);
     let before = machine.digest();
@@ -126,7 +128,7 @@ fn one_entry(bytes: &[u8]) {
     assert_eq!(one.digest(), other.digest());
 }
 
-/// Layout: time that passes (1), count of operations (1), operations.
+/// Builds a log entry. Layout: elapsed time (1), number of operations (1), the operations.
 fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_>) -> Vec<u8> {
     const PASSES_MS: [u64; 8] = [0, 1, 1, 10, 100, 1000, 60_000, 3_600_000];
     let mut builder = EntryBuilder::default();
@@ -150,7 +152,7 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
                 OpKind::Command
             }
             160..200 => {
-                // Sessions are opened by early entries: their ids are guessed.
+                // Guess the ID of a session that one of the first entries may have opened.
                 session = u64::from(1 + input.u8() % 4) << 16;
                 seq = input.number();
                 acked = seq.saturating_sub(u64::from(input.u8() % 4));
@@ -196,13 +198,13 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
         };
         builder.push(&Op { kind, database, session, seq, acked, body: &body });
     }
-    // The cluster's level rises now and then.
+    // Occasionally raise the feature level.
     let level = if passed == PASSES_MS[7] { FEATURE_LEVEL } else { machine.level() };
     builder.finish_at(level, time, input.number())
 }
 
-/// A transaction. Layout: count of watched keys (1), of each what was seen (a number), database (1) and key (1); count of
-/// commands (1), of each its database (1) and the command.
+/// Builds an EXEC. Layout: number of watched keys (1), and for each its observed version (a number), database (1) and
+/// key (1); then number of commands (1), and for each its database (1) and the command.
 fn exec(input: &mut Input<'_>) -> Vec<u8> {
     const DATABASES: [u8; 4] = [0, 1, 2, 15];
     let (mut looks, mut commands, mut body) = (Vec::new(), Vec::new(), Vec::new());
@@ -219,14 +221,14 @@ fn exec(input: &mut Input<'_>) -> Vec<u8> {
     body
 }
 
-/// A command of the log: no OBJECT, which tells of the replica and not of the state.
+/// Builds a command for the log. OBJECT is excluded, because its reply may differ between replicas.
 fn write(input: &mut Input<'_>) -> Vec<u8> {
     let body = command(input);
     let is_object = CommandBody::decode(&body).is_ok_and(|body| body.command == Command::Object as u16);
     if is_object { Vec::new() } else { body }
 }
 
-/// Layout: number of the command among those that a partition executes (1), count of arguments (1), arguments.
+/// Builds a command. Layout: index among the commands with keys (1), number of arguments (1), the arguments.
 fn command(input: &mut Input<'_>) -> Vec<u8> {
     static ALL: OnceLock<Vec<Command>> = OnceLock::new();
     let all = ALL.get_or_init(|| {
@@ -235,7 +237,7 @@ fn command(input: &mut Input<'_>) -> Vec<u8> {
     let number = input.u8();
     let command = match all.get(usize::from(number) % (all.len() + 1)) {
         Some(command) => *command as u16,
-        None => input.u16(), // DBSIZE, FLUSHALL, SCAN, those of connections, and unknown ones
+        None => input.u16(), // DBSIZE, FLUSHALL, SCAN, connection commands and unknown numbers
     };
     let count = input.u8() % 12;
     let mut args: Vec<Vec<u8>> = (0..count).map(|_| argument(input)).collect();
@@ -248,7 +250,8 @@ fn command(input: &mut Input<'_>) -> Vec<u8> {
     body
 }
 
-/// How the arguments of HEXPIRE and its kin end, which chance would seldom find; nothing for other commands.
+/// Builds the `FIELDS` clause of HEXPIRE and related commands, which random arguments would rarely form. Empty for
+/// other commands.
 fn fields(command: u16, input: &mut Input<'_>) -> Vec<Vec<u8>> {
     if !(Command::HExpire as u16..=Command::HTtl as u16).contains(&command) {
         return Vec::new();
@@ -257,7 +260,7 @@ fn fields(command: u16, input: &mut Input<'_>) -> Vec<Vec<u8>> {
     vec![b"FIELDS".into(), len.into(), argument(input), argument(input)]
 }
 
-/// Words that are options of some command, and numbers at edges.
+/// Command options and boundary numbers.
 const WORDS: [&str; 61] = [
     "EX",
     "PX",
@@ -322,7 +325,7 @@ const WORDS: [&str; 61] = [
     "FORCE",
 ];
 
-/// The same of bitmaps, places and pops, and a damaged HyperLogLog.
+/// Options of the bitmap, geo and pop commands, and a corrupt HyperLogLog.
 const VALUE_WORDS: [&str; 23] = [
     "SET",
     "INCRBY",
@@ -349,14 +352,14 @@ const VALUE_WORDS: [&str; 23] = [
     "HYLL\x01\0\0\0\0\0\0\0\0\0\u{80}\x7f\u{80}",
 ];
 
-/// Layout: kind (1), then what it says.
+/// Builds one argument. Layout: kind (1), then data that depends on the kind.
 fn argument(input: &mut Input<'_>) -> Vec<u8> {
     match input.u8() {
         0..120 => key(input.u8()).to_vec(),
         120..185 => input.one_of(&WORDS).as_bytes().to_vec(),
         185..200 => input.one_of(&VALUE_WORDS).as_bytes().to_vec(),
         200..220 => input.u8().to_string().into_bytes(),
-        // Offsets of megabytes only cost time.
+        // Avoid arbitrary digits here and below: offsets of megabytes would only slow the fuzzer down.
         220..240 => vec![b'a' + input.u8() % 4; usize::from(input.u16() % 2048)],
         240.. => {
             let len = usize::from(input.u8() % 64);
@@ -365,7 +368,7 @@ fn argument(input: &mut Input<'_>) -> Vec<u8> {
     }
 }
 
-/// One of a few keys whose slots are those of the partition; most in a slot with others.
+/// Returns one of a few keys in the partition's slots. Several keys share each slot.
 pub fn key(n: u8) -> &'static [u8] {
     static KEYS: OnceLock<Vec<Vec<u8>>> = OnceLock::new();
     let keys = KEYS.get_or_init(|| {
@@ -376,7 +379,7 @@ pub fn key(n: u8) -> &'static [u8] {
     &keys[usize::from(n) % keys.len()]
 }
 
-/// A read. Layout: time since the last entry (1), command.
+/// Runs a read, and checks that it changes nothing. Layout: time since the last entry (1), the command.
 fn read(machine: &PartitionMachine, command: fn(&mut Input<'_>) -> Vec<u8>, input: &mut Input<'_>) {
     let before = machine.digest();
     let now_ms = machine.log_time_ms() + u64::from(input.u8()) * 100;

@@ -1,10 +1,10 @@
-//! Values as servers serialise them, and RDB files.
+//! Fuzzes the decoding of DUMP payloads and RDB files.
 //!
-//! - Any bytes end in a value or in an error, never in a panic or an allocation that a length alone asked for.
-//! - What was read takes no more than a small multiple of its bytes and of what compressed texts may take.
-//! - A value that was read is written, and read again as the same.
-//! - What a file holds does not depend on how its bytes are cut.
-//! - A value in a file is the same as in a payload, and its parts have all its texts.
+//! - Any bytes yield a value or an error, never a panic or an allocation sized by a length field alone.
+//! - A decoded value is at most a small multiple of its input plus the limit for decompressed strings.
+//! - A decoded value survives a round trip.
+//! - The records of a file do not depend on how its bytes are split.
+//! - A value decodes the same from a file as from a payload, and reading it in parts loses no data.
 
 use ringfort_rdb::{
     Dialect, FileError, FileLimits, FileReader, Record, Value, dump, payload::Parts, restore, write,
@@ -12,11 +12,11 @@ use ringfort_rdb::{
 
 use super::input::{Input, pieces};
 
-/// What compressed texts may take: little, so that inputs pass it.
+/// The limit for decompressed strings. It is small, so that fuzzed inputs can exceed it.
 const EXPANDED_BYTES_MAX: usize = 50_000;
 const LIMITS: FileLimits = FileLimits { record_bytes_max: 2000, expanded_bytes_max: EXPANDED_BYTES_MAX };
 
-/// Runs the target. Layout: kind (1), seed of the pieces (1), then a file, or type and value of a payload.
+/// Runs the target. Layout: mode (1), split seed (1), then a file, or the type and value of a payload.
 pub fn run(data: &[u8]) {
     let mut input = Input(data);
     let (kind, seed) = (input.u8(), input.u8());
@@ -36,7 +36,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// A payload whose checksum is right, and a file that begins with the same value.
+/// Decodes `body` as a payload with a valid checksum, and as the first value of a file.
 fn payload(body: &[u8], version: u16, dialect: Dialect, header: &[u8]) {
     let mut payload = body.to_vec();
     write::seal(version, &mut payload);
@@ -44,7 +44,7 @@ fn payload(body: &[u8], version: u16, dialect: Dialect, header: &[u8]) {
         .and_then(|parts| parts.map(|part| Ok(text_bytes(&part?))).sum());
     if let Ok(value) = restore(&payload, EXPANDED_BYTES_MAX) {
         assert_eq!(in_parts, Ok(text_bytes(&value)), "read in parts");
-        // The digits of an integer take up to five times its bytes.
+        // An encoded integer expands to up to five times its size as decimal digits.
         assert!(text_bytes(&value) <= 5 * (body.len() + EXPANDED_BYTES_MAX), "{} bytes", text_bytes(&value));
         again(&value, dialect);
         let limits = FileLimits { record_bytes_max: usize::MAX, ..LIMITS };

@@ -1,15 +1,15 @@
-//! Reply bytes -> elements.
+//! Fuzzes the parsers for RESP replies.
 //!
-//! - Where replies end does not depend on how the bytes are cut.
-//! - All readers of replies agree on what is one.
-//! - A value that was read and written again is read as the same.
+//! - Reply boundaries do not depend on how the input is split.
+//! - All parsers agree on what is a valid reply.
+//! - A parsed value survives a round trip.
 
 use ringfort_resp::reply::{FrameScanner, ReplyError, array_elements, frame_len, integer, parse};
 use ringfort_resp::{Protocol, ReplyWriter, Value};
 
 use super::input::{Input, pieces};
 
-/// Runs the target. Layout: seed of the pieces (1), the bytes.
+/// Runs the target. Layout: split seed (1), the reply bytes.
 pub fn run(data: &[u8]) {
     let mut input = Input(data);
     let seed = input.u8();
@@ -44,7 +44,7 @@ fn scan<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<usize>, Option<R
     (lens, None)
 }
 
-/// Values are compared as text, in which nan equals nan.
+/// Checks one complete reply. Values are compared through `Debug`, so that NaN equals NaN.
 fn one(reply: &[u8]) {
     assert_eq!(frame_len(reply), Ok(Some(reply.len())));
     let (value, len) = parse(reply).expect("it is one").expect("it is whole");
@@ -61,7 +61,7 @@ fn one(reply: &[u8]) {
         value.write(&mut ReplyWriter::new(&mut written, protocol));
         let (again, len) = parse(&written).expect("what was written is one").expect("and whole");
         assert_eq!(len, written.len());
-        // Line ends in a simple string become blanks, and RESP2 has fewer types.
+        // The round trip is lossy for RESP2, which has fewer types, and for line breaks in simple strings.
         if protocol == Protocol::Resp3 && !has_line_ends(&value) {
             assert_eq!(format!("{again:?}"), format!("{value:?}"));
         }

@@ -1,22 +1,22 @@
-//! Client bytes -> commands.
+//! Fuzzes the decoder for client commands.
 //!
-//! - The commands, and the error that ends them, do not depend on how the bytes are cut.
-//! - What waits for more bytes is bounded by the limits, not by announced lengths.
-//! - A command that is written again is decoded again, whatever its arguments are.
-//! - Every command has row, arity and key positions that can be asked for.
+//! - The commands, and the error that ends them, do not depend on how the input is split.
+//! - Buffered input is bounded by the limits, not by the lengths that the client announces.
+//! - A command survives a round trip, whatever its arguments are.
+//! - Looking up the table row, arity and key positions works for every command.
 
 use ringfort_resp::{CommandDecoder, Limits, ProtocolError, Status, commands, write_command};
 
 use super::input::{Input, pieces};
 
-/// Small bounds, so that inputs pass them.
+/// Limits that are small enough for fuzzed inputs to exceed them.
 const SMALL: Limits =
     Limits { bulk_bytes_max: 40, args_max: 6, inline_bytes_max: 48, command_bytes_max: 200 };
 
 /// The commands of a connection, and the error that ended it.
 type Outcome = (Vec<Vec<Vec<u8>>>, Option<ProtocolError>);
 
-/// Runs the target. Layout: limits (1), seed of the pieces (1), the client's bytes.
+/// Runs the target. Layout: choice of limits (1), split seed (1), the client's bytes.
 pub fn run(data: &[u8]) {
     let mut input = Input(data);
     let limits = if input.u8().is_multiple_of(2) { SMALL } else { Limits::default() };

@@ -1,11 +1,13 @@
-//! Lua: source text, libraries of functions, patterns, formats, `struct`, `cmsgpack`, `cjson`, and replies of commands.
+//! Fuzzes the Lua engine: source text, function libraries, patterns, format strings, `struct`, `cmsgpack`, `cjson`, and
+//! the conversion of command replies.
 //!
-//! The first byte chooses among them and the second one the budget. The rest is the text, or up to three lines for `ARGV`.
+//! The first byte selects one of these, and the second sets the budget. The rest is Lua source, or up to three lines
+//! for `ARGV`.
 //!
-//! - The engine does not panic, not even within its border.
-//! - Every run ends with exactly one reply that the decoder takes.
-//! - Reply, units and bytes are the same on a fresh engine that never pauses, and on one that has run all inputs before,
-//!   pauses wherever it can, and gets each reply later.
+//! - The engine never panics, not even where it would catch the panic and report an internal error.
+//! - Every run ends with exactly one valid reply.
+//! - Execution is deterministic. A fresh engine that never pauses gives the same reply, units and bytes as a reused one
+//!   that pauses wherever it can and receives each command's reply asynchronously.
 
 use ringfort_resp::reply::frame_len;
 use ringfort_script::{Answered, Engine, Host, Input, Limits, Pool, Step};
@@ -19,10 +21,10 @@ const DRIVERS: [&str; 6] = [
     "return redis.pcall(table.concat(ARGV, '\\n'))",
 ];
 
-/// The reply, the units and the bytes of a run.
+/// The reply of a run, and the units and bytes that it used.
 type Outcome = (Vec<u8>, u64, usize);
 
-/// Takes the name of a command for its reply.
+/// A host that replies with the command's name, so that the fuzzer controls the reply bytes.
 #[derive(Default)]
 struct Mirror;
 
@@ -33,7 +35,7 @@ impl Host for Mirror {
     }
 }
 
-/// Keeps the reply of another host for later.
+/// Wraps a host, and holds back its reply until the engine waits for it.
 #[derive(Default)]
 struct Late<H>(H, Vec<u8>);
 
@@ -57,7 +59,7 @@ pub(crate) fn run(data: &[u8]) {
     agreed::<Mirror>(source, &input, Limits { units: u64::from(*budget).pow(2), bytes: 1 << 20 });
 }
 
-/// Checks the laws for a script, or for the function `f` of a library; `None` if it does not even begin.
+/// Checks the properties for a script, or for the function `f` of a library. Returns `None` if it fails to start.
 pub(crate) fn agreed<H: Host + Default>(source: &[u8], input: &Input<'_>, limits: Limits) -> Option<Outcome> {
     let shown = || format!("{} with {input:?}, {limits:?}", source.escape_ascii());
     let check = |error: &[u8]| assert!(!error.starts_with(b"ERR internal error"), "{}", shown());

@@ -1,9 +1,9 @@
-//! Snapshots: as files, as they are received, and as the state of a partition.
+//! Fuzzes snapshots: reading them from files, receiving them from a peer, and restoring a partition from them.
 //!
-//! - Any bytes end in a snapshot or in an error, never in a panic or an allocation beyond the bytes.
-//! - A file is good when, and only when, a receiver takes its bytes, however they are cut.
-//! - A state that was restored holds the store's invariants, and its own snapshot restores the same.
-//! - A damaged snapshot file is refused.
+//! - Any bytes yield a snapshot or an error, never a panic or an allocation larger than the input.
+//! - A file is valid if and only if a receiver accepts its bytes, however they are split.
+//! - A restored state satisfies the store's invariants, and its own snapshot restores to the same state.
+//! - A corrupted snapshot file is rejected.
 
 use bytes::Bytes;
 use ringfort::log::{Disk, DiskFile, LogError, MemDisk, SnapshotFiles, SnapshotHeader};
@@ -13,7 +13,8 @@ use ringfort::shard::machine::PartitionMachine;
 use super::input::{Input, pieces};
 use super::machine::{self, LAST_SLOT};
 
-/// Runs the target. Layout: kind (1), seed of the pieces (1), then that of [`any`], [`forged`], [`damaged`] or [`contents`].
+/// Runs the target. Layout: mode (1), split seed (1), then the input of [`any`], [`forged`], [`damaged`] or
+/// [`contents`].
 pub fn run(data: &[u8]) {
     let mut input = Input(data);
     let (kind, seed) = (input.u8(), input.u8());
@@ -25,7 +26,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// Raw bytes of a file: its chunks, when it is good.
+/// Reads and receives arbitrary bytes as a snapshot file. Returns its chunks if it is valid.
 fn any(bytes: &[u8], seed: u8) -> Option<Vec<Bytes>> {
     let field = |at, len| bytes.get(at..at + len).map(|field| Input(field).u64());
     let group = field(12, 2).unwrap_or(0) as u16;
@@ -74,7 +75,8 @@ fn read(group: u16, index: u64, bytes: &[u8]) -> Result<(SnapshotHeader, Vec<Byt
     Ok((reader.header().clone(), chunks))
 }
 
-/// A file whose checksums are right and whose fields are anything. Layout: numbers and bytes as they are asked for below.
+/// Builds a file with valid checksums and arbitrary fields. Layout: the fields in the order in which they are read
+/// below.
 fn forged(input: &mut Input<'_>, seed: u8) {
     let skew = input.u8();
     let mut file = b"RFSNAPSH\x01\x00".to_vec();
@@ -115,14 +117,14 @@ fn forged(input: &mut Input<'_>, seed: u8) {
     }
 }
 
-/// Appends the checksum of all from `start` on.
+/// Appends the checksum of `out[start..]`.
 fn seal(out: &mut Vec<u8>, start: usize) {
     let crc = crc32c::crc32c(&out[start..]);
     out.extend_from_slice(&crc.to_le_bytes());
 }
 
-/// A real snapshot, then a changed byte, a cut or a byte too many. Layout: where (2), how (1), then the script of a
-/// partition (see [`machine::apply_script`]).
+/// Builds a real snapshot, and then flips bits, truncates it or appends a byte. Layout: position (2), kind of damage
+/// (1), then the entries that build the partition (see [`machine::apply_script`]).
 fn damaged(input: &mut Input<'_>, seed: u8) {
     let (at, mask) = (usize::from(input.u16()), input.u8());
     let mut machine = PartitionMachine::new(0, LAST_SLOT);
@@ -153,7 +155,7 @@ fn damaged(input: &mut Input<'_>, seed: u8) {
     assert!(any(&file, seed).is_none(), "a damaged file is refused");
 }
 
-/// What a snapshot holds: the state, if it is one of a partition.
+/// Restores the payload of a snapshot, as the meta group and as a partition. Returns the partition if it is valid.
 fn contents(chunks: &[&[u8]], seed: u8) -> Option<PartitionMachine> {
     let all = chunks.concat();
     if let Ok(mut meta) = MetaMachine::restore(&all) {

@@ -1,8 +1,8 @@
-//! Texts: patterns, cursors, arguments of SCAN and CONFIG SET, the config file.
+//! Fuzzes the text parsers: glob patterns, cursors, the arguments of SCAN and CONFIG SET, and the config file.
 //!
-//! - A pattern matches what Redis's own code says (a port of it stands below).
-//! - A cursor that a client got names the same place when it comes back.
-//! - What is refused is refused with one line, and what is taken is taken again in the form in which it is kept.
+//! - A pattern matches the same strings as in Redis, whose algorithm is ported below.
+//! - A cursor survives the round trip through a client.
+//! - Every error is a single line, and accepted settings are accepted again in their stored form.
 
 use ringfort::config::Config;
 use ringfort_resp::{Cursor, Glob, ScanArgs};
@@ -10,7 +10,7 @@ use ringfort_wire::settings;
 
 use super::input::Input;
 
-/// Runs the target. Layout: kind (1), then that of the function.
+/// Runs the target. Layout: mode (1), then the input of the selected function.
 pub fn run(data: &[u8]) {
     let mut input = Input(data);
     match input.u8() % 4 {
@@ -21,7 +21,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// Layout: pattern behind its length (2), text.
+/// Matches a glob pattern. Layout: length of the pattern (2), the pattern, the text.
 fn glob(input: &mut Input<'_>) {
     let pattern = input.bytes();
     let text = input.rest();
@@ -33,7 +33,7 @@ fn glob(input: &mut Input<'_>) {
     }
 }
 
-/// `stringmatchlen` of Redis 7.0; a byte behind the pattern is its NUL.
+/// A port of `stringmatchlen` from Redis 7.0. Where Redis reads past the pattern, it finds the terminating NUL.
 fn redis_match(mut p: &[u8], mut s: &[u8], is_nocase: bool) -> bool {
     let fold = |b: u8| if is_nocase { b.to_ascii_lowercase() } else { b };
     while !p.is_empty() && !s.is_empty() {
@@ -77,7 +77,7 @@ fn redis_match(mut p: &[u8], mut s: &[u8], is_nocase: bool) -> bool {
                 }
                 s = &s[1..];
                 if p.is_empty() {
-                    // Redis steps back, and then forward with all.
+                    // The `[` was never closed. Redis then treats the pattern as finished.
                     return s.is_empty();
                 }
             }
@@ -103,7 +103,7 @@ fn redis_match(mut p: &[u8], mut s: &[u8], is_nocase: bool) -> bool {
     p.is_empty() && s.is_empty()
 }
 
-/// Layout: a cursor's number (8), then arguments, each behind its length (2).
+/// Parses SCAN. Layout: a cursor (8), then arguments, each with a length prefix (2).
 fn scan(input: &mut Input<'_>) {
     let number = input.u64();
     if let Some(cursor) = Cursor::from_number(number) {
@@ -128,7 +128,7 @@ fn args<'a>(input: &mut Input<'a>) -> Vec<&'a [u8]> {
     args
 }
 
-/// Layout: names and values of CONFIG SET, each behind its length (2).
+/// Parses CONFIG SET. Layout: names and values, each with a length prefix (2).
 fn set(input: &mut Input<'_>) {
     let args = args(input);
     let Ok(values) = settings::parse_pairs(&args) else { return };

@@ -1,7 +1,8 @@
-//! Pipelines of 16 on a node, on three (each write an entry of its partition, committed by a majority and applied), and
-//! through a proxy; appending to the log; writing and reading a snapshot. All of it on disks in memory.
+//! Timing benchmarks of the hot paths, all on in-memory disks: pipelines of 16 commands on one node, on three nodes and
+//! through a proxy; appending to the log; writing and reading a snapshot. On three nodes, each write is replicated,
+//! committed by a majority and applied.
 //!
-//! Run with `cargo bench -p ringfort-measure`. What the same paths cost in instructions: `scripts/instructions`.
+//! Run them with `cargo bench -p ringfort-measure`. `scripts/instructions` counts the instructions of the same paths.
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
@@ -10,17 +11,17 @@ use ringfort_measure::requests::{PIPELINE, Pipelines, Spread};
 use ringfort_measure::{Direct, Proxied};
 use std::time::Duration;
 
-/// Writes to one log, each of some entries.
+/// Number of writes to one log. Each has `ENTRIES` entries.
 const WRITES: u64 = 1000;
 const ENTRIES: u64 = 4;
 const ENTRY_BYTES: usize = 128;
-/// Chunks of a snapshot.
+/// Number of chunks in a snapshot.
 const CHUNKS: usize = 64;
 const CHUNK_BYTES: usize = 64 << 10;
 
 fn pipelines(c: &mut Criterion) {
     let mut group = c.benchmark_group("pipelines of 16");
-    // The log stays in memory and grows all the time.
+    // Keep the runs short, because the in-memory log grows without bound.
     group.warm_up_time(Duration::from_millis(300)).measurement_time(Duration::from_secs(1));
     group.throughput(Throughput::Elements(PIPELINE as u64));
     for spread in [Spread::Many, Spread::One] {

@@ -1,4 +1,4 @@
-//! The cores of nodes and of a proxy, and who carries bytes between them.
+//! An in-process cluster: the sans-I/O cores of nodes and of a proxy, with function calls in place of the network.
 
 use ringfort::clock::{Clock, Now};
 use ringfort::config::Config;
@@ -14,11 +14,11 @@ use ringfort_wire::request::Reply;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL};
 use std::sync::Arc;
 
-/// The time, always.
+/// The fixed time that the clock always returns.
 const NOW: Now = Now { boot_us: 1_000_000_000, wall_ms: 1_700_000_000_000 };
-/// Ticks within which every partition has its leader.
+/// Maximum number of ticks until every partition must have a leader.
 const TICKS_MAX: usize = 1000;
-/// How long a command may take, as `ringfort proxy` has it.
+/// The deadline of a command, as in `ringfort proxy`.
 const DEADLINE_US: u64 = 5_000_000;
 
 struct Still;
@@ -29,7 +29,7 @@ impl Clock for Still {
     }
 }
 
-/// Nodes of one worker each, with as many replicas of every partition; the first one leads them all.
+/// A cluster of single-worker nodes. Every node has a replica of every partition, and the first node leads them all.
 #[derive(Debug)]
 pub struct Cluster {
     map: ClusterMap,
@@ -37,7 +37,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster that serves.
+    /// Starts a cluster of `replicas` nodes, and runs it until every group has a leader.
     pub fn new(replicas: u16) -> Self {
         let mut toml = format!("[cluster]\nname = \"measure\"\nreplicas = {replicas}\n");
         for n in 1..=replicas {
@@ -56,6 +56,7 @@ impl Cluster {
         let mut cluster = Self { map, nodes };
         for _ in 0..TICKS_MAX {
             let is_led = |group: &ringfort::shard::Group| group.raft().is_leader();
+            // The first node must lead every partition and the meta group.
             if cluster.nodes[0].groups().filter(|group| is_led(group)).count() > cluster.map.groups.len() {
                 return cluster;
             }
@@ -68,7 +69,7 @@ impl Cluster {
         panic!("no leaders after {TICKS_MAX} ticks");
     }
 
-    /// Lets every node take its turns and carries what they have for each other, until nobody has anything more to do.
+    /// Runs turns on every node and delivers their messages, until all nodes are idle.
     pub fn run(&mut self) {
         loop {
             for from in 0..self.nodes.len() {
@@ -123,7 +124,7 @@ fn start(map: &ClusterMap, id: &NodeId, store_id: u128) -> WorkerCore<MemDisk> {
     core
 }
 
-/// Clients of a node's own port.
+/// Clients that are connected directly to a node.
 #[derive(Debug)]
 pub struct Direct {
     cluster: Cluster,
@@ -131,12 +132,12 @@ pub struct Direct {
 }
 
 impl Direct {
-    /// A client of the node that leads all partitions.
+    /// Starts a cluster with one client, connected to the node that leads all partitions.
     pub fn new(replicas: u16) -> Self {
         Self::with_clients(replicas, 1)
     }
 
-    /// So many of them.
+    /// Starts a cluster with `count` clients, connected to the node that leads all partitions.
     pub fn with_clients(replicas: u16, count: usize) -> Self {
         let mut cluster = Cluster::new(replicas);
         let node = &mut cluster.nodes[0];
@@ -148,12 +149,13 @@ impl Direct {
         Self { cluster, clients }
     }
 
-    /// Sends a pipeline and takes its replies, of so many bytes.
+    /// Sends a pipeline and consumes its replies, which must be `reply_bytes` long.
     pub fn ask(&mut self, pipeline: &[u8], reply_bytes: usize) {
         self.ask_together(&[pipeline], reply_bytes);
     }
 
-    /// The same for a pipeline of each of the first clients, in one turn.
+    /// Sends one pipeline from each of the first clients in the same turn. The replies to each must be `reply_bytes`
+    /// long.
     pub fn ask_together(&mut self, pipelines: &[impl AsRef<[u8]>], reply_bytes: usize) {
         for (&client, pipeline) in self.clients.iter().zip(pipelines) {
             self.cluster.nodes[0].client_data(client, pipeline.as_ref(), NOW);
@@ -168,11 +170,11 @@ impl Direct {
     }
 }
 
-/// Clients of a proxy in front of a node.
+/// Clients that are connected to a proxy in front of a cluster.
 #[derive(Debug)]
 pub struct Proxied {
     cluster: Cluster,
-    /// The node's number of the link.
+    /// The node's ID for its link to the proxy.
     node_link: u64,
     proxy: Proxy,
     link: LinkId,
@@ -182,12 +184,12 @@ pub struct Proxied {
 }
 
 impl Proxied {
-    /// A client of a proxy in front of a cluster.
+    /// Starts a cluster and a proxy with one client.
     pub fn new(replicas: u16) -> Self {
         Self::with_clients(replicas, 1)
     }
 
-    /// So many of them.
+    /// Starts a cluster and a proxy with `count` clients.
     pub fn with_clients(replicas: u16, count: usize) -> Self {
         let mut cluster = Cluster::new(replicas);
         let clients = Clients::new(1);
@@ -204,12 +206,14 @@ impl Proxied {
         Self { cluster, node_link, proxy, link, clients, to_node: Vec::new(), to_proxy: Vec::new() }
     }
 
-    /// Sends a pipeline and takes its replies, of so many bytes. `in_node` is given what the node does, to do it.
+    /// Sends a pipeline and consumes its replies, which must be `reply_bytes` long. `in_node` receives the node's work
+    /// as a closure and must call it, which lets the caller exclude it from a measurement.
     pub fn ask(&mut self, pipeline: &[u8], reply_bytes: usize, in_node: impl Fn(&mut dyn FnMut())) {
         self.ask_together(&[pipeline], reply_bytes, in_node);
     }
 
-    /// The same for a pipeline of each of the first clients, in one turn.
+    /// Sends one pipeline from each of the first clients in the same turn. The other arguments are those of
+    /// [`Self::ask`].
     pub fn ask_together(
         &mut self,
         pipelines: &[impl AsRef<[u8]>],

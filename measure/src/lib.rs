@@ -1,5 +1,5 @@
-//! Nodes and a proxy on one thread, for measurements: production cores, disks in memory, a clock that stands still. What is
-//! counted here are instructions and allocations, which do not depend on the machine's load; times are for benches.
+//! Runs nodes and a proxy on one thread for measurements, with the production cores, in-memory disks and a frozen
+//! clock. It is mainly used to count instructions and allocations, which do not depend on the machine's load.
 
 pub mod cluster;
 pub mod requests;

@@ -1,11 +1,11 @@
-//! Walks the hot paths one after the other, for `scripts/instructions` to count what a step of each costs. Prints the name of
-//! each path and its number of steps.
+//! Runs the hot paths one after the other, so that `scripts/instructions` can count the instructions per step. Prints
+//! the name of each path and its number of steps.
 //!
-//! `ringfort-measure [WORD [--clients N] [--pipeline N]]`: only paths are counted that contain the word. The pipelines of so many
-//! clients (1) come in one turn, each of so many commands (16).
+//! `ringfort-measure [WORD [--clients N] [--pipeline N]]` counts only the paths whose name contains WORD. `--clients`
+//! (default 1) is the number of pipelines per turn, and `--pipeline` (default 16) the number of commands in each.
 //!
-//! `ringfort-measure --work [WORD]` compares what commands are charged with their CPU time, and exits with 1 on a miss.
-//! `ringfort-measure --charges` prints `measure/work/charges.txt`. See [`ringfort_measure::work`].
+//! `ringfort-measure --work [WORD]` compares the work charged for commands with their CPU time, and exits with 1 if one
+//! is out of bounds. `ringfort-measure --charges` prints `measure/work/charges.txt`. See [`ringfort_measure::work`].
 #![expect(clippy::print_stdout, reason = "what is printed is read by the script")]
 
 use ringfort_measure::requests::{KEYS, PIPELINE, Pipelines, Spread, VALUE, key};
@@ -16,7 +16,7 @@ use ringfort_store::{ApplyContext, Store};
 use std::hint::black_box;
 use std::process::ExitCode;
 
-/// The node's own.
+/// The allocator that the node uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -47,14 +47,14 @@ fn paths() {
     scripts();
 }
 
-/// The number behind a flag.
+/// Parses the number that follows the flag `name`, or returns `default` if the flag is absent.
 fn flag(name: &str, default: usize) -> usize {
     let Some(value) = std::env::args().skip_while(|arg| arg != name).nth(1) else { return default };
     let number = value.parse().ok().filter(|number| (1..=KEYS).contains(number));
     number.unwrap_or_else(|| panic!("{name} takes a number from 1 to {KEYS}"))
 }
 
-/// Has `work` counted, which is `KEYS` steps. It runs once before, so that memory and tables are there.
+/// Measures `work`, which performs `KEYS` steps. It runs once unmeasured first, to allocate memory and tables.
 fn path(name: &str, mut work: impl FnMut()) {
     work();
     if std::env::args().nth(1).is_none_or(|wanted| name.contains(&wanted)) {
@@ -63,18 +63,18 @@ fn path(name: &str, mut work: impl FnMut()) {
     }
 }
 
-/// The script counts what happens in here ...
+/// Runs `work` with counting on. `scripts/instructions` finds this function by its name.
 #[inline(never)]
 fn counted(work: &mut dyn FnMut()) {
     work();
     black_box(());
 }
 
-/// ... and not in here.
+/// Runs `work` with counting off. `scripts/instructions` finds this function by its name.
 #[inline(never)]
 fn uncounted(work: &mut dyn FnMut()) {
     work();
-    // Unlike `counted`, or the compiler makes one function of the two.
+    // The body must differ from that of `counted`, or the compiler merges the two functions.
     black_box(1_u8);
 }
 
@@ -144,7 +144,7 @@ fn store() {
     });
 }
 
-/// Hashes and sets of ten elements; the sixth is asked for.
+/// Measures commands on the sixth element of hashes and sets with ten elements.
 fn collections() {
     let keys = keys();
     let mut store = Store::new(0, 16_383);

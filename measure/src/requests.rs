@@ -1,30 +1,30 @@
-//! Commands of a pipeline, and what answers them.
+//! Pre-encoded pipelines of commands, with the expected size of their replies.
 
 use ringfort_resp::{Protocol, ReplyWriter, write_command};
 
-/// Commands that arrive together.
+/// Default number of commands in a pipeline.
 pub const PIPELINE: usize = 16;
-/// Different keys.
+/// Number of distinct keys.
 pub const KEYS: usize = 10_000;
-/// A value.
+/// The value that every SET writes.
 pub const VALUE: [u8; 64] = [b'v'; 64];
 const VALUE_REPLY_BYTES: usize = b"$64\r\n".len() + VALUE.len() + 2;
 
-/// Which keys a pipeline asks for.
+/// How the keys of a pipeline are spread over partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Spread {
-    /// Of any partition.
+    /// The keys are in any partition.
     Many,
-    /// Of one partition, by a hash tag.
+    /// The keys are all in one partition, because they share a hash tag.
     One,
 }
 
-/// Pipelines that are sent again and again.
+/// A set of pipelines that is sent repeatedly.
 #[derive(Debug)]
 pub struct Pipelines {
-    /// The bytes of each.
+    /// The encoded commands of each pipeline.
     pub requests: Vec<Vec<u8>>,
-    /// Bytes of the replies to one of them.
+    /// Total length of the replies to one pipeline.
     pub reply_bytes: usize,
 }
 
@@ -51,7 +51,7 @@ impl Pipelines {
         Self { requests: pipelines(spread, len, write), reply_bytes: len * b"+OK\r\n".len() }
     }
 
-    /// MGETs of all keys, one of `len` keys at a time.
+    /// MGETs of all keys. Each pipeline is one MGET of `len` keys.
     pub fn mgets_of(spread: Spread, len: usize) -> Self {
         let head = format!("*{}\r\n$4\r\nMGET\r\n", len + 1);
         let keys = pipelines(spread, len, |key, out| ReplyWriter::new(out, Protocol::Resp2).bulk(key));
@@ -71,7 +71,7 @@ fn pipelines(spread: Spread, len: usize, write: impl Fn(&[u8], &mut Vec<u8>)) ->
     (0..KEYS / len).map(|i| pipeline(i * len)).collect()
 }
 
-/// A key of 16 bytes.
+/// Returns key number `number`, which is 16 bytes long.
 pub fn key(spread: Spread, number: usize) -> String {
     match spread {
         Spread::Many => format!("key:{number:012}"),

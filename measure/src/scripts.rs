@@ -1,4 +1,4 @@
-//! EVALSHA at a partition: from its operation in the log to its reply.
+//! Measures EVALSHA on a partition, from its operation in the log to its reply.
 
 use crate::requests::{KEYS, PIPELINE, Spread, key};
 use ringfort::shard::machine::{PartitionMachine, Turns};
@@ -8,7 +8,7 @@ use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::script::LOADED;
 
-/// Names and texts. Each gets a key that holds `1`, and `1` as its argument.
+/// Name and source of each measured script. Each is called with a key that holds `1`, and the argument `1`.
 pub const SCRIPTS: [(&str, &str); 6] = [
     ("return", include_str!("../lua/return.lua")),
     ("unlock", include_str!("../lua/unlock.lua")),
@@ -18,7 +18,7 @@ pub const SCRIPTS: [(&str, &str); 6] = [
     ("tables", include_str!("../lua/tables.lua")),
 ];
 
-/// A partition of all slots.
+/// The state machine of a partition that owns all slots.
 #[derive(Debug)]
 pub struct Partition {
     machine: PartitionMachine,
@@ -27,7 +27,7 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// One that has a script loaded.
+    /// Creates a partition with `script` loaded.
     pub fn with(script: &str) -> Self {
         let mut partition =
             Self { machine: PartitionMachine::new(0, 16_383), turns: Turns::new(usize::MAX), index: 0 };
@@ -35,7 +35,7 @@ impl Partition {
         partition
     }
 
-    /// Applies entries, of which no operation may fail.
+    /// Applies log entries. Panics if an operation fails.
     pub fn apply(&mut self, entries: &[Vec<u8>]) {
         for entry in entries {
             self.index += 1;
@@ -47,12 +47,12 @@ impl Partition {
     }
 }
 
-/// Entries that set every key to `1`.
+/// Builds the log entries that set every key to `1`.
 pub fn sets() -> Vec<Vec<u8>> {
     entries(|key| command(Command::Set, &[key, b"1"]))
 }
 
-/// Entries that run a script on every key.
+/// Builds the log entries that run `script` on every key.
 pub fn runs(script: &str) -> Vec<Vec<u8>> {
     let sha = Sha::of(script.as_bytes()).hex();
     entries(|key| command(Command::EvalSha, &[&sha, b"1", key, b"1"]))

@@ -4,10 +4,10 @@
 //!
 //! | checked | by |
 //! | --- | --- |
-//! | Every row of the command table that reaches the store has a case. | the tests |
-//! | The charge is the same for all sizes of slices, after a restore, and beside a reader that shares the value. | the tests |
+//! | Every command that reaches the store has a case. | the tests |
+//! | The charge is the same for any slice size, after a restore, and while a reader shares the value. | the tests |
 //! | The charge at each feature level is the one in `measure/work/charges.txt`. | the tests |
-//! | A step takes about as much CPU time as one of LPOS, no slice is long, and the default budget ends loops soon. | [`timing`] |
+//! | A step takes about as much CPU time as a step of LPOS, no slice is long, and the default budget ends loops soon. | [`timing`] |
 //!
 //! `ringfort-measure --charges` prints the charges to record. The charges of a released level must never change: replicas of two
 //! versions would end a script at different points.
@@ -28,10 +28,10 @@ use std::fmt::Write as _;
 /// The feature levels at which scripts are charged differently.
 const LEVELS: [u16; 2] = [level::SCRIPTS, level::BOUNDS];
 
-/// The steps of a slice in a node.
+/// Number of steps that a node executes in one slice.
 const SLICE_STEPS: usize = 2048;
 
-/// The text of `measure/work/charges.txt`.
+/// Computes the contents of `measure/work/charges.txt`.
 pub fn charges() -> String {
     let mut text = format!(
         "# Charges at the levels {LEVELS:?}, each for the shapes {:?}. Written by `ringfort-measure --charges`.\n",

@@ -1,11 +1,11 @@
-//! How often the paths of a GET and a SET of a present key ask the allocator, in pipelines of 16, at steady state.
+//! Limits the allocations of a GET and a SET of an existing key, in pipelines of 16 at steady state.
 #![expect(clippy::print_stdout, reason = "the figures are what one runs it for")]
 
 use allocation_counter::{measure, opt_out};
 use ringfort_measure::requests::{PIPELINE, Pipelines, Spread};
 use ringfort_measure::{Direct, Proxied};
 
-/// Checks the allocations of a SET and of a GET, on average.
+/// Checks that the average allocations per SET and per GET do not exceed `most`.
 fn check(path: &str, spread: Spread, mut ask: impl FnMut(&[u8], usize), most: [f64; 2]) {
     for (command, pipelines, most) in
         [("SET", Pipelines::set(spread), most[0]), ("GET", Pipelines::get(spread), most[1])]

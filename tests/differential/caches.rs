@@ -1,6 +1,6 @@
-//! Keyspace events and CLIENT TRACKING: one conversation of three connections with each server.
+//! Compares keyspace notifications and CLIENT TRACKING, by running a fixed script of three connections on each server.
 //!
-//! All keys have one hash tag, written `#`, so what is pushed has one order.
+//! All keys share one hash tag, written `#`, so that the order of pushes is deterministic.
 
 use crate::Target;
 use crate::client::Client;
@@ -29,7 +29,8 @@ const WRITES: &str = "SET #s 1; SET #s 2 NX; SET #s 2 EX 99; SETEX #s 99 3; GETS
 
 const WRITES_OF_PROXY: &str = "MOVE #a 3; COPY #h #h DB 15; SWAPDB 3 4; SELECT 4; DEL #a; SELECT 0";
 
-/// Who speaks, its commands one by one, and how many pushes it reads then. `T` is CLIENT TRACKING, `@` the third one's id.
+/// Each step has a connection, the commands that it sends one by one, and the number of pushes that it then reads. `T`
+/// stands for CLIENT TRACKING, and `@` for the ID of the third connection.
 const STEPS: &[(usize, &str, usize)] = &[
     (
         0,
@@ -102,7 +103,7 @@ fn say(client: &mut Client, commands: &str) -> Vec<String> {
             .strip_prefix("T ")
             .map_or_else(|| command.to_owned(), |rest| format!("CLIENT TRACKING {rest}"));
         client.send((line.replace('#', "{k}") + "\r\n").as_bytes()).expect("it is open");
-        // HELLO names the server.
+        // Skip the reply to HELLO, which names the server.
         Some(next(client, commands)).filter(|_| !command.starts_with("HELLO"))
     });
     lines.collect()

@@ -1,11 +1,11 @@
-//! Pub/sub: one conversation of two connections with each server.
+//! Compares pub/sub, by running a fixed script of two connections on each server.
 
 use crate::Target;
 use crate::client::Client;
 use crate::cluster::Cluster;
 use std::net::SocketAddr;
 
-/// Who speaks, its commands, and how many frames it reads then.
+/// Each step has a connection, the commands that it sends, and the number of frames that it then reads.
 const STEPS: &[(usize, &str, usize)] = &[
     (0, "UNSUBSCRIBE; PUNSUBSCRIBE; SUNSUBSCRIBE; UNSUBSCRIBE a b; SUBSCRIBE; PUBLISH a", 7),
     (0, "SUBSCRIBE a b a; PSUBSCRIBE a* ''; PING; PING x; PING x y", 8),
@@ -32,7 +32,7 @@ const STEPS: &[(usize, &str, usize)] = &[
     (0, "HELLO 2; ECHO x; PING; RESET", 4),
 ];
 
-/// With keys or shard channels, which a node may redirect.
+/// Steps for the proxy only. They use keys or shard channels, which a node might redirect.
 const STEPS_OF_PROXY: &[(usize, &str, usize)] = &[
     (0, "SUBSCRIBE a; PSUBSCRIBE *; SSUBSCRIBE a b; SUNSUBSCRIBE b", 5),
     (1, "SPUBLISH a 1; PUBSUB SHARDCHANNELS; PUBSUB SHARDNUMSUB a b", 3),
@@ -53,7 +53,7 @@ pub(crate) fn compare(target: Target, cluster: &Cluster, redis: SocketAddr) {
             client.send((commands.replace(';', "\r\n") + "\r\n").as_bytes()).expect("it is open");
             let frames =
                 (0..count).map(|_| client.try_reply().unwrap_or_else(|error| panic!("{commands}: {error}")));
-            // HELLO names the server.
+            // Skip the reply to HELLO, which names the server.
             let frames = frames.skip(commands.starts_with("HELLO").into());
             frames.map(|frame| frame.escape_ascii().to_string()).collect::<Vec<_>>()
         });

@@ -1,9 +1,9 @@
-//! Commands that a connection answers, and what every command answers to malformed arguments.
+//! Generates connection-level commands, and malformed calls of other commands.
 
 use crate::Target;
 use crate::generator::{Generator, Words};
 
-/// Lines for every door.
+/// Commands that are sent to both proxies and nodes.
 const LINES: &[&str] = &[
     "PING",
     "PING hello",
@@ -80,7 +80,7 @@ const LINES: &[&str] = &[
     "RESET",
 ];
 
-/// Lines to which Redis has an answer in cluster mode only.
+/// Commands that Redis answers only in cluster mode.
 const CLUSTER_LINES: &[&str] = &[
     "READONLY",
     "READWRITE",
@@ -103,7 +103,7 @@ const CLUSTER_LINES: &[&str] = &[
     "CLUSTER GETKEYSINSLOT 16383 10",
 ];
 
-/// One of the lines, in any case.
+/// Picks a random command, and randomizes the case of its name.
 pub(crate) fn step(generator: &mut Generator, target: Target, protocol: &str) -> Vec<Words> {
     let is_of_cluster = target == Target::Nodes && generator.random(4) == 0;
     let line = generator.one_of(if is_of_cluster { CLUSTER_LINES } else { LINES });
@@ -111,13 +111,13 @@ pub(crate) fn step(generator: &mut Generator, target: Target, protocol: &str) ->
     words[0] = generator.cased(&line[..words[0].len()]);
     let mut all = vec![words];
     if line == "RESET" {
-        // It takes the protocol back to RESP2.
+        // RESET switches the connection back to RESP2, so select the protocol again.
         all.push(vec![b"HELLO".to_vec(), protocol.as_bytes().to_vec()]);
     }
     all
 }
 
-/// Whether the reply names the server: HELLO, when it is no error.
+/// Whether the reply cannot be compared: a successful HELLO names the server.
 pub(crate) fn is_incomparable(words: &Words, theirs: &[u8]) -> bool {
     words[0].eq_ignore_ascii_case(b"hello") && !theirs.starts_with(b"-")
 }

@@ -1,10 +1,11 @@
-//! FUNCTION and FCALL through a proxy. Libraries belong to the whole cluster, so this has one of its own.
+//! Compares FUNCTION and FCALL through a proxy. Libraries are cluster-wide state, so this test starts its own cluster.
 
 use crate::client::{Client, encode};
 use crate::cluster::{Cluster, Options};
 use crate::redis::Redis;
 
-/// Words that stand for code. Redis lists libraries and functions in no order, so only single ones are listed.
+/// Placeholders for library code. Redis lists libraries and functions in no fixed order, so the test lists only one at
+/// a time.
 const CODES: &[(&str, &[u8])] = &[
     ("A", b"#!lua name=a\nredis.register_function('incr', function(k, a) return {redis.call('incr', k[1] or a[1]), k, a} end)"),
     ("A2", b"#!lua name=a\nredis.register_function('incr', function() return '\xff\xc3\xa4 aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa' end)"),

@@ -1,4 +1,4 @@
-//! Commands on all keys, while no connection does anything else.
+//! Compares commands on the whole keyspace. They run while the other connections are idle.
 
 use crate::Target;
 use crate::client::Client;
@@ -7,7 +7,7 @@ use crate::link::{Disturbed, Link, ask, words};
 use ringfort_resp::reply::{array_elements, integer};
 use ringfort_ring::slot_of;
 
-/// Sends one command, or none, and compares; returns its name.
+/// Sometimes sends a random keyspace-wide command and compares the replies. Returns the name of the command to count.
 pub(crate) fn compare(
     link: &mut Link,
     target: Target,
@@ -40,7 +40,7 @@ pub(crate) fn compare(
     .map_or(Ok(None), |name| Ok(Some(name)))
 }
 
-/// Empties both sides.
+/// Deletes all keys on both servers.
 pub(crate) fn flush(link: &mut Link) -> Result<(), Disturbed> {
     for name in ["FLUSHALL", "FLUSHDB"] {
         let (ours, theirs) = link.everywhere(&words(name));
@@ -64,7 +64,7 @@ fn elements(reply: &[u8]) -> Result<Vec<Vec<u8>>, Disturbed> {
     Ok(elements.into_iter().map(<[u8]>::to_vec).collect())
 }
 
-/// Reads every key of all connections, so that what is expired is gone.
+/// Reads every key of all connections, so that both servers delete their expired keys.
 fn touch(link: &mut Link, tags: &[String]) -> Result<(), Disturbed> {
     let all: Vec<Words> = tags.iter().map(|tag| link.generator.touch(tag)).collect();
     link.run(&all, None).map(drop)
@@ -102,7 +102,7 @@ fn scan(link: &mut Link) -> Result<Option<&'static str>, Disturbed> {
     let all = link.doors().map(|door| scan_all(door, &options)).collect::<Result<Vec<_>, _>>()?;
     let (theirs, ours) = all.split_last().expect("the last door is Redis");
     let command: Words = words("SCAN 0").into_iter().chain(options).collect();
-    // While nothing changes we give each key once; Redis may give one twice.
+    // While no key changes, Ringfort returns each key once. Redis may return one twice.
     let mut theirs = theirs.clone();
     theirs.sort();
     theirs.dedup();
@@ -138,7 +138,8 @@ fn random_key(link: &mut Link) -> Result<Option<&'static str>, Disturbed> {
     Ok(Some("randomkey"))
 }
 
-/// The questions of one slot: the node that leads it answers as Redis Cluster does, the others see nothing.
+/// Compares the CLUSTER commands on one slot. Its leader answers as Redis Cluster does, and the other nodes report no
+/// keys.
 fn slot(link: &mut Link, tags: &[String]) -> Result<Option<&'static str>, Disturbed> {
     touch(link, tags)?;
     let tag = &tags[link.generator.random(tags.len() as u64) as usize];

@@ -1,4 +1,4 @@
-//! One connection: its commands, their replies from both sides, and the comparison.
+//! One test connection, which sends each command to both Ringfort and Redis and compares the replies.
 
 use crate::client::{Client, encode, moved_to};
 use crate::cluster::Cluster;
@@ -10,25 +10,25 @@ use ringfort_ring::slot_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-/// Slots that one connection uses.
+/// Number of hash tags, and so of slots, that one connection uses.
 const TAGS: u64 = 4;
-/// Commands on the same keys that a failure shows.
+/// Number of earlier commands on the same keys that a failure message shows.
 const CONTEXT: usize = 20;
-/// Commands that are remembered for it.
+/// Maximum number of commands remembered for failure messages.
 const HISTORY_MAX: usize = 4000;
-/// How far the time left may differ, seconds: the machine may be busy.
+/// Tolerance for remaining TTLs in seconds. It is generous because the machine may be busy.
 const TTL_SLACK_S: i64 = 20;
-/// How often a command is sent after a MOVED.
+/// Maximum number of attempts for a command that keeps getting MOVED.
 const MOVES_MAX: usize = 1000;
 
-/// The cluster had no leader, or changed it: this reply says nothing.
+/// The cluster had no leader or changed it, so this reply cannot be compared.
 #[derive(Debug)]
 pub(crate) struct Disturbed(pub(crate) String);
 
 /// Replies in the order of the commands.
 type Replies = Vec<Vec<u8>>;
 
-/// What a pipeline was.
+/// Statistics of one compared pipeline.
 #[derive(Default)]
 pub(crate) struct Counted {
     pub(crate) replies: u64,
@@ -83,7 +83,7 @@ impl Link {
         self.generator.tags().to_vec()
     }
 
-    /// Sends a pipeline of random length to both and compares.
+    /// Sends a random pipeline to both servers and compares the replies.
     pub(crate) fn pipeline(&mut self) -> Result<Counted, Disturbed> {
         let len = self.generator.one_of(&[1, 1, 3, 10, 30, 100]);
         let mut all = Vec::new();
@@ -93,13 +93,14 @@ impl Link {
                 1 | 2 => connection::step(&mut self.generator, self.target, self.protocol),
                 _ => self.generator.step(),
             });
-            // Behind a proxy there are slots, in a Redis of one process there are none.
+            // A proxy rejects most commands that span slots, whereas standalone Redis has no slots.
             all.retain(|words| self.target == Target::Nodes || !spans_slots(words));
         }
         self.compare(&all, None)
     }
 
-    /// Sends a pipeline to both and compares; `door`: the one that gets all of it.
+    /// Sends a pipeline to both servers and compares the replies. If `door` is given, the whole pipeline goes to that
+    /// endpoint; otherwise commands are routed by slot.
     pub(crate) fn compare(&mut self, all: &[Words], door: Option<usize>) -> Result<Counted, Disturbed> {
         let (ours, theirs) = self.run(all, door)?;
         let mut counted = Counted::default();
@@ -140,19 +141,19 @@ impl Link {
         }
     }
 
-    /// The door that serves a key.
+    /// Returns the index of the endpoint that serves `key`.
     pub(crate) fn door_of(&mut self, key: &str) -> Result<usize, Disturbed> {
         self.run(&[words(&format!("EXISTS {key}"))], None)?;
         Ok(self.ours.leaders.get(&slot_of(key.as_bytes()).0).copied().unwrap_or(0))
     }
 
-    /// Has the connections to all doors be alike: as new ones.
+    /// Resets the connections to all endpoints and to Redis, so that they are in the same state.
     pub(crate) fn reset(&mut self) {
         self.everywhere(&words("RESET"));
         self.everywhere(&words(&format!("HELLO {}", self.protocol)));
     }
 
-    /// The replies of both sides to a pipeline.
+    /// Sends a pipeline to both servers, and returns Ringfort's replies and Redis's.
     pub(crate) fn run(
         &mut self,
         all: &[Words],
@@ -178,13 +179,13 @@ impl Link {
         }
     }
 
-    /// The replies of all doors, and of Redis, to one command on all keys.
+    /// Sends one command to every endpoint and to Redis, and returns their replies.
     pub(crate) fn everywhere(&mut self, words: &Words) -> (Vec<Vec<u8>>, Vec<u8>) {
         let ours = self.ours.clients.iter_mut().map(|client| ask(client, words)).collect();
         (ours, ask(&mut self.reference, words))
     }
 
-    /// The connections to our doors, and the one to Redis at the end.
+    /// Iterates over the connections to Ringfort's endpoints, followed by the one to Redis.
     pub(crate) fn doors(&mut self) -> impl Iterator<Item = &mut Client> {
         self.ours.clients.iter_mut().chain([&mut self.reference])
     }
@@ -194,7 +195,7 @@ impl Link {
         self.reset();
     }
 
-    /// Ends the test with what is needed to understand a difference.
+    /// Panics unless `is_equal`, showing the seed, both replies and the recent commands on the same keys.
     pub(crate) fn assert_equal(&self, words: &Words, is_equal: bool, ours: &[u8], theirs: &[u8]) {
         if is_equal {
             return;
@@ -220,7 +221,7 @@ impl Link {
     }
 }
 
-/// Differences of whole replies that [`EXPLAINED`](crate::EXPLAINED) lists.
+/// Whether the replies differ in one of the ways that [`EXPLAINED`](crate::EXPLAINED) lists.
 fn is_explained(words: &Words, ours: &[u8], theirs: &[u8]) -> bool {
     match words[0].to_ascii_lowercase().as_slice() {
         b"mset" | b"msetnx" => ours.starts_with(b"-ERR wrong number") && theirs.starts_with(b"-CROSSSLOT"),
@@ -236,11 +237,11 @@ fn is_key(word: &[u8]) -> bool {
     word.starts_with(b"{") && word.windows(4).any(|part| part == b"key:")
 }
 
-/// The doors of the cluster: one proxy, or the nodes.
+/// The connections to Ringfort's endpoints: either one proxy, or all nodes.
 struct Ours {
     clients: Vec<Client>,
     addresses: Vec<SocketAddr>,
-    /// The node of each slot, learnt from MOVED.
+    /// The node that leads each slot, learned from MOVED.
     leaders: BTreeMap<u16, usize>,
 }
 
@@ -282,7 +283,7 @@ impl Ours {
     }
 }
 
-/// The command's row of the table, and the slots of its keys.
+/// Returns the command's row in the command table, and the slots of its keys.
 pub(crate) fn slots(words: &Words) -> Option<(&'static CommandSpec, impl Iterator<Item = u16>)> {
     let spec = commands::lookup(&words[0])?;
     let spec = spec.judge(words[1..].iter().map(|word| &word[..])).ok()?;
@@ -294,7 +295,7 @@ fn slot(words: &Words) -> Option<u16> {
     slots(words)?.1.next()
 }
 
-/// Whether a proxy refuses the command for the slots of its keys.
+/// Whether a proxy rejects the command because its keys are in different slots.
 fn spans_slots(words: &Words) -> bool {
     slots(words).is_some_and(|(spec, mut slots)| {
         let first = slots.next();

@@ -1,10 +1,12 @@
-//! Random commands to a cluster, through its proxy and directly on its nodes, and to a real `redis-server`: the replies
-//! must be equal byte for byte, but for what [`EXPLAINED`] lists.
+//! Differential tests: sends random commands to a cluster and to a real `redis-server`, and requires byte-for-byte
+//! equal replies, except for what [`EXPLAINED`] lists. The cluster is tested through its proxy and directly on its
+//! nodes.
 //!
-//! Several connections, of RESP2 and RESP3, send pipelines at the same time, each on keys of its own; transactions and
-//! commands on all keys run between the pipelines.
-//! `SEED=n` replays a run as far as its timing does not matter, `COMMANDS=n` makes it longer;
-//! `scripts/differential` runs the release build. Without `redis-server` in the path the tests pass with a note.
+//! Several RESP2 and RESP3 connections send pipelines concurrently, each on its own keys. Transactions and
+//! keyspace-wide commands run between the pipelines.
+//!
+//! `SEED=n` replays a run, apart from its timing, and `COMMANDS=n` sets its length. `scripts/differential` runs the
+//! release build. If `redis-server` is not in the path, the tests are skipped with a message.
 
 mod caches;
 mod channels;
@@ -39,15 +41,15 @@ use ringfort_resp::{Scope, commands};
 use std::collections::BTreeSet;
 use wait::eventually;
 
-/// Commands of a run, unless COMMANDS says otherwise.
+/// Default number of commands in a run; `COMMANDS` overrides it.
 const COMMANDS_LEN: u64 = 30_000;
-/// Connections at the same time.
+/// Number of concurrent connections.
 const LINKS: u64 = 4;
-/// Rounds in which the cluster may be disturbed (a new leader on a busy machine); they are not compared.
+/// Maximum number of rounds that a leader change may disturb, as happens on a busy machine. They are not compared.
 const DISTURBED_MAX: u32 = 20;
 
-/// What differs from redis-server 7.0.15 on purpose, and what the comparison does about it. Names of commands that are
-/// never sent stand alone in the first column.
+/// The deliberate differences from redis-server 7.0.15, and how the comparison handles each. A command that is never
+/// sent must stand alone in the first column, where the coverage check looks for it.
 const EXPLAINED: &[(&str, &str)] = &[
     (
         "command getkeysandflags",
@@ -97,12 +99,12 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("unknown command", "bytes that are not UTF-8 are shown as U+FFFD: names and arguments sent are ASCII"),
 ];
 
-/// Which door of the cluster is compared.
+/// Which endpoints of the cluster are compared with Redis.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Target {
-    /// The proxy, with one Redis.
+    /// The proxy, compared with standalone Redis.
     Proxy,
-    /// The nodes' own ports, with a Redis Cluster of one node.
+    /// The nodes' client ports, compared with a single-node Redis Cluster.
     Nodes,
 }
 
@@ -165,7 +167,8 @@ impl Run {
         Self { target, seed, cluster, links, compared: 0, errors: 0, disturbed: 0, names, _redis: redis }
     }
 
-    /// A pipeline on each connection, all at the same time; then transactions, and something on all keys.
+    /// Runs one pipeline on every connection concurrently, followed by transactions, scripts and a keyspace-wide
+    /// command.
     fn round(&mut self) -> Result<(), Disturbed> {
         let counts: Vec<_> = std::thread::scope(|scope| {
             let threads: Vec<_> = self.links.iter_mut().map(|link| scope.spawn(|| link.pipeline())).collect();
@@ -174,7 +177,7 @@ impl Run {
         for counted in counts {
             self.count(counted?);
         }
-        // Each connection has its turn, and so each protocol.
+        // Rotate, so that every connection, and so each protocol, gets to run the following parts.
         self.links.rotate_left(1);
         if let [.., link, other] = &mut self.links[..] {
             transactions::compare(link, other, self.target)?
@@ -196,7 +199,7 @@ impl Run {
         self.names.extend(counted.names);
     }
 
-    /// After a disturbance: everything is emptied, and goes on from there.
+    /// Recovers from a leader change. A write may have reached only one server, so both are emptied.
     fn settle(&mut self) {
         self.disturbed += 1;
         assert!(self.disturbed <= DISTURBED_MAX, "the cluster does not come to rest");
@@ -205,7 +208,7 @@ impl Run {
         eventually("an empty cluster", START, || global::flush(&mut self.links[0]).map_err(|Disturbed(r)| r));
     }
 
-    /// A command that is new to the table needs a row in the generator, or a reason.
+    /// Checks coverage: a new command needs a row in the generator, or an entry in `EXPLAINED`.
     fn assert_all_commands_were_sent(&self) {
         for spec in commands::all().iter().filter(|spec| spec.scope != Scope::Connection) {
             let is_explained = EXPLAINED.iter().any(|(names, _)| *names == spec.name)

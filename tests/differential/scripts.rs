@@ -1,4 +1,4 @@
-//! Random scripts over the generator's commands, SCRIPT, and random functions.
+//! Compares scripting: random scripts that call the generator's commands, the SCRIPT commands, and random functions.
 
 use crate::generator::{Generator, Words};
 use crate::link::{Counted, Disturbed, Link, slots, words};
@@ -6,7 +6,7 @@ use crate::transactions::step_of_slot;
 use ringfort_resp::reply::array_elements;
 use ringfort_script::Sha;
 
-/// Ways to send the command whose arguments are `@`, and to keep its reply in `r`.
+/// Lua snippets that call the command with the arguments `@`, and append its reply to `r`.
 const CALLS: &[&str] = &[
     "r[#r + 1] = redis.pcall(@)",
     "table.insert(r, (redis.pcall(unpack({@}))))",
@@ -16,7 +16,7 @@ const CALLS: &[&str] = &[
     "string.gsub('x', 'x', function() r[#r + 1] = redis.pcall(@) end)",
 ];
 
-/// Expressions whose replies are equal byte for byte; `@` is another one.
+/// Lua expressions whose replies must match byte for byte. `@` stands for a nested expression.
 const VALUES: &[&str] = &[
     "{@, @}",
     "{@, {@}, @}",
@@ -70,7 +70,7 @@ const MISTAKES: &[&str] = &[
     "SCRIPT NOSUCH",
 ];
 
-/// Has `link` run a few scripts on the keys of one slot.
+/// Runs a few random scripts on the keys of one slot through `link`, and compares the replies.
 pub(crate) fn compare(link: &mut Link) -> Result<Vec<Counted>, Disturbed> {
     let tag = link.generator.random(link.tags().len() as u64) as usize;
     let tag = link.tags().swap_remove(tag);
@@ -91,7 +91,7 @@ pub(crate) fn compare(link: &mut Link) -> Result<Vec<Counted>, Disturbed> {
     }
     let all = life_of_a_script(&mut link.generator, &tag);
     counted.push(link.compare(&all, door)?);
-    // Loading one changes the cluster map, which waits for disks.
+    // Test functions rarely: loading one changes the cluster map, which waits for fsync.
     if link.generator.random(8) == 0 {
         let all = life_of_a_function(&mut link.generator, &tag);
         counted.push(link.compare(&all, door)?);
@@ -99,8 +99,9 @@ pub(crate) fn compare(link: &mut Link) -> Result<Vec<Counted>, Disturbed> {
     Ok(counted)
 }
 
-/// Times near the end of the integers become other numbers in Lua, and Redis 7.0 lets no script block, nor leaves a set unsorted.
-/// On a node a script reaches the other databases.
+/// Whether a command behaves the same inside a script on both servers. Excluded are times near the integer limit, which
+/// Lua rounds; blocking commands, which Redis 7.0 forbids in scripts; `SORT BY`, for which it sorts sets in scripts;
+/// and MOVE and COPY, because a script on a node can reach other databases.
 fn is_comparable(words: &Words) -> bool {
     slots(words).is_some_and(|(spec, _)| {
         let has = |option: &[u8]| words.iter().any(|word| word.eq_ignore_ascii_case(option));
@@ -110,7 +111,7 @@ fn is_comparable(words: &Words) -> bool {
     })
 }
 
-/// An EVAL that returns the replies of commands.
+/// Builds an EVAL that runs `commands` and returns their replies.
 fn around(generator: &mut Generator, commands: &[Words], key: &str) -> Words {
     let (mut body, mut last) = ("local r = {}\n".to_owned(), 0);
     for command in commands {
@@ -123,7 +124,7 @@ fn around(generator: &mut Generator, commands: &[Words], key: &str) -> Words {
     ["EVAL", &(body + "return r"), "1", key].map(Vec::from).into_iter().chain(commands.concat()).collect()
 }
 
-/// One script by its text and its name, known or not, also in a transaction.
+/// Builds calls of one random script by its source and by its SHA, loaded or not, and sometimes inside a transaction.
 fn life_of_a_script(generator: &mut Generator, tag: &str) -> Vec<Words> {
     let shebang = generator.one_of(SHEBANGS);
     let body =
@@ -136,7 +137,7 @@ fn life_of_a_script(generator: &mut Generator, tag: &str) -> Vec<Words> {
     let is_queued = shebang.is_empty() && generator.random(3) == 0;
     all.extend(is_queued.then(|| words("MULTI")));
     for _ in 0..4 {
-        // A body is kept when EVAL_RO is queued, not when it is executed.
+        // No EVAL_RO in a transaction: Ringfort caches the script when the command is queued, not when it is executed.
         let name =
             generator.one_of(&["EVAL", "EVALSHA", "EVALSHA_RO", if is_queued { "EVAL" } else { "EVAL_RO" }]);
         let script = if name.contains("SHA") { generator.cased(&sha) } else { body.clone().into() };
@@ -147,7 +148,7 @@ fn life_of_a_script(generator: &mut Generator, tag: &str) -> Vec<Words> {
     all
 }
 
-/// A function that replaces the last one, and its calls.
+/// Builds the commands that replace the test library with a random function, and call it.
 fn life_of_a_function(generator: &mut Generator, tag: &str) -> Vec<Words> {
     let (flags, key) = (generator.one_of(&["", "'no-writes'"]), format!("{tag}watched-key:0"));
     let callback = format!("function(KEYS, ARGV) local v = {} return v end", value(generator, 4));

@@ -1,13 +1,14 @@
-//! Transactions on the keys of one slot, with mistakes at every place, and with another connection that writes to what is watched.
+//! Compares transactions on the keys of one slot, with errors at every stage and a second connection that writes to
+//! watched keys.
 //!
-//! They run while the other connections rest, whose writes could make an EXEC answer nil without need.
+//! The other connections are idle meanwhile, because their writes could make an EXEC abort spuriously.
 
 use crate::Target;
 use crate::generator::{Generator, Words};
 use crate::link::{Counted, Disturbed, Link, slots, words};
 use ringfort_ring::slot_of;
 
-/// In all lines `@` is one of a few keys, and `#` a database.
+/// Commands sent before MULTI. In all lists, `@` stands for one of a few keys and `#` for a database.
 const BEFORE: &[&str] = &[
     "WATCH @",
     "WATCH @",
@@ -28,7 +29,7 @@ const BEFORE: &[&str] = &[
     "RESET",
 ];
 
-/// Some change their key, some do not, some meet another type.
+/// Writes that may change their key, leave it unchanged, or hit the wrong type.
 const WRITES: &[&str] = &[
     "SET @ 1",
     "SET @ 1 NX",
@@ -45,12 +46,12 @@ const WRITES: &[&str] = &[
     "SELECT #",
 ];
 
-/// Of the other connection; a node executes them for a part of the keys only.
+/// Database-wide writes for the second connection. Only for a proxy: a node would apply them to just some of the keys.
 const WHOLE_DATABASES: &[&str] = &["FLUSHDB", "SWAPDB # #"];
 
 const READS: &[&str] = &["GET @", "MGET @ @", "EXISTS @ @", "SMEMBERS @", "TYPE @", "SELECT #"];
 
-/// Commands of the connection, and mistakes that leave the transaction as it is.
+/// Connection commands, and errors that do not abort the transaction.
 const HARMLESS: &[&str] = &[
     "PING",
     "PING a b",
@@ -70,7 +71,7 @@ const HARMLESS: &[&str] = &[
     "SET @ 1 NOSUCH",
 ];
 
-/// Mistakes for which EXEC executes nothing.
+/// Errors that make EXEC abort the transaction.
 const FATAL: &[&str] = &[
     "NOSUCH @",
     "GET",
@@ -83,10 +84,10 @@ const FATAL: &[&str] = &[
     "WATCH",
 ];
 
-/// Ends but for EXEC.
+/// Ways to end a transaction other than a valid EXEC.
 const ENDS: &[&str] = &["DISCARD", "DISCARD", "EXEC x", "RESET"];
 
-/// Has `link` make a few transactions, and `other` interfere.
+/// Runs a few random transactions on `link` while `other` interferes, and compares all replies.
 pub(crate) fn compare(link: &mut Link, other: &mut Link, target: Target) -> Result<Vec<Counted>, Disturbed> {
     let tag = link.generator.random(link.tags().len() as u64) as usize;
     let tag = link.tags().swap_remove(tag);
@@ -101,6 +102,7 @@ pub(crate) fn compare(link: &mut Link, other: &mut Link, target: Target) -> Resu
         if link.generator.random(4) != 0 {
             interference.insert(0, words("SELECT 0"));
         }
+        // Split the transaction at a random point, and let the other connection write in between.
         let second = first.split_off(link.generator.random(first.len() as u64) as usize);
         counted.push(link.compare(&first, Some(door))?);
         counted.push(other.compare(&interference, None)?);
@@ -110,7 +112,7 @@ pub(crate) fn compare(link: &mut Link, other: &mut Link, target: Target) -> Resu
     Ok(counted)
 }
 
-/// Commands on the keys of one tag.
+/// Builds commands on the keys of one hash tag.
 struct Script<'a> {
     generator: &'a mut Generator,
     protocol: &'static str,
@@ -164,7 +166,7 @@ impl Script<'_> {
     }
 }
 
-/// Any command of the generator whose keys have the tag.
+/// Draws steps from the generator until all their commands are wanted and use only keys with `tag`.
 pub(crate) fn step_of_slot(
     generator: &mut Generator,
     tag: &str,
@@ -174,9 +176,9 @@ pub(crate) fn step_of_slot(
     let fits = |words: &Words| {
         is_wanted(words)
             && slots(words).is_some_and(|(spec, mut slots)| {
-                // WITHSCORE is an argument too many for Redis 7.0.
+                // Redis 7.0 does not support WITHSCORE.
                 let is_newer = matches!(spec.name, "zrank" | "zrevrank") && 3 < words.len();
-                // Redis Cluster finds keys behind a count such as `1.0`, where we find none.
+                // Redis Cluster finds keys after a malformed count such as `1.0`, where Ringfort finds none.
                 let has_key = slots.next() == Some(slot);
                 has_key && !is_newer && spec.name != "object|refcount" && slots.all(|other| other == slot)
             })

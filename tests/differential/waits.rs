@@ -1,4 +1,4 @@
-//! Blocking commands: one conversation of three connections with each server.
+//! Compares blocking commands, by running a fixed script of three connections on each server.
 
 use crate::Target;
 use crate::client::Client;
@@ -6,11 +6,11 @@ use crate::cluster::{Cluster, START};
 use crate::wait::eventually;
 use std::net::SocketAddr;
 
-/// In place of a number of replies: the last command blocks.
+/// Used instead of a number of replies, for a step whose command blocks.
 const BLOCKS: usize = usize::MAX;
 
-/// Who speaks, its commands, and how many replies it reads then. `@` is a hash tag on a node's port, and else nothing.
-/// `#` is the id of connection 1.
+/// A connection, the commands that it sends, and the number of replies that it then reads. `@` expands to a hash tag on
+/// a node's port, and to nothing on a proxy. `#` is the ID of connection 1.
 type Step = (usize, &'static str, usize);
 
 const STEPS: &[Step] = &[
@@ -99,6 +99,7 @@ pub(crate) fn compare(target: Target, cluster: &Cluster, redis: SocketAddr) {
             let lines = commands.replace(';', "\r\n").replace('@', tag).replace('#', &ids[1].to_string());
             clients[who].send((lines + "\r\n").as_bytes()).expect("it is open");
             if count == BLOCKS {
+                // Wait until the server lists the client as blocked, so that clients block in the order of the steps.
                 return eventually(commands, START, || {
                     let listed = clients[0].call(&format!("CLIENT LIST ID {}", ids[who]));
                     listed.contains("flags=b").then(Vec::new).ok_or(listed)
@@ -106,7 +107,7 @@ pub(crate) fn compare(target: Target, cluster: &Cluster, redis: SocketAddr) {
             }
             let replies = (0..count)
                 .map(|_| clients[who].try_reply().unwrap_or_else(|error| panic!("{commands}: {error}")));
-            // HELLO names the server.
+            // Skip the reply to HELLO, which names the server.
             replies
                 .skip(commands.starts_with("HELLO").into())
                 .map(|reply| reply.escape_ascii().to_string())

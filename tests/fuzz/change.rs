@@ -1,9 +1,9 @@
-//! Changing inputs, as a fuzzer does that is blind.
+//! Mutates inputs at random, like a fuzzer without coverage feedback.
 
-/// A seeded source of changed inputs (SplitMix64).
+/// A seeded mutator, based on SplitMix64.
 pub(crate) struct Change(u64);
 
-/// Longest input, bytes: libFuzzer's default.
+/// Maximum input length in bytes, which is libFuzzer's default.
 const BYTES_MAX: usize = 4096;
 
 impl Change {
@@ -23,7 +23,7 @@ impl Change {
         (self.next() % bound.max(1) as u64) as usize
     }
 
-    /// A changed copy of one of `inputs`.
+    /// Returns a mutated copy of one of `inputs`.
     pub(crate) fn one(&mut self, inputs: &[Vec<u8>]) -> Vec<u8> {
         let mut input = inputs[self.below(inputs.len())].clone();
         for _ in 0..1 + self.below(6) {
@@ -57,7 +57,7 @@ impl Change {
                 input.splice(at..at, random);
             }
             7 => {
-                // A number at an edge.
+                // Overwrite with a boundary value.
                 let number =
                     [0, 1, 0x7f, 0xff, 0x7fff_ffff, 0xffff_ffff, u64::MAX - 1, u64::MAX][self.below(8)];
                 let bytes = u64::to_le_bytes(number);
@@ -65,7 +65,7 @@ impl Change {
                 input[at..at + len].copy_from_slice(&bytes[..len]);
             }
             _ => {
-                // The end of another one.
+                // Replace the tail with that of another input.
                 let other = &inputs[self.below(inputs.len())];
                 let from = self.below(other.len() + 1);
                 input.truncate(at);

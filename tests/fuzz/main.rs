@@ -1,7 +1,7 @@
-//! The fuzz targets without a fuzzer: their corpora, and some thousand changed copies of them, in an ordinary test.
+//! Runs the fuzz targets as ordinary tests, without a fuzzer: on their corpora, and on thousands of mutated copies.
 //!
-//! `FUZZ_INPUTS=n` sets how many copies each target gets, `FUZZ_SEED=n` chooses others. What is found here or by libFuzzer
-//! (`scripts/fuzz`) becomes a test of the part that it broke, beside its input in the corpus.
+//! `FUZZ_INPUTS=n` sets the number of copies per target, and `FUZZ_SEED=n` selects different ones. When this test or
+//! libFuzzer (`scripts/fuzz`) finds a bug, add the input to the corpus and a unit test to the broken component.
 
 #[expect(unreachable_pub, reason = "the folder fuzz/ is a crate of its own, which exports them")]
 #[path = "../../fuzz/src/lib.rs"]
@@ -15,7 +15,7 @@ use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-/// Copies for each target unless `FUZZ_INPUTS` says otherwise.
+/// Default number of mutated inputs per target; `FUZZ_INPUTS` overrides it.
 const INPUTS: u64 = 10_000;
 
 fn number(name: &str) -> Option<u64> {
@@ -67,7 +67,7 @@ macro_rules! hold {
 }
 hold!(resp reply log snapshot frames machine text);
 
-/// The seeds are real encodings; when a format changes, so do they: `FUZZ_WRITE_SEEDS=1` writes them anew.
+/// The seeds are real encodings, so they change with the formats. `FUZZ_WRITE_SEEDS=1` regenerates them.
 #[test]
 fn the_seeds_are_those_of_todays_formats() {
     for (target, seeds) in seeds::all() {

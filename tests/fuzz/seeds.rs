@@ -1,4 +1,4 @@
-//! Inputs made of real encodings, in the layouts of the targets.
+//! Builds the seed inputs of the fuzz targets from real encodings.
 
 use crate::targets::frames;
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use ringfort_wire::transaction::{Look, Seen, put_command};
 use ringfort_wire::watch::{Note, Topic, Watch};
 use ringfort_wire::{MetaAnswer, MetaWrite, carried};
 
-/// Name and bytes of each seed of a target, by name.
+/// The name and bytes of each seed of a target, sorted by name.
 type Seeds = Vec<(String, Vec<u8>)>;
 
 /// The seeds of all targets.
@@ -118,7 +118,8 @@ fn log() -> Vec<(&'static str, Vec<u8>)> {
         file.read_at(0, &mut bytes).unwrap();
         files.extend(short(&bytes));
     }
-    // One segment of two writes: entries 1 to 2 and a hard state of group 1; a mark, a removal, a moved entry.
+    // One segment with two writes: entries 1 and 2 and a hard state of group 1; then a snapshot point, a group removal
+    // and a rewritten entry.
     let forged = [
         &[1, 0, 0, 0, 2][..],
         &[0, 3, 1, 1, 0, 1, 1, 2, b'a', b'b', 1, 1, 0, 2, 1, 0, 3, 1, 0, 1, 2, 2, 0],
@@ -169,14 +170,14 @@ fn entry() -> Vec<u8> {
     builder.finish_at(1, 1_700_000_000_000, 7)
 }
 
-/// Entries as the target `machine` reads them: time, one operation, its kind, the command and its arguments.
+/// Builds entries in the layout of the `machine` target: time, one operation, its kind, the command and its arguments.
 fn script() -> Vec<u8> {
     let mut script = Vec::new();
-    // A write by its place in the table, a key, a value, a seed.
+    // Writes: each has the command's index in the table, a key, a value and a seed.
     for (command, key) in [(1, 0), (1, 1), (4, 2), (6, 1), (2, 0), (9, 4), (11, 1), (20, 5), (24, 2)] {
         script.extend([7, 1, 0, 0, command, 3, 0, key, 200, key, 120, 0, 1]);
     }
-    // A session, a write in it, the same again, a limit, an eviction, an expiry, a read, a snapshot.
+    // A new session, a write in it and its retry, a memory limit, an eviction, an expiry, a read and a snapshot.
     script.extend([7, 1, 0, 201, 1]);
     for seq in [1, 1, 2] {
         script.extend([7, 1, 0, 170, 0, seq, 0, 4, 1, 0, 3, 99, 1]);
@@ -189,23 +190,23 @@ fn script() -> Vec<u8> {
     script
 }
 
-/// Transactions in several databases, with a snapshot between what they saw and their EXEC.
+/// Builds transactions over several databases, with a snapshot between WATCH and EXEC.
 fn transactions() -> Vec<u8> {
-    // The newest level, and marks.
+    // Raise the feature level to the newest, and start tracking watch versions.
     let mut script = vec![7, 7, 0, 130, 1];
-    // It watches a key that it saw absent at entry 1, sets it, and counts in another database.
+    // The transaction watches a key that was absent at entry 1, sets it, and increments a key in another database.
     let exec = [1, 0, 140, 1, 2, 1, 0, 2, 1, 1, 2, 0, 0, 200, 5, 3, 4, 1, 0, 1, 1];
     script.extend(with(&[7], &exec));
-    // The same behind a snapshot, and behind a transaction that reads.
+    // Repeat it after a snapshot, and after a read-only transaction.
     script.extend(with(&[0], &exec));
     script.extend(with(&[2, 0, 0, 1, 1, 0, 1, 0, 0, 99], &exec));
-    // SWAPDB, which has no place among the commands with keys.
+    // SWAPDB has no keys, so it is selected by its command number.
     let with_keys = (0..1000).filter_map(Command::from_u16).filter(|c| c.spec().keys != Keys::NONE).count();
     script.extend([7, 1, 0, 0, with_keys as u8, Command::SwapDb as u8, 0, 2, 200, 0, 200, 1, 1]);
     script
 }
 
-/// An entry with a transaction, of which every byte can be changed.
+/// Builds a raw entry with a transaction, so that the fuzzer can mutate every byte of it.
 fn exec_entry() -> Vec<u8> {
     let (mut looks, mut commands, mut exec) = (Vec::new(), Vec::new(), Vec::new());
     let key = crate::targets::machine::key(0);
@@ -223,7 +224,7 @@ fn exec_entry() -> Vec<u8> {
     builder.finish_at(ringfort_wire::level::TRANSACTIONS, 1, 2)
 }
 
-/// An entry that takes a stream and its group through their commands.
+/// Builds an entry that runs the stream and consumer group commands on one stream.
 fn stream_entry() -> Vec<u8> {
     const LINES: &str = "XGROUP CREATE @ g 0 MKSTREAM,XADD @ 1-* f v,XADD @ MAXLEN ~ 9 * f 77 g w,\
         XREADGROUP GROUP g a COUNT 5 STREAMS @ @ > 0,XCLAIM @ g b 0 1-0 IDLE 5 FORCE,XPENDING @ g - + 9,XDEL @ 1-0,\
@@ -461,7 +462,7 @@ fn text() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// The table of commands is small enough for one byte, as the target `machine` takes it.
+/// The `machine` target selects a command with one byte, so there must be fewer than 256 commands with keys.
 #[test]
 fn a_byte_names_every_command() {
     let count = (0..1000).filter_map(Command::from_u16).filter(|c| c.spec().keys != Keys::NONE).count();

@@ -1,11 +1,11 @@
-//! Reads `measure/work/cases.txt`, whose head explains the notation.
+//! Parses `measure/work/cases.txt`, whose header explains the notation.
 
 use super::data::{Data, Setup, TAG, short_element};
 use super::replica::{Replica, encode, spec_of};
 use ringfort_resp::{Command, CommandSpec, level};
 use std::collections::BTreeSet;
 
-/// Sends the command in ARGV, and answers its error if there is one.
+/// A script that runs the command in ARGV, and returns its error if it fails.
 const SCRIPT: &str =
     "local reply = redis.pcall(unpack(ARGV)) return type(reply) == 'table' and reply.err and reply or 0";
 
@@ -20,12 +20,12 @@ pub(super) struct Case {
     args: Vec<&'static str>,
 }
 
-/// A case for one shape of data.
+/// A case whose placeholders are filled in for one shape of data.
 #[derive(Debug)]
 pub(super) struct Prepared {
     /// The commands that create its keys.
     pub(super) setup: Vec<Setup>,
-    /// The keys that these create, but for those of which there are many.
+    /// The names of the keys that `setup` creates, without the members of numbered families such as `key:1`.
     #[cfg_attr(not(test), expect(dead_code, reason = "only the tests read beside a case"))]
     pub(super) keys: Vec<String>,
     /// The encoded command: the case itself, or a script that sends it.
@@ -66,7 +66,7 @@ impl Case {
         Prepared { setup, keys, command, is_direct: self.is_direct }
     }
 
-    /// The command's name and arguments.
+    /// Expands the case into the command's name and arguments.
     fn words(&self, data: &Data, setup: &[Setup]) -> Vec<Vec<u8>> {
         let mut words: Vec<Vec<u8>> = self.spec.name.split('|').map(Vec::from).collect();
         let mut args = self.args.iter().copied();

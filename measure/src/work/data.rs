@@ -7,7 +7,7 @@ use std::rc::Rc;
 /// The hash tag of all keys.
 pub(super) const TAG: &str = "{t}";
 
-/// Most sets named `copy:N`, and most bytes of a key named `key:N` or of a value of LCS.
+/// Number of sets named `copy:N`. The next two constants limit the name of a `key:N` and a value for LCS.
 const COPIES_MAX: usize = 20;
 const KEY_BYTES_MAX: usize = 16 << 10;
 const TEXT_BYTES_MAX: usize = 2800;
@@ -17,7 +17,7 @@ const TEXT_BYTES_MAX: usize = 2800;
 pub(super) enum Shape {
     /// Three short elements.
     Tiny,
-    /// As many short elements as the compact form takes, or nearly so.
+    /// Nearly as many short elements as the compact encoding allows.
     Compact,
     /// Many short elements.
     Many,
@@ -29,7 +29,7 @@ impl Shape {
     pub(super) const ALL: [Self; 4] = [Self::Tiny, Self::Compact, Self::Many, Self::Huge];
 }
 
-/// What "many" and "huge" mean.
+/// The sizes that [`Shape::Many`] and [`Shape::Huge`] stand for.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scale {
     many_elements: usize,
@@ -52,7 +52,7 @@ pub(super) type Setup = Rc<[Vec<u8>]>;
 pub(super) struct Data {
     pub(super) shape: Shape,
     pub(super) scale: Scale,
-    /// The commands that create the keys of each name that was asked for.
+    /// A cache of the commands that create the keys, by name.
     setups: BTreeMap<String, Setup>,
 }
 
@@ -77,7 +77,7 @@ impl Data {
         "e".repeat(padding) + &short_element(n)
     }
 
-    /// The commands that create the keys of a name; none for a name that stands for an absent key.
+    /// Returns the commands that create the keys of a name. There are none if the name stands for a missing key.
     pub(super) fn setup(&mut self, name: &str) -> Setup {
         if !self.setups.contains_key(name) {
             let commands = self.commands(name).into_iter().map(|line| {
@@ -90,7 +90,7 @@ impl Data {
         Rc::clone(&self.setups[name])
     }
 
-    /// Lines of words. No element has a space.
+    /// Returns the setup commands as lines of space-separated words. No element contains a space.
     fn commands(&self, name: &str) -> Vec<String> {
         let (key, len) = (format!("{TAG}{name}"), self.len());
         // Hashes, lists and sets of integers stay compact with more elements than the other collections.
@@ -103,7 +103,7 @@ impl Data {
         let text = |pair: &str| pair.repeat((len * self.element(1).len() / 50).clamp(2, TEXT_BYTES_MAX / 2));
         match name {
             "number" => vec![format!("set {key} 10")],
-            // The first APPEND to a long string moves it once, to make room for many more.
+            // APPEND once now: the first APPEND to a long string reallocates it, to make room for many more.
             "string" => vec![format!("set {key} {}", string()), format!("append {key} .")],
             "expiring" => vec![format!("set {key} {} ex 1000", string())],
             "zeroes" => vec![format!("setbit {key} {} 1", 8 * string().len())],
@@ -116,7 +116,7 @@ impl Data {
             }
             "hash" => vec![hash()],
             "timed" => vec![hash(), format!("hexpire {key} 1000 fields {wide_len} {}", elements(wide_len))],
-            // All fields but the last are due when the case runs.
+            // All fields but the last have expired when the case runs.
             "due" => {
                 vec![hash(), format!("hpexpire {key} 1 fields {} {}", wide_len - 1, elements(wide_len - 1))]
             }

@@ -1,4 +1,4 @@
-//! One replica of the partition that has the keys of the cases.
+//! Runs cases on one replica of the partition that holds their keys.
 
 use super::cases::Prepared;
 use super::data::{Setup, TAG};
@@ -14,7 +14,7 @@ use std::time::Duration;
 const SETUP_MS: u64 = 1_700_000_000_000;
 pub(super) const CASE_MS: u64 = SETUP_MS + 1000;
 
-/// Most commands in one entry of the setup.
+/// Maximum number of setup commands in one log entry.
 const ENTRY_COMMANDS_MAX: usize = 1000;
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Replica {
     index: u64,
 }
 
-/// What became of a case.
+/// The result of running a case.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     pub(super) reply: Vec<u8>,
@@ -36,7 +36,7 @@ pub(super) struct Outcome {
 }
 
 impl Replica {
-    /// A replica that has applied some commands at a feature level.
+    /// Creates a replica at feature level `level`, and applies the `setup` commands.
     pub(super) fn with(level: u16, setup: &[Setup]) -> Self {
         let slot = slot_of(TAG.as_bytes()).0;
         let mut replica = Self { machine: PartitionMachine::new(slot, slot), level, index: 0 };
@@ -50,7 +50,7 @@ impl Replica {
         replica
     }
 
-    /// Applies a case in slices of so many steps.
+    /// Runs a case in slices of `steps` steps, and records what it was charged.
     pub(super) fn run(&mut self, case: &Prepared, steps: usize) -> Outcome {
         let charged = |machine: &PartitionMachine| match case.is_direct {
             true => machine.store().work() as u64,
@@ -61,11 +61,11 @@ impl Replica {
         Outcome { charge: charged(&self.machine) - before, ..outcome }
     }
 
-    /// Applies an encoded command in slices of so many steps.
+    /// Applies an encoded command in slices of `steps` steps.
     pub(super) fn apply(&mut self, command: &[u8], steps: usize) -> Outcome {
         let entry = self.next_entry(CASE_MS, &[command]);
         let (mut turns, mut outcome) = (Turns::new(steps), Outcome::default());
-        // Reading the clock takes longer than a slice of one step.
+        // Do not time slices of one step: reading the clock would take longer than the slice.
         let now = || if steps == 1 { Duration::ZERO } else { cpu_time() };
         let mut slice_start = now();
         loop {
@@ -106,13 +106,13 @@ impl Replica {
     }
 }
 
-/// Every row of the command table, also those that only proxies and nodes send.
+/// Iterates over every row of the command table, including the internal commands that only proxies and nodes send.
 pub(super) fn rows() -> impl Iterator<Item = &'static CommandSpec> {
     let numbered = (0..Command::Ping as u16).filter_map(Command::from_u16).map(Command::spec);
     numbered.chain(commands::rows())
 }
 
-/// The row of a name such as `get` or `xgroup|create`.
+/// Finds the row of the command table for a name such as `get` or `xgroup|create`.
 pub(super) fn spec_of(name: &str) -> &'static CommandSpec {
     rows().find(|spec| spec.name == name).unwrap_or_else(|| panic!("the command table has no row {name}"))
 }

@@ -6,8 +6,8 @@ use ringfort_resp::{Command, CommandSpec, Scope};
 use ringfort_store::Task;
 use std::collections::BTreeSet;
 
-/// Whether a row needs a case. Containers have theirs by subcommand, and the partition itself executes the commands that run
-/// other commands or manage scripts.
+/// Whether a command needs a case. A container command is covered by its subcommands. Commands that run other commands
+/// or manage scripts are executed by the partition, not by the store.
 fn reaches_store(spec: &CommandSpec) -> bool {
     let command = spec.command;
     spec.scope != Scope::Connection
@@ -40,14 +40,14 @@ fn charges_are_the_recorded_ones() {
     );
 }
 
-/// Starts reads that hold on to the values of a case's keys.
+/// Starts reads that keep references to the values of a case's keys.
 fn share(replica: &Replica, case: &Prepared) -> Vec<(ReadOutcome, Option<Task>)> {
     let reads =
         case.keys.iter().flat_map(|key| [Command::Get, Command::Dump].map(|read| encode(read, [key])));
     reads.map(|read| replica.machine.read_begin(CASE_MS, true, 0, &read, &mut Vec::new())).collect()
 }
 
-/// Replaces the state by what its snapshot holds. The trees then have other leaves, and the tables other buckets.
+/// Replaces the replica's state with a restored snapshot of it, which changes the layout of its trees and hash tables.
 fn restore(replica: &mut Replica) {
     let (mut bytes, mut restorer) = (Vec::new(), replica.machine.restorer());
     replica.machine.snapshot_begin();

@@ -1,5 +1,5 @@
-//! Compares charges with CPU time. The figures depend on the machine and mean something only in a release build, so this is a
-//! step of the release check and no test.
+//! Compares charges with CPU time. The results depend on the machine and are meaningful only in a release build, so
+//! this is a step of the release check instead of a test.
 
 use super::SLICE_STEPS;
 use super::cases::Case;
@@ -9,33 +9,33 @@ use ringfort_resp::{Command, level};
 use std::io::{self, Write};
 use std::time::Duration;
 
-/// The case whose time per step the others are compared with, on [`Shape::Many`].
+/// The reference case, run on [`Shape::Many`]. Every other case is compared with its time per step.
 const REFERENCE: &str = "lpos @list none";
 
 /// How much CPU time a step may take, as a multiple of the reference's.
 const RATIO_MAX: f64 = 4.0;
 const RATIO_MIN: f64 = 1.0 / 8.0;
 
-/// The least ratio on [`Shape::Huge`]. Bytes are charged as if they went to new pages, which is several times slower than a copy
-/// within the processor's cache.
+/// The minimum ratio on [`Shape::Huge`]. Bytes are charged as if they were written to new pages, which is several times
+/// slower than a copy within the CPU cache.
 const HUGE_RATIO_MIN: f64 = 1.0 / 32.0;
 
-/// Time that a case may take beyond its charge when it is repeated, for the script around it. Its first run on new keys gets
-/// more: caches are cold then, and pages are used for the first time.
+/// Extra time that a repeated case may take beyond its charge, for the script around it. The first run on new keys gets
+/// more, because caches are cold and pages are touched for the first time.
 const ALLOWANCE: Duration = Duration::from_micros(20);
 const FIRST_RUN_ALLOWANCE: Duration = Duration::from_micros(300);
 
 /// A slice must be far shorter than an election timeout.
 const SLICE_MAX: Duration = Duration::from_millis(50);
 
-/// Runs of each case; the fastest counts.
+/// Number of runs of each case. The fastest one counts.
 const RUNS: usize = 5;
 
 /// The default of `script-units`, and the CPU time within which it must end a loop.
 const DEFAULT_UNITS: u64 = 50_000_000;
 const LOOP_MAX: Duration = Duration::from_secs(5);
 
-/// The loops run with so small a part of the default budget.
+/// The loops run with the default budget divided by this number, and their time is scaled up again.
 const LOOP_DIVISOR: u32 = 25;
 
 /// Bodies of endless loops. `K` is the hash tag of the keys, `x` a number and `t` a table.
@@ -56,7 +56,8 @@ const LOOPS: [&str; 14] = [
     "redis.call('zrangebyscore', ZSET, -1, 0, 'limit', 0, 1)",
 ];
 
-/// Measures the cases and loops whose text contains `filter`, and writes a line for each. Returns the number of misses.
+/// Measures the cases and loops whose text contains `filter`, and writes a line for each. Returns how many were out of
+/// bounds.
 ///
 /// # Errors
 /// The report cannot be written to `out`.
@@ -102,7 +103,7 @@ fn check_loops(filter: &str, data: &mut Data, out: &mut impl Write) -> io::Resul
              while true do {body} end"
         );
         let run = |run: usize| {
-            // A change of the setting gives the script its whole budget again.
+            // Use a different budget for each run, because changing the setting resets what the script has used.
             let budget =
                 [DEFAULT_UNITS / u64::from(LOOP_DIVISOR) + run as u64, 256 << 20].map(u64::to_le_bytes);
             replica.apply(&encode(Command::ScriptBudget, budget), usize::MAX);
@@ -128,9 +129,9 @@ fn check_loops(filter: &str, data: &mut Data, out: &mut impl Write) -> io::Resul
 
 /// The fastest runs of a case.
 struct Measured {
-    /// On the keys as they were created.
+    /// The run on freshly created keys.
     first: Outcome,
-    /// Sent again and again, as in a loop. A write may find nothing left to do then.
+    /// A repeated run, as in a loop. A write may have nothing left to do by then.
     repeated: Outcome,
 }
 
