@@ -1,4 +1,4 @@
-//! What holds every large collection: a counted B+tree with packed leaves that is copied where it changes.
+//! The data structure behind every large collection: a counted, copy-on-write B+tree with packed leaves.
 //!
 //! ```text
 //!            inner            up to 32 children: a lower bound, the number and bytes of entries, the node
@@ -8,13 +8,16 @@
 //!  leaf leaf leaf             a run of bytes of up to 2 or 4 KiB, or a single entry
 //! ```
 //!
-//! - [`Tree::share`] takes the whole content in no time; afterwards a change copies the nodes on its way, and no others.
-//! - What an entry is and where it stands is up to an [`Order`]. There are five: [`ByHash`], for sets and hashes,
-//!   [`ByIndex`], for lists, [`ByScore`], for sorted sets, and [`ById`] and [`ByKey`], for streams and their groups.
-//! - Number and bytes of the entries are kept in the inner nodes, so the n-th entry is found as fast as any.
-//! - Nothing that can be observed depends on where leaves begin, hence not on the history either.
-//! - A tree that is no longer needed is taken apart by [`TreeGarbage`], a leaf at a time. Dropped in place, a large one would
-//!   hold its thread up for as long as all its leaves take.
+//! - [`Tree::share`] copies a tree in O(1). A later change copies only the nodes on its path. Snapshots and long
+//!   commands rely on this.
+//! - An [`Order`] defines the format of the entries and how they are sorted. There are five: [`ByHash`] for sets and
+//!   hashes, [`ByIndex`] for lists, [`ByScore`] for sorted sets, and [`ById`] and [`ByKey`] for streams and their
+//!   groups.
+//! - Inner nodes store the number and bytes of the entries below each child, so finding the n-th entry takes O(log n).
+//! - Nothing observable depends on where leaves are split. That depends on a tree's history, and differs between
+//!   replicas.
+//! - A discarded tree is freed one leaf at a time by [`TreeGarbage`]. Dropping a large tree at once would stall the
+//!   thread.
 
 mod build;
 mod by_hash;
@@ -44,33 +47,33 @@ pub(crate) use node::Sum;
 use node::{Child, Inner, Node, Path, Siblings};
 pub(crate) use row::{Appender, Forward, InRow, Reversed};
 
-/// An order of entries, and their form within a leaf.
+/// An ordering of entries, together with their format within a leaf.
 ///
-/// The tree itself never looks into a leaf. An order has methods of its own on `Tree<Self>`: they find a leaf with
-/// [`Tree::seek`], and change it with [`Tree::edit`].
+/// The tree itself never interprets a leaf. Each order adds its own methods to `Tree<Self>`, which find a leaf with
+/// [`Tree::seek`] and change it with [`Tree::edit`].
 pub(crate) trait Order: Sized {
-    /// What stands between two neighbours: at most the key of the first entry behind it, above all keys before it.
-    /// Orders that go by place alone need none.
+    /// The separator between two adjacent nodes: greater than all keys to its left, and at most the first key to its
+    /// right. An order by position needs none.
     type Bound: Clone + Default + fmt::Debug;
 
-    /// Most bytes of entries of two neighbouring leaves that are joined when one of them has shrunk.
+    /// After a leaf has shrunk, it is merged with a neighbour if their entries have at most this many bytes together.
     const JOINED_BYTES_MAX: u64;
 
-    /// One leaf with the entries of two neighbours.
+    /// Merges two adjacent leaves into one.
     fn join(left: &Leaf, right: &Leaf) -> Leaf;
 
-    /// Checks that a leaf is well formed and between two bounds, and returns what is in it.
+    /// Checks that a leaf is well formed and within two bounds, and returns the number and bytes of its entries.
     ///
     /// # Panics
-    /// When it is not.
+    /// If the check fails.
     fn check(leaf: &Leaf, from: Option<&Self::Bound>, to: Option<&Self::Bound>) -> Sum;
 }
 
 /// The entries of a large collection.
 ///
 /// # Invariants
-/// All leaves are equally deep; no node but the root is empty; an inner node's sums are those of its children, and its
-/// bounds rise. A root has more than one child.
+/// All leaves are at the same depth, and only the root may be empty. An inner node's sums are those of its children,
+/// and its bounds are in ascending order. A root that is an inner node has more than one child.
 pub(crate) struct Tree<O: Order> {
     root: Child<O>,
 }
@@ -88,13 +91,12 @@ impl<O: Order> fmt::Debug for Tree<O> {
 }
 
 impl<O: Order> Tree<O> {
-    /// The same content once more. Costs as much for ten million entries as for one; what either of the two changes
-    /// later is copied first.
+    /// Copies the tree in O(1). Both trees share their nodes, and copy a node before changing it.
     pub(crate) fn share(&self) -> Self {
         Self { root: self.root.clone() }
     }
 
-    /// How many entries it has, and how many bytes they take.
+    /// The number of entries and their total bytes.
     pub(crate) fn sum(&self) -> Sum {
         self.root.sum
     }
@@ -102,7 +104,7 @@ impl<O: Order> Tree<O> {
     /// Checks all invariants.
     ///
     /// # Panics
-    /// When one is broken.
+    /// If an invariant does not hold.
     pub(crate) fn check_invariants(&self) {
         self.root.check(None, None);
         if let Node::Inner(inner) = &self.root.node {
@@ -110,7 +112,7 @@ impl<O: Order> Tree<O> {
         }
     }
 
-    /// The leaf to which `choose` leads, which is asked for a child at each inner node.
+    /// Descends to a leaf, and returns it with its path. `choose` picks the child at each inner node.
     #[inline]
     fn seek<'a>(&'a self, mut choose: impl FnMut(&'a Inner<O>) -> usize) -> (Path, &'a Leaf) {
         let mut path = Path::default();
@@ -133,16 +135,17 @@ impl<O: Order> Tree<O> {
         self.seek(|_| steps.next().map_or(0, |at| usize::from(*at))).1
     }
 
-    /// The leaf at the end of a path, to be changed so that `new` comes and `old` goes. It keeps its place: there is more in
-    /// it afterwards than makes it worth joining with a neighbour, and not too much.
+    /// The leaf at the end of a path, for a change that adds `new` and removes `old`. The sums on the path are updated.
+    /// The change must leave the leaf neither small enough to merge nor large enough to split.
     fn leaf_mut(&mut self, path: &Path, new: Sum, old: Sum) -> &mut Leaf {
         self.root.leaf_mut(path.steps(), new, old)
     }
 
-    /// Lets `edit` change the leaf at the end of a path, and the sum of its entries with it. A leaf without entries has
-    /// no content either. What `edit` returns becomes the leaf's next neighbours.
+    /// Calls `edit` to change the leaf at the end of a path and its sum, then splits or merges nodes as needed. `edit`
+    /// returns new leaves to insert after this one. A leaf that it leaves without entries must have no content.
     fn edit(&mut self, path: &Path, edit: impl FnOnce(&mut Leaf, &mut Sum) -> Siblings<O>) {
         let siblings = self.root.edit(path.steps(), edit);
+        // The root was split, so the tree grows by one level.
         if !siblings.is_empty() {
             let mut all = vec![(O::Bound::default(), core::mem::take(&mut self.root))];
             all.extend(siblings);
@@ -151,10 +154,11 @@ impl<O: Order> Tree<O> {
         self.lower_root();
     }
 
-    /// Has `cut` take an entry of so many bytes out of the leaf at the end of a path.
+    /// Removes an entry of `bytes` bytes from the leaf at the end of a path. `cut` removes it from the leaf's content.
     fn remove_entry(&mut self, path: &Path, bytes: usize, cut: impl FnOnce(&mut Leaf)) {
         let old = Sum { len: 1, bytes: bytes as u64 };
         let left = self.leaf(path).content().len() - bytes;
+        // Fast path: the leaf stays too large to be merged, so the tree's shape does not change.
         if O::JOINED_BYTES_MAX < left as u64 {
             return cut(self.leaf_mut(path, Sum::default(), old));
         }
@@ -169,7 +173,7 @@ impl<O: Order> Tree<O> {
         });
     }
 
-    /// Does without a root of one child or none.
+    /// Removes root nodes that have at most one child.
     fn lower_root(&mut self) {
         while let Node::Inner(inner) = &self.root.node
             && let [] | [_] = inner.children()

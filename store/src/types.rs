@@ -1,5 +1,8 @@
-//! The types of collections. Each has a side that reads ([`Set`], [`Hash`], [`List`], [`SortedSet`]) and one that writes
-//! ([`SetMut`], [`HashMut`], [`ListMut`], [`SortedSetMut`]), over both forms: *compact* as long as Redis would say `listpack` or `intset`, *large* beyond.
+//! The collection types. Each has a read-only view ([`Set`], [`Hash`], [`List`], [`SortedSet`]) and a mutable form
+//! ([`SetMut`], [`HashMut`], [`ListMut`], [`SortedSetMut`]).
+//!
+//! Both hide the two representations. A collection is *compact*, stored inside its record, as long as Redis would
+//! encode it as a `listpack` or `intset`. Beyond that it is *large*, and stored in a tree.
 //!
 //! ```text
 //! let hash = reader.get(key)?.map(Record::hash).transpose()?;             // or store.touch(place, key, now_ms)
@@ -39,29 +42,29 @@ pub(crate) use list::{List, ListMut};
 pub(crate) use set::{Set, SetMut, integer};
 pub(crate) use sorted_set::{Entry, SortedSet, SortedSetMut};
 
-/// Longest compact collection, bytes, whatever the thresholds say: each change copies it.
+/// Maximum size of a compact collection in bytes, whatever the thresholds say, because each change copies it.
 pub(crate) const COMPACT_BYTES_MAX: usize = 1 << 20;
 
-/// Longest text of an integer, bytes.
+/// Maximum length of an integer in decimal.
 const INTEGER_TEXT_MAX: usize = 20;
 
-/// Up to where collections are compact: replicated state, for OBJECT ENCODING and the order of elements follow from it. The
-/// defaults are Redis's.
+/// The sizes up to which collections are compact. They are replicated, because OBJECT ENCODING and the order of
+/// elements depend on them. The defaults are Redis's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Thresholds {
-    /// `hash-max-listpack-entries`: most fields.
+    /// `hash-max-listpack-entries`: maximum number of fields.
     pub hash_entries: u32,
-    /// `hash-max-listpack-value`: longest field or value, bytes.
+    /// `hash-max-listpack-value`: maximum length of a field or value, in bytes.
     pub hash_value_bytes: u32,
-    /// `set-max-intset-entries`: most members, when all are integers.
+    /// `set-max-intset-entries`: maximum number of members, if all are integers.
     pub set_integers: u32,
-    /// `set-max-listpack-entries`: most members, when not.
+    /// `set-max-listpack-entries`: maximum number of members, if not all are integers.
     pub set_entries: u32,
-    /// `set-max-listpack-value`: longest member, bytes.
+    /// `set-max-listpack-value`: maximum length of a member, in bytes.
     pub set_value_bytes: u32,
-    /// `zset-max-listpack-entries`: most members of a sorted set.
+    /// `zset-max-listpack-entries`: maximum number of members of a sorted set.
     pub sorted_set_entries: u32,
-    /// `zset-max-listpack-value`: longest member, bytes.
+    /// `zset-max-listpack-value`: maximum length of a member of a sorted set, in bytes.
     pub sorted_set_value_bytes: u32,
 }
 
@@ -80,14 +83,14 @@ impl Default for Thresholds {
 }
 
 impl Thresholds {
-    /// Its numbers: those of hashes and sets, then those of sorted sets.
+    /// The thresholds as numbers for encoding: first for hashes and sets, then for sorted sets.
     pub(crate) fn to_words(self) -> ([u32; 5], [u32; 2]) {
         let Self { hash_entries, hash_value_bytes, set_integers, set_entries, set_value_bytes, .. } = self;
         let words = [hash_entries, hash_value_bytes, set_integers, set_entries, set_value_bytes];
         (words, [self.sorted_set_entries, self.sorted_set_value_bytes])
     }
 
-    /// The thresholds of these numbers.
+    /// The inverse of [`Thresholds::to_words`].
     pub(crate) fn from_words(words: [u32; 5], sorted_sets: [u32; 2]) -> Self {
         let [hash_entries, hash_value_bytes, set_integers, set_entries, set_value_bytes] = words;
         let [sorted_set_entries, sorted_set_value_bytes] = sorted_sets;
@@ -102,7 +105,7 @@ impl Thresholds {
         }
     }
 
-    /// Whether a compact collection of so many entries may become large by these elements.
+    /// Whether adding `elements` could make a compact collection with `entries` entries large.
     pub(crate) fn may_pass(&self, kind: Kind, entries: usize, elements: &[&[u8]]) -> bool {
         let (entries_max, added, bytes_max) = match kind {
             Kind::Hash => (self.hash_entries, elements.len() / 2, self.hash_value_bytes),
@@ -121,55 +124,55 @@ impl Thresholds {
 
 /// A collection that was taken out of its record to be changed, or is being built.
 pub(crate) trait Collection: Sized {
-    /// An empty one, in a piece of memory.
+    /// Creates an empty collection, with `memory` as its buffer.
     fn new(thresholds: Thresholds, memory: Vec<u8>) -> Self;
 
-    /// Checks that a record of this kind holds one.
+    /// Checks that a record of this kind holds this type of collection.
     ///
     /// # Errors
-    /// It holds another type.
+    /// The record holds another type.
     fn check(kind: Kind) -> Result<(), WrongType>;
 
-    /// The one of a record of such a kind.
+    /// Opens the value of a record whose kind has passed [`Collection::check`].
     fn open(kind: Kind, form: Form, thresholds: Thresholds) -> Self;
 
-    /// Tells one that was opened the log time, for elements that expire.
+    /// Sets the log time of an opened collection, which decides whether its elements have expired.
     fn set_time(&mut self, _now_ms: u64) {}
 
-    /// Steps of work to pass over all its entries if it is compact, as most changes do; 0 if it is large.
+    /// Steps of work to scan all entries of a compact collection, as most changes do; 0 for a large one.
     fn scan_steps(&self) -> usize;
 
-    /// Whether it is another one than it was.
+    /// Whether the collection has changed since it was opened.
     fn is_changed(&self) -> bool;
 
-    /// Whether it has no element.
+    /// Whether the collection has no elements.
     fn is_empty(&self) -> bool;
 
-    /// What goes into the record.
+    /// Returns the kind and the value to store in the record.
     fn close(self) -> (Kind, Form);
 
-    /// What of it is to be freed little by little.
+    /// Discards the collection. Returns its trees, if it is large, for the caller to free incrementally.
     fn into_large(self) -> Option<Body> {
         self.close().1.into_large()
     }
 }
 
-/// Where the elements are.
+/// The representation of a collection that is being changed.
 #[derive(Debug)]
 pub(crate) enum Form<T = Body> {
-    /// In the record.
+    /// A run of elements, which is stored in the record.
     Compact(RunBuf),
-    /// In a tree.
+    /// A tree, which is stored outside the record.
     Large(T),
 }
 
 impl Form {
-    /// Its trees, if it has any.
+    /// The trees of a large collection; `None` for a compact one.
     pub(crate) fn into_large(self) -> Option<Body> {
         if let Self::Large(body) = self { Some(body) } else { None }
     }
 
-    /// Whether there is no element.
+    /// Whether the collection has no elements.
     pub(crate) fn is_empty(&self) -> bool {
         match self {
             Self::Compact(run) => run.as_run().len() == 0,
@@ -191,17 +194,17 @@ impl<T> Form<T> {
     }
 }
 
-/// Whether a compact collection of at most `entries_max` has room for one more entry.
+/// Whether a compact collection with a limit of `entries_max` entries has room for one more.
 fn has_room(run: Run<'_>, entry: &[Element<'_>], entries_max: u32) -> bool {
     run.len() < (entries_max as usize).min(ENTRIES_MAX) && has_bytes(run, entry)
 }
 
-/// Whether the bytes of an entry fit a compact collection.
+/// Whether a compact collection stays within [`COMPACT_BYTES_MAX`] with this entry added.
 fn has_bytes(run: Run<'_>, entry: &[Element<'_>]) -> bool {
     run.bytes_len() + entry.iter().map(Element::encoded_len).sum::<usize>() <= COMPACT_BYTES_MAX
 }
 
-/// The tree of entries that are in any order, each once.
+/// Builds a tree from distinct entries in any order.
 fn tree_of<'a, V: Value>(entries: impl Iterator<Item = (Element<'a>, V::Of<'a>)>) -> Tree<ByHash<V>> {
     let mut entries: Vec<_> = entries.map(|(element, value)| (element.hash(), element, value)).collect();
     entries.sort_unstable_by_key(|(hash, element, _)| (*hash, *element));
@@ -212,7 +215,7 @@ fn tree_of<'a, V: Value>(entries: impl Iterator<Item = (Element<'a>, V::Of<'a>)>
     builder.finish()
 }
 
-/// Whether the text of an element is longer than so many bytes.
+/// Whether the text of an element is longer than `bytes_max`.
 fn is_longer(element: Element<'_>, bytes_max: u32) -> bool {
     let bytes_max = bytes_max as usize;
     match element {

@@ -1,15 +1,16 @@
-//! Building a tree by appending to its right edge.
+//! Bulk loading: builds a tree from left to right by appending leaves.
 
 use super::{Child, Order, Siblings, Tree, node::CHILDREN_MAX};
 
-/// Children of each inner node that is built: most, so that a few more do not divide it.
+/// Children per inner node in a built tree. It is slightly below the maximum, so that a few inserts do not split the
+/// node.
 const CHILDREN_BUILT: usize = CHILDREN_MAX / 10 * 9;
 
-/// A tree without its right edge.
+/// A tree under construction, whose right edge is still open.
 #[derive(Debug)]
 pub(super) struct Edge<O: Order> {
-    /// Nodes that have none above them yet: leaves first, then those above leaves, and so on. All of a level stand behind
-    /// those of the next one.
+    /// The nodes that have no parent yet, by level, starting with the leaves. The nodes of each level are to the right
+    /// of those of the level above.
     levels: Vec<Siblings<O>>,
 }
 
@@ -33,7 +34,7 @@ impl<O: Order> Edge<O> {
         self.levels.push(vec![node]);
     }
 
-    /// The tree of all leaves.
+    /// Closes the right edge, and returns the tree.
     pub(super) fn finish(self) -> Tree<O> {
         let mut last = None;
         for mut level in self.levels {

@@ -1,7 +1,7 @@
 //! The order of sets and hashes: by (hash of the element, element).
 //!
-//! The hash has no secret, so everybody can make elements whose hashes are equal, as many as he likes. They cost no more than
-//! others: within a leaf they are searched one by one, but there is a bound to a leaf, and between leaves the elements
+//! The hash is not keyed with a secret, so a client can create any number of elements with equal hashes. They cost no
+//! more than others: a leaf is searched linearly but has a bounded size, and to choose between leaves the elements
 //! themselves are compared.
 
 mod build;
@@ -17,47 +17,48 @@ pub(crate) use iter::Iter;
 use super::{Child, Inner, Leaf, Node, Order, Path, Sum, Tree};
 use crate::types::element::{self, Element};
 
-/// Most bytes of a leaf's content, if it has more than one entry: with the counts in front of it, 2 KiB.
+/// Maximum content of a leaf with more than one entry. With the allocation's header, that is 2 KiB.
 const LEAF_BYTES_MAX: usize = 2048 - 18;
 
-/// By (hash of the element, element); behind each element stands a `V`.
+/// Orders entries by (hash of the element, element), which is called the *canonical order*. Each element has a value
+/// `V`.
 pub(crate) struct ByHash<V>(PhantomData<V>);
 
-/// What stands behind an element: nothing in a set (`()`), the value in a hash ([`Text`]).
+/// The encoding of the value that follows an element: none in a set (`()`), or the field's value in a hash ([`Text`]).
 pub(crate) trait Value: 'static {
-    /// One value.
+    /// The decoded value.
     type Of<'a>: Copy;
 
-    /// Number of its bytes.
+    /// Encoded length of a value.
     fn len(value: Self::Of<'_>) -> usize;
 
-    /// Writes its bytes to the beginning of `out`, which has room for them.
+    /// Encodes a value at the start of `out`, which must have room for it.
     fn write(value: Self::Of<'_>, out: &mut [u8]);
 
-    /// The value whose bytes begin here.
+    /// Decodes the value at the start of `bytes`.
     fn read(bytes: &[u8]) -> Self::Of<'_>;
 
-    /// Number of bytes of the value that begins here.
+    /// Encoded length of the value at the start of `bytes`.
     fn skip(bytes: &[u8]) -> usize;
 }
 
-/// The values of a hash: elements as their fields.
+/// The values of a hash, which are encoded as elements like its fields.
 pub(crate) enum Text {}
 
-/// An entry.
+/// A decoded entry, with the hash of its element.
 pub(crate) struct Item<'a, V: Value> {
     pub(crate) hash: u64,
     pub(crate) element: Element<'a>,
     pub(crate) value: V::Of<'a>,
 }
 
-/// The place of one element: looked for once, whatever is then done with it.
+/// The result of looking up an element, through which it can be read, set or removed without a second lookup.
 pub(crate) struct Entry<'t, 'e, V: Value> {
     tree: &'t mut Tree<ByHash<V>>,
     element: Element<'e>,
     hash: u64,
     path: Path,
-    /// Where its entry stands in the leaf, if there is one.
+    /// Byte range of the entry in its leaf; `None` if the element does not exist.
     found: Option<Range<usize>>,
 }
 
@@ -106,7 +107,7 @@ impl<V: Value> Clone for Item<'_, V> {
 impl<V: Value> Copy for Item<'_, V> {}
 
 impl<'a, V: Value> Item<'a, V> {
-    /// The entry that begins here, whose hash is known.
+    /// Decodes the entry at the start of `bytes`, given its hash.
     #[inline]
     fn read(hash: u64, bytes: &'a [u8]) -> Self {
         let (element, at) = Element::read(bytes);
@@ -122,14 +123,14 @@ impl<'a, V: Value> Item<'a, V> {
         V::write(self.value, &mut out[at..]);
     }
 
-    /// The canonical order, also between trees with different values.
+    /// Compares in canonical order. The entries may come from trees with different value types.
     pub(crate) fn order<W: Value>(&self, other: &Item<'_, W>) -> Ordering {
         (self.hash, self.element).cmp(&(other.hash, other.element))
     }
 }
 
 impl<V: Value> Order for ByHash<V> {
-    /// The least hash behind it.
+    /// The lowest hash to the right of the separator. Equal hashes may also occur to its left.
     type Bound = u64;
 
     const JOINED_BYTES_MAX: u64 = LEAF_BYTES_MAX as u64 / 2;
@@ -159,7 +160,7 @@ impl<V: Value> Order for ByHash<V> {
 }
 
 impl<V: Value> Tree<ByHash<V>> {
-    /// The value behind an element.
+    /// The value of an element; `None` if it does not exist.
     pub(crate) fn get(&self, element: Element<'_>) -> Option<V::Of<'_>> {
         let hash = element.hash();
         let (_, leaf) = self.seek(|inner| child_of(inner, hash, element));
@@ -168,12 +169,12 @@ impl<V: Value> Tree<ByHash<V>> {
         Some(V::read(&content[place.start + element.encoded_len()..]))
     }
 
-    /// Whether it has an element.
+    /// Whether the tree contains an element.
     pub(crate) fn contains(&self, element: Element<'_>) -> bool {
         self.get(element).is_some()
     }
 
-    /// The place of an element, for one who wants to know what is there before he changes it.
+    /// Looks up an element, for a caller that needs the old value before changing it.
     pub(crate) fn entry<'t, 'e>(&'t mut self, element: Element<'e>) -> Entry<'t, 'e, V> {
         let hash = element.hash();
         let (path, leaf) = self.seek(|inner| child_of(inner, hash, element));
@@ -181,7 +182,7 @@ impl<V: Value> Tree<ByHash<V>> {
         Entry { tree: self, element, hash, path, found }
     }
 
-    /// Puts a value behind an element. Returns whether the element is new.
+    /// Sets the value of an element. Returns whether the element is new.
     pub(crate) fn insert<'a>(&mut self, element: Element<'a>, value: V::Of<'a>) -> bool {
         let entry = self.entry(element);
         let is_new = entry.found.is_none();
@@ -196,18 +197,18 @@ impl<V: Value> Tree<ByHash<V>> {
 }
 
 impl<'e, V: Value> Entry<'_, 'e, V> {
-    /// The value that is there.
+    /// The current value; `None` if the element does not exist.
     pub(crate) fn value(&self) -> Option<V::Of<'_>> {
         let place = self.found.as_ref()?;
         let content = self.tree.leaf(&self.path).content();
         Some(V::read(&content[place.start + self.element.encoded_len()..]))
     }
 
-    /// Puts a value there, in place of the old one if there is one.
+    /// Inserts the element with this value, or replaces its value.
     pub(crate) fn set(self, value: V::Of<'e>) {
         let Self { tree, element, hash, path, found } = self;
         if found.is_some() && V::len(value) == 0 {
-            // Nothing changes, so nothing needs to be copied.
+            // A set already has this member. Return before any shared node is copied.
             return;
         }
         let item = Item::<V> { hash, element, value };
@@ -242,7 +243,7 @@ impl<'e, V: Value> Entry<'_, 'e, V> {
     }
 }
 
-/// The child of an inner node below which an element belongs.
+/// Index of the child of an inner node under which an element belongs.
 #[inline]
 fn child_of<V: Value>(inner: &Inner<ByHash<V>>, hash: u64, element: Element<'_>) -> usize {
     let at = inner.bounds().partition_point(|bound| *bound <= hash);
@@ -252,7 +253,8 @@ fn child_of<V: Value>(inner: &Inner<ByHash<V>>, hash: u64, element: Element<'_>)
     }
 }
 
-/// The same when there are children whose bound is the hash itself, `last` being the last of them.
+/// The case of [`child_of`] in which some children's bound equals the hash, so elements must be compared. `last` is the
+/// last such child.
 #[cold]
 fn child_among_equals<V: Value>(
     inner: &Inner<ByHash<V>>,
@@ -279,13 +281,13 @@ fn least<V: Value>(child: &Child<ByHash<V>>) -> Option<(u64, Element<'_>)> {
     entries.map(|(hash, place)| (hash, Element::read(&content[place.start..]).0)).min()
 }
 
-/// Where the entries stand among which a hash is.
+/// Byte range of the group to which a hash belongs.
 #[inline]
 fn group_of(content: &[u8], hash: u64) -> Range<usize> {
     groups::group(content, groups::number(content, hash))
 }
 
-/// Where the entry of an element stands.
+/// Byte range of an element's entry in a leaf's content; `None` if it is absent.
 #[inline]
 fn find<V: Value>(content: &[u8], hash: u64, element: Element<'_>) -> Option<Range<usize>> {
     let group = group_of(content, hash);
@@ -301,14 +303,14 @@ fn find<V: Value>(content: &[u8], hash: u64, element: Element<'_>) -> Option<Ran
     None
 }
 
-/// The length of the entry that begins here.
+/// Length of the entry at the start of `bytes`.
 #[inline]
 fn entry_len<V: Value>(bytes: &[u8]) -> usize {
     let value_at = element::skip(bytes);
     value_at + V::skip(&bytes[value_at..])
 }
 
-/// The entries that stand here: the hash and the place of each.
+/// Iterates over the entries in a byte range of a leaf, yielding the hash and byte range of each.
 #[inline]
 fn places<V: Value>(content: &[u8], place: Range<usize>) -> impl Iterator<Item = (u64, Range<usize>)> {
     let known = groups::lone_hash(content);
@@ -324,7 +326,7 @@ fn places<V: Value>(content: &[u8], place: Range<usize>) -> impl Iterator<Item =
     })
 }
 
-/// Whether an entry may be put into a leaf in this place, without another look at the leaf as a whole.
+/// Whether `item` can be spliced into the leaf at `place`, without repacking or splitting the leaf.
 #[inline]
 fn fits<V: Value>(leaf: &Leaf, place: &Range<usize>, item: &Item<'_, V>) -> bool {
     let content = leaf.content();
@@ -332,7 +334,7 @@ fn fits<V: Value>(leaf: &Leaf, place: &Range<usize>, item: &Item<'_, V>) -> bool
         return false;
     }
     let len = content.len() - place.len() + item.len();
-    // When the leaf must be copied anyway, it is time to look whether its groups are of any use.
+    // If the leaf must be reallocated anyway, repack it when this group has become too large to search quickly.
     len <= LEAF_BYTES_MAX
         && (leaf.has_room_for(len) || group_of(content, item.hash).len() <= content.len() / 4)
 }

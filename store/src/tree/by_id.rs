@@ -1,19 +1,21 @@
-//! The order of streams: by ID. A leaf begins with an [`Entry`] without values, which is the base of all entries behind it. So
-//! they need not repeat its names, and each can be cut out without a change to the others.
+//! The order of streams: by ID. A leaf starts with an [`Entry`] without values, which is the base against which all its
+//! entries are encoded. They thus need not repeat the field names, and each can be removed without re-encoding the
+//! others.
 
 use super::{Child, Inner, Leaf, Node, Order, Path, Sum, Tree, row::leaf_of};
 use crate::types::stream::{Entry, StreamId};
 
-/// Bytes up to which a leaf is appended to: with the counts in front of it, 2 KiB.
+/// Entries are appended to a leaf up to this size. With the allocation's header, that is 2 KiB.
 const LEAF_BYTES_MAX: usize = 2048 - 18;
-/// A leaf with long names has room for so many times their bytes, up to a limit, so that sharing them still pays.
+/// A leaf with long field names may grow to this multiple of its base's size, so that sharing the names still pays.
 const BASES_PER_LEAF: usize = 8;
+/// Upper limit for the size of such a leaf.
 const WIDE_LEAF_BYTES_MAX: usize = 16384 - 18;
 
-/// By ID.
+/// Orders stream entries by ID.
 pub(crate) enum ById {}
 
-/// The entries of a leaf that are still to come.
+/// An iterator over the entries of one leaf.
 #[derive(Clone, Default)]
 struct InLeaf<'a> {
     base: Entry<'a>,
@@ -54,6 +56,7 @@ impl Tree<ById> {
             let content = self.leaf_mut(&path, entry.sum(), Sum::default()).splice(end..end, encoded.len());
             return encoded.write(&mut content[end..]);
         }
+        // Start a new leaf, with this entry as its base.
         let (base, first) = (entry.without_values().encode(&Entry::default()), entry.encode(entry));
         let new = Leaf::new(base.len() + first.len(), |content| {
             base.write(&mut content[..base.len()]);
@@ -77,13 +80,13 @@ impl Tree<ById> {
         InLeaf::new(self.seek(|inner| inner.children().len() - 1).1).last()
     }
 
-    /// The entry of an ID.
+    /// The entry with this ID, if it exists.
     pub(crate) fn entry(&self, id: StreamId) -> Option<Entry<'_>> {
         let mut entries = InLeaf::new(self.seek(|inner| child_of(inner, id)).1);
         entries.find(|entry| id <= entry.id).filter(|entry| entry.id == id)
     }
 
-    /// How many entries have a smaller ID.
+    /// Number of entries with a smaller ID.
     pub(crate) fn rank(&self, id: StreamId) -> u64 {
         let mut before = 0;
         let (_, leaf) = self.seek(|inner| {
@@ -94,14 +97,14 @@ impl Tree<ById> {
         before + InLeaf::new(leaf).take_while(|entry| entry.id < id).count() as u64
     }
 
-    /// The entries from an ID on.
+    /// Iterates in ascending order over the entries with an ID of at least `from`.
     pub(crate) fn rising(&self, from: StreamId) -> impl Iterator<Item = Entry<'_>> {
         self.leaves(|inner| child_of(inner, from))
             .flat_map(InLeaf::new)
             .skip_while(move |entry| entry.id < from)
     }
 
-    /// The entries from an ID back to the first one.
+    /// Iterates in descending order over the entries with an ID of at most `from`.
     pub(crate) fn falling(&self, from: StreamId) -> impl Iterator<Item = Entry<'_>> {
         self.leaves(|inner| child_of(inner, from)).reversed().flat_map(move |leaf| {
             let entries: Vec<_> = InLeaf::new(leaf).take_while(|entry| entry.id <= from).collect();
@@ -109,20 +112,21 @@ impl Tree<ById> {
         })
     }
 
-    /// The entries from the n-th on, counted from 0.
+    /// Iterates from the n-th entry on, counting from 0.
     pub(crate) fn entries_at(&self, mut n: u64) -> impl Iterator<Item = Entry<'_>> {
         let leaves = self.leaves(|inner| inner.child_of_nth(&mut n));
         leaves.flat_map(InLeaf::new).skip(n as usize)
     }
 
-    /// Removes the entry of an ID; returns whether there was one.
+    /// Removes the entry with this ID, and returns whether it existed.
     pub(crate) fn remove_id(&mut self, id: StreamId) -> bool {
         let (path, leaf) = self.seek(|inner| child_of(inner, id));
         let found = InLeaf::new(leaf).position(|entry| entry.id == id);
         found.is_some_and(|passed| self.cut(&path, passed, 1))
     }
 
-    /// Removes the first n entries, which there are, at the cost of one way down. Returns what is to be freed little by little.
+    /// Removes the first n entries, which must exist, in O(log n). Returns the detached tree, if any, for the caller to
+    /// free incrementally.
     pub(crate) fn remove_first(&mut self, n: u64) -> Option<Self> {
         if self.cut(&self.seek(|_| 0).0, 0, n) {
             return None;
@@ -139,7 +143,8 @@ impl Tree<ById> {
         Some(core::mem::replace(self, kept))
     }
 
-    /// Removes `len` entries behind `passed` others from the leaf at the end of a path; returns whether it had so many.
+    /// Skips `passed` entries of the leaf at the end of a path, and removes the next `len`. Returns `false`, and
+    /// changes nothing, if the leaf has too few.
     fn cut(&mut self, path: &Path, passed: usize, len: u64) -> bool {
         let leaf = self.leaf(path);
         let mut entries = InLeaf::new(leaf);
@@ -180,7 +185,7 @@ impl<'a> InLeaf<'a> {
         Self { base: Entry::take(&mut rest, &Entry::default()).unwrap_or_default(), rest }
     }
 
-    /// Where the next one begins.
+    /// Offset of the next entry in the leaf's content.
     fn offset_in(&self, leaf: &Leaf) -> usize {
         leaf.content().len() - self.rest.len()
     }

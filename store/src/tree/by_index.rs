@@ -1,4 +1,4 @@
-//! The order of lists: by place alone. A leaf is its elements one behind the other, as in a compact list.
+//! The order of lists: by position alone. A leaf is a sequence of encoded elements, as in a compact list.
 
 #[cfg(test)]
 mod tests;
@@ -9,10 +9,10 @@ use super::{
 };
 use crate::types::element::Element;
 
-/// Most bytes of a leaf's content, if it has more than one element: with the counts in front of it, 4 KiB.
+/// Maximum content of a leaf with more than one element. With the allocation's header, that is 4 KiB.
 const LEAF_BYTES_MAX: usize = 4096 - 18;
 
-/// By place.
+/// Orders elements by their position.
 pub(crate) enum ByIndex {}
 
 impl Order for ByIndex {
@@ -42,13 +42,13 @@ impl Tree<ByIndex> {
         self.iter_at(n).next()
     }
 
-    /// Inserts an element, which becomes the n-th; `n`: the length of the list at most.
+    /// Inserts an element at index `n`, which is at most the length of the list.
     pub(crate) fn insert(&mut self, n: u64, element: Element<'_>) {
         let (path, at, is_edge) = self.gap(n);
         self.put(&path, at..at, &[element], is_edge);
     }
 
-    /// Puts an element in the place of the n-th one, which there is.
+    /// Replaces the element at index `n`, which must exist.
     pub(crate) fn replace(&mut self, n: u64, element: Element<'_>) {
         let (path, place) = self.find(n);
         self.put(&path, place, &[element], false);

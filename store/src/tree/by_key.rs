@@ -1,4 +1,5 @@
-//! An ordered map from bytes to bytes. A row is a key and a value, each encoded as the text of an element, digits or not.
+//! An ordered map from bytes to bytes. Each row is a key and a value, both encoded as text elements even if they are
+//! digits.
 
 use core::ops::Range;
 use std::sync::Arc;
@@ -9,13 +10,13 @@ use super::{
 };
 use crate::types::element::Element;
 
-/// By the bytes of a key.
+/// Orders rows by the bytes of their key.
 pub(crate) enum ByKey {}
 
 /// A key and its value.
 pub(crate) type Row<'a> = (&'a [u8], &'a [u8]);
 
-/// The rows of a leaf that are still to come.
+/// An iterator over the rows of one leaf.
 #[derive(Clone)]
 struct Rows<'a>(&'a [u8]);
 
@@ -41,10 +42,11 @@ impl Order for ByKey {
 
 impl InRow for ByKey {
     const WIDTH: usize = 2;
-    /// With the counts in front of it, 1 KiB: a leaf is searched row by row.
+    /// 1 KiB with the allocation's header. Leaves are small because they are searched linearly.
     const LEAF_BYTES_MAX: usize = 1024 - 18;
 
     fn bound(left: &[u8], right: &[u8]) -> Self::Bound {
+        // The shortest prefix of the right leaf's first key that sorts after the left leaf's last key.
         let (before, key) = (Rows(left).last().unwrap_or_default().0, Rows(right).next()?.0);
         let common = before.iter().zip(key).take_while(|(a, b)| a == b).count();
         Some(key[..key.len().min(common + 1)].into())
@@ -57,7 +59,8 @@ impl Tree<ByKey> {
         self.find_key(key).2
     }
 
-    /// Sets the value of a key, or removes the key. Returns what `see` makes of the value that it had.
+    /// Sets the value of a key, or removes the key if `value` is `None`. Returns the result of `see` on the old value,
+    /// if there was one.
     pub(crate) fn swap<T>(
         &mut self,
         key: &[u8],
@@ -74,7 +77,8 @@ impl Tree<ByKey> {
         seen
     }
 
-    /// How many keys are `is_before`, which holds of all bytes up to some place in their order.
+    /// Number of keys for which `is_before` holds. It must hold for all byte strings up to some point in their order,
+    /// and for none after.
     pub(crate) fn rank(&self, is_before: impl Fn(&[u8]) -> bool) -> u64 {
         let mut before = 0;
         let (_, leaf) = self.seek(|inner| {
@@ -85,13 +89,14 @@ impl Tree<ByKey> {
         before + Rows(leaf.content()).take_while(|(key, _)| is_before(key)).count() as u64
     }
 
-    /// The rows from the n-th on, counted from 0.
+    /// Iterates from the n-th row on, counting from 0.
     pub(crate) fn rows_at(&self, mut n: u64) -> impl Iterator<Item = Row<'_>> {
         let leaves = self.leaves(|inner| inner.child_of_nth(&mut n));
         leaves.flat_map(|leaf| Rows(leaf.content())).skip(n as usize)
     }
 
-    /// The leaf of a key, the place in it that its row has or would have, and its value.
+    /// Looks up a key. Returns the path to its leaf, the byte range of its row (empty, at the insertion point, if
+    /// absent), and its value.
     fn find_key(&self, key: &[u8]) -> (Path, Range<usize>, Option<&[u8]>) {
         let child =
             |inner: &Inner<ByKey>| inner.bounds().partition_point(|bound| bound.as_deref() <= Some(key));

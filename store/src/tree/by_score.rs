@@ -1,8 +1,8 @@
-//! The order of sorted sets: by (score, text of the member). A leaf is its entries one behind the other, as in a compact sorted
-//! set: each a member and its [score].
+//! The order of sorted sets: by (score, text of the member). A leaf is a sequence of entries, each a member and its
+//! [score], as in a compact sorted set.
 //!
-//! Most bounds are a score alone; where neighbouring leaves share one, the members decide, and a bound has as much of a text
-//! as tells them apart.
+//! Most separators are just a score. If adjacent leaves share a score, the separator also has the shortest prefix of a
+//! member that distinguishes them.
 
 use core::cmp::Ordering;
 use std::sync::Arc;
@@ -16,41 +16,44 @@ use crate::types::{
     score,
 };
 
-/// Most bytes of a leaf's content, if it has more than one entry: with the counts in front of it, 2 KiB.
+/// Maximum content of a leaf with more than one entry. With the allocation's header, that is 2 KiB.
 const LEAF_BYTES_MAX: usize = 2048 - 18;
 
-/// By (score, text of the member).
+/// Orders entries by (score, text of the member).
 pub(crate) enum ByScore {}
 
-/// What stands between two neighbours: all entries behind it have this score and at least this text, or a greater score.
+/// The separator between adjacent nodes. Every entry to its right has a greater score, or this score and at least this
+/// member.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Bound {
     score: f64,
-    /// `None`: any text.
+    /// `None` if the score alone separates the nodes.
     member: Option<Arc<[u8]>>,
 }
 
-/// A place between entries, whether they are there or not.
+/// A point in the order of a sorted set, such as an end of a range. It lies just before or after a member or score,
+/// which need not exist.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Boundary<'a> {
     score: f64,
-    /// `None`: before or behind all members of the score.
+    /// `None`: the boundary lies before or after all members with this score.
     member: Option<&'a [u8]>,
+    /// Whether the boundary lies after the member or score, instead of before it.
     is_behind: bool,
 }
 
 impl<'a> Boundary<'a> {
-    /// Before all members of a score, or behind them.
+    /// The boundary before all members with `score`, or with `is_behind` after them.
     pub(crate) fn of_score(score: f64, is_behind: bool) -> Self {
         Self { score, member: None, is_behind }
     }
 
-    /// Before a member, or behind it.
+    /// The boundary just before a member, or with `is_behind` just after it.
     pub(crate) fn of_member(score: f64, member: &'a [u8], is_behind: bool) -> Self {
         Self { score, member: Some(member), is_behind }
     }
 
-    /// Whether an entry stands before it.
+    /// Whether the boundary lies after this entry.
     #[inline]
     pub(crate) fn is_behind(&self, member: Element<'_>, score: f64) -> bool {
         match (score::compare(score, self.score), self.member) {
@@ -65,7 +68,7 @@ impl<'a> Boundary<'a> {
         }
     }
 
-    /// Whether all entries stand before it that stand before a bound.
+    /// Whether the boundary lies after all entries that are to the left of a separator.
     #[inline]
     fn is_behind_bound(&self, bound: &Bound) -> bool {
         match (score::compare(bound.score, self.score), &bound.member, self.member) {
@@ -135,7 +138,7 @@ fn entry_len_or_0(bytes: &[u8]) -> usize {
     if bytes.is_empty() { 0 } else { entry_len::<ByScore>(bytes) }
 }
 
-/// The entry that begins here.
+/// Decodes the entry at the start of `bytes`.
 #[inline]
 fn read(bytes: &[u8]) -> (Element<'_>, f64) {
     let (member, at) = Element::read(bytes);
@@ -143,7 +146,7 @@ fn read(bytes: &[u8]) -> (Element<'_>, f64) {
 }
 
 impl Tree<ByScore> {
-    /// How many entries stand before a cut.
+    /// Number of entries before a boundary.
     pub(crate) fn rank(&self, cut: Boundary<'_>) -> u64 {
         let mut before = 0;
         let (_, leaf) = self.seek(|inner| {
@@ -154,7 +157,7 @@ impl Tree<ByScore> {
         before + place_of(leaf.content(), cut).1
     }
 
-    /// Adds an entry that is not there.
+    /// Inserts an entry. The member must not exist yet.
     pub(crate) fn insert(&mut self, member: Element<'_>, score: f64) {
         let (mut digits, mut room) = (Digits::default(), score::ScoreBuf::default());
         let cut = Boundary::of_member(score, member.text(&mut digits), false);
@@ -162,7 +165,7 @@ impl Tree<ByScore> {
         self.put(&path, at..at, &[member, score::element(score, &mut room)], is_edge);
     }
 
-    /// Removes an entry, which is there.
+    /// Removes an entry, which must exist.
     pub(crate) fn remove_member(&mut self, member: Element<'_>, score: f64) {
         let mut digits = Digits::default();
         let (path, at, _) = self.find_cut(Boundary::of_member(score, member.text(&mut digits), false));
@@ -170,7 +173,8 @@ impl Tree<ByScore> {
         self.remove_at(&path, at..at + len);
     }
 
-    /// The leaf and the place in it where a cut is, and whether that is an end of the tree.
+    /// Locates a boundary. Returns the path to its leaf, its byte offset there, and whether it is at either end of the
+    /// tree.
     fn find_cut(&self, cut: Boundary<'_>) -> (Path, usize, bool) {
         let (mut is_first, mut is_last) = (true, true);
         let (path, leaf) = self.seek(|inner| {
@@ -184,7 +188,7 @@ impl Tree<ByScore> {
     }
 }
 
-/// Where a cut is among these entries, and how many stand before it.
+/// Locates a boundary among encoded entries. Returns its byte offset and the number of entries before it.
 #[inline]
 pub(crate) fn place_of(entries: &[u8], cut: Boundary<'_>) -> (usize, u64) {
     let (mut at, mut len) = (0, 0);
@@ -192,7 +196,7 @@ pub(crate) fn place_of(entries: &[u8], cut: Boundary<'_>) -> (usize, u64) {
         let score_at = at + element::skip(&entries[at..]);
         let (score, score_len) = Element::read(&entries[score_at..]);
         let score = score::of(score);
-        // A member is looked at only where scores are equal.
+        // Decode the member only if the scores are equal.
         let is_before = match score::compare(score, cut.score) {
             Ordering::Less => true,
             Ordering::Equal => cut.is_behind(Element::read(&entries[at..]).0, score),
@@ -211,7 +215,7 @@ impl Appender<ByScore> {
     /// Appends an entry.
     ///
     /// # Errors
-    /// When it does not belong behind the last one; nothing has happened then.
+    /// The entry does not sort after the previous one. The appender is then unchanged.
     pub(crate) fn push_scored(&mut self, member: Element<'_>, score: f64) -> Result<(), OutOfOrder> {
         let mut digits = Digits::default();
         let cut = Boundary::of_member(score, member.text(&mut digits), false);

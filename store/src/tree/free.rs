@@ -1,12 +1,12 @@
-//! Taking a tree apart in bounded steps.
+//! Frees trees incrementally, in bounded steps.
 
 use std::sync::Arc;
 
 use super::{Node, Order, Tree};
 
-/// What is left of trees that are no longer needed.
+/// The nodes of discarded trees that have not been freed yet.
 pub(crate) struct TreeGarbage<O: Order> {
-    /// Nodes whose share is to be given back.
+    /// A stack of node references that are still to be released.
     nodes: Vec<Node<O>>,
 }
 
@@ -28,8 +28,7 @@ impl<O: Order> TreeGarbage<O> {
         self.nodes.push(tree.root.node);
     }
 
-    /// Frees one leaf, or gives back the share of a node that somebody else has too, with all that is below it. Returns
-    /// false when nothing is left.
+    /// Frees one leaf, or releases the reference to one subtree that is still shared. Returns whether anything is left.
     pub(crate) fn step(&mut self) -> bool {
         while let Some(node) = self.nodes.pop() {
             let Node::Inner(inner) = node else { break };

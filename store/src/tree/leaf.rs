@@ -1,36 +1,37 @@
-//! A leaf: bytes in one allocation, shared until they change, with room to grow.
+//! A leaf: a copy-on-write byte buffer in a single allocation, with spare room to grow.
 
 use core::{fmt, ops::Range};
 use std::sync::Arc;
 
-/// What stands in front of the bytes in the allocation: the counts of an `Arc`.
+/// Size of the reference counts that an `Arc` stores in front of the bytes.
 const COUNTS_BYTES: usize = 16;
-/// Bytes that say how much of the room is free.
+/// Size of the field that holds the number of spare bytes.
 const FREE_BYTES: usize = 2;
-/// Longest allocation that fills a size class of the allocator; longer ones are a multiple of [`LONG_STEP_BYTES`].
+/// Allocations up to this size are rounded up to a size class of the allocator, and longer ones to a multiple of
+/// [`LONG_STEP_BYTES`].
 const CLASSED_BYTES_MAX: usize = 64 << 10;
-/// What long allocations grow by. What is free must be less than two bytes can say.
+/// The step in which long allocations grow. The number of spare bytes must fit into 16 bits.
 const LONG_STEP_BYTES: usize = 16 << 10;
 
-/// What the room of a short leaf is at first.
+/// The source from which the allocation of a short leaf is initialised.
 static ZEROES: [u8; 4096] = [0; 4096];
 
-/// Bytes that belong to the order of the tree, which alone knows what they mean.
+/// The bytes of a leaf. Only the tree's order interprets the content.
 ///
 /// | offset | size | field |
 /// | --- | --- | --- |
-/// | 0 | 2 | number f of free bytes at the end, least first |
+/// | 0 | 2 | number f of spare bytes at the end, little endian |
 /// | 2 | | content |
-/// | then | f | free |
+/// | then | f | spare |
 #[derive(Clone, Default)]
 pub(crate) struct Leaf(Arc<[u8]>);
 
 impl Leaf {
-    /// A leaf whose content has this length and is written by `write`, which finds zeroes.
+    /// Creates a leaf with `len` bytes of content. `write` fills them in, starting from zeroes.
     pub(crate) fn new(len: usize, write: impl FnOnce(&mut [u8])) -> Self {
         let room_len = room_for(len);
-        // Safe code gets such an allocation only as a copy of something. What is short is a copy of zeroes and written then;
-        // what is long is written first, so that its many pages are touched no more often than need be.
+        // Safe code can create an `Arc<[u8]>` only by copying. A short leaf is copied from zeroes and then written. A
+        // long leaf is written first and then copied, so that its many pages are touched as few times as possible.
         let Some(zeroes) = ZEROES.get(..room_len) else {
             let mut room = vec![0; room_len];
             set_free(&mut room, len);
@@ -44,7 +45,7 @@ impl Leaf {
         new
     }
 
-    /// Its content; none if it has never had any.
+    /// The leaf's content, without the spare bytes.
     #[inline]
     pub(crate) fn content(&self) -> &[u8] {
         match &*self.0 {
@@ -56,14 +57,14 @@ impl Leaf {
         }
     }
 
-    /// Puts `len` bytes in the place of these, and returns the whole content. What the new bytes are is undefined: the
-    /// caller writes them.
+    /// Replaces the byte range `place` by `len` bytes, and returns the whole content. The new bytes have arbitrary
+    /// values, and the caller must write them.
     pub(crate) fn splice(&mut self, place: Range<usize>, len: usize) -> &mut [u8] {
         let old = self.content();
         let old_len = old.len();
         let new_len = old_len - place.len() + len;
         let room = self.0.len();
-        // Two classes too large is not worth a copy yet.
+        // Keep the allocation if the content fits, and it is at most about two size classes too large.
         let is_kept = FREE_BYTES + new_len <= room && room <= room_for(new_len) / 2 * 3;
         if !is_kept {
             *self = Self::new(new_len, |new| {
@@ -79,7 +80,7 @@ impl Leaf {
         &mut room[FREE_BYTES..FREE_BYTES + new_len]
     }
 
-    /// Whether the content fits in place of the present one without another allocation.
+    /// Whether content of `len` bytes fits into the current allocation.
     pub(crate) fn has_room_for(&self, len: usize) -> bool {
         FREE_BYTES + len <= self.0.len()
     }
@@ -96,8 +97,8 @@ fn set_free(room: &mut [u8], len: usize) {
     room[..FREE_BYTES].copy_from_slice(&free.to_le_bytes());
 }
 
-/// Bytes to allocate beside the counts, so that content of this length and what is free fill a size class of the
-/// allocator: mimalloc has four for each doubling, jemalloc too.
+/// The bytes to allocate for content of length `len`, not counting the `Arc`'s header, so that the allocation exactly
+/// fills a size class. Both mimalloc and jemalloc have four classes per doubling.
 fn room_for(len: usize) -> usize {
     let bytes = COUNTS_BYTES + FREE_BYTES + len;
     let step =
@@ -131,7 +132,7 @@ mod tests {
             let before = model.clone();
             let start = step * 7 % (model.len() + 1);
             let end = start + (step * 5 % 90).min(model.len() - start);
-            // It grows at first, and shrinks then.
+            // The leaf grows in the first half of the test, and shrinks in the second.
             let new = vec![step as u8; if step < 1000 { step % 130 } else { step % 47 }];
             leaf.splice(start..end, new.len())[start..start + new.len()].copy_from_slice(&new);
             model.splice(start..end, new);

@@ -1,35 +1,35 @@
-//! Nodes: leaves below inner nodes that know how much is below each child.
+//! The nodes of the tree, with the splitting and merging that keeps it balanced.
 
 use core::ops::{AddAssign, SubAssign};
 use std::sync::Arc;
 
 use super::{Leaf, Order};
 
-/// Most children of an inner node: their entries fill a size class of the allocator.
+/// Maximum number of children of an inner node. That many fill a size class of the allocator.
 pub(super) const CHILDREN_MAX: usize = 32;
-/// Neighbouring inner nodes are joined when they have no more children than this together.
+/// Adjacent inner nodes are merged if they have at most this many children together.
 const JOINED_CHILDREN_MAX: usize = CHILDREN_MAX / 2;
-/// Most inner nodes above a leaf. Two neighbours have more than [`JOINED_CHILDREN_MAX`] children, so each level has at
-/// least eight times as many nodes as the one above: 2^32 entries need far fewer levels.
+/// Maximum number of inner nodes above a leaf. Two neighbours have more than [`JOINED_CHILDREN_MAX`] children together,
+/// so each level has at least eight times as many nodes as the one above, and 2^32 entries need far fewer levels.
 pub(super) const DEPTH_MAX: usize = 16;
 
-/// How much there is in a part of a tree.
+/// The number and size of the entries in a subtree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Sum {
     /// Number of entries.
     pub(crate) len: u64,
-    /// Bytes of the entries as they are encoded, whatever holds them.
+    /// Encoded bytes of the entries, without the overhead of leaves and nodes.
     pub(crate) bytes: u64,
 }
 
-/// A node and what is below it.
+/// A node, with the sum of its subtree.
 #[derive(Debug)]
 pub(super) struct Child<O: Order> {
     pub(super) sum: Sum,
     pub(super) node: Node<O>,
 }
 
-/// Shared by all trees that have it; who changes it copies it first, unless it is alone.
+/// A reference to a node, which trees may share. A shared node is copied before it is changed.
 #[derive(Debug)]
 pub(super) enum Node<O: Order> {
     Leaf(Leaf),
@@ -39,19 +39,19 @@ pub(super) enum Node<O: Order> {
 /// An inner node.
 ///
 /// # Invariants
-/// - It has 1 to [`CHILDREN_MAX`] children, none of them empty, all equally deep.
-/// - `bounds[i]` is a lower bound of what is below child i, and an upper one of what is below the children before it. The
-///   first one says nothing.
+/// - It has 1 to [`CHILDREN_MAX`] children, none of them empty and all of the same height.
+/// - `bounds[i]` is a lower bound for child i, and an upper bound for the children before it. `bounds[0]` has no
+///   meaning.
 #[derive(Debug)]
 pub(super) struct Inner<O: Order> {
     bounds: [O::Bound; CHILDREN_MAX],
     children: Vec<Child<O>>,
 }
 
-/// What came out of a node that was too large, to be put behind it, each with its lower bound.
+/// Nodes with their lower bounds, such as those split off a node and to be inserted after it.
 pub(super) type Siblings<O> = Vec<(<O as Order>::Bound, Child<O>)>;
 
-/// Which child to take at each inner node on the way to a leaf.
+/// The index of the child to take at each inner node, from the root to a leaf.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Path {
     at: [u8; DEPTH_MAX],
@@ -117,7 +117,8 @@ impl<O: Order> Clone for Inner<O> {
 }
 
 impl<O: Order> Child<O> {
-    /// The leaf at the end of a path, after `new` was added to all sums on the way and `old` taken off.
+    /// Descends along a path, copying shared nodes, and returns the leaf. Adds `new` to every sum on the way, and
+    /// subtracts `old`.
     pub(super) fn leaf_mut(&mut self, steps: &[u8], new: Sum, old: Sum) -> &mut Leaf {
         let mut child = self;
         let mut steps = steps.iter();
@@ -134,8 +135,8 @@ impl<O: Order> Child<O> {
         }
     }
 
-    /// Lets `edit` change the leaf at the end of a path, and the sum of the leaf with it. What it returns is put behind
-    /// the leaf. Returns what is to be put behind this node.
+    /// Calls `edit` to change the leaf at the end of a path and its sum, and inserts the leaves that it returns after
+    /// that leaf. Returns the nodes that were split off this node, for the parent to insert.
     pub(super) fn edit(
         &mut self,
         steps: &[u8],
@@ -161,7 +162,7 @@ impl<O: Order> Child<O> {
         Vec::new()
     }
 
-    /// Puts siblings behind a child. Returns the second half of the node if it had to be divided.
+    /// Inserts siblings after child `at`. If the node overflows, splits it and returns the second half.
     fn put_behind(&mut self, at: usize, siblings: Siblings<O>) -> Siblings<O> {
         let Node::Inner(inner) = &mut self.node else { unreachable!("a leaf has no children") };
         let inner = Arc::make_mut(inner);
@@ -178,7 +179,7 @@ impl<O: Order> Child<O> {
         vec![(bound, second)]
     }
 
-    /// A node above these children, of which there is at least one, and its lower bound.
+    /// Creates an inner node over `children`, which must not be empty. Returns it with its lower bound.
     pub(super) fn above(children: Siblings<O>) -> (O::Bound, Self) {
         let bound = children[0].0.clone();
         let mut sum = Sum::default();
@@ -188,7 +189,7 @@ impl<O: Order> Child<O> {
         (bound, Self { sum, node: Node::Inner(Arc::new(inner)) })
     }
 
-    /// Whether it may be worth joining with a neighbour.
+    /// Whether the node is small enough to try merging it with a neighbour.
     fn is_sparse(&self) -> bool {
         match &self.node {
             Node::Leaf(_) => self.sum.bytes <= O::JOINED_BYTES_MAX / 2,
@@ -196,7 +197,7 @@ impl<O: Order> Child<O> {
         }
     }
 
-    /// Both in one node, if they are small enough. `bound` is between them.
+    /// Merges this node with the next one if they are small enough. `bound` is the separator between them.
     fn joined(&self, bound: &O::Bound, next: &Self) -> Option<Self> {
         let mut sum = self.sum;
         sum += next.sum;
@@ -210,6 +211,7 @@ impl<O: Order> Child<O> {
                 let mut all = Inner::clone(left).take();
                 let middle = all.len();
                 all.extend(Inner::clone(right).take());
+                // The right node's first bound had no meaning. Inside the merged node it must be the real separator.
                 all[middle].0 = bound.clone();
                 return Some(Self::above(all).1);
             }
@@ -231,17 +233,17 @@ impl<O: Order> Inner<O> {
         &self.children
     }
 
-    /// Its children, to be changed by freeing alone.
+    /// Consumes the node and returns its children, for freeing them.
     pub(super) fn into_children(self) -> Vec<Child<O>> {
         self.children
     }
 
-    /// Takes its children, to put others in their place with [`Inner::fill`].
+    /// Takes all children out, with their bounds. [`Inner::fill`] puts children back.
     pub(super) fn take(&mut self) -> Siblings<O> {
         self.bounds.iter_mut().map(core::mem::take).zip(self.children.drain(..)).collect()
     }
 
-    /// Gives it children when it has none.
+    /// Sets the children of a node that has none.
     pub(super) fn fill(&mut self, all: Siblings<O>) {
         for (at, (bound, child)) in all.into_iter().enumerate() {
             self.bounds[at] = bound;
@@ -249,7 +251,7 @@ impl<O: Order> Inner<O> {
         }
     }
 
-    /// Removes a child that has become empty, or joins one that has become sparse with a neighbour.
+    /// Removes a child that has become empty, or merges one that has become sparse with a neighbour.
     fn tidy(&mut self, at: usize) {
         if self.children[at].sum.len == 0 {
             self.remove(at);
@@ -266,7 +268,7 @@ impl<O: Order> Inner<O> {
         }
     }
 
-    /// Removes a child; the one before it takes what comes there, or the one behind it if it is the first.
+    /// Removes a child. Its key range passes to the previous child, or to the next one if it was the first.
     fn remove(&mut self, at: usize) {
         self.children.remove(at);
         self.bounds[at..].rotate_left(1);
@@ -274,7 +276,7 @@ impl<O: Order> Inner<O> {
 }
 
 impl<O: Order> Child<O> {
-    /// Checks the invariants of all that is below, and returns how deep the leaves are.
+    /// Checks the invariants of the subtree, and returns its height.
     pub(super) fn check(&self, from: Option<&O::Bound>, to: Option<&O::Bound>) -> usize {
         let inner = match &self.node {
             Node::Leaf(leaf) => {

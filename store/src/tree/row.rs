@@ -1,4 +1,5 @@
-//! What lists and sorted sets share: leaves whose entries stand one behind the other, in the order of the tree.
+//! Code shared by the orders whose leaves are plain sequences of entries: lists, sorted sets and the map of consumer
+//! groups.
 
 mod build;
 mod iter;
@@ -11,29 +12,29 @@ pub(crate) use iter::{Forward, Reversed};
 use super::{Child, Leaf, Node, Order, Path, Siblings, Sum, Tree};
 use crate::types::element::{self, Element};
 
-/// An order whose leaves are entries of so many elements one behind the other, as in a compact collection.
+/// An order whose leaves are sequences of entries with a fixed number of elements each, as in a compact collection.
 pub(crate) trait InRow: Order {
-    /// Elements of an entry.
+    /// Number of elements per entry.
     const WIDTH: usize;
 
-    /// Most bytes of a leaf's content, if it has more than one entry.
+    /// Maximum content of a leaf with more than one entry.
     const LEAF_BYTES_MAX: usize;
 
-    /// What stands between a leaf and the next one, given the entries of both.
+    /// The separator between two adjacent leaves, given their contents.
     fn bound(left: &[u8], right: &[u8]) -> Self::Bound;
 }
 
-/// The [`Order::JOINED_BYTES_MAX`] of such an order.
+/// The [`Order::JOINED_BYTES_MAX`] of an [`InRow`] order.
 pub(super) const fn joined_bytes_max<O: InRow>() -> u64 {
     O::LEAF_BYTES_MAX as u64 / 2
 }
 
-/// One leaf with the entries of two neighbours.
+/// Merges two adjacent leaves into one.
 pub(super) fn join(left: &Leaf, right: &Leaf) -> Leaf {
     leaf_of(&[left.content(), right.content()])
 }
 
-/// Checks that a leaf is well formed, and returns what is in it.
+/// Checks that a leaf is well formed, and returns the number and bytes of its entries.
 pub(super) fn check<O: InRow>(leaf: &Leaf) -> Sum {
     let sum = sum_of::<O>(leaf.content());
     assert!(
@@ -44,7 +45,7 @@ pub(super) fn check<O: InRow>(leaf: &Leaf) -> Sum {
 }
 
 impl<O: InRow> Tree<O> {
-    /// Removes the n-th entry, which there is, after `see` saw its first element.
+    /// Removes the n-th entry, which must exist. `see` is called with its first element beforehand.
     pub(crate) fn remove(&mut self, n: u64, see: impl FnOnce(Element<'_>)) {
         let (path, place) = self.find(n);
         see(Element::read(&self.leaf(&path).content()[place.start..]).0);
@@ -63,14 +64,14 @@ impl<O: InRow> Tree<O> {
         })
     }
 
-    /// Removes the entry in a place of the leaf at the end of a path.
+    /// Removes the entry at the byte range `place` of the leaf at the end of a path.
     pub(super) fn remove_at(&mut self, path: &Path, place: Range<usize>) {
         self.remove_entry(path, place.len(), |leaf| {
             leaf.splice(place, 0);
         });
     }
 
-    /// The leaf of the n-th entry, and where that stands in it.
+    /// The path to the leaf of the n-th entry, and the entry's byte range in it.
     pub(super) fn find(&self, mut n: u64) -> (Path, Range<usize>) {
         let (path, leaf) = self.seek(|inner| inner.child_of_nth(&mut n));
         let content = leaf.content();
@@ -78,7 +79,8 @@ impl<O: InRow> Tree<O> {
         (path, start..start + entry_len::<O>(&content[start..]))
     }
 
-    /// Where an entry is to be put that becomes the n-th, and whether that is an end of the tree.
+    /// Where to insert an entry at index `n`: the path to a leaf, the byte offset, and whether that is at either end of
+    /// the tree.
     pub(super) fn gap(&self, n: u64) -> (Path, usize, bool) {
         if n == 0 {
             return (self.seek(|_| 0).0, 0, true);
@@ -87,18 +89,21 @@ impl<O: InRow> Tree<O> {
             let (path, leaf) = self.seek(|inner| inner.children().len() - 1);
             return (path, leaf.content().len(), true);
         }
-        // Behind the one before it: what is put before an entry again and again comes into one leaf.
+        // Insert after the preceding entry, so that repeated inserts before one entry fill one leaf. If the preceding
+        // entry is oversized, use the next leaf instead.
         let (path, before) = self.find(n - 1);
         if before.end <= O::LEAF_BYTES_MAX { (path, before.end, false) } else { (self.find(n).0, 0, false) }
     }
 
-    /// Puts an entry in a place of a leaf, and divides the leaf if it becomes too long. `is_edge`: more will come there.
+    /// Replaces the byte range `place` of a leaf by an entry, and splits the leaf if it becomes too long. `is_edge`:
+    /// the place is at an end of the tree, where more inserts are likely.
     pub(super) fn put(&mut self, path: &Path, place: Range<usize>, entry: &[Element<'_>], is_edge: bool) {
         let len = entry.iter().map(Element::encoded_len).sum();
         let new_len = self.leaf(path).content().len() - place.len() + len;
         let new = Sum { len: 1, bytes: len as u64 };
         let old = Sum { len: u64::from(!place.is_empty()), bytes: place.len() as u64 };
         let is_shorter = len < place.len() && new_len as u64 <= Self::SPARSE_BYTES_MAX;
+        // Fast path: the leaf needs neither splitting nor merging.
         if new_len <= O::LEAF_BYTES_MAX && !is_shorter {
             let content = self.leaf_mut(path, new, old).splice(place.clone(), len);
             entry.iter().fold(place.start, |at, element| at + element.write(&mut content[at..]));
@@ -113,7 +118,8 @@ impl<O: InRow> Tree<O> {
             let mut bytes = Vec::with_capacity(if is_beside { len } else { new_len });
             let mut leaves = Vec::new();
             if is_beside {
-                // The old leaf stays as it is: full where a tree grows, or too large to be copied.
+                // Give the entry its own leaf, and leave the old one alone: it stays full at the growing end, or is too
+                // large to copy.
                 entry.iter().for_each(|element| element.push(&mut bytes));
                 leaves.push((new, leaf_of(&[&bytes])));
                 leaves.insert(usize::from(place.start == 0), (*sum, core::mem::take(leaf)));
@@ -128,11 +134,11 @@ impl<O: InRow> Tree<O> {
         });
     }
 
-    /// A leaf of at most so many bytes may be worth joining with a neighbour.
+    /// A leaf of at most this many bytes may be worth merging with a neighbour.
     const SPARSE_BYTES_MAX: u64 = O::JOINED_BYTES_MAX / 2;
 }
 
-/// Leaves as neighbours of another one, which is before them.
+/// Turns `leaves` into nodes that follow the leaf `before`, and computes their separators.
 fn siblings<O: InRow>(before: &Leaf, leaves: Vec<(Sum, Leaf)>) -> Siblings<O> {
     let mut before = before.clone();
     let sibling = |(sum, leaf): (Sum, Leaf)| {
@@ -143,7 +149,7 @@ fn siblings<O: InRow>(before: &Leaf, leaves: Vec<(Sum, Leaf)>) -> Siblings<O> {
     leaves.into_iter().map(sibling).collect()
 }
 
-/// A leaf of these entries.
+/// Creates a leaf whose content is the concatenation of `parts`.
 pub(super) fn leaf_of(parts: &[&[u8]]) -> Leaf {
     Leaf::new(parts.iter().map(|part| part.len()).sum(), |mut content| {
         for part in parts {
@@ -154,13 +160,13 @@ pub(super) fn leaf_of(parts: &[&[u8]]) -> Leaf {
     })
 }
 
-/// Makes leaves of these entries, of which there is at least one.
+/// Splits encoded entries, at least one, into leaves that fit.
 fn divide<O: InRow>(bytes: &[u8], leaves: &mut Vec<(Sum, Leaf)>) {
     let first_len = entry_len::<O>(bytes);
     if bytes.len() <= O::LEAF_BYTES_MAX || first_len == bytes.len() {
         return leaves.push((sum_of::<O>(bytes), leaf_of(&[bytes])));
     }
-    // The last place in the first half, and the first place in the second one.
+    // Find the entry boundaries just before and after the middle, and split at the nearer one.
     let (mut before, mut at) = (0, first_len);
     while at < bytes.len() / 2 {
         before = at;
@@ -172,19 +178,19 @@ fn divide<O: InRow>(bytes: &[u8], leaves: &mut Vec<(Sum, Leaf)>) {
     divide::<O>(right, leaves);
 }
 
-/// The length of the entry that begins here.
+/// Length of the entry at the start of `bytes`.
 #[inline]
 pub(super) fn entry_len<O: InRow>(bytes: &[u8]) -> usize {
     (0..O::WIDTH).fold(0, |at, _| at + element::skip(&bytes[at..]))
 }
 
-/// Where the entry stands that has n others before it.
+/// Byte offset of entry `n` in a leaf's content.
 #[inline]
 fn behind<O: InRow>(content: &[u8], n: u64) -> usize {
     (0..n).fold(0, |at, _| at + entry_len::<O>(&content[at..]))
 }
 
-/// Number and bytes of these entries.
+/// Number and bytes of these encoded entries.
 fn sum_of<O: InRow>(bytes: &[u8]) -> Sum {
     let (mut at, mut len) = (0, 0);
     while at < bytes.len() {

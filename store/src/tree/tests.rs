@@ -1,4 +1,4 @@
-//! Trees against models, with shared roots held meanwhile.
+//! Tests trees against models, while shared copies of them are held.
 
 use core::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::{by_hash::Item, *};
 use crate::types::element::{Digits, Element, TEXT_SEED};
 
-/// A text in canonical order.
+/// A text that sorts in canonical order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Key(Vec<u8>);
 
@@ -34,7 +34,8 @@ impl PartialOrd for Key {
     }
 }
 
-/// Texts with equal hashes: the first eight bytes make the hash multiply the next eight by zero.
+/// The n-th of a family of texts with equal hashes. Its first eight bytes make the hash multiply the next eight by
+/// zero.
 fn colliding(n: u64) -> Vec<u8> {
     let zero = 0xbe4b_a423_396c_feb8_u64.wrapping_add(TEXT_SEED);
     [zero, n, 0, 0].iter().flat_map(|word| word.to_le_bytes()).collect()
@@ -54,7 +55,7 @@ fn pair(item: Item<'_, Text>) -> (Key, Vec<u8>) {
     (Key(text(item.element)), text(item.value))
 }
 
-/// Everything that can be observed is what the model says.
+/// Asserts that the tree's invariants hold, and that its content equals the model.
 fn assert_equal(tree: &Hash, model: &Model) {
     tree.check_invariants();
     let bytes = |(key, value): (&Key, &Vec<u8>)| {
@@ -64,7 +65,7 @@ fn assert_equal(tree: &Hash, model: &Model) {
     assert!(tree.iter_at(0).map(pair).eq(model.iter().map(|(key, value)| (key.clone(), value.clone()))));
 }
 
-/// One place of the model's order: what is there, what comes from there on.
+/// Asserts that looking up `key`, and iterating from it by hash and by index, agree with the model.
 fn assert_equal_at(tree: &Hash, model: &Model, key: &Key) {
     let (hash, element) = key.place();
     assert_eq!(tree.get(element).map(text).as_ref(), model.get(key));
@@ -79,7 +80,7 @@ fn assert_equal_at(tree: &Hash, model: &Model, key: &Key) {
 
 #[derive(Debug, Clone)]
 enum Op {
-    /// Values of this length for several keys.
+    /// Sets several keys to values of about `value_len` bytes.
     Insert {
         keys: Vec<Key>,
         value_len: usize,
@@ -87,7 +88,7 @@ enum Op {
     Remove {
         keys: Vec<Key>,
     },
-    /// Removes a part of the canonical order.
+    /// Removes a range of entries in canonical order.
     Boundary {
         at: usize,
         len: usize,
@@ -158,7 +159,7 @@ proptest! {
             assert_equal(&tree, &model);
         }
         shared.iter().for_each(|(tree, model)| assert_equal(tree, model));
-        // Another history: built from its own content.
+        // A tree that is bulk loaded with the same content has other leaves, and must behave the same.
         let mut builder = Builder::default();
         for item in tree.iter_at(0) {
             prop_assert_eq!(builder.push(item.element, item.value), Ok(()));
@@ -168,7 +169,7 @@ proptest! {
     }
 }
 
-/// Every element of one hash: no leaf may grow beyond its bound, and none of them may be lost.
+/// Even if all elements have the same hash, no leaf may exceed its size limit, and no element may be lost.
 #[test]
 fn equal_hashes_are_divided_among_leaves() {
     let mut tree = Tree::<ByHash<()>>::default();
@@ -217,7 +218,7 @@ fn freeing_takes_one_leaf_a_step() {
     (0..20_000_u32).for_each(|n| assert!(tree.insert(Element::new(&n.to_le_bytes()), ())));
     let leaves = tree.leaves(|_| 0).count();
     let shared = tree.share();
-    // Somebody else still has everything: one step gives the root back.
+    // All nodes are still shared, so one step releases the root and that is all.
     assert!(!TreeGarbage::from(shared).step());
     let mut remains = TreeGarbage::from(tree);
     assert_eq!(core::iter::from_fn(|| remains.step().then_some(())).count(), leaves - 1);

@@ -1,24 +1,25 @@
-//! From leaf to leaf.
+//! Iteration over the leaves of a tree.
 
 use super::{Inner, Leaf, Node, Order, Tree};
 
-/// The leaves from one on, in order or against it.
+/// An iterator over leaves, forwards or backwards.
 pub(super) struct Leaves<'a, O: Order> {
-    /// The inner nodes above the last leaf, and the child of each that led there.
+    /// The inner nodes above the current leaf, each with the index of the child that leads to it.
     above: Vec<(&'a Inner<O>, usize)>,
     first: Option<&'a Leaf>,
     is_reversed: bool,
 }
 
 impl<O: Order> Default for Leaves<'_, O> {
-    /// None.
+    /// An empty iterator.
     fn default() -> Self {
         Self { above: Vec::new(), first: None, is_reversed: false }
     }
 }
 
 impl<O: Order> Tree<O> {
-    /// The leaves from that on to which `choose` leads, which is asked for a child at each inner node.
+    /// Iterates over the leaves, starting at the one that `choose` leads to. `choose` picks the child at each inner
+    /// node.
     pub(super) fn leaves<'a>(&'a self, mut choose: impl FnMut(&'a Inner<O>) -> usize) -> Leaves<'a, O> {
         let mut above = Vec::new();
         let (_, leaf) = self.seek(|inner| {
@@ -31,7 +32,8 @@ impl<O: Order> Tree<O> {
 }
 
 impl<O: Order> Inner<O> {
-    /// The child with the n-th entry; n becomes its number there. The last child if there are not so many.
+    /// Index of the child that holds entry `n`, or of the last child if there are fewer entries. Makes `n` relative to
+    /// that child.
     #[inline]
     pub(super) fn child_of_nth(&self, n: &mut u64) -> usize {
         let (_, but_last) = self.children().split_last().expect("an inner node has children");
@@ -46,7 +48,7 @@ impl<O: Order> Inner<O> {
 }
 
 impl<O: Order> Leaves<'_, O> {
-    /// The same first one, and those before it, the last one of them first.
+    /// Iterates backwards instead, from the same first leaf.
     pub(super) fn reversed(self) -> Self {
         Self { is_reversed: true, ..self }
     }
@@ -59,6 +61,7 @@ impl<'a, O: Order> Iterator for Leaves<'a, O> {
         if let Some(first) = self.first.take() {
             return Some(first);
         }
+        // Climb until a node has another child in this direction, then descend to that child's nearest leaf.
         let mut node = loop {
             let (inner, at) = self.above.last_mut()?;
             *at = if self.is_reversed { at.wrapping_sub(1) } else { *at + 1 };

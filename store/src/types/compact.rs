@@ -1,40 +1,41 @@
-//! A small collection: its elements one behind the other, in the value of its record.
+//! The compact form of a small collection, like Redis's listpack: a *run* of encoded elements in the value of its
+//! record.
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 2 | number of entries, little endian |
-//! | 2 | rest | the entries: an [`Element`] each, or in a hash two, field and value |
+//! | 2 | rest | the entries: one [`Element`] each, or two in a hash (field, value) or sorted set (member, score) |
 //!
-//! Entries stand in the order in which they came, integers of a set in ascending order: the order in which Redis tells them. It
-//! is content, and equal on every replica.
+//! Entries are in the order in which Redis returns them: insertion order for hashes and sets, but ascending for a set
+//! of integers. The order is part of the content, and is equal on every replica.
 
 use core::ops::Range;
 
 use crate::types::element::{Element, Malformed, check, skip};
 
-/// Bytes of the number of entries.
+/// Size of the entry count at the start of a run.
 const HEAD_BYTES: usize = 2;
 
-/// Most entries of a run.
+/// Maximum number of entries in a run.
 pub(crate) const ENTRIES_MAX: usize = u16::MAX as usize;
 
-/// Elements that a search passes in a step of work.
+/// Elements that a search skips per step of work.
 const SKIPPED_PER_STEP: usize = 8;
 
-/// A run of elements that is read.
+/// A read-only view of a run. Positions in it are byte offsets.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Run<'a>(&'a [u8]);
 
-/// A run of elements that is built or changed. Places in it are offsets of bytes.
+/// An owned run that is being built or changed. Positions in it are byte offsets.
 #[derive(Debug, Clone)]
 pub(crate) struct RunBuf(Vec<u8>);
 
-/// The elements of a run, one after the other.
+/// An iterator over encoded elements.
 #[derive(Debug, Clone)]
 pub(crate) struct Elements<'a>(&'a [u8]);
 
 impl<'a> Elements<'a> {
-    /// Those that were encoded one behind the other.
+    /// Iterates over a sequence of encoded elements that has no header.
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
@@ -55,7 +56,7 @@ impl<'a> Iterator for Elements<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Without entries.
+    /// A run without entries.
     pub(crate) const EMPTY: Self = Self(&[0; HEAD_BYTES]);
 
     /// The run in the value of a record.
@@ -63,47 +64,47 @@ impl<'a> Run<'a> {
         Self(bytes)
     }
 
-    /// Number of its entries.
+    /// Number of entries.
     pub(crate) fn len(self) -> usize {
         usize::from(u16::from_le_bytes([self.0[0], self.0[1]]))
     }
 
-    /// Number of its bytes.
+    /// Size in bytes, including the header.
     pub(crate) fn bytes_len(self) -> usize {
         self.0.len()
     }
 
-    /// Steps of work to pass over all entries; `width`: elements of an entry.
+    /// Steps of work to scan all entries, with `width` elements per entry.
     pub(crate) fn scan_steps(self, width: usize) -> usize {
         self.len() * width / SKIPPED_PER_STEP
     }
 
-    /// The place of the first entry.
+    /// Offset of the first entry.
     pub(crate) fn start(self) -> usize {
         HEAD_BYTES
     }
 
-    /// Its elements.
+    /// Iterates over all elements.
     pub(crate) fn elements(self) -> Elements<'a> {
         self.elements_at(HEAD_BYTES)
     }
 
-    /// Those from a place on.
+    /// Iterates over the elements from offset `at` on.
     pub(crate) fn elements_at(self, at: usize) -> Elements<'a> {
         Elements(&self.0[at..])
     }
 
-    /// Those before a place.
+    /// Iterates over the elements before offset `at`.
     pub(crate) fn elements_before(self, at: usize) -> Elements<'a> {
         Elements(&self.0[HEAD_BYTES..at])
     }
 
-    /// The bytes of its entries.
+    /// The encoded entries, without the header.
     pub(crate) fn entries(self) -> &'a [u8] {
         &self.0[HEAD_BYTES..]
     }
 
-    /// Where an entry begins whose first element is this one; `width`: elements of an entry.
+    /// Offset of the entry whose first element is `wanted`, with `width` elements per entry. A linear search.
     #[inline]
     pub(crate) fn find(self, wanted: Element<'_>, width: usize) -> Option<usize> {
         let mut at = HEAD_BYTES;
@@ -116,21 +117,21 @@ impl<'a> Run<'a> {
         None
     }
 
-    /// The element that begins at a place.
+    /// The element at offset `at`.
     pub(crate) fn element(self, at: usize) -> Element<'a> {
         Element::read(&self.0[at..]).0
     }
 
-    /// The place behind so many elements from this one on.
+    /// The offset after skipping `elements` elements from offset `at`.
     #[inline(always)]
     pub(crate) fn behind(self, at: usize, elements: usize) -> usize {
         (0..elements).fold(at, |at, _| at + skip(&self.0[at..]))
     }
 
-    /// Checks bytes that somebody else wrote: `width` elements an entry, at least one entry.
+    /// Validates a run that comes from outside: it must have at least one entry, and `width` elements per entry.
     ///
     /// # Errors
-    /// They are no run.
+    /// The bytes are malformed.
     pub(crate) fn check(bytes: &'a [u8], width: usize) -> Result<Self, Malformed> {
         let (head, mut rest) = bytes.split_first_chunk::<HEAD_BYTES>().ok_or(Malformed)?;
         let mut elements = 0;
@@ -144,31 +145,31 @@ impl<'a> Run<'a> {
 }
 
 impl RunBuf {
-    /// Makes an empty run in a piece of memory.
+    /// Creates an empty run, reusing the buffer `memory`.
     pub(crate) fn new(mut memory: Vec<u8>) -> Self {
         memory.clear();
         memory.extend_from_slice(&[0; HEAD_BYTES]);
         Self(memory)
     }
 
-    /// Copies a run to a piece of memory.
+    /// Copies a run into the buffer `memory`.
     pub(crate) fn of(run: Run<'_>, mut memory: Vec<u8>) -> Self {
         memory.clear();
         memory.extend_from_slice(run.0);
         Self(memory)
     }
 
-    /// To be read.
+    /// A read-only view.
     pub(crate) fn as_run(&self) -> Run<'_> {
         Run(&self.0)
     }
 
-    /// Its bytes.
+    /// The encoded run, including the header.
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The piece of memory that it stands in.
+    /// Returns the buffer for reuse.
     pub(crate) fn into_memory(self) -> Vec<u8> {
         self.0
     }
@@ -179,24 +180,24 @@ impl RunBuf {
         self.set_len(self.as_run().len() + 1);
     }
 
-    /// Inserts an entry before a place.
+    /// Inserts an entry at offset `at`.
     pub(crate) fn insert(&mut self, at: usize, entry: &[Element<'_>]) {
         self.splice(at..at, entry);
         self.set_len(self.as_run().len() + 1);
     }
 
-    /// Puts an element in the place of another one.
+    /// Replaces the element at offset `at`.
     pub(crate) fn replace(&mut self, at: usize, element: Element<'_>) {
         self.splice(at..self.as_run().behind(at, 1), &[element]);
     }
 
-    /// Removes an entry of so many elements.
+    /// Removes the entry of `width` elements at offset `at`.
     pub(crate) fn remove(&mut self, at: usize, width: usize) {
         self.0.drain(at..self.as_run().behind(at, width));
         self.set_len(self.as_run().len() - 1);
     }
 
-    /// Keeps the entries of these numbers alone, each of one element.
+    /// Keeps only the entries in this range of indexes. Entries must have one element each.
     pub(crate) fn keep(&mut self, numbers: Range<usize>) {
         let run = self.as_run();
         let start = run.behind(HEAD_BYTES, numbers.start);
@@ -206,7 +207,7 @@ impl RunBuf {
         self.set_len(numbers.len());
     }
 
-    /// Removes the entries of these numbers, each of so many elements.
+    /// Removes the entries in this range of indexes, with `width` elements per entry.
     pub(crate) fn cut(&mut self, numbers: Range<usize>, width: usize) {
         let run = self.as_run();
         let (len, start) = (run.len(), run.behind(HEAD_BYTES, width * numbers.start));

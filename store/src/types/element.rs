@@ -1,13 +1,13 @@
-//! The bytes of one element of a collection: a field, a value, a member.
+//! The encoding of one element of a collection: a field, a value or a member.
 //!
 //! | first byte | then |
 //! | --- | --- |
 //! | 0 to [`SHORT_MAX`] | a text of that length |
-//! | 240 to 243 | the length of a text in 1 to 4 bytes, least first, then the text |
-//! | 244 to 251 | an integer of 1 to 8 bytes, least first, in two's complement |
+//! | 240 to 243 | the length of a text in 1 to 4 bytes, little endian, then the text |
+//! | 244 to 251 | an integer of 1 to 8 bytes, little endian, in two's complement |
 //!
-//! Each element has exactly one form: the shortest, and of two forms of one length the text. So equal elements have equal
-//! bytes, and [`check`] refuses any other form.
+//! Each element has exactly one *canonical* encoding: the shortest, and the text form if both are equally long. Equal
+//! elements thus have equal bytes, and [`check`] refuses any other encoding.
 
 use core::{cmp::Ordering, fmt};
 
@@ -16,45 +16,45 @@ use twox_hash::XxHash3_64;
 
 use crate::number::parse_i64;
 
-/// Longest text whose length stands in the first byte.
+/// Maximum length of a text whose length is stored in the first byte.
 const SHORT_MAX: u8 = 239;
-/// First byte of a text whose length takes one more byte; the next ones: two, three and four.
+/// First byte of a text with a one-byte length field. The next three values stand for two, three and four bytes.
 const LONG: u8 = SHORT_MAX + 1;
-/// First byte of an integer of one byte; the next ones: two to eight.
+/// First byte of a one-byte integer. The next seven values stand for two to eight bytes.
 const INTEGER: u8 = LONG + 4;
-/// Last of the first bytes that have a meaning.
+/// The highest valid first byte.
 const LAST: u8 = INTEGER + 7;
 
-/// Longest decimal form of an `i64`, its sign included.
+/// Maximum length of an `i64` in decimal, including its sign.
 const DIGITS_LEN: usize = 20;
 
-/// Seeds of the hashes of texts and integers. Fixed: cursors, random members and snapshots go by the order of hashes, on
-/// every replica alike.
+/// Seeds for hashing texts and integers. They are fixed, because cursors, random members and snapshots depend on the
+/// order of hashes, which must match on every replica.
 pub(crate) const TEXT_SEED: u64 = 0x656c_656d_656e_7431;
 const INTEGER_SEED: u64 = 0x656c_656d_656e_7432;
 
-/// An element, as it was encoded or is to be.
+/// A decoded element.
 ///
-/// Made of a text by [`Element::new`] alone, so that equal texts are equal elements.
+/// Convert texts only with [`Element::new`], so that equal texts become equal elements.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Element<'a> {
-    /// A text that is no integer in its canonical form, or one digit.
+    /// A text that is not an integer in canonical decimal form, or that is a single digit.
     Text(&'a [u8]),
-    /// What the other texts say.
+    /// Any other text, as the integer that it denotes.
     Integer(i64),
 }
 
-/// Bytes that are no element in its only form.
+/// The bytes are not a canonical encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("malformed element of a collection")]
 pub(crate) struct Malformed;
 
-/// Room for the digits of an integer.
+/// A buffer for formatting an integer.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Digits([u8; DIGITS_LEN]);
 
 impl Digits {
-    /// Writes an integer down.
+    /// Formats an integer in decimal.
     fn write(&mut self, integer: i64) -> &[u8] {
         let mut start = DIGITS_LEN;
         let mut rest = integer.unsigned_abs();
@@ -72,22 +72,22 @@ impl Digits {
 }
 
 impl<'a> Element<'a> {
-    /// The element of a text.
+    /// Converts a text to an element, recognising integers.
     #[inline]
     pub(crate) fn new(text: &'a [u8]) -> Self {
         match text {
             // One digit is no shorter as an integer.
             [] | [_] => Self::Text(text),
-            // Most texts are told by their last byte alone.
+            // The last byte rules out most texts without parsing them.
             [.., b'0'..=b'9'] => parse_i64(text).map_or(Self::Text(text), Self::Integer),
             _ => Self::Text(text),
         }
     }
 
-    /// The element whose bytes begin here, and how many they are. The bytes behind it do not matter.
+    /// Decodes the element at the start of `bytes`, and returns it with its encoded length.
     ///
     /// # Panics
-    /// When no element was encoded here; what comes from elsewhere goes through [`check`] first.
+    /// If `bytes` does not start with a valid element. Validate bytes from outside with [`check`] first.
     #[inline]
     pub(crate) fn read(bytes: &'a [u8]) -> (Self, usize) {
         let first = bytes[0];
@@ -103,7 +103,7 @@ impl<'a> Element<'a> {
         (Self::Text(&bytes[start..end]), end)
     }
 
-    /// The text. An integer's is written to `digits`.
+    /// The element as text. An integer is formatted into `digits`.
     pub(crate) fn text<'t>(&self, digits: &'t mut Digits) -> &'t [u8]
     where
         'a: 't,
@@ -114,12 +114,12 @@ impl<'a> Element<'a> {
         }
     }
 
-    /// The order of the texts.
+    /// Compares two elements by their texts.
     pub(crate) fn cmp_text(self, other: Element<'_>) -> Ordering {
         self.text(&mut Digits::default()).cmp(other.text(&mut Digits::default()))
     }
 
-    /// Number of its bytes when it is encoded.
+    /// The encoded length, in bytes.
     #[inline]
     pub(crate) fn encoded_len(&self) -> usize {
         match self {
@@ -129,10 +129,10 @@ impl<'a> Element<'a> {
         }
     }
 
-    /// Writes its bytes to the beginning of `out`, and returns how many they are.
+    /// Encodes the element at the start of `out`, and returns its length.
     ///
     /// # Panics
-    /// When they do not fit, and when a text has more than `u32::MAX` bytes.
+    /// If `out` is too short, or a text has more than `u32::MAX` bytes.
     #[inline]
     pub(crate) fn write(&self, out: &mut [u8]) -> usize {
         let (text, start) = match self {
@@ -158,19 +158,20 @@ impl<'a> Element<'a> {
         start + text.len()
     }
 
-    /// Appends its bytes.
+    /// Appends the encoded element to `out`.
     pub(crate) fn push(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.resize(start + self.encoded_len(), 0);
         self.write(&mut out[start..]);
     }
 
-    /// Whether its bytes stand at the beginning of these.
+    /// Whether `bytes` starts with the encoding of this element.
     #[inline(always)]
     pub(crate) fn is_at(&self, bytes: &[u8]) -> bool {
         match self {
             Self::Text(text) if text.len() <= usize::from(SHORT_MAX) => {
-                // Texts of one collection tend to begin alike: the last byte spares most comparisons.
+                // Texts in one collection often share a prefix, so checking the last byte first avoids most
+                // comparisons.
                 usize::from(bytes[0]) == text.len()
                     && text.last().is_none_or(|last| *last == bytes[text.len()])
                     && bytes[1..=text.len()] == **text
@@ -179,9 +180,9 @@ impl<'a> Element<'a> {
         }
     }
 
-    /// Its place in the canonical order of a large set or hash.
+    /// The hash that determines the element's position in a large set or hash.
     ///
-    /// It is that of its content, not of all its bytes: so an argument is hashed where it stands, without being encoded.
+    /// It covers the content and not the encoding, so an argument can be hashed without being encoded first.
     #[inline]
     pub(crate) fn hash(&self) -> u64 {
         match self {
@@ -197,10 +198,10 @@ impl fmt::Debug for Element<'_> {
     }
 }
 
-/// Number of bytes of the element that begins here.
+/// Encoded length of the element at the start of `bytes`.
 ///
 /// # Panics
-/// As [`Element::read`].
+/// If `bytes` does not start with a valid element.
 #[inline]
 pub(crate) fn skip(bytes: &[u8]) -> usize {
     match bytes[0] {
@@ -210,10 +211,10 @@ pub(crate) fn skip(bytes: &[u8]) -> usize {
     }
 }
 
-/// The element whose bytes begin here, and how many they are: for bytes that somebody else wrote.
+/// Like [`Element::read`], but validates bytes that come from outside.
 ///
 /// # Errors
-/// When the bytes end too early, or are not the only form of what they say.
+/// The element is truncated, or its encoding is not canonical.
 pub(crate) fn check(bytes: &[u8]) -> Result<(Element<'_>, usize), Malformed> {
     let first = *bytes.first().ok_or(Malformed)?;
     let head_len = match first {
@@ -234,7 +235,7 @@ pub(crate) fn check(bytes: &[u8]) -> Result<(Element<'_>, usize), Malformed> {
     if is_canonical { Ok((element, len)) } else { Err(Malformed) }
 }
 
-/// Where the content of a long text begins, and where it ends.
+/// The start and end offsets of a long text's content.
 #[inline(never)]
 fn extent(bytes: &[u8]) -> (usize, usize) {
     let first = bytes[0];
@@ -245,25 +246,26 @@ fn extent(bytes: &[u8]) -> (usize, usize) {
     (start, start + u32::from_le_bytes(len) as usize)
 }
 
-/// Bytes that the length of a long text takes.
+/// Size of the length field of a long text.
 fn length_bytes(len: usize) -> usize {
     (usize::BITS - len.leading_zeros()).div_ceil(8) as usize
 }
 
-/// Bytes that an integer takes, its sign included.
+/// Bytes that an integer needs, including its sign bit.
 fn integer_bytes(integer: i64) -> usize {
     let magnitude = integer ^ (integer >> 63);
     (i64::BITS - magnitude.leading_zeros()) as usize / 8 + 1
 }
 
-/// The integer in the first `len` of these bytes. Eight are taken where there are so many: a copy of any length is a call.
+/// Decodes the integer in the first `len` bytes. It loads eight bytes if available, because a copy of variable length
+/// is a function call.
 #[inline]
 fn read_integer(bytes: &[u8], len: usize) -> i64 {
     let wide = match bytes.first_chunk() {
         Some(wide) => i64::from_le_bytes(*wide),
         None => bytes[..len].iter().rev().fold(0, |wide, byte| wide << 8 | i64::from(*byte)),
     };
-    // The sign comes down from the highest bit.
+    // Shift out the extra bytes, and extend the sign.
     wide << (64 - 8 * len) >> (64 - 8 * len)
 }
 
@@ -279,7 +281,7 @@ mod tests {
         bytes
     }
 
-    /// What was encoded reads back, also with other bytes behind it.
+    /// Asserts that a text survives encoding and decoding, also with other bytes after it.
     fn assert_round_trip(text: &[u8]) {
         let mut bytes = encoded(text);
         let len = bytes.len();
@@ -349,7 +351,7 @@ mod tests {
             b"\xf1\xf0\x00x",                        // A length that is too wide.
             b"\xf3\xff\xff\xff\xffx",                // A text that is not there.
             b"\xfc",                                 // No meaning.
-            b"\xff\xff\xff\xff\xff\xff\xff\xff\xff", // No meaning.
+            b"\xff\xff\xff\xff\xff\xff\xff\xff\xff", // An invalid first byte.
             b"",
         ];
         for bytes in refused {

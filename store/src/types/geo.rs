@@ -1,6 +1,7 @@
-//! Places on the earth as scores of a sorted set: 26 bits of longitude and 26 of latitude, in turns.
+//! Geographic positions as scores of a sorted set: 26 bits of longitude interleaved with 26 bits of latitude.
 //!
-//! Sines come from `libm`, never from the system's library, whose last digits differ between machines: replicas must agree.
+//! Trigonometry comes from `libm`. The system's math library differs in the last digits between machines, and replicas
+//! must agree.
 
 mod area;
 
@@ -10,7 +11,7 @@ use libm::{asin, cos, sin};
 
 pub(crate) use area::{Area, Shape};
 
-/// The sphere that Redis takes the earth for.
+/// The earth's radius that Redis uses.
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 /// A degree in radians.
 const DEGREE: f64 = PI / 180.0;
@@ -18,22 +19,23 @@ const DEGREE: f64 = PI / 180.0;
 const DEPTH_MAX: u32 = 26;
 
 const LONGITUDES: Axis = Axis(180.0);
-/// Those of a square Mercator map.
+/// The latitudes that a square Mercator map covers.
 const LATITUDES: Axis = Axis(85.051_128_78);
 
-/// A place, in degrees.
+/// A position, in degrees.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Point {
     pub(crate) longitude: f64,
     pub(crate) latitude: f64,
 }
 
-/// So many degrees on both sides of 0. Halved `depth` times it is a row of strips.
+/// A coordinate axis that extends this many degrees on both sides of 0. Halving it `depth` times divides it into
+/// *strips*.
 #[derive(Debug, Clone, Copy)]
 struct Axis(f64);
 
 impl Point {
-    /// Whether it has a score.
+    /// Whether the position is within the range that scores can encode.
     pub(crate) fn is_on_map(self) -> bool {
         self.longitude.abs() <= LONGITUDES.0 && self.latitude.abs() <= LATITUDES.0
     }
@@ -42,7 +44,8 @@ impl Point {
         self.bits(LATITUDES) as f64
     }
 
-    /// The middle of the places with a score. ZADD can give any score: those are what Redis makes of them on x86-64.
+    /// The centre of the cell that a score encodes. ZADD can store any score, and out-of-range ones convert as in Redis
+    /// on x86-64.
     #[inline]
     pub(crate) fn of_score(score: f64) -> Self {
         let bits = match score {
@@ -53,18 +56,19 @@ impl Point {
         Self { longitude: LONGITUDES.middle(gather(bits >> 1)), latitude: LATITUDES.middle(gather(bits)) }
     }
 
-    /// Its name at geohash.org, whose latitudes reach the poles. A score has too few bits for the last letter.
+    /// The standard geohash, whose latitudes reach the poles. A score has too few bits for the last letter, which is
+    /// always `0`.
     pub(crate) fn geohash(self) -> [u8; 11] {
         let bits = self.bits(Axis(90.0)) >> 2 << 5;
         core::array::from_fn(|n| b"0123456789bcdefghjkmnpqrstuvwxyz"[(bits >> (50 - 5 * n) & 31) as usize])
     }
 
-    /// Along a great circle.
+    /// The great-circle distance to another point, in metres.
     pub(crate) fn distance_m(self, other: Self) -> f64 {
         self.haversine_m(other, self.cosine() * other.cosine())
     }
 
-    /// The same, given the product of both [cosines](Self::cosine).
+    /// The haversine formula, given the product of both points' [cosines](Self::cosine).
     fn haversine_m(self, other: Self, cosines: f64) -> f64 {
         let half_chord = |from: f64, to: f64| sin((to * DEGREE - from * DEGREE) / 2.0);
         let across = half_chord(self.longitude, other.longitude);
@@ -75,12 +79,12 @@ impl Point {
         2.0 * EARTH_RADIUS_M * asin((along * along + cosines * across * across).min(1.0).sqrt())
     }
 
-    /// How far north or south the other one is.
+    /// The north-south distance to another point, in metres.
     fn meridian_m(self, other: Self) -> f64 {
         EARTH_RADIUS_M * (other.latitude * DEGREE - self.latitude * DEGREE).abs()
     }
 
-    /// Of its latitude.
+    /// The cosine of the latitude.
     fn cosine(self) -> f64 {
         cos(self.latitude * DEGREE)
     }
@@ -91,12 +95,13 @@ impl Point {
 }
 
 impl Axis {
-    /// The strip of a coordinate. As in Redis, the very end of the axis lies in one behind the last.
+    /// The number of the strip that contains a coordinate. As in Redis, the very end of the axis falls one past the
+    /// last strip.
     fn strip(self, degrees: f64, depth: u32) -> u64 {
         ((degrees + self.0) / (2.0 * self.0) * f64::from(1 << depth)) as u64
     }
 
-    /// Where a strip begins.
+    /// The coordinate at which a strip starts.
     #[inline]
     fn edge(self, strip: u64, depth: u32) -> f64 {
         strip as f64 / f64::from(1 << depth) * (2.0 * self.0) - self.0
@@ -108,7 +113,7 @@ impl Axis {
     }
 }
 
-/// Entry n has 2^n ones and as many zeroes in turns.
+/// Masks for interleaving: entry n alternates between 2^n ones and 2^n zeroes.
 const COMBS: [u64; 6] =
     [u64::MAX / 3, u64::MAX / 5, u64::MAX / 0x11, u64::MAX / 0x101, u64::MAX / 0x1_0001, u64::MAX >> 32];
 
@@ -117,7 +122,7 @@ fn interleave(column: u64, row: u64) -> u64 {
     spread(column) << 1 | spread(row)
 }
 
-/// Every other bit, from the lowest on.
+/// Extracts every other bit, starting with the lowest.
 #[inline]
 fn gather(bits: u64) -> u64 {
     (0..5).fold(bits & COMBS[0], |bits, n| (bits | bits >> (1 << n)) & COMBS[n + 1])

@@ -13,10 +13,11 @@ use crate::{
     },
 };
 
-/// Elements of an entry: field and value.
+/// Elements per entry: field and value.
 const WIDTH: usize = 2;
 
-/// A hash that is read. Compact, it has its fields in the order in which they came; large, in that of their hashes.
+/// A read-only view of a hash. A compact hash has its fields in insertion order, and a large one in the order of their
+/// hashes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Hash<'a>(View<'a>);
 
@@ -24,18 +25,18 @@ pub(crate) struct Hash<'a>(View<'a>);
 enum View<'a> {
     Compact(Run<'a>),
     Large(&'a Fields),
-    /// One with fields that expire, and the time at which it is seen.
+    /// A large hash that has fields with an expiry, and the time at which it is viewed.
     Timed(&'a LargeHash, u64),
 }
 
-/// The fields of a hash and their values.
+/// An iterator over the fields and values of a hash.
 pub(crate) enum HashIter<'a> {
     Compact(Elements<'a>),
     Large(tree::Iter<'a, Text>),
     Timed(Box<dyn Iterator<Item = Field<'a>> + 'a>),
 }
 
-/// A hash that is changed.
+/// A hash that is being changed.
 #[derive(Debug)]
 pub(crate) struct HashMut {
     form: Form<LargeHash>,
@@ -45,30 +46,30 @@ pub(crate) struct HashMut {
 }
 
 impl Default for Hash<'_> {
-    /// An empty one: what is not there.
+    /// An empty hash, which stands for a missing key.
     fn default() -> Self {
         Self::compact(Run::EMPTY)
     }
 }
 
 impl<'a> Hash<'a> {
-    /// The one in a compact record.
+    /// A view of a compact hash.
     pub(crate) fn compact(run: Run<'a>) -> Self {
         Self(View::Compact(run))
     }
 
-    /// A large one, with its due fields until it is seen [at](Hash::at) a time.
+    /// A view of a large hash. It includes expired fields until [`Hash::at`] sets a time.
     pub(crate) fn large(hash: &'a LargeHash) -> Self {
         Self(if hash.first_expiry().is_some() { View::Timed(hash, 0) } else { View::Large(hash.lasting()) })
     }
 
-    /// The same without the fields that are due at this time.
+    /// Hides the fields that have expired at `now_ms`.
     #[inline]
     pub(crate) fn at(self, now_ms: u64) -> Self {
         if let View::Timed(hash, _) = self.0 { Self(View::Timed(hash, now_ms)) } else { self }
     }
 
-    /// Number of its fields.
+    /// Number of fields that have not expired.
     pub(crate) fn len(self) -> usize {
         match self.0 {
             View::Compact(run) => run.len(),
@@ -77,7 +78,8 @@ impl<'a> Hash<'a> {
         }
     }
 
-    /// Number of bytes of its fields and values, as they are encoded; fewer while some are due.
+    /// Encoded bytes of the fields and values. While some fields have expired, only those without an expiry are
+    /// counted.
     pub(crate) fn bytes_len(self) -> usize {
         match self.0 {
             View::Compact(run) => run.bytes_len(),
@@ -98,7 +100,7 @@ impl<'a> Hash<'a> {
         }
     }
 
-    /// The same, and when it expires.
+    /// The value of a field, and its expiry if it has one.
     pub(crate) fn get_with_expiry(self, field: Element<'_>) -> Option<(Element<'a>, Option<u64>)> {
         match self.0 {
             View::Timed(hash, now_ms) => hash.get(field, now_ms),
@@ -106,7 +108,7 @@ impl<'a> Hash<'a> {
         }
     }
 
-    /// Field `n`, from 0, and its value; `None`: there are fewer.
+    /// The field at index `n` and its value; `None` if the hash has fewer fields.
     pub(crate) fn nth(self, n: usize) -> Option<(Element<'a>, Element<'a>)> {
         match self.0 {
             View::Compact(_) => self.iter().nth(n),
@@ -122,8 +124,8 @@ impl<'a> Hash<'a> {
         self.iter_from(0)
     }
 
-    /// Those from a hash on (see [`Element::hash`]), for a cursor; all if the hash is compact, which has no such order, or has
-    /// fields that expire ([`LargeHash::by_hash`]).
+    /// Iterates from a [hash value](Element::hash) on, for a cursor. Yields all fields if the hash is compact, which
+    /// has no such order, or has fields with an expiry (use [`LargeHash::by_hash`] then).
     pub(crate) fn iter_from(self, hash: u64) -> HashIter<'a> {
         match self.0 {
             View::Compact(run) => HashIter::Compact(run.elements()),
@@ -132,22 +134,22 @@ impl<'a> Hash<'a> {
         }
     }
 
-    /// Steps of work to find an entry: a search in a tree, or a pass over the compact form.
+    /// Steps of work to find an entry: a search in the tree, or a scan of the compact form.
     pub(crate) fn search_steps(self) -> usize {
         if let View::Compact(run) = self.0 { 1 + run.scan_steps(WIDTH) } else { SEARCH }
     }
 
-    /// Steps of work that a walk over all fields takes for those that are due.
+    /// Steps of work that iterating spends on skipping expired fields.
     pub(crate) fn due_steps(self) -> usize {
         if let View::Timed(hash, now_ms) = self.0 { 2 * hash.passed_len(now_ms) as usize } else { 0 }
     }
 
-    /// Whether it is large.
+    /// Whether the hash has the large form.
     pub(crate) fn is_large(self) -> bool {
         !matches!(self.0, View::Compact(_))
     }
 
-    /// Whether its fields are few and short enough for the compact form.
+    /// Whether the fields are few and short enough for the compact form.
     pub(crate) fn is_within(self, thresholds: &Thresholds) -> bool {
         self.len() <= (thresholds.hash_entries as usize).min(ENTRIES_MAX)
             && !self.iter().flat_map(<[_; 2]>::from).any(|text| is_longer(text, thresholds.hash_value_bytes))
@@ -167,7 +169,7 @@ impl<'a> Iterator for HashIter<'a> {
 }
 
 impl HashMut {
-    /// To be read.
+    /// A read-only view, without expired fields.
     pub(crate) fn as_hash(&self) -> Hash<'_> {
         match &self.form {
             Form::Compact(run) => Hash::compact(run.as_run()),
@@ -175,7 +177,8 @@ impl HashMut {
         }
     }
 
-    /// So many fields are to be set now: as in Redis, it becomes large at once when they alone would make it so.
+    /// Announces that `fields` fields are about to be set. As in Redis, the hash becomes large at once if they alone
+    /// exceed the threshold.
     pub(crate) fn expect(&mut self, fields: usize) {
         if (self.thresholds.hash_entries as usize) < fields {
             self.make_large();
@@ -204,7 +207,7 @@ impl HashMut {
         self.make_large().insert(field, value, now_ms)
     }
 
-    /// The same with an expiry, if any.
+    /// Sets a field with an optional expiry, and returns whether it is new. An expiry makes the hash large.
     pub(crate) fn insert_with_expiry(
         &mut self,
         field: Element<'_>,
@@ -216,13 +219,13 @@ impl HashMut {
         self.make_large().insert_timed(field, (at_ms, value), now_ms)
     }
 
-    /// The same with the expiry that it has.
+    /// Sets a field but keeps its expiry, and returns whether it is new.
     pub(crate) fn update(&mut self, field: Element<'_>, value: Element<'_>) -> bool {
         let View::Timed(hash, now_ms) = self.as_hash().0 else { return self.insert(field, value) };
         self.insert_with_expiry(field, value, hash.get(field, now_ms).and_then(|(_, expiry)| expiry))
     }
 
-    /// Changes when a field expires, if it is there.
+    /// Sets or clears the expiry of a field. Does nothing if the field does not exist.
     pub(crate) fn set_expiry(&mut self, field: Element<'_>, expiry: Option<u64>) {
         let Some((value, old)) = self.as_hash().get_with_expiry(field) else { return };
         if old != expiry {
@@ -245,7 +248,7 @@ impl HashMut {
         is_removed
     }
 
-    /// Its tree; it is large from now on.
+    /// Converts the hash to the large form if necessary, and returns its trees.
     fn make_large(&mut self) -> &mut LargeHash {
         if let Form::Compact(run) = &self.form {
             self.form = Form::Large(tree_of::<Text>(Hash::compact(run.as_run()).iter()).into());

@@ -1,11 +1,12 @@
-//! HyperLogLog (Flajolet et al. 2007) in Redis's format. A *sketch* is a string, so any client can write a wrong one.
+//! HyperLogLog (Flajolet et al. 2007) in Redis's format. A *sketch* is stored as a string, so any client can write a
+//! malformed one.
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 4 | `HYLL` |
 //! | 4 | 1 | 0: [`dense`], 1: [`sparse`] |
 //! | 5 | 3 | unused |
-//! | 8 | 8 | a count that Redis remembered, little endian; highest bit: it is stale |
+//! | 8 | 8 | the cached cardinality, little endian; the highest bit is set if it is stale |
 //! | 16 | rest | 16,384 registers |
 
 mod dense;
@@ -14,10 +15,10 @@ mod sparse;
 
 use crate::task::BYTES_PER_STEP;
 
-/// Bits of a hash that choose the register.
+/// Number of hash bits that select the register.
 const INDEX_BITS: u32 = 14;
 const REGISTERS_LEN: usize = 1 << INDEX_BITS;
-/// The rank of a hash whose other bits are all 0.
+/// The rank of a hash whose remaining bits are all 0.
 const RANK_MAX: usize = 64 - INDEX_BITS as usize + 1;
 
 const HEAD_BYTES: usize = 16;
@@ -27,13 +28,13 @@ const SPARSE: u8 = 1;
 const STALE: u8 = 0x80;
 /// Length of a dense sketch.
 pub(crate) const DENSE_BYTES: usize = HEAD_BYTES + REGISTERS_LEN * 6 / 8;
-/// A sparse one that would grow beyond becomes dense: the default of Redis's `hll-sparse-max-bytes`.
+/// A sparse sketch that would grow beyond this becomes dense. It is the default of Redis's `hll-sparse-max-bytes`.
 const SPARSE_BYTES_MAX: usize = 3000;
 
-/// The sketch of nothing.
+/// An empty sketch.
 const EMPTY: &[u8] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80\x7f\xff";
 
-/// What is wrong with a string.
+/// The reason why a string is not a valid sketch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SketchError {
     #[error("WRONGTYPE Key is not a valid HyperLogLog string value.")]
@@ -42,22 +43,22 @@ pub(crate) enum SketchError {
     Corrupt,
 }
 
-/// What an element does: a register is to be at least so high.
+/// The effect of adding an element: register `index` is raised to at least `rank`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Hit {
     index: usize,
     rank: u8,
 }
 
-/// A sketch whose head and length were checked.
+/// A sketch whose header and length have been checked.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sketch<'a>(&'a [u8]);
 
-/// A copy of one that is changed. Its count is stale.
+/// A mutable copy of a sketch. Its cached cardinality is marked as stale.
 #[derive(Debug)]
 pub(crate) struct SketchBuf(Vec<u8>);
 
-/// The registers of several sketches together, a byte each.
+/// The union of several sketches, with one byte per register.
 pub(crate) struct Union(Vec<u8>);
 
 impl Hit {
@@ -67,7 +68,7 @@ impl Hit {
         Self { index: hash as usize % REGISTERS_LEN, rank: rank as u8 }
     }
 
-    /// Changes a dense sketch where it stands; returns whether the register was lower.
+    /// Applies the hit to a dense sketch in place, and returns whether the register was raised.
     pub(crate) fn raise_dense(self, sketch: &mut [u8]) -> bool {
         let is_raised = dense::raise(&mut sketch[HEAD_BYTES..], self);
         if is_raised {
@@ -78,11 +79,11 @@ impl Hit {
 }
 
 impl<'a> Sketch<'a> {
-    /// The one in a string; an empty one if there is none.
+    /// Checks the header of a string value. A missing value gives an empty sketch.
     pub(crate) fn open(value: Option<&'a [u8]>) -> Result<Self, SketchError> {
         let value = value.unwrap_or(EMPTY);
         match (value.strip_prefix(b"HYLL"), value.len()) {
-            // More than the longest run for each register.
+            // Longer than any valid encoding, which has at most two bytes per register.
             (Some([SPARSE, ..]), len) if HEAD_BYTES + 2 * REGISTERS_LEN < len => Err(SketchError::Corrupt),
             (Some([DENSE, ..]), DENSE_BYTES) | (Some([SPARSE, ..]), HEAD_BYTES..) => Ok(Self(value)),
             _ => Err(SketchError::OtherString),
@@ -93,12 +94,12 @@ impl<'a> Sketch<'a> {
         self.0[FORM_AT] == DENSE
     }
 
-    /// The steps to read all its registers.
+    /// Steps of work to read all registers.
     pub(crate) fn steps(self) -> usize {
         2 * self.0.len() / BYTES_PER_STEP
     }
 
-    /// About how many different elements were added.
+    /// Estimates the number of distinct elements, using the cached cardinality if it is valid.
     pub(crate) fn count(self) -> Result<i64, SketchError> {
         let (head, registers) = self.0.split_at(HEAD_BYTES);
         if let Some(remembered @ 0..) = head.last_chunk().map(|count| i64::from_le_bytes(*count)) {
@@ -125,12 +126,12 @@ impl SketchBuf {
         &self.0
     }
 
-    /// The steps of [`Self::raise`].
+    /// Steps of work for one [`Self::raise`].
     pub(crate) fn steps(&self) -> usize {
         if Sketch(&self.0).is_dense() { 1 } else { 1 + self.0.len() / BYTES_PER_STEP }
     }
 
-    /// Returns whether the register was lower.
+    /// Applies a hit, converting the sketch to dense if necessary. Returns whether the register was raised.
     pub(crate) fn raise(&mut self, hit: Hit) -> Result<bool, SketchError> {
         if !Sketch(&self.0).is_dense()
             && let Some(is_raised) = sparse::raise(&mut self.0, hit)?
@@ -150,7 +151,7 @@ impl SketchBuf {
         Ok(())
     }
 
-    /// Has it be dense, with these registers.
+    /// Replaces the registers by those of `union`, in the dense encoding.
     pub(crate) fn set_dense(&mut self, union: &Union) {
         self.0[FORM_AT] = DENSE;
         self.0.truncate(HEAD_BYTES);
@@ -159,7 +160,7 @@ impl SketchBuf {
 }
 
 impl Union {
-    /// The steps to make and to read one.
+    /// Steps of work to create a union and read it.
     pub(crate) const STEPS: usize = 2 * REGISTERS_LEN / BYTES_PER_STEP;
 
     pub(crate) fn new() -> Self {
@@ -185,7 +186,7 @@ impl Union {
         estimate::of_registers(self.groups())
     }
 
-    /// Its registers that are not 0.
+    /// Iterates over the registers that are not 0.
     pub(crate) fn hits(&self) -> impl Iterator<Item = Hit> {
         self.0.iter().enumerate().map(|(index, &rank)| Hit { index, rank }).filter(|hit| hit.rank != 0)
     }
@@ -195,7 +196,7 @@ impl Union {
     }
 }
 
-/// Most bytes of a sketch of `len` bytes, or of none, when these elements were added.
+/// An upper bound on the size of a sketch of `len` bytes (0 if missing) after adding `elements`.
 pub(crate) fn len_max(len: usize, elements: &[&[u8]]) -> usize {
     let sparse = len.max(EMPTY.len()) + sparse::GROWTH_BYTES_MAX * elements.len();
     let fits = |element: &&[u8]| Hit::of(element).rank <= sparse::RANK_MAX;

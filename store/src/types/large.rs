@@ -1,4 +1,4 @@
-//! Large collections: each stands beside the records, in a [`Tree`], and its record holds its number.
+//! Large collections. Each is stored outside its record, in one or more [`Tree`]s, and the record holds its number.
 
 use core::{fmt, hash::Hasher as _};
 
@@ -16,18 +16,19 @@ use crate::{
     },
 };
 
-/// Deterministic cost of a large collection beside its record and elements, bytes; with the number in the record it is 128.
+/// Logical overhead of a large collection beyond its record and elements, in bytes. With the number in the record, it
+/// is 128.
 const LOGICAL_BYTES: u64 = 124;
-/// Deterministic cost of a member beside its bytes: what leaves and inner nodes take for one.
+/// Logical overhead of a set member beyond its bytes: its share of the leaves and inner nodes.
 const LOGICAL_MEMBER_BYTES: u64 = 7;
-/// The same of an element of a list.
+/// Logical overhead of a list element.
 const LOGICAL_ITEM_BYTES: u64 = 2;
-/// The same of a field.
+/// Logical overhead of a hash field.
 pub(crate) const LOGICAL_FIELD_BYTES: u64 = 11;
-/// The same of a member of a sorted set, whose bytes count twice, for two trees have them.
+/// Logical overhead of a sorted set member. Its bytes also count twice, because two trees store them.
 const LOGICAL_SCORED_BYTES: u64 = 14;
 
-/// Bytes of elements that enter a digest at a time.
+/// Bytes of elements that are serialised at a time to compute a digest.
 const DIGEST_STEP_BYTES: usize = 4096;
 
 /// The members of a large set, in the order of their hashes.
@@ -36,18 +37,19 @@ pub(crate) type Members = Tree<ByHash<()>>;
 pub(crate) type Fields = Tree<ByHash<Text>>;
 /// The elements of a large list.
 pub(crate) type Items = Tree<ByIndex>;
-/// The large collections of some tables, by number. Boxed, so that little is moved when there are many.
+/// The large collections of a database, by number. They are boxed, so that growing the slab moves little memory.
 pub(crate) type LargeSlab = Slab<Box<Large>>;
 
 /// A large collection.
 #[derive(Debug, Default)]
 pub(crate) struct Large {
-    /// The seed of the operation that changed it last: its version, since no two operations have the same one.
+    /// The seed of the last operation that changed the collection. It serves as a version, because no two operations
+    /// have the same seed.
     pub(crate) stamp: u64,
     pub(crate) body: Body,
 }
 
-/// What is in it.
+/// The content of a large collection, by type.
 #[derive(Debug)]
 pub(crate) enum Body {
     Set(Members),
@@ -64,7 +66,7 @@ impl Default for Body {
 }
 
 impl Large {
-    /// Its deterministic size, bytes, beside that of its record.
+    /// The logical size in bytes, not counting the record.
     pub(crate) fn logical_bytes(&self) -> u64 {
         if let Body::Stream(stream) = &self.body {
             return LOGICAL_BYTES + stream.logical_bytes();
@@ -75,20 +77,20 @@ impl Large {
         LOGICAL_BYTES + bytes + len * self.body.logical_entry_bytes()
     }
 
-    /// A hash with fields that expire, if it is one.
+    /// The collection, if it is a hash that has fields with an expiry.
     #[inline]
     pub(crate) fn timed_hash(&self) -> Option<&LargeHash> {
         let Body::Hash(hash) = &self.body else { return None };
         hash.first_expiry().map(|_| hash)
     }
 
-    /// Number of its fields that have an expiry; 0 unless it is a hash.
+    /// Number of fields with an expiry; 0 unless the collection is a hash.
     #[inline]
     pub(crate) fn timed_fields_len(&self) -> u64 {
         self.timed_hash().map_or(0, LargeHash::timed_len)
     }
 
-    /// Its record's part of the digest. O(bytes).
+    /// The contribution of the collection's record to the store's digest. O(bytes).
     pub(crate) fn digest(&self, name: Name<'_>, expires_at_ms: Option<u64>) -> u64 {
         let mut digest = Digest::new(digest_seed(name, self.body.kind(), expires_at_ms), self.stamp);
         let (mut written, mut elements) = (0, Vec::new());
@@ -114,7 +116,7 @@ impl Body {
         }
     }
 
-    /// Number and bytes of its entries.
+    /// Number and bytes of the entries.
     pub(crate) fn sum(&self) -> Sum {
         match self {
             Self::Set(members) => members.sum(),
@@ -125,7 +127,7 @@ impl Body {
         }
     }
 
-    /// The same content once more, at no cost: either side copies what it changes.
+    /// Copies the collection in O(1). Both copies share their nodes, and copy a node before changing it.
     pub(crate) fn share(&self) -> Self {
         match self {
             Self::Set(members) => Self::Set(members.share()),
@@ -136,8 +138,8 @@ impl Body {
         }
     }
 
-    /// Appends the elements of the entries from number `from` on, in canonical order (of a list or a sorted set its own), until the next one would make them more
-    /// than `bytes_max`; one at least. Returns how many entries they are; 0: there are no more.
+    /// Serialises entries from index `from` on, in canonical order (for lists and sorted sets, their own order). Stops
+    /// before exceeding `bytes_max`, but writes at least one entry. Returns the number written, which is 0 at the end.
     pub(crate) fn write_entries(&self, from: u64, bytes_max: usize, out: &mut Vec<u8>) -> u64 {
         match self {
             Self::Set(members) => {
@@ -158,10 +160,10 @@ impl Body {
         }
     }
 
-    /// Checks the invariants of its tree.
+    /// Checks the invariants of the collection's trees.
     ///
     /// # Panics
-    /// When one does not hold.
+    /// If an invariant does not hold.
     pub(crate) fn check_invariants(&self) {
         assert!(self.sum().len != 0, "a collection without elements is no key");
         match self {
@@ -203,23 +205,23 @@ fn write<'a>(
     written
 }
 
-/// The digest of a large record, made while its elements pass in canonical order.
+/// Computes the digest of a large record incrementally, from its serialised entries.
 pub(crate) struct Digest(XxHash3_64);
 
 impl Digest {
-    /// Begins with all but the elements; see [`digest_seed`].
+    /// Starts a digest with everything but the entries; see [`digest_seed`].
     pub(crate) fn new(seed: u64, stamp: u64) -> Self {
         let mut hasher = XxHash3_64::with_seed(seed);
         hasher.write(&stamp.to_le_bytes());
         Self(hasher)
     }
 
-    /// Takes the next elements, as they are encoded.
+    /// Adds the next serialised entries.
     pub(crate) fn write(&mut self, elements: &[u8]) {
         self.0.write(elements);
     }
 
-    /// The digest.
+    /// The digest of everything added so far.
     pub(crate) fn finish(&self) -> u64 {
         self.0.finish()
     }
@@ -231,7 +233,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// Large collections that nobody needs any more, freed leaf by leaf.
+/// Discarded large collections, which are freed leaf by leaf.
 #[derive(Default)]
 pub(crate) struct LargeGarbage {
     sets: TreeGarbage<ByHash<()>>,
@@ -250,7 +252,7 @@ impl LargeGarbage {
         self.is_empty
     }
 
-    /// Takes one.
+    /// Adds a collection to be freed.
     pub(crate) fn push(&mut self, body: Body) {
         self.is_empty = false;
         match body {
@@ -269,7 +271,7 @@ impl LargeGarbage {
         }
     }
 
-    /// Frees a leaf; returns whether any are left.
+    /// Frees about one leaf, and returns whether any are left.
     pub(crate) fn step(&mut self) -> bool {
         self.is_empty = !self.sets.step()
             && !self.hashes.step()

@@ -1,10 +1,10 @@
-//! The trees of a large hash. A hash with a field that expires is always large.
+//! The trees of a large hash. A hash that has a field with an expiry is always large.
 //!
-//! A field stands among the *lasting* ones or among the *timed* ones, which are also ordered by their expiry. A field that is
-//! *due* stays until it is [swept](sweep), and every command passes over it. The due ones are the first of that order, so to count
-//! them or to get behind them costs one search, however many they are.
+//! A field is either *lasting*, without an expiry, or *timed*. Timed fields are also indexed by their expiry. A field
+//! that has expired is *due*: it stays in the trees until it is [swept](sweep), and every command skips it. Due fields
+//! come first in the index, so counting or skipping them takes one search, however many there are.
 //!
-//! In snapshots and digests the timed fields follow the lasting ones, in the order of their hashes too:
+//! In snapshots and digests, the timed fields follow the lasting ones, also in the order of their hashes:
 //!
 //! | size | field |
 //! | --- | --- |
@@ -27,33 +27,35 @@ use crate::{
     },
 };
 
-/// Latest expiry of a field, milliseconds since 1970: that of Redis, in the year 4199. A score holds it exactly.
+/// Latest expiry of a field in milliseconds since 1970, which is Redis's limit and lies in the year 4199. An `f64`
+/// holds it exactly.
 pub(crate) const FIELD_EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 
-/// Deterministic cost of the trees of timed fields beside their entries, bytes.
+/// Logical overhead of the two trees for timed fields, beyond their entries, in bytes.
 pub(crate) const LOGICAL_TIMED_BYTES: u64 = 256;
 
-/// Most that an expiry adds to the cost of a field, beside the field's text once more.
+/// Maximum logical bytes that an expiry adds to a field, beyond a second copy of the field's name.
 pub(crate) const LOGICAL_EXPIRY_BYTES_MAX: u64 = 20;
 
-/// What a timed field has more than a lasting one in a snapshot, bytes.
+/// Extra bytes of a timed field in a snapshot, compared with a lasting one.
 pub(crate) const TIMED_HEAD_BYTES: usize = 1 + EXPIRY_BYTES;
 
 const EXPIRY_BYTES: usize = 6;
 
-/// A byte with which no element begins.
+/// Marks a timed field in a snapshot. No element starts with this byte.
 const TIMED: u8 = 0xff;
 
-/// Most due fields that a walk passes over one by one.
+/// Maximum number of due fields that an iteration skips one by one. With more, it goes by the expiry index instead.
 const PASSED_MAX: u64 = 1024;
 
-/// A field, its value, and when it expires.
+/// A field, its value, and its expiry if it has one.
 pub(crate) type Field<'a> = (Element<'a>, Element<'a>, Option<u64>);
 
 /// A large hash.
 ///
 /// # Invariants
-/// No field is both lasting and timed. `timed` is not empty, and both of its trees have the same fields and expiries.
+/// No field is both lasting and timed. If `timed` is set, it is not empty, and its two trees have the same fields and
+/// expiries.
 #[derive(Debug, Default)]
 pub(crate) struct LargeHash {
     lasting: Fields,
@@ -63,13 +65,13 @@ pub(crate) struct LargeHash {
 #[derive(Debug, Default)]
 struct Timed {
     values: Tree<ByHash<TimedValue>>,
-    /// The score is the expiry.
+    /// The fields ordered by expiry, which is stored as the score.
     order: Tree<ByScore>,
-    /// The first score.
+    /// The earliest expiry, cached from `order`.
     first_ms: u64,
 }
 
-/// What stands behind a timed field: its expiry and its value.
+/// The encoding of a timed field's value: the expiry, followed by the value.
 pub(crate) enum TimedValue {}
 
 impl Value for TimedValue {
@@ -99,7 +101,7 @@ fn read_expiry(bytes: &[u8]) -> u64 {
     u64::from_le_bytes(wide)
 }
 
-/// Whether a field with this expiry is gone at `now_ms`.
+/// Whether something with this expiry has expired at `now_ms`.
 pub(crate) fn is_due(expiry: Option<u64>, now_ms: u64) -> bool {
     expiry.is_some_and(|at| at <= now_ms)
 }
@@ -122,7 +124,7 @@ impl LargeHash {
         self.timed.as_ref().map(|timed| timed.first_ms)
     }
 
-    /// Number and bytes of its entries, due or not.
+    /// Number and bytes of the entries, including due ones.
     #[inline]
     pub(crate) fn sum(&self) -> Sum {
         let mut sum = self.lasting.sum();
@@ -132,7 +134,7 @@ impl LargeHash {
         sum
     }
 
-    /// Logical bytes of the order of expiries.
+    /// Logical bytes of the expiry index.
     pub(crate) fn order_bytes(&self) -> u64 {
         self.timed.as_ref().map_or(0, |timed| LOGICAL_TIMED_BYTES + timed.order.sum().bytes)
     }
@@ -159,7 +161,7 @@ impl LargeHash {
         timed.map_or(0, |timed| timed.order.rank(Boundary::of_score(now_ms as f64, true)))
     }
 
-    /// Whether all fields are due, so that it is no key any more.
+    /// Whether all fields are due, so that the key counts as absent.
     pub(crate) fn is_over(&self, now_ms: u64) -> bool {
         self.lasting.sum().len == 0 && self.due_len(now_ms) == self.sum().len
     }
@@ -172,12 +174,12 @@ impl LargeHash {
         }
     }
 
-    /// Number of the due fields that [`LargeHash::iter`] passes over one by one.
+    /// Number of due fields that [`LargeHash::iter`] skips one by one.
     pub(crate) fn passed_len(&self, now_ms: u64) -> u64 {
         Some(self.due_len(now_ms)).filter(|len| *len <= PASSED_MAX).unwrap_or(0)
     }
 
-    /// The fields that are not due.
+    /// Iterates over the fields that are not due.
     pub(crate) fn iter(&self, now_ms: u64) -> Box<dyn Iterator<Item = Field<'_>> + '_> {
         if self.due_len(now_ms) <= PASSED_MAX {
             Box::new(self.by_hash(0).filter(move |(.., expiry)| !is_due(*expiry, now_ms)))
@@ -186,7 +188,8 @@ impl LargeHash {
         }
     }
 
-    /// The same from the n-th on: the lasting ones, then the others by their expiry, each of which takes a search.
+    /// Iterates over the fields that are not due, from the n-th on: first the lasting ones, then the timed ones by
+    /// expiry. Each timed field costs a search.
     pub(crate) fn by_time(&self, n: u64, now_ms: u64) -> impl Iterator<Item = Field<'_>> {
         let passed = self.due_len(now_ms) + n.saturating_sub(self.lasting.sum().len);
         let timed = self.timed.iter().flat_map(move |timed| {
@@ -198,7 +201,7 @@ impl LargeHash {
         self.lasting.iter_at(n).map(|item| (item.element, item.value, None)).chain(timed)
     }
 
-    /// All fields from a hash on, due or not, in canonical order.
+    /// Iterates in canonical order from a hash value on, including due fields.
     pub(crate) fn by_hash(&self, hash: u64) -> impl Iterator<Item = Field<'_>> {
         let mut lasting = self.lasting.iter_from(hash).peekable();
         let mut timed = self.timed.iter().flat_map(move |timed| timed.values.iter_from(hash)).peekable();
@@ -210,14 +213,14 @@ impl LargeHash {
         })
     }
 
-    /// Sets a field without an expiry; returns whether it is new, or was due.
+    /// Sets a field without an expiry. Returns whether it is new, which includes replacing a due field.
     #[inline]
     pub(crate) fn insert(&mut self, field: Element<'_>, value: Element<'_>, now_ms: u64) -> bool {
         let old = if self.timed.is_some() { self.remove_timed(field) } else { None };
         self.lasting.insert(field, value) && old.is_none_or(|at| at <= now_ms)
     }
 
-    /// The same with one, up to [`FIELD_EXPIRY_MS_MAX`].
+    /// Like [`LargeHash::insert`], with an expiry of at most [`FIELD_EXPIRY_MS_MAX`].
     pub(crate) fn insert_timed(
         &mut self,
         field: Element<'_>,
@@ -233,6 +236,7 @@ impl LargeHash {
             timed.order.insert(field, dated.0 as f64);
             self.settle();
         }
+        // If the field was not timed, it may be lasting, and must not remain in both trees.
         old.map_or_else(|| !self.lasting.remove(field), |at| at <= now_ms)
     }
 
@@ -242,7 +246,7 @@ impl LargeHash {
             || self.timed.is_some() && self.get(field, now_ms).is_some() && self.remove_timed(field).is_some()
     }
 
-    /// Removes the fields that expire first; there are so many.
+    /// Removes the `len` fields with the earliest expiries, which must exist.
     fn remove_first(&mut self, len: u64) {
         if let Some(Timed { values, order, .. }) = self.timed.as_deref_mut() {
             (0..len).for_each(|_| order.remove(0, |field| _ = values.remove(field)));
@@ -250,7 +254,7 @@ impl LargeHash {
         self.settle();
     }
 
-    /// Returns the expiry that it had.
+    /// Removes a timed field, due or not, and returns its expiry; `None` if there is no such timed field.
     fn remove_timed(&mut self, field: Element<'_>) -> Option<u64> {
         let timed = self.timed.as_mut()?;
         let entry = timed.values.entry(field);
@@ -261,7 +265,7 @@ impl LargeHash {
         Some(at_ms)
     }
 
-    /// Follows a change of the order.
+    /// Refreshes `first_ms` after a change of the expiry index, and drops the timed trees if they are empty.
     fn settle(&mut self) {
         self.timed = self.timed.take().and_then(|mut timed| {
             timed.first_ms = score::of(timed.order.iter_at(0).nth(1)?) as u64;
@@ -269,7 +273,7 @@ impl LargeHash {
         });
     }
 
-    /// The same content once more, at no cost: either side copies what it changes.
+    /// Copies the hash in O(1). Both copies share their nodes, and copy a node before changing it.
     pub(crate) fn share(&self) -> Self {
         let timed = self.timed.as_deref().map(|Timed { values, order, first_ms }| {
             Box::new(Timed { values: values.share(), order: order.share(), first_ms: *first_ms })
@@ -277,7 +281,7 @@ impl LargeHash {
         Self { lasting: self.lasting.share(), timed }
     }
 
-    /// Gives its trees away to be freed.
+    /// Hands the trees over to be freed incrementally.
     pub(crate) fn free(
         self,
         lasting: &mut TreeGarbage<ByHash<Text>>,
@@ -291,7 +295,8 @@ impl LargeHash {
         }
     }
 
-    /// [`Body::write_entries`](crate::types::large::Body::write_entries) behind the lasting fields.
+    /// The part of [`Body::write_entries`](crate::types::large::Body::write_entries) for timed fields. `from` also
+    /// counts the lasting ones.
     pub(crate) fn write_timed(&self, from: u64, bytes_max: usize, out: &mut Vec<u8>) -> u64 {
         let (start, mut written) = (out.len(), 0);
         for item in self.timed.iter().flat_map(|timed| timed.values.iter_at(from - self.lasting.sum().len)) {
@@ -312,7 +317,7 @@ impl LargeHash {
     /// Checks the invariants.
     ///
     /// # Panics
-    /// When one does not hold.
+    /// If an invariant does not hold.
     pub(crate) fn check_invariants(&self) {
         self.lasting.check_invariants();
         let Some(Timed { values, order, first_ms }) = self.timed.as_deref() else { return };
@@ -328,21 +333,21 @@ impl LargeHash {
     }
 }
 
-/// Builds a large hash of the entries of a snapshot.
+/// Builds a large hash from the entries of a snapshot.
 #[derive(Default)]
 pub(crate) struct HashBuilder {
     lasting: Builder<Text>,
-    /// The lasting fields, once a timed one has come.
+    /// The finished tree of lasting fields, once the first timed field has arrived.
     built: Option<Fields>,
     values: Builder<TimedValue>,
     order: Tree<ByScore>,
 }
 
 impl HashBuilder {
-    /// Takes the entry that `rest` begins with.
+    /// Consumes the entry at the start of `rest`.
     ///
     /// # Errors
-    /// It is malformed or out of order, or its field came before.
+    /// The entry is malformed, out of order, or repeats a field.
     pub(crate) fn push(&mut self, rest: &mut &[u8]) -> Result<(), Malformed> {
         let head = if rest.first() == Some(&TIMED) { rest.split_off(..TIMED_HEAD_BYTES) } else { None };
         let (field, field_len) = element::check(rest)?;
@@ -363,7 +368,7 @@ impl HashBuilder {
         self.built.get_or_insert_with(|| core::mem::take(&mut self.lasting).finish())
     }
 
-    /// The hash of all entries.
+    /// Returns the finished hash.
     pub(crate) fn finish(self) -> LargeHash {
         let Some(lasting) = self.built else { return self.lasting.finish().into() };
         let timed = Timed { values: self.values.finish(), order: self.order, first_ms: 0 };

@@ -1,4 +1,4 @@
-//! The two trees of a large sorted set: its entries in their order, and the score of each member by hash.
+//! A large sorted set has two trees: one with the entries ordered by score, and one that maps each member to its score.
 
 use core::fmt;
 
@@ -22,12 +22,12 @@ pub(crate) struct LargeSortedSet {
 }
 
 impl LargeSortedSet {
-    /// The same content once more, at no cost: either side copies what it changes.
+    /// Copies the set in O(1). Both copies share their nodes, and copy a node before changing it.
     pub(crate) fn share(&self) -> Self {
         Self { order: self.order.share(), scores: self.scores.share() }
     }
 
-    /// Number and bytes of its entries, each counted once.
+    /// Number and bytes of the entries, counting each once.
     pub(crate) fn sum(&self) -> Sum {
         self.order.sum()
     }
@@ -37,28 +37,28 @@ impl LargeSortedSet {
         self.scores.get(member).map(score::of)
     }
 
-    /// How many entries stand before a cut.
+    /// Number of entries before a boundary.
     pub(crate) fn rank(&self, cut: Boundary<'_>) -> u64 {
         self.order.rank(cut)
     }
 
-    /// The elements of the entries from the n-th on, counted from 0: members and scores.
+    /// Iterates from the n-th entry on, counting from 0. Yields each member followed by its score.
     pub(crate) fn iter_at(&self, n: u64) -> Forward<'_, ByScore> {
         self.order.iter_at(n)
     }
 
-    /// Those of the first n entries, the last one first: scores and members.
+    /// Iterates backwards over the first n entries. Yields each score followed by its member.
     pub(crate) fn iter_back(&self, n: u64) -> Reversed<'_, ByScore> {
         self.order.iter_back(n)
     }
 
-    /// Its members by hash, and their scores.
+    /// The tree that maps members to scores, in canonical order.
     pub(crate) fn by_hash(&self) -> &Fields {
         &self.scores
     }
 
-    /// Has `decide` choose the score of a member, given that which it has; `None`: nothing happens. Returns whether something
-    /// has changed.
+    /// Calls `decide` with a member's current score, if any, and stores the score that it returns. `None` leaves the
+    /// set unchanged. Returns whether anything changed.
     pub(crate) fn update(
         &mut self,
         member: Element<'_>,
@@ -84,7 +84,7 @@ impl LargeSortedSet {
         true
     }
 
-    /// Removes the n-th entry, which there is.
+    /// Removes the n-th entry, which must exist.
     pub(crate) fn remove_nth(&mut self, n: u64) {
         let scores = &mut self.scores;
         self.order.remove(n, |member| {
@@ -92,12 +92,12 @@ impl LargeSortedSet {
         });
     }
 
-    /// The one of two trees that have the same entries.
+    /// Combines two trees, which must have the same entries.
     pub(crate) fn from_trees(order: Tree<ByScore>, scores: Fields) -> Self {
         Self { order, scores }
     }
 
-    /// Its trees, to be freed.
+    /// Returns both trees, for freeing them.
     pub(crate) fn into_trees(self) -> (Tree<ByScore>, Fields) {
         (self.order, self.scores)
     }
@@ -105,7 +105,7 @@ impl LargeSortedSet {
     /// Checks the invariants.
     ///
     /// # Panics
-    /// When one does not hold.
+    /// If an invariant does not hold.
     pub(crate) fn check_invariants(&self) {
         self.order.check_invariants();
         self.scores.check_invariants();
@@ -123,7 +123,7 @@ impl fmt::Debug for LargeSortedSet {
     }
 }
 
-/// A large sorted set to which entries are appended.
+/// Builds a large sorted set from entries in ascending order.
 #[derive(Default)]
 pub(crate) struct SortedSetBuilder {
     order: Appender<ByScore>,
@@ -134,22 +134,22 @@ impl SortedSetBuilder {
     /// Appends an entry.
     ///
     /// # Errors
-    /// It does not belong behind the last one, or its member came before. No more may be appended then.
+    /// The entry is out of order, or repeats a member. The builder must not be used afterwards.
     pub(crate) fn push(&mut self, member: Element<'_>, score: f64) -> Result<(), OutOfOrder> {
         self.order.push_scored(member, score)?;
         let is_new = self.scores.insert(member, score::element(score, &mut score::ScoreBuf::default()));
         if is_new { Ok(()) } else { Err(OutOfOrder) }
     }
 
-    /// The same for elements that somebody else wrote.
+    /// Like [`Self::push`], for encoded elements that come from outside.
     ///
     /// # Errors
-    /// As [`Self::push`], and when the second one is no score.
+    /// The entry is out of order or repeats a member, or the score is invalid.
     pub(crate) fn push_checked(&mut self, member: Element<'_>, score: Element<'_>) -> Result<(), Malformed> {
         self.push(member, score::check(score)?).map_err(|_| Malformed)
     }
 
-    /// The sorted set of all entries.
+    /// Returns the finished sorted set.
     pub(crate) fn finish(self) -> LargeSortedSet {
         LargeSortedSet { order: self.order.finish(), scores: self.scores }
     }

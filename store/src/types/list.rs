@@ -1,4 +1,4 @@
-//! Lists.
+//! Lists, and the rule by which they switch between the compact and the large form exactly when Redis does.
 
 use core::ops::Range;
 
@@ -14,19 +14,19 @@ use crate::{
     },
 };
 
-/// Elements of an entry.
+/// Elements per entry.
 const WIDTH: usize = 1;
 
-/// Longest compact list, bytes as Redis would store it: its `list-max-listpack-size` of -2.
+/// Maximum size of a compact list, measured as a Redis listpack. It corresponds to `list-max-listpack-size` -2.
 const LISTPACK_BYTES_MAX: usize = 8192;
-/// What a large list must have shrunk to before it is compact again.
+/// A large list becomes compact again once it has shrunk to this size.
 const LISTPACK_BYTES_AGAIN: usize = LISTPACK_BYTES_MAX / 2;
-/// Bytes of Redis's listpack beside its elements.
+/// Size of a Redis listpack without elements.
 const LISTPACK_HEAD_BYTES: usize = 7;
-/// An element takes there as many bytes as here at least, and at most so many more.
+/// An element takes at least as many bytes in a listpack as in our encoding, and at most this many more.
 const LISTPACK_MORE_BYTES_MAX: usize = 4;
 
-/// A list that is read.
+/// A read-only view of a list.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct List<'a>(View<'a>);
 
@@ -36,7 +36,7 @@ enum View<'a> {
     Large(&'a Items),
 }
 
-/// A list that is changed.
+/// A list that is being changed.
 #[derive(Debug)]
 pub(crate) struct ListMut {
     form: Form<Items>,
@@ -44,24 +44,24 @@ pub(crate) struct ListMut {
 }
 
 impl Default for List<'_> {
-    /// An empty one: what is not there.
+    /// An empty list, which stands for a missing key.
     fn default() -> Self {
         Self::compact(Run::EMPTY)
     }
 }
 
 impl<'a> List<'a> {
-    /// The one in a compact record.
+    /// A view of a compact list.
     pub(crate) fn compact(run: Run<'a>) -> Self {
         Self(View::Compact(run))
     }
 
-    /// A large one.
+    /// A view of a large list.
     pub(crate) fn large(items: &'a Items) -> Self {
         Self(View::Large(items))
     }
 
-    /// Number of its elements.
+    /// Number of elements.
     pub(crate) fn len(self) -> usize {
         match self.0 {
             View::Compact(run) => run.len(),
@@ -69,7 +69,7 @@ impl<'a> List<'a> {
         }
     }
 
-    /// Number of bytes of its elements, as they are encoded.
+    /// Encoded bytes of the elements.
     pub(crate) fn bytes_len(self) -> usize {
         match self.0 {
             View::Compact(run) => run.bytes_len() - run.start(),
@@ -77,7 +77,7 @@ impl<'a> List<'a> {
         }
     }
 
-    /// Element `n`, from 0; `None`: there are fewer.
+    /// The element at index `n`; `None` if the list is shorter.
     pub(crate) fn nth(self, n: usize) -> Option<Element<'a>> {
         match self.0 {
             View::Compact(_) => self.iter_at(n).next(),
@@ -85,7 +85,7 @@ impl<'a> List<'a> {
         }
     }
 
-    /// The elements from number `n` on.
+    /// Iterates from index `n` on.
     pub(crate) fn iter_at(self, n: usize) -> Forward<'a> {
         match self.0 {
             View::Compact(run) => run.elements_at(run.behind(run.start(), n.min(run.len()))).into(),
@@ -93,12 +93,12 @@ impl<'a> List<'a> {
         }
     }
 
-    /// All elements, the last one first.
+    /// Iterates backwards over all elements.
     pub(crate) fn iter_back(self) -> Reversed<'a> {
         self.iter_before(self.len())
     }
 
-    /// The first `n` elements, which there are, the last one first.
+    /// Iterates backwards over the first `n` elements, which must exist.
     pub(crate) fn iter_before(self, n: usize) -> Reversed<'a> {
         match self.0 {
             View::Compact(run) if n == run.len() => run.elements().into(),
@@ -107,18 +107,19 @@ impl<'a> List<'a> {
         }
     }
 
-    /// Steps of work to find an entry: a search in a tree, or a pass over the compact form.
+    /// Steps of work to find an entry: a search in the tree, or a scan of the compact form.
     pub(crate) fn search_steps(self) -> usize {
         if let View::Compact(run) = self.0 { 1 + run.scan_steps(WIDTH) } else { SEARCH }
     }
 
-    /// Whether it is large.
+    /// Whether the list has the large form.
     pub(crate) fn is_large(self) -> bool {
         matches!(self.0, View::Large(_))
     }
 
-    /// Whether Redis would keep it in one listpack of so many bytes, with texts of `added` bytes more.
+    /// Whether the list, with `added` more bytes, fits into a Redis listpack of `bytes_max`.
     fn is_listpack(self, added: usize, bytes_max: usize) -> bool {
+        // Cheap lower and upper bounds decide most cases. Only between them is the exact size computed.
         let least = LISTPACK_HEAD_BYTES + self.bytes_len() + added;
         least <= bytes_max
             && (least + self.len() * LISTPACK_MORE_BYTES_MAX <= bytes_max
@@ -126,13 +127,14 @@ impl<'a> List<'a> {
                     <= bytes_max)
     }
 
-    /// Whether it is compact, and becomes large when texts of so many bytes come to it.
+    /// Whether the list is compact, and adding texts of `added` bytes would make it large.
     pub(crate) fn becomes_large(self, added: usize) -> bool {
         !self.is_large() && !self.is_listpack(added, LISTPACK_BYTES_MAX)
     }
 }
 
-/// Bytes of an element in Redis's listpack, in which it has room: its content behind a head, and its length once more for the way back.
+/// Size of an element in a Redis listpack: its header, its content, and the trailing length for backward traversal.
+/// Exact for elements that fit into a compact list.
 fn listpack_bytes(element: Element<'_>) -> usize {
     let len = match (integer(element), element) {
         (Some(0..=127), _) => 1,
@@ -151,18 +153,18 @@ fn listpack_bytes(element: Element<'_>) -> usize {
 }
 
 impl ListMut {
-    /// An empty one to which many elements come, one by one. It is large until it is [built](ListMut::built): to judge a compact
-    /// one anew for each would take a walk over all.
+    /// An empty list to which many elements will be added one by one. It stays large until [`ListMut::built`], because
+    /// checking a compact list's size for each element would scan it every time.
     pub(crate) fn building() -> Self {
         Self { form: Form::Large(Items::default()), is_changed: true }
     }
 
-    /// It has all its elements.
+    /// Finishes a list from [`ListMut::building`], and makes it compact if it is small enough.
     pub(crate) fn built(self) -> Self {
         self.compact_within(LISTPACK_BYTES_MAX)
     }
 
-    /// Compact, if it has changed and is no longer than that.
+    /// Converts a changed large list to the compact form, if it fits into a listpack of `bytes_max`.
     fn compact_within(self, bytes_max: usize) -> Self {
         let list = self.as_list();
         if !self.is_changed || !list.is_large() || list.len() == 0 || !list.is_listpack(0, bytes_max) {
@@ -173,7 +175,7 @@ impl ListMut {
         Self { form: Form::Compact(run), ..self }
     }
 
-    /// To be read.
+    /// A read-only view.
     pub(crate) fn as_list(&self) -> List<'_> {
         match &self.form {
             Form::Compact(run) => List::compact(run.as_run()),
@@ -181,7 +183,8 @@ impl ListMut {
         }
     }
 
-    /// Texts of so many bytes come to it now: as in Redis, they decide together whether it becomes large.
+    /// Announces that texts with `bytes` in total are about to be added. As in Redis, their total decides whether the
+    /// list becomes large.
     pub(crate) fn expect(&mut self, bytes: usize) {
         if self.as_list().becomes_large(bytes) {
             let mut appender = Appender::default();
@@ -191,7 +194,7 @@ impl ListMut {
         }
     }
 
-    /// Inserts an element, which becomes number `n`; at most behind the last one.
+    /// Inserts an element at index `n`, which is at most the length of the list.
     pub(crate) fn insert(&mut self, n: usize, element: Element<'_>) {
         self.is_changed = true;
         match &mut self.form {
@@ -201,7 +204,7 @@ impl ListMut {
         }
     }
 
-    /// Puts an element in the place of number `n`, which there is.
+    /// Replaces the element at index `n`, which must exist.
     pub(crate) fn replace(&mut self, n: usize, element: Element<'_>) {
         self.is_changed = true;
         match &mut self.form {
@@ -210,7 +213,7 @@ impl ListMut {
         }
     }
 
-    /// Removes element `n`, which there is, after `see` saw it.
+    /// Removes the element at index `n`, which must exist. `see` is called with it beforehand.
     pub(crate) fn pop(&mut self, n: usize, see: impl FnOnce(Element<'_>)) {
         self.is_changed = true;
         match &mut self.form {
@@ -223,7 +226,7 @@ impl ListMut {
         }
     }
 
-    /// Removes the elements of these numbers, which are there, in ascending order.
+    /// Removes the elements at these indexes, which must exist and be in ascending order.
     pub(crate) fn remove(&mut self, numbers: &[usize]) {
         self.is_changed |= !numbers.is_empty();
         match &mut self.form {
@@ -237,11 +240,13 @@ impl ListMut {
                 }
                 *run = left;
             }
+            // Remove from the back, so that the remaining indexes stay valid.
             Form::Large(items) => numbers.iter().rev().for_each(|n| items.remove(*n as u64, |_| {})),
         }
     }
 
-    /// Keeps the elements of these numbers alone, which are there. Returns what of the others is to be freed little by little.
+    /// Keeps only this range of indexes, which must exist. Returns the detached trees, for the caller to free
+    /// incrementally.
     pub(crate) fn keep(&mut self, numbers: Range<usize>) -> Vec<Body> {
         let len = self.as_list().len();
         if numbers == (0..len) {
@@ -263,7 +268,7 @@ impl ListMut {
     }
 }
 
-/// Where the element with this number stands.
+/// Byte offset of the element at index `n`.
 fn place(run: &RunBuf, n: usize) -> usize {
     let run = run.as_run();
     run.behind(run.start(), n)
@@ -300,7 +305,8 @@ impl Collection for ListMut {
         self.as_list().len() == 0
     }
 
-    /// Compact again when it has become much smaller. (Redis also waits until one node of its list is left.)
+    /// A large list that has shrunk enough becomes compact again. Redis also waits until its quicklist has only one
+    /// node.
     fn close(self) -> (Kind, Form) {
         (Kind::List, self.compact_within(LISTPACK_BYTES_AGAIN).form.map(Body::List))
     }
@@ -319,7 +325,7 @@ mod tests {
         list
     }
 
-    /// Sizes of elements in a listpack: one byte of content is told apart from two, and so on.
+    /// Checks the listpack sizes on both sides of each point at which the encoding changes.
     #[test]
     fn elements_are_measured_as_redis_stores_them() {
         for (text, bytes) in [

@@ -1,11 +1,12 @@
-//! Scores of sorted sets: how clients write them, and the [`Element`] as which they stand behind their members.
+//! Scores of sorted sets: parsing them as Redis does, and encoding them as an [`Element`].
 //!
 //! | score | element |
 //! | --- | --- |
-//! | a whole number up to 2^53, but for -0 | that number |
-//! | any other | the bytes of the double, greatest first, without the zeroes at the end |
+//! | a whole number of magnitude up to 2^53, except -0 | that number |
+//! | any other | the bytes of the double, big endian, without trailing zeroes |
 //!
-//! Where the latter would look like a number, one zero stays. So each score has exactly one form, mostly a short one.
+//! If those bytes would look like a decimal integer, one zero is kept. Each score thus has exactly one encoding,
+//! usually a short one.
 
 use core::cmp::Ordering;
 
@@ -14,27 +15,28 @@ use crate::{
     types::element::{Element, Malformed},
 };
 
-/// Up to here a double has every whole number.
+/// A double can represent every whole number up to this magnitude.
 const WHOLE_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
-/// Most bytes of the text of such an element.
+/// Maximum length of a score's bytes as a text element.
 const TEXT_BYTES_MAX: usize = 9;
 
-/// Most bytes of a score as it is encoded.
+/// Maximum encoded length of a score.
 pub(crate) const ENCODED_BYTES_MAX: usize = 1 + TEXT_BYTES_MAX;
 
-/// Room for the bytes of a score.
+/// A buffer for encoding a score.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ScoreBuf([u8; TEXT_BYTES_MAX]);
 
-/// What a text says that C's `strtod` reads.
+/// The result of parsing a text as C's `strtod` does.
 enum Read {
     Number(f64),
-    /// Too large or too small: what is nearest.
+    /// The number overflows or underflows; this is the nearest double.
     OutOfRange(f64),
 }
 
-/// Reads a score, an increment or a weight: the whole text, no blank before it, no NaN, nothing out of range.
+/// Parses a score, an increment or a weight. Returns `None` for leading blanks, trailing bytes, NaN and numbers out of
+/// range.
 pub(crate) fn parse(text: &[u8]) -> Option<f64> {
     match read(text)? {
         Read::Number(number) => Some(number),
@@ -42,14 +44,15 @@ pub(crate) fn parse(text: &[u8]) -> Option<f64> {
     }
 }
 
-/// Reads a bound of scores. Redis takes it from a C string: blanks before it, nothing at all, and what is out of range are
-/// allowed, and a zero byte ends it.
+/// Parses a bound of a score range. Redis reads it as a C string, so it ends at a zero byte, and leading blanks, an
+/// empty text and numbers out of range are allowed.
 pub(crate) fn parse_bound(text: &[u8]) -> Option<f64> {
     let (Read::Number(number) | Read::OutOfRange(number)) = read_c_str(text)?;
     Some(number)
 }
 
-/// Reads what SORT compares: as a bound, but nothing out of range, where C counts what has lost precision near 0.
+/// Parses a sort key of SORT. Like [`parse_bound`], but refuses numbers out of range, which in C includes subnormal
+/// ones.
 pub(crate) fn parse_weight(text: &[u8]) -> Option<f64> {
     match read_c_str(text)? {
         Read::Number(number) if !number.is_subnormal() => Some(number),
@@ -91,7 +94,7 @@ fn read(text: &[u8]) -> Option<Read> {
     }
 }
 
-/// The element of a score.
+/// Encodes a score as an element.
 pub(crate) fn element(score: f64, room: &mut ScoreBuf) -> Element<'_> {
     let whole = score as i64;
     if score.abs() <= WHOLE_MAX && (whole as f64).to_bits() == score.to_bits() {
@@ -109,7 +112,7 @@ pub(crate) fn element(score: f64, room: &mut ScoreBuf) -> Element<'_> {
     Element::Text(&room.0[..len + usize::from(looks_like_number)])
 }
 
-/// The score of an element that [`element`] gave.
+/// Decodes a score that [`element`] encoded.
 #[inline]
 pub(crate) fn of(element: Element<'_>) -> f64 {
     match element {
@@ -123,17 +126,17 @@ pub(crate) fn of(element: Element<'_>) -> f64 {
     }
 }
 
-/// The same for an element that somebody else wrote.
+/// Like [`of`], but validates an element that comes from outside.
 ///
 /// # Errors
-/// It is no score in its only form.
+/// The element is not the canonical encoding of a score.
 pub(crate) fn check(checked: Element<'_>) -> Result<f64, Malformed> {
     let score = of(checked);
     let is_canonical = !score.is_nan() && element(score, &mut ScoreBuf::default()) == checked;
     if is_canonical { Ok(score) } else { Err(Malformed) }
 }
 
-/// The order of scores, none of which is NaN: -0 is 0.
+/// Compares two scores, neither of which is NaN. -0 equals 0.
 #[inline]
 pub(crate) fn compare(a: f64, b: f64) -> Ordering {
     a.partial_cmp(&b).unwrap_or(Ordering::Equal)
@@ -221,7 +224,7 @@ mod tests {
             assert_round_trip(score);
             assert_eq!(element(score, &mut ScoreBuf::default()).encoded_len(), len, "{score}");
         }
-        // What looks like a number.
+        // Scores whose bytes look like a decimal integer.
         for bytes in [*b"12345678", *b"-1234567", *b"7\0\0\0\0\0\0\0", *b"77\0\0\0\0\0\0"] {
             assert_round_trip(f64::from_be_bytes(bytes));
         }

@@ -1,4 +1,4 @@
-//! Sets.
+//! Sets, with their three encodings: compact with only integers, compact, and large.
 
 use super::{Collection, Form, Thresholds, has_room, is_longer, tree_of};
 use crate::{
@@ -12,11 +12,11 @@ use crate::{
     },
 };
 
-/// Elements of an entry.
+/// Elements per entry.
 const WIDTH: usize = 1;
 
-/// A set that is read. Compact, it has integers in ascending order if there is nothing else, and members in the order in which
-/// they came if there is; large, in that of their hashes.
+/// A read-only view of a set. A compact set is in ascending order while it has only integers, and in insertion order
+/// otherwise. A large set is in the order of its members' hashes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Set<'a>(View<'a>);
 
@@ -26,23 +26,23 @@ enum View<'a> {
     Large(&'a Members),
 }
 
-/// The members of a set.
+/// An iterator over the members of a set.
 pub(crate) enum SetIter<'a> {
     Compact(Elements<'a>),
     Large(tree::Iter<'a, ()>),
 }
 
-/// A set that is changed.
+/// A set that is being changed.
 #[derive(Debug)]
 pub(crate) struct SetMut {
-    /// [`Kind::Integers`] as long as it is compact and has nothing else.
+    /// [`Kind::Integers`] as long as the set is compact and has only integers.
     kind: Kind,
     form: Form<Members>,
     thresholds: Thresholds,
     is_changed: bool,
 }
 
-/// The number that a member says, if it is one in its canonical form.
+/// The value of a member that is an integer in canonical decimal form.
 pub(crate) fn integer(member: Element<'_>) -> Option<i64> {
     match member {
         Element::Integer(integer) => Some(integer),
@@ -52,24 +52,24 @@ pub(crate) fn integer(member: Element<'_>) -> Option<i64> {
 }
 
 impl Default for Set<'_> {
-    /// An empty one: what is not there.
+    /// An empty set, which stands for a missing key.
     fn default() -> Self {
         Self::compact(Run::EMPTY)
     }
 }
 
 impl<'a> Set<'a> {
-    /// The one in a compact record.
+    /// A view of a compact set.
     pub(crate) fn compact(run: Run<'a>) -> Self {
         Self(View::Compact(run))
     }
 
-    /// A large one.
+    /// A view of a large set.
     pub(crate) fn large(members: &'a Members) -> Self {
         Self(View::Large(members))
     }
 
-    /// Number of its members.
+    /// Number of members.
     pub(crate) fn len(self) -> usize {
         match self.0 {
             View::Compact(run) => run.len(),
@@ -77,7 +77,7 @@ impl<'a> Set<'a> {
         }
     }
 
-    /// Number of bytes of its members, as they are encoded.
+    /// Encoded bytes of the members.
     pub(crate) fn bytes_len(self) -> usize {
         match self.0 {
             View::Compact(run) => run.bytes_len(),
@@ -85,7 +85,7 @@ impl<'a> Set<'a> {
         }
     }
 
-    /// Whether this is a member.
+    /// Whether the set contains `member`.
     pub(crate) fn contains(self, member: Element<'_>) -> bool {
         match self.0 {
             View::Compact(run) => run.find(member, WIDTH).is_some(),
@@ -93,7 +93,7 @@ impl<'a> Set<'a> {
         }
     }
 
-    /// Member `n`, from 0; `None`: there are fewer.
+    /// The member at index `n`; `None` if the set has fewer members.
     pub(crate) fn nth(self, n: usize) -> Option<Element<'a>> {
         match self.0 {
             View::Compact(run) => run.elements().nth(n),
@@ -106,7 +106,8 @@ impl<'a> Set<'a> {
         self.iter_from(0)
     }
 
-    /// Those from a hash on (see [`Element::hash`]), for a cursor; all if the set is compact, which has no such order.
+    /// Iterates from a [hash value](Element::hash) on, for a cursor. Yields all members if the set is compact, which
+    /// has no such order.
     pub(crate) fn iter_from(self, hash: u64) -> SetIter<'a> {
         match self.0 {
             View::Compact(run) => SetIter::Compact(run.elements()),
@@ -114,7 +115,7 @@ impl<'a> Set<'a> {
         }
     }
 
-    /// The members but for the first `n`, which there are.
+    /// Iterates from index `n` on, which is at most the number of members.
     pub(crate) fn iter_at(self, n: usize) -> SetIter<'a> {
         match self.0 {
             View::Compact(run) => SetIter::Compact(run.elements_at(run.behind(run.start(), n))),
@@ -122,12 +123,12 @@ impl<'a> Set<'a> {
         }
     }
 
-    /// Steps of work to find an entry: a search in a tree, or a pass over the compact form.
+    /// Steps of work to find an entry: a search in the tree, or a scan of the compact form.
     pub(crate) fn search_steps(self) -> usize {
         if let View::Compact(run) = self.0 { 1 + run.scan_steps(WIDTH) } else { SEARCH }
     }
 
-    /// Whether it is large.
+    /// Whether the set has the large form.
     pub(crate) fn is_large(self) -> bool {
         matches!(self.0, View::Large(_))
     }
@@ -145,7 +146,7 @@ impl<'a> Iterator for SetIter<'a> {
 }
 
 impl SetMut {
-    /// To be read.
+    /// A read-only view.
     pub(crate) fn as_set(&self) -> Set<'_> {
         match &self.form {
             Form::Compact(run) => Set::compact(run.as_run()),
@@ -153,8 +154,8 @@ impl SetMut {
         }
     }
 
-    /// So many members are to be added now, this one first: as in Redis, it becomes large at once when they alone would make it
-    /// so, and the first one decides what a new set is.
+    /// Announces that `members` members are about to be added, starting with `first`. As in Redis, the set becomes
+    /// large at once if they alone exceed the threshold, and `first` decides the encoding of a new set.
     pub(crate) fn expect(&mut self, first: Element<'_>, members: usize) {
         let Form::Compact(run) = &self.form else { return };
         let Thresholds { set_integers, set_entries, .. } = self.thresholds;
@@ -203,7 +204,7 @@ impl SetMut {
         is_removed
     }
 
-    /// Removes all members, of which there are some. Returns what is to be freed little by little.
+    /// Removes all members of a non-empty set. Returns the tree of a large one, for the caller to free incrementally.
     pub(crate) fn clear(&mut self) -> Option<Body> {
         self.is_changed = true;
         match &mut self.form {
@@ -213,7 +214,8 @@ impl SetMut {
         None
     }
 
-    /// Adds a new member to a compact set, which may be one too many; `is_of_integers`: it still has nothing else.
+    /// Inserts a new member into a compact set at offset `at`, or makes the set large if it does not fit.
+    /// `is_of_integers`: the set will still have only integers.
     fn insert_at(&mut self, at: usize, member: Element<'_>, is_of_integers: bool) {
         let Thresholds { set_integers, set_entries, set_value_bytes, .. } = self.thresholds;
         if let Form::Compact(run) = &mut self.form {
@@ -234,7 +236,7 @@ impl SetMut {
         self.make_large().insert(member, ());
     }
 
-    /// Its tree; it is large from now on.
+    /// Converts the set to the large form if necessary, and returns its tree.
     fn make_large(&mut self) -> &mut Members {
         if let Form::Compact(run) = &self.form {
             let members = Set::compact(run.as_run()).iter().map(|member| (member, ()));
@@ -248,7 +250,7 @@ impl SetMut {
     }
 }
 
-/// Where an integer belongs among others in ascending order; `None`: it is there.
+/// The offset at which to insert an integer into an ascending run; `None` if it is already there.
 fn place_in_order(run: Run<'_>, number: i64) -> Option<usize> {
     let mut at = run.start();
     for other in run.elements() {

@@ -16,11 +16,10 @@ use crate::{
     },
 };
 
-/// Elements of an entry: member and score.
+/// Elements per entry: member and score.
 const WIDTH: usize = 2;
 
-/// A sorted set that is read. In both forms its entries stand in their order: by score, those of one score by the text of the
-/// member.
+/// A read-only view of a sorted set. In both forms, the entries are ordered by score and then by the member's text.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SortedSet<'a>(View<'a>);
 
@@ -33,7 +32,7 @@ enum View<'a> {
 /// A member and its score.
 pub(crate) type Ranked<'a> = (Element<'a>, f64);
 
-/// Entries of a sorted set, in their order or against it.
+/// An iterator over the entries of a sorted set, ascending or descending.
 pub(crate) enum RankedIter<'a> {
     Up(Forward<'a, ByScore>),
     Down(Reversed<'a, ByScore>),
@@ -52,18 +51,18 @@ impl<'a> Entry<'a> {
         Self { hash: member.hash(), member, score }
     }
 
-    /// The canonical order of members.
+    /// Compares the members in canonical order.
     pub(crate) fn by_hash(&self, other: &Self) -> Ordering {
         (self.hash, self.member).cmp(&(other.hash, other.member))
     }
 
-    /// The order of a sorted set.
+    /// Compares by score, and then by the member's text.
     pub(crate) fn by_score(&self, other: &Self) -> Ordering {
         score::compare(self.score, other.score).then_with(|| self.member.cmp_text(other.member))
     }
 }
 
-/// A sorted set that is changed.
+/// A sorted set that is being changed.
 #[derive(Debug)]
 pub(crate) struct SortedSetMut {
     form: Form<LargeSortedSet>,
@@ -72,27 +71,27 @@ pub(crate) struct SortedSetMut {
 }
 
 impl Default for SortedSet<'_> {
-    /// An empty one: what is not there.
+    /// An empty sorted set, which stands for a missing key.
     fn default() -> Self {
         Self::compact(Run::EMPTY)
     }
 }
 
 impl<'a> SortedSet<'a> {
-    /// The one in a compact record.
+    /// A view of a compact sorted set.
     pub(crate) fn compact(run: Run<'a>) -> Self {
         Self(View::Compact(run))
     }
 
-    /// A large one.
+    /// A view of a large sorted set.
     pub(crate) fn large(scored: &'a LargeSortedSet) -> Self {
         Self(View::Large(scored))
     }
 
-    /// Checks the value of a compact record that somebody else wrote.
+    /// Validates a compact value that comes from outside, such as a snapshot.
     ///
     /// # Errors
-    /// It is malformed, has a member twice, or is out of order.
+    /// The value is malformed, repeats a member, or is out of order.
     pub(crate) fn check(value: &[u8]) -> Result<(), Malformed> {
         let mut elements = Run::check(value, WIDTH)?.elements();
         let mut builder = SortedSetBuilder::default();
@@ -102,7 +101,7 @@ impl<'a> SortedSet<'a> {
         Ok(())
     }
 
-    /// Number of its members.
+    /// Number of members.
     pub(crate) fn len(self) -> usize {
         match self.0 {
             View::Compact(run) => run.len(),
@@ -110,7 +109,7 @@ impl<'a> SortedSet<'a> {
         }
     }
 
-    /// Number of bytes of its members and scores, as they are encoded.
+    /// Encoded bytes of the members and scores.
     pub(crate) fn bytes_len(self) -> usize {
         match self.0 {
             View::Compact(run) => run.bytes_len() - run.start(),
@@ -126,7 +125,7 @@ impl<'a> SortedSet<'a> {
         }
     }
 
-    /// How many entries stand before a cut.
+    /// Number of entries before a boundary.
     pub(crate) fn rank(self, cut: Boundary<'_>) -> usize {
         match self.0 {
             View::Compact(run) => place_of(run.entries(), cut).1 as usize,
@@ -134,17 +133,18 @@ impl<'a> SortedSet<'a> {
         }
     }
 
-    /// Entry `n`, from 0; `None`: there are fewer.
+    /// The entry with rank `n`; `None` if the set has fewer entries.
     pub(crate) fn nth(self, n: usize) -> Option<Ranked<'a>> {
         self.range(n..self.len(), false).next()
     }
 
-    /// All entries in their order.
+    /// Iterates over all entries in ascending order.
     pub(crate) fn iter(self) -> RankedIter<'a> {
         self.range(0..self.len(), false)
     }
 
-    /// The entries from the first of these numbers on, or from the last one back to the very first. The caller stops.
+    /// Iterates upwards from the start of a range of ranks, or with `is_reversed` downwards from its end. The iterator
+    /// does not stop at the other end of the range; the caller must.
     pub(crate) fn range(self, numbers: Range<usize>, is_reversed: bool) -> RankedIter<'a> {
         match (self.0, is_reversed) {
             (View::Compact(run), false) => RankedIter::Up(
@@ -159,7 +159,7 @@ impl<'a> SortedSet<'a> {
         }
     }
 
-    /// The entries from a hash on (see [`Element::hash`]), for a cursor; all if it is compact.
+    /// Iterates from a [hash value](Element::hash) on, for a cursor. Yields all entries if the set is compact.
     pub(crate) fn iter_from(self, hash: u64) -> impl Iterator<Item = Ranked<'a>> {
         let entries = match self.0 {
             View::Compact(run) => HashIter::Compact(run.elements()),
@@ -168,12 +168,12 @@ impl<'a> SortedSet<'a> {
         entries.map(|(member, score)| (member, score::of(score)))
     }
 
-    /// Steps of work to find an entry: a search in a tree, or a pass over the compact form.
+    /// Steps of work to find an entry: a search in the tree, or a scan of the compact form.
     pub(crate) fn search_steps(self) -> usize {
         if let View::Compact(run) = self.0 { 1 + run.scan_steps(WIDTH) } else { SEARCH }
     }
 
-    /// Whether it is large.
+    /// Whether the sorted set has the large form.
     pub(crate) fn is_large(self) -> bool {
         matches!(self.0, View::Large(_))
     }
@@ -194,8 +194,8 @@ impl<'a> Iterator for RankedIter<'a> {
 }
 
 impl SortedSetMut {
-    /// The sorted set of entries of about so many bytes, in any order, no member twice. Both trees of a large one are built from
-    /// left to right, several times as fast as by insertions.
+    /// Builds a sorted set from entries with distinct members in any order. `bytes` is roughly their total size. The
+    /// trees of a large set are bulk loaded, which is several times faster than inserting.
     pub(crate) async fn of(
         mut entries: Vec<Entry<'_>>,
         bytes: usize,
@@ -228,7 +228,7 @@ impl SortedSetMut {
         Self { form: Form::Large(LargeSortedSet::from_trees(order.finish(), scores.finish())), ..set }
     }
 
-    /// To be read.
+    /// A read-only view.
     pub(crate) fn as_sorted_set(&self) -> SortedSet<'_> {
         match &self.form {
             Form::Compact(run) => SortedSet::compact(run.as_run()),
@@ -236,14 +236,16 @@ impl SortedSetMut {
         }
     }
 
-    /// So many members are to be added now: as in Redis, it becomes large at once when they alone would make it so.
+    /// Announces that `members` members are about to be added. As in Redis, the set becomes large at once if they alone
+    /// exceed the threshold.
     pub(crate) fn expect(&mut self, members: usize) {
         if (self.thresholds.sorted_set_entries as usize) < members {
             self.make_large();
         }
     }
 
-    /// Has `decide` choose the score of a member, given that which it has; `None`: nothing happens.
+    /// Calls `decide` with a member's current score, if any, and stores the score that it returns. `None` leaves the
+    /// set unchanged.
     pub(crate) fn update(&mut self, member: Element<'_>, decide: impl FnOnce(Option<f64>) -> Option<f64>) {
         let Form::Compact(run) = &mut self.form else {
             self.is_changed |= self.make_large().update(member, decide);
@@ -254,7 +256,7 @@ impl SortedSetMut {
         let old = at.map(|at| score::of(view.element(view.behind(at, 1))));
         let Some(new) = decide(old).filter(|new| old != Some(*new)) else { return };
         self.is_changed = true;
-        // As in Redis, a compact one has no negative zero.
+        // As in Redis, a compact sorted set stores no negative zero. Adding 0 turns it into 0.
         let new = new + 0.0;
         let mut room = score::ScoreBuf::default();
         let entry = [member, score::element(new, &mut room)];
@@ -287,7 +289,8 @@ impl SortedSetMut {
         is_removed
     }
 
-    /// Removes the entries of these numbers, which are there. Returns what is to be freed little by little.
+    /// Removes a range of ranks, which must exist. Returns the trees if a large set is emptied, for the caller to free
+    /// incrementally.
     pub(crate) async fn remove_range(&mut self, numbers: Range<usize>, pace: &mut Pace) -> Option<Body> {
         self.is_changed |= !numbers.is_empty();
         let is_all = numbers.len() == self.as_sorted_set().len();
@@ -308,7 +311,7 @@ impl SortedSetMut {
         None
     }
 
-    /// Its trees; it is large from now on.
+    /// Converts the sorted set to the large form if necessary, and returns its trees.
     fn make_large(&mut self) -> &mut LargeSortedSet {
         if let Form::Compact(run) = &self.form {
             let mut builder = SortedSetBuilder::default();

@@ -1,6 +1,7 @@
-//! Streams: entries by ID in one tree, and all consumer groups in another one.
+//! Streams: the entries are in one tree, ordered by ID, and all consumer groups are in another.
 //!
-//! A stream is always [large](crate::types::large), and unlike other collections it stays when its last entry goes.
+//! A stream is always [large](crate::types::large). Unlike other collections, its key remains when the last entry is
+//! removed.
 
 mod entry;
 mod groups;
@@ -19,13 +20,14 @@ use crate::{
     types::large::Body,
 };
 
-/// Deterministic cost of a stream beside that of any large collection, bytes.
+/// Logical overhead of a stream beyond that of any large collection, in bytes.
 pub(crate) const LOGICAL_STREAM_BYTES: u64 = 128;
-/// The same of an entry, beside its names and values.
+/// Logical overhead of an entry beyond its field names and values.
 pub(crate) const LOGICAL_ENTRY_BYTES: u64 = 4;
 
-/// Most entries and bytes of a node of Redis.
+/// Maximum number of entries in one node of a Redis stream.
 const BLOCK_LEN: u64 = 100;
+/// Maximum bytes of one node of a Redis stream.
 const BLOCK_BYTES: u64 = 4096;
 
 /// A stream.
@@ -36,20 +38,21 @@ const BLOCK_BYTES: u64 = 4096;
 pub(crate) struct Stream {
     pub(crate) entries: Tree<ById>,
     pub(crate) groups: Groups,
-    /// New IDs are greater.
+    /// The last ID that was generated or set. New IDs must be greater.
     pub(crate) last_id: StreamId,
-    /// The greatest one that XDEL removed.
+    /// The greatest ID that XDEL has removed.
     pub(crate) max_deleted_id: StreamId,
+    /// Number of entries ever added.
     pub(crate) entries_added: u64,
 }
 
 impl Stream {
-    /// Number of its entries.
+    /// Number of entries.
     pub(crate) fn len(&self) -> u64 {
         self.entries.sum().len
     }
 
-    /// Number and bytes of all that it consists of. Its counters are one, so it is never empty.
+    /// Number and bytes of all items: entries, rows of groups, and one item for the counters, so the number is never 0.
     pub(crate) fn sum(&self) -> Sum {
         let mut sum = Sum { len: 1, bytes: 0 };
         sum += self.entries.sum();
@@ -57,13 +60,14 @@ impl Stream {
         sum
     }
 
-    /// Its deterministic size. Names count for each entry: which entries share theirs depends on the leaves.
+    /// The logical size in bytes. Field names count for every entry, because which entries share them depends on the
+    /// leaves, and those differ between replicas.
     pub(crate) fn logical_bytes(&self) -> u64 {
         let Sum { len, bytes } = self.entries.sum();
         LOGICAL_STREAM_BYTES + bytes + len * LOGICAL_ENTRY_BYTES + self.groups.logical_bytes()
     }
 
-    /// The same content once more, at no cost.
+    /// Copies the stream in O(1).
     pub(crate) fn share(&self) -> Self {
         Self { entries: self.entries.share(), groups: self.groups.share(), ..*self }
     }
@@ -79,37 +83,39 @@ impl Stream {
         self.entries_added = self.entries_added.saturating_add(1);
     }
 
-    /// Removes the first n entries, which there are; returns what is to be freed little by little.
+    /// Removes the first n entries, which must exist. Returns a detached tree, if any, for the caller to free
+    /// incrementally.
     pub(crate) fn remove_first(&mut self, n: u64) -> Option<Body> {
         self.entries.remove_first(n).map(|entries| Self { entries, ..Self::default() }.into_body())
     }
 
-    /// The ID of its first entry; 0-0 without one.
+    /// The ID of the first entry; 0-0 if there is none.
     pub(crate) fn first_id(&self) -> StreamId {
         self.entries.first().map(|entry| entry.id).unwrap_or_default()
     }
 
-    /// How many entries have a greater ID.
+    /// Number of entries with an ID greater than `id`.
     pub(crate) fn len_after(&self, id: StreamId) -> u64 {
         id.successor()
             .filter(|from| *from <= self.last_id)
             .map_or(0, |from| self.len() - self.entries.rank(from))
     }
 
-    /// About how many of its entries a node of Redis would hold. Leaves cannot stand in for nodes: replicas have different ones.
+    /// Estimates how many entries one node of a Redis stream would hold. Our leaves cannot stand in for those nodes,
+    /// because they differ between replicas.
     pub(crate) fn block_len(&self) -> u64 {
         let Sum { len, bytes } = self.entries.sum();
         (BLOCK_BYTES * len / bytes.max(1)).clamp(1, BLOCK_LEN)
     }
 
-    /// Moves a group on to the next entry.
+    /// Advances a group to the entry `id` that is delivered next, and updates its count of entries read.
     pub(crate) fn advance(&self, group: &mut Group, id: StreamId) {
         group.entries_read =
             self.counted(group).map(|read| read.wrapping_add(1)).or_else(|| self.added_up_to(id));
         group.last_id = id;
     }
 
-    /// How many entries a group has yet to read, as Redis 7.2 reckons; `None` where that cannot tell.
+    /// Number of entries that a group has yet to read, computed as in Redis 7.2; `None` if that cannot be determined.
     pub(crate) fn lag(&self, group: &Group) -> Option<u64> {
         if self.len() == 0 {
             return Some(0);
@@ -118,12 +124,13 @@ impl Stream {
         read.map(|read| self.entries_added.wrapping_sub(read))
     }
 
-    /// A group's count of what it has read, unless entries were trimmed or deleted from its place on.
+    /// The group's count of entries read, unless trimming or deleting at or after its position has invalidated it.
     fn counted(&self, group: &Group) -> Option<u64> {
         group.entries_read.filter(|_| self.max_deleted_id < group.last_id && self.first_id() <= group.last_id)
     }
 
-    /// How many entries were ever added up to an ID, where the counters of a stream with entries tell.
+    /// Number of entries ever added up to and including `id`, if the counters determine it. The stream must not be
+    /// empty.
     fn added_up_to(&self, id: StreamId) -> Option<u64> {
         if id == self.last_id {
             return Some(self.entries_added);
@@ -133,7 +140,7 @@ impl Stream {
             .then(|| self.entries_added - self.len() + u64::from(id == first))
     }
 
-    /// Whether its counters fit its entries.
+    /// Whether the counters are consistent with the entries.
     pub(crate) fn is_consistent(&self) -> bool {
         self.entries.last().is_none_or(|last| last.id <= self.last_id)
             && self.max_deleted_id <= self.last_id
@@ -143,7 +150,7 @@ impl Stream {
     /// Checks all invariants.
     ///
     /// # Panics
-    /// When one does not hold.
+    /// If an invariant does not hold.
     pub(crate) fn check_invariants(&self) {
         assert!(self.is_consistent(), "the counters of a stream fit its entries");
         self.entries.check_invariants();

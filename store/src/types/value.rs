@@ -1,4 +1,4 @@
-//! What a key holds, apart from its record: as it stands in the store, or kept for a later turn.
+//! A key's value of any type, either borrowed from the store or owned by a task.
 
 use crate::{
     Thresholds,
@@ -11,7 +11,7 @@ use crate::{
     },
 };
 
-/// A value of any type. One that is missing is an empty collection of every type.
+/// A borrowed value of any type. A missing value acts as an empty collection of every type.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) enum Value<'a> {
     #[default]
@@ -21,7 +21,7 @@ pub(crate) enum Value<'a> {
     Large(&'a Body),
 }
 
-/// A value as it was, whatever becomes of its key.
+/// An owned copy of a value, which later writes to its key do not affect.
 #[derive(Debug)]
 pub(crate) enum OwnedValue {
     Missing,
@@ -30,7 +30,7 @@ pub(crate) enum OwnedValue {
 }
 
 impl<'a> Value<'a> {
-    /// A hash, if it is one.
+    /// The value as a hash.
     #[inline]
     pub(crate) fn hash(self) -> Result<Hash<'a>, WrongType> {
         match self {
@@ -41,7 +41,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A set, if it is one.
+    /// The value as a set.
     #[inline]
     pub(crate) fn set(self) -> Result<Set<'a>, WrongType> {
         match self {
@@ -52,7 +52,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A list, if it is one.
+    /// The value as a list.
     #[inline]
     pub(crate) fn list(self) -> Result<List<'a>, WrongType> {
         match self {
@@ -63,7 +63,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A sorted set, if it is one.
+    /// The value as a sorted set.
     #[inline]
     pub(crate) fn sorted_set(self) -> Result<SortedSet<'a>, WrongType> {
         match self {
@@ -74,7 +74,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A stream, if it is one. One that is missing is not the same as an empty one.
+    /// The value as a stream. A missing key gives `None`, because it differs from an empty stream.
     #[inline]
     pub(crate) fn stream(self) -> Result<Option<&'a Stream>, WrongType> {
         match self {
@@ -84,7 +84,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Number of its entries, and of their bytes as they are encoded. A string is one entry.
+    /// The number of entries and their encoded bytes. A string counts as one entry.
     pub(crate) fn size(self) -> (usize, usize) {
         match self {
             Self::Missing => (0, 0),
@@ -94,7 +94,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A copy to be changed, of a value whose type was checked. That of a large one costs nothing.
+    /// A mutable copy. The type must have been checked. O(1) for a large collection.
     pub(crate) fn open<C: Collection>(self, thresholds: Thresholds) -> C {
         match self {
             Self::Missing => C::new(thresholds, Vec::new()),
@@ -105,7 +105,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A copy to be read. That of a large one costs nothing.
+    /// An owned copy. O(1) for a large collection.
     pub(crate) fn keep(self) -> OwnedValue {
         match self {
             Self::Missing => OwnedValue::Missing,
@@ -114,7 +114,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Where it stands in memory, and whether it is large: the same for the values of one key.
+    /// Identifies a value by its address and whether it is large. Equal for two lookups of the same key.
     pub(crate) fn address(self) -> (usize, bool) {
         match self {
             Self::Missing => (0, false),
@@ -125,7 +125,7 @@ impl<'a> Value<'a> {
 }
 
 impl OwnedValue {
-    /// To be read.
+    /// A borrowed view.
     pub(crate) fn value(&self) -> Value<'_> {
         match self {
             Self::Missing => Value::Missing,
@@ -134,7 +134,7 @@ impl OwnedValue {
         }
     }
 
-    /// What of it is to be freed little by little.
+    /// The trees of a large collection, for the caller to free incrementally.
     pub(crate) fn into_large(self) -> Option<Body> {
         if let Self::Large(body) = self { Some(body) } else { None }
     }

@@ -12,24 +12,24 @@ use crate::{
     types::element::Element,
 };
 
-/// Bytes of the entries of each leaf that is built, unless one entry has more: from half of what there is room for to all,
-/// so that the leaves will not all be divided at the same time.
+/// The range of sizes of built leaves, unless a single entry is larger. Sizes vary from half full to full, so that the
+/// leaves do not all split at the same time later.
 const BUILT_BYTES: core::ops::Range<usize> = {
     let most = LEAF_BYTES_MAX - HEAD_BYTES;
     most / 2..most
 };
 
-/// An entry that does not stand behind the last one in canonical order.
+/// An entry was appended out of order, or twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("elements of a collection out of order")]
 pub(crate) struct OutOfOrder;
 
-/// A set or a hash to which entries are appended.
+/// Builds the tree of a set or hash from entries in canonical order.
 pub(crate) struct Builder<V: Value> {
     edge: Edge<ByHash<V>>,
-    /// How many bytes the next leaf is to have.
+    /// Target size of the next leaf, in bytes.
     leaf_bytes: usize,
-    /// Entries that are in no leaf yet.
+    /// Encoded entries that are not in a leaf yet.
     bytes: Vec<u8>,
     spans: Vec<Span>,
 }
@@ -44,7 +44,7 @@ impl<V: Value> Builder<V> {
     /// Appends an entry.
     ///
     /// # Errors
-    /// When it does not belong behind the last one; nothing has happened then.
+    /// The entry does not sort after the previous one. The builder is then unchanged.
     pub(crate) fn push<'a>(&mut self, element: Element<'a>, value: V::Of<'a>) -> Result<(), OutOfOrder> {
         let item = Item::<V> { hash: element.hash(), element, value };
         if let Some(last) = self.spans.last() {
@@ -55,6 +55,7 @@ impl<V: Value> Builder<V> {
                 self.flush();
             }
         }
+        // Vary the leaf size pseudo-randomly, by the hash of the leaf's first entry.
         if self.spans.is_empty() {
             self.leaf_bytes = BUILT_BYTES.start + item.hash as usize % BUILT_BYTES.len();
         }
@@ -65,7 +66,7 @@ impl<V: Value> Builder<V> {
         Ok(())
     }
 
-    /// The tree of all entries.
+    /// Returns the finished tree.
     pub(crate) fn finish(mut self) -> Tree<ByHash<V>> {
         self.flush();
         self.edge.finish()

@@ -1,16 +1,17 @@
-//! How a leaf that is ordered by hash finds an entry: its entries stand in groups, each of which takes a range of hashes.
+//! The index inside a leaf that is ordered by hash. The entries are divided into groups, each covering a range of
+//! hashes.
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 4 | factor f, at least 1 |
 //! | 4 | 4 | base b |
-//! | 8 | 66 | where each of the 32 groups begins, and where the last one ends |
-//! | 74 | | the groups, one behind the other; within a group the entries are in no order |
+//! | 8 | 66 | the start offset of each of the 32 groups, and the end of the last one |
+//! | 74 | | the groups, consecutively; within a group the entries are unordered |
 //!
-//! A hash whose upper half is h belongs to group (h - b) * f / 2^32, what is out of range to the first or last. With hashes
-//! that are spread evenly a group has two or three entries, so a search looks at one or two cache lines behind the head.
+//! A hash whose upper half is h belongs to group (h - b) * f / 2^32, clamped to the first and last group. With evenly
+//! spread hashes a group has two or three entries, so a lookup reads one or two cache lines after the head.
 //!
-//! A *lone* leaf has one entry, which no other leaf is large enough for. It has no groups:
+//! A *lone* leaf holds a single entry that is too large for a normal leaf. It has no groups:
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
@@ -22,18 +23,18 @@ use core::ops::Range;
 
 use super::pack::Span;
 
-/// Groups of a leaf.
+/// Number of groups in a leaf.
 const GROUPS: usize = 32;
-/// Where the base stands, or the hash of a lone leaf.
+/// Offset of the base, or of the hash in a lone leaf.
 const BASE: usize = 4;
-/// Where the table of groups stands.
+/// Offset of the table of groups.
 const TABLE: usize = BASE + 4;
-/// Bytes in front of the entries.
+/// Size of the head that precedes the entries.
 pub(super) const HEAD_BYTES: usize = TABLE + 2 * (GROUPS + 1);
-/// The same in a lone leaf.
+/// Size of the head of a lone leaf.
 pub(super) const LONE_HEAD_BYTES: usize = BASE + 8;
 
-/// Which hashes each group takes.
+/// The linear mapping from hashes to groups.
 #[derive(Debug, Clone, Copy)]
 struct Window {
     factor: u32,
@@ -41,10 +42,10 @@ struct Window {
 }
 
 impl Window {
-    /// The one that divides evenly the hashes of so many entries, of which these are the first and the last.
+    /// A mapping that spreads `len` entries with hashes from `first` to `last` evenly over the groups.
     fn new(first: u64, last: u64, len: usize) -> Self {
         let [first, last] = [first, last].map(|hash| hash >> 32);
-        // Others may come on both sides, about as far away as these are from each other.
+        // Leave a margin of one average gap on each side, for entries that are inserted later.
         let gap = (last - first) / len as u64;
         let base = first.saturating_sub(gap);
         let width = last + gap + 1 - base;
@@ -113,11 +114,11 @@ pub(super) fn count(content: &[u8]) -> usize {
 /// Number of the group to which a hash belongs.
 #[inline]
 pub(super) fn number(content: &[u8], hash: u64) -> usize {
-    // Without groups everything belongs to the first one.
+    // An empty leaf has no head to read.
     if content.is_empty() { 0 } else { Window::of(content).group(hash) }
 }
 
-/// Where the group with this number stands.
+/// Byte range of the group with this number.
 #[inline]
 pub(super) fn group(content: &[u8], number: usize) -> Range<usize> {
     match content {
@@ -131,7 +132,7 @@ pub(super) fn group(content: &[u8], number: usize) -> Range<usize> {
     }
 }
 
-/// Notes that the group of a hash has become longer by so many bytes, or shorter by as many as are missing to 2^16.
+/// Updates the table after the group of `hash` has grown by `by` bytes. A shrink is passed as its wrapping negation.
 #[inline]
 pub(super) fn grow(content: &mut [u8], hash: u64, by: u16) {
     let first = Window::of(content).group(hash) + 1;

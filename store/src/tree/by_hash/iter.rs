@@ -1,15 +1,15 @@
-//! Walking in canonical order.
+//! Iteration in canonical order.
 
 use super::{ByHash, Item, Value, entry_len, groups, places};
 use crate::tree::{Leaf, Tree, walk::Leaves};
 
-/// Entries in canonical order, from some position on. Two of them can be merged, since all trees have the same order.
+/// An iterator over entries in canonical order. All trees have the same order, so two iterators can be merged.
 pub(crate) struct Iter<'a, V: Value> {
     leaves: Leaves<'a, ByHash<V>>,
     content: &'a [u8],
     /// The next group of the leaf.
     group: usize,
-    /// Entries of the last group that are still to come, the next one last.
+    /// The remaining entries of the current group, in reverse order.
     ready: Vec<Item<'a, V>>,
 }
 
@@ -19,7 +19,7 @@ impl<V: Value> Tree<ByHash<V>> {
         self.iter_at(n).next()
     }
 
-    /// The entries whose hash is at least this.
+    /// Iterates over the entries whose hash is at least `hash`.
     pub(crate) fn iter_from(&self, hash: u64) -> Iter<'_, V> {
         let mut iter = Iter::new(self.leaves(|inner| inner.bounds().partition_point(|bound| *bound < hash)));
         iter.group = groups::number(iter.content, hash);
@@ -29,7 +29,7 @@ impl<V: Value> Tree<ByHash<V>> {
         iter
     }
 
-    /// The entries from the n-th on, counted from 0.
+    /// Iterates from the n-th entry on, counting from 0.
     pub(crate) fn iter_at(&self, mut n: u64) -> Iter<'_, V> {
         let mut iter = Iter::new(self.leaves(|inner| inner.child_of_nth(&mut n)));
         while iter.group < groups::count(iter.content) {
@@ -63,7 +63,7 @@ impl<'a, V: Value> Iter<'a, V> {
         len
     }
 
-    /// Makes the next group of the leaf ready, if it has one.
+    /// Loads and sorts the next group of the current leaf, if there is one.
     fn fill(&mut self) {
         if self.group < groups::count(self.content) {
             let content = self.content;

@@ -1,4 +1,4 @@
-//! Making leaves of entries.
+//! Packs entries into new leaves, when a leaf is split, merged or rebuilt.
 
 use core::{cmp::Ordering, ops::Range};
 
@@ -8,7 +8,7 @@ use crate::{
     types::element::Element,
 };
 
-/// An entry that is to be packed.
+/// The hash and byte range of an entry that is to be packed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Span {
     pub(super) hash: u64,
@@ -16,14 +16,15 @@ pub(super) struct Span {
     pub(super) len: usize,
 }
 
-/// Where the bytes of entries are that are to be packed.
+/// The source of the entries that are to be packed.
 pub(super) struct Pack<'b, 'n, V: Value> {
     pub(super) bytes: &'b [u8],
-    /// One that is in no bytes yet; its span begins where they end.
+    /// An additional entry that has not been encoded yet. Its span starts at `bytes.len()`.
     pub(super) new: Option<Item<'n, V>>,
 }
 
-/// Puts an entry in this place of a leaf, and divides the leaf if it becomes too long. Returns the leaves behind it.
+/// Rebuilds a leaf with `item` in place of the bytes at `place`, splitting it if it becomes too long. Returns the new
+/// leaves that follow it.
 pub(super) fn put<V: Value>(
     leaf: &mut Leaf,
     sum: &mut Sum,
@@ -37,8 +38,8 @@ pub(super) fn put<V: Value>(
     let new = Span { hash: item.hash, start: bytes.len(), len: item.len() };
     let mut nodes = Vec::new();
     if let Some(hash) = lone_hash {
-        // What is large stays where it is. The new leaf takes all that comes next to it, not only what is beyond its own
-        // first entry.
+        // Do not copy the large entry: the new entry gets its own leaf. That leaf's bound starts right after the large
+        // entry's hash, so that later entries in the gap also go there.
         let bound = new.hash.min(hash.saturating_add(1));
         let large = Span { hash, start: groups::LONE_HEAD_BYTES, len: bytes.len() - groups::LONE_HEAD_BYTES };
         let is_behind = pack.order(&large, &new).is_lt();
@@ -58,7 +59,7 @@ pub(super) fn put<V: Value>(
     nodes
 }
 
-/// One leaf with the entries of two neighbours.
+/// Merges the contents of two adjacent leaves into one leaf.
 pub(super) fn joined<V: Value>(left: &[u8], right: &[u8]) -> Leaf {
     let bytes = [left, right].concat();
     let mut spans = Pack::<V> { bytes: left, new: None }.spans(0..0);
@@ -68,7 +69,7 @@ pub(super) fn joined<V: Value>(left: &[u8], right: &[u8]) -> Leaf {
 }
 
 impl<V: Value> Pack<'_, '_, V> {
-    /// The entries of the leaf that the bytes are, in canonical order and without the one that stands here.
+    /// The entries of the leaf in `bytes`, in canonical order, except for the one at `without`.
     fn spans(&self, without: Range<usize>) -> Vec<Span> {
         let mut spans = Vec::with_capacity(LEAF_BYTES_MAX / 16);
         for number in 0..groups::count(self.bytes) {
@@ -81,7 +82,7 @@ impl<V: Value> Pack<'_, '_, V> {
         spans
     }
 
-    /// The canonical order.
+    /// Compares two entries in canonical order.
     fn order(&self, a: &Span, b: &Span) -> Ordering {
         a.hash.cmp(&b.hash).then_with(|| self.element(a).cmp(&self.element(b)))
     }
@@ -93,7 +94,7 @@ impl<V: Value> Pack<'_, '_, V> {
         }
     }
 
-    /// Makes as few leaves of these entries as may be, which are in canonical order.
+    /// Packs entries in canonical order into leaves, splitting them recursively until each part fits.
     pub(super) fn divide(&self, spans: &[Span], nodes: &mut Siblings<ByHash<V>>) {
         if spans.len() == 1 || groups::HEAD_BYTES + len_of(spans) <= LEAF_BYTES_MAX {
             nodes.push((spans[0].hash, self.node(spans)));
@@ -104,7 +105,7 @@ impl<V: Value> Pack<'_, '_, V> {
         self.divide(right, nodes);
     }
 
-    /// The node of a leaf of these entries.
+    /// A leaf with these entries, together with its sum.
     fn node(&self, spans: &[Span]) -> Child<ByHash<V>> {
         let sum = Sum { len: spans.len() as u64, bytes: len_of(spans) as u64 };
         Child { sum, node: Node::Leaf(self.leaf(spans)) }
@@ -137,11 +138,11 @@ fn len_of(spans: &[Span]) -> usize {
     spans.iter().map(|span| span.len).sum()
 }
 
-/// Where to divide several entries: at two fifths of their bytes.
+/// The index at which to split entries: at two fifths of their bytes.
 ///
-/// Hashes are spread evenly, so leaves that were divided into halves would all become full at the same time, again and
-/// again, and their old sizes would stay behind as holes in the allocator's pages. This way there are leaves of all sizes at
-/// any time.
+/// Hashes are spread evenly, so leaves that were split in half would all fill up at the same time, again and again, and
+/// their freed allocations would leave holes in the allocator's pages. An uneven split keeps leaves of all sizes in
+/// use.
 fn middle(spans: &[Span]) -> usize {
     let goal = len_of(spans) / 5 * 2;
     let mut before = 0;

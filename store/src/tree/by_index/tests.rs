@@ -1,4 +1,4 @@
-//! Lists against a `Vec`, with shared roots held meanwhile.
+//! Tests lists against a `Vec`, while shared copies of the tree are held.
 
 use proptest::prelude::*;
 
@@ -12,7 +12,7 @@ fn text(element: Element<'_>) -> Vec<u8> {
     element.text(&mut Digits::default()).to_vec()
 }
 
-/// Everything that can be observed is what the model says.
+/// Asserts that the list's invariants hold, and that its content equals the model.
 fn assert_equal(list: &List, model: &Model) {
     list.check_invariants();
     let bytes = model.iter().map(|text| Element::new(text).encoded_len() as u64).sum();
@@ -21,7 +21,7 @@ fn assert_equal(list: &List, model: &Model) {
     assert!(list.iter_back(u64::MAX).map(text).eq(model.iter().rev().cloned()));
 }
 
-/// A place: what is there, what comes behind and before it.
+/// Asserts that element `n` and its neighbours on both sides equal the model's.
 fn assert_equal_at(list: &List, model: &Model, n: usize) {
     assert_eq!(list.nth(n as u64).map(text).as_ref(), model.get(n));
     assert!(list.iter_at(n as u64).take(3).map(text).eq(model.iter().skip(n).take(3).cloned()));
@@ -31,7 +31,7 @@ fn assert_equal_at(list: &List, model: &Model, n: usize) {
 
 #[derive(Debug, Clone)]
 enum Op {
-    /// So many elements in one place, each before the last one or behind it.
+    /// Inserts several elements at one position, each before or after the previous one.
     Insert {
         at: Place,
         texts: Model,
@@ -45,7 +45,7 @@ enum Op {
         at: Place,
         texts: Model,
     },
-    /// Cuts in two, and goes on with one part.
+    /// Splits the list in two, and continues with one part.
     Split {
         at: Place,
         is_first: bool,
@@ -56,7 +56,7 @@ enum Op {
     },
 }
 
-/// Of all places as many thousandths are before this one.
+/// A position in the list, in thousandths of its length.
 type Place = usize;
 
 fn ops() -> impl Strategy<Value = Vec<Op>> {
@@ -141,7 +141,7 @@ proptest! {
     }
 }
 
-/// What is pushed, at either end, and what is put beside one element again and again fills its leaves.
+/// Pushing at either end, and inserting repeatedly next to one element, must leave the leaves well filled.
 #[test]
 fn leaves_are_full_where_a_list_grows() {
     let leaves = |place: &dyn Fn(u64) -> u64, first: usize| {

@@ -6,12 +6,12 @@ use crate::{
     types::element::Element,
 };
 
-/// A tree to which entries are appended.
+/// Builds a tree from entries that are appended in order.
 pub(crate) struct Appender<O: InRow = ByIndex> {
     edge: Edge<O>,
-    /// The last leaf.
+    /// The most recently completed leaf, from which the next separator is computed.
     before: Leaf,
-    /// Entries that are in no leaf yet, and their number.
+    /// Encoded entries that are not in a leaf yet. `len` is their number.
     bytes: Vec<u8>,
     len: u64,
     /// Bytes of the last entry.
@@ -36,12 +36,12 @@ impl<O: InRow> Appender<O> {
         self.last_len = len;
     }
 
-    /// The last entry; no bytes before the first one.
+    /// The bytes of the last entry; empty before the first one.
     pub(in crate::tree) fn last(&self) -> &[u8] {
         &self.bytes[self.bytes.len() - self.last_len..]
     }
 
-    /// The tree of all entries.
+    /// Returns the finished tree.
     pub(crate) fn finish(mut self) -> Tree<O> {
         self.flush();
         self.edge.finish()

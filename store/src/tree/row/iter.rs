@@ -1,4 +1,4 @@
-//! Walking through a list or a sorted set, in both directions.
+//! Iteration over a list or a sorted set, in both directions.
 
 use super::{InRow, behind, entry_len};
 use crate::{
@@ -6,21 +6,21 @@ use crate::{
     types::{compact::Elements, element::Element},
 };
 
-/// The elements of the entries from some place on.
+/// A forward iterator over the elements of the entries.
 pub(crate) struct Forward<'a, O: InRow = ByIndex> {
     here: Elements<'a>,
     leaves: Leaves<'a, O>,
 }
 
-/// The elements of the entries from some place back to the first one, each entry backwards as well.
+/// A backward iterator over the elements of the entries. The elements within an entry come in reverse too.
 pub(crate) struct Reversed<'a, O: InRow = ByIndex> {
-    /// Those of the last leaf that are still to come, the next one last.
+    /// The remaining elements of the current leaf. The next one is at the end.
     ready: Vec<Element<'a>>,
     leaves: Leaves<'a, O>,
 }
 
 impl<O: InRow> Tree<O> {
-    /// The entries from the n-th on, counted from 0.
+    /// Iterates from the n-th entry on, counting from 0.
     pub(crate) fn iter_at(&self, mut n: u64) -> Forward<'_, O> {
         if self.sum().len <= n {
             return Elements::new(&[]).into();
@@ -30,7 +30,7 @@ impl<O: InRow> Tree<O> {
         Forward { here: Elements::new(&content[behind::<O>(content, n)..]), leaves }
     }
 
-    /// The first n entries, the last one of them first.
+    /// Iterates backwards over the first n entries.
     pub(crate) fn iter_back(&self, n: u64) -> Reversed<'_, O> {
         let Some(mut last) = n.min(self.sum().len).checked_sub(1) else { return Elements::new(&[]).into() };
         let mut leaves = self.leaves(|inner| inner.child_of_nth(&mut last)).reversed();
@@ -41,14 +41,14 @@ impl<O: InRow> Tree<O> {
     }
 }
 
-/// The elements of a compact collection.
+/// Iterates over a compact collection.
 impl<'a, O: InRow> From<Elements<'a>> for Forward<'a, O> {
     fn from(here: Elements<'a>) -> Self {
         Self { here, leaves: Leaves::default() }
     }
 }
 
-/// The elements of a compact collection.
+/// Iterates backwards over a compact collection.
 impl<'a, O: InRow> From<Elements<'a>> for Reversed<'a, O> {
     fn from(elements: Elements<'a>) -> Self {
         Self { ready: elements.collect(), leaves: Leaves::default() }

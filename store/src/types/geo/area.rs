@@ -1,7 +1,7 @@
-//! What is searched: which scores may lie in it, and which points do.
+//! The area of a geo search: which score ranges to scan, and which points lie inside.
 //!
-//! The scores are those of the centre's cell and its neighbours, in a grid about as coarse as the area is large. Grid and order
-//! are those of Redis, because replies without ASC or DESC, and COUNT ANY, show them.
+//! The ranges are the centre's cell and its neighbours, in a grid whose cells are about as large as the area. The grid
+//! and the order of the cells match Redis, because they are visible in replies without ASC or DESC, and with COUNT ANY.
 
 use core::{f64::consts::FRAC_PI_2, ops::Range};
 
@@ -13,12 +13,12 @@ use super::{Axis, DEGREE, DEPTH_MAX, EARTH_RADIUS_M, LATITUDES, LONGITUDES, Poin
 const HALF_MAP_M: f64 = 20_037_726.37;
 /// Latitudes beyond which cells are so narrow that the grid is one step coarser.
 const POLAR_LATITUDES: [f64; 2] = [66.0, 80.0];
-/// Columns and rows of the cells, from west and south, in the order of the search.
+/// Column and row of the nine cells, counted from the west and the south, in the order in which they are searched.
 const CELLS: [(usize, usize); 9] = [(1, 1), (1, 2), (1, 0), (2, 1), (0, 1), (2, 2), (0, 2), (2, 0), (0, 0)];
-/// Degrees that cover every rounding of a distance.
+/// A margin in degrees that covers any rounding error in a distance.
 const SLACK: f64 = 1e-5;
 
-/// What lies around the centre.
+/// The shape of a search area.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Shape {
     Circle { radius_m: f64 },
@@ -31,7 +31,8 @@ pub(crate) struct Area {
     centre: Point,
     cosine: f64,
     shape: Shape,
-    /// None of its points is further from the centre in either coordinate. That rules most of a cell out without a sine.
+    /// No point of the area differs from the centre by more than this in either coordinate. That rules out most points
+    /// of a cell without trigonometry.
     reach: Point,
 }
 
@@ -43,7 +44,7 @@ struct Span {
 }
 
 impl Shape {
-    /// How far it goes to the east, to the north, and at all.
+    /// The distances from the centre to the eastern edge, the northern edge and the farthest point, in metres.
     fn extent_m(self) -> [f64; 3] {
         match self {
             Self::Circle { radius_m } => [radius_m; 3],
@@ -64,7 +65,7 @@ impl Area {
         Self { centre, cosine: centre.cosine(), shape, reach: Point { longitude, latitude } }
     }
 
-    /// How far a point is from the centre; `None`: it lies outside.
+    /// The distance of a point from the centre, in metres; `None` if it lies outside the area.
     #[inline]
     pub(crate) fn distance_m(&self, point: Point) -> Option<f64> {
         let Self { centre, reach, .. } = *self;
@@ -87,7 +88,7 @@ impl Area {
         is_inside.then_some(distance_m)
     }
 
-    /// The scores to be looked at, none twice.
+    /// The score ranges to scan. They do not overlap.
     pub(crate) fn scores(&self) -> impl Iterator<Item = Range<f64>> + use<> {
         let ([east_m, north_m, far_m], Point { longitude, latitude }) = (self.shape.extent_m(), self.centre);
         let north = north_m / EARTH_RADIUS_M / DEGREE;
@@ -96,6 +97,7 @@ impl Area {
             Span { axis: LONGITUDES, centre: longitude, reach: east },
             Span { axis: LATITUDES, centre: latitude, reach: north },
         ];
+        // Choose the grid's depth from the area's size, and go one level coarser if nine cells do not cover the area.
         let doublings = (0..32).take_while(|n| far_m * f64::from(1_u32 << n) < HALF_MAP_M).count();
         let polar = POLAR_LATITUDES.iter().filter(|polar| **polar < latitude.abs()).count();
         let mut depth = (doublings.saturating_sub(1 + polar) as u32).clamp(1, DEPTH_MAX);
@@ -111,19 +113,20 @@ impl Area {
 }
 
 impl Span {
-    /// The strip of the centre between its neighbours, around the world.
+    /// The centre's strip with its lower and upper neighbours, wrapping around the axis.
     fn strips(&self, depth: u32) -> [u64; 3] {
         let (own, len) = (self.axis.strip(self.centre, depth), 1 << depth);
         [(own + len - 1) % len, own, (own + 1) % len]
     }
 
+    /// Whether the span extends beyond the neighbouring strips.
     fn passes_neighbours(&self, depth: u32) -> bool {
         let [lower, _, upper] = self.strips(depth);
         self.centre - self.reach < self.axis.edge(lower, depth)
             || self.axis.edge(upper + 1, depth) < self.centre + self.reach
     }
 
-    /// Those of the three that it reaches.
+    /// The three strips of [`Span::strips`], with `None` for a neighbour that the span does not reach.
     fn needed_strips(&self, depth: u32) -> [Option<u64>; 3] {
         let [lower, own, upper] = self.strips(depth);
         if lower == upper {

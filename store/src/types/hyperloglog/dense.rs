@@ -1,13 +1,13 @@
-//! Registers of 6 bits, lowest bits first: three bytes hold a group of four.
+//! The dense encoding: registers of 6 bits, lowest bits first, so that three bytes hold a group of four.
 
 use super::Hit;
 
-/// All registers.
+/// Iterates over all registers in groups of four.
 pub(super) fn groups(registers: &[u8]) -> impl Iterator<Item = [u8; 4]> {
     registers.as_chunks().0.iter().copied().map(unpack)
 }
 
-/// Returns whether the register was lower.
+/// Applies a hit, and returns whether the register was raised.
 #[inline]
 pub(super) fn raise(registers: &mut [u8], Hit { index, rank }: Hit) -> bool {
     let bytes = &mut registers.as_chunks_mut().0[index / 4];

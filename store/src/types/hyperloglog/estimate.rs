@@ -1,13 +1,14 @@
-//! The count that registers tell: algorithm 6 of Ertl 2017, "New cardinality estimation algorithms for HyperLogLog sketches".
-//! It takes only operations that IEEE 754 rounds alike on every machine.
+//! Estimates the cardinality from the registers, by algorithm 6 of Ertl 2017, "New cardinality estimation algorithms
+//! for HyperLogLog sketches". It uses only operations that IEEE 754 rounds identically on every machine.
 
 use core::f64::consts::LOG2_E;
 
 use super::{RANK_MAX, REGISTERS_LEN};
 
-/// Of all registers.
+/// Estimates the cardinality from all registers.
 pub(super) fn of_registers(groups: impl Iterator<Item = [u8; 4]>) -> i64 {
-    // Neighbours are often equal; with one counter each would wait for the one before.
+    // Use four counters per rank. Adjacent registers are often equal, and increments of a single counter would wait for
+    // each other.
     let mut counters = [[0_u32; 4]; 64];
     for group in groups {
         for (n, rank) in group.into_iter().enumerate() {
@@ -17,7 +18,7 @@ pub(super) fn of_registers(groups: impl Iterator<Item = [u8; 4]>) -> i64 {
     of_histogram(&counters.map(|counts| counts.iter().sum()))
 }
 
-/// Of the number of registers with each rank.
+/// Estimates the cardinality from the number of registers with each rank.
 pub(super) fn of_histogram(histogram: &[u32; 64]) -> i64 {
     let m = REGISTERS_LEN as f64;
     let full = m * tau(1.0 - f64::from(histogram[RANK_MAX]) / m);
@@ -48,7 +49,7 @@ fn tau(mut x: f64) -> f64 {
     sum / 3.0
 }
 
-/// Adds terms, which go to 0, until one changes nothing.
+/// Sums a series whose terms tend to 0, until a term no longer changes the sum.
 fn series(mut sum: f64, mut term: impl FnMut() -> f64) -> f64 {
     loop {
         let next = sum + term();

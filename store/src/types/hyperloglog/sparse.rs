@@ -1,4 +1,4 @@
-//! Registers as runs of equal ones.
+//! The sparse encoding: run-length encoded registers.
 //!
 //! | bits | run |
 //! | --- | --- |
@@ -6,21 +6,22 @@
 //! | `01nnnnnn nnnnnnnn` | n + 1 zeroes |
 //! | `1rrrrrnn` | n + 1 times the rank r + 1 |
 //!
-//! The same registers can be written in several ways. Runs are split and joined where Redis does it, so that the same commands give
-//! the same bytes.
+//! The same registers have several encodings. Runs are split and merged exactly as Redis does, so that the same
+//! commands give the same bytes.
 
 use core::ops::Range;
 
 use super::{HEAD_BYTES, Hit, REGISTERS_LEN, SPARSE_BYTES_MAX, SketchError};
 
-/// Highest rank of a run.
+/// Highest rank that a run can encode.
 pub(super) const RANK_MAX: u8 = 32;
-/// Most bytes that one hit adds.
+/// Maximum number of bytes that one hit adds.
 pub(super) const GROWTH_BYTES_MAX: usize = 3;
-/// Longest run of a rank, and of zeroes in one byte.
+/// Maximum length of a run with a non-zero rank.
 const RANKED_LEN_MAX: usize = 4;
+/// Maximum length of a run of zeroes that is encoded in one byte.
 const SHORT_LEN_MAX: usize = 64;
-/// Pairs of runs around a change that are looked at to be joined.
+/// Number of pairs of runs around a change that are checked for merging.
 const JOINS_MAX: usize = 5;
 
 #[derive(Debug, Clone, Copy)]
@@ -30,18 +31,19 @@ struct Run {
     bytes: usize,
 }
 
-/// The run that has some register.
+/// The run that contains a given register.
 struct Found {
     run: Run,
+    /// Offset of the run in the sketch.
     at: usize,
-    /// Where the run before it stands, or the first one.
+    /// Offset of the previous run, or of this one if it is the first.
     before_at: usize,
-    /// Its registers before the wanted one.
+    /// Number of the run's registers that precede the wanted one.
     passed: usize,
 }
 
 impl Run {
-    /// `None`: there is no whole one.
+    /// Decodes the run at the start of `bytes`; `None` if they are empty or truncated.
     #[inline]
     fn read(bytes: &[u8]) -> Option<Self> {
         match *bytes {
@@ -57,10 +59,10 @@ impl Run {
     }
 }
 
-/// Has `take` take the numbers and the rank of each run.
+/// Calls `take` with the register range and the rank of each run.
 ///
 /// # Errors
-/// They are not exactly all registers.
+/// The runs do not cover exactly all registers.
 pub(super) fn each_run(mut runs: &[u8], mut take: impl FnMut(Range<usize>, u8)) -> Result<(), SketchError> {
     let mut index = 0;
     while let Some(run) = Run::read(runs).filter(|run| index + run.len <= REGISTERS_LEN) {
@@ -70,7 +72,7 @@ pub(super) fn each_run(mut runs: &[u8], mut take: impl FnMut(Range<usize>, u8)) 
     if runs.is_empty() && index == REGISTERS_LEN { Ok(()) } else { Err(SketchError::Corrupt) }
 }
 
-/// Returns whether the register was lower; `None`: the sketch has to be dense for that.
+/// Applies a hit, and returns whether the register was raised. `None` if the sketch must become dense first.
 ///
 /// # Errors
 /// The runs end before that register.
@@ -82,6 +84,7 @@ pub(super) fn raise(sketch: &mut Vec<u8>, Hit { index, rank }: Hit) -> Result<Op
     if rank <= run.rank {
         return Ok(Some(false));
     }
+    // Split the run into the registers before the hit, the hit itself, and the registers after it.
     let codes = encode(run.rank, passed).chain(encode(rank, 1)).chain(encode(run.rank, run.len - passed - 1));
     let growth = codes.clone().count().saturating_sub(run.bytes);
     if growth != 0 && SPARSE_BYTES_MAX < sketch.len() + growth {
@@ -108,7 +111,8 @@ fn find(sketch: &[u8], index: usize) -> Option<Found> {
     }
 }
 
-/// How many runs of one byte these begin with, and their registers. All in one word: a branch for each run is mispredicted often.
+/// Counts the one-byte runs at the start of `codes`, and the registers that they cover. It works on a whole word,
+/// because a branch per run is often mispredicted.
 #[inline]
 fn short_runs(codes: &[u8; 8]) -> (usize, usize) {
     const BYTES: u64 = u64::MAX / 0xff;
@@ -121,7 +125,7 @@ fn short_runs(codes: &[u8; 8]) -> (usize, usize) {
     (count, count + sum as usize)
 }
 
-/// The bytes of a run; none of an empty one.
+/// Encodes a run. An empty run has no bytes.
 fn encode(rank: u8, len: usize) -> impl Iterator<Item = u8> + Clone {
     let [high, low] = (len as u16).wrapping_sub(1).to_be_bytes();
     let (codes, bytes) = match (rank, len) {
@@ -133,6 +137,7 @@ fn encode(rank: u8, len: usize) -> impl Iterator<Item = u8> + Clone {
     codes.into_iter().take(bytes)
 }
 
+/// Merges adjacent runs of equal rank, starting at offset `at`.
 fn join(sketch: &mut Vec<u8>, mut at: usize) {
     for _ in 0..JOINS_MAX {
         let Some(run) = Run::read(&sketch[at..]) else { return };

@@ -1,7 +1,8 @@
-//! How due fields leave the store: a few with each [`Store::expire`] of their key, and with each write to it.
+//! Removes expired hash fields from the store, a few with each [`Store::expire`] of their key and with each write to
+//! it.
 //!
-//! No command waits for that. Log time never goes back, so a field that is due by then is gone under every leader. Only a read at
-//! a later time has an entry committed first.
+//! No command has to wait for the removal. Log time never decreases, so a field that has expired by the log time is
+//! absent under every future leader. Only a read at a later time must have an entry committed first.
 
 use crate::{
     Event, ExpiredKey, Name, Store,
@@ -10,14 +11,15 @@ use crate::{
     types::large::Body,
 };
 
-/// Most fields that go at a time. It is part of the meaning of the log.
+/// Maximum number of fields that one sweep removes. It determines what log entries do, so it cannot change without a
+/// feature level.
 pub(crate) const SWEPT_MAX: u64 = 64;
 
-/// Steps for each of them.
+/// Steps of work per removed field.
 const SWEPT_STEPS: usize = 2 * CHANGE;
 
 impl Store {
-    /// Tells the log time of the entry that is applied from now on, which may have no command.
+    /// Sets the log time of the entry that is applied from now on. An entry without a command advances it too.
     #[inline]
     pub fn set_log_time(&mut self, log_time_ms: u64) {
         self.usage.log_time_ms = log_time_ms;
@@ -28,13 +30,13 @@ impl Store {
         self.expires_len() != 0 || self.databases().iter().any(|(_, keys)| keys.tables.timed_len() != 0)
     }
 
-    /// Fields that were removed at their expiry.
+    /// Number of hash fields that were removed because they expired.
     #[inline]
     pub fn expired_fields(&self) -> u64 {
         self.counters.expired_fields
     }
 
-    /// The hashes with due fields, each as often as it must be swept.
+    /// Iterates over the hashes with expired fields. Each is repeated as often as it must be swept.
     pub(crate) fn due_hashes(&self, now_ms: u64) -> impl Iterator<Item = ExpiredKey> {
         let databases = self.databases().iter().filter(|(_, keys)| keys.tables.timed_len() != 0);
         databases.flat_map(move |(database, keys)| {
@@ -46,7 +48,7 @@ impl Store {
         })
     }
 
-    /// Removes a key that is past its expiry, or all of whose fields are.
+    /// Removes a key that has expired, or a hash whose fields have all expired.
     #[cold]
     pub(crate) fn remove_expired(&mut self, place: KeyPlace, key: &[u8], at: RecordPosition, now_ms: u64) {
         if super::is_due(self.record(place, at).expires_at_ms(), now_ms) {
@@ -56,7 +58,8 @@ impl Store {
         }
     }
 
-    /// Removes some of the fields that are due at `now_ms`, or the key if all are; returns whether there were any.
+    /// Removes up to [`SWEPT_MAX`] fields that have expired at `now_ms`, or the whole key if all have. Returns whether
+    /// there were any.
     pub(crate) fn sweep(&mut self, place: KeyPlace, key: &[u8], at: RecordPosition, now_ms: u64) -> bool {
         let record = self.record(place, at);
         let (Some(large), Some(hash)) = (record.large(), record.timed_hash()) else { return false };
@@ -69,7 +72,8 @@ impl Store {
         if is_over {
             return self.remove(place, key);
         }
-        // It is neither a use nor a new version. A replica that came from a snapshot does not know the last command's stamp.
+        // A sweep is neither a use nor a new version, so keep the mark and the stamp. `self.stamp` would differ between
+        // replicas: one that was restored from a snapshot does not know the last command's seed.
         let stamp = core::mem::replace(&mut self.stamp, version);
         self.update_large(place, at, |body| {
             let Body::Hash(hash) = body else { return false };

@@ -10,7 +10,7 @@ use crate::{
     eviction::memory::next_random,
 };
 
-/// Of each field its value and its expiry.
+/// The value and expiry of each field.
 type Model = BTreeMap<String, (u64, Option<u64>)>;
 
 fn restored(store: &mut Store) -> Store {
@@ -35,7 +35,8 @@ fn fill(key: &str, len: u64, ms: u64) -> String {
     format!("HSETEX {key} PX {ms} FIELDS {len}{}", (0..len).map(|n| format!(" f{n} 1")).collect::<String>())
 }
 
-/// Applies a command to a store, and in the shortest turns to its replica.
+/// Applies a command to the session's store at once, and to a replica in the shortest possible turns. Returns the
+/// reply, which must be equal.
 fn run_both(session: &mut Session, replica: &mut Store, line: &str) -> String {
     let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
     let (command, args) = (lookup(words[0]).unwrap().command, &words[1..]);
@@ -52,7 +53,7 @@ fn run_both(session: &mut Session, replica: &mut Store, line: &str) -> String {
     String::from_utf8(reply).unwrap().trim_end().replace("\r\n", "|")
 }
 
-/// A random command and its reply.
+/// Draws a random command, applies it to the model, and returns it with the expected reply.
 fn step(model: &mut Model, now_ms: u64, random: &mut impl FnMut(u64) -> u64) -> (String, String) {
     let (field, ms) = (format!("f{}", random(6)), random(20));
     let (old, at) = (model.get(&field).copied(), Some(now_ms + ms));

@@ -1,4 +1,4 @@
-//! Large sorted sets against a map and a set in order, with shared roots held meanwhile.
+//! Tests large sorted sets against a map and an ordered set, while shared copies are held.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::{tree::TreeGarbage, types::element::Digits};
 
-/// A score in the order of sorted sets, -0 and 0 being one.
+/// A score that compares as in sorted sets, where -0 equals 0.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Score(f64);
 
@@ -54,7 +54,7 @@ fn text(element: Element<'_>) -> Vec<u8> {
     element.text(&mut Digits::default()).to_vec()
 }
 
-/// Members and scores from a place on, and back from it.
+/// Up to `len` entries from index `n` on, and up to `len` entries backwards from just before it.
 fn around(scored: &LargeSortedSet, n: u64, len: usize) -> [Vec<(Score, Vec<u8>)>; 2] {
     let mut behind = Vec::new();
     let mut elements = scored.iter_at(n).take(2 * len);
@@ -69,7 +69,7 @@ fn around(scored: &LargeSortedSet, n: u64, len: usize) -> [Vec<(Score, Vec<u8>)>
     [behind, before]
 }
 
-/// Everything that can be observed is what the model says.
+/// Asserts that the set's invariants hold, and that its content equals the model.
 fn assert_equal(scored: &LargeSortedSet, model: &Model) {
     scored.check_invariants();
     assert_eq!(scored.sum().len as usize, model.order.len());
@@ -79,7 +79,7 @@ fn assert_equal(scored: &LargeSortedSet, model: &Model) {
     assert!(before.iter().eq(model.order.iter().rev()));
 }
 
-/// A member, its score, and the places around both.
+/// Asserts that a member's score, the ranks around it, and its neighbours agree with the model.
 fn assert_equal_at(scored: &LargeSortedSet, model: &Model, member: &[u8], score: f64) {
     assert_eq!(scored.get(Element::new(member)).map(Score), model.scores.get(member).copied());
     let here = (Score(score), member.to_vec());
@@ -107,7 +107,7 @@ enum Op {
     Remove {
         members: Vec<Vec<u8>>,
     },
-    /// Removes entries by their numbers, from a place on of which so many thousandths are before it.
+    /// Removes `len` entries by rank, starting at `at` thousandths of the set's length.
     Boundary {
         at: usize,
         len: usize,
@@ -195,7 +195,7 @@ proptest! {
             assert_equal(&scored, &model);
         }
         shared.iter().for_each(|(scored, model)| assert_equal(scored, model));
-        // Another history: built from its own content.
+        // A set that is bulk loaded with the same content has other leaves, and must behave the same.
         let mut builder = SortedSetBuilder::default();
         let mut elements = scored.iter_at(0);
         while let (Some(member), Some(score)) = (elements.next(), elements.next()) {
@@ -206,7 +206,7 @@ proptest! {
     }
 }
 
-/// A timeline fills its leaves, whatever else.
+/// Inserting with ascending scores, as in a timeline, must leave the leaves full.
 #[test]
 fn leaves_are_full_where_scores_rise() {
     let mut scored = LargeSortedSet::default();

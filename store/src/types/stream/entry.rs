@@ -1,13 +1,13 @@
-//! One entry of a stream, and its bytes. They say how it differs from an earlier one, its *base*:
+//! One entry of a stream, and its encoding as a delta against an earlier entry, its *base*:
 //!
 //! | form | field |
 //! | --- | --- |
-//! | [varint](crate::record::varint) | milliseconds of the ID, less those of the base |
-//! | varint | sequence number; less that of the base, if the milliseconds are equal |
-//! | varint | twice the bytes of the values, plus 1 unless the names are those of the base |
-//! | varint, with that 1 | bytes of the names |
-//! | with that 1 | names: their number as a varint, and an [`Element`] each |
-//! | | values: an element each |
+//! | [varint](crate::record::varint) | milliseconds of the ID, minus those of the base |
+//! | varint | sequence number; minus that of the base if the milliseconds are equal |
+//! | varint | twice the length of the values, plus 1 if the field names differ from the base's |
+//! | varint, only if the names differ | length of the names |
+//! | only if the names differ | names: their number as a varint, then one [`Element`] each |
+//! | | values: one element each |
 
 use super::StreamId;
 use crate::{
@@ -19,12 +19,13 @@ use crate::{
     },
 };
 
-/// Most bytes of an entry as [`Entry::reply_bytes_max`] counts them: any entry fits a reply, and a part of a snapshot.
+/// Maximum size of an entry, as [`Entry::reply_bytes_max`] counts it, so that any entry fits into a reply and into a
+/// part of a snapshot.
 pub(crate) const ENTRY_BYTES_MAX: usize = 40 << 20;
-/// Most bytes that a name and its value take in a reply beyond their encoded ones.
+/// Maximum bytes that a field and its value take in a reply beyond their encoded size.
 const REPLY_FIELD_BYTES: usize = 36;
 
-/// An entry.
+/// A stream entry, whose field names and values are still encoded.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Entry<'a> {
     pub(crate) id: StreamId,
@@ -32,7 +33,7 @@ pub(crate) struct Entry<'a> {
     pub(super) values: &'a [u8],
 }
 
-/// The bytes of an entry, not yet in one place.
+/// An encoded entry, in pieces that have not been concatenated yet.
 pub(crate) struct Encoded<'a> {
     head: Varints,
     names: &'a [u8],
@@ -40,7 +41,8 @@ pub(crate) struct Encoded<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// The entry of names and values in turns, in a piece of memory; `None` when it is too large.
+    /// Creates an entry from alternating names and values, encoding them into `memory`. `None` if the entry is too
+    /// large.
     #[inline]
     pub(crate) fn new<'t>(
         id: StreamId,
@@ -56,7 +58,8 @@ impl<'a> Entry<'a> {
         Some(Self { id, names, values }).filter(|entry| entry.reply_bytes_max() <= ENTRY_BYTES_MAX)
     }
 
-    /// Takes an entry off the front of some bytes; `None` when there is none. Its elements are not looked at.
+    /// Decodes an entry from the front of `bytes`; `None` if they are empty or truncated. Its elements are not
+    /// validated.
     #[inline]
     pub(crate) fn take<'b: 'a>(bytes: &mut &'b [u8], base: &Self) -> Option<Self> {
         let [ms, seq, sizes] = varint::take_many(bytes)?;
@@ -71,7 +74,7 @@ impl<'a> Entry<'a> {
         Some(Self { id: StreamId { ms: base.id.ms.wrapping_add(ms), seq }, names, values })
     }
 
-    /// Its bytes behind a base whose ID is not greater.
+    /// Encodes the entry against a base, whose ID must not be greater.
     #[inline]
     pub(crate) fn encode(&self, base: &Entry<'_>) -> Encoded<'a> {
         let (ms, has_names) = (self.id.ms - base.id.ms, self.names != base.names);
@@ -83,18 +86,18 @@ impl<'a> Entry<'a> {
         Encoded { head, names: if has_names { self.names } else { &[] }, values: self.values }
     }
 
-    /// What a base needs of it.
+    /// The entry's ID and names, which are all that a base needs.
     pub(crate) fn without_values(self) -> Self {
         Self { values: &[], ..self }
     }
 
-    /// What it counts in a tree, whatever its base is.
+    /// The entry's contribution to a tree's sum, which does not depend on its base.
     #[inline]
     pub(crate) fn sum(&self) -> Sum {
         Sum { len: 1, bytes: (self.names.len() + self.values.len()) as u64 }
     }
 
-    /// The number of its fields, and each name with its value.
+    /// The number of fields, and an iterator over their names and values.
     #[inline]
     pub(crate) fn fields(&self) -> (usize, impl Iterator<Item = (Element<'a>, Element<'a>)> + use<'a>) {
         let mut names = self.names;
@@ -102,13 +105,13 @@ impl<'a> Entry<'a> {
         (len, Elements::new(names).zip(Elements::new(self.values)))
     }
 
-    /// Most bytes of its fields in a reply.
+    /// An upper bound on the size of the fields in a reply.
     #[inline]
     pub(crate) fn reply_bytes_max(&self) -> usize {
         self.sum().bytes as usize + self.fields().0 * REPLY_FIELD_BYTES
     }
 
-    /// Whether it is one that [`Entry::new`] makes.
+    /// Whether [`Entry::new`] could have created this entry.
     pub(crate) fn is_well_formed(&self) -> bool {
         let count = |mut bytes: &[u8]| {
             let mut len = 0;
@@ -132,7 +135,7 @@ impl Encoded<'_> {
         self.head.as_bytes().len() + self.names.len() + self.values.len()
     }
 
-    /// Writes them to a place of their length.
+    /// Writes the encoded entry to `out`, which must have exactly its length.
     #[inline]
     pub(crate) fn write(&self, out: &mut [u8]) {
         let (head, rest) = out.split_at_mut(self.head.as_bytes().len());
@@ -142,7 +145,7 @@ impl Encoded<'_> {
         values.copy_from_slice(self.values);
     }
 
-    /// Appends them.
+    /// Appends the encoded entry to `out`.
     pub(crate) fn push(&self, out: &mut Vec<u8>) {
         [self.head.as_bytes(), self.names, self.values].iter().for_each(|part| out.extend_from_slice(part));
     }

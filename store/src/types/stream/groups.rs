@@ -1,8 +1,8 @@
-//! The consumer groups of a stream, as rows of one ordered map: however many groups, consumers and pending entries there are,
-//! they are shared with a snapshot by one root.
+//! The consumer groups of a stream, stored as rows of a single ordered map. However many groups, consumers and pending
+//! entries there are, a snapshot shares them all through one root.
 //!
-//! Groups and consumers have numbers, so that a pending entry repeats no name. Numbers are [varints](crate::record::varint); an ID in a
-//! key has 16 bytes, greatest first.
+//! Groups and consumers are numbered, so that a pending entry need not repeat their names. Numbers are
+//! [varints](crate::record::varint). An ID in a key takes 16 bytes, big endian.
 //!
 //! | key | value |
 //! | --- | --- |
@@ -12,7 +12,7 @@
 //! | [`NAME`], group, consumer | name |
 //! | [`OWNED`], group, consumer, ID | nothing |
 //!
-//! The last two follow from the others, and are in no snapshot.
+//! The last two kinds of rows are indexes derived from the others, and are not in snapshots.
 
 use core::ops::Range;
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ const PENDING: u64 = 2;
 const NAME: u64 = 3;
 const OWNED: u64 = 4;
 
-/// Deterministic cost of a row beside a name in it, bytes. A consumer and a pending entry have two rows each.
+/// Logical size of a row, not counting a name in it, in bytes. A consumer and a pending entry have two rows each.
 pub(crate) const LOGICAL_ROW_BYTES: u64 = 32;
 
 const WELL_FORMED: &str = "a row was written here, or checked";
@@ -37,32 +37,35 @@ const WELL_FORMED: &str = "a row was written here, or checked";
 /// All groups of a stream.
 ///
 /// # Invariants
-/// A pending entry has a consumer of its group, and a consumer has a group. No number is above `last_number` or there twice.
+/// Every pending entry belongs to a consumer of its group, and every consumer to a group. Numbers are unique, and at
+/// most `last_number`.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     rows: Tree<ByKey>,
+    /// The last number that was assigned to a group or consumer.
     pub(super) last_number: u64,
-    /// Of the names in all rows.
+    /// Total bytes of the names in all rows.
     names_bytes: u64,
 }
 
-/// A group.
+/// A consumer group.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Group {
     number: u64,
-    /// Entries up to here are not new to it.
+    /// The last delivered ID. Only entries after it are new to the group.
     pub(crate) last_id: StreamId,
+    /// Number of entries that the group has read; `None` if unknown.
     pub(crate) entries_read: Option<u64>,
 }
 
 /// A consumer. Times are log times.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Consumer {
-    /// At least 1.
+    /// The consumer's number, at least 1.
     pub(crate) number: u64,
-    /// When it last asked for entries.
+    /// When the consumer last asked for entries.
     pub(crate) seen_ms: u64,
-    /// When it last got any.
+    /// When the consumer last received entries; `None` if it never has.
     pub(crate) active_ms: Option<u64>,
 }
 
@@ -70,7 +73,7 @@ pub(crate) struct Consumer {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pending {
     pub(crate) id: StreamId,
-    /// The number of its consumer.
+    /// The number of the consumer that owns the entry.
     pub(crate) consumer: u64,
     pub(crate) delivered_ms: u64,
     pub(crate) deliveries: u64,
@@ -97,13 +100,13 @@ impl Groups {
         self.rows.value_of(&key(&[GROUP], name)).and_then(Group::read)
     }
 
-    /// How many groups there are, and all of them by name.
+    /// The number of groups, and an iterator over them ordered by name.
     pub(crate) fn all(&self) -> (usize, impl Iterator<Item = (&[u8], Group)>) {
         let (len, rows) = self.under(&[GROUP], &[]);
         (len, rows.map(|(name, value)| (name, Group::read(value).expect(WELL_FORMED))))
     }
 
-    /// Adds a group of a name that none has.
+    /// Adds a group. The name must not be in use.
     pub(crate) fn add_group(&mut self, name: &[u8], last_id: StreamId, entries_read: Option<u64>) -> Group {
         self.last_number += 1;
         let group = Group { number: self.last_number, last_id, entries_read };
@@ -119,7 +122,7 @@ impl Groups {
         }
     }
 
-    /// Removes a group that is there and has no consumers.
+    /// Removes a group, which must exist and have no consumers.
     pub(crate) fn remove_group(&mut self, name: &[u8]) {
         self.rows.swap(&key(&[GROUP], name), None, |_| ());
         self.names_bytes -= name.len() as u64;
@@ -134,7 +137,7 @@ impl Groups {
         !self.span(&[CONSUMER], &[]).is_empty()
     }
 
-    /// How many consumers a group has, and all of them by name.
+    /// The number of a group's consumers, and an iterator over them ordered by name.
     pub(crate) fn consumers<'a>(
         &'a self,
         group: &Group,
@@ -143,18 +146,18 @@ impl Groups {
         (len, rows.map(|(name, value)| (name, Consumer::read(value).expect(WELL_FORMED))))
     }
 
-    /// The name of the consumer of a pending entry.
+    /// The name of the consumer that owns a pending entry.
     pub(crate) fn owner(&self, group: &Group, pending: &Pending) -> &[u8] {
         self.rows.value_of(&key(&[NAME, group.number, pending.consumer], &[])).unwrap_or_default()
     }
 
-    /// A consumer with a number of its own, which is yet to be put.
+    /// Creates a consumer with a new number. The caller stores it with [`Groups::put_consumer`].
     pub(crate) fn new_consumer(&mut self, seen_ms: u64) -> Consumer {
         self.last_number += 1;
         Consumer { number: self.last_number, seen_ms, active_ms: None }
     }
 
-    /// Returns whether the name is new to the group.
+    /// Stores a consumer, and returns whether it is new to the group.
     pub(crate) fn put_consumer(&mut self, group: &Group, name: &[u8], consumer: &Consumer) -> bool {
         let value = Varints::new(&[consumer.number, consumer.seen_ms, plus_one(consumer.active_ms)]);
         let is_new =
@@ -180,7 +183,8 @@ impl Groups {
         Pending::read(id, self.rows.value_of(&key(&[PENDING, group.number], &id.to_be_bytes()))?)
     }
 
-    /// How many pending entries a group has from an ID on, or one of its consumers; and all of them by ID.
+    /// The pending entries of a group, or of one of its consumers, with an ID of at least `from`: their number, and an
+    /// iterator in ID order.
     pub(crate) fn pending_from<'a>(
         &'a self,
         group: &Group,
@@ -198,24 +202,24 @@ impl Groups {
         (len, rows.map(move |row| read(row).expect(WELL_FORMED)))
     }
 
-    /// How many pending entries a group has, or one of its consumers.
+    /// Number of pending entries of a group, or of one of its consumers.
     pub(crate) fn pending_len(&self, group: &Group, consumer: Option<&Consumer>) -> usize {
         self.pending_from(group, consumer, StreamId::MIN).0
     }
 
-    /// The least and the greatest pending ID of a group.
+    /// The lowest and highest pending ID of a group; `None` if nothing is pending.
     pub(crate) fn pending_ends(&self, group: &Group) -> Option<[StreamId; 2]> {
         let span = Some(self.span(&[PENDING, group.number], &[])).filter(|span| !span.is_empty())?;
         let id = |n| Some(StreamId::from_be_bytes(*self.rows.rows_at(n).next()?.0.last_chunk()?));
         Some([id(span.start)?, id(span.end - 1)?])
     }
 
-    /// Has an entry be pending, with this consumer alone; returns how it was pending before.
+    /// Assigns an entry to one consumer in the pending entries list. Returns the previous assignment.
     pub(crate) fn put_pending(&mut self, group: &Group, pending: &Pending) -> Option<Pending> {
         self.swap_pending(group, pending.id, Some(pending))
     }
 
-    /// Has an entry be pending no more; returns whether it was.
+    /// Removes an entry from the pending entries list, and returns whether it was there.
     pub(crate) fn remove_pending(&mut self, group: &Group, id: StreamId) -> bool {
         self.swap_pending(group, id, None).is_some()
     }
@@ -227,6 +231,7 @@ impl Groups {
             .rows
             .swap(&key(&[PENDING, group.number], &tail), value, |old| Pending::read(id, old))
             .flatten();
+        // Keep the per-consumer index in step if the owner has changed.
         let (from, to) = (old.map(|old| old.consumer), new.map(|new| new.consumer));
         if let Some(consumer) = from.filter(|_| from != to) {
             self.rows.swap(&key(&[OWNED, group.number, consumer], &tail), None, |_| ());
@@ -237,26 +242,27 @@ impl Groups {
         old
     }
 
-    /// The numbers of the rows whose keys are these numbers and then `from` or more.
+    /// The index range of the rows whose key is the prefix `numbers` followed by at least `from`.
     fn span(&self, numbers: &[u64], from: &[u8]) -> Range<u64> {
         let first = key(numbers, from);
         let head = &first[..first.len() - from.len()];
         self.rows.rank(|key| *key < *first)..self.rows.rank(|key| key[..head.len().min(key.len())] <= *head)
     }
 
-    /// How many these rows are, and each without the numbers of its key.
+    /// The rows of [`Groups::span`]: their number, and an iterator that strips the prefix from each key.
     fn under<'a>(&'a self, numbers: &[u64], from: &[u8]) -> (usize, impl Iterator<Item = Row<'a>> + use<'a>) {
         let (span, head_len) = (self.span(numbers, from), Varints::new(numbers).as_bytes().len());
         let len = (span.end - span.start) as usize;
         (len, self.rows.rows_at(span.start).take(len).map(move |(key, value)| (&key[head_len..], value)))
     }
 
-    /// The rows that a snapshot has, from the n-th on.
+    /// Iterates from the n-th row on over the rows that belong in a snapshot.
     pub(super) fn stored_at(&self, n: u64) -> impl Iterator<Item = Row<'_>> {
         self.rows.rows_at(n).take_while(|(key, _)| u64::from(key[0]) < NAME)
     }
 
-    /// Adds the next one of those rows; `None` when it breaks an invariant. `numbers`: those of the groups so far.
+    /// Adds the next row of a snapshot, and its index rows; `None` if it breaks an invariant. `numbers` collects the
+    /// numbers of the groups so far.
     pub(super) fn restore(&mut self, (mut tail, value): Row<'_>, numbers: &mut BTreeSet<u64>) -> Option<()> {
         let (tag, given) = (varint::take(&mut tail)?, 1..=self.last_number);
         if tag == GROUP {
@@ -283,6 +289,7 @@ impl Groups {
 
     pub(super) fn check_invariants(&self) {
         self.rows.check_invariants();
+        // Rebuild from the snapshot rows. That validates all references, and must reproduce the index rows.
         let (mut again, mut numbers) =
             (Self { last_number: self.last_number, ..Self::default() }, BTreeSet::new());
         assert!(
@@ -312,7 +319,7 @@ impl Consumer {
 }
 
 impl Pending {
-    /// The time since its last delivery.
+    /// Milliseconds since the entry's last delivery.
     pub(crate) fn idle_ms(&self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(self.delivered_ms)
     }

@@ -1,4 +1,5 @@
-//! A stream as snapshots and digests have it: items whose bytes do not depend on leaves. Numbers are [varints](crate::record::varint).
+//! The *image* of a stream, which is its format in snapshots and digests: a sequence of items whose bytes do not depend
+//! on the leaves. Numbers are [varints](crate::record::varint).
 //!
 //! | items | each |
 //! | --- | --- |
@@ -14,11 +15,13 @@ use crate::{
     types::element::Malformed,
 };
 
-/// No stream gets so far; beyond, numbers could run out.
+/// Highest `last_number` that a snapshot may state. No real stream gets this far, and beyond it the numbers could
+/// overflow.
 const NUMBER_MAX: u64 = u64::MAX / 2;
 
 impl Stream {
-    /// As [`Body::write_entries`](crate::types::large::Body::write_entries), of its items.
+    /// Serialises the items of the image, with the contract of
+    /// [`Body::write_entries`](crate::types::large::Body::write_entries).
     pub(crate) fn write_items(&self, from: u64, bytes_max: usize, out: &mut Vec<u8>) -> u64 {
         let (end, mut next) = (out.len() + bytes_max, from);
         if next == 0 {
@@ -29,6 +32,7 @@ impl Stream {
             );
             next = 1;
         }
+        // Item `next` is entry `next - 1`. Start one entry earlier, because that entry is its base.
         let mut entries = self.entries.entries_at(next.saturating_sub(2));
         let mut base = if next == 1 { Entry::default() } else { entries.next().unwrap_or_default() };
         for entry in entries {
@@ -52,25 +56,25 @@ impl Stream {
     }
 }
 
-/// Builds a stream out of its items.
+/// Builds a stream from the items of its image.
 #[derive(Default)]
 pub(crate) struct ImageReader {
     stream: Stream,
-    /// Number of the entries, once the first item has come.
+    /// The expected number of entries, once the first item has arrived.
     len: Option<u64>,
-    /// Of the last entry.
+    /// The ID of the previous entry. With `names`, it is the base of the next one.
     id: StreamId,
     names: Vec<u8>,
-    /// Of the last row.
+    /// The key of the previous row, for checking the order.
     key: Vec<u8>,
     group_numbers: BTreeSet<u64>,
 }
 
 impl ImageReader {
-    /// Takes the next item off the front of some bytes.
+    /// Consumes the next item from the front of `bytes`.
     ///
     /// # Errors
-    /// It is not what [`Stream::write_items`] would write there.
+    /// The item is not what [`Stream::write_items`] would write at this point.
     pub(crate) fn take(&mut self, bytes: &mut &[u8]) -> Result<(), Malformed> {
         let taken = match self.len {
             None => self.take_head(bytes),
@@ -80,10 +84,10 @@ impl ImageReader {
         taken.ok_or(Malformed)
     }
 
-    /// The stream.
+    /// Returns the finished stream.
     ///
     /// # Errors
-    /// Entries are missing, or do not fit the counters.
+    /// Entries are missing, or are inconsistent with the counters.
     pub(crate) fn finish(self) -> Result<Stream, Malformed> {
         let is_whole = self.len == Some(self.stream.len()) && self.stream.is_consistent();
         if is_whole { Ok(self.stream) } else { Err(Malformed) }
@@ -101,6 +105,7 @@ impl ImageReader {
     fn take_entry(&mut self, bytes: &mut &[u8]) -> Option<()> {
         let (base, before) = (Entry { id: self.id, names: &self.names, values: &[] }, bytes.len());
         let entry = Entry::take(bytes, &base).filter(|entry| base.id < entry.id && entry.is_well_formed())?;
+        // Accept only the canonical encoding, since the digest is computed over these bytes.
         if entry.encode(&base).len() != before - bytes.len() {
             return None;
         }

@@ -1,31 +1,33 @@
-//! What is asked on behalf of clients that wait for entries. Nothing changes, and nothing counts as a use or a lookup.
+//! Checks whether a stream can serve a blocked client. The checks change nothing, and count neither as a use of the key
+//! nor as a hit or miss.
 
 use super::{Stream, StreamId};
 use crate::{Name, Store};
 
-/// What an XREADGROUP of new entries would meet.
+/// What an XREADGROUP for new entries would find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupState {
-    /// There is no such group, or no stream.
+    /// The group or the stream does not exist.
     Gone,
-    /// All entries were delivered.
+    /// All entries have been delivered.
     CaughtUp,
-    /// So many entries, at least one, were not delivered yet.
+    /// This many entries, at least one, have not been delivered yet.
     Behind(u64),
 }
 
 impl Store {
-    /// The ID that `$` stands for; `None` when the key holds no stream or is past its expiry. O(1).
+    /// The ID that `$` stands for; `None` if the key holds no stream or has expired. O(1).
     pub fn stream_last_id<'a>(&self, name: impl Into<Name<'a>>, now_ms: u64) -> Option<StreamId> {
         self.stream_at(name.into(), now_ms).map(|stream| stream.last_id)
     }
 
-    /// How many entries an XREAD of this ID would find; that of the last ID may have been deleted. O(log n).
+    /// Number of entries that an XREAD after `id` would find. It can be 0 below the last ID, since that entry may have
+    /// been deleted. O(log n).
     pub fn stream_len_after<'a>(&self, name: impl Into<Name<'a>>, id: StreamId, now_ms: u64) -> u64 {
         self.stream_at(name.into(), now_ms).map_or(0, |stream| stream.len_after(id))
     }
 
-    /// Whether a group has entries that were not delivered, or is gone. O(log n).
+    /// Whether a group exists, and how many entries it has yet to be delivered. O(log n).
     pub fn group_state<'a>(&self, name: impl Into<Name<'a>>, group: &[u8], now_ms: u64) -> GroupState {
         let stream = self.stream_at(name.into(), now_ms);
         match stream.and_then(|stream| Some(stream.len_after(stream.groups.group(group)?.last_id))) {
