@@ -346,11 +346,11 @@ mod tests {
             b"\x0210",                               // An integer as a text.
             b"\xf4\x07",                             // A digit as an integer.
             b"\xf5\x0a\x00",                         // An integer that is too wide.
-            b"\xf5\xff\xff",                         // The same below zero.
-            b"\xf0\x01x",                            // A short text with a length of its own.
+            b"\xf5\xff\xff",                         // A negative integer that is too wide.
+            b"\xf0\x01x",                            // A short text with a length field.
             b"\xf1\xf0\x00x",                        // A length that is too wide.
-            b"\xf3\xff\xff\xff\xffx",                // A text that is not there.
-            b"\xfc",                                 // No meaning.
+            b"\xf3\xff\xff\xff\xffx",                // A truncated text.
+            b"\xfc",                                 // An invalid first byte.
             b"\xff\xff\xff\xff\xff\xff\xff\xff\xff", // An invalid first byte.
             b"",
         ];
