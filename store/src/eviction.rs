@@ -25,7 +25,7 @@ use std::collections::HashSet;
 
 use crate::{
     DATABASES, Policy, Store,
-    eviction::memory::{SAMPLES_MAX, USES_MAX, is_new, judged_mark, next_random, uses},
+    eviction::memory::{SAMPLES_MAX, USES_MAX, examined_mark, is_new, next_random, uses},
     keyspace::{changes::Event, databases::NamedRecord, slots::ClockHand},
     record::Name,
 };
@@ -33,13 +33,13 @@ use ghost_queue::GhostQueue;
 pub(crate) use small_queue::SmallQueue;
 
 /// The small queue's target size is the number of keys divided by this.
-const NEW_PART: usize = 10;
+const SMALL_QUEUE_RATIO: usize = 10;
 /// Uses that promote a key from the small queue under LRU: one use shows that the key is in use now.
-const STAY_USES_LRU: u32 = 1;
+const PROMOTION_USES_LRU: u32 = 1;
 /// Uses that promote a key under LFU: two uses show that it is used more often than others.
-const STAY_USES_LFU: u32 = 2;
+const PROMOTION_USES_LFU: u32 = 2;
 /// Keys examined per victim, as a multiple of `maxmemory-samples`. After that, the least used of them is evicted.
-const LOOKS_PER_SAMPLE: u32 = 16;
+const EXAMINED_PER_SAMPLE: u32 = 16;
 /// Draws per victim under a random policy, before giving up. That finds a key that has not been chosen yet even if
 /// nearly all have.
 const RANDOM_DRAWS_MAX: usize = 256;
@@ -159,12 +159,12 @@ impl Store {
     /// Chooses a victim under LRU or LFU: the first unused key, or else the least used of those examined.
     fn unused<'a>(&'a self, evictor: &mut Evictor) -> Option<NamedRecord<'a>> {
         let mut least: Option<(u32, NamedRecord<'a>)> = None;
-        for _ in 0..self.limit().samples.clamp(1, SAMPLES_MAX) * LOOKS_PER_SAMPLE {
-            let look = match self.next_newcomer(evictor) {
-                Some(place) => self.judge_newcomer(evictor, place),
-                None => self.judge_next(evictor),
+        for _ in 0..self.limit().samples.clamp(1, SAMPLES_MAX) * EXAMINED_PER_SAMPLE {
+            let examined = match self.next_queued(evictor) {
+                Some(place) => self.examine_queued(evictor, place),
+                None => self.examine_at_hand(evictor),
             };
-            match look {
+            match examined {
                 Some((0, record)) => return Some(record),
                 Some((uses, record)) if least.is_none_or(|(least, _)| uses < least) => {
                     least = Some((uses, record));
@@ -176,8 +176,8 @@ impl Store {
     }
 
     /// Takes the next packed place from the small queue, if the queue is above its target size.
-    fn next_newcomer(&self, evictor: &mut Evictor) -> Option<u64> {
-        if self.small_queue.len_from(evictor.next) * NEW_PART <= self.candidates_len() {
+    fn next_queued(&self, evictor: &mut Evictor) -> Option<u64> {
+        if self.small_queue.len_from(evictor.next) * SMALL_QUEUE_RATIO <= self.candidates_len() {
             return None;
         }
         let (number, place) = self.small_queue.next(evictor.next)?;
@@ -187,40 +187,41 @@ impl Store {
 
     /// Evicts a key of the small queue or promotes it to the main set. Returns it with its priority, where 0 means
     /// evict. `None` if the key is gone, already promoted or not evictable.
-    fn judge_newcomer(&self, evictor: &mut Evictor, place: u64) -> Option<(u32, NamedRecord<'_>)> {
+    fn examine_queued(&self, evictor: &mut Evictor, place: u64) -> Option<(u32, NamedRecord<'_>)> {
         let mut new = self.records_at(place).filter(|named| is_new(named.record.mark()));
         let (named, hash) = new.find_map(|named| Some((named, self.candidate(evictor, named)?)))?;
         let record = named.record;
-        let stay_uses = if self.limit().policy.is_lfu() { STAY_USES_LFU } else { STAY_USES_LRU };
+        let promotion_uses =
+            if self.limit().policy.is_lfu() { PROMOTION_USES_LFU } else { PROMOTION_USES_LRU };
         let uses = uses(record.mark());
-        if uses < stay_uses && !evictor.ghosts.remove(hash) {
+        if uses < promotion_uses && !evictor.ghosts.remove(hash) {
             evictor.ghosts.insert(hash, self.candidates_len());
             return Some((0, named));
         }
-        record.set_mark(judged_mark(record.mark(), 0));
+        record.set_mark(examined_mark(record.mark(), 0));
         Some((uses + 1, named))
     }
 
     /// Advances the clock hand, and takes one use off the key there. Returns the key with its priority, where 0 means
     /// evict. `None` if there is no evictable key at the hand.
-    fn judge_next(&self, evictor: &mut Evictor) -> Option<(u32, NamedRecord<'_>)> {
+    fn examine_at_hand(&self, evictor: &mut Evictor) -> Option<(u32, NamedRecord<'_>)> {
         let named @ NamedRecord { record, .. } = self.walk(evictor)?;
         let uses = uses(record.mark());
         if is_new(record.mark()) {
             // The key is still in the small queue, or was dropped from it unexamined. Spare it in this round: it joins
             // the main set, and is examined when the hand comes again.
-            record.set_mark(judged_mark(record.mark(), uses));
+            record.set_mark(examined_mark(record.mark(), uses));
             return self.candidate(evictor, named).map(|_| (uses + USES_MAX, named));
         }
-        record.set_mark(judged_mark(record.mark(), uses.saturating_sub(1)));
+        record.set_mark(examined_mark(record.mark(), uses.saturating_sub(1)));
         self.candidate(evictor, named).map(|_| (uses, named))
     }
 
     /// The hash of a key, if the policy may evict it and it has not been chosen already.
     fn candidate(&self, evictor: &Evictor, named: NamedRecord<'_>) -> Option<u64> {
         let hash = named.name().hash();
-        let may_go = !self.limit().policy.is_volatile() || named.record.expires_at_ms().is_some();
-        (may_go && !evictor.chosen.contains(&hash)).then_some(hash)
+        let is_evictable = !self.limit().policy.is_volatile() || named.record.expires_at_ms().is_some();
+        (is_evictable && !evictor.chosen.contains(&hash)).then_some(hash)
     }
 
     /// The next key at the clock hand. The hand finishes one database before the next, so it visits all keys equally
@@ -293,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn each_policy_chooses_its_own() {
+    fn each_policy_chooses_the_expected_victims() {
         for (policy, expected) in [
             (Policy::NoEviction, &[][..]),
             (Policy::AllKeysLru, &["old", "ttl-new", "ttl-used", "used"]),
@@ -370,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn all_keys_in_use_give_way_too() {
+    fn keys_are_evicted_even_if_all_are_in_use() {
         for policy in [Policy::AllKeysLru, Policy::AllKeysLfu, Policy::VolatileLru] {
             let mut session = session(policy);
             for i in 0..500 {
@@ -414,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn random_policies_go_on_until_few_are_left() {
+    fn random_policies_find_victims_when_few_are_left() {
         let mut session = session(Policy::AllKeysRandom);
         for i in 0..90 {
             session.run(&format!("SET {i} v"));
@@ -460,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_collection_stays_that_was_changed_or_does_not_expire_any_more() {
+    fn changing_a_large_collection_cancels_its_eviction() {
         for change in ["PERSIST k", "EXPIRE k 1000", "SADD k more", "SREM k 1"] {
             let mut session = session(Policy::VolatileLru);
             session
@@ -473,14 +474,14 @@ mod tests {
     }
 
     #[test]
-    fn a_set_is_in_use_where_members_are_added_that_it_has() {
+    fn adding_an_existing_member_counts_as_a_use() {
         let mut session = session(Policy::AllKeysLru);
         session.script("SADD a 1 -> :1\nSADD b 1 -> :1\nSADD a 1 -> :0");
         assert_eq!(first(&session, &mut Evictor::new(1)).as_deref(), Some("b"));
     }
 
     #[test]
-    fn full_is_a_partition_without_a_way_out() {
+    fn a_partition_is_full_if_nothing_can_be_evicted() {
         for (policy, is_full, is_full_with_expiry) in [
             (Policy::NoEviction, true, true),
             (Policy::AllKeysLru, false, false),

@@ -39,7 +39,7 @@ use crate::{
         slots::{RecordPosition, SlotTables},
     },
     record::{
-        Content, EXPIRY_MS_MAX, Name, Record, arena::Tidiness, hash_key, overwrite, packed::reserve_more,
+        Content, EXPIRY_MS_MAX, Name, Record, arena::DefragMode, hash_key, overwrite, packed::reserve_more,
         set_expiry,
     },
     snapshot::Snapshot,
@@ -204,8 +204,8 @@ impl Store {
     /// Whether commands that may need memory must be refused: the quota is exceeded and no key can be evicted.
     pub fn is_full(&self) -> bool {
         let MemoryLimit { quota_bytes, policy, .. } = self.usage.limit;
-        let is_over = quota_bytes != 0 && quota_bytes < self.totals.logical_bytes;
-        is_over && (!policy.evicts() || (policy.is_volatile() && self.totals.expires == 0))
+        let is_fully_expired = quota_bytes != 0 && quota_bytes < self.totals.logical_bytes;
+        is_fully_expired && (!policy.evicts() || (policy.is_volatile() && self.totals.expires == 0))
     }
 
     /// Whether the store holds more than twice its quota. Commands that store a copy of existing data must then be
@@ -306,8 +306,8 @@ impl Store {
     /// Returns whether work remains. A worker calls this when it is idle; writes also do a few steps. It has no
     /// observable effect.
     pub fn reclaim(&mut self, max: usize) -> bool {
-        let tidy = |database: &mut Database| (0..max).all(|_| database.tables.tidy(Tidiness::Idle));
-        self.garbage.step_at_rest(max) || self.databases.iter_mut().any(tidy)
+        let defrag = |database: &mut Database| (0..max).all(|_| database.tables.defrag(DefragMode::Idle));
+        self.garbage.step_when_idle(max) || self.databases.iter_mut().any(defrag)
     }
 
     /// Computes the location of a key; `None` if its slot belongs to another partition.
@@ -487,14 +487,14 @@ impl Store {
             database.tables.replace(at, self.usage.used_mark(mark, self.usage.log_time_ms), content);
         } else {
             database.recount(&mut self.totals, Totals::NONE, new);
-            let is_new = self.usage.limit.judges(content.expires_at_ms);
+            let is_new = self.usage.limit.uses_small_queue(content.expires_at_ms);
             if is_new {
                 self.small_queue.push(place, self.totals.candidates(self.usage.limit.policy));
             }
             database.tables.insert(place.table(), place.hash, self.usage.new_mark(is_new), content);
             database.counts.add(place.table());
         }
-        database.tables.tidy(Tidiness::Busy);
+        database.tables.defrag(DefragMode::Busy);
     }
 
     /// Like [`Store::put_at`], for a large collection. The record holds only the collection's number.
@@ -516,7 +516,7 @@ impl Store {
         self.put_at(place, at, Content { name, kind, is_large: true, value: &number, expires_at_ms });
         // `put_at` may have moved the record, so its position is looked up again.
         if is_timed && let Some(at) = self.find_at(place, key) {
-            self.databases.open(place.database).tables.note_fields(at, false);
+            self.databases.open(place.database).tables.update_field_expiry(at, false);
         }
     }
 
@@ -539,7 +539,7 @@ impl Store {
         let new_bytes = large.logical_bytes();
         if timed_before != 0 || large.timed_hash().is_some() {
             self.counters.timed_fields_added += large.timed_fields_len().saturating_sub(timed_before);
-            database.tables.note_fields(at, timed_before != 0);
+            database.tables.update_field_expiry(at, timed_before != 0);
         }
         database.recount(&mut self.totals, Totals::of_bytes(old_bytes), Totals::of_bytes(new_bytes));
         self.count_use(self.record(place, at));
@@ -564,7 +564,7 @@ impl Store {
     pub(crate) fn rename(&mut self, event: Event, (from, source): (KeyPlace, &[u8]), to: (KeyPlace, &[u8])) {
         self.changes.push(event, from.name(source));
         self.copy((from, source), to);
-        self.take_away(from, source);
+        self.remove_record(from, source);
     }
 
     /// Preallocates an empty slot's table for `keys` keys that are about to be inserted.
@@ -619,7 +619,7 @@ impl Store {
         let at = database.tables.find(place.table(), place.hash, key).expect("its key is the same");
         let new = Totals::of(database.tables.record(at));
         database.recount(&mut self.totals, old, new);
-        database.tables.tidy(Tidiness::Busy);
+        database.tables.defrag(DefragMode::Busy);
         // A long record is changed in place, so only its growth counts as written.
         self.count_key(key);
         self.count_work(
@@ -634,7 +634,7 @@ impl Store {
 
     /// Like [`Store::remove`], but records `event`, such as an expiry or an eviction, instead of a deletion.
     pub(crate) fn remove_as(&mut self, event: Event, place: KeyPlace, key: &[u8]) -> bool {
-        let is_removed = self.take_away(place, key);
+        let is_removed = self.remove_record(place, key);
         if is_removed {
             self.counters.expired += u64::from(event == Event::Expired);
             self.changes.push(event, place.name(key));
@@ -643,7 +643,7 @@ impl Store {
     }
 
     /// Removes a key without recording an event; returns whether it existed.
-    fn take_away(&mut self, place: KeyPlace, key: &[u8]) -> bool {
+    fn remove_record(&mut self, place: KeyPlace, key: &[u8]) -> bool {
         let Some(at) = self.find_at(place, key) else { return false };
         self.count_work(WRITE);
         self.before_write(place);
@@ -656,7 +656,7 @@ impl Store {
         }
         database.tables.remove(place.table(), place.hash, at);
         database.counts.sub(place.table());
-        database.tables.tidy(Tidiness::Busy);
+        database.tables.defrag(DefragMode::Busy);
         true
     }
 
@@ -665,7 +665,7 @@ impl Store {
         let Some(database) = self.databases.take(number) else { return };
         self.totals.replace(database.totals, Totals::NONE);
         if database.totals.keys != 0 {
-            self.changes.push_turnover(number, false);
+            self.changes.push_reset(number, false);
         }
         // If most keys are gone, most entries of the small queue are stale, and eviction would look them up in vain.
         if self.totals.keys <= database.totals.keys {
@@ -688,7 +688,7 @@ impl Store {
             snapshot.swap(one, other);
         }
         for number in [one, other] {
-            self.changes.push_turnover(number, self.databases.totals(number).keys != 0);
+            self.changes.push_reset(number, self.databases.totals(number).keys != 0);
         }
     }
 

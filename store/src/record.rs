@@ -472,7 +472,7 @@ impl<'a> Record<'a> {
     pub(crate) fn is_expired(self, now_ms: u64) -> bool {
         self.body[0] & (FLAG_EXPIRY | FLAG_LARGE) != 0
             && (is_due(self.expires_at_ms(), now_ms)
-                || self.timed_hash().is_some_and(|hash| hash.is_over(now_ms)))
+                || self.timed_hash().is_some_and(|hash| hash.is_fully_expired(now_ms)))
     }
 
     /// The value, if it is a hash that has fields with an expiry.
@@ -626,7 +626,7 @@ mod tests {
     }
 
     #[test]
-    fn digest_tells_key_value_and_expiry_apart() {
+    fn digest_distinguishes_key_value_and_expiry() {
         let all = [
             digest(Name::of_first(b"ab"), Kind::String, b"c", None),
             digest(Name::of_first(b"a"), Kind::String, b"bc", None),

@@ -131,7 +131,7 @@ impl Store {
         while out.len() < enough {
             // Pending output comes first, because it may be the remainder of a block that has been started.
             if let Some(part) = snapshot.ahead.pop_front() {
-                snapshot.hand_out(part, out, &mut self.garbage);
+                snapshot.output_part(part, out, &mut self.garbage);
             } else if snapshot.next < self.databases().slots_len() {
                 snapshot.step(self.databases(), out);
             } else {
@@ -227,7 +227,7 @@ impl Snapshot {
 
     /// Appends a pending part to `out`. Of a large collection, only the next part is appended, and the remainder is
     /// queued again.
-    fn hand_out(&mut self, part: Part, out: &mut Vec<u8>, garbage: &mut Reclaim) {
+    fn output_part(&mut self, part: Part, out: &mut Vec<u8>, garbage: &mut Reclaim) {
         self.ahead_bytes -= part.bytes_len();
         match part {
             Part::Bytes(bytes) => out.extend_from_slice(&bytes),
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn its_size_is_known_beforehand() {
+    fn snapshot_bytes_predicts_the_size() {
         let mut session = Session::new();
         for i in 0..1000 {
             session.run(&format!("SET {{t}}{i} {} EX 1000", "v".repeat(i)));

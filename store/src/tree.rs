@@ -45,7 +45,7 @@ pub(crate) use free::TreeGarbage;
 pub(crate) use leaf::Leaf;
 pub(crate) use node::Sum;
 use node::{Child, Inner, Node, Path, Siblings};
-pub(crate) use row::{Appender, Forward, InRow, Reversed};
+pub(crate) use row::{Appender, Forward, PackedOrder, Reversed};
 
 /// An ordering of entries, together with their format within a leaf.
 ///
@@ -151,7 +151,7 @@ impl<O: Order> Tree<O> {
             all.extend(siblings);
             self.root = Child::above(all).1;
         }
-        self.lower_root();
+        self.collapse_root();
     }
 
     /// Removes an entry of `bytes` bytes from the leaf at the end of a path. `cut` removes it from the leaf's content.
@@ -174,7 +174,7 @@ impl<O: Order> Tree<O> {
     }
 
     /// Removes root nodes that have at most one child.
-    fn lower_root(&mut self) {
+    fn collapse_root(&mut self) {
         while let Node::Inner(inner) = &self.root.node
             && let [] | [_] = inner.children()
         {

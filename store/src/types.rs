@@ -106,7 +106,7 @@ impl Thresholds {
     }
 
     /// Whether adding `elements` could make a compact collection with `entries` entries large.
-    pub(crate) fn may_pass(&self, kind: Kind, entries: usize, elements: &[&[u8]]) -> bool {
+    pub(crate) fn may_exceed(&self, kind: Kind, entries: usize, elements: &[&[u8]]) -> bool {
         let (entries_max, added, bytes_max) = match kind {
             Kind::Hash => (self.hash_entries, elements.len() / 2, self.hash_value_bytes),
             Kind::Integers if elements.iter().all(|text| parse_i64(text).is_some()) => {

@@ -329,12 +329,12 @@ impl Estimator<'_> {
         let scored = record.sorted_set().unwrap_or_default();
         let entries = if record.is_large() { 0 } else { hash.max(set).max(list.len()).max(scored.len()) };
         let is_long = COMPACT_BYTES_MAX < record.stored().len() + added as usize;
-        let may_pass = match record.kind() {
+        let may_exceed = match record.kind() {
             Kind::List => list.becomes_large(elements.iter().map(|text| text.len()).sum()),
-            kind => self.store.thresholds().may_pass(kind, entries, elements),
+            kind => self.store.thresholds().may_exceed(kind, entries, elements),
         };
         // The existing entries take more room if the collection becomes large.
-        let joins = entries != 0 && (is_long || may_pass);
+        let joins = entries != 0 && (is_long || may_exceed);
         let again = if is_scored { scored.bytes_len() as u64 } else { 0 };
         let grown = if joins { COLLECTION_BYTES_MAX + entries as u64 * ELEMENT_BYTES_MAX + again } else { 0 };
         // The key may expire before the command is applied, and a new collection is created then.
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn so_it_is_for_collections_as_they_become_large() {
+    fn growth_of_collections_is_never_above_its_bound() {
         let mut session = Session::new();
         let many = |from: i32, to: i32| (from..to).map(|n| format!(" m{n}")).collect::<String>();
         let fields = |from: i32, to: i32| (from..to).map(|n| format!(" f{n} v")).collect::<String>();

@@ -117,7 +117,7 @@ impl Default for MemoryLimit {
 
 impl MemoryLimit {
     /// Whether a new record with this expiry enters the small queue, which only LRU and LFU policies with a quota use.
-    pub(crate) fn judges(&self, expires_at_ms: Option<u64>) -> bool {
+    pub(crate) fn uses_small_queue(&self, expires_at_ms: Option<u64>) -> bool {
         self.quota_bytes != 0
             && match self.policy {
                 Policy::AllKeysLru | Policy::AllKeysLfu => true,
@@ -265,7 +265,7 @@ pub(crate) fn uses(mark: u32) -> u32 {
 }
 
 /// Returns the mark `old` after eviction has examined the record: it is in the main set, with `uses` uses.
-pub(crate) fn judged_mark(old: u32, uses: u32) -> u32 {
+pub(crate) fn examined_mark(old: u32, uses: u32) -> u32 {
     (old & TIME) | (uses * USE)
 }
 
@@ -347,10 +347,10 @@ mod tests {
             assert_eq!((is_new(used), uses(used)), (true, 1));
             let used = (0..9).fold(used, |mark, _| usage.used_mark(mark, NOW_MS + 7000));
             assert_eq!((is_new(used), uses(used)), (true, USES_MAX));
-            let judged = judged_mark(used, 2);
-            assert_eq!((is_new(judged), uses(judged)), (false, 2));
-            assert_eq!(idle_seconds(judged, NOW_MS + 9000), idle_seconds(used, NOW_MS + 9000));
-            assert_eq!(usage.lfu_count(judged, NOW_MS + 9000), usage.lfu_count(used, NOW_MS + 9000));
+            let examined = examined_mark(used, 2);
+            assert_eq!((is_new(examined), uses(examined)), (false, 2));
+            assert_eq!(idle_seconds(examined, NOW_MS + 9000), idle_seconds(used, NOW_MS + 9000));
+            assert_eq!(usage.lfu_count(examined, NOW_MS + 9000), usage.lfu_count(used, NOW_MS + 9000));
         }
     }
 

@@ -98,12 +98,12 @@ impl Bucket {
 
     /// Counts a reference that overflows past this bucket. Without `is_exact`, the count saturates and cannot be
     /// undone.
-    pub(crate) fn pass(&mut self, is_exact: bool) {
+    pub(crate) fn count_overflow(&mut self, is_exact: bool) {
         self.overflow = if is_exact { self.overflow.saturating_add(1) } else { OVERFLOW_MAX };
     }
 
     /// Uncounts a reference that had overflowed past this bucket.
-    pub(crate) fn unpass(&mut self) {
+    pub(crate) fn uncount_overflow(&mut self) {
         if self.overflow != OVERFLOW_MAX {
             debug_assert!(self.overflow != 0, "what passed was counted");
             self.overflow = self.overflow.saturating_sub(1);
@@ -153,11 +153,11 @@ mod tests {
     #[test]
     fn counts_overflows_until_there_are_too_many() {
         let mut bucket = Bucket::default();
-        bucket.pass(true);
-        bucket.unpass();
+        bucket.count_overflow(true);
+        bucket.uncount_overflow();
         assert!(!bucket.overflows());
-        (0..300).for_each(|_| bucket.pass(true));
-        (0..300).for_each(|_| bucket.unpass());
+        (0..300).for_each(|_| bucket.count_overflow(true));
+        (0..300).for_each(|_| bucket.uncount_overflow());
         assert!(bucket.overflows());
     }
 }

@@ -345,7 +345,7 @@ pub(crate) struct Changes {
     is_observed: bool,
     /// Bit mask of the [`EventClass`]es that are recorded.
     wanted: u16,
-    marks: Option<Box<WatchVersions>>,
+    watch_versions: Option<Box<WatchVersions>>,
     /// Log index of the entry that is being applied.
     pub(crate) index: u64,
     position: usize,
@@ -360,7 +360,7 @@ impl Default for Changes {
         Self {
             is_observed: false,
             wanted: 0,
-            marks: None,
+            watch_versions: None,
             index: 0,
             position: 0,
             last: (0, 0),
@@ -417,32 +417,32 @@ impl Changes {
     }
 
     /// Records that a flush or swap removed all keys of a database. `has_keys`: a swap brought in other keys.
-    pub(crate) fn push_turnover(&mut self, database: u8, has_keys: bool) {
-        if let Some(marks) = &mut self.marks {
-            marks.turn_over(database, has_keys, self.index);
+    pub(crate) fn push_reset(&mut self, database: u8, has_keys: bool) {
+        if let Some(watch_versions) = &mut self.watch_versions {
+            watch_versions.record_reset(database, has_keys, self.index);
         }
         self.push_wanted(Event::Flush, Name { key: b"", database });
     }
 
     #[inline]
-    pub(crate) fn marks(&self) -> Option<&WatchVersions> {
-        self.marks.as_deref()
+    pub(crate) fn watch_versions(&self) -> Option<&WatchVersions> {
+        self.watch_versions.as_deref()
     }
 
-    pub(crate) fn set_marks(&mut self, marks: Option<WatchVersions>) {
-        self.marks = marks.map(Box::new);
+    pub(crate) fn set_watch_versions(&mut self, watch_versions: Option<WatchVersions>) {
+        self.watch_versions = watch_versions.map(Box::new);
         self.want(self.wanted);
     }
 
     fn want(&mut self, classes: u16) {
         self.wanted = classes;
-        self.is_observed = classes != 0 || self.marks.is_some();
+        self.is_observed = classes != 0 || self.watch_versions.is_some();
     }
 
     #[cold]
     fn observe(&mut self, event: Event, name: Name<'_>) {
-        if let Some(marks) = &mut self.marks {
-            marks.mark(name, self.index);
+        if let Some(watch_versions) = &mut self.watch_versions {
+            watch_versions.record_change(name, self.index);
         }
         self.push_wanted(event, name);
     }
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_what_redis_tells() {
+    fn records_the_same_events_as_redis() {
         let mut session = Session::new();
         session.run("SET before v");
         session.store.record_changes(u16::MAX);

@@ -40,7 +40,7 @@ impl Store {
         steps: usize,
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
-        self.note_located(location, args);
+        self.cache_location(location, args);
         let task = self.apply_begin(ctx, command, args, steps, reply);
         // The cache identifies the key by its address, so it must not outlive the arguments.
         self.located.set(None);
@@ -77,7 +77,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
     ) -> bool {
         let (start, mut expired) = (reply.len(), Vec::new());
-        self.note_located(location, args);
+        self.cache_location(location, args);
         let (large, task) =
             self.read_begin_in(location.0.name(b"").database, ctx, command, args, reply, &mut expired);
         self.located.set(None);
@@ -119,7 +119,7 @@ impl Store {
     }
 
     #[inline]
-    fn note_located(&self, KeyLocation(place): KeyLocation, args: &[&[u8]]) {
+    fn cache_location(&self, KeyLocation(place): KeyLocation, args: &[&[u8]]) {
         debug_assert!(
             args.first().is_none_or(|key| self.key_location(place.name(key)) == Some(KeyLocation(place)))
         );

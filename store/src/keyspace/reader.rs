@@ -100,12 +100,12 @@ impl<'a> Reader<'a> {
     /// Whether a hash with expired fields must be hidden from this read: either all its fields have expired, or it is
     /// reported as expired because the log time must first catch up with the time of the read.
     #[cold]
-    fn is_withheld(&mut self, name: Name<'_>, record: Record<'_>) -> bool {
-        let is_noted = !self.hides_expired && self.store.usage.log_time_ms < self.now_ms;
-        if is_noted {
+    fn must_hide(&mut self, name: Name<'_>, record: Record<'_>) -> bool {
+        let is_reported = !self.hides_expired && self.store.usage.log_time_ms < self.now_ms;
+        if is_reported {
             self.expired.push(ExpiredKey::new(name, self.now_ms));
         }
-        is_noted || record.is_expired(self.now_ms)
+        is_reported || record.is_expired(self.now_ms)
     }
 
     /// Looks up a key. A key that has expired, or has expired fields, may be reported in `expired` and returned as
@@ -125,7 +125,7 @@ impl<'a> Reader<'a> {
                 }
                 Ok(None)
             }
-            _ if record.has_due_fields(self.now_ms) && self.is_withheld(name, record) => {
+            _ if record.has_due_fields(self.now_ms) && self.must_hide(name, record) => {
                 self.store.count_lookup(false);
                 Ok(None)
             }

@@ -13,7 +13,7 @@ use crate::{
 
 /// Leaves of large collections that one step frees while the worker is idle. That takes some tens of microseconds at
 /// most.
-const LEAVES_AT_REST: usize = 64;
+const IDLE_LEAVES: usize = 64;
 
 /// Garbage that is waiting to be freed.
 #[derive(Debug, Default)]
@@ -59,9 +59,9 @@ impl Reclaim {
     }
 
     /// Like [`Reclaim::step`] with larger steps, for an idle worker.
-    pub(crate) fn step_at_rest(&mut self, max: usize) -> bool {
-        let left = self.step_larges(max.saturating_mul(LEAVES_AT_REST));
-        self.step_tables(left.div_ceil(LEAVES_AT_REST))
+    pub(crate) fn step_when_idle(&mut self, max: usize) -> bool {
+        let left = self.step_larges(max.saturating_mul(IDLE_LEAVES));
+        self.step_tables(left.div_ceil(IDLE_LEAVES))
     }
 
     /// Frees up to `max` leaves of large collections, and returns the unused part of `max`.
@@ -76,7 +76,7 @@ impl Reclaim {
     fn step_tables(&mut self, max: usize) -> bool {
         if let Some(tables) = self.tables.front_mut()
             && max != 0
-            && !tables.dismantle(max)
+            && !tables.free_step(max)
         {
             self.tables.pop_front();
         }

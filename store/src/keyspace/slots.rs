@@ -19,7 +19,7 @@
 //! Segments are ordered by hash, and SCAN relies on that order.
 //!
 //! A record of up to 1018 bytes is stored in the [`Arena`], a longer one in an allocation of its own. Each record has
-//! exactly one reference, so a pass over the segments can defragment the arena ([`SlotTables::tidy`]).
+//! exactly one reference, so a pass over the segments can defragment the arena ([`SlotTables::defrag`]).
 //!
 //! A directory never grows beyond one entry per [`KEYS_PER_ENTRY_MIN`] keys. Keys with an improbably long common hash
 //! prefix share a segment with more buckets instead, and a lookup among them takes linear time.
@@ -41,7 +41,7 @@ use crate::{
     },
     record::{
         Content, Record,
-        arena::{Arena, RUN_MAX, Ref, Tidiness, prefetch},
+        arena::{Arena, DefragMode, RUN_MAX, Ref, prefetch},
         expiry_of,
         packed::Packed,
     },
@@ -63,9 +63,9 @@ const SPARSE: u32 = 7;
 /// A directory doubles only if its slot then has at least this many keys per entry.
 const KEYS_PER_ENTRY_MIN: u32 = 16;
 /// Pages that one step of defragmentation examines.
-const TIDY_PAGES: usize = 64;
+const DEFRAG_PAGES: usize = 64;
 /// Empty segments that one step of defragmentation may skip.
-const TIDY_EMPTY: usize = 64;
+const DEFRAG_EMPTY_SEGMENTS: usize = 64;
 
 /// The hash tables of a range of slots.
 ///
@@ -93,7 +93,7 @@ pub(crate) struct SlotTables {
     field_expiries: Bounds,
     /// Number of hashes that have fields with an expiry.
     timed_len: usize,
-    tidying: Option<Tidying>,
+    defrag_phase: Option<DefragPhase>,
     /// Reusable buffers for the references that move from one run to another. Empty between operations.
     moving: [Vec<Cell>; 2],
 }
@@ -140,7 +140,7 @@ pub(crate) struct ClockHand {
 
 /// The phase of a running defragmentation, which empties sparse pages of the arena.
 #[derive(Debug, Clone, Copy)]
-enum Tidying {
+enum DefragPhase {
     /// The sparse pages are being chosen.
     Choosing,
     /// Records and buckets are being moved out of the chosen pages. The number is the next segment to process.
@@ -162,7 +162,7 @@ impl SlotTables {
             expiries: Bounds::default(),
             field_expiries: Bounds::default(),
             timed_len: 0,
-            tidying: None,
+            defrag_phase: None,
             moving: Default::default(),
         }
     }
@@ -355,7 +355,7 @@ impl SlotTables {
         // Undo the overflow counts that the insertion left between the home bucket and the record's bucket.
         let mut bucket = home;
         while bucket != at.bucket as usize {
-            run[bucket].unpass();
+            run[bucket].uncount_overflow();
             bucket = (bucket + 1) % run.len();
         }
         self.free_item(at.item);
@@ -369,30 +369,30 @@ impl SlotTables {
 
     /// Does one step of defragmentation, starting one if the arena has much free space in sparse pages. A step
     /// processes at most one segment. Returns whether work remains.
-    pub(crate) fn tidy(&mut self, tidiness: Tidiness) -> bool {
-        match self.tidying {
-            None if self.arena.begin_tidying(tidiness) => self.tidying = Some(Tidying::Choosing),
+    pub(crate) fn defrag(&mut self, mode: DefragMode) -> bool {
+        match self.defrag_phase {
+            None if self.arena.start_defrag(mode) => self.defrag_phase = Some(DefragPhase::Choosing),
             None => {}
-            Some(Tidying::Choosing) if self.arena.choose(TIDY_PAGES) => {
-                self.tidying = Some(Tidying::Moving(0))
+            Some(DefragPhase::Choosing) if self.arena.choose(DEFRAG_PAGES) => {
+                self.defrag_phase = Some(DefragPhase::Moving(0))
             }
-            Some(Tidying::Choosing) => {}
-            Some(Tidying::Moving(next)) => {
+            Some(DefragPhase::Choosing) => {}
+            Some(DefragPhase::Moving(next)) => {
                 let end = self.segments.len();
-                let ids = next..end.min(next + TIDY_EMPTY);
+                let ids = next..end.min(next + DEFRAG_EMPTY_SEGMENTS);
                 let id = ids.clone().find(|id| self.segments[*id].buckets != 0);
                 if let Some(id) = id {
-                    self.tidy_segment(id as u32);
+                    self.defrag_segment(id as u32);
                 }
                 let next = id.map_or(ids.end, |id| id + 1);
-                self.tidying = (next < end).then_some(Tidying::Moving(next));
+                self.defrag_phase = (next < end).then_some(DefragPhase::Moving(next));
             }
         }
-        self.tidying.is_some()
+        self.defrag_phase.is_some()
     }
 
     /// Frees about `max` pieces of tables that are no longer in use. Returns whether any remain.
-    pub(crate) fn dismantle(&mut self, max: usize) -> bool {
+    pub(crate) fn free_step(&mut self, max: usize) -> bool {
         for _ in 0..max {
             let directory = || self.slots.pop().map(|slot| slot.directory);
             let is_freed = self.boxed.items.pop().is_some()
@@ -553,7 +553,7 @@ fn place(run: &mut [Bucket], start: usize, cell: Cell) -> usize {
             run[bucket].set(i, Some(cell));
             return bucket;
         }
-        run[bucket].pass(is_exact);
+        run[bucket].count_overflow(is_exact);
         bucket = (bucket + 1) % run.len();
     }
 }

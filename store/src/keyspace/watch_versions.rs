@@ -9,33 +9,33 @@
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 8 | log index at which tracking started |
-//! | 8 | 16 × 24 | the [`Turnover`] of each database |
+//! | 8 | 16 × 24 | the [`DatabaseReset`] of each database |
 //! | 392 | n × 10 | cell number (2) and log index (8) of each cell that is set, ordered by cell |
 
 use crate::{DATABASES, Name, Store};
 
 /// Cells per partition. With 100 other keys changed between WATCH and EXEC, one EXEC in 400 fails needlessly.
-const MARKS_LEN: usize = 4096;
+const CELLS_LEN: usize = 4096;
 
 /// The table of log indexes at which keys last changed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct WatchVersions {
     /// Log index at which tracking started. Changes up to this index are unknown.
-    began: u64,
-    turnovers: [Turnover; DATABASES as usize],
+    started: u64,
+    resets: [DatabaseReset; DATABASES as usize],
     indexes: Vec<u64>,
 }
 
 /// The log indexes at which a flush or swap last replaced all keys of a database. These operations update no cells.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Turnover {
+struct DatabaseReset {
     /// When the database's keys were last removed.
-    went: u64,
+    removed: u64,
     /// When a swap last brought in keys of another database.
-    came: u64,
+    swapped_in: u64,
     /// When a swap last brought in keys that a later flush or swap removed again. Which keys they were is no longer
     /// known.
-    came_and_went: u64,
+    swapped_in_and_removed: u64,
 }
 
 impl Store {
@@ -48,19 +48,19 @@ impl Store {
     /// Starts tracking changes for WATCH at the current log index, unless they are tracked already.
     pub fn track(&mut self) {
         if !self.is_tracking() {
-            self.changes.set_marks(Some(WatchVersions::new(self.changes.index)));
+            self.changes.set_watch_versions(Some(WatchVersions::new(self.changes.index)));
         }
     }
 
     /// Stops tracking changes for WATCH, and drops the table.
     pub fn untrack(&mut self) {
-        self.changes.set_marks(None);
+        self.changes.set_watch_versions(None);
     }
 
     /// Whether changes are tracked for WATCH.
     #[inline]
     pub fn is_tracking(&self) -> bool {
-        self.changes.marks().is_some()
+        self.changes.watch_versions().is_some()
     }
 
     /// Whether a key exists and has not expired at `now_ms`. Does not count as a use of the key.
@@ -72,31 +72,33 @@ impl Store {
     /// Returns `true` if changes have not been tracked since then.
     pub fn has_changed<'a>(&self, name: impl Into<Name<'a>>, index: u64, existed: bool, now_ms: u64) -> bool {
         let name = name.into();
-        let Some(marks) = self.changes.marks() else { return true };
-        let Some(turnover) = marks.turnovers.get(usize::from(name.database)) else { return true };
+        let Some(versions) = self.changes.watch_versions() else { return true };
+        let Some(reset) = versions.resets.get(usize::from(name.database)) else { return true };
         let record = self.record_of(name);
         // A flush or swap counts only if it could have affected this key. As in Redis, flushing does not change a
         // missing key.
-        let turned = match (existed, record) {
-            (true, _) => turnover.went,
-            (false, Some(_)) => turnover.came,
-            (false, None) => turnover.came_and_went,
+        let reset_index = match (existed, record) {
+            (true, _) => reset.removed,
+            (false, Some(_)) => reset.swapped_in,
+            (false, None) => reset.swapped_in_and_removed,
         };
         // Expiry changes a key or its fields before the deletion is logged, so the table alone would miss it.
-        index < marks.last_change(name).max(turned)
+        index < versions.last_change(name).max(reset_index)
             || existed != self.exists_at(name, now_ms)
             || record.is_some_and(|record| record.has_due_fields(now_ms))
     }
 
     /// Appends the encoded table, at most 41 KiB. Appends nothing if changes are not tracked.
     pub fn encode_watch_versions(&self, out: &mut Vec<u8>) {
-        let Some(marks) = self.changes.marks() else { return };
-        out.extend_from_slice(&marks.began.to_le_bytes());
-        for Turnover { went, came, came_and_went } in marks.turnovers {
-            out.extend_from_slice([went, came, came_and_went].map(u64::to_le_bytes).as_flattened());
+        let Some(versions) = self.changes.watch_versions() else { return };
+        out.extend_from_slice(&versions.started.to_le_bytes());
+        for DatabaseReset { removed, swapped_in, swapped_in_and_removed } in versions.resets {
+            out.extend_from_slice(
+                [removed, swapped_in, swapped_in_and_removed].map(u64::to_le_bytes).as_flattened(),
+            );
         }
-        for (place, index) in (0_u16..).zip(&marks.indexes).filter(|(_, index)| **index != 0) {
-            out.extend_from_slice(&place.to_le_bytes());
+        for (cell, index) in (0_u16..).zip(&versions.indexes).filter(|(_, index)| **index != 0) {
+            out.extend_from_slice(&cell.to_le_bytes());
             out.extend_from_slice(&index.to_le_bytes());
         }
     }
@@ -104,55 +106,55 @@ impl Store {
     /// Replaces the table by what [`Store::encode_watch_versions`] wrote. Returns `false` if the bytes are malformed.
     #[must_use]
     pub fn decode_watch_versions(&mut self, bytes: &[u8]) -> bool {
-        self.changes.set_marks(WatchVersions::decode(bytes));
+        self.changes.set_watch_versions(WatchVersions::decode(bytes));
         bytes.is_empty() || self.is_tracking()
     }
 }
 
 impl WatchVersions {
-    fn new(began: u64) -> Self {
-        Self { began, turnovers: Default::default(), indexes: vec![0; MARKS_LEN] }
+    fn new(started: u64) -> Self {
+        Self { started, resets: Default::default(), indexes: vec![0; CELLS_LEN] }
     }
 
     fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut next = || Some(u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?));
-        let mut marks = Self::new(next()?);
-        for turnover in &mut marks.turnovers {
-            *turnover = Turnover { went: next()?, came: next()?, came_and_went: next()? };
+        let mut versions = Self::new(next()?);
+        for reset in &mut versions.resets {
+            *reset = DatabaseReset { removed: next()?, swapped_in: next()?, swapped_in_and_removed: next()? };
         }
         let (set, rest) = bytes.as_chunks::<10>();
         for &[low, high, ref index @ ..] in set {
-            *marks.indexes.get_mut(usize::from(u16::from_le_bytes([low, high])))? =
+            *versions.indexes.get_mut(usize::from(u16::from_le_bytes([low, high])))? =
                 u64::from_le_bytes(*index);
         }
-        rest.is_empty().then_some(marks)
+        rest.is_empty().then_some(versions)
     }
 
     /// Records that a key changed at log index `index`.
-    pub(crate) fn mark(&mut self, name: Name<'_>, index: u64) {
-        for place in places(name) {
-            self.indexes[place] = index;
+    pub(crate) fn record_change(&mut self, name: Name<'_>, index: u64) {
+        for cell in cells(name) {
+            self.indexes[cell] = index;
         }
     }
 
     /// Records that a flush or swap removed all keys of a database. `has_keys`: a swap brought in other keys.
-    pub(crate) fn turn_over(&mut self, database: u8, has_keys: bool, index: u64) {
-        let turnover = &mut self.turnovers[usize::from(database)];
-        let came = if has_keys { index } else { turnover.came };
-        *turnover = Turnover { went: index, came, came_and_went: turnover.came };
+    pub(crate) fn record_reset(&mut self, database: u8, has_keys: bool, index: u64) {
+        let reset = &mut self.resets[usize::from(database)];
+        let swapped_in = if has_keys { index } else { reset.swapped_in };
+        *reset = DatabaseReset { removed: index, swapped_in, swapped_in_and_removed: reset.swapped_in };
     }
 
     /// An upper bound on the log index of a key's last change.
     fn last_change(&self, name: Name<'_>) -> u64 {
-        let [one, other] = places(name).map(|place| self.indexes[place]);
-        one.min(other).max(self.began)
+        let [one, other] = cells(name).map(|cell| self.indexes[cell]);
+        one.min(other).max(self.started)
     }
 }
 
 /// The two cells of a key. This mapping is part of the stored format.
-fn places(name: Name<'_>) -> [usize; 2] {
+fn cells(name: Name<'_>) -> [usize; 2] {
     let hash = name.hash();
-    [hash, hash >> 32].map(|bits| (bits % MARKS_LEN as u64) as usize)
+    [hash, hash >> 32].map(|bits| (bits % CELLS_LEN as u64) as usize)
 }
 
 #[cfg(test)]
@@ -163,21 +165,21 @@ mod tests {
     /// the clock by that many milliseconds.
     fn has_changed(case: &str) -> bool {
         let mut session = Session::of_tag();
-        let mut look = (0, false);
+        let mut watched = (0, false);
         session.store.track();
         for (index, line) in (1..).zip(case.split(", ")) {
             session.store.set_index(index);
             match line.parse::<u64>() {
                 Ok(ms) => session.now_ms += ms,
-                _ if line == "|" => look = (index - 1, session.store.exists_at("{t}", session.now_ms)),
+                _ if line == "|" => watched = (index - 1, session.store.exists_at("{t}", session.now_ms)),
                 _ => assert!(!session.run(line).starts_with('-'), "{line}"),
             }
         }
-        session.store.has_changed("{t}", look.0, look.1, session.now_ms)
+        session.store.has_changed("{t}", watched.0, watched.1, session.now_ms)
     }
 
     #[test]
-    fn time_flushes_and_swaps_change_the_keys_that_they_meet() {
+    fn expiry_flushes_and_swaps_change_only_affected_keys() {
         for (case, expected) in [
             ("SET {t} v PX 5, |, 4", false),
             ("SET {t} v PX 5, |, 5", true),
@@ -197,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_before_the_table_counts_as_changed() {
+    fn an_index_before_tracking_counts_as_changed() {
         let mut store = Session::of_tag().store;
         for index in [7, 9] {
             store.set_index(index);
@@ -209,22 +211,22 @@ mod tests {
     }
 
     #[test]
-    fn the_places_of_a_name_are_part_of_the_format() {
+    fn the_cells_of_a_name_are_part_of_the_format() {
         assert_eq!(
-            [0, 1].map(|database| super::places(Name { key: b"k", database })),
+            [0, 1].map(|database| super::cells(Name { key: b"k", database })),
             [[1851, 1646], [848, 40]]
         );
     }
 
     #[test]
-    fn reads_what_it_wrote_and_refuses_the_rest() {
+    fn encoding_round_trips_and_refuses_malformed_bytes() {
         let (mut session, mut other, mut bytes) = (Session::of_tag(), Session::of_tag().store, Vec::new());
         session.store.set_index(3);
         session.store.track();
         session.script("SET {t} v -> +OK\nSWAPDB 0 1 -> +OK");
         session.store.encode_watch_versions(&mut bytes);
         assert!(other.decode_watch_versions(&bytes));
-        assert_eq!(other.changes.marks(), session.store.changes.marks());
+        assert_eq!(other.changes.watch_versions(), session.store.changes.watch_versions());
         assert!(other.decode_watch_versions(&[]) && !other.is_tracking());
         for bad in [&bytes[..9], &bytes[..bytes.len() - 1], &[&bytes[..], &[0xff; 10]].concat()] {
             assert!(!other.decode_watch_versions(bad));

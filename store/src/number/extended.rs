@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_a_tie_to_even_and_a_rest_away_from_it() {
+    fn rounds_ties_to_even_and_anything_above_up() {
         // 2^64 + 1 lies half way between two numbers.
         let parse = |text: &str| Number::parse(text.as_bytes());
         assert_eq!(parse("18446744073709551617"), parse("18446744073709551616"));

@@ -93,7 +93,7 @@ impl Ref {
 
 /// The share of free space at which defragmentation starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Tidiness {
+pub(crate) enum DefragMode {
     /// While commands are running: one sixth.
     Busy,
     /// While the worker is idle: one part in 32.
@@ -292,10 +292,10 @@ impl Arena {
 
     /// Starts the search for sparse pages if enough space is free to make defragmentation worthwhile. Returns whether
     /// it did.
-    pub(crate) fn begin_tidying(&mut self, tidiness: Tidiness) -> bool {
-        let part = match tidiness {
-            Tidiness::Busy => 5,
-            Tidiness::Idle => 31,
+    pub(crate) fn start_defrag(&mut self, mode: DefragMode) -> bool {
+        let part = match mode {
+            DefragMode::Busy => 5,
+            DefragMode::Idle => 31,
         };
         if self.free_bytes < WASTE_BYTES_MIN || self.free_bytes * part <= self.live_bytes {
             return false;
@@ -490,7 +490,7 @@ impl Arena {
         // Keep a few empty pages for reuse, and return the memory of the oldest one beyond that.
         if EMPTY_KEPT + self.pages.len() / EMPTY_KEPT_RATIO < self.kept {
             let oldest = self.empty[self.empty.len() - self.kept] as usize;
-            self.chunks[oldest / CHUNK_PAGES].give_back(oldest % CHUNK_PAGES);
+            self.chunks[oldest / CHUNK_PAGES].release_page(oldest % CHUNK_PAGES);
             self.kept -= 1;
         }
     }
@@ -594,7 +594,7 @@ impl Chunk {
     }
 
     /// Returns the memory of a page to the system. The page reads as zero afterwards.
-    fn give_back(&mut self, page: usize) {
+    fn release_page(&mut self, page: usize) {
         assert!(page < CHUNK_PAGES, "a page lies in its chunk");
         let start = self.start.as_ptr().wrapping_add(page * PAGE_BYTES);
         // SAFETY: the page belongs to this chunk, and `&mut self` excludes other access. The call is only a hint, so
@@ -620,7 +620,7 @@ impl Chunk {
         Self { start: start.unwrap_or_else(|| std::alloc::handle_alloc_error(Self::LAYOUT)) }
     }
 
-    fn give_back(&mut self, page: usize) {
+    fn release_page(&mut self, page: usize) {
         // SAFETY: the page is this chunk's, and `&mut self` excludes all others.
         unsafe { self.start.as_ptr().add(page * PAGE_BYTES).write_bytes(0, PAGE_BYTES) };
     }

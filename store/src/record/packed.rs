@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shared_outlives_its_owner_and_does_not_change() {
+    fn shared_bytes_outlive_their_owner_unchanged() {
         assert!(Packed::new(vec![7; SHARED_BYTES_MIN - 1], 0).share().is_none());
         let packed = Packed::new(vec![7; SHARED_BYTES_MIN], 0);
         let (first, second) = (packed.share().unwrap(), packed.share().unwrap());

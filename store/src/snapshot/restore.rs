@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_and_every_changed_byte_is_an_error() {
+    fn every_truncation_and_bit_flip_is_an_error() {
         let (bytes, _) = sample();
         for len in 0..bytes.len() {
             assert_eq!(restore(&bytes[..len]).err(), Some(RestoreError::Truncated));
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn names_what_is_wrong() {
+    fn errors_name_their_cause() {
         assert_eq!(restore(&[9]).err(), Some(RestoreError::Version(9)));
         assert_eq!(restore(&[2, 0, 0, 1, 0]).err(), Some(RestoreError::OtherSlots { first: 0, last: 1 }));
         let head = [2, 0, 0, 0xff, 0x3f];
@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn the_form_is_that_of_the_level() {
+    fn the_format_version_follows_the_feature_level() {
         let mut session = Session::new();
         session.script("SET a 1 -> +OK");
         let [old, new] = [2, 3].map(|level| {

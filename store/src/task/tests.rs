@@ -20,7 +20,7 @@ const READS: &str = "SMEMBERS s; SRANDMEMBER s 1500; SRANDMEMBER s -3000; SINTER
     XRANGE x - +; XREVRANGE x + -; XREAD STREAMS x x 0 9; XPENDING x g - + 900; XINFO STREAM x FULL COUNT 0; DUMP x; \
     GEOSEARCH z FROMMEMBER 1 BYRADIUS 1 km DESC WITHDIST";
 /// Long reads that look up keys as they run.
-const LOOKING_READS: &str = "KEYS *7*; SORT_RO s BY {s}*; SORT_RO s BY {s}* ALPHA; SORT_RO s BY nosort GET {s}*; \
+const KEYSPACE_READS: &str = "KEYS *7*; SORT_RO s BY {s}*; SORT_RO s BY {s}* ALPHA; SORT_RO s BY nosort GET {s}*; \
     BITCOUNT bits; BITPOS bits 1; PFCOUNT a b c d e f g a b c d e f g a b";
 /// Long writes; `...` stands for many numbers.
 const WRITES: &str = "SADD s ...; SADD new ...; SREM s ...; SPOP s 900; SPOP s 9000; SINTERSTORE s s t; SUNIONSTORE to s t; \
@@ -99,7 +99,7 @@ fn compare(command: Command, args: &[&[u8]]) -> Store {
 
 #[test]
 fn every_long_command_does_in_turns_what_it_does_at_once() {
-    for line in [READS, LOOKING_READS, WRITES].into_iter().flat_map(|lines| lines.split("; ")) {
+    for line in [READS, KEYSPACE_READS, WRITES].into_iter().flat_map(|lines| lines.split("; ")) {
         println!("{line}");
         let line = line.replace("...", &numbers(|n| (n + LEN / 2).to_string()));
         let (command, args) = split(&line);
@@ -122,7 +122,7 @@ fn read(store: &Store, line: &str, steps: usize) -> (Vec<u8>, Option<Task>) {
 }
 
 #[test]
-fn what_is_dumped_is_restored_in_turns() {
+fn dumped_values_are_restored_in_turns() {
     for key in ["l", "s", "h", "z", "x"] {
         let (dumped, _) = read(&filled(), &format!("DUMP {key}"), usize::MAX);
         let (payload, _) = reply::parse(&dumped).unwrap().unwrap();
@@ -143,7 +143,7 @@ fn a_long_read_sees_the_moment_at_which_it_began() {
         }
         assert!(finish(task, &mut store) == expected, "{line}");
     }
-    for line in LOOKING_READS.split("; ") {
+    for line in KEYSPACE_READS.split("; ") {
         assert!(read(&filled(), line, STEPS).1.is_some_and(|task| task.needs_keyspace()), "{line}");
     }
 }

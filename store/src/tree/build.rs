@@ -42,7 +42,7 @@ impl<O: Order> Edge<O> {
             last = Some(Child::above(level));
         }
         let mut tree = Tree { root: last.map(|(_, root)| root).unwrap_or_default() };
-        tree.lower_root();
+        tree.collapse_root();
         tree
     }
 }

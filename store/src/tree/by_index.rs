@@ -4,7 +4,7 @@
 mod tests;
 
 use super::{
-    Appender, InRow, Leaf, Order, Sum, Tree,
+    Appender, Leaf, Order, PackedOrder, Sum, Tree,
     row::{self, joined_bytes_max},
 };
 use crate::types::element::Element;
@@ -29,7 +29,7 @@ impl Order for ByIndex {
     }
 }
 
-impl InRow for ByIndex {
+impl PackedOrder for ByIndex {
     const WIDTH: usize = 1;
     const LEAF_BYTES_MAX: usize = LEAF_BYTES_MAX;
 

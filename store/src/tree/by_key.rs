@@ -5,7 +5,7 @@ use core::ops::Range;
 use std::sync::Arc;
 
 use super::{
-    InRow, Inner, Leaf, Order, Path, Sum, Tree,
+    Inner, Leaf, Order, PackedOrder, Path, Sum, Tree,
     row::{self, joined_bytes_max},
 };
 use crate::types::element::Element;
@@ -40,7 +40,7 @@ impl Order for ByKey {
     }
 }
 
-impl InRow for ByKey {
+impl PackedOrder for ByKey {
     const WIDTH: usize = 2;
     /// 1 KiB with the allocation's header. Leaves are small because they are searched linearly.
     const LEAF_BYTES_MAX: usize = 1024 - 18;

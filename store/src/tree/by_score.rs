@@ -8,7 +8,7 @@ use core::cmp::Ordering;
 use std::sync::Arc;
 
 use super::{
-    Appender, InRow, Leaf, Order, OutOfOrder, Path, Sum, Tree,
+    Appender, Leaf, Order, OutOfOrder, PackedOrder, Path, Sum, Tree,
     row::{self, entry_len, joined_bytes_max},
 };
 use crate::types::{
@@ -70,7 +70,7 @@ impl<'a> Boundary<'a> {
 
     /// Whether the boundary lies after all entries that are to the left of a separator.
     #[inline]
-    fn is_behind_bound(&self, bound: &Bound) -> bool {
+    fn is_after_separator(&self, bound: &Bound) -> bool {
         match (score::compare(bound.score, self.score), &bound.member, self.member) {
             (Ordering::Less, ..) | (Ordering::Equal, None, _) => true,
             (Ordering::Greater, ..) => false,
@@ -98,10 +98,13 @@ impl Order for ByScore {
             let here = Boundary::of_member(score, member.text(&mut digits), false);
             assert!(last.is_none_or(|(member, score)| here.is_behind(member, score)), "entries are in order");
             assert!(
-                from.is_none_or(|from| here.is_behind_bound(from)),
+                from.is_none_or(|from| here.is_after_separator(from)),
                 "an entry stands below its leaf's bound"
             );
-            assert!(to.is_none_or(|to| !here.is_behind_bound(to)), "an entry stands above its leaf's bound");
+            assert!(
+                to.is_none_or(|to| !here.is_after_separator(to)),
+                "an entry stands above its leaf's bound"
+            );
             last = Some((member, score));
             rest = &rest[entry_len::<Self>(rest)..];
         }
@@ -109,7 +112,7 @@ impl Order for ByScore {
     }
 }
 
-impl InRow for ByScore {
+impl PackedOrder for ByScore {
     const WIDTH: usize = 2;
     const LEAF_BYTES_MAX: usize = LEAF_BYTES_MAX;
 
@@ -147,59 +150,59 @@ fn read(bytes: &[u8]) -> (Element<'_>, f64) {
 
 impl Tree<ByScore> {
     /// Number of entries before a boundary.
-    pub(crate) fn rank(&self, cut: Boundary<'_>) -> u64 {
+    pub(crate) fn rank(&self, boundary: Boundary<'_>) -> u64 {
         let mut before = 0;
         let (_, leaf) = self.seek(|inner| {
-            let at = inner.bounds().partition_point(|bound| cut.is_behind_bound(bound));
+            let at = inner.bounds().partition_point(|bound| boundary.is_after_separator(bound));
             before += inner.children()[..at].iter().map(|child| child.sum.len).sum::<u64>();
             at
         });
-        before + place_of(leaf.content(), cut).1
+        before + place_of(leaf.content(), boundary).1
     }
 
     /// Inserts an entry. The member must not exist yet.
     pub(crate) fn insert(&mut self, member: Element<'_>, score: f64) {
-        let (mut digits, mut room) = (Digits::default(), score::ScoreBuf::default());
-        let cut = Boundary::of_member(score, member.text(&mut digits), false);
-        let (path, at, is_edge) = self.find_cut(cut);
-        self.put(&path, at..at, &[member, score::element(score, &mut room)], is_edge);
+        let (mut digits, mut buf) = (Digits::default(), score::ScoreBuf::default());
+        let boundary = Boundary::of_member(score, member.text(&mut digits), false);
+        let (path, at, is_edge) = self.find_boundary(boundary);
+        self.put(&path, at..at, &[member, score::element(score, &mut buf)], is_edge);
     }
 
     /// Removes an entry, which must exist.
     pub(crate) fn remove_member(&mut self, member: Element<'_>, score: f64) {
         let mut digits = Digits::default();
-        let (path, at, _) = self.find_cut(Boundary::of_member(score, member.text(&mut digits), false));
+        let (path, at, _) = self.find_boundary(Boundary::of_member(score, member.text(&mut digits), false));
         let len = entry_len::<ByScore>(&self.leaf(&path).content()[at..]);
         self.remove_at(&path, at..at + len);
     }
 
     /// Locates a boundary. Returns the path to its leaf, its byte offset there, and whether it is at either end of the
     /// tree.
-    fn find_cut(&self, cut: Boundary<'_>) -> (Path, usize, bool) {
+    fn find_boundary(&self, boundary: Boundary<'_>) -> (Path, usize, bool) {
         let (mut is_first, mut is_last) = (true, true);
         let (path, leaf) = self.seek(|inner| {
-            let at = inner.bounds().partition_point(|bound| cut.is_behind_bound(bound));
+            let at = inner.bounds().partition_point(|bound| boundary.is_after_separator(bound));
             is_first &= at == 0;
             is_last &= at + 1 == inner.children().len();
             at
         });
-        let at = place_of(leaf.content(), cut).0;
+        let at = place_of(leaf.content(), boundary).0;
         (path, at, (is_first && at == 0) || (is_last && at == leaf.content().len()))
     }
 }
 
 /// Locates a boundary among encoded entries. Returns its byte offset and the number of entries before it.
 #[inline]
-pub(crate) fn place_of(entries: &[u8], cut: Boundary<'_>) -> (usize, u64) {
+pub(crate) fn place_of(entries: &[u8], boundary: Boundary<'_>) -> (usize, u64) {
     let (mut at, mut len) = (0, 0);
     while at < entries.len() {
         let score_at = at + element::skip(&entries[at..]);
         let (score, score_len) = Element::read(&entries[score_at..]);
         let score = score::of(score);
         // Decode the member only if the scores are equal.
-        let is_before = match score::compare(score, cut.score) {
+        let is_before = match score::compare(score, boundary.score) {
             Ordering::Less => true,
-            Ordering::Equal => cut.is_behind(Element::read(&entries[at..]).0, score),
+            Ordering::Equal => boundary.is_behind(Element::read(&entries[at..]).0, score),
             Ordering::Greater => false,
         };
         if !is_before {
@@ -218,11 +221,11 @@ impl Appender<ByScore> {
     /// The entry does not sort after the previous one. The appender is then unchanged.
     pub(crate) fn push_scored(&mut self, member: Element<'_>, score: f64) -> Result<(), OutOfOrder> {
         let mut digits = Digits::default();
-        let cut = Boundary::of_member(score, member.text(&mut digits), false);
+        let boundary = Boundary::of_member(score, member.text(&mut digits), false);
         let last = self.last();
         if !last.is_empty() {
             let (last_member, last_score) = read(last);
-            if !cut.is_behind(last_member, last_score) {
+            if !boundary.is_behind(last_member, last_score) {
                 return Err(OutOfOrder);
             }
         }

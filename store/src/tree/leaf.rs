@@ -4,7 +4,7 @@ use core::{fmt, ops::Range};
 use std::sync::Arc;
 
 /// Size of the reference counts that an `Arc` stores in front of the bytes.
-const COUNTS_BYTES: usize = 16;
+const ARC_HEADER_BYTES: usize = 16;
 /// Size of the field that holds the number of spare bytes.
 const FREE_BYTES: usize = 2;
 /// Allocations up to this size are rounded up to a size class of the allocator, and longer ones to a multiple of
@@ -100,10 +100,10 @@ fn set_free(room: &mut [u8], len: usize) {
 /// The bytes to allocate for content of length `len`, not counting the `Arc`'s header, so that the allocation exactly
 /// fills a size class. Both mimalloc and jemalloc have four classes per doubling.
 fn room_for(len: usize) -> usize {
-    let bytes = COUNTS_BYTES + FREE_BYTES + len;
+    let bytes = ARC_HEADER_BYTES + FREE_BYTES + len;
     let step =
         if CLASSED_BYTES_MAX < bytes { LONG_STEP_BYTES } else { ((1 << (bytes - 1).ilog2()) / 4).max(16) };
-    bytes.next_multiple_of(step) - COUNTS_BYTES
+    bytes.next_multiple_of(step) - ARC_HEADER_BYTES
 }
 
 #[cfg(test)]
@@ -114,7 +114,7 @@ mod tests {
     fn a_leaf_fills_a_size_class() {
         let classes =
             [32, 48, 64, 80, 96, 112, 128, 160, 192, 224, 256, 320, 384, 448, 512, 640, 768, 896, 1024];
-        let mut rooms: Vec<_> = (1..=1024 - 18).map(|len| room_for(len) + COUNTS_BYTES).collect();
+        let mut rooms: Vec<_> = (1..=1024 - 18).map(|len| room_for(len) + ARC_HEADER_BYTES).collect();
         rooms.dedup();
         assert_eq!(rooms, classes);
         for len in [CLASSED_BYTES_MAX - 18, CLASSED_BYTES_MAX - 17, 32 << 20] {

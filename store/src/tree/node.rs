@@ -154,16 +154,16 @@ impl<O: Order> Child<O> {
         self.sum += child.sum;
         if !siblings.is_empty() {
             siblings.iter().for_each(|(_, sibling)| self.sum += sibling.sum);
-            return self.put_behind(at, siblings);
+            return self.insert_after(at, siblings);
         }
         if child.sum.bytes < before.bytes && child.is_sparse() {
-            inner.tidy(at);
+            inner.rebalance_child(at);
         }
         Vec::new()
     }
 
     /// Inserts siblings after child `at`. If the node overflows, splits it and returns the second half.
-    fn put_behind(&mut self, at: usize, siblings: Siblings<O>) -> Siblings<O> {
+    fn insert_after(&mut self, at: usize, siblings: Siblings<O>) -> Siblings<O> {
         let Node::Inner(inner) = &mut self.node else { unreachable!("a leaf has no children") };
         let inner = Arc::make_mut(inner);
         let mut all = inner.take();
@@ -252,7 +252,7 @@ impl<O: Order> Inner<O> {
     }
 
     /// Removes a child that has become empty, or merges one that has become sparse with a neighbour.
-    fn tidy(&mut self, at: usize) {
+    fn rebalance_child(&mut self, at: usize) {
         if self.children[at].sum.len == 0 {
             self.remove(at);
             return;

@@ -13,7 +13,7 @@ use super::{Child, Leaf, Node, Order, Path, Siblings, Sum, Tree};
 use crate::types::element::{self, Element};
 
 /// An order whose leaves are sequences of entries with a fixed number of elements each, as in a compact collection.
-pub(crate) trait InRow: Order {
+pub(crate) trait PackedOrder: Order {
     /// Number of elements per entry.
     const WIDTH: usize;
 
@@ -24,8 +24,8 @@ pub(crate) trait InRow: Order {
     fn bound(left: &[u8], right: &[u8]) -> Self::Bound;
 }
 
-/// The [`Order::JOINED_BYTES_MAX`] of an [`InRow`] order.
-pub(super) const fn joined_bytes_max<O: InRow>() -> u64 {
+/// The [`Order::JOINED_BYTES_MAX`] of a [`PackedOrder`].
+pub(super) const fn joined_bytes_max<O: PackedOrder>() -> u64 {
     O::LEAF_BYTES_MAX as u64 / 2
 }
 
@@ -35,7 +35,7 @@ pub(super) fn join(left: &Leaf, right: &Leaf) -> Leaf {
 }
 
 /// Checks that a leaf is well formed, and returns the number and bytes of its entries.
-pub(super) fn check<O: InRow>(leaf: &Leaf) -> Sum {
+pub(super) fn check<O: PackedOrder>(leaf: &Leaf) -> Sum {
     let sum = sum_of::<O>(leaf.content());
     assert!(
         sum.len <= 1 || leaf.content().len() <= O::LEAF_BYTES_MAX,
@@ -44,7 +44,7 @@ pub(super) fn check<O: InRow>(leaf: &Leaf) -> Sum {
     sum
 }
 
-impl<O: InRow> Tree<O> {
+impl<O: PackedOrder> Tree<O> {
     /// Removes the n-th entry, which must exist. `see` is called with its first element beforehand.
     pub(crate) fn remove(&mut self, n: u64, see: impl FnOnce(Element<'_>)) {
         let (path, place) = self.find(n);
@@ -56,7 +56,7 @@ impl<O: InRow> Tree<O> {
     pub(crate) fn split_off(&mut self, n: u64) -> Self {
         self.split_off_by(n, |leaf, n| {
             let content = leaf.content();
-            let (at, end) = (behind::<O>(content, n), content.len());
+            let (at, end) = (offset_of_entry::<O>(content, n), content.len());
             let rest =
                 Child { sum: sum_of::<O>(&content[at..]), node: Node::Leaf(leaf_of(&[&content[at..]])) };
             leaf.splice(at..end, 0);
@@ -75,7 +75,7 @@ impl<O: InRow> Tree<O> {
     pub(super) fn find(&self, mut n: u64) -> (Path, Range<usize>) {
         let (path, leaf) = self.seek(|inner| inner.child_of_nth(&mut n));
         let content = leaf.content();
-        let start = behind::<O>(content, n);
+        let start = offset_of_entry::<O>(content, n);
         (path, start..start + entry_len::<O>(&content[start..]))
     }
 
@@ -139,7 +139,7 @@ impl<O: InRow> Tree<O> {
 }
 
 /// Turns `leaves` into nodes that follow the leaf `before`, and computes their separators.
-fn siblings<O: InRow>(before: &Leaf, leaves: Vec<(Sum, Leaf)>) -> Siblings<O> {
+fn siblings<O: PackedOrder>(before: &Leaf, leaves: Vec<(Sum, Leaf)>) -> Siblings<O> {
     let mut before = before.clone();
     let sibling = |(sum, leaf): (Sum, Leaf)| {
         let bound = O::bound(before.content(), leaf.content());
@@ -161,7 +161,7 @@ pub(super) fn leaf_of(parts: &[&[u8]]) -> Leaf {
 }
 
 /// Splits encoded entries, at least one, into leaves that fit.
-fn divide<O: InRow>(bytes: &[u8], leaves: &mut Vec<(Sum, Leaf)>) {
+fn divide<O: PackedOrder>(bytes: &[u8], leaves: &mut Vec<(Sum, Leaf)>) {
     let first_len = entry_len::<O>(bytes);
     if bytes.len() <= O::LEAF_BYTES_MAX || first_len == bytes.len() {
         return leaves.push((sum_of::<O>(bytes), leaf_of(&[bytes])));
@@ -180,18 +180,18 @@ fn divide<O: InRow>(bytes: &[u8], leaves: &mut Vec<(Sum, Leaf)>) {
 
 /// Length of the entry at the start of `bytes`.
 #[inline]
-pub(super) fn entry_len<O: InRow>(bytes: &[u8]) -> usize {
+pub(super) fn entry_len<O: PackedOrder>(bytes: &[u8]) -> usize {
     (0..O::WIDTH).fold(0, |at, _| at + element::skip(&bytes[at..]))
 }
 
 /// Byte offset of entry `n` in a leaf's content.
 #[inline]
-fn behind<O: InRow>(content: &[u8], n: u64) -> usize {
+fn offset_of_entry<O: PackedOrder>(content: &[u8], n: u64) -> usize {
     (0..n).fold(0, |at, _| at + entry_len::<O>(&content[at..]))
 }
 
 /// Number and bytes of these encoded entries.
-fn sum_of<O: InRow>(bytes: &[u8]) -> Sum {
+fn sum_of<O: PackedOrder>(bytes: &[u8]) -> Sum {
     let (mut at, mut len) = (0, 0);
     while at < bytes.len() {
         at += entry_len::<O>(&bytes[at..]);

@@ -14,8 +14,8 @@ impl<O: Order> Tree<O> {
             return Self::default();
         }
         let mut rest = Self { root: self.root.split_off(n, cut) };
-        self.lower_root();
-        rest.lower_root();
+        self.collapse_root();
+        rest.collapse_root();
         rest
     }
 }

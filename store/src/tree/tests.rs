@@ -89,7 +89,7 @@ enum Op {
         keys: Vec<Key>,
     },
     /// Removes a range of entries in canonical order.
-    Boundary {
+    RemoveRange {
         at: usize,
         len: usize,
     },
@@ -114,7 +114,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     let op = prop_oneof![
         8 => (keys(60), value_len).prop_map(|(keys, value_len)| Op::Insert { keys, value_len }),
         4 => keys(60).prop_map(|keys| Op::Remove { keys }),
-        1 => (0..800_usize, 0..400_usize).prop_map(|(at, len)| Op::Boundary { at, len }),
+        1 => (0..800_usize, 0..400_usize).prop_map(|(at, len)| Op::RemoveRange { at, len }),
         2 => Just(Op::Share),
         2 => (0..40_usize).prop_map(|steps| Op::Free { steps }),
     ];
@@ -128,7 +128,7 @@ proptest! {
     fn behaves_as_its_model(ops in ops()) {
         let (mut tree, mut model) = (Hash::default(), Model::new());
         let mut shared: Vec<(Hash, Model)> = Vec::new();
-        let mut remains = TreeGarbage::default();
+        let mut garbage = TreeGarbage::default();
         for op in ops {
             match op {
                 Op::Insert { keys, value_len } => for (n, key) in keys.into_iter().enumerate() {
@@ -141,7 +141,7 @@ proptest! {
                     assert_eq!(tree.remove(Element::new(&key.0)), model.remove(&key).is_some());
                     assert_equal_at(&tree, &model, &key);
                 },
-                Op::Boundary { at, len } => {
+                Op::RemoveRange { at, len } => {
                     let cut: Vec<_> = model.keys().skip(at).take(len).cloned().collect();
                     for key in cut {
                         model.remove(&key);
@@ -151,9 +151,9 @@ proptest! {
                 Op::Share => shared.push((tree.share(), model.clone())),
                 Op::Free { steps } => {
                     if let Some((tree, _)) = shared.pop() {
-                        remains.push(tree);
+                        garbage.push(tree);
                     }
-                    (0..steps).for_each(|_| { remains.step(); });
+                    (0..steps).for_each(|_| { garbage.step(); });
                 }
             }
             assert_equal(&tree, &model);
@@ -220,6 +220,6 @@ fn freeing_takes_one_leaf_a_step() {
     let shared = tree.share();
     // All nodes are still shared, so one step releases the root and that is all.
     assert!(!TreeGarbage::from(shared).step());
-    let mut remains = TreeGarbage::from(tree);
-    assert_eq!(core::iter::from_fn(|| remains.step().then_some(())).count(), leaves - 1);
+    let mut garbage = TreeGarbage::from(tree);
+    assert_eq!(core::iter::from_fn(|| garbage.step().then_some(())).count(), leaves - 1);
 }

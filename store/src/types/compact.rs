@@ -112,7 +112,7 @@ impl<'a> Run<'a> {
             if wanted.is_at(&self.0[at..]) {
                 return Some(at);
             }
-            at = self.behind(at, width);
+            at = self.skip_elements(at, width);
         }
         None
     }
@@ -124,7 +124,7 @@ impl<'a> Run<'a> {
 
     /// The offset after skipping `elements` elements from offset `at`.
     #[inline(always)]
-    pub(crate) fn behind(self, at: usize, elements: usize) -> usize {
+    pub(crate) fn skip_elements(self, at: usize, elements: usize) -> usize {
         (0..elements).fold(at, |at, _| at + skip(&self.0[at..]))
     }
 
@@ -188,20 +188,20 @@ impl RunBuf {
 
     /// Replaces the element at offset `at`.
     pub(crate) fn replace(&mut self, at: usize, element: Element<'_>) {
-        self.splice(at..self.as_run().behind(at, 1), &[element]);
+        self.splice(at..self.as_run().skip_elements(at, 1), &[element]);
     }
 
     /// Removes the entry of `width` elements at offset `at`.
     pub(crate) fn remove(&mut self, at: usize, width: usize) {
-        self.0.drain(at..self.as_run().behind(at, width));
+        self.0.drain(at..self.as_run().skip_elements(at, width));
         self.set_len(self.as_run().len() - 1);
     }
 
     /// Keeps only the entries in this range of indexes. Entries must have one element each.
     pub(crate) fn keep(&mut self, numbers: Range<usize>) {
         let run = self.as_run();
-        let start = run.behind(HEAD_BYTES, numbers.start);
-        let end = run.behind(start, numbers.len());
+        let start = run.skip_elements(HEAD_BYTES, numbers.start);
+        let end = run.skip_elements(start, numbers.len());
         self.0.truncate(end);
         self.0.drain(HEAD_BYTES..start);
         self.set_len(numbers.len());
@@ -210,8 +210,8 @@ impl RunBuf {
     /// Removes the entries in this range of indexes, with `width` elements per entry.
     pub(crate) fn cut(&mut self, numbers: Range<usize>, width: usize) {
         let run = self.as_run();
-        let (len, start) = (run.len(), run.behind(HEAD_BYTES, width * numbers.start));
-        let end = run.behind(start, width * numbers.len());
+        let (len, start) = (run.len(), run.skip_elements(HEAD_BYTES, width * numbers.start));
+        let end = run.skip_elements(start, width * numbers.len());
         self.0.drain(start..end);
         self.set_len(len - numbers.len());
     }
@@ -250,7 +250,7 @@ mod tests {
             let mut model: Vec<String> = Vec::new();
             for (op, n, text) in &ops {
                 let n = n % (model.len() + 1);
-                let at = run.as_run().behind(HEAD_BYTES, n);
+                let at = run.as_run().skip_elements(HEAD_BYTES, n);
                 match op {
                     0 => {
                         run.push(&[element(text)]);
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_run_are_refused() {
+    fn malformed_runs_are_refused() {
         let mut run = RunBuf::new(Vec::new());
         run.push(&[element("field"), element("1000")]);
         let bytes = run.as_bytes();

@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_canonical_integer_stays_a_text() {
+    fn non_canonical_integers_stay_texts() {
         let texts: [&[u8]; 9] = [
             b"7",
             b"-",
@@ -371,7 +371,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_accepted_is_the_only_form(bytes in prop::collection::vec(any::<u8>(), 0..12)) {
+        fn only_canonical_encodings_are_accepted(bytes in prop::collection::vec(any::<u8>(), 0..12)) {
             if let Ok((element, len)) = check(&bytes) {
                 assert_eq!(encoded(element.text(&mut Digits::default())), &bytes[..len]);
             }

@@ -114,16 +114,16 @@ impl Axis {
 }
 
 /// Masks for interleaving: entry n alternates between 2^n ones and 2^n zeroes.
-const COMBS: [u64; 6] =
+const INTERLEAVE_MASKS: [u64; 6] =
     [u64::MAX / 3, u64::MAX / 5, u64::MAX / 0x11, u64::MAX / 0x101, u64::MAX / 0x1_0001, u64::MAX >> 32];
 
 fn interleave(column: u64, row: u64) -> u64 {
-    let spread = |bits: u64| (0..5).rfold(bits, |bits, n| (bits | bits << (1 << n)) & COMBS[n]);
+    let spread = |bits: u64| (0..5).rfold(bits, |bits, n| (bits | bits << (1 << n)) & INTERLEAVE_MASKS[n]);
     spread(column) << 1 | spread(row)
 }
 
 /// Extracts every other bit, starting with the lowest.
 #[inline]
 fn gather(bits: u64) -> u64 {
-    (0..5).fold(bits & COMBS[0], |bits, n| (bits | bits >> (1 << n)) & COMBS[n + 1])
+    (0..5).fold(bits & INTERLEAVE_MASKS[0], |bits, n| (bits | bits >> (1 << n)) & INTERLEAVE_MASKS[n + 1])
 }

@@ -94,7 +94,7 @@ impl<'a> Hash<'a> {
     /// The value of a field.
     pub(crate) fn get(self, field: Element<'_>) -> Option<Element<'a>> {
         match self.0 {
-            View::Compact(run) => run.find(field, WIDTH).map(|at| run.element(run.behind(at, 1))),
+            View::Compact(run) => run.find(field, WIDTH).map(|at| run.element(run.skip_elements(at, 1))),
             View::Large(fields) => fields.get(field),
             View::Timed(hash, now_ms) => hash.get(field, now_ms).map(|(value, _)| value),
         }
@@ -141,7 +141,7 @@ impl<'a> Hash<'a> {
 
     /// Steps of work that iterating spends on skipping expired fields.
     pub(crate) fn due_steps(self) -> usize {
-        if let View::Timed(hash, now_ms) = self.0 { 2 * hash.passed_len(now_ms) as usize } else { 0 }
+        if let View::Timed(hash, now_ms) = self.0 { 2 * hash.skipped_len(now_ms) as usize } else { 0 }
     }
 
     /// Whether the hash has the large form.
@@ -193,7 +193,7 @@ impl HashMut {
             let is_long = is_longer(field, bytes_max) || is_longer(value, bytes_max);
             match run.as_run().find(field, WIDTH) {
                 Some(at) if !is_long && has_bytes(run.as_run(), &[value]) => {
-                    run.replace(run.as_run().behind(at, 1), value);
+                    run.replace(run.as_run().skip_elements(at, 1), value);
                     return false;
                 }
                 None if !is_long && has_room(run.as_run(), &[field, value], self.thresholds.hash_entries) => {

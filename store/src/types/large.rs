@@ -286,6 +286,6 @@ impl LargeGarbage {
 
 impl fmt::Debug for LargeGarbage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Leftovers")
+        f.write_str("LargeGarbage")
     }
 }

@@ -46,7 +46,7 @@ const EXPIRY_BYTES: usize = 6;
 const TIMED: u8 = 0xff;
 
 /// Maximum number of due fields that an iteration skips one by one. With more, it goes by the expiry index instead.
-const PASSED_MAX: u64 = 1024;
+const SKIPPED_MAX: u64 = 1024;
 
 /// A field, its value, and its expiry if it has one.
 pub(crate) type Field<'a> = (Element<'a>, Element<'a>, Option<u64>);
@@ -162,7 +162,7 @@ impl LargeHash {
     }
 
     /// Whether all fields are due, so that the key counts as absent.
-    pub(crate) fn is_over(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_fully_expired(&self, now_ms: u64) -> bool {
         self.lasting.sum().len == 0 && self.due_len(now_ms) == self.sum().len
     }
 
@@ -175,13 +175,13 @@ impl LargeHash {
     }
 
     /// Number of due fields that [`LargeHash::iter`] skips one by one.
-    pub(crate) fn passed_len(&self, now_ms: u64) -> u64 {
-        Some(self.due_len(now_ms)).filter(|len| *len <= PASSED_MAX).unwrap_or(0)
+    pub(crate) fn skipped_len(&self, now_ms: u64) -> u64 {
+        Some(self.due_len(now_ms)).filter(|len| *len <= SKIPPED_MAX).unwrap_or(0)
     }
 
     /// Iterates over the fields that are not due.
     pub(crate) fn iter(&self, now_ms: u64) -> Box<dyn Iterator<Item = Field<'_>> + '_> {
-        if self.due_len(now_ms) <= PASSED_MAX {
+        if self.due_len(now_ms) <= SKIPPED_MAX {
             Box::new(self.by_hash(0).filter(move |(.., expiry)| !is_due(*expiry, now_ms)))
         } else {
             Box::new(self.by_time(0, now_ms))
@@ -224,17 +224,17 @@ impl LargeHash {
     pub(crate) fn insert_timed(
         &mut self,
         field: Element<'_>,
-        dated: (u64, Element<'_>),
+        timed_value: (u64, Element<'_>),
         now_ms: u64,
     ) -> bool {
         let timed = self.timed.get_or_insert_default();
         let entry = timed.values.entry(field);
         let old = entry.value().map(|(at_ms, _)| at_ms);
-        entry.set(dated);
-        if old != Some(dated.0) {
+        entry.set(timed_value);
+        if old != Some(timed_value.0) {
             old.into_iter().for_each(|old| timed.order.remove_member(field, old as f64));
-            timed.order.insert(field, dated.0 as f64);
-            self.settle();
+            timed.order.insert(field, timed_value.0 as f64);
+            self.refresh_first_expiry();
         }
         // If the field was not timed, it may be lasting, and must not remain in both trees.
         old.map_or_else(|| !self.lasting.remove(field), |at| at <= now_ms)
@@ -251,7 +251,7 @@ impl LargeHash {
         if let Some(Timed { values, order, .. }) = self.timed.as_deref_mut() {
             (0..len).for_each(|_| order.remove(0, |field| _ = values.remove(field)));
         }
-        self.settle();
+        self.refresh_first_expiry();
     }
 
     /// Removes a timed field, due or not, and returns its expiry; `None` if there is no such timed field.
@@ -261,12 +261,12 @@ impl LargeHash {
         let (at_ms, _) = entry.value()?;
         entry.remove();
         timed.order.remove_member(field, at_ms as f64);
-        self.settle();
+        self.refresh_first_expiry();
         Some(at_ms)
     }
 
     /// Refreshes `first_ms` after a change of the expiry index, and drops the timed trees if they are empty.
-    fn settle(&mut self) {
+    fn refresh_first_expiry(&mut self) {
         self.timed = self.timed.take().and_then(|mut timed| {
             timed.first_ms = score::of(timed.order.iter_at(0).nth(1)?) as u64;
             Some(timed)
@@ -373,7 +373,7 @@ impl HashBuilder {
         let Some(lasting) = self.built else { return self.lasting.finish().into() };
         let timed = Timed { values: self.values.finish(), order: self.order, first_ms: 0 };
         let mut hash = LargeHash { lasting, timed: Some(Box::new(timed)) };
-        hash.settle();
+        hash.refresh_first_expiry();
         hash
     }
 }

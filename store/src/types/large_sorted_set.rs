@@ -38,8 +38,8 @@ impl LargeSortedSet {
     }
 
     /// Number of entries before a boundary.
-    pub(crate) fn rank(&self, cut: Boundary<'_>) -> u64 {
-        self.order.rank(cut)
+    pub(crate) fn rank(&self, boundary: Boundary<'_>) -> u64 {
+        self.order.rank(boundary)
     }
 
     /// Iterates from the n-th entry on, counting from 0. Yields each member followed by its score.
@@ -119,7 +119,7 @@ impl LargeSortedSet {
 
 impl fmt::Debug for LargeSortedSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Scored({:?})", self.sum())
+        write!(f, "LargeSortedSet({:?})", self.sum())
     }
 }
 

@@ -88,7 +88,7 @@ impl<'a> List<'a> {
     /// Iterates from index `n` on.
     pub(crate) fn iter_at(self, n: usize) -> Forward<'a> {
         match self.0 {
-            View::Compact(run) => run.elements_at(run.behind(run.start(), n.min(run.len()))).into(),
+            View::Compact(run) => run.elements_at(run.skip_elements(run.start(), n.min(run.len()))).into(),
             View::Large(items) => items.iter_at(n as u64),
         }
     }
@@ -102,7 +102,7 @@ impl<'a> List<'a> {
     pub(crate) fn iter_before(self, n: usize) -> Reversed<'a> {
         match self.0 {
             View::Compact(run) if n == run.len() => run.elements().into(),
-            View::Compact(run) => run.elements_before(run.behind(run.start(), n)).into(),
+            View::Compact(run) => run.elements_before(run.skip_elements(run.start(), n)).into(),
             View::Large(items) => items.iter_back(n as u64),
         }
     }
@@ -271,7 +271,7 @@ impl ListMut {
 /// Byte offset of the element at index `n`.
 fn place(run: &RunBuf, n: usize) -> usize {
     let run = run.as_run();
-    run.behind(run.start(), n)
+    run.skip_elements(run.start(), n)
 }
 
 impl Collection for ListMut {
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_large_beyond_8_kib_and_compact_again_at_4() {
+    fn a_list_is_large_beyond_8_kib_and_compact_again_at_4() {
         // 7 + 481 * 17 + 15 = 8199
         let mut items = list((0..481).map(|n| format!("item-{n:010}").into_bytes()));
         assert!(!items.as_list().is_large());

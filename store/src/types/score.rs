@@ -95,21 +95,21 @@ fn read(text: &[u8]) -> Option<Read> {
 }
 
 /// Encodes a score as an element.
-pub(crate) fn element(score: f64, room: &mut ScoreBuf) -> Element<'_> {
+pub(crate) fn element(score: f64, buf: &mut ScoreBuf) -> Element<'_> {
     let whole = score as i64;
     if score.abs() <= WHOLE_MAX && (whole as f64).to_bits() == score.to_bits() {
         if !(0..=9).contains(&whole) {
             return Element::Integer(whole);
         }
-        room.0[0] = b'0' + whole as u8;
-        return Element::Text(&room.0[..1]);
+        buf.0[0] = b'0' + whole as u8;
+        return Element::Text(&buf.0[..1]);
     }
-    room.0[..8].copy_from_slice(&score.to_be_bytes());
-    room.0[8] = 0;
-    let len = room.0.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    buf.0[..8].copy_from_slice(&score.to_be_bytes());
+    buf.0[8] = 0;
+    let len = buf.0.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let looks_like_number =
-        matches!(room.0[..len], [b'0'..=b'9']) || matches!(Element::new(&room.0[..len]), Element::Integer(_));
-    Element::Text(&room.0[..len + usize::from(looks_like_number)])
+        matches!(buf.0[..len], [b'0'..=b'9']) || matches!(Element::new(&buf.0[..len]), Element::Integer(_));
+    Element::Text(&buf.0[..len + usize::from(looks_like_number)])
 }
 
 /// Decodes a score that [`element`] encoded.
@@ -195,8 +195,8 @@ mod tests {
     }
 
     fn assert_round_trip(score: f64) {
-        let mut room = ScoreBuf::default();
-        let element = element(score, &mut room);
+        let mut buf = ScoreBuf::default();
+        let element = element(score, &mut buf);
         assert_eq!((of(element).to_bits(), check(element)), (score.to_bits(), Ok(score)));
         let mut bytes = Vec::new();
         element.push(&mut bytes);

@@ -118,7 +118,7 @@ impl<'a> Set<'a> {
     /// Iterates from index `n` on, which is at most the number of members.
     pub(crate) fn iter_at(self, n: usize) -> SetIter<'a> {
         match self.0 {
-            View::Compact(run) => SetIter::Compact(run.elements_at(run.behind(run.start(), n))),
+            View::Compact(run) => SetIter::Compact(run.elements_at(run.skip_elements(run.start(), n))),
             View::Large(members) => SetIter::Large(members.iter_at(n as u64)),
         }
     }

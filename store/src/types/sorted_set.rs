@@ -120,16 +120,18 @@ impl<'a> SortedSet<'a> {
     /// The score of a member.
     pub(crate) fn get(self, member: Element<'_>) -> Option<f64> {
         match self.0 {
-            View::Compact(run) => run.find(member, WIDTH).map(|at| score::of(run.element(run.behind(at, 1)))),
+            View::Compact(run) => {
+                run.find(member, WIDTH).map(|at| score::of(run.element(run.skip_elements(at, 1))))
+            }
             View::Large(scored) => scored.get(member),
         }
     }
 
     /// Number of entries before a boundary.
-    pub(crate) fn rank(self, cut: Boundary<'_>) -> usize {
+    pub(crate) fn rank(self, boundary: Boundary<'_>) -> usize {
         match self.0 {
-            View::Compact(run) => place_of(run.entries(), cut).1 as usize,
-            View::Large(scored) => scored.rank(cut) as usize,
+            View::Compact(run) => place_of(run.entries(), boundary).1 as usize,
+            View::Large(scored) => scored.rank(boundary) as usize,
         }
     }
 
@@ -148,10 +150,10 @@ impl<'a> SortedSet<'a> {
     pub(crate) fn range(self, numbers: Range<usize>, is_reversed: bool) -> RankedIter<'a> {
         match (self.0, is_reversed) {
             (View::Compact(run), false) => RankedIter::Up(
-                run.elements_at(run.behind(run.start(), WIDTH * numbers.start.min(run.len()))).into(),
+                run.elements_at(run.skip_elements(run.start(), WIDTH * numbers.start.min(run.len()))).into(),
             ),
             (View::Compact(run), true) => {
-                let end = run.behind(run.start(), WIDTH * numbers.end.min(run.len()));
+                let end = run.skip_elements(run.start(), WIDTH * numbers.end.min(run.len()));
                 RankedIter::Down(run.elements_before(end).into())
             }
             (View::Large(scored), false) => RankedIter::Up(scored.iter_at(numbers.start as u64)),
@@ -253,13 +255,13 @@ impl SortedSetMut {
         };
         let view = run.as_run();
         let at = view.find(member, WIDTH);
-        let old = at.map(|at| score::of(view.element(view.behind(at, 1))));
+        let old = at.map(|at| score::of(view.element(view.skip_elements(at, 1))));
         let Some(new) = decide(old).filter(|new| old != Some(*new)) else { return };
         self.is_changed = true;
         // As in Redis, a compact sorted set stores no negative zero. Adding 0 turns it into 0.
         let new = new + 0.0;
-        let mut room = score::ScoreBuf::default();
-        let entry = [member, score::element(new, &mut room)];
+        let mut buf = score::ScoreBuf::default();
+        let entry = [member, score::element(new, &mut buf)];
         let Thresholds { sorted_set_entries, sorted_set_value_bytes, .. } = self.thresholds;
         let fits = match at {
             Some(_) => has_bytes(view, &entry),
@@ -271,8 +273,8 @@ impl SortedSetMut {
         }
         at.into_iter().for_each(|at| run.remove(at, WIDTH));
         let mut digits = Default::default();
-        let cut = Boundary::of_member(new, member.text(&mut digits), false);
-        let at = run.as_run().start() + place_of(run.as_run().entries(), cut).0;
+        let boundary = Boundary::of_member(new, member.text(&mut digits), false);
+        let at = run.as_run().start() + place_of(run.as_run().entries(), boundary).0;
         run.insert(at, &entry);
     }
 

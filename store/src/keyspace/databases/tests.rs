@@ -101,7 +101,7 @@ fn an_entry_of_an_older_level_copies_to_no_other_database() {
 }
 
 #[test]
-fn a_copy_grows_by_what_the_other_database_lacks() {
+fn growth_of_copy_is_measured_in_the_target_database() {
     let mut session = Session::of_tag();
     session.script(&format!("SELECT 2 -> +OK\nSET {{t}}a {} -> +OK", "v".repeat(1000)));
     let growth = session.store.growth_max_in(2, Command::Copy, &[b"{t}a", b"{t}a", b"DB", b"1"]);

@@ -30,7 +30,7 @@ fn hset(session: &mut Session, key: &[u8], field: &str, value: &str) -> Result<b
 }
 
 #[test]
-fn a_hash_is_made_changed_and_gone() {
+fn a_hash_is_created_changed_and_deleted() {
     let mut session = Session::new();
     assert_eq!(hset(&mut session, b"h", "name", "Ada"), Ok(true));
     assert_eq!(hset(&mut session, b"h", "year", "1815"), Ok(true));
@@ -56,7 +56,7 @@ fn a_hash_is_made_changed_and_gone() {
 }
 
 #[test]
-fn integers_of_a_set_are_in_order_until_something_else_comes() {
+fn a_set_is_sorted_while_it_has_only_integers() {
     let mut session = Session::new();
     let place = session.store.place(b"s").unwrap();
     let add = |session: &mut Session, member: &str| {

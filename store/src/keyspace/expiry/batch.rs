@@ -96,7 +96,7 @@ impl Search {
         // The search for keys has already found a hash that is past its own expiry.
         let is_found = record.expires_at_ms().is_some_and(|at_ms| at_ms <= self.now_ms);
         let Some(hash) = record.timed_hash().filter(|_| !is_found) else { return ControlFlow::Continue(()) };
-        if hash.is_over(self.now_ms) {
+        if hash.is_fully_expired(self.now_ms) {
             return self.add_key(database, record);
         }
         let (due, mut swept) = (hash.due_len(self.now_ms), 0);

@@ -15,8 +15,8 @@ impl SlotTables {
         let timed = self.larges.items.iter().flatten().filter_map(|large| large.timed_hash());
         assert_eq!(timed.count(), self.timed_len, "hashes with fields that expire are counted");
         assert!(
-            self.tidying.is_some() || !self.arena.has_sparse_pages(),
-            "tidying empties the pages that it chose"
+            self.defrag_phase.is_some() || !self.arena.has_sparse_pages(),
+            "defragmentation empties the pages that it chose"
         );
         assert!(
             self.free_segments.iter().all(|id| self.expiries.get(*id) == NEVER),

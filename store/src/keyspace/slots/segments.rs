@@ -1,7 +1,7 @@
 //! Creating, growing, splitting, joining and freeing segments.
 
 use super::{
-    BOXED, KEYS_PER_ENTRY_MIN, NONE, Segment, SlotTables, Tidying,
+    BOXED, DefragPhase, KEYS_PER_ENTRY_MIN, NONE, Segment, SlotTables,
     directory::{Directory, prefix},
     home, place, position, usual_buckets,
 };
@@ -165,9 +165,9 @@ impl SlotTables {
         let half = entries.len() / 2;
         entries[half..].fill(other);
         // A running defragmentation may already have passed the new segment's number, and would miss its records.
-        if let Some(Tidying::Moving(_)) = self.tidying {
-            self.tidy_segment(id);
-            self.tidy_segment(other);
+        if let Some(DefragPhase::Moving(_)) = self.defrag_phase {
+            self.defrag_segment(id);
+            self.defrag_segment(other);
         }
     }
 
@@ -207,8 +207,8 @@ impl SlotTables {
         self.field_expiries.lower(id, self.field_expiries.get(other));
         self.free_segment(other);
         // A running defragmentation may have passed this segment but not its sibling, whose records it would then miss.
-        if let Some(Tidying::Moving(_)) = self.tidying {
-            self.tidy_segment(id);
+        if let Some(DefragPhase::Moving(_)) = self.defrag_phase {
+            self.defrag_segment(id);
         }
         true
     }
@@ -225,7 +225,7 @@ impl SlotTables {
     }
 
     /// Moves a segment's records and buckets out of sparse pages.
-    pub(super) fn tidy_segment(&mut self, id: u32) {
+    pub(super) fn defrag_segment(&mut self, id: u32) {
         let segment = self.segments[id as usize];
         if segment.buckets != 0
             && segment.run & BOXED == 0

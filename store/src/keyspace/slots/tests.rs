@@ -134,7 +134,7 @@ enum Op {
     Append { slot: usize, key: u16, len: usize },
     Remove { slot: usize, key: u16 },
     RemoveMany { slot: usize, key: u16, n: u16, step: u16 },
-    Tidy { is_idle: bool, steps: usize },
+    Defrag { is_idle: bool, steps: usize },
 }
 
 fn ops() -> impl Strategy<Value = Vec<Op>> {
@@ -148,7 +148,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
         4 => (slot.clone(), key.clone()).prop_map(|(slot, key)| Op::Remove { slot, key }),
         4 => (slot, key, 1_u16..300, 1_u16..4)
             .prop_map(|(slot, key, n, step)| Op::RemoveMany { slot, key, n, step }),
-        4 => (any::<bool>(), 1_usize..40).prop_map(|(is_idle, steps)| Op::Tidy { is_idle, steps }),
+        4 => (any::<bool>(), 1_usize..40).prop_map(|(is_idle, steps)| Op::Defrag { is_idle, steps }),
     ];
     prop::collection::vec(op, 1..60)
 }
@@ -174,9 +174,9 @@ proptest! {
                     let keys = (key..key + n).step_by(step.into());
                     keys.for_each(|key| world.remove(slot, &name(key)));
                 }
-                Op::Tidy { is_idle, steps } => {
-                    let tidiness = if is_idle { Tidiness::Idle } else { Tidiness::Busy };
-                    let _ = (0..steps).all(|_| world.tables.tidy(tidiness));
+                Op::Defrag { is_idle, steps } => {
+                    let mode = if is_idle { DefragMode::Idle } else { DefragMode::Busy };
+                    let _ = (0..steps).all(|_| world.tables.defrag(mode));
                 }
             }
             world.check();
@@ -216,8 +216,8 @@ fn a_large_slot_grows_and_shrinks_segment_by_segment() {
 }
 
 #[test]
-fn tidying_moves_what_is_left_together() {
-    for tidiness in [Tidiness::Busy, Tidiness::Idle] {
+fn defragmentation_frees_sparse_pages() {
+    for mode in [DefragMode::Busy, DefragMode::Idle] {
         let mut world = World::new(hash_key);
         let name = |i: u32| format!("{i}").into_bytes();
         for i in 0..MANY {
@@ -228,12 +228,12 @@ fn tidying_moves_what_is_left_together() {
             world.remove((i % 3) as usize, &name(i));
         }
         let sparse = world.tables.arena.pages_in_use();
-        while world.tables.tidy(tidiness) {}
+        while world.tables.defrag(mode) {}
         world.check();
-        let tidy = world.tables.arena.pages_in_use();
+        let defragmented = world.tables.arena.pages_in_use();
         if !cfg!(miri) {
             assert!(full * 9 < sparse * 10, "{full} pages, {sparse} after the deletion");
-            assert!(tidy * 10 < full * 6, "{full} pages, {tidy} at the end");
+            assert!(defragmented * 10 < full * 6, "{full} pages, {defragmented} at the end");
         }
     }
 }

@@ -58,7 +58,7 @@ impl SlotTables {
 
     /// Updates the count and the bound of field expiries after a hash was inserted or changed. `was_timed`: it had
     /// fields with an expiry before.
-    pub(crate) fn note_fields(&mut self, at: RecordPosition, was_timed: bool) {
+    pub(crate) fn update_field_expiry(&mut self, at: RecordPosition, was_timed: bool) {
         let first = self.record(at).field_expiry();
         self.timed_len = self.timed_len + usize::from(first.is_some()) - usize::from(was_timed);
         self.field_expiries.lower(at.segment, first.unwrap_or(NEVER));

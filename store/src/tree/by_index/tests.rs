@@ -85,7 +85,7 @@ proptest! {
     fn behaves_as_a_vec(ops in ops()) {
         let (mut list, mut model) = (List::default(), Model::new());
         let mut shared: Vec<(List, Model)> = Vec::new();
-        let mut remains = TreeGarbage::default();
+        let mut garbage = TreeGarbage::default();
         for op in ops {
             let place = |at: Place, model: &Model| at * model.len() / 1000;
             match op {
@@ -120,16 +120,16 @@ proptest! {
                     assert_equal(&list, &model);
                     assert_equal(&rest, &model_rest);
                     if !is_first {
-                        remains.push(core::mem::replace(&mut list, rest));
+                        garbage.push(core::mem::replace(&mut list, rest));
                         model = model_rest;
                     }
                 }
                 Op::Share => shared.push((list.share(), model.clone())),
                 Op::Free { steps } => {
                     if let Some((list, _)) = shared.pop() {
-                        remains.push(list);
+                        garbage.push(list);
                     }
-                    (0..steps).for_each(|_| { remains.step(); });
+                    (0..steps).for_each(|_| { garbage.step(); });
                 }
             }
             assert_equal(&list, &model);

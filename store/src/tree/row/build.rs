@@ -1,13 +1,13 @@
 //! Building a list or a sorted set by appending.
 
-use super::{InRow, leaf_of, siblings};
+use super::{PackedOrder, leaf_of, siblings};
 use crate::{
     tree::{ByIndex, Leaf, Sum, Tree, build::Edge},
     types::element::Element,
 };
 
 /// Builds a tree from entries that are appended in order.
-pub(crate) struct Appender<O: InRow = ByIndex> {
+pub(crate) struct Appender<O: PackedOrder = ByIndex> {
     edge: Edge<O>,
     /// The most recently completed leaf, from which the next separator is computed.
     before: Leaf,
@@ -18,13 +18,13 @@ pub(crate) struct Appender<O: InRow = ByIndex> {
     last_len: usize,
 }
 
-impl<O: InRow> Default for Appender<O> {
+impl<O: PackedOrder> Default for Appender<O> {
     fn default() -> Self {
         Self { edge: Edge::default(), before: Leaf::default(), bytes: Vec::new(), len: 0, last_len: 0 }
     }
 }
 
-impl<O: InRow> Appender<O> {
+impl<O: PackedOrder> Appender<O> {
     /// Appends an entry.
     pub(in crate::tree) fn push_entry(&mut self, entry: &[Element<'_>]) {
         let len = entry.iter().map(Element::encoded_len).sum();

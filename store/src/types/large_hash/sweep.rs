@@ -41,7 +41,7 @@ impl Store {
         let databases = self.databases().iter().filter(|(_, keys)| keys.tables.timed_len() != 0);
         databases.flat_map(move |(database, keys)| {
             keys.tables.with_due_fields(now_ms).flat_map(move |record| {
-                let hash = record.timed_hash().filter(|hash| !hash.is_over(now_ms));
+                let hash = record.timed_hash().filter(|hash| !hash.is_fully_expired(now_ms));
                 let sweeps = hash.map_or(1, |hash| hash.due_len(now_ms).div_ceil(SWEPT_MAX));
                 (0..sweeps).map(move |_| ExpiredKey::new(Name { key: record.key(), database }, now_ms))
             })
@@ -65,11 +65,11 @@ impl Store {
         let (Some(large), Some(hash)) = (record.large(), record.timed_hash()) else { return false };
         let due @ 1.. = hash.due_len(now_ms) else { return false };
         let bytes_before = self.logical_bytes();
-        let (is_over, version, mark) = (due == hash.sum().len, large.stamp, record.mark());
+        let (is_fully_expired, version, mark) = (due == hash.sum().len, large.stamp, record.mark());
         self.changes.push(Event::HExpired, place.name(key));
-        let len = if is_over { due } else { due.min(SWEPT_MAX) };
+        let len = if is_fully_expired { due } else { due.min(SWEPT_MAX) };
         self.counters.expired_fields += len;
-        if is_over {
+        if is_fully_expired {
             return self.remove(place, key);
         }
         // A sweep is neither a use nor a new version, so keep the mark and the stamp. `self.stamp` would differ between

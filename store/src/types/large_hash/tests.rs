@@ -158,7 +158,7 @@ fn due_hashes_are_found_while_their_table_grows_and_shrinks() {
 }
 
 #[test]
-fn expiries_go_with_their_hash_which_ends_with_its_last_field() {
+fn field_expiries_move_with_the_hash_and_can_end_it() {
     let mut session = Session::of_tag();
     session.script(
         "HSETEX {t}a PX 1001 FIELDS 1 f 1 -> :1

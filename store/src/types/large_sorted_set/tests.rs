@@ -108,7 +108,7 @@ enum Op {
         members: Vec<Vec<u8>>,
     },
     /// Removes `len` entries by rank, starting at `at` thousandths of the set's length.
-    Boundary {
+    RemoveRange {
         at: usize,
         len: usize,
     },
@@ -138,7 +138,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     let op = prop_oneof![
         10 => (members(80), score, step).prop_map(|(members, score, step)| Op::Set { members, score, step }),
         4 => members(80).prop_map(|members| Op::Remove { members }),
-        2 => (0..1000_usize, 0..300_usize).prop_map(|(at, len)| Op::Boundary { at, len }),
+        2 => (0..1000_usize, 0..300_usize).prop_map(|(at, len)| Op::RemoveRange { at, len }),
         2 => Just(Op::Share),
         2 => (0..40_usize).prop_map(|steps| Op::Free { steps }),
     ];
@@ -173,7 +173,7 @@ proptest! {
                     prop_assert_eq!(scored.remove(Element::new(&member)), score.is_some());
                     assert_equal_at(&scored, &model, &member, score.unwrap_or_default());
                 },
-                Op::Boundary { at, len } => {
+                Op::RemoveRange { at, len } => {
                     let at = at * model.order.len() / 1000;
                     for _ in 0..len.min(model.order.len() - at) {
                         scored.remove_nth(at as u64);
@@ -215,7 +215,7 @@ fn leaves_are_full_where_scores_rise() {
     }
     scored.check_invariants();
     let bytes = scored.sum().bytes;
-    let mut remains = TreeGarbage::from(scored.into_trees().0);
-    let leaves = core::iter::from_fn(|| remains.step().then_some(())).count() as u64 + 1;
+    let mut garbage = TreeGarbage::from(scored.into_trees().0);
+    let leaves = core::iter::from_fn(|| garbage.step().then_some(())).count() as u64 + 1;
     assert!(leaves <= bytes / 1950, "{leaves} leaves for {bytes} bytes");
 }
