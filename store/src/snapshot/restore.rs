@@ -25,10 +25,10 @@ const REST_BYTES_MIN: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     /// The format version does not match the stated feature level, or is unknown to this program.
-    #[error("snapshot has format version {0}, which is not that of its feature level")]
+    #[error("snapshot format version {0} does not match its feature level")]
     Version(u8),
     /// The snapshot is of another partition.
-    #[error("snapshot is of slots {first} to {last}")]
+    #[error("snapshot covers other slots: {first} to {last}")]
     OtherSlots {
         /// The snapshot's first slot.
         first: u16,
@@ -45,13 +45,13 @@ pub enum RestoreError {
     #[error("snapshot's content does not match its digest")]
     Digest,
     /// Bytes after the end.
-    #[error("snapshot goes on after its end")]
+    #[error("snapshot has trailing bytes after its end")]
     Trailing,
     /// The end is missing.
-    #[error("snapshot is cut off")]
+    #[error("snapshot is truncated")]
     Truncated,
     /// An earlier piece was invalid.
-    #[error("snapshot was invalid before")]
+    #[error("an earlier piece of the snapshot was invalid")]
     Failed,
 }
 
