@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use ringfort_wire::{ClusterMap, MetaWrite};
 
 use super::find::{Proposal, Target, ask_by, connect};
-use super::looks::Looks;
 use super::meta_group::MetaGroup;
 use super::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
 use super::plan::{Made, ask};
+use super::poller::Looks;
 use super::status::Moves;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;

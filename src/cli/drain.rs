@@ -6,8 +6,8 @@ use std::io::IsTerminal as _;
 use anyhow::Context as _;
 
 use super::find::{Target, connect};
-use super::looks::Looks;
 use super::output::{bar, out, out_in_place};
+use super::poller::Looks;
 use super::status::{NodeState, NodeStatus, Status, look};
 
 /// Move all leaderships off a node, so that it can be stopped.

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::config::{Config, LOCAL_TOML};
 
 use super::client::{Client, Locked};
-use super::shift::Shift;
+use super::port_offset::Shift;
 use super::{BUILT_IN_CONFIG, config_path, output};
 
 /// Hint at the end of every error about a cluster that does not answer.

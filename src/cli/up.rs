@@ -7,11 +7,11 @@
 //! The current phase is published on one `watch` channel. Each child's task ([`child::supervise`]) stops its process
 //! when the channel reaches that child's phase.
 
+mod announcements;
 mod child;
 mod decide;
 mod follow;
 mod logs;
-mod news;
 mod ports;
 mod prepare;
 mod ready;
@@ -32,7 +32,7 @@ use crate::config::Config;
 
 use super::find::Target;
 use super::output::{ColorChoice, Style, labelled, out};
-use super::shift::Shift;
+use super::port_offset::Shift;
 use super::{default_data_dir, process, program};
 use child::{Child, ChildSpec, Phase};
 use follow::Follower;

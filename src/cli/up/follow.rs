@@ -18,15 +18,15 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use super::announcements::News;
 use super::child::{Child, Phase};
 use super::decide::{self, Kept, Todo};
-use super::news::News;
 use super::{LABEL, Plan, node_spec, ports, prepare, say, show};
 use crate::cli::apply::{self, PLAN_AGAIN};
 use crate::cli::client::Locked;
 use crate::cli::output::{ColorChoice, Style, width};
 use crate::cli::plan::{Made, ask_all_of};
-use crate::cli::shift::Shift;
+use crate::cli::port_offset::Shift;
 use crate::cli::status::{NodeState, Status};
 use crate::cli::upgrade::{self, Upgrade};
 use crate::clock::{Clock as _, SystemClock};
