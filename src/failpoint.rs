@@ -276,7 +276,7 @@ mod armed {
 
     struct Hits {
         file: File,
-        told: Vec<String>,
+        recorded: Vec<String>,
     }
 
     /// Set by [`watch`] if the environment names a control file.
@@ -291,15 +291,15 @@ mod armed {
             };
             let settings = read(&control)?;
             let journal = settings.limits.contains_key("journal").then(|| beside(".journal")).transpose()?;
-            let hits = Mutex::new(Hits { file: beside(".hits")?, told: Vec::new() });
+            let hits = Mutex::new(Hits { file: beside(".hits")?, recorded: Vec::new() });
             Ok(Self { settings: Mutex::new(settings), hits, journal: journal.map(Mutex::new), control })
         }
 
-        fn tell(&self, line: String) {
+        fn record_hit(&self, line: String) {
             let mut hits = self.hits.lock();
-            if !hits.told.contains(&line) {
+            if !hits.recorded.contains(&line) {
                 let _ = hits.file.write_all(format!("{line}\n").as_bytes());
-                hits.told.push(line);
+                hits.recorded.push(line);
             }
         }
     }
@@ -317,20 +317,20 @@ mod armed {
         let watched = Watched::open(control.into())?;
         let watched = WATCHED.get_or_init(|| watched);
         std::thread::Builder::new().name("failpoints".to_owned()).spawn(move || {
-            let mut heard_file = watched.control.clone().into_os_string();
-            heard_file.push(".heard");
-            let mut heard = String::new();
+            let mut ack_file = watched.control.clone().into_os_string();
+            ack_file.push(".heard");
+            let mut loaded = String::new();
             loop {
                 #[expect(clippy::disallowed_methods, reason = "a test's wish comes from another process")]
                 std::thread::sleep(POLL);
-                if let Ok(wish) = std::fs::read_to_string(&watched.control)
-                    && wish != heard
-                    && let Ok(settings) = Settings::parse(&wish)
+                if let Ok(content) = std::fs::read_to_string(&watched.control)
+                    && content != loaded
+                    && let Ok(settings) = Settings::parse(&content)
                 {
                     *watched.settings.lock() = settings;
                     // Acknowledge only after the settings are in effect: a test may be waiting for this file.
-                    let _ = std::fs::write(&heard_file, &wish);
-                    heard = wish;
+                    let _ = std::fs::write(&ack_file, &content);
+                    loaded = content;
                 }
             }
         })?;
@@ -339,13 +339,13 @@ mod armed {
 
     fn action(point: Point) -> Option<(Action, &'static Watched)> {
         let watched = WATCHED.get()?;
-        watched.tell(point.name().to_owned());
+        watched.record_hit(point.name().to_owned());
         let action = watched.settings.lock().actions.get(&point).copied()?;
         Some((action, watched))
     }
 
     fn act(point: Point, action: Action, watched: &Watched) -> io::Result<()> {
-        watched.tell(format!("{}!", point.name()));
+        watched.record_hit(format!("{}!", point.name()));
         match action {
             Action::Crash => {
                 let _ = kill_process(getpid(), Signal::KILL);

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use ringfort_wire::{ClusterMap, MetaWrite};
 
-use super::find::{Proposal, Target, ask_by, connect};
+use super::find::{Proposal, Target, connect, query_json};
 use super::meta_group::MetaGroup;
 use super::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
-use super::plan::{Made, ask};
-use super::poller::Looks;
+use super::plan::{Planned, fetch_cluster};
+use super::poller::Poller;
 use super::status::Moves;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
@@ -20,11 +20,11 @@ pub(super) const PLAN_AGAIN: &str = "plan again";
 /// Maximum number of attempts if the membership changes concurrently. Each attempt makes a new plan.
 const ATTEMPTS: usize = 3;
 /// Number of cheap polls of one node's map between two full status polls: on a terminal, and with redirected output.
-const GLANCES: (u32, u32) = (4, 20);
+const MAP_POLLS: (u32, u32) = (4, 20);
 
 /// The part of the cluster map that is read between two full status polls.
 #[derive(Debug, serde::Deserialize)]
-struct Glance {
+struct MapProbe {
     change: Option<serde::de::IgnoredAny>,
 }
 
@@ -75,18 +75,18 @@ pub(super) struct AbortArgs {
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let mut attempt = 1;
-    let (made, epoch) = loop {
-        let made = Made::of(&args.proposal)?;
+    let (planned, epoch) = loop {
+        let planned = Planned::of(&args.proposal)?;
         // A retry makes a new plan but does not print it again.
         if attempt == 1 {
-            made.show(Style::of_stdout(args.color));
+            planned.show(Style::of_stdout(args.color));
         }
-        if made.plan.is_empty() {
+        if planned.plan.is_empty() {
             // There is nothing to submit, but an earlier change may still be in progress, so wait for that one.
-            let epoch = made.map.planned_epoch;
-            break (made, epoch);
+            let epoch = planned.map.planned_epoch;
+            break (planned, epoch);
         }
-        let removed = made.removed();
+        let removed = planned.removed();
         // Several missing nodes more likely mean the wrong file than an intended removal.
         anyhow::ensure!(
             removed.len() < 2 || args.yes,
@@ -94,8 +94,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
             removed.len(),
             removed.join(", ")
         );
-        match propose(&made)? {
-            Ok(epoch) => break (made, epoch),
+        match propose(&planned)? {
+            Ok(epoch) => break (planned, epoch),
             Err(error) if error.contains(PLAN_AGAIN) && attempt < ATTEMPTS => attempt += 1,
             Err(error) => anyhow::bail!(error),
         }
@@ -103,13 +103,13 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if args.no_wait {
         return Ok(());
     }
-    wait(&made.config, &args.proposal.target(), epoch, !made.plan.is_empty())
+    wait(&planned.config, &args.proposal.target(), epoch, !planned.plan.is_empty())
 }
 
 pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
     let target = Target { config: args.config, at: None };
     let config = target.file()?.0;
-    let (map, _) = ask(&config, &target)?;
+    let (map, _) = fetch_cluster(&config, &target)?;
     let map = MetaGroup::of(&config, "abort")?.write(&map, &MetaWrite::Abort);
     let map = map.map_err(anyhow::Error::msg)?;
     out("the change is given up: the cluster becomes what it was before");
@@ -123,9 +123,9 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// The peer secret cannot be read.
-pub(super) fn propose(made: &Made) -> anyhow::Result<Result<u64, String>> {
-    let change = MetaWrite::Apply(Box::new(made.plan.request(&made.map, &made.wanted)));
-    let map = MetaGroup::of(&made.config, "apply")?.write(&made.map, &change);
+pub(super) fn propose(planned: &Planned) -> anyhow::Result<Result<u64, String>> {
+    let change = MetaWrite::Apply(Box::new(planned.plan.request(&planned.map, &planned.wanted)));
+    let map = MetaGroup::of(&planned.config, "apply")?.write(&planned.map, &change);
     Ok(map.map(|map| map.planned_epoch))
 }
 
@@ -134,10 +134,10 @@ pub(super) fn propose(made: &Made) -> anyhow::Result<Result<u64, String>> {
 fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::Result<()> {
     let is_terminal = std::io::stdout().is_terminal();
     let started_us = SystemClock.now().boot_us;
-    let (mut looks, mut last) = (Looks::default(), String::new());
+    let (mut poller, mut last) = (Poller::default(), String::new());
     let mut bytes_first = None;
     loop {
-        let Some((map, status)) = looks.take(ask(config, target))? else { continue };
+        let Some((map, status)) = poller.record(fetch_cluster(config, target))? else { continue };
         // A lagging node may answer with a map from before the change. That map must not be mistaken for completion.
         let is_old = map.planned_epoch < epoch;
         let seconds = SystemClock.now().boot_us.saturating_sub(started_us) as f64 / 1e6;
@@ -166,18 +166,18 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
             }
             last = line;
         }
-        pause(&map, if is_terminal { GLANCES.0 } else { GLANCES.1 });
+        pause(&map, if is_terminal { MAP_POLLS.0 } else { MAP_POLLS.1 });
     }
 }
 
 /// Waits until the next full status poll, which costs every node and proxy time that they could spend on clients.
 /// Meanwhile it polls only one node's map, and returns early if the change has ended or that node does not answer.
-fn pause(map: &ClusterMap, glances: u32) {
+fn pause(map: &ClusterMap, map_polls: u32) {
     let mut members = map.nodes.iter().filter(|node| !node.is_leaving);
     let mut client = members.find_map(|node| connect(&node.client).ok());
-    for _ in 0..glances {
-        Looks::pause();
-        let seen: Option<Glance> = client.as_mut().and_then(|client| ask_by(client, "MAP").ok());
+    for _ in 0..map_polls {
+        Poller::pause();
+        let seen: Option<MapProbe> = client.as_mut().and_then(|client| query_json(client, "MAP").ok());
         if seen.is_none_or(|seen| seen.change.is_none()) {
             return;
         }

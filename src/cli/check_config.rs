@@ -42,7 +42,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if let Some(file) = missing {
         out(&format!("not checked: the peer secret {} is not on this machine", file.display()));
     }
-    for (who, address) in config.told_by_tls() {
+    for (who, address) in config.advertised_tls_addresses() {
         if tls.as_ref().is_some_and(|tls| !tls.covers(&address)) {
             out(&format!(
                 "warning: {who} sends cluster-aware clients to {address}, and the certificate on this machine is not \
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_a_file_up() {
+    fn summarizes_a_file() {
         let local = Config::parse(crate::config::LOCAL_TOML, "local.toml").unwrap();
         assert_eq!(summary(&local), "cluster \"demo\", 3 nodes, 64 partitions, replicas 3");
     }

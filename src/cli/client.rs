@@ -21,7 +21,7 @@ const REPLY_BYTES_MAX: usize = 16 << 20;
 
 /// The server is running but denies access.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
-pub(super) enum Locked {
+pub(super) enum AccessDenied {
     #[error("a password is asked for: set {PASSWORD}")]
     NoPassword,
     #[error("the password in {PASSWORD} is wrong")]
@@ -62,9 +62,9 @@ impl Client {
     pub(super) fn call(&mut self, args: &[&str]) -> anyhow::Result<Value> {
         self.stream.write_all(&encode(args)).map_err(|error| anyhow::anyhow!(reason(&error)))?;
         match self.read_reply()? {
-            Value::Error(text) if text.starts_with("NOAUTH") => Err(Locked::NoPassword.into()),
-            Value::Error(text) if text.starts_with("WRONGPASS") => Err(Locked::WrongPassword.into()),
-            Value::Error(text) if text.starts_with("DENIED") => Err(Locked::Protected.into()),
+            Value::Error(text) if text.starts_with("NOAUTH") => Err(AccessDenied::NoPassword.into()),
+            Value::Error(text) if text.starts_with("WRONGPASS") => Err(AccessDenied::WrongPassword.into()),
+            Value::Error(text) if text.starts_with("DENIED") => Err(AccessDenied::Protected.into()),
             Value::Error(text) => anyhow::bail!("it answers: {text}"),
             value => Ok(value),
         }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_what_came() {
+    fn errors_describe_the_reply() {
         let call = |pieces| Client::connect(server(pieces)).unwrap().call(&["PING"]).unwrap_err().to_string();
         assert_eq!(call(&[b"-CLUSTERDOWN no leader\r\n"]), "it answers: CLUSTERDOWN no leader");
         assert_eq!(call(&[b"HTTP/1.1 400 Bad Request\r\n"]), "it does not speak Redis's protocol");

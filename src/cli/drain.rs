@@ -7,8 +7,8 @@ use anyhow::Context as _;
 
 use super::find::{Target, connect};
 use super::output::{bar, out, out_in_place};
-use super::poller::Looks;
-use super::status::{NodeState, NodeStatus, Status, look};
+use super::poller::Poller;
+use super::status::{NodeState, NodeStatus, Status, fetch_status};
 
 /// Move all leaderships off a node, so that it can be stopped.
 ///
@@ -50,31 +50,31 @@ pub(super) struct UndrainArgs {
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let Args { node, target, no_wait } = args;
-    let first = leads(&ask(&target, "DRAIN", &node)?, &node);
+    let first = leads(&send_command(&target, "DRAIN", &node)?, &node);
     if no_wait {
         out(&format!("{node} is drained: it gives up what it leads ({first} now)"));
         return Ok(());
     }
     let is_terminal = std::io::stdout().is_terminal();
-    let (mut looks, mut told) = (Looks::default(), usize::MAX);
+    let (mut poller, mut last_shown) = (Poller::default(), usize::MAX);
     loop {
-        let Some(status) = looks.take(look(&target))? else { continue };
+        let Some(status) = poller.record(fetch_status(&target))? else { continue };
         let left = leads(&status, &node);
         if left == 0 {
             break;
         }
-        if left != told {
+        if left != last_shown {
             let line = progress(first.max(left), left);
             if is_terminal {
                 out_in_place(&line)
             } else {
                 _ = out(&line)
             }
-            told = left;
+            last_shown = left;
         }
-        Looks::pause();
+        Poller::pause();
     }
-    if is_terminal && told != usize::MAX {
+    if is_terminal && last_shown != usize::MAX {
         out_in_place("");
     }
     out(&format!("{node} leads nothing: it can be stopped"));
@@ -83,22 +83,22 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 
 pub(super) fn undrain(args: UndrainArgs) -> anyhow::Result<()> {
     let node = &args.node;
-    ask(&args.target, "UNDRAIN", node)?;
+    send_command(&args.target, "UNDRAIN", node)?;
     out(&format!("{node} is not drained: what it is preferred to lead comes back to it"));
     Ok(())
 }
 
 /// Sends `RINGFORT <command> <node>` to a running node. Returns the cluster's status from just before the command.
-fn ask(target: &Target, command: &str, node: &str) -> anyhow::Result<Status> {
-    let status = look(target)?;
-    judge(&status.nodes, node)?;
+fn send_command(target: &Target, command: &str, node: &str) -> anyhow::Result<Status> {
+    let status = fetch_status(target)?;
+    check_node_exists(&status.nodes, node)?;
     let serving = status.nodes.iter().find(|node| node.state == NodeState::Up).context("no node serves")?;
     connect(&serving.client)?.call(&["RINGFORT", command, node])?;
     Ok(status)
 }
 
 /// Fails, suggesting the closest id, unless `node` is one of `nodes`.
-fn judge(nodes: &[NodeStatus], node: &str) -> anyhow::Result<()> {
+fn check_node_exists(nodes: &[NodeStatus], node: &str) -> anyhow::Result<()> {
     let ids = || nodes.iter().map(|node| node.id.0.as_str());
     if ids().any(|id| id == node) {
         return Ok(());

@@ -13,8 +13,8 @@ use serde::de::DeserializeOwned;
 
 use crate::config::{Config, LOCAL_TOML};
 
-use super::client::{Client, Locked};
-use super::port_offset::Shift;
+use super::client::{AccessDenied, Client};
+use super::port_offset::PortOffset;
 use super::{BUILT_IN_CONFIG, config_path, output};
 
 /// Hint at the end of every error about a cluster that does not answer.
@@ -94,11 +94,11 @@ impl Target {
 /// Loads a config file and offsets its ports by `port` or, without one, like the `up` that is running the file.
 fn load(file: &Path, port: Option<NonZeroU16>) -> anyhow::Result<Config> {
     let config = Config::load(file)?;
-    let shift = match port {
-        Some(port) => Shift::to(port, &config)?,
-        None => Shift::noted(file, &config),
+    let offset = match port {
+        Some(port) => PortOffset::to(port, &config)?,
+        None => PortOffset::recorded(file, &config),
     };
-    shift.apply(config)
+    offset.apply(config)
 }
 
 /// Sends `RINGFORT MAP` to all processes of `config` and returns the map with the greatest `order`. `file` names the
@@ -113,30 +113,31 @@ pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
 ) -> anyhow::Result<T> {
     let mut addresses: Vec<String> = config.nodes.iter().map(|node| node.told_client()).collect();
     addresses.extend(config.proxy.as_ref().map(|proxy| proxy.hosts.written("listen", proxy.listen)));
-    let answers: Vec<anyhow::Result<T>> =
-        in_parallel(&addresses, |address| try_each_address(address, |mut client| ask_by(&mut client, "MAP")));
-    let locked = answers.iter().find_map(|answer| answer.as_ref().err()?.downcast_ref::<Locked>());
-    if let Some(&locked) = locked
+    let answers: Vec<anyhow::Result<T>> = in_parallel(&addresses, |address| {
+        try_each_address(address, |mut client| query_json(&mut client, "MAP"))
+    });
+    let denied = answers.iter().find_map(|answer| answer.as_ref().err()?.downcast_ref::<AccessDenied>());
+    if let Some(&denied) = denied
         && answers.iter().all(Result::is_err)
     {
-        return Err(locked.into());
+        return Err(denied.into());
     }
     // An error from a process that listens but cannot answer is more useful than "connection refused".
     let refused = |error: &anyhow::Error| error.to_string() == "connection refused";
-    let speaking = addresses.iter().zip(&answers).find_map(|(address, answer)| match answer {
+    let first_error = addresses.iter().zip(&answers).find_map(|(address, answer)| match answer {
         Err(error) if !refused(error) => Some(format!(" ({address}: {error:#})")),
         _ => None,
     });
     answers.into_iter().flatten().max_by_key(order).with_context(|| {
-        let why = speaking.unwrap_or_default();
+        let why = first_error.unwrap_or_default();
         format!("no node of {file} answers{why}; {IS_IT_RUNNING}")
     })
 }
 
 fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
     resolve(at)?;
-    match try_each_address(at, |mut client| ask_by(&mut client, "MAP")) {
-        Err(error) if !error.is::<Locked>() => {
+    match try_each_address(at, |mut client| query_json(&mut client, "MAP")) {
+        Err(error) if !error.is::<AccessDenied>() => {
             anyhow::bail!("{at} does not answer: {error:#}; {IS_IT_RUNNING}")
         }
         outcome => outcome,
@@ -179,20 +180,23 @@ pub(super) fn connect(client: &str) -> anyhow::Result<Client> {
     try_each_address(client, Ok)
 }
 
-/// Connects to each address of `HOST:PORT` in turn and calls `ask`, until that succeeds. Each address has its own
+/// Connects to each address of `HOST:PORT` in turn and calls `query`, until that succeeds. Each address has its own
 /// timeouts.
 ///
 /// # Errors
-/// The lookup's error, or that of the last address. [`Locked`] is returned without trying further addresses.
-pub(super) fn try_each_address<T>(at: &str, ask: impl Fn(Client) -> anyhow::Result<T>) -> anyhow::Result<T> {
+/// The lookup's error, or that of the last address. [`AccessDenied`] is returned without trying further addresses.
+pub(super) fn try_each_address<T>(
+    at: &str,
+    query: impl Fn(Client) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let mut last = anyhow::anyhow!("the name has no address");
     for address in resolve(at)? {
-        match Client::connect(address).and_then(&ask) {
+        match Client::connect(address).and_then(&query) {
             Ok(answer) => {
                 resolver().prefer(at, address);
                 return Ok(answer);
             }
-            Err(error) if error.is::<Locked>() => return Err(error),
+            Err(error) if error.is::<AccessDenied>() => return Err(error),
             Err(error) => last = error,
         }
     }
@@ -203,17 +207,17 @@ pub(super) fn try_each_address<T>(at: &str, ask: impl Fn(Client) -> anyhow::Resu
 ///
 /// # Errors
 /// There is no reply, or it is not the expected JSON.
-pub(super) fn ask_by<T: DeserializeOwned>(client: &mut Client, what: &str) -> anyhow::Result<T> {
+pub(super) fn query_json<T: DeserializeOwned>(client: &mut Client, what: &str) -> anyhow::Result<T> {
     let value = client.call(&["RINGFORT", what])?;
     let json = value.as_bytes().with_context(|| format!("RINGFORT {what} gave no text"))?;
     serde_json::from_slice(json).with_context(|| format!("RINGFORT {what} gave JSON of another version"))
 }
 
-/// Calls `ask` for every item on its own thread, so that several dead nodes cost one timeout in total.
-pub(super) fn in_parallel<I: Sync, T: Send>(items: &[I], ask: impl Fn(&I) -> T + Sync) -> Vec<T> {
+/// Calls `query` for every item on its own thread, so that several dead nodes cost one timeout in total.
+pub(super) fn in_parallel<I: Sync, T: Send>(items: &[I], query: impl Fn(&I) -> T + Sync) -> Vec<T> {
     std::thread::scope(|scope| {
-        let ask = &ask;
-        let threads: Vec<_> = items.iter().map(|item| scope.spawn(move || ask(item))).collect();
+        let query = &query;
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(move || query(item))).collect();
         let joined = threads.into_iter().map(std::thread::ScopedJoinHandle::join);
         joined.map(|answer| answer.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
     })

@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use ringfort_proxy::logging::check_levels;
 
-use super::client::Locked;
+use super::client::AccessDenied;
 use super::find::{Target, connect, in_parallel, resolve};
 use super::output::{Cell, ColorChoice, Style, out, table};
 
@@ -33,13 +33,13 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         check_levels(levels).map_err(anyhow::Error::msg)?;
     }
     let processes = processes(&args.target)?;
-    let answers = in_parallel(&processes, |(_, address)| ask(address, args.levels.as_deref()));
+    let answers = in_parallel(&processes, |(_, address)| exchange_levels(address, args.levels.as_deref()));
     let mut rows = Vec::new();
     let mut failures = Vec::new();
     for ((name, address), answer) in processes.iter().zip(answers) {
         match answer {
             Ok(levels) => rows.push(vec![Cell::plain(name), Cell::plain(address), Cell::plain(levels)]),
-            Err(error) if error.is::<Locked>() => failures.push(error.to_string()),
+            Err(error) if error.is::<AccessDenied>() => failures.push(error.to_string()),
             Err(error) => failures.push(format!("{name} at {address} does not answer: {error:#}")),
         }
     }
@@ -65,7 +65,7 @@ fn processes(target: &Target) -> anyhow::Result<Vec<(String, String)>> {
 }
 
 /// Sets the log levels of one process if `levels` is given. Returns its current levels.
-fn ask(address: &str, levels: Option<&str>) -> anyhow::Result<String> {
+fn exchange_levels(address: &str, levels: Option<&str>) -> anyhow::Result<String> {
     let mut client = connect(address)?;
     if let Some(levels) = levels {
         client.call(&["RINGFORT", "LOG", levels])?;

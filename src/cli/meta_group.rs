@@ -9,7 +9,7 @@ use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaWrite, PeerSecret};
 use crate::config::Config;
 
 /// Timeout for one request, however many nodes have to be tried.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A blocking client of the meta group.
 pub(super) struct MetaGroup {
@@ -43,6 +43,6 @@ impl MetaGroup {
     /// # Errors
     /// The text of the error reply: the change was refused, or was not confirmed in time.
     pub(super) fn write(&self, map: &ClusterMap, change: &MetaWrite) -> Result<ClusterMap, String> {
-        self.runtime.block_on(meta::write(map, &self.hello, self.secret.as_ref(), change, ASK_TIMEOUT))
+        self.runtime.block_on(meta::write(map, &self.hello, self.secret.as_ref(), change, REQUEST_TIMEOUT))
     }
 }

@@ -218,7 +218,7 @@ pub(super) fn cut(line: &str, width: usize) -> String {
 /// program's real path. Otherwise it stays one line, for programs to parse.
 pub(super) fn labelled(label: &str, text: &str, to: impl AsFd) -> String {
     match size_of(to) {
-        Some((width, _)) => format!("{label}{}", wrap(&program::spelled_out(text), label.len(), width)),
+        Some((width, _)) => format!("{label}{}", wrap(&program::with_real_path(text), label.len(), width)),
         None => format!("{label}{text}"),
     }
 }

@@ -11,7 +11,7 @@ use serde::Deserialize as _;
 use super::find::{IS_IT_RUNNING, Proposal, Target, map_of};
 use super::output::{ColorChoice, Style, out, width};
 use super::process::pause;
-use super::status::{self, NodeState, Status, look_at};
+use super::status::{self, NodeState, Status, fetch_status_of};
 use crate::config::{Config, ConfigError};
 use crate::meta::plan::{Facts, GroupFacts, NodeFacts, Plan, Refusal, Wanted, plan};
 use ringfort_ring::NodeId;
@@ -20,7 +20,7 @@ use ringfort_wire::ClusterMap;
 /// Maximum number of attempts to plan while the refusals are transient.
 const ATTEMPTS: usize = 10;
 /// Time between two attempts to plan.
-const AGAIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Exit code when the file asks for changes.
 const CHANGES: u8 = 2;
 
@@ -50,17 +50,17 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let made = Made::of(&args.proposal)?;
+    let planned = Planned::of(&args.proposal)?;
     if args.json {
-        out(&serde_json::to_string_pretty(&made.plan)?);
+        out(&serde_json::to_string_pretty(&planned.plan)?);
     } else {
-        made.show(Style::of_stdout(args.color));
+        planned.show(Style::of_stdout(args.color));
     }
-    Ok(if made.plan.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(CHANGES) })
+    Ok(if planned.plan.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(CHANGES) })
 }
 
 /// A plan together with its inputs.
-pub(super) struct Made {
+pub(super) struct Planned {
     pub(super) config: Config,
     pub(super) map: ClusterMap,
     pub(super) wanted: Wanted,
@@ -68,7 +68,7 @@ pub(super) struct Made {
     file: String,
 }
 
-impl Made {
+impl Planned {
     /// Queries the cluster and plans the change to the proposed file. Retries if all refusals are transient.
     ///
     /// # Errors
@@ -78,12 +78,12 @@ impl Made {
         let config = proposal.config()?;
         let mut attempt = 1;
         loop {
-            let heard = ask(&config, &proposal.target())?;
-            match Self::new(config.clone(), &file.display().to_string(), heard) {
-                Ok(made) => return Ok(made),
+            let cluster = fetch_cluster(&config, &proposal.target())?;
+            match Self::new(config.clone(), &file.display().to_string(), cluster) {
+                Ok(planned) => return Ok(planned),
                 Err(refusals) if attempt < ATTEMPTS && refusals.iter().all(|refusal| refusal.may_pass) => {
                     attempt += 1;
-                    pause(AGAIN);
+                    pause(RETRY_DELAY);
                 }
                 Err(refusals) => {
                     let places = refusals.into_iter().map(|refusal| (refusal.place, refusal.text));
@@ -97,9 +97,13 @@ impl Made {
     ///
     /// # Errors
     /// The change is refused.
-    pub(super) fn new(config: Config, file: &str, heard: (ClusterMap, Status)) -> Result<Self, Vec<Refusal>> {
+    pub(super) fn new(
+        config: Config,
+        file: &str,
+        cluster: (ClusterMap, Status),
+    ) -> Result<Self, Vec<Refusal>> {
         let wanted = Wanted::of_config(&config);
-        Self::with(config, wanted, file, heard)
+        Self::with(config, wanted, file, cluster)
     }
 
     /// Plans the change to a membership that no file describes. `config` is only used to reach the cluster.
@@ -128,7 +132,7 @@ impl Made {
     /// Formats the plan as text.
     pub(super) fn text(&self, style: Style, width: usize) -> String {
         let Self { config, map, plan, file, .. } = self;
-        view::for_people(plan, map, config.cluster.moving, file, style, width)
+        view::render(plan, map, config.cluster.moving, file, style, width)
     }
 
     /// Returns the ids of the nodes that the plan removes.
@@ -142,10 +146,10 @@ impl Made {
 ///
 /// # Errors
 /// No node answers.
-pub(super) fn ask(config: &Config, target: &Target) -> anyhow::Result<(ClusterMap, Status)> {
+pub(super) fn fetch_cluster(config: &Config, target: &Target) -> anyhow::Result<(ClusterMap, Status)> {
     match &target.config {
-        Some(file) => ask_all_of(config, &file.display().to_string()),
-        None => heard(target.map(|map| newest_of(config, map))?),
+        Some(file) => fetch_from_all(config, &file.display().to_string()),
+        None => with_status(target.map(|map| newest_of(config, map))?),
     }
 }
 
@@ -153,8 +157,8 @@ pub(super) fn ask(config: &Config, target: &Target) -> anyhow::Result<(ClusterMa
 ///
 /// # Errors
 /// No node answers.
-pub(super) fn ask_all_of(config: &Config, file: &str) -> anyhow::Result<(ClusterMap, Status)> {
-    heard(map_of(config, file, |map| newest_of(config, map))?)
+pub(super) fn fetch_from_all(config: &Config, file: &str) -> anyhow::Result<(ClusterMap, Status)> {
+    with_status(map_of(config, file, |map| newest_of(config, map))?)
 }
 
 /// Sort key for maps: the right cluster name first, then the epoch. A new node in the file may still belong to another
@@ -164,10 +168,10 @@ fn newest_of(config: &Config, map: &serde_json::Value) -> (bool, Option<u64>) {
 }
 
 /// Parses a reply to `RINGFORT MAP` and fetches the status of the nodes in that map.
-fn heard(json: serde_json::Value) -> anyhow::Result<(ClusterMap, Status)> {
+fn with_status(json: serde_json::Value) -> anyhow::Result<(ClusterMap, Status)> {
     let map = ClusterMap::from_json(json.to_string().as_bytes()).map_err(anyhow::Error::msg)?;
     let asked = status::ClusterMap::deserialize(&json).context("the map is of another version")?;
-    let status = look_at(&asked)?;
+    let status = fetch_status_of(&asked)?;
     // A proxy answers with its cached map even if every node is down.
     let is_alive = status.nodes.iter().any(|node| node.state != NodeState::Down);
     anyhow::ensure!(is_alive, "no node of cluster {} answers; {IS_IT_RUNNING}", map.name);

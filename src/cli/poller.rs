@@ -11,24 +11,24 @@ const FAILED_MAX: u32 = 40;
 
 /// Counts consecutive failed polls.
 #[derive(Debug, Default)]
-pub(super) struct Looks {
+pub(super) struct Poller {
     failed: u32,
 }
 
-impl Looks {
+impl Poller {
     /// Records the result of a poll and returns its value. After a tolerated failure it sleeps and returns `None`, and
     /// the caller polls again.
     ///
     /// # Errors
     /// Too many polls in a row have failed. The error is the last poll's.
-    pub(super) fn take<T>(&mut self, seen: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
-        if seen.is_err() && self.failed < FAILED_MAX {
+    pub(super) fn record<T>(&mut self, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+        if result.is_err() && self.failed < FAILED_MAX {
             self.failed += 1;
             Self::pause();
             return Ok(None);
         }
         self.failed = 0;
-        seen.map(Some)
+        result.map(Some)
     }
 
     /// Sleeps until the next poll.

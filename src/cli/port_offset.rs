@@ -11,23 +11,24 @@ use super::default_data_dir;
 use crate::config::{Config, reason};
 
 /// Name of the file in the data folder that records the offset.
-const NOTE: &str = "up.json";
+const RECORD_FILE: &str = "up.json";
 
 /// The offset that is added to every port of a config file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(super) struct Shift(i32);
+pub(super) struct PortOffset(i32);
 
 /// The content of `up.json`.
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Note {
+struct Record {
     /// Process id of the `up` that wrote the file. The file is valid only while that process runs.
     pid: u32,
     /// Canonical path of the config file that this `up` follows.
     file: PathBuf,
-    shift: Shift,
+    #[serde(rename = "shift")]
+    offset: PortOffset,
 }
 
-impl Shift {
+impl PortOffset {
     /// Leaves the ports unchanged.
     pub(super) const NONE: Self = Self(0);
 
@@ -43,12 +44,12 @@ impl Shift {
 
     /// Returns the offset of the `up` that is running `file` in the default data folder, or [`Self::NONE`] if there is
     /// none.
-    pub(super) fn noted(file: &Path, config: &Config) -> Self {
+    pub(super) fn recorded(file: &Path, config: &Config) -> Self {
         let read = || {
-            let bytes = std::fs::read(default_data_dir(&config.cluster.name).join(NOTE)).ok()?;
-            let note: Note = serde_json::from_slice(&bytes).ok()?;
-            let is_running = Path::new("/proc").join(note.pid.to_string()).exists();
-            (is_running && note.file == file.canonicalize().ok()?).then_some(note.shift)
+            let bytes = std::fs::read(default_data_dir(&config.cluster.name).join(RECORD_FILE)).ok()?;
+            let record: Record = serde_json::from_slice(&bytes).ok()?;
+            let is_running = Path::new("/proc").join(record.pid.to_string()).exists();
+            (is_running && record.file == file.canonicalize().ok()?).then_some(record.offset)
         };
         read().unwrap_or_default()
     }
@@ -57,14 +58,14 @@ impl Shift {
     ///
     /// # Errors
     /// The record cannot be written or removed.
-    pub(super) fn note(self, file: &Path, data_dir: &Path) -> anyhow::Result<()> {
-        let path = data_dir.join(NOTE);
+    pub(super) fn record(self, file: &Path, data_dir: &Path) -> anyhow::Result<()> {
+        let path = data_dir.join(RECORD_FILE);
         let write = || {
             if self == Self::NONE {
                 return if path.exists() { std::fs::remove_file(&path) } else { Ok(()) };
             }
-            let note = Note { pid: std::process::id(), file: file.canonicalize()?, shift: self };
-            std::fs::write(&path, serde_json::to_vec(&note)?)
+            let record = Record { pid: std::process::id(), file: file.canonicalize()?, offset: self };
+            std::fs::write(&path, serde_json::to_vec(&record)?)
         };
         write().map_err(|error| anyhow::anyhow!("cannot write {}: {}", path.display(), reason(&error)))
     }
@@ -120,7 +121,7 @@ mod tests {
     fn moved(port: u16) -> anyhow::Result<Vec<u16>> {
         let config =
             Config::parse(&LOCAL_TOML.replacen("# metrics =", "metrics =", 1), "local.toml").unwrap();
-        let mut config = Shift::to(NonZeroU16::new(port).unwrap(), &config)?.apply(config)?;
+        let mut config = PortOffset::to(NonZeroU16::new(port).unwrap(), &config)?.apply(config)?;
         Ok(addresses(&mut config).iter().map(|address| address.port()).collect())
     }
 

@@ -18,7 +18,7 @@ pub(super) fn typed() -> &'static str {
 }
 
 /// Replaces `ringfort` in each quoted command of `text` with the result of [`typed`].
-pub(super) fn spelled_out(text: &str) -> String {
+pub(super) fn with_real_path(text: &str) -> String {
     text.replace("`ringfort ", &format!("`{} ", typed()))
 }
 
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_off_the_path_is_named_from_where_one_stands() {
+    fn a_program_outside_path_is_named_relative_to_the_current_folder() {
         let of = |program| shortest(Path::new(program), Path::new("/a"), OsStr::new("/no/such"));
         assert_eq!(of("/a/target/release/ringfort"), "target/release/ringfort");
         assert_eq!(of("/a/ringfort"), "./ringfort");

@@ -12,7 +12,7 @@ use super::find::Target;
 use super::meta_group::MetaGroup;
 use super::output::out;
 use super::process::pause;
-use super::status::{NodeState, PartitionStatus, Status, look};
+use super::status::{NodeState, PartitionStatus, Status, fetch_status};
 use crate::clock::{Clock as _, SystemClock};
 use crate::shard::skip::Place;
 
@@ -20,7 +20,7 @@ use crate::shard::skip::Place;
 /// loss.
 const LEADERLESS_US: u64 = 5_000_000;
 /// Time between two polls of the partitions' leaders.
-const LOOK: Duration = Duration::from_millis(200);
+const LEADER_POLL: Duration = Duration::from_millis(200);
 /// Timeout for the partitions to restart. The surviving replicas need a few seconds to report where their logs end.
 const WAIT_US: u64 = 60_000_000;
 /// Time between two rounds of recovery requests.
@@ -134,7 +134,7 @@ fn leaderless(target: &Target, only: Option<u16>) -> anyhow::Result<(Status, Vec
     let started_us = SystemClock.now().boot_us;
     let mut lost: Option<Vec<u16>> = None;
     loop {
-        let status = look(target)?;
+        let status = fetch_status(target)?;
         let was_lost = |id: u16| lost.as_ref().is_none_or(|lost| lost.contains(&id));
         let is_lost = |p: &&PartitionStatus| {
             p.leader.is_none() && only.is_none_or(|only| p.id.0 == only) && was_lost(p.id.0)
@@ -151,7 +151,7 @@ fn leaderless(target: &Target, only: Option<u16>) -> anyhow::Result<(Status, Vec
              for good, the cluster cannot be continued: start it anew with empty folders"
         );
         lost = Some(now_lost);
-        pause(LOOK);
+        pause(LEADER_POLL);
     }
 }
 

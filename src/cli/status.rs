@@ -9,7 +9,7 @@ mod view;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use super::find::{Target, ask_by, in_parallel, try_each_address};
+use super::find::{Target, in_parallel, query_json, try_each_address};
 use super::output::{ColorChoice, Style, WIDTH_UNLIMITED, cut, out, terminal_size};
 use crate::clock::{Clock as _, SystemClock};
 pub(super) use merge::{ClusterMap, Moves, NodeState, NodeStatus, PartitionStatus, Status};
@@ -50,12 +50,12 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if args.watch {
         return watch(args);
     }
-    let status = look(&args.target)?;
+    let status = fetch_status(&args.target)?;
     if args.json {
         out(&serde_json::to_string_pretty(&status)?);
     } else {
         let (width, _) = terminal_size().unwrap_or((WIDTH_UNLIMITED, 0));
-        out(&view::for_people(&status, Style::of_stdout(args.color), width));
+        out(&view::render(&status, Style::of_stdout(args.color), width));
     }
     Ok(())
 }
@@ -64,24 +64,24 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// No process answers.
-pub(super) fn look(target: &Target) -> anyhow::Result<Status> {
-    look_at(&target.map(|map: &ClusterMap| map.epoch)?)
+pub(super) fn fetch_status(target: &Target) -> anyhow::Result<Status> {
+    fetch_status_of(&target.map(|map: &ClusterMap| map.epoch)?)
 }
 
 /// Queries the nodes of `map` and merges their replies. A node that does not answer is reported as down.
 ///
 /// # Errors
 /// The map is inconsistent.
-pub(super) fn look_at(map: &ClusterMap) -> anyhow::Result<Status> {
+pub(super) fn fetch_status_of(map: &ClusterMap) -> anyhow::Result<Status> {
     let answers = in_parallel(&map.nodes, |node| {
         // A host name may still resolve to an address that now belongs to another node.
-        try_each_address(&node.client, |mut client| check_id(node, ask_by(&mut client, "NODE")?))
+        try_each_address(&node.client, |mut client| check_id(node, query_json(&mut client, "NODE")?))
     });
     let mut status = merge(map, answers)?;
     let own = ringfort_net::resolver().problems().into_iter().map(|problem| (problem.host, problem.text));
     if let Some(problem) = lookups::of_this_machine(map, &status.nodes, own.collect()) {
         status.problems.push(problem);
-        (status.health, _) = health::judge(&status.partitions, true);
+        (status.health, _) = health::summarize(&status.partitions, true);
     }
     status.at_ms = SystemClock.now().wall_ms;
     Ok(status)
@@ -91,14 +91,14 @@ pub(super) fn look_at(map: &ClusterMap) -> anyhow::Result<Status> {
 /// not answer, the error is shown and polling continues.
 fn watch(args: Args) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let looking = async {
+    let polling = async {
         let mut ticks = tokio::time::interval(WATCH_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut is_first = true;
         loop {
             ticks.tick().await;
             let target = args.target.clone();
-            let status = tokio::task::spawn_blocking(move || look(&target)).await?;
+            let status = tokio::task::spawn_blocking(move || fetch_status(&target)).await?;
             if !show(&args, status, std::mem::replace(&mut is_first, false))? {
                 return Ok(());
             }
@@ -106,7 +106,7 @@ fn watch(args: Args) -> anyhow::Result<()> {
     };
     let result = runtime.block_on(async {
         tokio::select! {
-            result = looking => result,
+            result = polling => result,
             stopped = tokio::signal::ctrl_c() => Ok(stopped?),
         }
     });
@@ -126,7 +126,7 @@ fn show(args: &Args, status: anyhow::Result<Status>, is_first: bool) -> anyhow::
     }
     let style = Style::of_stdout(args.color);
     let text = |width| match &status {
-        Ok(status) => view::for_people(status, style, width),
+        Ok(status) => view::render(status, style, width),
         Err(error) => format!("error: {}", cut(&format!("{error:#}"), width.saturating_sub(7))),
     };
     if !std::io::stdout().is_terminal() {
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_look_replaces_the_last_one_and_never_scrolls() {
+    fn a_refresh_replaces_the_last_one_and_never_scrolls() {
         assert_eq!(in_place("a\nb\nc", 3, true), "\x1b[2J\x1b[Ha\x1b[K\r\nb\x1b[K\r\n\x1b[J");
         assert_eq!(in_place("a", 24, false), "\x1b[Ha\x1b[K\r\n\x1b[J");
     }

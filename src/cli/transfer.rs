@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use super::find::{Target, connect};
 use super::output::out;
 use super::process::pause;
-use super::status::{NodeState, PartitionStatus, Status, look};
+use super::status::{NodeState, PartitionStatus, Status, fetch_status};
 use crate::clock::{Clock as _, SystemClock};
 
 /// Timeout for the new leader to take over. A leader transfers its leadership only after it has led for 5 s.
@@ -37,15 +37,15 @@ pub(super) struct Args {
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let (number, node) = (args.partition, args.node.as_str());
-    let status = look(&args.target)?;
-    let before = judge(&status, number, node)?;
+    let status = fetch_status(&args.target)?;
+    let before = check_transfer(&status, number, node)?;
     let addresses = status.nodes.iter().filter(|node| node.state == NodeState::Up).map(|node| &node.client);
     let address = addresses.clone().next().context("no node serves")?;
     connect(address)?.call(&["RINGFORT", "TRANSFER", &number.to_string(), node])?;
     let started_us = SystemClock.now().boot_us;
     loop {
         let waited_us = SystemClock.now().boot_us.saturating_sub(started_us);
-        let status = look(&args.target)?;
+        let status = fetch_status(&args.target)?;
         let leader = partition(&status, number)?.leader.as_ref();
         if leader.is_some_and(|leader| leader.0 == node) {
             let seconds = waited_us as f64 / 1e6;
@@ -64,7 +64,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 }
 
 /// Checks that the leadership can be transferred to `node`, and returns the id of the current leader.
-fn judge(status: &Status, number: u16, node: &str) -> anyhow::Result<String> {
+fn check_transfer(status: &Status, number: u16, node: &str) -> anyhow::Result<String> {
     let partition = partition(status, number)?;
     let names = |ids: Vec<&str>| ids.join(", ");
     let known = names(status.nodes.iter().map(|node| node.id.0.as_str()).collect());

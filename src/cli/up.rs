@@ -32,10 +32,10 @@ use crate::config::Config;
 
 use super::find::Target;
 use super::output::{ColorChoice, Style, labelled, out};
-use super::port_offset::Shift;
+use super::port_offset::PortOffset;
 use super::{default_data_dir, process, program};
 use child::{Child, ChildSpec, Phase};
-use follow::Follower;
+use follow::Reconciler;
 use logs::LogTo;
 use ringfort_ring::NodeId;
 
@@ -88,13 +88,13 @@ struct Plan {
     config: Config,
     /// The config that the processes start with.
     running: Config,
-    /// The user's file. The processes read [`prepare::own_file`].
+    /// The user's file. The processes read [`prepare::generated_config_path`].
     file: PathBuf,
     /// The file's metadata when it was read, to detect later changes.
     stamp: follow::Stamp,
     data_dir: PathBuf,
     /// The offset added to the ports of the user's file.
-    shift: Shift,
+    offset: PortOffset,
     /// Whether the children log to files in the data folder.
     has_log_files: bool,
     /// Path of this program when it started.
@@ -108,8 +108,8 @@ struct Plan {
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let (config, file, stamp) = prepare::config(args.config, args.data_dir.as_deref())?;
-    let shift = args.port.map_or(Ok(Shift::NONE), |port| Shift::to(port, &config))?;
-    let config = shift.apply(config)?;
+    let offset = args.port.map_or(Ok(PortOffset::NONE), |port| PortOffset::to(port, &config))?;
+    let config = offset.apply(config)?;
     let proxy = config.proxy.as_ref().with_context(|| {
         format!("{} has no [proxy] section: add it with listen = \"127.0.0.1:6379\"", file.display())
     })?;
@@ -120,24 +120,24 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name));
     // Take the lock before reading the nodes' maps or writing any file, so that two `up`s cannot share a folder.
     let _lock = prepare::lock(&data_dir)?;
-    let decide::Start { file: config, running, kept } = start(config, &file, &data_dir)?;
+    let decide::Start { file: config, running, ignored } = start(config, &file, &data_dir)?;
     ports::check_ports(&running, &file)?;
     if args.log.format(&config.log) == Format::Json {
         // The supervisor's lines are mixed with the children's, so they must be JSON too.
         args.log.start(&config.log)?;
     }
-    if let Some(problem) = prepare::lack_of_room(&data_dir) {
-        say(&format!("warning: {problem}"));
+    if let Some(problem) = prepare::low_space_warning(&data_dir) {
+        report(&format!("warning: {problem}"));
     }
-    prepare::write_own_file(&data_dir, &running)?;
-    shift.note(&file, &data_dir)?;
-    follow::say_kept(&file, kept);
+    prepare::write_generated_config(&data_dir, &running)?;
+    offset.record(&file, &data_dir)?;
+    follow::report_ignored(&file, ignored);
     process::raise_open_files();
     let program = std::env::current_exe().context("cannot find this program's own file")?;
     let (faults, log) = (args.faults, args.log);
     let has_log_files = args.log_to.is_files(log.format(&config.log));
     let plan =
-        Plan { config, running, file, stamp, data_dir, shift, has_log_files, program, listen, faults, log };
+        Plan { config, running, file, stamp, data_dir, offset, has_log_files, program, listen, faults, log };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(run_cluster(&plan));
     // Do not wait for a probe of the proxy that is still blocked on its timeout.
@@ -148,7 +148,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 /// Decides what to start, from the config file and the cluster that is already in the data folder, if any.
 fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide::Start> {
     let Some(map) = prepare::newest_map(data_dir)? else {
-        return Ok(decide::Start { running: config.clone(), file: config, kept: Vec::new() });
+        return Ok(decide::Start { running: config.clone(), file: config, ignored: Vec::new() });
     };
     let (file, data_dir) = (file.display(), data_dir.display());
     anyhow::ensure!(
@@ -163,23 +163,23 @@ fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide:
 async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
     let mut stop_signals = StopSignals::new().context("cannot watch for signals")?;
     let (phase, phases) = watch::channel(Phase::Run);
-    say(&format!(
+    report(&format!(
         "starting {} nodes and a proxy, data in {}",
         plan.running.nodes.len(),
         plan.data_dir.display()
     ));
-    let mut follower = Follower::new(plan, phases.clone());
+    let mut reconciler = Reconciler::new(plan, phases.clone());
     let proxy = Child::start(proxy_spec(plan), Phase::StopProxy, phases);
 
     let serve = async {
-        announce(plan, follower.children()).await;
-        follower.run().await;
+        announce(plan, reconciler.children()).await;
+        reconciler.run().await;
     };
     tokio::select! {
         () = stop_signals.next() => {}
         () = serve => {}
     }
-    say("stopping the proxy, then the nodes; Ctrl-C again kills them at once");
+    report("stopping the proxy, then the nodes; Ctrl-C again kills them at once");
     let mut killed = false;
     // Stop the proxy first, so that the nodes can still answer its requests in flight.
     phase.send_replace(Phase::StopProxy);
@@ -188,16 +188,16 @@ async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
     if !killed {
         phase.send_replace(Phase::StopNodes);
     }
-    killed |= ended(follower.into_children(), &mut stop_signals, &phase).await;
+    killed |= ended(reconciler.into_children(), &mut stop_signals, &phase).await;
     anyhow::ensure!(!killed, "killed before all had stopped in order; acknowledged writes are in the logs");
-    say(&format!("all stopped; the data is in {}", plan.data_dir.display()));
+    report(&format!("all stopped; the data is in {}", plan.data_dir.display()));
     Ok(())
 }
 
 /// Waits for the cluster to answer and shows how to use it.
 async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     let program = program::typed();
-    ready::wait(plan.listen, |problem| say(&format!("still waiting for the cluster: {problem}"))).await;
+    ready::wait(plan.listen, |problem| report(&format!("still waiting for the cluster: {problem}"))).await;
     let pids: Vec<(String, Option<u32>)> = nodes.map(|node| (node.label().to_owned(), node.pid())).collect();
     let default = Target { config: None, at: None }.file();
     let banner = ready::Banner {
@@ -212,7 +212,7 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     };
     out(&banner.text(Style::of_stdout(ColorChoice::Auto)));
     for warning in ready::open_warning(plan.listen).await.into_iter().chain(plan.config.maxmemory_warning()) {
-        say(&format!("warning: {warning}"));
+        report(&format!("warning: {warning}"));
     }
 }
 
@@ -262,7 +262,7 @@ fn spec(plan: &Plan, label: &str, args: Vec<OsString>) -> ChildSpec {
 }
 
 fn arguments(subcommand: &str, plan: &Plan) -> Vec<OsString> {
-    let file = prepare::own_file(&plan.data_dir);
+    let file = prepare::generated_config_path(&plan.data_dir);
     let mut args = vec![subcommand.into(), "--parent-pipe".into(), "--config".into(), file.into()];
     args.extend(plan.log.arguments());
     if plan.faults {
@@ -272,7 +272,7 @@ fn arguments(subcommand: &str, plan: &Plan) -> Vec<OsString> {
 }
 
 /// Prints a message of the supervisor itself.
-fn say(text: &str) {
+fn report(text: &str) {
     if logging::format() == Some(Format::Json) {
         tracing::info!(process = "up", "{text}");
     } else {
@@ -282,7 +282,7 @@ fn say(text: &str) {
 
 /// Prints a text of several lines, without the label unless the log is JSON.
 fn show(text: &str) {
-    if logging::format() == Some(Format::Json) { say(text) } else { _ = out(text) }
+    if logging::format() == Some(Format::Json) { report(text) } else { _ = out(text) }
 }
 
 /// The signals that stop the cluster: SIGINT, SIGTERM and SIGHUP.
@@ -324,14 +324,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn children_are_told_all_in_separate_arguments() {
+    fn children_get_each_option_as_a_separate_argument() {
         let config = Config::parse(crate::config::LOCAL_TOML, "local.toml").unwrap();
         let plan = Plan {
             running: config.clone(),
             config,
             file: "f.toml".into(),
             stamp: None,
-            shift: Shift::NONE,
+            offset: PortOffset::NONE,
             has_log_files: false,
             data_dir: "d".into(),
             program: "/bin/ringfort".into(),

@@ -5,7 +5,7 @@ use ringfort_wire::level;
 
 use super::find::{Target, connect};
 use super::output::out;
-use super::status::{NodeState, Status, look};
+use super::status::{NodeState, Status, fetch_status};
 
 /// Show the progress of a rolling upgrade, and finish it.
 ///
@@ -27,7 +27,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
-    let status = look(&args.target)?;
+    let status = fetch_status(&args.target)?;
     let upgrade = Upgrade::of(&status);
     match (&upgrade, args.finish) {
         (Upgrade::Ready(level), true) => {

@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 /// Maximum length of a host name (RFC 1035, 2.3.4).
 const HOST_BYTES_MAX: usize = 253;
 /// The keys whose addresses are advertised to clients or peers.
-const TOLD: [&str; 5] = ["client", "tls_client", "peer", "announce", "tls_announce"];
+const ADVERTISED: [&str; 5] = ["client", "tls_client", "peer", "announce", "tls_announce"];
 
 /// The hosts written in one section that differ from the IP address on which it listens.
 ///
@@ -36,12 +36,12 @@ impl Hosts {
         if port == 0 {
             return Err(wrong("port 0 is no fixed address; use 1 to 65535"));
         }
-        let is_told = TOLD.contains(&key);
+        let is_advertised = ADVERTISED.contains(&key);
         let ip = match (text.parse::<SocketAddr>(), self.bind) {
-            (Ok(address), _) if is_told && address.ip().is_unspecified() => {
+            (Ok(address), _) if is_advertised && address.ip().is_unspecified() => {
                 return Err(wrong("others are told this address, so name the one they reach"));
             }
-            (Ok(address), Some(bind)) if is_told && !address.ip().to_canonical().is_loopback() => bind,
+            (Ok(address), Some(bind)) if is_advertised && !address.ip().to_canonical().is_loopback() => bind,
             (Ok(address), _) => return Ok(address),
             (Err(_), _) if !is_name(host) => return Err(malformed()),
             (Err(_), Some(bind)) => bind,
@@ -180,7 +180,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn others_are_told_what_is_written_wherever_it_listens() {
+    fn the_written_address_is_advertised_whatever_is_bound() {
         for (key, text, bind, listens) in [
             ("client", "[::1]:1", None, "[::1]:1"),
             ("client", "localhost:1", None, "127.0.0.1:1"),

@@ -38,11 +38,12 @@ impl Config {
 
     /// Returns each process with the address that it advertises to cluster-aware TLS clients, as far as the file
     /// determines it.
-    pub(crate) fn told_by_tls(&self) -> Vec<(String, String)> {
+    pub(crate) fn advertised_tls_addresses(&self) -> Vec<(String, String)> {
         let of_proxy = |Front { face, .. }, at: SocketAddr| {
-            let told = face.address(&at.to_string(), true);
-            let is_unknown = told.parse().is_ok_and(|told: SocketAddr| told.ip().is_unspecified());
-            (!face.refuses_cluster && !is_unknown).then_some(told)
+            let advertised = face.address(&at.to_string(), true);
+            let is_unknown =
+                advertised.parse().is_ok_and(|advertised: SocketAddr| advertised.ip().is_unspecified());
+            (!face.refuses_cluster && !is_unknown).then_some(advertised)
         };
         let mut all = Vec::new();
         for node in &self.nodes {

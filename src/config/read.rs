@@ -245,7 +245,7 @@ impl Reader<'_> {
         ] {
             let Some(At { line, value }) = first else { continue };
             for &value in [&value].into_iter().chain(more) {
-                self.note_address(key, PROXY, None, &hosts, Some(At { line, value }));
+                self.record_address(key, PROXY, None, &hosts, Some(At { line, value }));
             }
         }
         front.face = Face {
@@ -365,7 +365,7 @@ impl Reader<'_> {
             ("tls_proxy", given(tls_proxy)),
             ("metrics", given(metrics)),
         ] {
-            self.note_address(key, &of, machine.clone(), &hosts, address);
+            self.record_address(key, &of, machine.clone(), &hosts, address);
         }
         if let (Some(At { line, .. }), None) = (given(tls_proxy), given(proxy)) {
             return self.problem(
@@ -408,7 +408,7 @@ impl Reader<'_> {
     }
 
     /// Records an address for the checks across all addresses.
-    fn note_address(
+    fn record_address(
         &mut self,
         key: &str,
         of: &str,

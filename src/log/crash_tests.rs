@@ -16,7 +16,7 @@ const SEGMENT_BYTES: u64 = 500;
 const ROUNDS: u64 = 3;
 
 /// A log, its snapshots, and the expected state after each of its writes.
-struct Life {
+struct Workload {
     log: Log<MemDisk>,
     files: SnapshotFiles<MemDisk>,
     staged: Model,
@@ -32,8 +32,8 @@ fn snapshot_data(group: u16, index: u64) -> String {
     format!("state of group {group} at {index} ").repeat(20)
 }
 
-impl Life {
-    fn begin(disk: &MemDisk) -> Result<Self, LogError> {
+impl Workload {
+    fn start(disk: &MemDisk) -> Result<Self, LogError> {
         let (log, _) = Log::open(disk.clone(), options(SEGMENT_BYTES))?;
         let files = SnapshotFiles::load(disk.clone())?;
         let history = vec![Model::new()];
@@ -130,7 +130,7 @@ impl Life {
         self.files.remove(group)
     }
 
-    fn live(&mut self) -> Result<(), LogError> {
+    fn run(&mut self) -> Result<(), LogError> {
         for round in 0..ROUNDS {
             let term = 1 + 2 * round;
             for group in 1..=GROUPS {
@@ -204,15 +204,15 @@ impl Life {
         let temporary = disk.list().expect("a list").into_iter().find(|name| name.ends_with(".tmp"));
         assert_eq!(temporary, None, "{context}: what was left unfinished stays");
         drop(log);
-        Self::check_goes_on(disk.fork(), now, context);
+        Self::check_next_write(disk.fork(), now, context);
         now
     }
 }
 
-impl Life {
+impl Workload {
     /// Checks that the log survives one more write and a restart, so that nothing left over from the crash is mistaken
     /// for valid data.
-    fn check_goes_on(mut disk: MemDisk, now: u64, context: &str) {
+    fn check_next_write(mut disk: MemDisk, now: u64, context: &str) {
         let (mut log, _) = Log::open(disk.clone(), options(SEGMENT_BYTES)).expect("it has opened before");
         log.stage_entries(9, &[entry(1, 1, "")]).expect("a new group");
         log.write().unwrap_or_else(|error| panic!("{context}: {error}"));
@@ -227,28 +227,28 @@ impl Life {
 
 /// Runs the script until the power fails after `ops` operations. The flag tells whether it failed before the script
 /// ended.
-fn life_until(ops: u64) -> (Option<Life>, MemDisk, bool) {
+fn run_until(ops: u64) -> (Option<Workload>, MemDisk, bool) {
     let disk = MemDisk::new();
     disk.power_off_after(ops);
-    let Ok(mut life) = Life::begin(&disk) else { return (None, disk, true) };
-    let result = life.live();
+    let Ok(mut workload) = Workload::start(&disk) else { return (None, disk, true) };
+    let result = workload.run();
     let is_cut = result.is_err();
     // A failed `write` may or may not have reached the file, so recovery may return its state too.
-    life.history.push(life.staged.clone());
-    (Some(life), disk, is_cut)
+    workload.history.push(workload.staged.clone());
+    (Some(workload), disk, is_cut)
 }
 
 #[test]
 fn a_crash_after_any_operation_in_any_way_loses_nothing_durable() {
     let (mut crashes, mut lossy, mut again) = (0, 0, 0);
     for ops in 0.. {
-        let (life, disk, is_cut) = life_until(ops);
+        let (workload, disk, is_cut) = run_until(ops);
         for image in CrashImage::ALL {
             let mut disk = disk.fork();
             disk.crash_to(image);
             let context = format!("crash after {ops} operations to {image:?}");
             crashes += 1;
-            let Some(life) = &life else {
+            let Some(workload) = &workload else {
                 let opened = Log::open(disk, options(SEGMENT_BYTES));
                 assert!(opened.is_ok_and(|(_, groups)| groups.is_empty()), "{context}");
                 continue;
@@ -264,23 +264,23 @@ fn a_crash_after_any_operation_in_any_way_loses_nothing_durable() {
                 }
                 let mut kept = cut.fork();
                 kept.kill();
-                life.check(&kept, &format!("{context}, recovery killed after {steps}"));
+                workload.check(&kept, &format!("{context}, recovery killed after {steps}"));
                 cut.crash_to(CrashImage::Lost);
-                life.check(&cut, &format!("{context}, recovery crashed after {steps}"));
+                workload.check(&cut, &format!("{context}, recovery crashed after {steps}"));
                 again += 2;
             }
-            let now = life.check(&disk, &context);
+            let now = workload.check(&disk, &context);
             let mut twice = disk.fork();
             twice.crash_to(CrashImage::Lost);
-            assert_eq!(life.check(&twice, &context), now, "{context}: what was recovered is durable");
-            lossy += u64::from(now < life.log.written());
+            assert_eq!(workload.check(&twice, &context), now, "{context}: what was recovered is durable");
+            lossy += u64::from(now < workload.log.written());
         }
         // A process crash alone loses no write.
-        if let Some(life) = &life {
+        if let Some(workload) = &workload {
             let mut killed = disk.fork();
             killed.kill();
-            let now = life.check(&killed, &format!("kill after {ops} operations"));
-            assert!(life.log.written() <= now, "a kill after {ops} operations lost a write");
+            let now = workload.check(&killed, &format!("kill after {ops} operations"));
+            assert!(workload.log.written() <= now, "a kill after {ops} operations lost a write");
         }
         if !is_cut {
             break;
@@ -297,21 +297,21 @@ fn what_a_restart_reads_after_a_failed_sync_is_durable_before_it_counts() {
     for syncs in 0.. {
         let mut disk = MemDisk::new();
         disk.fail_sync_after(syncs);
-        let Ok(mut life) = Life::begin(&disk) else {
+        let Ok(mut workload) = Workload::start(&disk) else {
             // Nothing was written yet, so the next process starts with whatever is there.
             disk.kill();
-            let mut life = Life::begin(&disk).expect("the disk works again");
-            life.append(1, 1, 3, 1).and_then(|()| life.write()).expect("the disk works");
-            life.sync().expect("the disk works");
+            let mut workload = Workload::start(&disk).expect("the disk works again");
+            workload.append(1, 1, 3, 1).and_then(|()| workload.write()).expect("the disk works");
+            workload.sync().expect("the disk works");
             disk.crash_to(CrashImage::Lost);
-            life.check(&disk, &format!("failure of sync {syncs}"));
+            workload.check(&disk, &format!("failure of sync {syncs}"));
             continue;
         };
-        if life.live().is_ok() {
+        if workload.run().is_ok() {
             break;
         }
         failures += 1;
-        life.history.push(life.staged.clone());
+        workload.history.push(workload.staged.clone());
         for image in CrashImage::ALL {
             // Also cover a next process whose first sync reports the failure again, so that it exits too.
             for fails_again in [false, true] {
@@ -327,8 +327,8 @@ fn what_a_restart_reads_after_a_failed_sync_is_durable_before_it_counts() {
                 let now = log.synced();
                 drop(log);
                 disk.crash_to(image);
-                assert_eq!(life.check(&disk, &context), now, "{context}: it counted as durable");
-                rescued += u64::from(life.durable < now);
+                assert_eq!(workload.check(&disk, &context), now, "{context}: it counted as durable");
+                rescued += u64::from(workload.durable < now);
             }
         }
     }

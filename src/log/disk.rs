@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn room_that_is_reserved_does_not_make_a_file_longer() {
+    fn reserving_space_does_not_make_a_file_longer() {
         let folder = TempFolder::new("disk-reserved");
         let disk = FsDisk::open(folder.path()).unwrap();
         let file = disk.create("a").unwrap();
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_ended_process_had_still_to_remove_is_removed_by_the_next() {
+    fn pending_removals_are_finished_by_the_next_process() {
         let folder = TempFolder::new("disk-leftovers");
         fs::create_dir_all(folder.path()).unwrap();
         let write = |name: &str| fs::write(folder.path().join(name), b"x").unwrap();

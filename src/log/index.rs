@@ -11,7 +11,7 @@ use super::{HardState, Identity, Recovered, SnapshotPoint};
 
 /// The location of a record: its segment, its offset in that file, and its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub(super) segment: u32,
     pub(super) offset: u32,
     pub(super) bytes: u32,
@@ -21,7 +21,7 @@ pub(super) struct Place {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stored<T> {
     pub(super) value: T,
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<Location>,
 }
 
 /// Counts the live bytes of each segment. A segment without any can be deleted.
@@ -58,17 +58,17 @@ impl Ledger {
         &mut self.segments[at].1
     }
 
-    fn add(&mut self, place: Place) {
+    fn add(&mut self, place: Location) {
         *self.live_bytes_mut(place.segment) += u64::from(place.bytes);
     }
 
-    fn subtract(&mut self, place: Place) {
+    fn subtract(&mut self, place: Location) {
         let live_bytes = self.live_bytes_mut(place.segment);
         assert!(u64::from(place.bytes) <= *live_bytes, "a record died twice");
         *live_bytes -= u64::from(place.bytes);
     }
 
-    fn replace<T>(&mut self, stored: &mut Stored<T>, value: T, place: Place) {
+    fn replace<T>(&mut self, stored: &mut Stored<T>, value: T, place: Location) {
         if let Some(old) = stored.place {
             self.subtract(old);
         }
@@ -89,7 +89,7 @@ pub(super) struct Group {
     pub(super) hard_state: Stored<HardState>,
     pub(super) mark: Stored<SnapshotPoint>,
     pub(super) first: u64,
-    pub(super) places: VecDeque<Place>,
+    pub(super) places: VecDeque<Location>,
     pub(super) terms: VecDeque<(u64, u64)>,
     pub(super) entries_bytes: u64,
 }
@@ -115,7 +115,7 @@ impl Group {
     }
 
     /// Returns the location of the entry at `index`, if it is live.
-    pub(super) fn place(&self, index: u64) -> Option<Place> {
+    pub(super) fn place(&self, index: u64) -> Option<Location> {
         let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
         self.places.get(at).copied()
     }
@@ -132,7 +132,7 @@ impl Group {
         self.terms.get(run.checked_sub(1)?).map(|&(_, term)| term)
     }
 
-    fn append(&mut self, index: u64, term: u64, place: Place, ledger: &mut Ledger) {
+    fn append(&mut self, index: u64, term: u64, place: Location, ledger: &mut Ledger) {
         // An entry at an existing index replaces that entry and all later ones (Raft §5.3).
         while index <= self.last() && self.pop_last(ledger) {}
         assert_eq!(index, self.last() + 1, "an append must continue the log of its group");
@@ -156,7 +156,7 @@ impl Group {
     }
 
     /// Points the entry at `index` to its copy at `place`. Does nothing if the entry is no longer live.
-    fn relocate(&mut self, index: u64, place: Place, ledger: &mut Ledger) {
+    fn relocate(&mut self, index: u64, place: Location, ledger: &mut Ledger) {
         let at = index.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
         let Some(old) = at.and_then(|at| self.places.get_mut(at)) else { return };
         self.entries_bytes -= u64::from(old.bytes);
@@ -167,7 +167,7 @@ impl Group {
     }
 
     /// Sets the snapshot point. Drops the entries up to `mark.index`, or all entries without `keep_log`.
-    fn set_mark(&mut self, mark: SnapshotPoint, keep_log: bool, place: Place, ledger: &mut Ledger) {
+    fn set_mark(&mut self, mark: SnapshotPoint, keep_log: bool, place: Location, ledger: &mut Ledger) {
         while self.first <= mark.index || !keep_log {
             let Some(place) = self.places.pop_front() else { break };
             self.entries_bytes -= u64::from(place.bytes);
@@ -217,7 +217,7 @@ pub(super) struct Index {
 
 impl Index {
     /// Updates the index with a record that was just written.
-    pub(super) fn apply(&mut self, framed: &Framed<'_>, place: Place) {
+    pub(super) fn apply(&mut self, framed: &Framed<'_>, place: Location) {
         let Self { groups, ledger } = self;
         if matches!(framed.record, Record::Remove) {
             if let Some(mut group) = groups.remove(framed.group) {
@@ -247,7 +247,7 @@ struct Replayed {
     identity: Stored<Identity>,
     hard_state: Stored<HardState>,
     mark: Stored<SnapshotPoint>,
-    entries: BTreeMap<u64, (Place, u64)>,
+    entries: BTreeMap<u64, (Location, u64)>,
 }
 
 /// Rebuilds an [`Index`] from the records of all segments, in the order in which they were written.
@@ -257,7 +257,7 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    pub(super) fn apply(&mut self, framed: &Framed<'_>, place: Place) {
+    pub(super) fn apply(&mut self, framed: &Framed<'_>, place: Location) {
         if matches!(framed.record, Record::Remove) {
             self.groups.remove(&framed.group);
             return;

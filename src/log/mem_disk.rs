@@ -139,7 +139,7 @@ struct Inode {
     /// The length up to which space was preallocated.
     reserved: u64,
     /// The durable content from before an unsynced truncation, which a crash may bring back.
-    before_cut: Option<Vec<u8>>,
+    before_truncate: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Debug)]
@@ -221,7 +221,7 @@ impl MemDisk {
     #[must_use]
     pub fn synced(&self) -> Self {
         let folder = self.shared.lock();
-        let durable = |inode: &Inode| match &inode.before_cut {
+        let durable = |inode: &Inode| match &inode.before_truncate {
             Some(before) => before.clone(),
             None => inode.data[..inode.synced].to_vec(),
         };
@@ -340,7 +340,7 @@ impl Folder {
     }
 
     /// Counts one writing or syncing operation, and fails it if an injected failure is due.
-    fn begin_op(&mut self) -> io::Result<()> {
+    fn start_op(&mut self) -> io::Result<()> {
         self.ops += 1;
         match &mut self.ops_left {
             Some(0) => {
@@ -361,8 +361,8 @@ impl Folder {
         self.ops_left == Some(0) && !self.is_off
     }
 
-    fn begin_sync(&mut self) -> io::Result<()> {
-        self.begin_op()?;
+    fn start_sync(&mut self) -> io::Result<()> {
+        self.start_op()?;
         self.syncs_left = match self.syncs_left {
             Some(0) => {
                 self.syncs_left = None;
@@ -457,7 +457,7 @@ impl Inode {
 
     fn crash_to(&mut self, image: CrashImage) {
         self.lose_dropped();
-        let before = self.before_cut.take();
+        let before = self.before_truncate.take();
         if let Some(before) = before.filter(|_| matches!(image, CrashImage::Lost | CrashImage::Names)) {
             self.data = before;
         } else {
@@ -477,7 +477,7 @@ impl Inode {
 
     fn lose_unsynced(&mut self, rng: &mut Rng) {
         self.lose_dropped();
-        if let Some(before) = self.before_cut.take()
+        if let Some(before) = self.before_truncate.take()
             && rng.below(2) == 0
         {
             self.synced = before.len();
@@ -516,7 +516,7 @@ impl Disk for MemDisk {
 
     fn create(&self, name: &str) -> io::Result<MemFile> {
         self.with(|folder| {
-            folder.begin_op()?;
+            folder.start_op()?;
             let inode = folder.next_inode;
             folder.next_inode += 1;
             folder.inodes.insert(inode, Inode::default());
@@ -535,7 +535,7 @@ impl Disk for MemDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.with(|folder| {
-            folder.begin_op()?;
+            folder.start_op()?;
             let Some(inode) = folder.names.remove(from) else { return Err(io::ErrorKind::NotFound.into()) };
             folder.names.insert(to.to_owned(), inode);
             folder.unsynced.push(NameChange::Rename(from.to_owned(), to.to_owned(), inode));
@@ -545,7 +545,7 @@ impl Disk for MemDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.with(|folder| {
-            folder.begin_op()?;
+            folder.start_op()?;
             if folder.names.remove(name).is_none() {
                 return Err(io::ErrorKind::NotFound.into());
             }
@@ -560,7 +560,7 @@ impl Disk for MemDisk {
 
     fn sync_folder(&self) -> io::Result<()> {
         self.with(|folder| {
-            folder.begin_sync()?;
+            folder.start_sync()?;
             folder.durable_names.clone_from(&folder.names);
             folder.unsynced.clear();
             Ok(())
@@ -595,7 +595,7 @@ impl DiskFile for MemFile {
         let offset = to_usize(offset)?;
         self.with(|folder| {
             let is_cut_short = folder.is_power_failing();
-            let begun = folder.begin_op();
+            let begun = folder.start_op();
             if begun.is_err() && !is_cut_short {
                 return begun;
             }
@@ -640,14 +640,14 @@ impl DiskFile for MemFile {
     fn truncate(&self, bytes: u64) -> io::Result<()> {
         let bytes = to_usize(bytes)?;
         self.with(|folder| {
-            folder.begin_op()?;
+            folder.start_op()?;
             let inode = folder.inode(self.inode)?;
             if inode.data.len() < bytes {
                 return Err(io::ErrorKind::InvalidInput.into());
             }
             if bytes < inode.synced {
-                if inode.before_cut.is_none() {
-                    inode.before_cut = Some(inode.data[..inode.synced].to_vec());
+                if inode.before_truncate.is_none() {
+                    inode.before_truncate = Some(inode.data[..inode.synced].to_vec());
                 }
                 inode.synced = bytes;
             }
@@ -667,7 +667,7 @@ impl DiskFile for MemFile {
     fn sync(&self) -> io::Result<()> {
         self.with(|folder| {
             let is_off = folder.is_off || folder.is_power_failing();
-            let begun = folder.begin_sync();
+            let begun = folder.start_sync();
             let inode = folder.inode(self.inode)?;
             // As on Linux, a failed sync drops the dirty pages: they still read back, but no later sync writes them.
             if begun.is_err() && !is_off {
@@ -680,7 +680,7 @@ impl DiskFile for MemFile {
             } else {
                 inode.dropped.start.max(inode.synced)
             };
-            inode.before_cut = None;
+            inode.before_truncate = None;
             Ok(())
         })
     }

@@ -113,7 +113,7 @@ pub use snapshot::{
 };
 pub use sync::SyncJob;
 
-use index::{Group, Index, Place};
+use index::{Group, Index, Location};
 use names::{segment_name, segment_sequence};
 use record::{
     ENTRY_HEADER_BYTES, RECORD_HEADER_BYTES, Record, SEGMENT_HEADER_BYTES, SegmentHeader, WRITE_HEADER_BYTES,
@@ -309,7 +309,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`LogError::Failed`], [`LogError::TooLarge`].
     pub fn stage_identity(&mut self, group: u16, identity: &Identity) -> Result<(), LogError> {
-        self.make_room(0)?;
+        self.check_room(0)?;
         record::put_identity(&mut self.staging, group, identity);
         self.staged_records += 1;
         Ok(())
@@ -344,7 +344,7 @@ impl<D: Disk> Log<D> {
                 .saturating_add(RECORD_HEADER_BYTES + ENTRY_HEADER_BYTES)
                 .saturating_add(entry.data.len());
         }
-        self.make_room(bytes)?;
+        self.check_room(bytes)?;
         for entry in entries {
             record::put_entry(&mut self.staging, group, entry, false);
             self.staged_records += 1;
@@ -358,7 +358,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`LogError::Failed`], [`LogError::TooLarge`].
     pub fn stage_hard_state(&mut self, group: u16, state: &HardState) -> Result<(), LogError> {
-        self.make_room(0)?;
+        self.check_room(0)?;
         record::put_hard_state(&mut self.staging, group, state);
         self.staged_records += 1;
         Ok(())
@@ -381,7 +381,7 @@ impl<D: Disk> Log<D> {
         if mark.index == u64::MAX {
             return Err(LogError::Beyond { group, index: mark.index, last });
         }
-        self.make_room(mark.conf.len())?;
+        self.check_room(mark.conf.len())?;
         record::put_mark(&mut self.staging, group, mark, keep_log);
         self.staged_records += 1;
         self.set_staged_range(group, mark.index, if keep_log { last.max(mark.index) } else { mark.index });
@@ -393,7 +393,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`LogError::Failed`], [`LogError::TooLarge`].
     pub fn stage_remove_group(&mut self, group: u16) -> Result<(), LogError> {
-        self.make_room(0)?;
+        self.check_room(0)?;
         record::put_remove(&mut self.staging, group);
         self.staged_records += 1;
         self.set_staged_range(group, 0, 0);
@@ -636,7 +636,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Checks that the log is usable and that a record with `bytes` more can be staged.
-    fn make_room(&self, bytes: usize) -> Result<(), LogError> {
+    fn check_room(&self, bytes: usize) -> Result<(), LogError> {
         self.check_usable()?;
         // 64 bytes cover the header and the fixed fields of any record.
         let bytes = self.staging.len().saturating_add(bytes).saturating_add(64);
@@ -716,7 +716,7 @@ impl<D: Disk> Log<D> {
             // Skip the checksum: these bytes were just encoded and never left memory.
             let framed = record::parse(rest).expect("the log encoded this record itself");
             let bytes = u32::try_from(framed.bytes).expect("bounded by WRITE_BYTES_MAX");
-            self.index.apply(&framed, Place { segment, offset, bytes });
+            self.index.apply(&framed, Location { segment, offset, bytes });
             rest = &rest[framed.bytes..];
             offset += bytes;
         }
@@ -728,7 +728,7 @@ fn read_run(
     file: &impl DiskFile,
     group: u16,
     first: u64,
-    run: Place,
+    run: Location,
     count: u64,
     entries: &mut Vec<LogEntry>,
 ) -> Result<(), LogError> {
@@ -763,7 +763,7 @@ fn read_run(
 
 /// Returns the location and count of the longest run of entries from index `at` that are adjacent in one segment and
 /// fit into `bytes_max`. Returns `None` if not even the first fits, unless `forced` is set.
-fn longest_run(group: &Group, at: u64, hi: u64, bytes_max: usize, forced: bool) -> Option<(Place, u64)> {
+fn longest_run(group: &Group, at: u64, hi: u64, bytes_max: usize, forced: bool) -> Option<(Location, u64)> {
     let mut run = group.place(at)?;
     if bytes_max < run.bytes as usize && !forced {
         return None;

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_that_the_log_gives_are_its_own() {
+    fn foreign_names_are_not_log_files() {
         for name in [segment_name(1), snapshot_name(0, 9), temporary_name(3, 0)] {
             assert!(is_log_file(&name) && is_log_file(&removed_name(&name, 7)), "{name}");
             for foreign in [format!("{name}~"), format!(".{name}.swp"), format!("{name}.removed")] {

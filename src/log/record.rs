@@ -199,7 +199,7 @@ fn put(out: &mut Vec<u8>, group: u16, kind: u8, entry_kind: u8, body: impl FnOnc
     let [low, high] = group.to_le_bytes();
     out.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 0, low, high, kind, entry_kind]);
     body(out);
-    let length = u32::try_from(out.len() - start - RECORD_HEADER_BYTES).expect("bounded by RECORD_BYTES_MAX");
+    let length = u32::try_from(out.len() - start - RECORD_HEADER_BYTES).expect("bounded by WRITE_BYTES_MAX");
     out[start + 4..start + 8].copy_from_slice(&length.to_le_bytes());
     let crc = crc32c::crc32c(&out[start + 4..]);
     out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_near_the_largest_are_none_of_a_log() {
+    fn numbers_near_overflow_are_rejected() {
         let segment = |first_write| {
             SegmentHeader::decode(&SegmentHeader { feature_level: 1, sequence: 1, first_write }.encode())
         };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::disk::{Disk, DiskFile};
-use super::index::{Index, Place, Replay};
+use super::index::{Index, Location, Replay};
 use super::record::{
     self, HeaderFault, RecordFault, SEGMENT_HEADER_BYTES, SegmentHeader, WRITE_HEADER_BYTES, WRITE_MAGIC,
     WriteHeader,
@@ -46,7 +46,7 @@ pub(super) fn recover<D: Disk>(
 ) -> Result<Recovery<D>, LogError> {
     let mut scan =
         Scan::<D> { segments: BTreeMap::new(), replay: Replay::default(), written: 0, tail: VecDeque::new() };
-    let sequences = list_or_begin(disk, feature_level)?;
+    let sequences = list_or_create(disk, feature_level)?;
     // Replay up to the first bad write. After that, only search the remaining bytes for proof that it was durable.
     let mut stop: Option<Stop> = None;
     for &sequence in &sequences {
@@ -68,12 +68,12 @@ pub(super) fn recover<D: Disk>(
     // Truncate only after every segment has been searched: if this is damage, the files must stay untouched.
     if let Some(stop) = stop {
         failpoint::pass(Point::LogCut);
-        cut(disk, &sequences, &stop, &scan)?;
+        truncate_tail(disk, &sequences, &stop, &scan)?;
         failpoint::pass(Point::LogCutDone);
     }
     // What was just read may exist only in the page cache. Make it durable before the node acts on it, or a power loss
     // could take back entries that it has acknowledged.
-    write_tail_again(&scan)?;
+    rewrite_tail(&scan)?;
     for (&sequence, segment) in &scan.segments {
         segment.file.sync().map_err(|error| LogError::io("sync", segment_name(sequence), error))?;
     }
@@ -101,10 +101,10 @@ fn list_segments<D: Disk>(disk: &D) -> Result<Vec<u32>, LogError> {
 }
 
 /// Returns the sequences of all segments. If the log is new, creates the first segment, which [`recover`] then syncs.
-fn list_or_begin<D: Disk>(disk: &D, feature_level: u16) -> Result<Vec<u32>, LogError> {
+fn list_or_create<D: Disk>(disk: &D, feature_level: u16) -> Result<Vec<u32>, LogError> {
     let sequences = list_segments(disk)?;
     let name = segment_name(1);
-    let is_begun = match sequences[..] {
+    let exists = match sequences[..] {
         [] => false,
         // A crash or a failed sync may have interrupted the log's creation. The file then holds at most a header, so it
         // is safe to create it again, unless a later release wrote it.
@@ -115,7 +115,7 @@ fn list_or_begin<D: Disk>(disk: &D, feature_level: u16) -> Result<Vec<u32>, LogE
         }
         _ => true,
     };
-    if is_begun {
+    if exists {
         return Ok(sequences);
     }
     let header = SegmentHeader { feature_level, sequence: 1, first_write: 1 }.encode();
@@ -227,7 +227,7 @@ impl<D: Disk> Scan<D> {
         }
         let mut at = 0;
         while let Some(framed) = record::parse(&records[at..]) {
-            let place = Place {
+            let place = Location {
                 segment,
                 offset: u32::try_from(start + at).map_err(|_| RecordFault::Unknown)?,
                 bytes: u32::try_from(framed.bytes).map_err(|_| RecordFault::Unknown)?,
@@ -251,7 +251,7 @@ impl<D: Disk> Scan<D> {
 /// sync succeeds without writing them (Rebello et al., *Can Applications Recover from fsync Failures?*, USENIX ATC
 /// 2020). Writing the same bytes at the same offset makes the pages dirty again, and cannot harm what is already on
 /// disk.
-fn write_tail_again<D: Disk>(scan: &Scan<D>) -> Result<(), LogError> {
+fn rewrite_tail<D: Disk>(scan: &Scan<D>) -> Result<(), LogError> {
     let Some(&(_, first, offset)) = scan.tail.front() else { return Ok(()) };
     failpoint::pass(Point::LogTail);
     for (&sequence, segment) in scan.segments.range(first..) {
@@ -305,7 +305,7 @@ fn check_torn(
 
 /// Removes everything from `stop` on. The order does not matter: no new write is made until the caller has synced the
 /// result, and if a crash leaves a part behind, the next recovery stops at the same place.
-fn cut<D: Disk>(disk: &D, sequences: &[u32], stop: &Stop, scan: &Scan<D>) -> Result<(), LogError> {
+fn truncate_tail<D: Disk>(disk: &D, sequences: &[u32], stop: &Stop, scan: &Scan<D>) -> Result<(), LogError> {
     for &sequence in sequences.iter().filter(|sequence| !scan.segments.contains_key(*sequence)) {
         let name = segment_name(sequence);
         disk.remove(&name).map_err(|error| LogError::io("remove", &name, error))?;

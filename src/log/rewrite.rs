@@ -8,7 +8,7 @@
 mod tests;
 
 use super::disk::Disk;
-use super::index::Place;
+use super::index::Location;
 use super::{Log, LogEntry, LogError, read_run, record};
 use crate::failpoint::{self, Point};
 
@@ -43,7 +43,7 @@ enum Step {
     /// The batch is waiting to be handed out as a job.
     Wanted(Batch),
     /// The batch's job has been handed out.
-    Asked,
+    Reading,
     /// The batch has been read and is waiting to be written.
     Read(RewriteRead),
 }
@@ -54,9 +54,9 @@ struct Batch {
     segment: u32,
     /// Groups whose identity, hard state or snapshot point may be in the segment. These values are in memory and need
     /// no read.
-    heads: Vec<u16>,
+    state_groups: Vec<u16>,
     /// The entries that were live during the search, each as its group, index and location.
-    entries: Vec<(u16, u64, Place)>,
+    entries: Vec<(u16, u64, Location)>,
     /// Where the search resumes after this batch, or `None` if it is complete.
     next: Option<Cursor>,
 }
@@ -150,7 +150,7 @@ impl<D: Disk> Log<D> {
             Step::Wanted(batch) => {
                 // If the segment was retired in the meantime, there is nothing to copy.
                 let file = self.segments.get(&batch.segment)?.file.clone();
-                self.rewrite.step = Step::Asked;
+                self.rewrite.step = Step::Reading;
                 Some(RewriteJob { file, batch })
             }
             step => {
@@ -223,7 +223,7 @@ impl<D: Disk> Log<D> {
     /// Collects the next batch of the segment's live records, starting at `cursor`.
     fn find_live(&self, mut cursor: Cursor) -> Batch {
         let segment = cursor.segment;
-        let mut batch = Batch { segment, heads: Vec::new(), entries: Vec::new(), next: None };
+        let mut batch = Batch { segment, state_groups: Vec::new(), entries: Vec::new(), next: None };
         let (mut bytes, mut scanned) = (0, 0);
         for (id, group) in self.index.groups.iter_from(cursor.group) {
             if cursor.group != id {
@@ -231,7 +231,7 @@ impl<D: Disk> Log<D> {
             }
             // Add a group's state records only on its first visit, not when resuming among its entries.
             if cursor.index == 0 {
-                batch.heads.push(id);
+                batch.state_groups.push(id);
             }
             for index in group.first.max(cursor.index)..=group.last() {
                 if REWRITE_BYTES_MAX <= bytes || REWRITE_SCAN_MAX <= scanned {
@@ -250,8 +250,8 @@ impl<D: Disk> Log<D> {
 
     /// Appends copies of the batch's records that are still live.
     fn copy(&mut self, read: &RewriteRead) -> Result<(), LogError> {
-        for &id in &read.batch.heads {
-            self.stage_head(id, read.batch.segment);
+        for &id in &read.batch.state_groups {
+            self.stage_state_copies(id, read.batch.segment);
         }
         for (&(id, index, place), entry) in read.batch.entries.iter().zip(&read.entries) {
             // The entry may have been replaced or dropped while it was being read. Copying it then would bring back the
@@ -275,9 +275,9 @@ impl<D: Disk> Log<D> {
     }
 
     /// Stages copies of a group's identity, hard state and snapshot point, for those that are stored in `segment`.
-    fn stage_head(&mut self, id: u16, segment: u32) {
+    fn stage_state_copies(&mut self, id: u16, segment: u32) {
         let Some(group) = self.index.groups.get(id) else { return };
-        let is_here = |place: Option<Place>| place.is_some_and(|place| place.segment == segment);
+        let is_here = |place: Option<Location>| place.is_some_and(|place| place.segment == segment);
         let (identity, hard_state, mark) = (&group.identity, &group.hard_state, &group.mark);
         if is_here(identity.place) {
             record::put_identity(&mut self.staging, id, &identity.value);

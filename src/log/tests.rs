@@ -179,18 +179,18 @@ fn accepts_nothing_after_a_failed_sync() {
 }
 
 #[test]
-fn a_planned_end_hears_of_a_sync_that_failed_meanwhile() {
+fn the_last_sync_fails_if_one_in_flight_failed() {
     for is_failing in [false, true] {
         let disk = MemDisk::new();
         let (mut log, _) = open(&disk, 4096);
         put(&mut log, 1, &[entry(1, 1, "a")]).unwrap();
-        let under_way = log.sync_job().unwrap();
+        let in_flight = log.sync_job().unwrap();
         assert!(log.sync_job().is_none(), "one is under way for all that is written");
         let last = log.last_sync_job();
         if is_failing {
             disk.fail_next_sync();
         }
-        assert_eq!(under_way.run().is_err(), is_failing);
+        assert_eq!(in_flight.run().is_err(), is_failing);
         assert_eq!(last.run().is_err(), is_failing);
         assert_eq!(log.last_sync_job().run().is_err(), is_failing);
     }
@@ -273,7 +273,7 @@ fn a_full_disk_leaves_the_log_as_it_was_and_the_write_can_be_tried_again() {
 }
 
 #[test]
-fn a_write_that_cannot_be_taken_back_ends_the_log() {
+fn a_write_that_cannot_be_undone_fails_the_log() {
     let disk = MemDisk::new();
     let (mut log, _) = open(&disk, 4096);
     put(&mut log, 1, &[entry(1, 1, "a")]).unwrap();

@@ -26,7 +26,7 @@ const COLUMNS: [Column<NodePlan>; 6] = [
 const LEFT_OUT: [&str; 2] = ["KEYS", "PEAK"];
 
 /// Formats the whole plan, keeping lines within `width` where possible.
-pub(super) fn for_people(
+pub(super) fn render(
     plan: &Plan,
     map: &ClusterMap,
     moving: Moving,
@@ -48,7 +48,7 @@ pub(super) fn for_people(
         lines.push(String::new());
         lines.push(fitted_table(&COLUMNS, &LEFT_OUT, &plan.nodes, style, width));
         lines.push(String::new());
-        lines.extend(facts(plan, moving).into_iter().map(|(label, text)| {
+        lines.extend(totals(plan, moving).into_iter().map(|(label, text)| {
             format!("{}{}", style.paint(Paint::Dim, &format!("{label:<9}")), wrap(&text, 9, width))
         }));
     }
@@ -83,7 +83,7 @@ fn line(difference: &Difference, style: Style, width: usize) -> String {
 }
 
 /// Returns the plan's totals as pairs of label and text.
-fn facts(plan: &Plan, moving: Moving) -> Vec<(&'static str, String)> {
+fn totals(plan: &Plan, moving: Moving) -> Vec<(&'static str, String)> {
     let total = |of: fn(&NodePlan) -> usize| plan.nodes.iter().map(of).sum::<usize>();
     let (replicas, partitions) = (total(|node| node.after.replicas), total(|node| node.after.leaders));
     let copies: u64 = plan.nodes.iter().map(|node| node.after.keys).sum();
@@ -183,7 +183,7 @@ mod tests {
         let mut wanted = Wanted::of_map(&map);
         change(&mut wanted);
         let plan = plan(&map, &wanted, &facts_of(&map, 1000, 3 << 20)).expect("it is not refused");
-        for_people(&plan, &map, wanted.moving, "demo.toml", style, width)
+        render(&plan, &map, wanted.moving, "demo.toml", style, width)
     }
 
     #[test]
@@ -215,7 +215,7 @@ pause    about 50 ms, once for each of 16 partitions";
     }
 
     #[test]
-    fn values_and_nodes_that_go_are_told() {
+    fn changed_values_and_removed_nodes_are_shown() {
         let shown = text(
             |wanted| {
                 add(wanted, 4, "d");

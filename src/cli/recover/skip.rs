@@ -5,10 +5,10 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-use crate::cli::client::Locked;
+use crate::cli::client::AccessDenied;
 use crate::cli::find::Target;
 use crate::cli::output::out;
-use crate::cli::status::{NodeState, look};
+use crate::cli::status::{NodeState, fetch_status};
 use crate::node::{read_map, skips};
 use crate::shard::skip::Place;
 
@@ -28,7 +28,7 @@ pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: Place) 
         .get(usize::from(partition))
         .with_context(|| format!("there is no partition {partition}"))?;
     anyhow::ensure!(
-        !is_well(target, partition)?,
+        !is_healthy(target, partition)?,
         "a majority of partition {partition} is well, so nothing is skipped: start a node that alone stops at an entry once with \
          --rebuild"
     );
@@ -40,11 +40,11 @@ pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: Place) 
 }
 
 /// Whether the partition has a leader and a majority of its nodes is up. An unreachable cluster counts as `false`.
-fn is_well(target: &Target, partition: u16) -> anyhow::Result<bool> {
-    let status = match look(target) {
+fn is_healthy(target: &Target, partition: u16) -> anyhow::Result<bool> {
+    let status = match fetch_status(target) {
         Ok(status) => status,
         // A cluster that denies access is running, so it must not be taken for dead.
-        Err(error) if error.is::<Locked>() => return Err(error),
+        Err(error) if error.is::<AccessDenied>() => return Err(error),
         Err(_) => return Ok(false),
     };
     Ok(status.partitions.iter().any(|p| {

@@ -21,25 +21,25 @@ pub(in crate::cli) enum Health {
 }
 
 /// Returns the cluster's health and a one-sentence summary of its partitions.
-pub(super) fn judge(partitions: &[PartitionStatus], has_problems: bool) -> (Health, String) {
+pub(super) fn summarize(partitions: &[PartitionStatus], has_problems: bool) -> (Health, String) {
     let count = partitions.len();
     let seats = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
-    let orphans = partitions.iter().filter(|partition| partition.leader.is_none()).count();
-    let thin = partitions.iter().filter(|partition| lacks_replica(partition)).count();
+    let leaderless = partitions.iter().filter(|partition| partition.leader.is_none()).count();
+    let under_replicated = partitions.iter().filter(|partition| lacks_replica(partition)).count();
     let lacking = format!(
-        "{thin} {} than {seats} of {seats} replicas",
-        if thin == 1 { "has fewer" } else { "have fewer" }
+        "{under_replicated} {} than {seats} of {seats} replicas",
+        if under_replicated == 1 { "has fewer" } else { "have fewer" }
     );
-    let health = match (orphans, has_problems) {
+    let health = match (leaderless, has_problems) {
         (0, false) => Health::Ok,
         (0, true) => Health::Degraded,
         _ => Health::Down,
     };
-    let led = match orphans {
+    let led = match leaderless {
         0 => format!("all {count} partitions have a leader"),
-        _ => format!("{orphans} of {count} partitions have no leader"),
+        _ => format!("{leaderless} of {count} partitions have no leader"),
     };
-    let summary = match (orphans, thin) {
+    let summary = match (leaderless, under_replicated) {
         (0, 0) => format!("{led} and {seats} of {seats} replicas"),
         (_, 0) => led,
         _ => format!("{led}, {lacking}"),
@@ -105,16 +105,18 @@ pub(super) fn problems(
     let ids = |wanted: &dyn Fn(&PartitionStatus) -> bool| -> Vec<u16> {
         partitions.iter().filter(|partition| wanted(partition)).map(|partition| partition.id.0).collect()
     };
-    let orphans = ids(&|partition| partition.leader.is_none());
-    if !orphans.is_empty() {
-        problems
-            .push(format!("no leader: {}; their keys cannot be read or written", partitions_named(&orphans)));
+    let leaderless = ids(&|partition| partition.leader.is_none());
+    if !leaderless.is_empty() {
+        problems.push(format!(
+            "no leader: {}; their keys cannot be read or written",
+            partitions_named(&leaderless)
+        ));
     }
     let most = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
     for in_sync in 1..most {
-        let thin = ids(&|partition| lacks_replica(partition) && partition.in_sync == in_sync);
-        if !thin.is_empty() {
-            problems.push(format!("{in_sync} of {most} replicas: {}", partitions_named(&thin)));
+        let under_replicated = ids(&|partition| lacks_replica(partition) && partition.in_sync == in_sync);
+        if !under_replicated.is_empty() {
+            problems.push(format!("{in_sync} of {most} replicas: {}", partitions_named(&under_replicated)));
         }
     }
     if !has_meta_leader {

@@ -358,7 +358,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     );
     problems
         .extend(up.iter().filter_map(|answer| lookups::of_node(map, &answer.id, &answer.lookup_problems)));
-    let (health, summary) = health::judge(&partitions, !problems.is_empty());
+    let (health, summary) = health::summarize(&partitions, !problems.is_empty());
     Ok(Status {
         name: map.name.clone(),
         epoch: map.epoch,
@@ -533,12 +533,12 @@ pub(super) mod tests {
         };
         let full = "the disk of n1 is full: it leads only what no other node can lead, and refuses writes to it; free space";
         let slow = "the disk of n1 is slow: a sync took longer than half a second, so others lead what waited for it, where they can";
-        let said = |is_full, is_slow| {
+        let reported = |is_full, is_slow| {
             let problems = problems_of(is_full, is_slow);
             (problems.iter().any(|problem| problem == full), problems.iter().any(|problem| problem == slow))
         };
         for (is_full, is_slow) in [(false, false), (true, false), (false, true), (true, true)] {
-            assert_eq!(said(is_full, is_slow), (is_full, is_slow));
+            assert_eq!(reported(is_full, is_slow), (is_full, is_slow));
         }
     }
 

@@ -69,7 +69,7 @@ pub(in crate::cli) fn waiting(groups: &[MapGroup]) -> Vec<Waiting> {
 /// Describes the quarantined replicas. Partitions in the same situation share one sentence.
 pub(in crate::cli) fn problems(waiting: &[Waiting]) -> Vec<String> {
     let names = |nodes: &[NodeId]| nodes.iter().map(|id| id.0.as_str()).collect::<Vec<_>>().join(", ");
-    alike(
+    sentences_by_key(
         waiting,
         |w| (names(&w.aside), names(&w.unheard)),
         |w| w.partition,
@@ -89,7 +89,7 @@ pub(in crate::cli) fn sentences(recoveries: &[Recovery], now_ms: u64) -> Vec<Str
         let from = r.from.as_ref().map(|id| id.0.clone());
         (ago(now_ms.saturating_sub(r.at_ms)), from, r.heard, r.replicas, r.is_loss_accepted)
     };
-    alike(
+    sentences_by_key(
         recoveries,
         key,
         |r| r.partition,
@@ -107,7 +107,7 @@ pub(in crate::cli) fn sentences(recoveries: &[Recovery], now_ms: u64) -> Vec<Str
 }
 
 /// Groups `items` by `key` and makes one sentence per group, in order of first appearance.
-fn alike<T, K: PartialEq>(
+fn sentences_by_key<T, K: PartialEq>(
     items: &[T],
     key: impl Fn(&T) -> K,
     partition: impl Fn(&T) -> u16,
@@ -143,21 +143,21 @@ mod tests {
     use ringfort_wire::Aside;
 
     #[test]
-    fn what_waits_and_what_started_anew_is_said_once_for_all_alike() {
+    fn partitions_in_the_same_state_share_one_sentence() {
         let mut map = sample_map();
-        let stand_aside = |map: &mut ringfort_wire::ClusterMap, partition: u16, node: &str, is_suspect| {
+        let quarantine = |map: &mut ringfort_wire::ClusterMap, partition: u16, node: &str, is_suspect| {
             let group = &map.groups[usize::from(partition)];
             let replica = group.replica_on(&NodeId(node.into())).unwrap();
-            let said = Aside {
+            let report = Aside {
                 group: partition + 1,
                 incarnation: group.incarnation,
                 aside: aside(replica, is_suspect, (1, if node == "n2" { 9 } else { 8 })),
             };
-            asides(map, &[said], 1_000);
+            asides(map, &[report], 1_000);
         };
         for partition in 0..3 {
-            stand_aside(&mut map, partition, "n1", true);
-            stand_aside(&mut map, partition, "n2", true);
+            quarantine(&mut map, partition, "n1", true);
+            quarantine(&mut map, partition, "n2", true);
         }
         assert_eq!(
             problems(&waiting(&map.groups)),
@@ -166,7 +166,7 @@ mod tests {
             ]
         );
         for partition in 0..3 {
-            stand_aside(&mut map, partition, "n3", false);
+            quarantine(&mut map, partition, "n3", false);
         }
         assert!(waiting(&map.groups).is_empty());
         let recoveries = recoveries(&map.groups);

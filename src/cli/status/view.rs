@@ -25,7 +25,7 @@ const COLUMNS: [Column<NodeStatus>; 11] = [
 const LEFT_OUT: [&str; 4] = ["PEER", "ZONE", "HOLDS", "LAG"];
 
 /// Formats the whole status, keeping lines within `width` where possible.
-pub(super) fn for_people(status: &Status, style: Style, width: usize) -> String {
+pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
     let nodes = status.nodes.len();
     let about = format!(
         "epoch {}, {nodes} {}{}",
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn an_open_address_is_warned_of() {
         let status = Status { open_addresses: vec!["0.0.0.0:6379".to_owned()], ..sample() };
-        let text = for_people(&status, Style::PLAIN, 80);
+        let text = render(&status, Style::PLAIN, 80);
         assert!(text.contains("warning\n  without a password, anybody who reaches 0.0.0.0:6379"), "{text}");
     }
 
@@ -171,21 +171,21 @@ problems
   no leader: partitions 2-15; their keys cannot be read or written
   1 of 2 replicas: partitions 0-1
   n2 does not answer at 127.0.0.1:7002: connection refused";
-        assert_eq!(for_people(&sample(), Style::PLAIN, 200), expected);
+        assert_eq!(render(&sample(), Style::PLAIN, 200), expected);
     }
 
     #[test]
     fn a_drained_node_says_so_while_it_is_up() {
         let mut status = sample();
         status.nodes.iter_mut().for_each(|node| node.drained = true);
-        let text = for_people(&status, Style::PLAIN, 200);
+        let text = render(&status, Style::PLAIN, 200);
         assert!(text.contains("a     drained      2") && text.contains("b     down         0"), "{text}");
     }
 
     #[test]
     fn a_narrow_terminal_gets_fewer_columns() {
         let width = |width| {
-            let text = for_people(&sample(), Style::PLAIN, width);
+            let text = render(&sample(), Style::PLAIN, width);
             let head = text.lines().find(|line| line.starts_with("NODE")).unwrap().to_owned();
             assert!(width < 72 || text.lines().all(|line| line.chars().count() <= width), "{text}");
             head.split_whitespace().map(str::to_owned).collect::<Vec<_>>().join(" ")
@@ -198,7 +198,7 @@ problems
 
     #[test]
     fn colours_change_no_column() {
-        let coloured = for_people(&sample(), Style::COLOURED, 80);
+        let coloured = render(&sample(), Style::COLOURED, 80);
         assert!(coloured.contains("\u{1b}[32mup\u{1b}[0m  "), "{coloured:?}");
         let mut plain = String::new();
         let mut rest = coloured.as_str();
@@ -206,6 +206,6 @@ problems
             plain += before;
             rest = after.split_once('m').unwrap().1;
         }
-        assert_eq!(plain + rest, for_people(&sample(), Style::PLAIN, 80));
+        assert_eq!(plain + rest, render(&sample(), Style::PLAIN, 80));
     }
 }

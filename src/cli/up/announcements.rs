@@ -9,7 +9,7 @@ use crate::cli::status::recovery::{self, Recovery, Waiting};
 
 /// Remembers what has already been announced.
 #[derive(Debug, Default)]
-pub(super) struct News {
+pub(super) struct Announcements {
     /// The last known store id of each node, or 0 if it had not joined.
     folders: BTreeMap<NodeId, u128>,
     /// When this program started, in ms since 1970.
@@ -19,7 +19,7 @@ pub(super) struct News {
     waiting: Vec<Waiting>,
 }
 
-impl News {
+impl Announcements {
     /// Starts announcing from `since_ms`. `map` is the newest map in the data folders.
     pub(super) fn new(map: Option<&ClusterMap>, since_ms: u64) -> Self {
         Self { folders: map.map(folders).unwrap_or_default(), since_ms, ..Self::default() }
@@ -27,11 +27,11 @@ impl News {
 
     /// Returns one sentence for each event in `map` that has not been announced yet.
     pub(super) fn sentences(&mut self, map: &ClusterMap, now_ms: u64) -> Vec<String> {
-        let mut told = Vec::new();
+        let mut lines = Vec::new();
         let folders = folders(map);
         for (node, store_id) in &folders {
             if self.folders.get(node).is_some_and(|known| ![0, *store_id].contains(known)) {
-                told.push(format!(
+                lines.push(format!(
                     "{node} came with another data folder, as its own was lost or set aside: it is seeded from the others, and \
                      nothing is lost unless `ringfort status` says so"
                 ));
@@ -40,16 +40,16 @@ impl News {
         self.folders = folders;
         let waiting = recovery::waiting(&map.groups);
         if waiting != self.waiting {
-            told.extend(recovery::problems(&waiting));
+            lines.extend(recovery::problems(&waiting));
             self.waiting = waiting;
         }
-        let mut news: Vec<Recovery> = recovery::recoveries(&map.groups);
-        news.retain(|recovery| {
+        let mut unannounced: Vec<Recovery> = recovery::recoveries(&map.groups);
+        unannounced.retain(|recovery| {
             self.since_ms <= recovery.at_ms
                 && self.recovered.insert((recovery.partition, recovery.incarnation))
         });
-        told.extend(recovery::sentences(&news, now_ms));
-        told
+        lines.extend(recovery::sentences(&unannounced, now_ms));
+        lines
     }
 }
 
@@ -65,26 +65,26 @@ mod tests {
     use ringfort_wire::Aside;
 
     #[test]
-    fn each_thing_is_told_once_and_nothing_from_before_the_start() {
+    fn each_event_since_the_start_is_announced_once() {
         let mut map = sample_map();
-        let mut news = News::new(Some(&map), 1_000);
-        assert!(news.sentences(&map, 2_000).is_empty());
+        let mut announcements = Announcements::new(Some(&map), 1_000);
+        assert!(announcements.sentences(&map, 2_000).is_empty());
         map.nodes[2].store_id = 99;
-        let told = news.sentences(&map, 2_000);
-        assert!(told.len() == 1 && told[0].starts_with("n3 came with another data folder"), "{told:?}");
+        let lines = announcements.sentences(&map, 2_000);
+        assert!(lines.len() == 1 && lines[0].starts_with("n3 came with another data folder"), "{lines:?}");
         let seats = map.groups[0].seats.clone();
         let incarnation = map.groups[0].incarnation;
         for (number, seat) in seats.iter().enumerate() {
-            let said = Aside { group: 1, incarnation, aside: aside(seat.replica, true, (1, 9)) };
-            asides(&mut map, &[said], 1_500);
-            let told = news.sentences(&map, 2_500);
-            assert_eq!(told.len(), 1, "{told:?}");
+            let report = Aside { group: 1, incarnation, aside: aside(seat.replica, true, (1, 9)) };
+            asides(&mut map, &[report], 1_500);
+            let lines = announcements.sentences(&map, 2_500);
+            assert_eq!(lines.len(), 1, "{lines:?}");
             let wanted =
                 if number < 2 { "stand aside" } else { "up to a second of writes before it may be gone" };
-            assert!(told[0].contains(wanted), "{told:?}");
-            assert!(news.sentences(&map, 3_000).is_empty());
+            assert!(lines[0].contains(wanted), "{lines:?}");
+            assert!(announcements.sentences(&map, 3_000).is_empty());
         }
         // An `up` that starts later does not announce these events.
-        assert!(News::new(Some(&map), 2_000).sentences(&map, 3_000).is_empty());
+        assert!(Announcements::new(Some(&map), 2_000).sentences(&map, 3_000).is_empty());
     }
 }

@@ -16,7 +16,7 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 
 use super::relay::Relay;
-use super::{readable, say};
+use super::{readable, report};
 
 /// Initial delay before a dead child is restarted. It doubles each time the child dies early.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
@@ -25,7 +25,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// A child that ran this long counts as healthy, and its restart delay is reset to [`BACKOFF_MIN`].
-const WELL_AFTER: Duration = Duration::from_secs(10);
+const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 
 /// Time that a child gets after SIGTERM before it is killed. This is twice a node's worst case, in which clients of its
 /// built-in proxy do not read their replies and no other node can take its leaderships.
@@ -70,7 +70,7 @@ impl Child {
         let (pid, pids) = watch::channel(None);
         let (dismissed, is_dismissed) = watch::channel(false);
         let label = spec.label.clone();
-        tokio::spawn(supervise(spec, End { phase, stop_at, is_dismissed }, pid));
+        tokio::spawn(supervise(spec, StopCondition { phase, stop_at, is_dismissed }, pid));
         Self { label, pid: pids, dismissed }
     }
 
@@ -100,19 +100,19 @@ impl Child {
 }
 
 /// The conditions under which a child is stopped.
-struct End {
+struct StopCondition {
     phase: watch::Receiver<Phase>,
     stop_at: Phase,
     is_dismissed: watch::Receiver<bool>,
 }
 
-impl End {
-    fn has_come(&self) -> bool {
+impl StopCondition {
+    fn is_met(&self) -> bool {
         *self.is_dismissed.borrow() || self.stop_at <= *self.phase.borrow()
     }
 
     /// Waits until the child should stop.
-    async fn comes(&mut self) {
+    async fn met(&mut self) {
         tokio::select! {
             () = reached(&mut self.phase, |phase| self.stop_at <= *phase) => {}
             () = reached(&mut self.is_dismissed, |is_dismissed| *is_dismissed) => {}
@@ -125,27 +125,31 @@ impl End {
     }
 }
 
-async fn supervise(spec: ChildSpec, mut end: End, pid: watch::Sender<Option<u32>>) {
+async fn supervise(spec: ChildSpec, mut end: StopCondition, pid: watch::Sender<Option<u32>>) {
     let mut backoff = BACKOFF_MIN;
     let mut deaths: u64 = 0;
-    while !end.has_come() {
+    while !end.is_met() {
         let started_us = SystemClock.now().boot_us;
         let died = match Running::start(&spec, &end.phase) {
             Ok(mut child) => {
                 pid.send_replace(child.process.id());
                 if let (Some(id), 1..) = (child.process.id(), deaths) {
-                    say(&format!("{} runs again (pid {id})", spec.label));
+                    report(&format!("{} runs again (pid {id})", spec.label));
                 }
                 let status = tokio::select! {
                     status = child.process.wait() => Some(status),
-                    () = end.comes() => None,
+                    () = end.met() => None,
                 };
                 let id = pid.send_replace(None);
                 match status {
                     Some(status) => {
                         // Relay the child's last lines first, so that they appear before the report of its death.
                         child.drain().await;
-                        format!("(pid {}) {}", id.unwrap_or(0), status.map_or_else(|e| reason(&e), how))
+                        format!(
+                            "(pid {}) {}",
+                            id.unwrap_or(0),
+                            status.map_or_else(|e| reason(&e), describe_exit)
+                        )
                     }
                     None => return child.stop(&spec.label, &mut end).await,
                 }
@@ -154,13 +158,13 @@ async fn supervise(spec: ChildSpec, mut end: End, pid: watch::Sender<Option<u32>
         };
         deaths += 1;
         let lived = Duration::from_micros(SystemClock.now().boot_us.saturating_sub(started_us));
-        if WELL_AFTER <= lived {
+        if HEALTHY_AFTER <= lived {
             backoff = BACKOFF_MIN;
         }
-        say(&format!("{} {died}; starting it again in {}", spec.label, readable(backoff)));
+        report(&format!("{} {died}; starting it again in {}", spec.label, readable(backoff)));
         tokio::select! {
             () = sleep(backoff) => {}
-            () = end.comes() => {}
+            () = end.met() => {}
         }
         backoff = (backoff * 2).min(BACKOFF_MAX);
     }
@@ -179,7 +183,7 @@ struct Running {
     process: tokio::process::Child,
     /// The child's stdin. The child stops when this pipe closes for any reason
     /// ([`crate::cli::process::stop_with_parent`]).
-    _tie: Option<tokio::process::ChildStdin>,
+    _stdin: Option<tokio::process::ChildStdin>,
     relays: [JoinHandle<()>; 2],
 }
 
@@ -194,7 +198,7 @@ impl Running {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()?;
-        let _tie = process.stdin.take();
+        let _stdin = process.stdin.take();
         let stderr = spec
             .log_dir
             .as_ref()
@@ -203,11 +207,11 @@ impl Running {
             tokio::spawn(Relay::Stdout.run(process.stdout.take(), spec.label.clone())),
             tokio::spawn(stderr.run(process.stderr.take(), spec.label.clone())),
         ];
-        Ok(Self { process, _tie, relays })
+        Ok(Self { process, _stdin, relays })
     }
 
     /// Sends SIGTERM, then SIGKILL after [`STOP_TIMEOUT`] or when the phase reaches [`Phase::Kill`].
-    async fn stop(mut self, label: &str, end: &mut End) {
+    async fn stop(mut self, label: &str, end: &mut StopCondition) {
         // The process is not reaped until `wait` below returns, so its id cannot have been reused.
         let pid = self.process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         if let Some(pid) = pid {
@@ -216,7 +220,7 @@ impl Running {
         let in_order = tokio::select! {
             _ = self.process.wait() => true,
             () = sleep(STOP_TIMEOUT) => {
-                say(&format!("{label} did not stop within {}: killing it", readable(STOP_TIMEOUT)));
+                report(&format!("{label} did not stop within {}: killing it", readable(STOP_TIMEOUT)));
                 false
             }
             () = end.is_kill() => false,
@@ -226,7 +230,7 @@ impl Running {
             let _ = self.process.wait().await;
         }
         self.drain().await;
-        say(&format!("{label} {}", if in_order { "stopped" } else { "was killed" }));
+        report(&format!("{label} {}", if in_order { "stopped" } else { "was killed" }));
     }
 
     /// Waits until the last output of an exited process has been relayed.
@@ -238,7 +242,7 @@ impl Running {
     }
 }
 
-fn how(status: ExitStatus) -> String {
+fn describe_exit(status: ExitStatus) -> String {
     use std::os::unix::process::ExitStatusExt as _;
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("ended with exit code {code}"),
@@ -319,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_dismissed_stops_alone() {
+    fn a_dismissed_child_stops_alone() {
         run(async {
             let (_phase, phases) = watch::channel(Phase::Run);
             let mut stays = Child::start(shell("read x"), Phase::StopNodes, phases.clone());

@@ -12,47 +12,47 @@ use std::net::SocketAddr;
 use crate::config::{ClusterConfig, Config, Durability, Hosts, NodeConfig, Place, TlsConfig};
 
 /// A config key whose new value is ignored, and the reason.
-pub(super) type Kept = (Place, String);
+pub(super) type Ignored = (Place, String);
 
 /// Resets the settings in `file` that cannot change at run time to their `running` values. Returns the result and the
 /// ignored keys.
-pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Kept>) {
-    let mut kept = keep_identity(&running.cluster, &mut file.cluster);
-    let mut say = |place, text: &str| kept.push((place, text.to_owned()));
+pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>) {
+    let mut ignored = keep_identity(&running.cluster, &mut file.cluster);
+    let mut ignore = |place, text: &str| ignored.push((place, text.to_owned()));
     let (now, new) = (&running.cluster, &mut file.cluster);
     if (now.maxmemory_bytes, now.maxmemory_policy) != (new.maxmemory_bytes, new.maxmemory_policy) {
         let key = if now.maxmemory_bytes == new.maxmemory_bytes { "maxmemory_policy" } else { "maxmemory" };
-        say(
+        ignore(
             Place::Cluster(key),
             "the file's maxmemory and maxmemory_policy apply only when a cluster forms; now change them with CONFIG SET",
         );
     }
     if now.peer_secret_file != new.peer_secret_file {
         new.peer_secret_file.clone_from(&now.peer_secret_file);
-        say(
+        ignore(
             Place::Cluster("peer_secret_file"),
             "peer_secret_file takes effect when `ringfort up` starts again",
         );
     }
     if now.protected_mode != new.protected_mode {
         new.protected_mode = now.protected_mode;
-        say(
+        ignore(
             Place::Cluster("protected_mode"),
             "protected_mode takes effect when `ringfort up` starts again; CONFIG SET protected-mode changes it now",
         );
     }
     if now.io != new.io {
         new.io = now.io;
-        say(Place::Cluster("io"), "io takes effect when `ringfort up` starts again");
+        ignore(Place::Cluster("io"), "io takes effect when `ringfort up` starts again");
     }
     if paths(running.tls.as_ref()) != paths(file.tls.as_ref()) {
-        say(Place::File, "[tls] takes effect when `ringfort up` starts again");
+        ignore(Place::File, "[tls] takes effect when `ringfort up` starts again");
     }
     if running.proxy != file.proxy {
-        say(Place::File, "[proxy] takes effect when `ringfort up` starts again");
+        ignore(Place::File, "[proxy] takes effect when `ringfort up` starts again");
     }
     if running.log != file.log {
-        say(
+        ignore(
             Place::File,
             "[log] takes effect when `ringfort up` starts again; `ringfort log-level` changes it now",
         );
@@ -74,35 +74,35 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Kept>) {
         if new != *node {
             let text = "names, bind, worker ports, proxy, metrics and TLS addresses of a node take effect when \
                         `ringfort up` starts again";
-            say(Place::Node(node.id.clone(), "id"), text);
+            ignore(Place::Node(node.id.clone(), "id"), text);
             *node = new;
         }
     }
-    (file, kept)
+    (file, ignored)
 }
 
 /// Resets the settings in `new` that are fixed when a cluster forms: name, partitions and durability. Returns those
 /// that differed.
-fn keep_identity(now: &ClusterConfig, new: &mut ClusterConfig) -> Vec<Kept> {
-    let mut kept = Vec::new();
+fn keep_identity(now: &ClusterConfig, new: &mut ClusterConfig) -> Vec<Ignored> {
+    let mut ignored = Vec::new();
     if now.name != new.name {
         let text = format!("name is '{}', the cluster's is '{}': it never changes", new.name, now.name);
-        kept.push((Place::Cluster("name"), text));
+        ignored.push((Place::Cluster("name"), text));
     }
     if now.partitions != new.partitions {
         let (is, was) = (new.partitions.get(), now.partitions.get());
         let text = format!("partitions is {is}, the cluster has {was}: the number never changes");
-        kept.push((Place::Cluster("partitions"), text));
+        ignored.push((Place::Cluster("partitions"), text));
     }
     if now.durability != new.durability {
         let (is, was) = (new.durability.as_str(), now.durability.as_str());
         let text = format!("durability is \"{is}\", the cluster's is \"{was}\": it cannot be changed yet");
-        kept.push((Place::Cluster("durability"), text));
+        ignored.push((Place::Cluster("durability"), text));
     }
     new.name.clone_from(&now.name);
     new.partitions = now.partitions;
     new.durability = now.durability;
-    kept
+    ignored
 }
 
 /// Returns the TLS settings without their line numbers, so that moving a line does not count as a change.
@@ -121,7 +121,7 @@ pub(super) struct Start {
     /// may have to move. Nodes whose addresses changed keep the old ones, where the other nodes expect them.
     pub(super) running: Config,
     /// The keys of the file that are ignored.
-    pub(super) kept: Vec<Kept>,
+    pub(super) ignored: Vec<Ignored>,
 }
 
 /// Compares the file with the last known map. `is_taken` reports whether another process listens on an address, so that
@@ -134,7 +134,7 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
         durability,
         ..file.cluster.clone()
     };
-    let kept = keep_identity(&now, &mut file.cluster);
+    let ignored = keep_identity(&now, &mut file.cluster);
     let mut running = file.clone();
     // A former node that returns is started later, after its old data has been deleted.
     running.nodes.retain(|node| map.node(&node.id).is_some() || !map.former_nodes.contains(&node.id));
@@ -176,7 +176,7 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
     // The merged config can be invalid, for example if a new node reuses a removed member's addresses. Then run only
     // the file's nodes.
     let is_sound = Config::parse(&running.to_toml(), "it").is_ok();
-    Start { running: if is_sound { running } else { file.clone() }, file, kept }
+    Start { running: if is_sound { running } else { file.clone() }, file, ignored }
 }
 
 fn addresses(member: &MapNode) -> Option<(SocketAddr, SocketAddr)> {
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_left_is_started_again_once_the_cluster_runs() {
+    fn a_former_node_is_started_again_once_the_cluster_runs() {
         let mut map = map_of(1..=3);
         map.former_nodes.insert(id(4));
         let running = start(with(1..=4), &map, |_| false).running;
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn other_addresses_are_one_nodes_turn() {
+    fn addresses_change_one_node_at_a_time() {
         let mut file = with(1..=3);
         for node in &mut file.nodes[1..] {
             node.client.set_port(node.client.port() + 50);
@@ -315,8 +315,8 @@ mod tests {
             .replace("weight = 1", "weight = 2")
             .replace("# metrics = \"127.0.0.1:7302\"", "metrics = \"127.0.0.1:7302\"");
         let wanted = Config::parse(&text, "new.toml").unwrap();
-        let (file, kept) = keep(&local(), wanted);
-        let places: Vec<&Place> = kept.iter().map(|(place, _)| place).collect();
+        let (file, ignored) = keep(&local(), wanted);
+        let places: Vec<&Place> = ignored.iter().map(|(place, _)| place).collect();
         assert_eq!(
             places,
             [
@@ -327,9 +327,9 @@ mod tests {
                 &Place::File,
                 &Place::Node(id(2), "id")
             ],
-            "{kept:?}"
+            "{ignored:?}"
         );
-        assert_eq!(kept[0].1, "name is 'other', the cluster's is 'demo': it never changes");
+        assert_eq!(ignored[0].1, "name is 'other', the cluster's is 'demo': it never changes");
         let mut expected = local();
         expected.nodes[0].weight = 2;
         expected.cluster.maxmemory_bytes = 2 << 30;
@@ -344,22 +344,22 @@ mod tests {
         file.nodes[1].client.set_port(9002);
         file.cluster.partitions = ringfort_ring::PartitionCount::new(32).unwrap();
         let taken = node(2).client;
-        let begun = start(file.clone(), &map_of(1..=4), |address| address == taken);
-        let ids: Vec<&NodeId> = begun.running.nodes.iter().map(|node| &node.id).collect();
+        let started = start(file.clone(), &map_of(1..=4), |address| address == taken);
+        let ids: Vec<&NodeId> = started.running.nodes.iter().map(|node| &node.id).collect();
         assert_eq!(ids, [&id(1), &id(2), &id(3), &id(5), &id(4)]);
-        assert_eq!(begun.running.nodes[0].client, node(1).client, "it is where the others know it");
-        assert_eq!(begun.running.nodes[1].client.port(), 9002, "something else is there");
-        assert_eq!(begun.running.cluster.partitions.get(), 64);
-        assert_eq!((begun.kept.len(), begun.file.cluster.partitions.get()), (1, 64));
-        assert_eq!(begun.file.nodes, file.nodes);
+        assert_eq!(started.running.nodes[0].client, node(1).client, "it is where the others know it");
+        assert_eq!(started.running.nodes[1].client.port(), 9002, "something else is there");
+        assert_eq!(started.running.cluster.partitions.get(), 64);
+        assert_eq!((started.ignored.len(), started.file.cluster.partitions.get()), (1, 64));
+        assert_eq!(started.file.nodes, file.nodes);
 
-        let begun = start(file.clone(), &map_of(1..=4), |address| address == node(4).peer);
-        assert_eq!(begun.running.nodes.len(), 4, "n4 cannot run");
+        let started = start(file.clone(), &map_of(1..=4), |address| address == node(4).peer);
+        assert_eq!(started.running.nodes.len(), 4, "n4 cannot run");
 
         // A new node at the addresses of one that is gone.
         let mut file = with([1, 2, 3]);
         file.nodes.push(NodeConfig { id: id(5), ..node(4) });
-        let begun = start(file.clone(), &map_of(1..=4), |_| false);
-        assert_eq!(begun.running.nodes, file.nodes);
+        let started = start(file.clone(), &map_of(1..=4), |_| false);
+        assert_eq!(started.running.nodes, file.nodes);
     }
 }

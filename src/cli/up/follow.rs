@@ -2,8 +2,8 @@
 //! emptied and stopped.
 //!
 //! ```text
-//! the file, stable for 500 ms --valid--> Due --accepted--> Underway --all moves done--> Settled
-//!        \--invalid: reported once          \--refused: reported; the next save retries----^
+//! the file, stable for 500 ms --valid--> Due --accepted--> InProgress --all moves done--> Settled
+//!      \--invalid: reported once          \--refused: reported; the next save retries------^
 //! ```
 //! Every poll recomputes the remaining work ([`decide::todo`]), so the next poll makes up for a failed one.
 
@@ -18,15 +18,15 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::announcements::News;
+use super::announcements::Announcements;
 use super::child::{Child, Phase};
-use super::decide::{self, Kept, Todo};
-use super::{LABEL, Plan, node_spec, ports, prepare, say, show};
+use super::decide::{self, Ignored, Todo};
+use super::{LABEL, Plan, node_spec, ports, prepare, report, show};
 use crate::cli::apply::{self, PLAN_AGAIN};
-use crate::cli::client::Locked;
+use crate::cli::client::AccessDenied;
 use crate::cli::output::{ColorChoice, Style, width};
-use crate::cli::plan::{Made, ask_all_of};
-use crate::cli::port_offset::Shift;
+use crate::cli::plan::{Planned, fetch_from_all};
+use crate::cli::port_offset::PortOffset;
 use crate::cli::status::{NodeState, Status};
 use crate::cli::upgrade::{self, Upgrade};
 use crate::clock::{Clock as _, SystemClock};
@@ -39,10 +39,10 @@ const POLL: Duration = Duration::from_millis(250);
 /// How long the file must be unchanged before it is read, since an editor may still be writing.
 const STABLE_US: u64 = 500_000;
 /// Time between two polls of the cluster while there is work to do.
-const LOOK: Duration = Duration::from_millis(500);
+const BUSY_POLL: Duration = Duration::from_millis(500);
 /// Time between two polls of the cluster while idle. These polls only feed announcements, and each one wakes every
 /// node.
-const CALM: Duration = Duration::from_secs(10);
+const IDLE_POLL: Duration = Duration::from_secs(10);
 /// Number of polls to wait for a refusal caused by the cluster's state to clear, for example while replicas catch up.
 const ATTEMPTS: u32 = 10;
 /// Minimum time between two progress lines.
@@ -51,10 +51,10 @@ const PROGRESS_US: u64 = 2_000_000;
 const IN_DOUBT: [&str; 2] = ["CLUSTERDOWN", "ERR outcome unknown"];
 
 /// The cluster's map and status from one poll.
-type Heard = (ClusterMap, Status);
+type ClusterView = (ClusterMap, Status);
 
 /// Keeps the file's nodes running and applies changes of the file to the cluster.
-pub(super) struct Follower<'a> {
+pub(super) struct Reconciler<'a> {
     up: &'a Plan,
     phase: watch::Receiver<Phase>,
     children: BTreeMap<NodeId, Child>,
@@ -66,11 +66,11 @@ pub(super) struct Follower<'a> {
     watch: FileWatch,
     /// Epoch of the newest map received so far.
     epoch: u64,
-    news: News,
+    announcements: Announcements,
     /// The last reported reason for waiting, kept so that it is printed only once.
-    said: String,
+    last_obstacle: String,
     /// The last reported error in the file, kept so that it is printed only once.
-    wrong: String,
+    last_file_error: String,
     /// Whether the operator has been told that the cluster is not raised to a draft feature level.
     has_announced_draft: bool,
 }
@@ -87,16 +87,16 @@ enum State {
         is_first: bool,
     },
     /// The cluster has accepted the change and is carrying it out.
-    Underway {
+    InProgress {
         /// The epoch at which the change was accepted.
         epoch: u64,
         started_us: u64,
         /// The highest number of bytes left to move that was seen, used as the total.
         bytes: u64,
         /// When the last progress line was printed.
-        told_us: u64,
+        shown_us: u64,
         /// The last progress line.
-        told: String,
+        shown: String,
     },
     /// There is nothing to submit until the file changes.
     Settled {
@@ -110,13 +110,13 @@ impl State {
     const REFUSED: Self = Self::Settled { is_refused: true };
     const SETTLED: Self = Self::Settled { is_refused: false };
 
-    fn underway(epoch: u64) -> Self {
+    fn in_progress(epoch: u64) -> Self {
         let started_us = SystemClock.now().boot_us;
-        Self::Underway { epoch, started_us, bytes: 0, told_us: 0, told: String::new() }
+        Self::InProgress { epoch, started_us, bytes: 0, shown_us: 0, shown: String::new() }
     }
 }
 
-impl<'a> Follower<'a> {
+impl<'a> Reconciler<'a> {
     /// Starts the nodes.
     pub(super) fn new(up: &'a Plan, phase: watch::Receiver<Phase>) -> Self {
         let start = |node: &NodeConfig| {
@@ -124,11 +124,13 @@ impl<'a> Follower<'a> {
             (node.id.clone(), child)
         };
         // Read the map before starting the nodes, which may overwrite it.
-        let news =
-            News::new(prepare::newest_map(&up.data_dir).ok().flatten().as_ref(), SystemClock.now().wall_ms);
+        let announcements = Announcements::new(
+            prepare::newest_map(&up.data_dir).ok().flatten().as_ref(),
+            SystemClock.now().wall_ms,
+        );
         Self {
             up,
-            news,
+            announcements,
             children: up.running.nodes.iter().map(start).collect(),
             phase,
             file: up.config.clone(),
@@ -136,8 +138,8 @@ impl<'a> Follower<'a> {
             state: State::Due { attempts: 0, is_shown: false, is_first: true },
             watch: FileWatch::new(up.file.clone(), up.stamp),
             epoch: 0,
-            said: String::new(),
-            wrong: String::new(),
+            last_obstacle: String::new(),
+            last_file_error: String::new(),
             has_announced_draft: false,
         }
     }
@@ -157,9 +159,9 @@ impl<'a> Follower<'a> {
         loop {
             let is_busy = self.is_busy();
             tokio::select! {
-                () = self.watch.changed() => self.take(),
-                () = sleep(LOOK), if is_busy => self.look().await,
-                () = sleep(CALM), if !is_busy => self.listen().await,
+                () = self.watch.changed() => self.reload(),
+                () = sleep(BUSY_POLL), if is_busy => self.step().await,
+                () = sleep(IDLE_POLL), if !is_busy => self.poll_idle().await,
             }
         }
     }
@@ -172,14 +174,14 @@ impl<'a> Follower<'a> {
     }
 
     /// Reloads the file, and schedules a change if it is valid and differs.
-    fn take(&mut self) {
+    fn reload(&mut self) {
         let path = &self.up.file;
         let shown = path.display();
         let read = || -> anyhow::Result<Config> {
             let config = Config::load(path)?;
             config.load_tls(path)?;
             config.load_peer_secret()?;
-            self.up.shift.apply(config)
+            self.up.offset.apply(config)
         };
         let config = read();
         if self.watch.has_changed() {
@@ -189,42 +191,42 @@ impl<'a> Follower<'a> {
             Ok(config) => config,
             Err(error) => {
                 let text = format!("{error:#}");
-                if text != self.wrong {
-                    text.lines().for_each(say);
-                    say(&format!("{shown} cannot be used as it is: nothing is changed"));
-                    self.wrong = text;
+                if text != self.last_file_error {
+                    text.lines().for_each(report);
+                    report(&format!("{shown} cannot be used as it is: nothing is changed"));
+                    self.last_file_error = text;
                 }
                 return;
             }
         };
-        self.wrong.clear();
-        self.said.clear();
-        let (file, kept) = decide::keep(&self.running, config);
-        say_kept(path, kept);
+        self.last_file_error.clear();
+        self.last_obstacle.clear();
+        let (file, ignored) = decide::keep(&self.running, config);
+        report_ignored(path, ignored);
         if file == self.file && matches!(self.state, State::Settled { is_refused: false }) {
             return;
         }
-        say(&format!("{shown} has changed"));
+        report(&format!("{shown} has changed"));
         self.running.cluster.clone_from(&file.cluster);
         self.file = file;
         self.state = State::DUE;
     }
 
     /// Polls the cluster only to print announcements. Errors are ignored, since no change is waiting.
-    async fn listen(&mut self) {
-        let _ = self.hear().await;
+    async fn poll_idle(&mut self) {
+        let _ = self.fetch().await;
     }
 
     /// Fetches the newest map and the status, prints announcements, and finishes an upgrade that is ready. Returns
     /// `None` if the map is older than one seen before.
-    async fn hear(&mut self) -> anyhow::Result<Option<Heard>> {
+    async fn fetch(&mut self) -> anyhow::Result<Option<ClusterView>> {
         let (config, name) = (self.running.clone(), self.file_name());
-        let (map, status) = blocking(move || ask_all_of(&config, &name)).await?;
+        let (map, status) = blocking(move || fetch_from_all(&config, &name)).await?;
         if map.epoch < self.epoch {
             return Ok(None);
         }
         self.epoch = map.epoch;
-        self.news.sentences(&map, status.at_ms).iter().for_each(|sentence| say(sentence));
+        self.announcements.sentences(&map, status.at_ms).iter().for_each(|sentence| report(sentence));
         Ok(Some((map, self.finish_upgrade(status).await?)))
     }
 
@@ -241,31 +243,31 @@ impl<'a> Follower<'a> {
                 tracing::debug!(%error, "the feature level is not raised yet");
                 return Ok(status);
             }
-            say(&format!("the upgrade is finished: the cluster is at feature level {level}"));
+            report(&format!("the upgrade is finished: the cluster is at feature level {level}"));
         }
         if level < known && !std::mem::replace(&mut self.has_announced_draft, true) {
             let next = upgrade.sentence().unwrap_or_default();
-            say(&format!("the cluster stays at feature level {level}; {next}"));
+            report(&format!("the cluster stays at feature level {level}; {next}"));
         }
         Ok(status)
     }
 
     /// Polls the cluster once and takes the next step.
-    async fn look(&mut self) {
-        let (map, status) = match self.hear().await {
-            Ok(Some(heard)) => heard,
+    async fn step(&mut self) {
+        let (map, status) = match self.fetch().await {
+            Ok(Some(view)) => view,
             Ok(None) => return,
-            Err(error) if error.is::<Locked>() => {
+            Err(error) if error.is::<AccessDenied>() => {
                 return self
-                    .hindered(&format!("{error}; start `up` again with it to have the file followed"));
+                    .report_waiting(&format!("{error}; start `up` again with it to have the file followed"));
             }
-            Err(error) => return self.hindered(&format!("{error:#}")),
+            Err(error) => return self.report_waiting(&format!("{error:#}")),
         };
         let todo = decide::todo(&self.file, &self.running, &map);
         self.stop(&todo.stop, &map).await;
         match self.state {
             State::Due { .. } => self.propose(todo, (map, status)).await,
-            State::Underway { .. } => self.tell_progress(&map, &status),
+            State::InProgress { .. } => self.report_progress(&map, &status),
             State::Settled { .. } => {}
         }
     }
@@ -276,38 +278,38 @@ impl<'a> Follower<'a> {
             let folder = self.up.data_dir.join(&id.0);
             let why =
                 if map.former_nodes.contains(id) { "has left the cluster" } else { "is not in the cluster" };
-            say(&format!(
+            report(&format!(
                 "{id} {why}: its process is stopped; its data stays in {} and can be deleted",
                 folder.display()
             ));
-            self.end(id).await;
+            self.stop_child(id).await;
             self.running.nodes.retain(|node| node.id != *id);
-            if let Err(error) = self.write_own_file() {
-                say(&format!("{error:#}"));
+            if let Err(error) = self.write_generated_config() {
+                report(&format!("{error:#}"));
             }
         }
     }
 
     /// Takes the next step towards the file: starts new processes, then changes addresses one node at a time, then
     /// submits all other changes together.
-    async fn propose(&mut self, todo: Todo, mut heard: Heard) {
-        if let Some((id, kept)) = self.left_over(&heard.0) {
-            return self.clear(&id, &kept, &heard.0).await;
+    async fn propose(&mut self, todo: Todo, mut view: ClusterView) {
+        if let Some((id, kept)) = self.find_stale_data(&view.0) {
+            return self.delete_stale_data(&id, &kept, &view.0).await;
         }
         // A former node's id is normally refused, since its process or data may still exist. Here both are known to be
         // gone.
-        heard.0.former_nodes.retain(|id| self.file.node(id).is_none());
+        view.0.former_nodes.retain(|id| self.file.node(id).is_none());
         if let Err(error) = self.start(todo.start) {
             return self.refused(&format!("{error:#}"));
         }
         if let Some(node) = todo.readdress {
-            return self.readdress(node, heard).await;
+            return self.readdress(node, view).await;
         }
         let State::Due { attempts, is_shown, is_first } = self.state else { return };
         let (config, name) = (self.file.clone(), self.file_name());
-        let made = blocking(move || Ok(Made::new(config, &name, heard))).await;
-        let made = match made {
-            Ok(Ok(made)) => made,
+        let planned = blocking(move || Ok(Planned::new(config, &name, view))).await;
+        let planned = match planned {
+            Ok(Ok(planned)) => planned,
             Ok(Err(refusals)) => {
                 // A refusal that points at no key of the file is caused by the cluster's state, and may clear.
                 let may_pass = refusals.iter().all(|refusal| refusal.place == Place::File);
@@ -319,46 +321,53 @@ impl<'a> Follower<'a> {
             }
             Err(error) => return self.refused(&format!("{error:#}")),
         };
-        if made.plan.is_empty() {
+        if planned.plan.is_empty() {
             // The map already matches the file, but its moves may be unfinished, for example after a restart of `up`.
-            if made.map.change.is_some() {
-                self.state = State::underway(made.map.planned_epoch);
+            if planned.map.change.is_some() {
+                self.state = State::in_progress(planned.map.planned_epoch);
                 return;
             }
             if !is_first {
-                let map = &made.map;
-                say(&format!("cluster {} is as {} says, at epoch {}", map.name, self.file_name(), map.epoch));
+                let map = &planned.map;
+                report(&format!(
+                    "cluster {} is as {} says, at epoch {}",
+                    map.name,
+                    self.file_name(),
+                    map.epoch
+                ));
             }
             self.state = State::SETTLED;
             return;
         }
         if !is_shown {
-            show(&made.text(Style::of_stdout(ColorChoice::Auto), width()));
+            show(&planned.text(Style::of_stdout(ColorChoice::Auto), width()));
             self.state = State::Due { attempts, is_shown: true, is_first };
         }
-        let removed = made.removed();
+        let removed = planned.removed();
         // As in `ringfort apply`, removing several nodes needs an explicit --yes.
         if removed.len() > 1 {
             let (file, ids) = (self.file_name(), removed.join(", "));
-            let port = match self.up.shift {
-                Shift::NONE => String::new(),
+            let port = match self.up.offset {
+                PortOffset::NONE => String::new(),
                 _ => format!(" --port {}", self.up.listen.port()),
             };
-            say(&format!(
+            report(&format!(
                 "{file} lacks {} nodes of the cluster ({ids}): if all of them are to leave, run `ringfort apply {file}{port} --yes`",
                 removed.len()
             ));
             self.state = State::REFUSED;
             return;
         }
-        match blocking(move || apply::propose(&made)).await {
+        match blocking(move || apply::propose(&planned)).await {
             Ok(Ok(epoch)) => {
                 self.epoch = self.epoch.max(epoch);
-                self.state = State::underway(epoch);
+                self.state = State::in_progress(epoch);
             }
             // The map changed since the plan was made. Stay in `Due`, so that the next poll plans again.
             Ok(Err(error)) if error.contains(PLAN_AGAIN) => {}
-            Ok(Err(error)) if IN_DOUBT.iter().any(|start| error.starts_with(start)) => self.hindered(&error),
+            Ok(Err(error)) if IN_DOUBT.iter().any(|start| error.starts_with(start)) => {
+                self.report_waiting(&error)
+            }
             Ok(Err(error)) => self.refused(&error),
             Err(error) => self.refused(&format!("{error:#}")),
         }
@@ -366,20 +375,20 @@ impl<'a> Follower<'a> {
 
     /// Finds a node that should be added but whose folder still holds a member's data. Returns its id and the map
     /// stored there.
-    fn left_over(&self, map: &ClusterMap) -> Option<(NodeId, ClusterMap)> {
+    fn find_stale_data(&self, map: &ClusterMap) -> Option<(NodeId, ClusterMap)> {
         let mut new = self.file.nodes.iter().map(|node| &node.id).filter(|id| map.node(id).is_none());
         new.find_map(|id| Some((id.clone(), kept_map(&self.up.data_dir.join(&id.0))?)))
     }
 
     /// Deletes the data of a former node, so that it can join as a new one. Its replicas moved to other nodes when it
     /// left.
-    async fn clear(&mut self, id: &NodeId, kept: &ClusterMap, map: &ClusterMap) {
+    async fn delete_stale_data(&mut self, id: &NodeId, kept: &ClusterMap, map: &ClusterMap) {
         let is_ours = kept.cluster_id == map.cluster_id;
         if is_ours && map.epoch < kept.epoch {
             // The node may be a member that the answering nodes do not know of yet, so its data must not be deleted.
-            return self.hindered(&format!("{id} has a newer map than the nodes that answer"));
+            return self.report_waiting(&format!("{id} has a newer map than the nodes that answer"));
         }
-        self.end(id).await;
+        self.stop_child(id).await;
         self.running.nodes.retain(|node| node.id != *id);
         let folder = self.up.data_dir.join(&id.0);
         let shown = folder.display();
@@ -387,7 +396,7 @@ impl<'a> Follower<'a> {
             return self.refused(&format!("{shown} holds data of another cluster: move it away"));
         }
         match delete_data(&folder) {
-            Ok(()) => say(&format!(
+            Ok(()) => report(&format!(
                 "{id} was in the cluster before: the data in {shown} is deleted, it joins empty"
             )),
             Err(error) => self.refused(&format!("cannot delete the data in {shown}: {error:#}")),
@@ -405,29 +414,29 @@ impl<'a> Follower<'a> {
         let before = self.running.clone();
         // Write the processes' config file first, since a new node reads its addresses from it.
         self.running.nodes.extend(nodes.iter().cloned());
-        if let Err(error) = self.write_own_file() {
+        if let Err(error) = self.write_generated_config() {
             self.running = before;
             return Err(error);
         }
         for NodeConfig { id, .. } in &nodes {
-            say(&format!("starting {id}, data in {}", self.up.data_dir.join(&id.0).display()));
-            self.begin(id);
+            report(&format!("starting {id}, data in {}", self.up.data_dir.join(&id.0).display()));
+            self.start_child(id);
         }
         Ok(())
     }
 
     /// Restarts a node at its new addresses. This waits until all other nodes and replicas are healthy, so only one
     /// node is down at a time.
-    async fn readdress(&mut self, node: NodeConfig, heard: Heard) {
+    async fn readdress(&mut self, node: NodeConfig, view: ClusterView) {
         let id = node.id.clone();
         let Some(old) = self.running.node(&id).cloned() else { return };
-        if let Some(lacking) = lacking(&heard.1, &id) {
-            return self.hindered(&format!("{id} stays at its addresses for now: {lacking}"));
+        if let Some(obstacle) = obstacle(&view.1, &id) {
+            return self.report_waiting(&format!("{id} stays at its addresses for now: {obstacle}"));
         }
         if let Err(error) = ports::check_node_ports(&node, Some(&old), &self.up.file) {
             return self.refused(&format!("{error:#}"));
         }
-        let (map, _) = &heard;
+        let (map, _) = &view;
         let mut wanted = Wanted::of_map(map);
         if let Some(member) = wanted.nodes.get_mut(&id) {
             member.client = node.told_client();
@@ -435,39 +444,40 @@ impl<'a> Follower<'a> {
         }
         // With fewer than three replicas, the meta group has no majority without this node. It must then accept the
         // change before the node stops.
-        let is_told_first = map.meta.replica_on(&id).is_some() && map.meta.seats.len() < 3;
+        let submits_first = map.meta.replica_on(&id).is_some() && map.meta.seats.len() < 3;
         let (config, name) = (self.running.clone(), self.file_name());
-        let made = match blocking(move || Ok(Made::with(config, wanted, &name, heard))).await {
-            Ok(Ok(made)) => made,
+        let planned = match blocking(move || Ok(Planned::with(config, wanted, &name, view))).await {
+            Ok(Ok(planned)) => planned,
             Ok(Err(refusals)) => return self.refused(&lines_of(&self.up.file, refusals)),
             Err(error) => return self.refused(&format!("{error:#}")),
         };
-        say(&format!(
+        report(&format!(
             "{id} moves from {} to {} (peer {} to {}): it stops, the cluster is told, it starts again",
             old.client, node.client, old.peer, node.peer
         ));
-        let tell = || blocking(move || if made.plan.is_empty() { Ok(Ok(0)) } else { apply::propose(&made) });
-        let told = match is_told_first {
+        let submit =
+            || blocking(move || if planned.plan.is_empty() { Ok(Ok(0)) } else { apply::propose(&planned) });
+        let submitted = match submits_first {
             true => {
-                let told = tell().await;
-                self.end(&id).await;
-                told
+                let submitted = submit().await;
+                self.stop_child(&id).await;
+                submitted
             }
             false => {
-                self.end(&id).await;
-                tell().await
+                self.stop_child(&id).await;
+                submit().await
             }
         };
-        let told = told.and_then(|told| told.map_err(anyhow::Error::msg));
-        if told.is_ok() {
+        let submitted = submitted.and_then(|submitted| submitted.map_err(anyhow::Error::msg));
+        if submitted.is_ok() {
             self.running.nodes.iter_mut().filter(|running| running.id == id).for_each(|running| {
                 (running.client, running.peer) = (node.client, node.peer);
             });
         }
-        let written = self.write_own_file();
+        let written = self.write_generated_config();
         // Restart the node even if the change failed. It then runs at its old addresses.
-        self.begin(&id);
-        match told.and_then(|epoch| written.map(|()| epoch)) {
+        self.start_child(&id);
+        match submitted.and_then(|epoch| written.map(|()| epoch)) {
             Ok(epoch) => {
                 self.epoch = self.epoch.max(epoch);
                 self.state = State::DUE;
@@ -477,9 +487,9 @@ impl<'a> Follower<'a> {
     }
 
     /// Prints the progress of the change, and settles when it is done or has been replaced.
-    fn tell_progress(&mut self, map: &ClusterMap, status: &Status) {
+    fn report_progress(&mut self, map: &ClusterMap, status: &Status) {
         let file = self.file_name();
-        let State::Underway { epoch, started_us, bytes, told_us, told } = &mut self.state else { return };
+        let State::InProgress { epoch, started_us, bytes, shown_us, shown } = &mut self.state else { return };
         // This map is from before the change was accepted.
         if map.planned_epoch < *epoch {
             return;
@@ -487,7 +497,7 @@ impl<'a> Follower<'a> {
         let now_us = SystemClock.now().boot_us;
         let seconds = now_us.saturating_sub(*started_us) as f64 / 1e6;
         if map.planned_epoch != *epoch {
-            say(&format!(
+            report(&format!(
                 "somebody else has changed the cluster since (`ringfort apply`, `abort`): it is not as {file} says; save the \
                  file again to ask for that"
             ));
@@ -495,7 +505,7 @@ impl<'a> Follower<'a> {
             return;
         }
         if map.change.is_none() {
-            say(&format!(
+            report(&format!(
                 "done in {seconds:.1} s: cluster {} is as {file} says, at epoch {}",
                 map.name, map.epoch
             ));
@@ -511,18 +521,18 @@ impl<'a> Follower<'a> {
             &apply::waits(map),
             width().saturating_sub(LABEL.len()),
         );
-        if line != *told && *told_us + PROGRESS_US <= now_us {
-            say(&line);
-            (*told, *told_us) = (line, now_us);
+        if line != *shown && *shown_us + PROGRESS_US <= now_us {
+            report(&line);
+            (*shown, *shown_us) = (line, now_us);
         }
     }
 
-    fn begin(&mut self, id: &NodeId) {
+    fn start_child(&mut self, id: &NodeId) {
         let child = Child::start(node_spec(self.up, id), Phase::StopNodes, self.phase.clone());
         self.children.insert(id.clone(), child);
     }
 
-    async fn end(&mut self, id: &NodeId) {
+    async fn stop_child(&mut self, id: &NodeId) {
         if let Some(child) = self.children.get(id) {
             child.dismiss();
             child.ended().await;
@@ -530,8 +540,8 @@ impl<'a> Follower<'a> {
         self.children.remove(id);
     }
 
-    fn write_own_file(&self) -> anyhow::Result<()> {
-        prepare::write_own_file(&self.up.data_dir, &self.running)
+    fn write_generated_config(&self) -> anyhow::Result<()> {
+        prepare::write_generated_config(&self.up.data_dir, &self.running)
     }
 
     fn file_name(&self) -> String {
@@ -539,17 +549,17 @@ impl<'a> Follower<'a> {
     }
 
     /// Reports a transient obstacle, unless it is the one reported last.
-    fn hindered(&mut self, problem: &str) {
-        if problem != self.said {
-            say(&format!("waiting: {problem}"));
-            problem.clone_into(&mut self.said);
+    fn report_waiting(&mut self, problem: &str) {
+        if problem != self.last_obstacle {
+            report(&format!("waiting: {problem}"));
+            problem.clone_into(&mut self.last_obstacle);
         }
     }
 
     /// Reports a refusal, and gives up until the file is saved again.
     fn refused(&mut self, problem: &str) {
-        problem.lines().for_each(say);
-        say(&format!(
+        problem.lines().for_each(report);
+        report(&format!(
             "the cluster is not as {} says; it is tried again when the file is saved",
             self.file_name()
         ));
@@ -558,8 +568,8 @@ impl<'a> Follower<'a> {
 }
 
 /// Prints which keys of the file at `path` are ignored.
-pub(super) fn say_kept(path: &Path, kept: Vec<Kept>) {
-    ConfigError::at(path, kept).lines().iter().for_each(|line| say(line));
+pub(super) fn report_ignored(path: &Path, ignored: Vec<Ignored>) {
+    ConfigError::at(path, ignored).lines().iter().for_each(|line| report(line));
 }
 
 fn lines_of(path: &Path, refusals: Vec<Refusal>) -> String {
@@ -567,13 +577,13 @@ fn lines_of(path: &Path, refusals: Vec<Refusal>) -> String {
 }
 
 /// Returns why node `id` cannot be stopped safely now, or `None` if it can.
-fn lacking(status: &Status, id: &NodeId) -> Option<String> {
+fn obstacle(status: &Status, id: &NodeId) -> Option<String> {
     let down = status.nodes.iter().find(|node| node.id != *id && node.state != NodeState::Up);
-    let thin = status.partitions.iter().find(|partition| {
+    let degraded = status.partitions.iter().find(|partition| {
         partition.leader.is_none() || partition.lagging.iter().any(|lagging| lagging != id)
     });
     let of_node = down.map(|node| format!("{} is {}", node.id, node.state.as_str()));
-    of_node.or_else(|| Some(format!("partition {} is not whole", thin?.id.0)))
+    of_node.or_else(|| Some(format!("partition {} is not whole", degraded?.id.0)))
 }
 
 /// Runs blocking work on another thread, so that the children stay supervised.

@@ -75,12 +75,12 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
 
 /// Selects the lines of one process that need the user's attention. Does no I/O.
 #[derive(Default)]
-pub(super) struct Sieve {
+pub(super) struct LogFilter {
     /// When each message was last shown, keyed by its text without fields.
     shown_us: BTreeMap<String, u64>,
 }
 
-impl Sieve {
+impl LogFilter {
     /// Returns the text to show for a warning, an error, or a line that is not in log format, such as a panic. Warnings
     /// are dropped while the cluster stops, since they only report that the other nodes are gone.
     pub(super) fn pick(&mut self, line: &str, is_stopping: bool, now_us: u64) -> Option<String> {
@@ -128,8 +128,8 @@ mod tests {
     }
 
     #[test]
-    fn only_what_needs_a_person_is_shown() {
-        let pick = |line: &str, is_stopping| Sieve::default().pick(line, is_stopping, 0);
+    fn only_warnings_and_errors_are_shown() {
+        let pick = |line: &str, is_stopping| LogFilter::default().pick(line, is_stopping, 0);
         assert_eq!(pick(&line("INFO", "ready"), false), None);
         assert_eq!(pick(&line("WARN", "slow: ms=9"), false).unwrap(), "warning: slow: ms=9");
         assert_eq!(pick(&line("WARN", "slow"), true), None);
@@ -141,8 +141,8 @@ mod tests {
 
     #[test]
     fn a_message_is_shown_once_a_minute_whatever_its_fields() {
-        let mut sieve = Sieve::default();
-        let mut is_shown = |message, now_us| sieve.pick(&line("WARN", message), false, now_us).is_some();
+        let mut filter = LogFilter::default();
+        let mut is_shown = |message, now_us| filter.pick(&line("WARN", message), false, now_us).is_some();
         assert!(is_shown("no log group=1", 0));
         assert!(!is_shown("no log group=2", REPEAT_US - 1));
         assert!(is_shown("slow", REPEAT_US - 1));

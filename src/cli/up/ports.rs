@@ -7,7 +7,7 @@ use std::path::Path;
 
 use ringfort_proxy::server::listen_among;
 
-use crate::cli::port_offset::Shift;
+use crate::cli::port_offset::PortOffset;
 use crate::config::{Config, NodeConfig, reason};
 
 /// Offsets at which to search for free ports. They are round, so that the file's ports stay recognisable.
@@ -25,14 +25,14 @@ pub(super) fn check_ports(config: &Config, file: &Path) -> anyhow::Result<()> {
         return Ok(());
     }
     let port = free_port(config).map_or_else(|| "N".to_owned(), |port| port.to_string());
-    anyhow::bail!("{}\nor move all ports: `ringfort up --port {port}`", complaint(&taken, file))
+    anyhow::bail!("{}\nor move all ports: `ringfort up --port {port}`", taken_message(&taken, file))
 }
 
 /// Finds a value for `--port` at which all ports are free now.
 fn free_port(config: &Config) -> Option<NonZeroU16> {
     let now = NonZeroU16::new(config.proxy.as_ref()?.listen.port())?;
     DISTANCES.into_iter().filter_map(|distance| now.checked_add(distance)).find(|port| {
-        let moved = Shift::to(*port, config).and_then(|shift| shift.apply(config.clone()));
+        let moved = PortOffset::to(*port, config).and_then(|offset| offset.apply(config.clone()));
         moved.is_ok_and(|moved| !ports(&moved).iter().any(|port| is_taken(port.address)))
     })
 }
@@ -45,7 +45,7 @@ pub(super) fn check_node_ports(
 ) -> anyhow::Result<()> {
     let old: Vec<SocketAddr> = old.iter().flat_map(|old| node_ports(old)).map(|port| port.address).collect();
     let taken = taken(node_ports(node).filter(|port| !old.contains(&port.address)), file)?;
-    anyhow::ensure!(taken.is_empty(), complaint(&taken, file));
+    anyhow::ensure!(taken.is_empty(), taken_message(&taken, file));
     Ok(())
 }
 
@@ -73,7 +73,7 @@ fn taken(ports: impl IntoIterator<Item = Port>, file: &Path) -> anyhow::Result<V
     Ok(taken)
 }
 
-fn complaint(taken: &[Port], file: &Path) -> String {
+fn taken_message(taken: &[Port], file: &Path) -> String {
     let file = file.display();
     let line = |Port { address, key, of }: &Port| format!("port {address} ({key} of {of}) is taken");
     if let [port] = taken {

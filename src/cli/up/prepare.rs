@@ -33,9 +33,9 @@ pub(super) fn config(
     let path = built_in_path(data_dir);
     path.parent().map_or(Ok(()), make_folder)?;
     // Write a temporary file and rename it, so that a crash cannot leave a partial config.
-    let aside = path.with_extension("toml.new");
-    std::fs::write(&aside, LOCAL_TOML)
-        .and_then(|()| std::fs::rename(&aside, &path))
+    let temporary = path.with_extension("toml.new");
+    std::fs::write(&temporary, LOCAL_TOML)
+        .and_then(|()| std::fs::rename(&temporary, &path))
         .map_err(|error| anyhow::anyhow!("cannot write {}: {}", path.display(), reason(&error)))?;
     load(path)
 }
@@ -69,7 +69,7 @@ pub(super) fn lock(data_dir: &Path) -> anyhow::Result<File> {
 
 /// Returns the path of the generated config that the processes start with. It holds the accepted parts of the user's
 /// file, plus the nodes that have not left yet.
-pub(super) fn own_file(data_dir: &Path) -> PathBuf {
+pub(super) fn generated_config_path(data_dir: &Path) -> PathBuf {
     data_dir.join("up.toml")
 }
 
@@ -100,14 +100,14 @@ pub(super) fn newest_map(data_dir: &Path) -> anyhow::Result<Option<ClusterMap>> 
 ///
 /// # Errors
 /// The config is invalid, or the file cannot be written.
-pub(super) fn write_own_file(data_dir: &Path, config: &Config) -> anyhow::Result<()> {
+pub(super) fn write_generated_config(data_dir: &Path, config: &Config) -> anyhow::Result<()> {
     let text = config.to_toml();
     Config::parse(&text, "it")?;
-    let path = own_file(data_dir);
-    let aside = path.with_extension("toml.new");
+    let path = generated_config_path(data_dir);
+    let temporary = path.with_extension("toml.new");
     let head = "# What `ringfort up` runs its processes with. It is written anew: edit the file that you gave to `up`.\n";
-    std::fs::write(&aside, format!("{head}{text}"))
-        .and_then(|()| std::fs::rename(&aside, &path))
+    std::fs::write(&temporary, format!("{head}{text}"))
+        .and_then(|()| std::fs::rename(&temporary, &path))
         .map_err(|error| anyhow::anyhow!("cannot write {}: {}", path.display(), reason(&error)))
 }
 
@@ -118,12 +118,12 @@ fn make_folder(folder: &Path) -> anyhow::Result<()> {
 }
 
 /// Returns a warning if the data folder's disk has so little free space that writes will be refused.
-pub(super) fn lack_of_room(data_dir: &Path) -> Option<String> {
+pub(super) fn low_space_warning(data_dir: &Path) -> Option<String> {
     let disk = rustix::fs::statvfs(data_dir).ok()?;
-    too_little(disk.f_bavail.saturating_mul(disk.f_frsize), data_dir)
+    warning_for_free_space(disk.f_bavail.saturating_mul(disk.f_frsize), data_dir)
 }
 
-fn too_little(free_bytes: u64, data_dir: &Path) -> Option<String> {
+fn warning_for_free_space(free_bytes: u64, data_dir: &Path) -> Option<String> {
     (free_bytes < DISK_FREE_MIN).then(|| format!(
             "the disk of {} has {} free, and under {} writes are refused: make room, or name another folder with --data-dir",
     data_dir.display(), bytes(free_bytes), bytes(DISK_FREE_MIN)))
@@ -170,9 +170,9 @@ mod tests {
     }
 
     #[test]
-    fn too_little_room_is_told_with_the_limit() {
-        assert_eq!(too_little(DISK_FREE_MIN, Path::new("d")), None);
-        let text = too_little(100 << 20, Path::new("d")).unwrap();
+    fn the_low_space_warning_names_the_limit() {
+        assert_eq!(warning_for_free_space(DISK_FREE_MIN, Path::new("d")), None);
+        let text = warning_for_free_space(100 << 20, Path::new("d")).unwrap();
         assert!(text.starts_with("the disk of d has 100.0 MiB free, and under 256.0 MiB writes"), "{text}");
     }
 

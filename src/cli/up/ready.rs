@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tokio::time::sleep;
 
-use crate::cli::client::{Client, Locked};
-use crate::cli::find::ask_by;
+use crate::cli::client::{AccessDenied, Client};
+use crate::cli::find::query_json;
 use crate::cli::output::{Paint, Style, wrap};
 use crate::cli::program::word;
 use crate::cli::status::ClusterMap;
@@ -20,17 +20,17 @@ use crate::config::{Config, Durability};
 const POLL: Duration = Duration::from_millis(50);
 
 /// Time between two messages that `up` is still waiting.
-const PATIENCE_US: u64 = 5_000_000;
+const REPORT_INTERVAL_US: u64 = 5_000_000;
 
 /// Width of the banner, in columns.
 const WIDTH: usize = 80;
 /// Column in which the banner's commands start.
 const INDENT: usize = 20;
 
-/// Waits until every partition answers through the proxy at `listen`. Calls `grumble` with the current problem every
+/// Waits until every partition answers through the proxy at `listen`. Calls `report` with the current problem every
 /// few seconds.
-pub(super) async fn wait(listen: SocketAddr, grumble: impl Fn(&str)) {
-    let mut grumble_at_us = SystemClock.now().boot_us + PATIENCE_US;
+pub(super) async fn wait(listen: SocketAddr, report: impl Fn(&str)) {
+    let mut report_at_us = SystemClock.now().boot_us + REPORT_INTERVAL_US;
     loop {
         let Err(error) =
             tokio::task::spawn_blocking(move || probe(listen)).await.unwrap_or_else(|e| Err(e.into()))
@@ -38,9 +38,9 @@ pub(super) async fn wait(listen: SocketAddr, grumble: impl Fn(&str)) {
             return;
         };
         let now_us = SystemClock.now().boot_us;
-        if grumble_at_us <= now_us {
-            grumble(&format!("{error:#}"));
-            grumble_at_us = now_us + PATIENCE_US;
+        if report_at_us <= now_us {
+            report(&format!("{error:#}"));
+            report_at_us = now_us + REPORT_INTERVAL_US;
         }
         sleep(POLL).await;
     }
@@ -49,7 +49,7 @@ pub(super) async fn wait(listen: SocketAddr, grumble: impl Fn(&str)) {
 /// Returns a warning if the cluster serves remote clients without a password. Returns `None` if the map cannot be
 /// fetched, as when access is denied.
 pub(super) async fn open_warning(listen: SocketAddr) -> Option<String> {
-    let ask = move || ask_by::<ClusterMap>(&mut Client::connect(listen)?, "MAP");
+    let ask = move || query_json::<ClusterMap>(&mut Client::connect(listen)?, "MAP");
     let map = tokio::task::spawn_blocking(ask).await.ok()?.ok()?;
     ringfort_proxy::exposure::warning(&map.open_addresses)
 }
@@ -64,7 +64,7 @@ fn reached_at(listen: SocketAddr) -> SocketAddr {
 fn probe(listen: SocketAddr) -> anyhow::Result<()> {
     match Client::connect(listen).and_then(|mut client| client.call(&["DBSIZE"])) {
         // An unauthenticated client can learn nothing more, so a cluster that demands a password counts as ready.
-        Err(error) if error.is::<Locked>() => Ok(()),
+        Err(error) if error.is::<AccessDenied>() => Ok(()),
         reply => reply?.as_integer().context("DBSIZE gave no number").map(drop),
     }
 }

@@ -7,8 +7,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::sync::watch;
 
 use super::child::Phase;
-use super::logs::{LogFile, Sieve};
-use super::say;
+use super::logs::{LogFile, LogFilter};
+use super::report;
 use crate::cli::output::{err, labelled, relay};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
@@ -23,14 +23,14 @@ pub(super) enum Relay {
     /// A log file. Warnings and errors also go to stderr.
     File {
         file: LogFile,
-        sieve: Sieve,
+        filter: LogFilter,
         phase: watch::Receiver<Phase>,
     },
 }
 
 impl Relay {
     pub(super) fn to_file(folder: &Path, label: &str, phase: watch::Receiver<Phase>) -> Self {
-        Self::File { file: LogFile::new(folder, label), sieve: Sieve::default(), phase }
+        Self::File { file: LogFile::new(folder, label), filter: LogFilter::default(), phase }
     }
 
     /// Relays lines until the stream ends.
@@ -51,16 +51,16 @@ impl Relay {
         match self {
             Self::Stdout => relay(&line.text(label), false),
             Self::Stderr => relay(&if is_json { line.json(label) } else { line.text(label) }, true),
-            Self::File { file, sieve, phase } => {
+            Self::File { file, filter, phase } => {
                 let now_us = SystemClock.now().boot_us;
                 if let Err(error) = file.append(line.bytes) {
                     let problem = format!("cannot write {}: {}", file.path().display(), reason(&error));
-                    if sieve.is_new(&problem, now_us) {
-                        say(&problem);
+                    if filter.is_new(&problem, now_us) {
+                        report(&problem);
                     }
                 }
                 let is_stopping = Phase::StopNodes <= *phase.borrow();
-                match sieve.pick(&String::from_utf8_lossy(line.bytes), is_stopping, now_us) {
+                match filter.pick(&String::from_utf8_lossy(line.bytes), is_stopping, now_us) {
                     Some(_) if is_json => relay(&line.json(label), true),
                     Some(text) => err(&labelled(&format!("[{label}] "), &text, std::io::stderr())),
                     None => {}

@@ -172,7 +172,7 @@ fn a_snapshot_of_another_draft_is_refused_by_name() {
 /// Replaces a snapshot, crashing after each disk operation and with many crash images.
 #[test]
 fn a_crash_leaves_the_old_or_the_new() {
-    let (mut olds, mut news) = (0, 0);
+    let (mut old_count, mut new_count) = (0, 0);
     for seed in 0..60 {
         for ops in 0.. {
             let mut disk = MemDisk::new();
@@ -195,8 +195,8 @@ fn a_crash_leaves_the_old_or_the_new() {
             assert_eq!(read_all(&mut reader).unwrap(), chunks(index));
             assert_eq!(disk.list().unwrap().len(), 1);
             match index {
-                10 => olds += 1,
-                20 => news += 1,
+                10 => old_count += 1,
+                20 => new_count += 1,
                 _ => panic!("snapshot at {index}"),
             }
             if result.is_ok() {
@@ -205,7 +205,7 @@ fn a_crash_leaves_the_old_or_the_new() {
             }
         }
     }
-    assert!(0 < olds && 0 < news, "both outcomes are seen");
+    assert!(0 < old_count && 0 < new_count, "both outcomes are seen");
 }
 
 #[test]
