@@ -321,7 +321,7 @@ mod armed {
             ack_file.push(".heard");
             let mut loaded = String::new();
             loop {
-                #[expect(clippy::disallowed_methods, reason = "a test's wish comes from another process")]
+                #[expect(clippy::disallowed_methods, reason = "another process changes the control file")]
                 std::thread::sleep(POLL);
                 if let Ok(content) = std::fs::read_to_string(&watched.control)
                     && content != loaded

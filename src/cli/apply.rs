@@ -112,7 +112,7 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
     let (map, _) = fetch_cluster(&config, &target)?;
     let map = MetaGroup::of(&config, "abort")?.write(&map, &MetaWrite::Abort);
     let map = map.map_err(anyhow::Error::msg)?;
-    out("the change is given up: the cluster becomes what it was before");
+    out("the change is aborted: the cluster returns to its previous state");
     if args.no_wait {
         return Ok(());
     }
@@ -152,7 +152,7 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
         }
         anyhow::ensure!(
             map.planned_epoch <= epoch,
-            "another change has replaced this one: `ringfort status --watch` shows how far it is"
+            "another change has replaced this one: `ringfort status --watch` shows the progress"
         );
         if !is_old {
             let moves = &status.moves;
@@ -204,7 +204,7 @@ pub(super) fn progress(moves: &Moves, sent: u64, seconds: f64, waits: &str, widt
     let count = format!("{} of {} replicas", moves.done, moves.total);
     let forms = [
         format!(
-            "{bar} {count}, {} under way, {} left{speed}{time}{waits}",
+            "{bar} {count}, {} in progress, {} left{speed}{time}{waits}",
             moves.active,
             bytes(moves.bytes_left)
         ),
@@ -223,7 +223,7 @@ mod tests {
         let moves = Moves { total: 48, done: 12, active: 2, bytes_left: 3 << 20, seconds_left: 1 };
         assert_eq!(
             progress(&moves, 1 << 20, 2.0, "; waiting for n4 to start", 200),
-            "[=======>                      ] 12 of 48 replicas, 2 under way, 3.0 MiB left, 512.0 KiB/s, 6 s left; \
+            "[=======>                      ] 12 of 48 replicas, 2 in progress, 3.0 MiB left, 512.0 KiB/s, 6 s left; \
              waiting for n4 to start"
         );
         assert_eq!(
@@ -233,6 +233,6 @@ mod tests {
         assert_eq!(progress(&moves, 0, 2.0, "; waiting", 40), "12 of 48 replicas; waiting");
         let done = Moves { total: 0, done: 0, active: 0, bytes_left: 0, seconds_left: 0 };
         let line = progress(&done, 0, 0.0, "", 200);
-        assert_eq!(line, format!("[{}] 0 of 0 replicas, 0 under way, 0 B left", "=".repeat(30)));
+        assert_eq!(line, format!("[{}] 0 of 0 replicas, 0 in progress, 0 B left", "=".repeat(30)));
     }
 }

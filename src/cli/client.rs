@@ -22,7 +22,7 @@ const REPLY_BYTES_MAX: usize = 16 << 20;
 /// The server is running but denies access.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(super) enum AccessDenied {
-    #[error("a password is asked for: set {PASSWORD}")]
+    #[error("a password is required: set {PASSWORD}")]
     NoPassword,
     #[error("the password in {PASSWORD} is wrong")]
     WrongPassword,

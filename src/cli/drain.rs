@@ -52,7 +52,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let Args { node, target, no_wait } = args;
     let first = leads(&send_command(&target, "DRAIN", &node)?, &node);
     if no_wait {
-        out(&format!("{node} is drained: it gives up what it leads ({first} now)"));
+        out(&format!("{node} is drained: its leaderships are being transferred ({first} now)"));
         return Ok(());
     }
     let is_terminal = std::io::stdout().is_terminal();
@@ -84,7 +84,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 pub(super) fn undrain(args: UndrainArgs) -> anyhow::Result<()> {
     let node = &args.node;
     send_command(&args.target, "UNDRAIN", node)?;
-    out(&format!("{node} is not drained: what it is preferred to lead comes back to it"));
+    out(&format!("{node} is not drained: its preferred leaderships return to it"));
     Ok(())
 }
 
@@ -92,7 +92,7 @@ pub(super) fn undrain(args: UndrainArgs) -> anyhow::Result<()> {
 fn send_command(target: &Target, command: &str, node: &str) -> anyhow::Result<Status> {
     let status = fetch_status(target)?;
     check_node_exists(&status.nodes, node)?;
-    let serving = status.nodes.iter().find(|node| node.state == NodeState::Up).context("no node serves")?;
+    let serving = status.nodes.iter().find(|node| node.state == NodeState::Up).context("no node is up")?;
     connect(&serving.client)?.call(&["RINGFORT", command, node])?;
     Ok(status)
 }

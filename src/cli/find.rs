@@ -152,7 +152,7 @@ pub(super) fn resolve(at: &str) -> anyhow::Result<Vec<SocketAddr>> {
     static REPORTED: Once = Once::new();
     match resolver().resolve_blocking(at, SLOW_LOOKUP) {
         Err(error) if error.kind() == ErrorKind::InvalidInput => {
-            Err(error).with_context(|| format!("'{at}' is no HOST:PORT"))
+            Err(error).with_context(|| format!("'{at}' is not a HOST:PORT address"))
         }
         Err(error) if error.kind() == ErrorKind::TimedOut => {
             REPORTED.call_once(|| output::err(&format!("warning: {error}")));
@@ -209,8 +209,8 @@ pub(super) fn try_each_address<T>(
 /// There is no reply, or it is not the expected JSON.
 pub(super) fn query_json<T: DeserializeOwned>(client: &mut Client, what: &str) -> anyhow::Result<T> {
     let value = client.call(&["RINGFORT", what])?;
-    let json = value.as_bytes().with_context(|| format!("RINGFORT {what} gave no text"))?;
-    serde_json::from_slice(json).with_context(|| format!("RINGFORT {what} gave JSON of another version"))
+    let json = value.as_bytes().with_context(|| format!("RINGFORT {what} returned no text"))?;
+    serde_json::from_slice(json).with_context(|| format!("RINGFORT {what} returned JSON of another version"))
 }
 
 /// Calls `query` for every item on its own thread, so that several dead nodes cost one timeout in total.

@@ -16,9 +16,9 @@ use super::output::{Cell, ColorChoice, Style, out, table};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringfort log-level                               what all processes show
-  ringfort log-level debug                         change it
-  ringfort log-level info,ringfort::shard=debug    only one module says more
+  ringfort log-level                               show the current levels
+  ringfort log-level debug                         change them
+  ringfort log-level info,ringfort::shard=debug    more detail for one module
   ringfort log-level info --at 127.0.0.1:7001      only one process")]
 pub(super) struct Args {
     /// The new levels; omit to print the current ones
@@ -71,5 +71,5 @@ fn exchange_levels(address: &str, levels: Option<&str>) -> anyhow::Result<String
         client.call(&["RINGFORT", "LOG", levels])?;
     }
     let now = client.call(&["RINGFORT", "LOG"])?;
-    Ok(String::from_utf8_lossy(now.as_bytes().context("RINGFORT LOG gave no text")?).into_owned())
+    Ok(String::from_utf8_lossy(now.as_bytes().context("RINGFORT LOG returned no text")?).into_owned())
 }

@@ -62,11 +62,11 @@ First steps:
   ringfort up                            three nodes and a proxy on this machine
   redis-cli -p 6379 set greeting hello   any Redis client, one address
   redis-cli -c -p 7001 get greeting      a cluster-aware client, to the nodes
-  ringfort status --watch                who leads what, again every second
+  ringfort status --watch                nodes and leaders, every second
 
 Environment:
   RINGFORT_PASSWORD  the cluster's password (requirepass), if it has one
-  RINGFORT_LOG       what logs show, unless --log-level says: off, error, warn,
+  RINGFORT_LOG       log levels, unless --log-level is given: off, error, warn,
                      info, debug, trace; per module: info,ringfort::shard=debug
   NO_COLOR           when set: no colours";
 

@@ -145,7 +145,7 @@ pub(super) fn stop_with_parent() -> anyhow::Result<()> {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "between two looks at other processes, or before the last resort: there is nothing to wait on"
+    reason = "polling other processes, or delaying SIGKILL: there is nothing to wait on"
 )]
 pub(super) fn pause(time: Duration) {
     std::thread::sleep(time);

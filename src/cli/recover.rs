@@ -71,7 +71,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let (status, lost) = leaderless(&target, args.partition)?;
     let lost: Vec<&PartitionStatus> = status.partitions.iter().filter(|p| lost.contains(&p.id.0)).collect();
     if lost.is_empty() {
-        out("every partition that was asked for has a leader: there is nothing to recover");
+        out("every selected partition has a leader: there is nothing to recover");
         return Ok(());
     }
     for partition in &lost {
@@ -83,7 +83,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     }
     if !args.accept_loss {
         out(
-            "start the nodes that are down if that is possible; else --accept-loss goes on with what is left",
+            "start the nodes that are down if possible; otherwise --accept-loss continues with the remaining replicas",
         );
         return Ok(());
     }
@@ -107,7 +107,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         let waited_us = SystemClock.now().boot_us.saturating_sub(started_us);
         anyhow::ensure!(
             waited_us < WAIT_US,
-            "{} partitions have not started anew in time: try again",
+            "{} partitions have not restarted in time: try again",
             waiting.len()
         );
         for (partition, incarnation) in waiting {
@@ -120,7 +120,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         let recovery = map.groups.get(usize::from(*partition)).and_then(|group| group.recovery.as_ref());
         let from = recovery.and_then(|recovery| recovery.from.as_ref());
         let with = from.map_or_else(|| "nothing".to_owned(), |seat| format!("what {} held", seat.node));
-        out(&format!("partition {partition} starts anew with {with}"));
+        out(&format!("partition {partition} restarts with {with}"));
     }
     Ok(())
 }
@@ -147,8 +147,8 @@ fn leaderless(target: &Target, only: Option<u16>) -> anyhow::Result<(Status, Vec
         anyhow::ensure!(
             !is_long,
             "the meta group has no leader, so nothing can be changed: start the nodes that hold its replicas (one of one, \
-             two of three, three of five), with a file that has their present addresses. If their folders are lost \
-             for good, the cluster cannot be continued: start it anew with empty folders"
+             two of three, three of five), with a file that has their present addresses. If their folders are \
+             permanently lost, the cluster cannot be recovered: start a new one with empty folders"
         );
         lost = Some(now_lost);
         pause(LEADER_POLL);

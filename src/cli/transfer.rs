@@ -40,7 +40,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let status = fetch_status(&args.target)?;
     let before = check_transfer(&status, number, node)?;
     let addresses = status.nodes.iter().filter(|node| node.state == NodeState::Up).map(|node| &node.client);
-    let address = addresses.clone().next().context("no node serves")?;
+    let address = addresses.clone().next().context("no node is up")?;
     connect(address)?.call(&["RINGFORT", "TRANSFER", &number.to_string(), node])?;
     let started_us = SystemClock.now().boot_us;
     loop {

@@ -153,7 +153,7 @@ fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide:
     let (file, data_dir) = (file.display(), data_dir.display());
     anyhow::ensure!(
         map.name == config.cluster.name,
-        "the data folder {data_dir} is of cluster '{}', {file} of cluster '{}'",
+        "the data folder {data_dir} belongs to cluster '{}', but {file} describes cluster '{}'",
         map.name,
         config.cluster.name
     );
@@ -189,7 +189,10 @@ async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
         phase.send_replace(Phase::StopNodes);
     }
     killed |= ended(reconciler.into_children(), &mut stop_signals, &phase).await;
-    anyhow::ensure!(!killed, "killed before all had stopped in order; acknowledged writes are in the logs");
+    anyhow::ensure!(
+        !killed,
+        "killed before all processes had stopped gracefully; acknowledged writes are in the logs"
+    );
     report(&format!("all stopped; the data is in {}", plan.data_dir.display()));
     Ok(())
 }

@@ -33,14 +33,14 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         (Upgrade::Ready(level), true) => {
             raise(&status, *level)?;
             out(&format!(
-                "the cluster is at feature level {level} now: older versions take part no more{}",
+                "the cluster is at feature level {level} now: older versions can no longer join{}",
                 draft_warning(*level)
             ));
         }
         (Upgrade::Waits(_), true) => anyhow::bail!("{}", upgrade.sentence().unwrap_or_default()),
         (Upgrade::Done, _) => {
             out(&format!(
-                "nothing is to be finished: the cluster is at feature level {}, the newest that its nodes know",
+                "nothing to finish: the cluster is at feature level {}, the newest that its nodes support",
                 status.feature_level
             ));
         }
@@ -95,7 +95,7 @@ impl Upgrade {
         match self {
             Self::Done => None,
             Self::Ready(level) => Some(format!(
-                "everybody knows feature level {level}: `ringfort upgrade --finish` raises the cluster to it{}",
+                "all processes support feature level {level}: `ringfort upgrade --finish` raises the cluster to it{}",
                 draft_warning(*level)
             )),
             Self::Waits(who) => Some(format!("the new version is not everywhere yet: {}", who.join(", "))),
@@ -118,7 +118,7 @@ fn draft_warning(level: u16) -> String {
 /// # Errors
 /// No node is up, or the meta group's leader knows of a process that does not support the level.
 pub(super) fn raise(status: &Status, level: u16) -> anyhow::Result<()> {
-    let serving = status.nodes.iter().find(|node| node.state == NodeState::Up).context("no node serves")?;
+    let serving = status.nodes.iter().find(|node| node.state == NodeState::Up).context("no node is up")?;
     connect(&serving.client)?.call(&["RINGFORT", "UPGRADE", &level.to_string()])?;
     Ok(())
 }

@@ -34,12 +34,12 @@ impl Hosts {
         let (host, port) = text.rsplit_once(':').ok_or_else(malformed)?;
         let port: u16 = port.parse().map_err(|_| malformed())?;
         if port == 0 {
-            return Err(wrong("port 0 is no fixed address; use 1 to 65535"));
+            return Err(wrong("port 0 is not a fixed address; use 1 to 65535"));
         }
         let is_advertised = ADVERTISED.contains(&key);
         let ip = match (text.parse::<SocketAddr>(), self.bind) {
             (Ok(address), _) if is_advertised && address.ip().is_unspecified() => {
-                return Err(wrong("others are told this address, so name the one they reach"));
+                return Err(wrong("this address is advertised, so use one that others can reach"));
             }
             (Ok(address), Some(bind)) if is_advertised && !address.ip().to_canonical().is_loopback() => bind,
             (Ok(address), _) => return Ok(address),
@@ -102,7 +102,7 @@ impl Hosts {
                 .filter(|found| UdpSocket::bind(found).is_ok())
                 .min_by_key(|own| (own.ip().is_loopback(), own.is_ipv6()));
             let own =
-                own.with_context(|| format!("{host} ('{key}') is no name of this machine; {advice}"))?;
+                own.with_context(|| format!("{host} ('{key}') is not a name of this machine; {advice}"))?;
             if own.ip().is_loopback() {
                 tracing::warn!(
                     "{host} ('{key}') is {} here, which other machines cannot reach; {advice}",

@@ -329,8 +329,8 @@ impl Reader<'_> {
         let lacks = |node: &&At<NodeConfig>| node.value.tls_client.is_none();
         if let Some(node) = nodes.iter().find(lacks).filter(|_| !nodes.iter().all(|node| lacks(&node))) {
             let text = format!(
-                "node {} has no 'tls_client' and others have: clients that come by TLS are sent from node to node, so \
-                 give it to each [[node]]",
+                "node {} has no 'tls_client' but others do: TLS clients are redirected between nodes, so set it in \
+                 every [[node]]",
                 node.value.id
             );
             return self.problem(node.line, text);
@@ -798,7 +798,7 @@ fn memory(value: &DeValue<'_>) -> Result<u64, String> {
 fn move_rate(value: &DeValue<'_>) -> Result<u64, String> {
     let bytes = memory(value)?;
     let in_range = (MOVE_RATE_MIN..=MOVE_RATE_MAX).contains(&bytes);
-    in_range.then_some(bytes).ok_or_else(|| format!("is {bytes}: use \"1mb\" to \"1024gb\" in a second"))
+    in_range.then_some(bytes).ok_or_else(|| format!("is {bytes}: use \"1mb\" to \"1024gb\" per second"))
 }
 
 fn moves_at_once(value: &DeValue<'_>) -> Result<u16, String> {
@@ -822,7 +822,9 @@ fn down_after(value: &DeValue<'_>) -> Result<u32, String> {
     let in_range = seconds
         .filter(|seconds| DOWN_AFTER_S.contains(seconds))
         .and_then(|seconds| u32::try_from(seconds).ok());
-    in_range.ok_or_else(|| "is no time from \"10s\" to \"30d\": write a number with s, m, h or d".to_owned())
+    in_range.ok_or_else(|| {
+        "is not a duration from \"10s\" to \"30d\": write a number with s, m, h or d".to_owned()
+    })
 }
 
 fn integer(value: &DeValue<'_>) -> Result<u64, String> {

@@ -129,7 +129,7 @@ fn one_clear_line_for_each_mistake() {
         (
             "127.0.0.1:7002",
             "127.0.0.1:0",
-            "x.toml:16: 'client' in [[node]] is '127.0.0.1:0': port 0 is no fixed address; use 1 to 65535",
+            "x.toml:16: 'client' in [[node]] is '127.0.0.1:0': port 0 is not a fixed address; use 1 to 65535",
         ),
         (
             "127.0.0.1:7002",
@@ -140,7 +140,7 @@ fn one_clear_line_for_each_mistake() {
         (
             "127.0.0.1:7002",
             "0.0.0.0:7002",
-            "x.toml:16: 'client' in [[node]] is '0.0.0.0:7002': others are told this address, so name the one they reach",
+            "x.toml:16: 'client' in [[node]] is '0.0.0.0:7002': this address is advertised, so use one that others can reach",
         ),
         (
             "replicas = 3",
@@ -170,7 +170,7 @@ fn one_clear_line_for_each_mistake() {
         (
             "replicas = 3",
             "move_rate = \"500kb\"",
-            "x.toml:3: 'move_rate' in [cluster] is 512000: use \"1mb\" to \"1024gb\" in a second",
+            "x.toml:3: 'move_rate' in [cluster] is 512000: use \"1mb\" to \"1024gb\" per second",
         ),
         (
             "replicas = 3",
@@ -180,7 +180,7 @@ fn one_clear_line_for_each_mistake() {
         (
             "replicas = 3",
             "down_after = \"5 m\"",
-            "x.toml:3: 'down_after' in [cluster] is no time from \"10s\" to \"30d\": write a number with s, m, h or d",
+            "x.toml:3: 'down_after' in [cluster] is not a duration from \"10s\" to \"30d\": write a number with s, m, h or d",
         ),
         (
             "replicas = 3",
@@ -478,8 +478,8 @@ mod tls {
             ),
             (
                 good.replace("tls_client = \"127.0.0.1:7402\"\n", ""),
-                "x.toml:20: node n2 has no 'tls_client' and others have: clients that come by TLS are sent from node to \
-                 node, so give it to each [[node]]",
+                "x.toml:20: node n2 has no 'tls_client' but others do: TLS clients are redirected between nodes, so set \
+                 it in every [[node]]",
             ),
             (
                 good.replace("weight = 1", "tls_proxy = \"127.0.0.1:1\""),

@@ -163,7 +163,7 @@ impl Drop for Remover {
 
 fn remove_now(path: &Path) {
     if let Err(error) = fs::remove_file(path) {
-        tracing::warn!(path = %path.display(), %error, "a file that nobody needs could not be removed");
+        tracing::warn!(path = %path.display(), %error, "cannot remove an obsolete file");
     }
 }
 
@@ -279,7 +279,7 @@ impl Disk for FsDisk {
         }
         let stat = rustix::fs::statvfs(self.folder())
             .map_err(io::Error::from)
-            .at("find the free room of", self.folder())?;
+            .at("get the free space of", self.folder())?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 }

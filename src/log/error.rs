@@ -29,7 +29,7 @@ pub enum LogError {
     /// A file does not contain what was written to it. The node must stop.
     #[error(
         "{file} is damaged at byte {offset}: {what}; the data of this node cannot be trusted, so it must not run; the \
-         other nodes go on without it - `ringfort node --rebuild` sets the folder aside and has the node seeded from them"
+         other nodes continue without it - `ringfort node --rebuild` sets the folder aside and copies the data from them"
     )]
     Damaged {
         /// The damaged file.

@@ -609,7 +609,7 @@ impl<D: Disk> Log<D> {
             assert_eq!(
                 group.first,
                 group.mark.value.index + 1,
-                "group {id}: the log must start after the mark"
+                "group {id}: the log must start after the snapshot point"
             );
             let entries: u64 = group.places.iter().map(|place| u64::from(place.bytes)).sum();
             assert_eq!(group.entries_bytes, entries, "group {id}: bytes of entries");

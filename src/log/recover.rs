@@ -312,7 +312,7 @@ fn truncate_tail<D: Disk>(disk: &D, sequences: &[u32], stop: &Stop, scan: &Scan<
     }
     if let Some(segment) = scan.segments.get(&stop.segment) {
         let name = segment_name(stop.segment);
-        segment.file.truncate(segment.bytes).map_err(|error| LogError::io("cut", &name, error))?;
+        segment.file.truncate(segment.bytes).map_err(|error| LogError::io("truncate", &name, error))?;
     }
     Ok(())
 }

@@ -535,7 +535,7 @@ impl<D: Disk> SnapshotReader<D> {
         let header = SnapshotHeader::decode(&encoded).map_err(fault)?;
         // A file that was renamed or copied by mistake has valid checksums, so compare its header with its name.
         if (header.group, header.index) != (group, index) {
-            return Err(fault(Fault::Damaged("the header is that of another snapshot")));
+            return Err(fault(Fault::Damaged("the header belongs to another snapshot")));
         }
         // Check the trailer now, so that a truncated file is rejected before any chunk is loaded.
         let mut expected = [0; TRAILER_BYTES];
@@ -719,7 +719,7 @@ impl Verifier {
             State::Chunk => self.take_chunk_header()?,
             State::Trailer => {
                 if self.pending != self.totals.encode() {
-                    return Err(Fault::Damaged("the trailer does not fit to the chunks"));
+                    return Err(Fault::Damaged("the trailer does not match the chunks"));
                 }
                 self.pending.clear();
                 self.state = State::Done;

@@ -152,7 +152,7 @@ fn refuses_entries_that_do_not_fit() {
     assert!(matches!(log.read(1, 3, 5, 99), Err(LogError::Beyond { last: 3, .. })));
     assert!(
         log.stage_mark(1, &SnapshotPoint { index: 1, ..SnapshotPoint::default() }, true).is_err(),
-        "a mark never goes back"
+        "a snapshot point never moves back"
     );
     assert!(
         log.stage_mark(1, &SnapshotPoint { index: u64::MAX, ..SnapshotPoint::default() }, false).is_err()
@@ -185,7 +185,7 @@ fn the_last_sync_fails_if_one_in_flight_failed() {
         let (mut log, _) = open(&disk, 4096);
         put(&mut log, 1, &[entry(1, 1, "a")]).unwrap();
         let in_flight = log.sync_job().unwrap();
-        assert!(log.sync_job().is_none(), "one is under way for all that is written");
+        assert!(log.sync_job().is_none(), "a job in flight covers every write");
         let last = log.last_sync_job();
         if is_failing {
             disk.fail_next_sync();

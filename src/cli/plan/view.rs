@@ -89,7 +89,7 @@ fn totals(plan: &Plan, moving: Moving) -> Vec<(&'static str, String)> {
     let copies: u64 = plan.nodes.iter().map(|node| node.after.keys).sum();
     let minimum = match (plan.replicas_moved, plan.minimum) {
         (moved, minimum) if moved == minimum => "the minimum".to_owned(),
-        (_, minimum) => format!("the least by counting is {minimum}; zones or heavy nodes ask for more"),
+        (_, minimum) => format!("the lower bound is {minimum}; zones or heavy nodes require more"),
     };
     let dropped = plan.moves.iter().filter(|step| step.to.is_none()).count();
     let dropped = if dropped == 0 { String::new() } else { format!("; {} dropped", grouped(dropped as u64)) };
@@ -134,8 +134,8 @@ fn totals(plan: &Plan, moving: Moving) -> Vec<(&'static str, String)> {
 fn meta(step: &MetaMove) -> String {
     match (&step.from, &step.to) {
         (Some(from), Some(to)) => format!("{to} in place of {from}"),
-        (None, Some(to)) => format!("{to} comes"),
-        (Some(from), None) => format!("{from} goes"),
+        (None, Some(to)) => format!("{to} joins"),
+        (Some(from), None) => format!("{from} leaves"),
         (None, None) => String::new(),
     }
 }

@@ -20,7 +20,7 @@ pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: Place) 
     let (config, file) = target.file()?;
     anyhow::ensure!(
         config.cluster.name == map.name,
-        "{shown} is of cluster '{}', and {file} is not: correct --config",
+        "{shown} belongs to cluster '{}', and {file} does not: correct --config",
         map.name
     );
     let group = map
@@ -29,12 +29,12 @@ pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: Place) 
         .with_context(|| format!("there is no partition {partition}"))?;
     anyhow::ensure!(
         !is_healthy(target, partition)?,
-        "a majority of partition {partition} is well, so nothing is skipped: start a node that alone stops at an entry once with \
-         --rebuild"
+        "a majority of partition {partition} is healthy, so nothing is skipped: if only one node crashes at an entry, start it \
+         once with --rebuild"
     );
     let node = skips::note(folder, group, place).with_context(|| format!("the data folder {shown}"))?;
     let nodes: Vec<&str> = group.nodes().into_iter().map(|node| node.0.as_str()).collect();
-    out(&format!("noted for the next start of {node}: partition {partition} skips {place}"));
+    out(&format!("recorded for the next start of {node}: partition {partition} skips {place}"));
     out(&format!("do this for each of {}, then restart them", nodes.join(", ")));
     Ok(())
 }

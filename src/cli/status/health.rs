@@ -125,7 +125,9 @@ pub(super) fn problems(
     for node in nodes {
         match node.state {
             NodeState::Up => {}
-            NodeState::Loading => problems.push(format!("{} reads its data and does not serve yet", node.id)),
+            NodeState::Loading => {
+                problems.push(format!("{} is loading its data and does not serve yet", node.id))
+            }
             NodeState::Leaving => problems.push(format!("{} is stopping", node.id)),
             NodeState::Down => {
                 let why = node.problem.as_deref().unwrap_or("no reason known");
@@ -140,7 +142,7 @@ pub(super) fn problems(
         }
         if node.is_disk_slow {
             problems.push(format!(
-                "the disk of {} is slow: a sync took longer than half a second, so others lead what waited for it, where they can",
+                "the disk of {} is slow: a sync took longer than half a second, so other nodes take over the affected partitions where they can",
                 node.id
             ));
         }

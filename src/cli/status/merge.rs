@@ -405,7 +405,7 @@ fn moves(map: &ClusterMap, leaders: &[Option<Leader<'_>>]) -> Moves {
 
 /// Returns `answer` if it comes from `node`, and an error if another node answered at that address.
 pub(super) fn check_id(node: &MapNode, answer: NodeAnswer) -> anyhow::Result<NodeAnswer> {
-    anyhow::ensure!(answer.id == node.id, "at {} answers node {}", node.client, answer.id);
+    anyhow::ensure!(answer.id == node.id, "the node at {} is {}", node.client, answer.id);
     Ok(answer)
 }
 
@@ -532,7 +532,7 @@ pub(super) mod tests {
             merge(&map(), vec![Ok(one), Ok(answer("n2", &[]))]).unwrap().problems
         };
         let full = "the disk of n1 is full: it leads only what no other node can lead, and refuses writes to it; free space";
-        let slow = "the disk of n1 is slow: a sync took longer than half a second, so others lead what waited for it, where they can";
+        let slow = "the disk of n1 is slow: a sync took longer than half a second, so other nodes take over the affected partitions where they can";
         let reported = |is_full, is_slow| {
             let problems = problems_of(is_full, is_slow);
             (problems.iter().any(|problem| problem == full), problems.iter().any(|problem| problem == slow))
@@ -546,7 +546,7 @@ pub(super) mod tests {
     fn another_node_at_an_address_counts_as_down() {
         let status = merge(&map(), vec![Ok(answer("n1", &[])), Ok(answer("n9", &[]))]).unwrap();
         assert_eq!(status.nodes[1].state, NodeState::Down);
-        assert_eq!(status.nodes[1].problem.as_deref(), Some("at 127.0.0.1:7002 answers node n9"));
+        assert_eq!(status.nodes[1].problem.as_deref(), Some("the node at 127.0.0.1:7002 is n9"));
     }
 
     #[test]

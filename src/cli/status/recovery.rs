@@ -76,7 +76,7 @@ pub(in crate::cli) fn problems(waiting: &[Waiting]) -> Vec<String> {
         |(aside, unheard), partitions| {
             let wait = if unheard.is_empty() { String::new() } else { format!(" and wait for {unheard}") };
             format!(
-                "replicas on {aside} stand aside, as their machines stopped unplanned or a write is skipped,{wait}: {partitions}"
+                "replicas on {aside} are quarantined, because their machines stopped uncleanly or a write is skipped,{wait}: {partitions}"
             )
             .replace(",:", ":")
         },
@@ -101,7 +101,7 @@ pub(in crate::cli) fn sentences(recoveries: &[Recovery], now_ms: u64) -> Vec<Str
                     format!("with what {node} held: up to a second of writes before it may be gone")
                 }
             };
-            format!("{partitions} started anew {ago} ago {lost} ({heard} of {replicas} replicas heard)")
+            format!("{partitions} restarted {ago} ago {lost} ({heard} of {replicas} replicas reported)")
         },
     )
 }
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(
             problems(&waiting(&map.groups)),
             [
-                "replicas on n1, n2 stand aside, as their machines stopped unplanned or a write is skipped, and wait for n3: partitions 0-2"
+                "replicas on n1, n2 are quarantined, because their machines stopped uncleanly or a write is skipped, and wait for n3: partitions 0-2"
             ]
         );
         for partition in 0..3 {
@@ -174,8 +174,8 @@ mod tests {
         assert_eq!(
             sentences(&recoveries, 241_000),
             [
-                "partitions 0-2 started anew 4 min ago with what n2 held: up to a second of writes before it may be gone \
-              (3 of 3 replicas heard)"
+                "partitions 0-2 restarted 4 min ago with what n2 held: up to a second of writes before it may be gone \
+              (3 of 3 replicas reported)"
             ]
         );
     }

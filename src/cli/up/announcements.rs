@@ -32,7 +32,7 @@ impl Announcements {
         for (node, store_id) in &folders {
             if self.folders.get(node).is_some_and(|known| ![0, *store_id].contains(known)) {
                 lines.push(format!(
-                    "{node} came with another data folder, as its own was lost or set aside: it is seeded from the others, and \
+                    "{node} came with another data folder, as its own was lost or set aside: it copies its data from the other nodes, and \
                      nothing is lost unless `ringfort status` says so"
                 ));
             }
@@ -80,7 +80,7 @@ mod tests {
             let lines = announcements.sentences(&map, 2_500);
             assert_eq!(lines.len(), 1, "{lines:?}");
             let wanted =
-                if number < 2 { "stand aside" } else { "up to a second of writes before it may be gone" };
+                if number < 2 { "are quarantined" } else { "up to a second of writes before it may be gone" };
             assert!(lines[0].contains(wanted), "{lines:?}");
             assert!(announcements.sentences(&map, 3_000).is_empty());
         }

@@ -258,8 +258,9 @@ impl<'a> Reconciler<'a> {
             Ok(Some(view)) => view,
             Ok(None) => return,
             Err(error) if error.is::<AccessDenied>() => {
-                return self
-                    .report_waiting(&format!("{error}; start `up` again with it to have the file followed"));
+                return self.report_waiting(&format!(
+                    "{error}; restart `up` with it so that changes to the file are applied"
+                ));
             }
             Err(error) => return self.report_waiting(&format!("{error:#}")),
         };
@@ -452,7 +453,7 @@ impl<'a> Reconciler<'a> {
             Err(error) => return self.refused(&format!("{error:#}")),
         };
         report(&format!(
-            "{id} moves from {} to {} (peer {} to {}): it stops, the cluster is told, it starts again",
+            "{id} moves from {} to {} (peer {} to {}): it is stopped, the map is updated, and it is restarted",
             old.client, node.client, old.peer, node.peer
         ));
         let submit =
@@ -499,7 +500,7 @@ impl<'a> Reconciler<'a> {
         if map.planned_epoch != *epoch {
             report(&format!(
                 "somebody else has changed the cluster since (`ringfort apply`, `abort`): it is not as {file} says; save the \
-                 file again to ask for that"
+                 file again to apply it"
             ));
             self.state = State::REFUSED;
             return;
@@ -583,7 +584,7 @@ fn obstacle(status: &Status, id: &NodeId) -> Option<String> {
         partition.leader.is_none() || partition.lagging.iter().any(|lagging| lagging != id)
     });
     let of_node = down.map(|node| format!("{} is {}", node.id, node.state.as_str()));
-    of_node.or_else(|| Some(format!("partition {} is not whole", degraded?.id.0)))
+    of_node.or_else(|| Some(format!("partition {} lacks a leader or has a lagging replica", degraded?.id.0)))
 }
 
 /// Runs blocking work on another thread, so that the children stay supervised.

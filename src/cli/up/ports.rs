@@ -63,7 +63,7 @@ fn taken(ports: impl IntoIterator<Item = Port>, file: &Path) -> anyhow::Result<V
             Ok(listener) => open.push(listener),
             Err(error) if error.kind() == ErrorKind::AddrInUse => taken.push(port),
             Err(error) if error.kind() == ErrorKind::AddrNotAvailable => anyhow::bail!(
-                "{address} ({key} of {of}) is no address of this machine, and `up` runs the whole cluster here: \
+                "{address} ({key} of {of}) is not an address of this machine, and `up` runs the whole cluster here: \
                  change it in {}, or run `ringfort node` on each machine",
                 file.display()
             ),
@@ -141,7 +141,7 @@ mod tests {
         config.proxy.as_mut().unwrap().listen = "192.0.2.1:6379".parse().unwrap();
         let error = check_ports(&config, Path::new("x.toml")).unwrap_err().to_string();
         assert!(
-            error.starts_with("192.0.2.1:6379 (listen of [proxy]) is no address of this machine"),
+            error.starts_with("192.0.2.1:6379 (listen of [proxy]) is not an address of this machine"),
             "{error}"
         );
     }

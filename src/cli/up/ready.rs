@@ -65,7 +65,7 @@ fn probe(listen: SocketAddr) -> anyhow::Result<()> {
     match Client::connect(listen).and_then(|mut client| client.call(&["DBSIZE"])) {
         // An unauthenticated client can learn nothing more, so a cluster that demands a password counts as ready.
         Err(error) if error.is::<AccessDenied>() => Ok(()),
-        reply => reply?.as_integer().context("DBSIZE gave no number").map(drop),
+        reply => reply?.as_integer().context("DBSIZE returned no number").map(drop),
     }
 }
 

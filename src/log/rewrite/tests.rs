@@ -31,7 +31,7 @@ fn a_job_makes_durable_what_replaced_a_segment_and_then_deletes_it() {
     disk.fail_next_sync();
     let mut other = disk.clone();
     assert!(log.sync_job().unwrap().run().is_err());
-    assert!(4 < segments(&disk).len(), "the mark is not durable");
+    assert!(4 < segments(&disk).len(), "the snapshot point is not durable");
     other.kill();
     let (mut log, _) = open(&other, 300);
     maintain(&mut log).unwrap();
