@@ -188,7 +188,7 @@ fn another_edit_replaces_a_change_that_is_under_way() {
     let mut up = Up::start(slow());
     up.is_healthy();
     up.cluster.add_node();
-    up.says(" under way, ");
+    up.says(" in progress, ");
     up.cluster.add_node();
     up.says("[up] starting n5, data in ");
     up.says("[up] done in ");
@@ -212,7 +212,7 @@ fn a_change_that_was_given_up_is_not_asked_for_again_by_itself() {
     let mut up = Up::start(slow());
     up.is_healthy();
     up.cluster.add_node();
-    up.says(" under way, ");
+    up.says(" in progress, ");
     eventually("a node that has joined", CHANGE, || match up.status() {
         status if status["moves"]["done"].as_u64() > Some(0) => Ok(()),
         status => Err(status["moves"].to_string()),
@@ -385,7 +385,7 @@ fn what_had_to_be_recovered_is_said() {
     fs::remove_dir_all(up.cluster.folder.0.join("up/n3")).expect("removed");
     up.start_again();
     up.says("[up] n3 came with another data folder");
-    assert!(!up.said().contains("started anew"), "nothing else had to be");
+    assert!(!up.said().contains(" ago with "), "nothing else had to be");
     // As if the machine had lost power.
     up.end();
     for n in 1..=3 {

@@ -108,7 +108,7 @@ fn a_change_is_given_up_or_replaced() {
     let moves = cluster.status()["moves"].clone();
     assert_eq!((&moves["total"], &moves["done"]), (&12.into(), &0.into()), "nobody has started n4");
     let (code, said) = command(&cluster, &["abort", "--config", "FILE"]);
-    assert!(code == Some(0) && said.contains("the change is given up"), "{said}");
+    assert!(code == Some(0) && said.contains("the change is aborted"), "{said}");
     assert_eq!(shares(&cluster).len(), 3);
 
     // The same change once more, and another one in its place.
@@ -161,7 +161,7 @@ fn a_receiver_that_is_lost_for_good_holds_nothing_up() {
     let checking = std::thread::spawn(move || check::run(&options));
     lose_receiver(&mut cluster, n4);
     let (code, said) = command(&cluster, &["abort", "--config", "FILE"]);
-    assert!(code == Some(0) && said.contains("the change is given up"), "{said}");
+    assert!(code == Some(0) && said.contains("the change is aborted"), "{said}");
     assert_eq!(shares(&cluster).len(), 3);
     let seats = |groups: &serde_json::Value| -> Vec<serde_json::Value> {
         groups.as_array().into_iter().flatten().map(|group| group["seats"].clone()).collect()

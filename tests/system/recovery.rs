@@ -216,7 +216,7 @@ fn an_operator_lets_partitions_begin_again_whose_only_copy_is_lost() {
     assert!(said.contains("its replicas: n3 (down)") && said.contains("--accept-loss"), "{said}");
     assert!(incarnations(&cluster).iter().all(|&i| i == 1), "it only shows");
     let said = recover(&cluster, &["--accept-loss"]);
-    assert!(said.contains("starts anew with nothing"), "{said}");
+    assert!(said.contains("restarts with nothing"), "{said}");
     cluster.start_node(2);
     cluster.wait_until_serving();
     // The sessions of the proxy went with the partitions, and its first writes are in doubt.

@@ -45,7 +45,7 @@ fn an_operation_that_stops_every_replica_is_skipped_and_nothing_else_is_lost() {
     assert_eq!(cluster.client().call("MSET a 1 b 1"), "+OK\r\n");
     let refused = recover(&cluster, 0, "--partition 3 --skip 2:0");
     assert!(
-        !refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("is well"),
+        !refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("is healthy"),
         "{refused:?}"
     );
 

@@ -22,8 +22,8 @@ fn who_does_not_know_the_level_of_the_cluster_is_told_what_to_install() {
     }
     let at = cluster.addresses[0].client.to_string();
     for (args, expected) in [
-        (&["upgrade", "--at", &at][..], "nothing is to be finished"),
-        (&["upgrade", "--finish", "--at", &at], "nothing is to be finished"),
+        (&["upgrade", "--at", &at][..], "nothing to finish"),
+        (&["upgrade", "--finish", "--at", &at], "nothing to finish"),
         (&["status", "--at", &at], concat!("version ", env!("CARGO_PKG_VERSION"), ", level ")),
     ] {
         let out = ringfort(args);
