@@ -143,6 +143,13 @@ impl Worker {
     }
 }
 
+/// Milliseconds since 1970; 0 when the clock is before that.
+#[expect(clippy::disallowed_methods, reason = "only `accept_socket`, which shells call, reads the clock")]
+fn wall_clock_ms() -> u64 {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
 impl Clients {
     /// A process with so many threads that hold clients.
     pub fn new(workers: usize) -> Arc<Self> {
@@ -234,7 +241,7 @@ impl Clients {
     pub fn accept_socket(self: &Arc<Self>, socket: impl AsFd, max: u64) -> Option<Place> {
         let mut place = self.accept_below(if open_files::is_reserved(socket) { 0 } else { self.max(max) })?;
         // A worker's time would not do: it is that of its last turn, which may lie before a long pause of the process.
-        place.accepted_ms = Some(crate::server::wall_us() / 1000);
+        place.accepted_ms = Some(wall_clock_ms());
         Some(place)
     }
 

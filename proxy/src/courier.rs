@@ -6,7 +6,8 @@
 use crate::LinkId;
 use crate::core::SWEEP_US;
 use crate::hub::{Hub, Order};
-use crate::upstream::{Failure, Origin, Outcome, Upstream};
+use crate::link::Failure;
+use crate::upstream::{Origin, Outcome, Upstream};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;

@@ -29,6 +29,7 @@ pub mod hub;
 mod lane;
 mod large_reply;
 pub mod limits;
+pub mod link;
 pub mod logging;
 pub mod metrics;
 pub mod pace;
@@ -46,8 +47,9 @@ mod upstream;
 
 pub use crate::core::{ClientId, Proxy};
 pub use limits::Limits;
+pub use link::LinkId;
 pub use server::{ProxyOptions, Running, ServerError, run, start};
-pub use upstream::{LinkId, NODE_WORKERS_MAX, WantedLink};
+pub use upstream::{NODE_WORKERS_MAX, WantedLink};
 
 #[cfg(test)]
 mod testing;

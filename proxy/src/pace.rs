@@ -19,8 +19,8 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
-/// Bytes that are still to be sent to one receiver from which on it is served at this pace.
-pub const BULK_BYTES: usize = 1 << 20;
+pub use crate::session::BULK_BYTES;
+
 /// Time after which there is a new [`BUDGET`].
 const WINDOW: Duration = Duration::from_millis(2);
 /// Time in each window for large replies, while there are small ones.

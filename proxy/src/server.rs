@@ -20,6 +20,7 @@ pub mod meta;
 pub mod open_files;
 pub mod peer;
 pub mod sockets;
+pub mod system;
 pub mod turns;
 mod worker;
 
@@ -35,11 +36,11 @@ use core::net::SocketAddr;
 use core::time::Duration;
 use listen::{listen, serve_each};
 use ringfort_wire::PeerSecret;
-use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
+use system::{now, random, runtime, wall_us};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -148,23 +149,6 @@ impl Shared {
     fn now_us(&self) -> u64 {
         u64::try_from((now() - self.started).as_micros()).unwrap_or(u64::MAX)
     }
-}
-
-#[expect(clippy::disallowed_methods, reason = "the one place of this crate that asks for the time")]
-fn now() -> Instant {
-    Instant::now()
-}
-
-/// µs since 1970; 0 when the clock is before that.
-#[expect(clippy::disallowed_methods, reason = "the one place of this crate that asks for the time of day")]
-pub(crate) fn wall_us() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
-}
-
-/// A number that differs from process to process and from call to call.
-fn random() -> u64 {
-    RandomState::new().build_hasher().finish()
 }
 
 /// A running proxy. Dropping it stops it too, without waiting.
@@ -360,10 +344,6 @@ fn answer_http(shared: &Shared, path: &str) -> Option<Response> {
         "/health/live" => Some(http::health(if epoch == 0 { "loading" } else { "up" }, None)),
         _ => None,
     }
-}
-
-fn runtime() -> io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
 fn thread(name: String, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, ServerError> {

@@ -46,7 +46,6 @@ mod wait;
 mod watched;
 
 use crate::clients::{Address, HELD_STEP, Held, Place, WorkerClients};
-use crate::pace::BULK_BYTES;
 use connection::{Connection, Silence};
 use judge::{CROSSSLOT, Verdict, judge};
 use recent_args::RecentArgs;
@@ -79,6 +78,8 @@ pub const OUTPUT_PAUSE_BYTES: usize = 1 << 20;
 /// Most bytes of replies held for a client, in order or not; a client that lets them grow further gets an error, and no more.
 /// It leaves room for the replies that are under way when a session stops executing.
 pub const OUTPUT_BYTES_MAX: usize = 320 << 20;
+/// Unsent bytes for one receiver from which on its output is paced as a large reply.
+pub const BULK_BYTES: usize = 1 << 20;
 
 /// Most names or ids of a question that gives an entry for each: COMMAND INFO and DOCS, CLIENT LIST ID.
 const NAMES_MAX: usize = 1024;
@@ -132,6 +133,24 @@ pub trait Host {
     /// # Errors
     /// The text of the error reply after `ERR `.
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String>;
+    /// The levels that the process logs, for RINGFORT LOG. `None` if logging has not been started.
+    fn log_levels(&self) -> Option<String> {
+        None
+    }
+    /// Changes the levels that the process logs.
+    ///
+    /// # Errors
+    /// The text of the error reply after `ERR `.
+    fn set_log_levels(&self, _levels: &str) -> Result<(), String> {
+        Err("this process has no log".to_owned())
+    }
+    /// Executes RINGFORT FAULT with the arguments after its name, and returns the active faults as JSON.
+    ///
+    /// # Errors
+    /// The whole text of the error reply.
+    fn fault(&self, _args: &[&[u8]]) -> Result<String, String> {
+        Err("ERR this process cannot inject faults".to_owned())
+    }
 }
 
 /// Whether a session's buffers are needed.
@@ -834,7 +853,7 @@ impl Session {
         if self.is_cut { &[] } else { self.replies.output() }
     }
 
-    /// Whether so much is to be sent, or was when it began, that it leaves at the [pace](crate::pace) of large replies.
+    /// Whether so much is to be sent, or was when it began, that it leaves at the pace of large replies.
     pub fn is_bulk(&mut self) -> bool {
         let bytes = self.replies.output_bytes();
         self.is_bulk = BULK_BYTES <= bytes || self.is_bulk && bytes > 0;

@@ -11,6 +11,7 @@ use crate::figures::Figures;
 use crate::lane::{Call, Lane, What};
 use crate::large_reply::LargeReply;
 use crate::limits::{Holder, Limits, Used};
+use crate::link::{Failure, LANE_SILENCE_US, LinkId};
 use crate::random::Random;
 use crate::session::{Facts, Host, RingfortQuery, Ticket, map_json};
 use crate::slab::Slab;
@@ -27,9 +28,6 @@ use std::collections::{BTreeSet, VecDeque};
 pub(crate) const RETRY_BACKOFF_US: u64 = 10_000;
 /// Longest pause.
 pub(crate) const RETRY_BACKOFF_MAX_US: u64 = 100_000;
-/// How long a node may leave a lane without any reply before the lane asks another replica, µs: a paused process keeps
-/// its connections, and a new leader is elected in less.
-pub(crate) const LANE_SILENCE_US: u64 = 600_000;
 /// Requests that a lane sends before the next lane has its turn.
 const LANE_QUANTUM: usize = 64;
 /// Most buffers of answered commands that are kept for the next ones, and the capacity up to which one is, bytes.
@@ -40,15 +38,6 @@ pub const NODE_WORKERS_MAX: u16 = 256;
 
 /// Bytes of a request beside its command.
 const REQUEST_BYTES: usize = FRAME_HEADER_BYTES + 35;
-
-/// A link: one worker of one node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct LinkId {
-    /// The node's number in this proxy; numbers are never used again.
-    pub node: usize,
-    /// The node's worker.
-    pub worker: u16,
-}
 
 /// A link that should be held, and where it leads.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,32 +57,6 @@ pub(crate) enum Origin {
     Whole { client: u64, ticket: Ticket },
     /// A part of one that is gathered.
     Part { gather: u64, part: u32 },
-}
-
-/// What became of a command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Failure {
-    /// It was not executed and will not be.
-    NotExecuted,
-    /// It may or may not be executed.
-    Unknown,
-}
-
-impl Failure {
-    /// The error reply.
-    pub(crate) fn text(self, partition: u16) -> String {
-        match self {
-            Self::NotExecuted => {
-                format!(
-                    "CLUSTERDOWN partition {partition} did not answer in time: the command was not executed"
-                )
-            }
-            Self::Unknown => format!(
-                "ERR outcome unknown: partition {partition} did not confirm the command in time; it may or may not be \
-                 executed"
-            ),
-        }
-    }
 }
 
 /// What a reply of a node means for the clients.
@@ -886,5 +849,17 @@ impl Host for Upstream {
             }
             RingfortQuery::Node | RingfortQuery::Digest => Err("this is a proxy; ask a node".to_owned()),
         }
+    }
+
+    fn log_levels(&self) -> Option<String> {
+        crate::logging::levels()
+    }
+
+    fn set_log_levels(&self, levels: &str) -> Result<(), String> {
+        crate::logging::set_levels(levels)
+    }
+
+    fn fault(&self, args: &[&[u8]]) -> Result<String, String> {
+        crate::server::faults::command(args)
     }
 }

@@ -486,6 +486,18 @@ impl Host for View {
             RingfortQuery::Digest => Ok(self.digest_json().to_string()),
         }
     }
+
+    fn log_levels(&self) -> Option<String> {
+        ringfort_proxy::logging::levels()
+    }
+
+    fn set_log_levels(&self, levels: &str) -> Result<(), String> {
+        ringfort_proxy::logging::set_levels(levels)
+    }
+
+    fn fault(&self, args: &[&[u8]]) -> Result<String, String> {
+        ringfort_proxy::server::faults::command(args)
+    }
 }
 
 impl View {

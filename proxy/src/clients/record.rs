@@ -23,9 +23,10 @@ pub struct Address {
 
 impl Address {
     /// The addresses of a socket; empty as far as the system does not know them any more.
-    pub fn of(socket: &tokio::net::TcpStream) -> Self {
-        let text = |addr: std::io::Result<core::net::SocketAddr>| {
-            addr.map_or_else(|_| String::new(), |addr| addr.to_string())
+    pub fn of(socket: &impl std::os::fd::AsFd) -> Self {
+        let socket = socket2::SockRef::from(socket);
+        let text = |addr: std::io::Result<socket2::SockAddr>| {
+            addr.ok().and_then(|addr| addr.as_socket()).map_or_else(String::new, |addr| addr.to_string())
         };
         Self { peer: text(socket.peer_addr()), local: text(socket.local_addr()), fd: socket.as_raw_fd() }
     }

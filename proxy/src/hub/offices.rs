@@ -11,7 +11,7 @@
 use super::subjects::{EVERYWHERE, Subject};
 use super::{Audience, Hub};
 use crate::LinkId;
-use crate::upstream::LANE_SILENCE_US;
+use crate::link::LANE_SILENCE_US;
 use ringfort_wire::frame;
 use ringfort_wire::leads::Office;
 use ringfort_wire::watch::Note;

@@ -5,9 +5,9 @@
 //! that publisher, and no publisher waits for a subscriber.
 
 use super::{Audience, Caller, Hub, SWEEP_US};
+use crate::link::Failure;
 use crate::session::{Message, Ticket};
 use crate::slab::Slab;
-use crate::upstream::Failure;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::carried;
 use ringfort_wire::watch::{Numbers, Watch};

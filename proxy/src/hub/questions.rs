@@ -1,8 +1,8 @@
 //! PUBSUB: the leaders are asked, and asked again if one of them changes meanwhile.
 
 use super::{Audience, Caller, Hub};
+use crate::link::Failure;
 use crate::session::Query;
-use crate::upstream::Failure;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::watch::{NAMES_BYTES_MAX, Topic, Watch};

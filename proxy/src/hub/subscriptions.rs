@@ -3,7 +3,7 @@
 use super::subjects::{EVERYWHERE, Subject};
 use super::{Audience, Caller, Hub};
 use crate::clients::Cut;
-use crate::upstream::{Failure, LANE_SILENCE_US};
+use crate::link::{Failure, LANE_SILENCE_US};
 use ringfort_resp::ReplyWriter;
 use ringfort_wire::watch::Topic;
 use std::collections::BTreeSet;

@@ -1,6 +1,7 @@
 //! Carries out a change that a client asks of the meta group.
 
-use super::{meta, random};
+use super::meta;
+use super::system::random;
 use crate::clients::CLOCK_SKEW_MAX_MS;
 use crate::functions::examine;
 use core::time::Duration;

@@ -8,7 +8,7 @@
 //! Each fault has an end, which a thread of its own keeps: a tester who dies leaves nothing broken. A process that was not
 //! started with `--faults` has none of this but one load of a pointer that is null.
 
-use super::now;
+use super::system::now;
 use core::fmt::Write as _;
 use core::net::SocketAddr;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -181,7 +181,7 @@ pub async fn greeted(stream: &TcpStream, name: &str) {
 ///
 /// # Errors
 /// Faults are not enabled, or the arguments are none.
-pub(crate) fn command(args: &[&[u8]]) -> Result<String, String> {
+pub fn command(args: &[&[u8]]) -> Result<String, String> {
     let faults = FAULTS.get().ok_or(NOT_ENABLED)?;
     let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     let time = |millis: &[u8]| {

@@ -67,7 +67,7 @@ impl Wake for Turns {
 
 #[cfg(test)]
 mod tests {
-    use super::super::runtime;
+    use super::super::system::runtime;
     use super::*;
     use core::time::Duration;
 

@@ -44,27 +44,3 @@ impl Session {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use crate::clients::{Address, Clients};
-    use crate::session::{Mode, Session};
-    use crate::upstream::Upstream;
-
-    #[test]
-    fn the_end_is_noticed_behind_megabytes_of_commands() {
-        let (clients, mut host) = (Clients::new(1), Upstream::new(1, 1));
-        host.update_map(crate::testing::map(1, 16));
-        let mut session =
-            Session::new(Mode::Proxy, clients.accept(1).unwrap(), &Address::default(), clients.worker(0));
-        session.push_input(b"PING\nGET k\n");
-        let ticket = session.next(&host).unwrap().ticket;
-        session.block(ticket);
-        session.push_input(&b"PING\n".repeat(1 << 20));
-        assert!(session.next(&host).is_none() && session.wants_input());
-        session.end_input();
-        assert!(session.has_hung_up() && !session.is_over());
-        session.sent(b"+PONG\r\n".len());
-        assert!(session.is_over());
-    }
-}

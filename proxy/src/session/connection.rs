@@ -6,8 +6,6 @@ use super::{
     Args, Host, RingfortQuery, auth, cluster, command, config, info, latency, monitor, server, slow_log,
 };
 use crate::clients::{Address, Held, Place, Record, SlowEntry, WorkerClients};
-use crate::logging;
-use crate::server::faults;
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
@@ -455,10 +453,10 @@ pub(super) fn integer(bytes: &[u8]) -> Option<i64> {
 
 fn ringfort(spec: &CommandSpec, args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) -> Outcome {
     let query = match spec.short_name() {
-        "log" => return log(spec, args, out),
+        "log" => return log(spec, args, host, out),
         "fault" => {
             let args: Vec<&[u8]> = (2..args.len()).map(|n| args.get(n)).collect();
-            out.bulk(faults::command(&args)?.as_bytes());
+            out.bulk(host.fault(&args)?.as_bytes());
             return Ok(());
         }
         "map" => RingfortQuery::Map,
@@ -471,11 +469,11 @@ fn ringfort(spec: &CommandSpec, args: Args<'_>, host: &dyn Host, out: &mut Reply
 }
 
 /// RINGFORT LOG: what the log of this process shows. RINGFORT LOG levels: what it shows from now on.
-fn log(spec: &CommandSpec, args: Args<'_>, out: &mut ReplyWriter<'_>) -> Outcome {
+fn log(spec: &CommandSpec, args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) -> Outcome {
     match args.len() {
-        2 => out.bulk(logging::levels().unwrap_or_default().as_bytes()),
+        2 => out.bulk(host.log_levels().unwrap_or_default().as_bytes()),
         3 => {
-            logging::set_levels(&String::from_utf8_lossy(args.get(2)))
+            host.set_log_levels(&String::from_utf8_lossy(args.get(2)))
                 .map_err(|error| format!("ERR {error}"))?;
             out.ok();
         }

@@ -1190,3 +1190,19 @@ fn a_change_of_the_functions_waits_for_all_commands_before_it() {
     session.answer(ticket, b"+OK\r\n");
     assert_eq!(session.output(), b"+OK\r\n+OK\r\n+PONG\r\n$3\r\nlib\r\n");
 }
+
+#[test]
+fn a_blocked_clients_end_is_noticed_behind_megabytes_of_commands() {
+    let (clients, host) = (Clients::new(1), proxy());
+    let mut session =
+        Session::new(Mode::Proxy, clients.accept(1).unwrap(), &Address::default(), clients.worker(0));
+    session.push_input(b"PING\nGET k\n");
+    let ticket = session.next(&host).unwrap().ticket;
+    session.block(ticket);
+    session.push_input(&b"PING\n".repeat(1 << 20));
+    assert!(session.next(&host).is_none() && session.wants_input());
+    session.end_input();
+    assert!(session.has_hung_up() && !session.is_over());
+    session.sent(b"+PONG\r\n".len());
+    assert!(session.is_over());
+}

@@ -130,7 +130,7 @@ fn every_client_gets_its_bytes_and_is_closed(io: Io) {
     sockets.scratch.borrow_mut().uring.take_if(|_| io == Io::Epoll);
     let (tasks, crowd) = (LocalSet::new(), crowd(Rc::clone(&sockets), Random::new(seed)));
     let mut crowd = tasks.spawn_local(async { tokio::time::timeout(Duration::from_secs(60), crowd).await });
-    turns.run(&super::super::runtime().unwrap(), tasks, |cx| {
+    turns.run(&super::super::system::runtime().unwrap(), tasks, |cx| {
         sockets.receive();
         let touched = core::mem::take(&mut sockets.core.borrow_mut().touched);
         sockets.send(touched.into_iter(), ());

@@ -1,0 +1,33 @@
+//! What a shell takes from the operating system and passes to its core: the time, seeds, and an event loop.
+
+use std::hash::{BuildHasher as _, Hasher as _, RandomState};
+use std::io;
+use std::time::Instant;
+
+/// Reads the monotonic clock.
+#[inline]
+#[expect(clippy::disallowed_methods, reason = "shells read the monotonic clock here")]
+pub fn now() -> Instant {
+    Instant::now()
+}
+
+/// µs since 1970; 0 when the clock is before that.
+#[expect(clippy::disallowed_methods, reason = "shells read the time of day here")]
+#[inline]
+pub fn wall_us() -> u64 {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// A number that differs from process to process and from call to call.
+pub fn random() -> u64 {
+    RandomState::new().build_hasher().finish()
+}
+
+/// Builds the single-threaded runtime of one worker or acceptor thread.
+///
+/// # Errors
+/// The system refuses an event queue.
+pub fn runtime() -> io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
