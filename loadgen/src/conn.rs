@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
+use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_resp::reply::{Value, frame_len, parse};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
+use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_resp::reply::{self, Value};
 use ringfort_ring::slot::{SLOTS, Slot, slot_of};
 use tokio::time::Instant;

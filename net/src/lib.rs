@@ -1,27 +1,40 @@
-//! Reaches a `HOST:PORT` although name servers are slow or some of the host's addresses are dead.
+//! The shell that nodes and proxies share: sockets, TLS, the event loop, and the process's log.
 //!
-//! Nodes, proxies, tools and the load generator look every name up through the one [`resolver()`] of their process, and
-//! connect with [`Resolver::connect`].
+//! The cores of a node and of a proxy do no I/O. This crate moves bytes between them and the network, on one tokio runtime
+//! per worker thread.
+//!
+//! Towards clients:
+//!
+//! - [`turns`]: a worker's event loop. [`sockets`]: reading and writing all of its clients in each turn.
+//! - [`stream`], [`tls`]: one client's connection, with or without TLS.
+//! - [`pace`]: keeping large replies from delaying small ones.
+//! - [`http`]: the server for metrics and health checks.
+//!
+//! Towards nodes:
+//!
+//! - [`peer`]: connecting to a node's peer port. Host names go through the process's [`resolver()`].
+//! - [`directory`], [`current_map`]: finding nodes that have moved, and checking that a cluster map is current.
+//! - [`meta`], [`meta_request`]: sending a change of the cluster map to the meta group's leader.
+//!
+//! The process: [`logging`], [`process`] (its use of memory and CPU), [`system`] (clocks and seeds), and [`faults`], which
+//! injects failures for tests.
 
-mod connect;
-mod name;
-mod resolver;
+pub mod current_map;
+pub mod directory;
+pub mod faults;
+pub mod http;
+pub mod logging;
+pub mod meta;
+pub mod meta_request;
+pub mod pace;
+pub mod peer;
+pub mod process;
+pub mod sockets;
+pub mod stream;
+pub mod system;
+pub mod tls;
+pub mod turns;
 
-pub use connect::next_finished;
-pub use name::SLOW_LOOKUP;
-pub use resolver::{LOOKUP_WAIT_MAX, LookupProblem, Resolver};
-
-use std::net::ToSocketAddrs as _;
-use std::sync::OnceLock;
-
-static RESOLVER: OnceLock<Resolver> = OnceLock::new();
-
-/// The resolver of this process. It asks the operating system, unless [`set_resolver`] was called first.
-pub fn resolver() -> &'static Resolver {
-    RESOLVER.get_or_init(|| Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect())))
-}
-
-/// Replaces the operating system's lookups, for tests. It has no effect after the first call of [`resolver()`].
-pub fn set_resolver(resolver: Resolver) {
-    RESOLVER.get_or_init(|| resolver);
-}
+pub use ringfort_resolver::{
+    LOOKUP_WAIT_MAX, LookupProblem, Resolver, SLOW_LOOKUP, next_finished, resolver, set_resolver,
+};

@@ -8,21 +8,21 @@
 //!
 //! Equal inputs in equal order give equal outputs: there is no clock and no other source of randomness than the seed.
 
-mod watches;
+mod hub;
 
-use crate::clients::{Address, Place, WorkerClients};
-use crate::errands::{self, Errands};
 use crate::gather::{Gather, Join};
-use crate::hub::{HUB_CLIENT, Hub};
 use crate::lane::LastWrites;
 use crate::limits::Limits;
-use crate::link::{Failure, LinkId};
-use crate::session::{Answer, Ask, Facts, Mode, PIPELINE_MAX, PendingReads, Session, Ticket};
-use crate::slab::Slab;
 use crate::upstream::{Origin, Outcome, Upstream, WantedLink, is_of_bundle};
 use bytes::Bytes;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId};
+use ringfort_session::clients::{Address, Place, WorkerClients};
+use ringfort_session::hub::{HUB_CLIENT, Hub};
+use ringfort_session::link::{Failure, LinkId};
+use ringfort_session::meta_requests::{self, Errands};
+use ringfort_session::slab::Slab;
+use ringfort_session::{Answer, Ask, Facts, Mode, PIPELINE_MAX, PendingReads, Session, Ticket};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::tally::Tally;
@@ -187,7 +187,7 @@ impl Proxy {
         self.clients.get(id.0).map_or(&[], |client| client.session.output())
     }
 
-    /// Whether the client's output leaves at the [pace](crate::pace) of large replies.
+    /// Whether the client's output leaves at the [pace](ringfort_net::pace) of large replies.
     pub fn client_is_bulk(&mut self, id: ClientId) -> bool {
         self.clients.get_mut(id.0).is_some_and(|client| client.session.is_bulk())
     }
@@ -260,7 +260,7 @@ impl Proxy {
     /// it was taken.
     pub fn update_map(&mut self, map: ClusterMap) -> bool {
         let is_taken = self.upstream.update_map(map);
-        if let Some(map) = crate::session::Host::map(&self.upstream).filter(|_| is_taken) {
+        if let Some(map) = ringfort_session::Host::map(&self.upstream).filter(|_| is_taken) {
             self.hub.follow_map(map);
             self.shared.all().follow(map);
         }
@@ -269,7 +269,7 @@ impl Proxy {
 
     /// The cluster map.
     pub fn map(&self) -> Option<&ClusterMap> {
-        use crate::session::Host as _;
+        use ringfort_session::Host as _;
         self.upstream.map()
     }
 
@@ -364,7 +364,7 @@ impl Proxy {
 
     /// The node that is known to lead a partition.
     pub fn leader_of(&self, partition: PartitionId) -> Option<&NodeId> {
-        crate::session::Host::leader_of(&self.upstream, partition)
+        ringfort_session::Host::leader_of(&self.upstream, partition)
     }
 
     /// A part of a large reply came on a link. Returns the pieces of the reply when it is whole; where nobody waits for it
@@ -466,7 +466,7 @@ impl Proxy {
     /// ([`Proxy::update_map`]).
     pub fn errand_done(&mut self, errand: u64, outcome: &Result<(), String>) {
         if let Some((client, ticket)) = self.errands.end(errand) {
-            self.answer(client, ticket, Answer::Copied(&errands::reply(outcome)));
+            self.answer(client, ticket, Answer::Copied(&meta_requests::reply(outcome)));
         }
     }
 
@@ -597,7 +597,7 @@ impl Proxy {
         if let Some((ticket, write)) = client.session.take_errand()
             && !self.errands.begin(id, ticket, write)
         {
-            client.session.answer_error(ticket, errands::TOO_MANY);
+            client.session.answer_error(ticket, meta_requests::TOO_MANY);
             self.plan_decode(id);
         } else if client.session.is_paused() {
             self.paused.push(id);

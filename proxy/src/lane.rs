@@ -30,8 +30,8 @@ mod last_writes;
 pub(crate) use last_writes::LastWrites;
 
 use crate::limits::Limits;
-use crate::slab::Slab;
 use backpressure::Backpressure;
+use ringfort_session::slab::Slab;
 use ringfort_wire::RequestKind;
 use ringfort_wire::request::SESSION_WINDOW;
 use std::collections::VecDeque;

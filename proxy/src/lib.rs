@@ -1,55 +1,38 @@
-//! The proxy: client sessions, routing, splitting and joining, retries.
+//! The proxy: it lets a client that knows nothing of Redis Cluster use the whole cluster through one address.
 //!
-//! The core does no I/O; [`server`] is the shell that moves the bytes.
+//! A proxy routes each command to the leader of its partition, splits a command whose keys lie in several partitions and
+//! joins the replies, and retries after a change of leader without executing a write twice. The client's side of this is
+//! [`ringfort_session`], and the sockets are [`ringfort_net`]; nodes use both crates too.
 //!
-//! - [`session`]: one client's connection; a node's own client port uses it too.
-//! - [`core`]: one worker: sessions, and the lanes and links behind them.
-//! - [`clients`], [`stats`]: what the connections of a process share, and what is counted of them.
-//! - [`hub`]: what clients wait for or have subscribed to; a node has one for each worker too.
-//! - [`courier`]: lanes for the hub of a node.
-//! - [`errands`]: changes for the meta group that clients wait for.
-//! - [`route`], [`gather`]: splitting a command by partition and joining the replies; a node joins likewise.
-//! - `lane`: the requests for one partition, exactly once.
-//! - `upstream`: which node a lane talks to, and what it makes of the replies.
-//! - [`random`]: randomness from a seed.
-//! - [`pace`]: how large replies leave a worker.
-//! - [`server`]: threads, sockets and time; [`process`]: what the process uses of the machine.
+//! In the order in which a command passes them:
+//!
+//! - [`server`]: the threads, listeners and links. It is the only part that does I/O.
+//! - [`core`]: one worker's state, [`Proxy`]: its sessions, its hub, and everything below.
+//! - [`route`]: which partitions a command goes to.
+//! - `lane`: the requests for one partition, each executed exactly once, within the [`limits`].
+//! - `upstream`: which node a lane sends to, and what a node's reply means.
+//! - [`gather`]: joining the replies of a command that was split.
+//!
+//! A node uses the lanes, through a [`forwarder`], for the commands that its own hub sends to other nodes.
 
-pub mod clients;
+mod compat;
 pub mod core;
-pub mod courier;
-pub mod errands;
-pub mod exposure;
-pub mod face;
-pub mod figures;
-pub mod functions;
+pub mod forwarder;
 pub mod gather;
-pub mod http;
-pub mod hub;
 mod lane;
 mod large_reply;
 pub mod limits;
-pub mod link;
-pub mod logging;
-pub mod metrics;
-pub mod pace;
-pub mod process;
-pub mod random;
 pub mod route;
-pub mod scripts;
 pub mod server;
-pub mod session;
-pub mod slab;
-pub mod stats;
-pub mod stream;
-pub mod tls;
 mod upstream;
 
 pub use crate::core::{ClientId, Proxy};
 pub use limits::Limits;
-pub use link::LinkId;
+pub use ringfort_session::link::LinkId;
 pub use server::{ProxyOptions, Running, ServerError, run, start};
 pub use upstream::{NODE_WORKERS_MAX, WantedLink};
+
+pub use crate::compat::root::*;
 
 #[cfg(test)]
 mod testing;

@@ -4,7 +4,7 @@
 //! lane) happens all the time.
 
 use crate::lane::{LANE_BYTES_MAX, LANE_REQUESTS_MAX};
-use crate::session::PIPELINE_MAX;
+use ringfort_session::PIPELINE_MAX;
 use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, SESSION_WINDOW};
 
 /// The part of a link's credit that one lane may hold: a partition that answers nothing leaves the rest to others.

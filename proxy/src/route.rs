@@ -1,8 +1,8 @@
 //! Which partitions a command goes to, and the part of it that each one gets.
 
-use crate::session::{Ask, Slots};
 use ringfort_resp::{Command, Protocol, Scope};
 use ringfort_ring::{PartitionCount, PartitionId, slot_of};
+use ringfort_session::{Ask, Slots};
 use ringfort_wire::request::CommandBody;
 
 /// Where a command goes.

@@ -10,37 +10,27 @@
 
 mod client;
 mod control;
-pub mod current_map;
-pub mod directory;
-pub mod errand;
-pub mod faults;
 mod link;
 mod listen;
-pub mod meta;
-pub mod open_files;
-pub mod peer;
-pub mod sockets;
-pub mod system;
-pub mod turns;
 mod worker;
 
 pub use listen::listen_among;
 
-use crate::clients::{Clients, Place};
-use crate::face::Face;
-use crate::http::{self, Handler, Response};
-use crate::metrics::{self, Exposition};
-use crate::stream::ClientSocket;
-use crate::tls::{self, Tls};
 use core::net::SocketAddr;
 use core::time::Duration;
 use listen::{listen, serve_each};
+use ringfort_net::http::{self, Handler, Response};
+use ringfort_net::stream::ClientSocket;
+use ringfort_net::system::{now, random, runtime, wall_us};
+use ringfort_net::tls::{self, Tls};
+use ringfort_session::advertised::Face;
+use ringfort_session::clients::{Clients, Place};
+use ringfort_session::metrics::{self, Exposition};
 use ringfort_wire::PeerSecret;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
-use system::{now, random, runtime, wall_us};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -427,3 +417,5 @@ fn admit(shared: &Shared, worker: &mpsc::Sender<Accepted>, socket: ClientSocket)
         None => socket.turn_away(b"-ERR max number of clients reached\r\n"),
     }
 }
+
+pub use crate::compat::server::*;

@@ -1,24 +1,24 @@
 //! The proxy's node side: lanes to the partitions, links to the nodes' workers, and what becomes of replies.
 
+mod announcements;
 mod bundles;
-mod news;
 mod submit;
 mod working;
 
 pub(crate) use bundles::is_of_bundle;
 
-use crate::figures::Figures;
 use crate::lane::{Call, Lane, What};
 use crate::large_reply::LargeReply;
 use crate::limits::{Holder, Limits, Used};
-use crate::link::{Failure, LANE_SILENCE_US, LinkId};
-use crate::random::Random;
-use crate::session::{Facts, Host, RingfortQuery, Ticket, map_json};
-use crate::slab::Slab;
 use bundles::Bundle;
 use bytes::Bytes;
 use core::cell::Cell;
 use ringfort_ring::{NodeId, PartitionId};
+use ringfort_session::data_stats::Figures;
+use ringfort_session::link::{Failure, LANE_SILENCE_US, LinkId};
+use ringfort_session::random::Random;
+use ringfort_session::slab::Slab;
+use ringfort_session::{Facts, Host, RingfortQuery, Ticket, map_json};
 use ringfort_wire::frame::{self, FRAME_HEADER_BYTES};
 use ringfort_wire::request::{CONNECTION_SHIFT, ReplyPart};
 use ringfort_wire::{ClusterMap, Kind, Reply, Request, Status, WireError, carried};
@@ -181,7 +181,7 @@ pub(crate) struct Upstream {
     postponable_until_us: u64,
     now_us: u64,
     facts: Facts,
-    news: news::News,
+    news: announcements::News,
     map: Option<ClusterMap>,
     nodes: Vec<Node>,
     places: Vec<Place>,
@@ -216,7 +216,7 @@ impl Upstream {
             postponable_until_us: u64::MAX,
             now_us: 0,
             facts: Facts::default(),
-            news: news::News::default(),
+            news: announcements::News::default(),
             map: None,
             nodes: Vec::new(),
             places: Vec::new(),
@@ -852,14 +852,14 @@ impl Host for Upstream {
     }
 
     fn log_levels(&self) -> Option<String> {
-        crate::logging::levels()
+        ringfort_net::logging::levels()
     }
 
     fn set_log_levels(&self, levels: &str) -> Result<(), String> {
-        crate::logging::set_levels(levels)
+        ringfort_net::logging::set_levels(levels)
     }
 
     fn fault(&self, args: &[&[u8]]) -> Result<String, String> {
-        crate::server::faults::command(args)
+        ringfort_net::faults::command(args)
     }
 }

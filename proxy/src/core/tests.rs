@@ -5,12 +5,12 @@
 //! sees what was executed how often; GET shows all tokens.
 
 use super::*;
-use crate::clients::Clients;
-use crate::errands::ERRANDS_MAX;
 use crate::lane::LANE_REQUESTS_MAX;
 use crate::testing::{self, Random};
 use ringfort_resp::{Command, reply};
 use ringfort_ring::{PartitionId, slot_of};
+use ringfort_session::clients::Clients;
+use ringfort_session::meta_requests::ERRANDS_MAX;
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::map::MapSeat;
 use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, CommandBody, SESSION_WINDOW};
@@ -848,7 +848,7 @@ fn full_disk_is_told_at_once_and_reads_go_on() {
 
 #[test]
 fn lane_without_leader_holds_up_only_who_asks_it() {
-    use crate::session::PIPELINE_MAX;
+    use ringfort_session::PIPELINE_MAX;
     let crowd = LANE_REQUESTS_MAX / PIPELINE_MAX + 2;
     let mut quiet = Quiet::new(crowd + 1);
     let leader = quiet.group().leader.take();
@@ -873,7 +873,7 @@ fn lane_without_leader_holds_up_only_who_asks_it() {
 
 #[test]
 fn a_stuck_partition_leaves_the_credit_of_its_link_to_others() {
-    use crate::session::PIPELINE_MAX;
+    use ringfort_session::PIPELINE_MAX;
     // Reads, of which a lane has as many under way as it may; and writes with as many bytes.
     let long = "x".repeat(60_000);
     for (command, count) in [
@@ -1142,7 +1142,7 @@ fn of_a_large_reply_no_more_is_sent_when_its_client_is_gone() {
 
 #[test]
 fn more_reads_than_credit_are_answered_in_turn() {
-    use crate::session::PIPELINE_MAX;
+    use ringfort_session::PIPELINE_MAX;
     let clients = CREDIT_REQUESTS / PIPELINE_MAX + 3;
     let mut quiet = Quiet::new(clients);
     quiet.0.paused_until_us = vec![400_000; 3];

@@ -1,11 +1,11 @@
 //! Joins a worker's core to its clients' sockets.
 
 use super::Accepted;
-use super::sockets::Sessions;
 use super::worker::Worker;
-use crate::clients::Address;
-use crate::stream::ClientStream;
 use crate::{ClientId, Proxy};
+use ringfort_net::sockets::Sessions;
+use ringfort_net::stream::ClientStream;
+use ringfort_session::clients::Address;
 
 impl Worker {
     pub(super) fn accept_client(&self, (socket, place): Accepted) {

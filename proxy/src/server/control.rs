@@ -1,10 +1,11 @@
 //! Fetching the cluster map.
 
-use super::current_map::survey;
-use super::directory::Directory;
+use super::Shared;
 use super::link::hello;
-use super::{Shared, peer};
 use core::time::Duration;
+use ringfort_net::current_map::survey;
+use ringfort_net::directory::Directory;
+use ringfort_net::peer;
 use ringfort_net::resolver;
 use ringfort_wire::hello::{Channel, HelloAck};
 use ringfort_wire::{ClusterMap, Kind, frame};

@@ -1,6 +1,5 @@
 //! One link to a node's worker: connecting, the handshake, frames both ways.
 
-use super::peer::{self, invalid};
 use super::worker::Worker;
 use crate::WantedLink;
 use core::cell::{Cell, RefCell};
@@ -8,6 +7,7 @@ use core::future::poll_fn;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
+use ringfort_net::peer::{self, invalid};
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::{FEATURE_LEVEL, Kind, Reply, frame};

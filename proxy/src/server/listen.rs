@@ -32,7 +32,7 @@ pub fn listen_among(addr: SocketAddr, all: &[SocketAddr]) -> io::Result<TcpListe
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&addr.into())?;
-    crate::stream::widen_backlog(&socket)?;
+    ringfort_net::stream::widen_backlog(&socket)?;
     Ok(socket.into())
 }
 

@@ -1,15 +1,17 @@
 //! One worker thread: a core, its clients and its links.
 
 use super::link::{self, LinkShell};
-use super::sockets::Sockets;
-use super::turns::Turns;
-use super::{Accepted, STOP_GRACE, Shared, control, errand, random, wall_us};
-use crate::session::Facts;
-use crate::{LinkId, Proxy};
+use super::{Accepted, STOP_GRACE, Shared, control, random, wall_us};
+use crate::Proxy;
 use core::cell::{Cell, RefCell};
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
+use ringfort_net::meta_request;
+use ringfort_net::sockets::Sockets;
+use ringfort_net::turns::Turns;
+use ringfort_session::Facts;
+use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{ClusterMap, MetaWrite};
 use std::collections::BTreeMap;
@@ -163,7 +165,7 @@ impl Worker {
             control::take_map(map, &self.shared.maps).map_err(|error| format!("ERR {error}"))
         };
         let outcome =
-            errand::run(write, (&hello, options.secret.as_ref()), options.deadline, known, take).await;
+            meta_request::run(write, (&hello, options.secret.as_ref()), options.deadline, known, take).await;
         self.core.borrow_mut().errand_done(errand, &outcome);
         self.turns.ask();
     }
@@ -233,7 +235,7 @@ impl Worker {
             tcp_port: shared.addr.port(),
             uptime_s: now_us / 1_000_000,
             clients_max: shared.options.client_connections_max as u64,
-            usage: crate::process::usage(),
+            usage: ringfort_net::process::usage(),
             keyspace: None,
             follower_reads: None,
         });

@@ -3,12 +3,13 @@
 //! A bundle is tried once. A part that is declined, or whose link is lost or silent, goes into its lane, which knows all about
 //! leaders, retries and deadlines. So does, from the start, a part whose lane has trouble, or a write that it must see.
 
-use super::{LinkId, Origin, Upstream};
+use super::{Origin, Upstream};
 use crate::lane::{Call, ReadNumber, ReadOrder};
 use crate::limits::Holder;
-use crate::session::Ask;
 use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
+use ringfort_session::Ask;
+use ringfort_session::link::LinkId;
 use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::{Reply, Status};
 

@@ -3,12 +3,12 @@
 use super::{Origin, Upstream, bundles};
 use crate::core::Gathering;
 use crate::gather::Join;
-use crate::hub::{HUB_CLIENT, Order};
 use crate::lane::{Call, LastWrites, NO_DEADLINE, ReadOrder};
 use crate::route::{self, Key, Route, encode_part, encode_random, encode_whole, put_keys, route};
-use crate::session::Ask;
-use crate::slab::Slab;
 use ringfort_resp::Command;
+use ringfort_session::Ask;
+use ringfort_session::hub::{HUB_CLIENT, Order};
+use ringfort_session::slab::Slab;
 
 /// The client whose command is submitted.
 struct Sender<'a> {

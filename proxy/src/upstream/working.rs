@@ -2,7 +2,8 @@
 //!
 //! A dead or paused leader reports nothing, so an outage still shows after one deadline.
 
-use super::{LinkId, Origin, Upstream, flight_key};
+use super::{Origin, Upstream, flight_key};
+use ringfort_session::link::LinkId;
 use ringfort_wire::working::Working;
 
 /// How long a lane holds its writes back after the report of an overdue script, µs. The next report comes after 100 ms.

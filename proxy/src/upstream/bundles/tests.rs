@@ -1,9 +1,10 @@
 //! A proxy with one link, on which the test answers. The keys `b`, `c` and `a` are of three partitions, in that order.
 
 use super::*;
-use crate::clients::{Address, Clients};
 use crate::limits::Limits;
-use crate::{ClientId, Proxy, testing};
+use crate::testing;
+use crate::{ClientId, Proxy};
+use ringfort_session::clients::{Address, Clients};
 use ringfort_wire::many::Answered;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::{Kind, Request, frame};

@@ -1,0 +1,77 @@
+//! Finds nodes whose address in the cluster map is out of date.
+
+use crate::peer::{self, invalid};
+use crate::{LOOKUP_WAIT_MAX, resolver};
+use core::pin::pin;
+use core::time::Duration;
+use parking_lot::Mutex;
+use ringfort_ring::NodeId;
+use ringfort_wire::hello::{Hello, HelloAck};
+use ringfort_wire::{ClusterMap, PeerSecret};
+use std::collections::BTreeMap;
+use std::io;
+use tokio::net::TcpStream;
+
+/// How long the noted address is tried alone. At an old address nothing may answer, not even with a refusal.
+const HEAD_START: Duration = Duration::from_millis(100);
+
+/// A second peer address for each node: that of the config file, or the one that the node has told since.
+#[derive(Debug, Default)]
+pub struct Directory(Mutex<BTreeMap<NodeId, String>>);
+
+impl Directory {
+    /// Notes where a node may be, and starts to look that name up.
+    pub fn note(&self, node: NodeId, address: String) {
+        resolver().prefetch(&address);
+        self.0.lock().insert(node, address);
+    }
+
+    /// As [`peer::connect`], to a member: at its noted address or at that of the map, wherever it answers first.
+    ///
+    /// # Errors
+    /// It answers at neither, or refuses the link.
+    pub async fn connect(
+        &self,
+        map: &ClusterMap,
+        node: &NodeId,
+        hello: &Hello,
+        secret: Option<&PeerSecret>,
+    ) -> io::Result<(TcpStream, HelloAck)> {
+        self.connect_within(LOOKUP_WAIT_MAX, map, node, hello, secret).await
+    }
+
+    /// Connects to a member at its noted address or at that of the map, with the timeouts of [`peer::connect_within`].
+    ///
+    /// # Errors
+    /// The node answers at neither address, or refuses the link.
+    pub async fn connect_within(
+        &self,
+        time: Duration,
+        map: &ClusterMap,
+        node: &NodeId,
+        hello: &Hello,
+        secret: Option<&PeerSecret>,
+    ) -> io::Result<(TcpStream, HelloAck)> {
+        let check = |ack: &HelloAck| {
+            peer::expect_node(ack, node)?;
+            if ack.cluster_id != map.cluster_id {
+                return Err(invalid("the node is not in this cluster"));
+            }
+            Ok(())
+        };
+        let at =
+            |address: String| async move { peer::connect_within(time, &address, hello, secret, check).await };
+        let mapped = map.node(node).ok_or_else(|| invalid("the node has left the cluster"))?.peer.clone();
+        let noted = self.0.lock().get(node).filter(|noted| **noted != mapped).cloned();
+        let Some(noted) = noted else { return at(mapped).await };
+        let (mut first, mut second) = (pin!(at(noted)), pin!(at(mapped)));
+        let (outcome, other) = tokio::select! {
+            outcome = &mut first => (outcome, second),
+            outcome = async { tokio::time::sleep(HEAD_START).await; second.as_mut().await } => (outcome, first),
+        };
+        match outcome {
+            Ok(link) => Ok(link),
+            Err(error) => other.await.map_err(|later| if peer::is_refusal(&error) { error } else { later }),
+        }
+    }
+}

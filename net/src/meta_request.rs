@@ -1,0 +1,74 @@
+//! Carries out a change that a client asks of the meta group.
+
+use crate::meta;
+use crate::system::random;
+use core::time::Duration;
+use ringfort_session::clients::CLOCK_SKEW_MAX_MS;
+use ringfort_session::functions::examine;
+use ringfort_wire::functions::Change;
+use ringfort_wire::hello::Hello;
+use ringfort_wire::map::ACCESS_SETTINGS;
+use ringfort_wire::{ClusterMap, MetaWrite, PeerSecret};
+use tokio::sync::Mutex;
+
+const QUEUED: &str = "TRYAGAIN other changes of the functions are under way; nothing was changed";
+const FORGOTTEN: &str =
+    "ERR outcome unknown: too many changes of the functions were made at once; see FUNCTION LIST";
+
+/// How long the reply to a change of the password waits, so that the change has taken effect by every machine's clock. See
+/// `clients/admissions.rs`.
+const ACCESS_CHANGE_WAIT: Duration = Duration::from_millis(2 * CLOCK_SKEW_MAX_MS);
+
+/// A process changes the functions once at a time: that takes a thread, an engine's memory and megabytes of JSON.
+static CHANGING_FUNCTIONS: Mutex<()> = Mutex::const_new(());
+
+/// Has a change made. `known` gives this process's map, and `take` gets the one that shows the outcome.
+///
+/// # Errors
+/// The text of the error reply.
+pub async fn run(
+    mut write: MetaWrite,
+    (hello, secret): (&Hello, Option<&PeerSecret>),
+    time: Duration,
+    known: impl FnOnce() -> Option<ClusterMap>,
+    take: impl FnOnce(ClusterMap) -> Result<(), String>,
+) -> Result<(), String> {
+    let _turn;
+    if let MetaWrite::Functions(change) = &mut write {
+        _turn = tokio::time::timeout(time, CHANGING_FUNCTIONS.lock()).await.map_err(|_| QUEUED)?;
+        prepare(change).await?;
+    }
+    let map = known().ok_or("LOADING Ringfort is starting: no cluster map yet")?;
+    if let MetaWrite::Functions(change) = &mut write {
+        change.known_epoch = map.epoch;
+    }
+    let known_epoch = map.epoch;
+    let map = meta::write(&map, hello, secret, &write, time).await?;
+    let error = match &write {
+        MetaWrite::Functions(change) => map
+            .functions()
+            .receipt(change.id)
+            .map_or_else(|| Some(FORGOTTEN.to_owned()), |receipt| receipt.error.clone()),
+        _ => None,
+    };
+    let sets_access = matches!(&write, MetaWrite::Set(pairs) if ACCESS_SETTINGS.iter().any(|name| pairs.contains_key(*name)));
+    let has_changed_access = sets_access && map.access_outdated_ms(known_epoch).is_some();
+    // Before an error too: who hears that a library exists can call it.
+    take(map)?;
+    if has_changed_access {
+        tokio::time::sleep(ACCESS_CHANGE_WAIT).await;
+    }
+    error.map_or(Ok(()), Err)
+}
+
+async fn prepare(change: &mut Change) -> Result<(), String> {
+    change.id = random();
+    let mut libraries = core::mem::take(&mut change.libraries);
+    let (done, examined) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new()
+        .name("functions".to_owned())
+        .spawn(move || drop(done.send(examine(&mut libraries).map(|()| libraries))))
+        .map_err(|error| format!("TRYAGAIN no thread can be started: {error}"))?;
+    change.libraries = examined.await.map_err(|error| format!("ERR {error}"))??;
+    Ok(())
+}

@@ -1,0 +1,239 @@
+//! The sockets of one worker's clients, in a node and in a proxy.
+//!
+//! A turn begins with [`Sockets::receive`] and ends with [`Sockets::send`]. Both take many plain sockets in batches, with one
+//! system call for each batch. A client has a task only while something must be waited for: room in its socket, a pass for a
+//! large reply, or the end of its connection.
+
+mod client;
+mod io;
+mod ready;
+
+pub use io::Io;
+
+use crate::pace::BulkPace;
+use crate::stream::ClientStream;
+use crate::turns::Turns;
+use client::Client;
+use core::cell::RefCell;
+use ready::ReadyClients;
+use ringfort_uring::{Operation, SLOT_BYTES, SLOTS, Uring};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// Most bytes that one turn reads of a client, so that a busy one leaves room for others.
+const READ_BYTES: usize = SLOT_BYTES;
+const _: () = assert!(ClientStream::READ_BYTES_MIN <= READ_BYTES);
+/// Fewest sockets for which a batch is cheaper than a system call for each.
+const BATCH_MIN: usize = 4;
+/// Most bytes that are copied into a batch for one client. Copying more costs what the batch saves.
+const COPY_BYTES_MAX: usize = 16 << 10;
+
+/// A core, as its clients' sockets see it. Clients are keys of one [`ringfort_session::slab::Slab`].
+pub trait Sessions: 'static {
+    /// The time, if the core wants to be told.
+    type Now: Copy;
+    /// Most bytes that are written to one client before the others have their turn.
+    const WRITE_BYTES: usize;
+
+    /// Reads the clock.
+    fn now() -> Self::Now;
+    /// Reads the clock after bytes were received: no command is judged by a time before it was sent.
+    fn received_at() -> Self::Now {
+        Self::now()
+    }
+    /// Writes to a socket outside a batch.
+    ///
+    /// # Errors
+    /// Those of [`ClientStream::try_write`].
+    fn write(stream: &ClientStream, bytes: &[u8]) -> std::io::Result<usize> {
+        stream.try_write(bytes)
+    }
+    /// Whether the client should be read.
+    fn wants_input(&mut self, client: u64) -> bool;
+    /// Takes bytes of the client.
+    fn data(&mut self, client: u64, bytes: &[u8], now: Self::Now);
+    /// The client sends nothing more. What it has asked for is still answered.
+    fn end_input(&mut self, client: u64);
+    /// The next bytes for the client.
+    fn output(&mut self, client: u64) -> &[u8];
+    /// Whether its output is so large that it needs a pass.
+    fn is_bulk(&mut self, client: u64) -> bool;
+    /// The first `count` bytes of its output have left.
+    fn sent(&mut self, client: u64, count: usize, now: Self::Now);
+    /// Whether its connection is to be closed.
+    fn is_over(&mut self, client: u64) -> bool;
+    /// Whether it is in a blocking command.
+    fn is_waiting(&self, _client: u64) -> bool {
+        false
+    }
+    /// Its connection is closed.
+    fn close(&mut self, client: u64);
+    /// Whether the core has something to do in a turn.
+    fn has_work(&self) -> bool;
+}
+
+/// The sockets. Their methods are called on the worker's thread, while the core is not borrowed.
+pub struct Sockets<S> {
+    core: Rc<RefCell<S>>,
+    /// By the places of their keys.
+    clients: RefCell<Vec<Option<Rc<Client>>>>,
+    ready: Arc<ReadyClients>,
+    pace: Rc<BulkPace>,
+    scratch: RefCell<Scratch>,
+}
+
+/// What is used within one call, and kept for its memory.
+struct Scratch {
+    uring: Option<Uring>,
+    ready: Vec<u64>,
+    /// Clients by their slots, and how many bytes each may move.
+    batch: Vec<(Rc<Client>, usize)>,
+    /// For reads outside a batch.
+    buffer: Box<[u8]>,
+}
+
+impl<S: Sessions> Sockets<S> {
+    /// Makes the sockets of the calling thread, which use [`Io::in_use`].
+    pub fn new(core: Rc<RefCell<S>>, turns: Arc<Turns>, pace: Rc<BulkPace>) -> Rc<Self> {
+        let buffer = vec![0; READ_BYTES].into_boxed_slice();
+        let scratch =
+            RefCell::new(Scratch { uring: io::open(), ready: Vec::new(), batch: Vec::new(), buffer });
+        Rc::new(Self { core, clients: RefCell::default(), ready: ReadyClients::new(turns), pace, scratch })
+    }
+
+    /// Serves the connection of a client that the core has just opened.
+    pub fn open(&self, id: u64, stream: ClientStream) {
+        let clients = &mut *self.clients.borrow_mut();
+        clients.resize(clients.len().max(place(id) + 1), None);
+        clients[place(id)] = Some(Rc::new(Client::new(id, stream, self.ready.bell(id))));
+    }
+
+    /// How many connections are open. It looks at them all.
+    pub fn count(&self) -> usize {
+        self.clients.borrow().iter().flatten().count()
+    }
+
+    /// Throws away what clients send from now on. Each connection ends when it has the replies to all that was read.
+    pub fn end_input(self: &Rc<Self>) {
+        let core = &mut *self.core.borrow_mut();
+        for client in self.clients.borrow().iter().flatten() {
+            client.drop_input(core);
+            client.settle(core, self);
+        }
+    }
+
+    /// Reads from the clients that have input, once from each, into the core.
+    pub fn receive(self: &Rc<Self>) {
+        let (core, scratch) = (&mut *self.core.borrow_mut(), &mut *self.scratch.borrow_mut());
+        let mut ready = core::mem::take(&mut scratch.ready);
+        self.ready.take(&mut ready);
+        for ids in ready.chunks(SLOTS) {
+            let is_batch = BATCH_MIN <= ids.len() && scratch.uring.is_some();
+            for client in ids.iter().filter_map(|&id| self.get(id)) {
+                if !client.is_to_read(core) {
+                    client.park();
+                } else if is_batch && !client.stream.is_tls() {
+                    scratch.batch.push((client, READ_BYTES));
+                } else {
+                    let read = client.stream.try_read(&mut scratch.buffer);
+                    client.received(read.map(|count| &scratch.buffer[..count]), S::received_at(), core, self);
+                }
+            }
+            self.receive_batch(core, scratch);
+        }
+        ready.clear();
+        scratch.ready = ready;
+    }
+
+    fn receive_batch(self: &Rc<Self>, core: &mut S, scratch: &mut Scratch) {
+        let (Some(uring), [_, ..]) = (&mut scratch.uring, &scratch.batch[..]) else { return };
+        let ran = uring.run(scratch.batch.iter().map(|(client, _)| Operation::Receive(client.socket())));
+        let now = S::received_at();
+        for (slot, (client, room)) in scratch.batch.drain(..).enumerate() {
+            let read = uring.outcome(slot);
+            client.stream.note_read(&read, room);
+            client.received(read.map(|count| &uring.slot(slot)[..count]), now, core, self);
+        }
+        scratch.judge(ran);
+    }
+
+    /// Sends the output of the clients that a turn has touched, and follows what else has changed for them. The core may have
+    /// work afterwards.
+    pub fn send(self: &Rc<Self>, touched: impl ExactSizeIterator<Item = u64>, now: S::Now) {
+        let (core, scratch) = (&mut *self.core.borrow_mut(), &mut *self.scratch.borrow_mut());
+        let is_batch = BATCH_MIN <= touched.len();
+        for client in touched.filter_map(|id| self.get(id)) {
+            if client.is_in_batch.get() {
+                continue;
+            }
+            if client.is_open() && !core.is_bulk(client.id) {
+                if let Some(uring) = &mut scratch.uring
+                    && is_batch
+                    && !client.stream.is_tls()
+                    && let output = core.output(client.id)
+                    && (1..=COPY_BYTES_MAX).contains(&output.len())
+                {
+                    uring.slot(scratch.batch.len())[..output.len()].copy_from_slice(output);
+                    client.is_in_batch.set(true);
+                    scratch.batch.push((client, output.len()));
+                    if scratch.batch.len() == SLOTS {
+                        self.send_batch(core, scratch, now);
+                    }
+                    continue;
+                }
+                if client.write(core, now) {
+                    self.pace.serves_others();
+                }
+            }
+            client.settle(core, self);
+        }
+        self.send_batch(core, scratch, now);
+    }
+
+    fn send_batch(self: &Rc<Self>, core: &mut S, scratch: &mut Scratch, now: S::Now) {
+        let (Some(uring), [_, ..]) = (&mut scratch.uring, &scratch.batch[..]) else { return };
+        let ran =
+            uring.run(scratch.batch.iter().map(|(client, count)| Operation::Send(client.socket(), *count)));
+        self.pace.serves_others();
+        for (slot, (client, _)) in scratch.batch.drain(..).enumerate() {
+            client.is_in_batch.set(false);
+            match uring.outcome(slot) {
+                // What the core has done for others meanwhile may have cut this client off, and dropped its output.
+                Ok(count) if core.output(client.id).len() < count => {}
+                Ok(count) => core.sent(client.id, count, now),
+                Err(error) => client.failed(&error),
+            }
+            client.settle(core, self);
+        }
+        scratch.judge(ran);
+    }
+
+    fn get(&self, id: u64) -> Option<Rc<Client>> {
+        self.clients.borrow().get(place(id))?.as_ref().filter(|client| client.id == id).cloned()
+    }
+
+    fn close(&self, id: u64) {
+        self.clients.borrow_mut()[place(id)] = None;
+        self.core.borrow_mut().close(id);
+        // A stopping worker waits for the last client.
+        self.ready.turns.ask();
+    }
+}
+
+impl Scratch {
+    /// Goes on without io_uring if the batch has failed.
+    fn judge(&mut self, ran: std::io::Result<()>) {
+        if let Err(error) = ran {
+            io::fall_back(&error);
+            self.uring = None;
+        }
+    }
+}
+
+/// The lower half of a slab's key, which no two open clients share.
+fn place(id: u64) -> usize {
+    id as u32 as usize
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,55 @@
+//! Which clients have input: the runtime wakes no task for it, but puts them into a queue for the turn.
+
+use crate::turns::Turns;
+use core::task::Waker;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::Wake;
+
+/// Most clients that are read before one turn, so that turns stay short however many are busy.
+const TURN_CLIENTS_MAX: usize = 128;
+
+/// Clients in the order in which they became readable. A socket wakes once and is watched again only when it was read, so their
+/// number bounds the queue.
+#[derive(Debug)]
+pub(super) struct ReadyClients {
+    queue: Mutex<VecDeque<u64>>,
+    pub(super) turns: Arc<Turns>,
+}
+
+struct Bell {
+    client: u64,
+    ready: Arc<ReadyClients>,
+}
+
+impl ReadyClients {
+    pub(super) fn new(turns: Arc<Turns>) -> Arc<Self> {
+        Arc::new(Self { queue: Mutex::default(), turns })
+    }
+
+    /// A waker that queues the client.
+    pub(super) fn bell(self: &Arc<Self>, client: u64) -> Waker {
+        Waker::from(Arc::new(Bell { client, ready: Arc::clone(self) }))
+    }
+
+    /// Moves the clients of one turn to `clients`.
+    pub(super) fn take(&self, clients: &mut Vec<u64>) {
+        let mut queue = self.queue.lock();
+        let count = queue.len().min(TURN_CLIENTS_MAX);
+        clients.extend(queue.drain(..count));
+        if !queue.is_empty() {
+            self.turns.ask();
+        }
+    }
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        let mut queue = self.ready.queue.lock();
+        queue.push_back(self.client);
+        if queue.len() == 1 {
+            self.ready.turns.ask();
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The loop of a worker's thread, in a node and in a proxy: ask the system what is ready, run the tasks that this wakes, then
+//! run one turn if anybody has asked for it.
+
+use core::future::poll_fn;
+use core::pin::Pin;
+use core::sync::atomic::AtomicU8;
+use core::sync::atomic::Ordering::AcqRel;
+use core::task::{Context, Poll, Waker};
+use std::sync::{Arc, OnceLock};
+use std::task::Wake;
+use tokio::runtime::Runtime;
+use tokio::task::LocalSet;
+use tokio::task::coop::unconstrained;
+
+/// A turn is asked for.
+const ASKED: u8 = 1;
+/// The thread will look at [`ASKED`] before it sleeps. Waking it would cost a system call for nothing.
+const AWAKE: u8 = 2;
+
+/// Where any thread asks a worker for a turn.
+#[derive(Debug, Default)]
+pub struct Turns {
+    state: AtomicU8,
+    runtime: OnceLock<Waker>,
+}
+
+impl Turns {
+    /// Has a turn begin after this call. One turn serves all who have asked before it.
+    pub fn ask(&self) {
+        if self.state.fetch_or(ASKED, AcqRel) == 0
+            && let Some(runtime) = self.runtime.get()
+        {
+            runtime.wake_by_ref();
+        }
+    }
+
+    /// Runs `tasks`, a first turn and those that are asked for, until one is ready; no task runs after that. A turn may spawn
+    /// local tasks, and its context's waker asks for another turn. To be called once.
+    pub fn run<T>(
+        self: &Arc<Self>,
+        runtime: &Runtime,
+        mut tasks: LocalSet,
+        mut turn: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> T {
+        let waker = Waker::from(Arc::clone(self));
+        self.ask();
+        // A turn bounds its own work. Out of budget, the runtime would not keep the wakers that the turn leaves with it.
+        runtime.block_on(unconstrained(poll_fn(|cx| {
+            self.runtime.get_or_init(|| cx.waker().clone());
+            self.state.fetch_or(AWAKE, AcqRel);
+            // Ready only says that there is no task just now.
+            let _ = Pin::new(&mut tasks).poll(cx);
+            if self.state.swap(0, AcqRel) & ASKED == 0 {
+                return Poll::Pending;
+            }
+            let _may_spawn = tasks.enter();
+            turn(&mut Context::from_waker(&waker))
+        })))
+    }
+}
+
+impl Wake for Turns {
+    fn wake(self: Arc<Self>) {
+        self.ask();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::system::runtime;
+    use core::time::Duration;
+
+    #[test]
+    fn turns_without_a_break_let_tasks_and_timers_run() {
+        let turns = Arc::new(Turns::default());
+        let mut task = None;
+        turns.run(&runtime().unwrap(), LocalSet::new(), |_| {
+            turns.ask();
+            let sleep = || tokio::task::spawn_local(tokio::time::sleep(Duration::from_millis(2)));
+            if task.get_or_insert_with(sleep).is_finished() { Poll::Ready(()) } else { Poll::Pending }
+        });
+    }
+
+    #[test]
+    fn another_thread_gets_every_turn_that_it_asks_for() {
+        let turns = Arc::new(Turns::default());
+        let (done, dones) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            scope.spawn(|| dones.into_iter().for_each(|()| turns.ask()));
+            let mut count = 0;
+            turns.run(&runtime().unwrap(), LocalSet::new(), move |_| {
+                done.send(()).unwrap();
+                count += 1;
+                if count < 1000 { Poll::Pending } else { Poll::Ready(()) }
+            });
+        });
+    }
+}

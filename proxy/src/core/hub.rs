@@ -1,0 +1,131 @@
+//! Joins a proxy worker to its [hub](ringfort_session::hub), which shares the links of the requests.
+
+use super::{Client, ClientId, Proxy};
+use crate::upstream::Origin;
+use core::mem::replace;
+use ringfort_session::hub::{Audience, HUB_CLIENT, Hub};
+use ringfort_session::link::LinkId;
+use ringfort_session::slab::Slab;
+use ringfort_session::{Answer, Session, Ticket};
+use ringfort_wire::WireError;
+
+struct Listeners<'a> {
+    clients: &'a mut Slab<Client>,
+    touched: &'a mut Vec<ClientId>,
+    to_decode: &'a mut Vec<u64>,
+}
+
+impl Audience for Listeners<'_> {
+    #[inline]
+    fn session(&mut self, id: u64) -> Option<&mut Session> {
+        let client = self.clients.get_mut(id)?;
+        if !replace(&mut client.is_touched, true) {
+            self.touched.push(ClientId(id));
+        }
+        Some(&mut client.session)
+    }
+
+    #[inline]
+    fn session_quietly(&mut self, id: u64) -> Option<&mut Session> {
+        self.clients.get_mut(id).map(|client| &mut client.session)
+    }
+
+    fn answer(&mut self, id: u64, ticket: Ticket, reply: &[u8]) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        client.session.answer(ticket, reply);
+        client.reads.remove(ticket);
+        client.is_held = false;
+        if client.wants_next() && !replace(&mut client.is_to_decode, true) {
+            self.to_decode.push(id);
+        }
+        self.session(id);
+    }
+
+    fn remove(&mut self, id: u64) {
+        self.clients.remove(id);
+    }
+}
+
+impl Proxy {
+    /// A frame [`Note`](ringfort_wire::watch::Note) came on a link.
+    ///
+    /// # Errors
+    /// It is malformed: drop the link.
+    pub fn link_note(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
+        self.set_now(now_us);
+        let (hub, mut listeners) = self.hub();
+        hub.note(link, body, now_us, &mut listeners)
+    }
+
+    #[inline(never)]
+    pub(super) fn turn_hub(&mut self, now_us: u64) {
+        let (hub, mut listeners) = self.hub();
+        hub.turn(now_us, &mut listeners);
+        self.hub.take_orders().into_iter().for_each(|order| self.upstream.submit_order(order));
+        let ends = self.output_ends.take();
+        self.hub.take_output(|link, frames| {
+            if let Some(output) = self.upstream.link_output(link) {
+                let end_in = |ends: &[(LinkId, usize)]| {
+                    ends.iter().find(|(id, _)| *id == link).map_or(0, |(_, end)| *end)
+                };
+                let at = ends.as_deref().map_or(output.len(), end_in);
+                output.extend_from_slice(frames);
+                output[at..].rotate_right(frames.len());
+            }
+        });
+    }
+
+    #[cold]
+    pub(super) fn publish_carried(&mut self, id: u64, ticket: Ticket, reply: &Answer<'_>) {
+        let now_us = self.shared.now_us();
+        let (hub, mut listeners) = self.hub();
+        hub.publish_carried(id, ticket, &reply.bytes(), now_us, &mut listeners);
+    }
+
+    /// Takes a reply for which there is no client.
+    #[cold]
+    pub(super) fn answer_hub(&mut self, id: u64, ticket: Ticket, reply: &Answer<'_>) {
+        if id == HUB_CLIENT {
+            self.hub.order_done(ticket, reply.bytes().into_owned());
+        }
+    }
+
+    /// Whether a pop of a blocking command is under way, or its element on the way back.
+    pub fn has_claims(&self) -> bool {
+        self.hub.has_claims()
+    }
+
+    /// Whether the client is in a blocking command.
+    pub fn client_is_waiting(&self, id: ClientId) -> bool {
+        self.clients.get(id.0).is_some_and(|client| client.session.is_blocked())
+    }
+
+    /// Bundles are sent as they are decoded, and what the hub makes of their keys has to stand before them.
+    #[inline(never)]
+    pub(super) fn note_output_ends(&mut self) {
+        let links = self.links_with_output().into_iter();
+        self.output_ends =
+            Some(links.filter_map(|link| Some((link, self.upstream.link_output(link)?.len()))).collect());
+    }
+
+    #[inline(never)]
+    pub(super) fn note_author(&mut self, link: LinkId, request: u64, origin: Origin) {
+        let client = match origin {
+            Origin::Whole { client, .. } => Some(client),
+            Origin::Part { gather, .. } => self.gatherings.get(gather).map(|gathering| gathering.client),
+        };
+        if let Some(client) =
+            client.filter(|id| self.clients.get(*id).is_some_and(|client| client.session.is_no_loop()))
+        {
+            self.hub.note_author(link, request, client);
+        }
+    }
+
+    fn hub(&mut self) -> (&mut Hub, Listeners<'_>) {
+        let Self { hub, clients, touched, to_decode, .. } = self;
+        (hub, Listeners { clients, touched, to_decode })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,332 @@
+//! A proxy's hub before three nodes whose notes the tests write.
+
+mod caches;
+mod waits;
+
+use crate::testing;
+use crate::{ClientId, Proxy};
+use ringfort_session::clients::{Address, Clients};
+use ringfort_session::link::LinkId;
+use ringfort_wire::leads::Office;
+use ringfort_wire::watch::{Note, Watch};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, Reply, Request, RequestKind, Status, carried, frame};
+use std::sync::Arc;
+
+/// The partition of the channel and the key `c`.
+const P: u16 = 7;
+/// The id of a hub's first subject.
+const FIRST: &[[u8; 8]] = &[(1u64 << 32).to_le_bytes()];
+const SECOND_US: u64 = 1_000_000;
+
+struct Bench {
+    proxy: Proxy,
+    clients: Arc<Clients>,
+    now_us: u64,
+    /// What each node has not read.
+    unread: [Vec<(Kind, Vec<u8>)>; 3],
+    /// Subscribed to `c`, which node 0 leads in term 1.
+    subscriber: ClientId,
+}
+
+fn link(node: usize) -> LinkId {
+    LinkId { node, worker: 0 }
+}
+
+fn office(term: u64, previous_term: u64, has_told: bool) -> Note<'static> {
+    Note::Office { partition: P, office: Office { incarnation: 1, term }, previous_term, has_told }
+}
+
+fn message(publisher: u64, number: u64, payload: &[u8]) -> Note<'_> {
+    Note::Message { partition: P, publisher, number, ids: FIRST, channel: b"c", payload }
+}
+
+fn published(number: u64) -> Note<'static> {
+    Note::Published { partition: P, number, subscribers: 1, hubs: &[[9; 8]] }
+}
+
+impl Bench {
+    fn new() -> Self {
+        let clients = Clients::new(1);
+        let mut proxy = Proxy::new(1, 2 * SECOND_US, clients.worker(0));
+        proxy.update_map(ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, 16) });
+        (0..3).for_each(|node| assert!(proxy.link_up_at(link(node), 1, FEATURE_LEVEL, 0)));
+        let mut bench =
+            Self { proxy, clients, now_us: 0, unread: Default::default(), subscriber: ClientId(0) };
+        bench.subscriber = bench.open("SUBSCRIBE c");
+        (0..3).for_each(|node| drop(bench.serve(node)));
+        bench.tell(0, &[office(1, 0, false)]);
+        assert_eq!(bench.heard(), "subscribe c :1");
+        bench
+    }
+
+    fn turn(&mut self) {
+        self.proxy.turn(self.now_us);
+        for (node, unread) in self.unread.iter_mut().enumerate() {
+            let mut bytes = Vec::new();
+            self.proxy.take_link_output(link(node), &mut bytes);
+            while let Some(frame) = frame::next(&bytes).unwrap() {
+                unread.push((frame.kind, frame.body.to_vec()));
+                bytes.drain(..frame.consumed);
+            }
+        }
+    }
+
+    fn open(&mut self, lines: &str) -> ClientId {
+        let client = self.proxy.client_open(self.clients.accept(100).unwrap(), &Address::default());
+        self.send(client, lines);
+        client
+    }
+
+    fn send(&mut self, client: ClientId, lines: &str) {
+        self.proxy.client_data(client, format!("{lines}\n").as_bytes());
+        self.turn();
+    }
+
+    fn tell(&mut self, node: usize, notes: &[Note<'_>]) {
+        for note in notes {
+            let mut bytes = Vec::new();
+            note.encode(&mut bytes);
+            self.proxy.link_note(link(node), &bytes[frame::FRAME_HEADER_BYTES..], self.now_us).unwrap();
+        }
+        self.turn();
+    }
+
+    fn take(&mut self, node: usize, kind: Kind) -> Vec<Vec<u8>> {
+        self.unread[node].extract_if(.., |(of, _)| *of == kind).map(|(_, body)| body).collect()
+    }
+
+    /// A node reads its watches and answers each `Sync`. Returns the publications and receipts among them.
+    fn serve(&mut self, node: usize) -> Vec<String> {
+        let mut seen = Vec::new();
+        for body in self.take(node, Kind::Watch) {
+            match Watch::decode(&body).unwrap() {
+                Watch::Sync { serial } => self.tell(node, &[Note::Synced { serial }]),
+                Watch::Publish { number, payload, .. } => {
+                    seen.push(format!("{number} {}", payload.escape_ascii()))
+                }
+                Watch::Resume { receipts: [_, number], .. } => seen.push(format!("receipt {}", number[0])),
+                _ => {}
+            }
+        }
+        seen
+    }
+
+    /// Answers the writes that the lane has sent to the preferred leader.
+    fn commit(&mut self, reply: &[u8]) {
+        while let Some(body) = self.take(1, Kind::Request).pop() {
+            let Request { id, kind, .. } = Request::decode(&body).unwrap();
+            let status =
+                if kind == RequestKind::OpenSession { Status::Opened(1) } else { Status::Done(reply) };
+            self.proxy.link_reply(link(1), &Reply { id, status }, self.now_us);
+            self.turn();
+        }
+    }
+
+    /// Lets time pass in which these nodes live.
+    fn wait(&mut self, us: u64, alive: &[usize]) {
+        for _ in 0..us / 100_000 {
+            self.now_us += 100_000;
+            alive.iter().for_each(|node| self.tell(*node, &[Note::Beat {}]));
+        }
+    }
+
+    /// A client's output without the lengths; `cut` when it is over.
+    fn read(&mut self, client: ClientId) -> String {
+        let text = String::from_utf8(self.proxy.client_output(client).to_vec()).unwrap();
+        self.proxy.client_sent(client, text.len());
+        let words = text.lines().filter(|line| !line.starts_with(['*', '>', '$']));
+        words.chain(self.proxy.client_is_over(client).then_some("cut")).collect::<Vec<_>>().join(" ")
+    }
+
+    fn heard(&mut self) -> String {
+        self.read(self.subscriber)
+    }
+}
+
+#[test]
+fn a_subscription_is_confirmed_when_the_leader_has_it() {
+    let mut bench = Bench::new();
+    let second = bench.open("SUBSCRIBE c\nPING");
+    bench.serve(1);
+    bench.tell(0, &[message(5, 1, b"early")]);
+    assert_eq!(bench.read(second), "");
+    bench.serve(0);
+    assert_eq!(bench.read(second), "subscribe c :1 pong ");
+    let third = bench.open("SUBSCRIBE leaderless\nPING");
+    bench.wait(2 * SECOND_US, &[0]);
+    let reply = bench.read(third);
+    assert!(reply.starts_with("-CLUSTERDOWN") && reply.ends_with("+PONG"), "{reply}");
+}
+
+#[test]
+fn what_a_leader_has_counted_follows_the_confirmation_unless_there_is_a_gap() {
+    let due = Note::Due { partition: P, publisher: 5, number: 3 };
+    for (between, first) in [(Note::Beat {}, " message c b"), (due, "")] {
+        let mut bench = Bench::new();
+        let client = bench.open("SUBSCRIBE c a");
+        bench.tell(0, &[message(5, 1, b"uncounted")]);
+        bench.serve(0);
+        bench.tell(0, &[message(5, 2, b"b"), between, message(5, 4, b"d")]);
+        assert_eq!(bench.read(client), "");
+        // That of the channel `a`.
+        let (partition, office) = (15, Office { incarnation: 1, term: 1 });
+        bench.tell(0, &[Note::Office { partition, office, previous_term: 0, has_told: false }]);
+        bench.serve(0);
+        assert_eq!(bench.read(client), format!("subscribe c :1 subscribe a :2{first} message c d"));
+    }
+}
+
+#[test]
+fn names_that_wait_for_a_leader_count_among_what_clients_hold() {
+    let mut bench = Bench::new();
+    let client = bench.open(&format!("SUBSCRIBE {{c}}{}", "x".repeat(50_000)));
+    assert!(50_000 < bench.clients.held());
+    bench.serve(0);
+    bench.read(client);
+    assert_eq!(bench.clients.held(), 0);
+}
+
+#[test]
+fn a_new_leader_neither_overtakes_nor_repeats() {
+    let mut bench = Bench::new();
+    let due = Note::Due { partition: P, publisher: 5, number: 1 };
+    bench.tell(1, &[office(3, 1, false), due, message(5, 2, b"b"), message(6, 1, b"c")]);
+    bench.tell(0, &[message(5, 1, b"a"), message(5, 2, b"b"), Note::Farewell { partition: P }]);
+    assert_eq!(bench.heard(), "message c a message c b message c c");
+    // One that stands still says no farewell, and is not listened to when it wakes.
+    bench.tell(2, &[office(4, 3, false), message(5, 3, b"d")]);
+    bench.wait(600_000, &[2]);
+    bench.tell(1, &[message(7, 1, b"late")]);
+    assert_eq!(bench.heard(), "message c d");
+}
+
+#[test]
+fn who_may_have_missed_something_is_cut() {
+    let due = Note::Due { partition: P, publisher: 5, number: 1 };
+    let table: [(&[Note<'_>], u64, &str); 6] = [
+        (&[office(2, 1, false)], 6, ""),
+        (&[office(2, 1, false), due], 0, "cut"),
+        (&[office(2, 1, true)], 0, "cut"),
+        (&[office(3, 2, false)], 1, "cut"),
+        (&[], 4, ""),
+        (&[], 5, "cut"),
+    ];
+    for (notes, seconds, expected) in table {
+        let mut bench = Bench::new();
+        bench.proxy.link_down(link(0), 0);
+        bench.tell(1, notes);
+        bench.wait(seconds * SECOND_US, &[1]);
+        assert_eq!(bench.heard(), expected, "{notes:?}");
+    }
+    let mut bench = Bench::new();
+    let newer = bench.open("SUBSCRIBE {c}2");
+    bench.serve(0);
+    bench.tell(0, &[Note::Farewell { partition: P }]);
+    bench.tell(1, &[office(2, 1, false)]);
+    assert_eq!([bench.heard(), bench.read(newer)], ["", "cut"], "the office began without it");
+}
+
+#[test]
+fn watches_are_set_again_when_a_node_has_forgotten_them() {
+    let mut bench = Bench::new();
+    bench.tell(1, &[Note::Forgot {}]);
+    let is_set =
+        |(_, body): &(Kind, Vec<u8>)| matches!(Watch::decode(body), Ok(Watch::Subscribe { name: b"c", .. }));
+    assert!(bench.unread[1].iter().any(is_set));
+}
+
+#[test]
+fn the_next_leader_gets_the_receipts_and_what_is_unanswered() {
+    let mut bench = Bench::new();
+    let publisher = bench.open("PUBLISH c a\nPUBLISH c b");
+    assert_eq!(bench.serve(0), ["1 a", "2 b"]);
+    bench.tell(0, &[published(1), Note::Farewell { partition: P }]);
+    bench.tell(2, &[office(2, 1, false)]);
+    assert_eq!(bench.serve(2), ["receipt 1", "2 b"]);
+    bench.wait(2 * SECOND_US, &[2]);
+    assert!(bench.read(publisher).starts_with(":1 -ERR outcome unknown"));
+}
+
+#[test]
+fn a_publication_follows_its_write_even_when_the_client_is_gone() {
+    let (mut list, mut wrapped) = (Vec::new(), b"+OK\r\n".to_vec());
+    carried::put(&mut list, false, b"c", b"a");
+    carried::wrap(&list, &mut wrapped, 0);
+    let table: [(_, &[u8], _); 3] = [
+        ("SET c v\nPUBLISH c a", b"+OK\r\n", "+OK :1"),
+        ("MULTI\nPUBLISH c a\nSET c v\nEXEC", b"*1\r\n+OK\r\n", "+OK +QUEUED +QUEUED :1 +OK"),
+        ("SET c v", &wrapped, "+OK"),
+    ];
+    for ((lines, reply, expected), is_gone) in table.into_iter().flat_map(|row| [(row, false), (row, true)]) {
+        let mut bench = Bench::new();
+        let client = bench.open(lines);
+        if is_gone {
+            bench.proxy.client_close(client);
+        }
+        assert!(bench.serve(0).is_empty());
+        bench.commit(reply);
+        assert_eq!(bench.serve(0), ["1 a"], "{lines}");
+        bench.tell(0, &[published(1)]);
+        assert_eq!(bench.read(client), if is_gone { "cut" } else { expected });
+        assert_eq!(bench.proxy.clients(), if is_gone { 1 } else { 2 });
+    }
+}
+
+#[test]
+fn what_a_reply_carries_keeps_its_place_among_the_publications() {
+    let (mut list, mut wrapped) = (Vec::new(), b"+OK\r\n".to_vec());
+    carried::put(&mut list, false, b"c", b"b");
+    carried::wrap(&list, &mut wrapped, 0);
+    let mut bench = Bench::new();
+    let client = bench.open("SET c 0");
+    bench.commit(b"+OK\r\n");
+    bench.send(client, "SET c 1\nPUBLISH c a\nSET c 2\nPUBLISH c c");
+    for (body, reply) in bench.take(1, Kind::Request).iter().zip([&b"+OK\r\n"[..], &wrapped[..]]) {
+        let id = Request::decode(body).unwrap().id;
+        bench.proxy.link_reply(link(1), &Reply { id, status: Status::Done(reply) }, 0);
+    }
+    bench.turn();
+    assert_eq!(bench.serve(0), ["1 a", "2 b", "3 c"]);
+    bench.tell(0, &[1, 2, 3].map(published));
+    assert_eq!(bench.read(client), "+OK +OK :1 +OK :1");
+}
+
+#[test]
+fn a_push_passes_a_reply_that_waits_and_splits_none() {
+    let mut bench = Bench::new();
+    let client = bench.open("HELLO 3\nSUBSCRIBE c\nMULTI\nSET c v\nPUBLISH c b\nEXEC");
+    bench.serve(0);
+    bench.read(client);
+    bench.tell(0, &[message(5, 1, b"a")]);
+    bench.commit(b"*1\r\n+OK\r\n");
+    bench.tell(0, &[message(1, 1, b"b"), published(1)]);
+    assert_eq!(bench.read(client), "message c a +OK :1 message c b");
+}
+
+#[test]
+fn a_slow_subscriber_is_cut_at_either_limit() {
+    let payload = vec![b'x'; 9 << 20];
+    for (messages, seconds, is_cut) in [(3, 59, false), (4, 0, true), (1, 61, true)] {
+        let mut bench = Bench::new();
+        (1..=messages).for_each(|number| bench.tell(0, &[message(5, number, &payload)]));
+        bench.wait(seconds * SECOND_US, &[0]);
+        assert_eq!(bench.proxy.client_is_over(bench.subscriber), is_cut, "{messages} messages, {seconds} s");
+    }
+}
+
+#[test]
+fn many_subscribers_are_written_to_at_once_except_just_after_a_burst() {
+    let mut bench = Bench::new();
+    (1..10).for_each(|_| _ = bench.open("SUBSCRIBE c"));
+    bench.serve(0);
+    bench.proxy.take_touched();
+    let written_after = |bench: &mut Bench, numbers: core::ops::Range<u64>| {
+        bench.tell(0, &numbers.map(|number| message(5, number, b"m")).collect::<Vec<_>>());
+        bench.proxy.take_touched().len()
+    };
+    assert_eq!([1..2, 2..3, 3..9, 9..10].map(|numbers| written_after(&mut bench, numbers)), [10, 10, 10, 0]);
+    bench.now_us = bench.proxy.next_wakeup_us().unwrap();
+    assert_eq!(bench.now_us, 250);
+    assert_eq!([10..10, 10..11].map(|numbers| written_after(&mut bench, numbers)), [10, 10]);
+    assert_eq!(bench.heard(), ["message c m"; 10].join(" "));
+}

@@ -1,0 +1,133 @@
+//! A proxy's lanes without its clients, for the pops and put-backs of a node's [hub](ringfort_session::hub).
+//!
+//! A write on a node's port ends when the node stops leading, perhaps with an unknown outcome. A popped element would be lost
+//! then. So these writes follow the leader and are executed exactly once, on links to their own node and to others.
+
+use crate::core::SWEEP_US;
+use crate::upstream::{Origin, Outcome, Upstream};
+use ringfort_ring::{NodeId, PartitionId};
+use ringfort_session::hub::{Hub, Order};
+use ringfort_session::link::{Failure, LinkId};
+use ringfort_wire::leads::Leads;
+use ringfort_wire::request::ReplyPart;
+use ringfort_wire::working::Working;
+use ringfort_wire::{ClusterMap, Kind, Reply, Status, WireError, level};
+
+/// Executes orders that are [patient](Order::is_patient).
+#[derive(Debug)]
+pub struct Courier {
+    upstream: Upstream,
+    next_sweep_us: u64,
+}
+
+impl Courier {
+    /// One without links.
+    pub fn new(seed: u64, map: &ClusterMap) -> Self {
+        let mut courier = Self { upstream: Upstream::new(seed, 0), next_sweep_us: 0 };
+        courier.follow_map(map);
+        courier
+    }
+
+    /// Takes a map of the same cluster, if it is newer.
+    pub fn follow_map(&mut self, map: &ClusterMap) {
+        self.upstream.update_map(map.clone());
+    }
+
+    /// A link is up, to a node with so many workers.
+    pub fn link_up(&mut self, node: &NodeId, worker: u16, workers: u16) {
+        if let Some(link) = self.upstream.link_to(node, worker) {
+            self.upstream.set_workers(link.node, workers);
+            self.upstream.link_up(link, workers, level::SCRIPTS);
+        }
+    }
+
+    /// A link is lost.
+    pub fn link_down(&mut self, node: &NodeId, worker: u16) {
+        if let Some(link) = self.upstream.link_to(node, worker) {
+            self.upstream.link_down(link);
+        }
+    }
+
+    /// Takes an order; the next turn sends it.
+    pub fn submit(&mut self, order: Order) {
+        debug_assert!(order.is_patient, "nothing here has a deadline");
+        self.upstream.submit_order(order);
+    }
+
+    /// Whether an order is unanswered.
+    pub fn is_busy(&self) -> bool {
+        self.upstream.calls() != 0
+    }
+
+    /// The partitions whose leaders it has to reach.
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.is_busy().then(|| self.upstream.busy_partitions()).into_iter().flatten()
+    }
+
+    /// Takes a frame that came from a worker, and gives the hub the replies to its orders.
+    ///
+    /// # Errors
+    /// It is malformed: drop the link.
+    pub fn take_frame(
+        &mut self,
+        (node, worker): (&NodeId, u16),
+        (kind, body): (Kind, &[u8]),
+        now_us: u64,
+        hub: &mut Hub,
+    ) -> Result<(), WireError> {
+        let Some(link) = self.upstream.link_to(node, worker) else { return Ok(()) };
+        self.upstream.set_now(now_us);
+        match (kind, body) {
+            (Kind::Reply, _) => self.take_reply(link, &Reply::decode(body)?, hub),
+            (Kind::ReplyPart, _) => {
+                let part = ReplyPart::decode(body)?;
+                if let Some(pieces) = self.upstream.take_part(link, &part)? {
+                    self.take_reply(
+                        link,
+                        &Reply { id: part.id, status: Status::Done(&pieces.concat()) },
+                        hub,
+                    );
+                }
+            }
+            (Kind::Leads, _) => self.upstream.hear_leads(link, &Leads::decode(body)?),
+            (Kind::Working, _) => {
+                let refused = self.upstream.working(link, Working::decode(body)?);
+                debug_assert!(refused.is_empty(), "patient orders wait for an overdue script");
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn take_reply(&mut self, link: LinkId, reply: &Reply<'_>, hub: &mut Hub) {
+        let (partition, outcome) = self.upstream.handle_reply(link, reply);
+        let origins = match outcome {
+            Outcome::Nothing => return,
+            Outcome::Deliver(origin) => vec![origin],
+            Outcome::DeliverAll(origins) | Outcome::Lost(origins) => origins,
+        };
+        for origin in origins {
+            let Origin::Whole { ticket, .. } = origin else { continue };
+            let answer = match reply.status {
+                Status::Done(bytes) | Status::Refused(bytes) => bytes.to_vec(),
+                _ => format!("-{}\r\n", Failure::Unknown.text(partition)).into_bytes(),
+            };
+            hub.order_done(ticket, answer);
+        }
+    }
+
+    /// Hands the frames for each worker of each node to `send`. While it is busy, it needs a turn every tick.
+    pub fn turn(&mut self, now_us: u64, mut send: impl FnMut(&NodeId, u16, Vec<u8>)) {
+        self.upstream.set_now(now_us);
+        if self.next_sweep_us <= now_us {
+            self.next_sweep_us = now_us + SWEEP_US;
+            let given_up = self.upstream.sweep();
+            debug_assert!(given_up.is_empty(), "nothing here has a deadline");
+        }
+        self.upstream.send(&mut Vec::new());
+        for link in self.upstream.links_with_output().collect::<Vec<_>>() {
+            let frames = self.upstream.link_output(link).map(core::mem::take).unwrap_or_default();
+            send(self.upstream.node_id(link), link.worker, frames);
+        }
+    }
+}

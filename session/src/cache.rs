@@ -1,0 +1,233 @@
+//! A session's part in its client's cache: which keys are read, and where invalidations stand among the replies.
+//!
+//! An invalidation leaves at once. It may pass the reply to a read of its key, which the client would then keep for ever; so it
+//! is repeated behind the replies that were under way.
+
+use crate::commands::tracking::TrackingOptions;
+use crate::connection::Connection;
+use crate::session::Due;
+use crate::{Args, Session};
+use core::mem::{replace, take};
+use core::sync::atomic::Ordering::Relaxed;
+use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
+use ringfort_wire::frame::{Reader, put_bytes};
+use ringfort_wire::watch::{NAME_BYTES_MAX, key_hash};
+use std::collections::BTreeMap;
+
+/// Reads under way are told apart by so many remainders of their keys' hashes.
+const BUCKETS: usize = 32;
+/// Most keys whose invalidations wait to be repeated, and their bytes; beyond, the client drops its whole cache instead.
+const OWED_MAX: usize = 1024;
+const OWED_BYTES_MAX: usize = 128 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct Cache {
+    pub(crate) tracking: Option<Box<Tracking>>,
+    /// Rises when all that the client has read so far ceases to matter.
+    generation: u64,
+    /// Whether the hub has keys to take, or does not know yet that tracking is off.
+    pub(crate) has_news: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Tracking {
+    pub(crate) options: TrackingOptions,
+    /// Whether CLIENT CACHING holds for the next command.
+    pub(crate) is_excepted: bool,
+    /// Keys, each behind its length: those that are read at EXEC, and those that the hub has to take.
+    queued: Vec<u8>,
+    read: Vec<u8>,
+    /// By bucket, the ticket behind the last read.
+    read_ends: [u64; BUCKETS],
+    /// Keys (`None`: all), each with the ticket before which replies may be stale.
+    owed: BTreeMap<Option<Box<[u8]>>, u64>,
+    owed_bytes: usize,
+    /// The first ticket that was not in the output when those were sent last.
+    repeated_at: u64,
+}
+
+fn bucket(key: &[u8]) -> usize {
+    key_hash(key) as usize % BUCKETS
+}
+
+impl Tracking {
+    fn owe(&mut self, key: Option<&[u8]>, first_ticket: u64) {
+        let last_end = self.read_ends.iter().copied().max().unwrap_or(0);
+        let end = key.map_or(last_end, |key| self.read_ends[bucket(key)]);
+        if end <= first_ticket {
+            return;
+        }
+        if self.owed.is_empty() {
+            self.repeated_at = first_ticket;
+        }
+        if self.owed.insert(key.map(Box::from), end).is_none() {
+            self.owed_bytes += key.map_or(0, <[u8]>::len);
+        }
+        if OWED_MAX < self.owed.len() || OWED_BYTES_MAX < self.owed_bytes {
+            (self.owed, self.owed_bytes) = ([(None, last_end)].into(), 0);
+        }
+    }
+}
+
+impl Connection {
+    #[inline]
+    pub(crate) fn is_tracking(&self) -> bool {
+        self.cache.tracking.is_some()
+    }
+
+    pub(crate) fn stop_tracking(&mut self) {
+        if self.is_tracking() {
+            self.cache = Cache { tracking: None, generation: self.cache.generation + 1, has_news: true };
+            self.record.set_tracking(None, false);
+        }
+    }
+
+    /// Looks at a command before it is queued or gets `ticket`. Without a row it is refused.
+    pub(crate) fn note_reads(
+        &mut self,
+        spec: Option<&CommandSpec>,
+        args: Args<'_>,
+        is_in_multi: bool,
+        ticket: u64,
+    ) {
+        let Some(tracking) = self.cache.tracking.as_deref_mut() else { return };
+        let Tracking { options, is_excepted, queued, read, read_ends, .. } = tracking;
+        let is_wanted = if *is_excepted { !options.is_opt_out } else { !options.is_opt_in };
+        if !is_in_multi {
+            queued.clear();
+        }
+        let Some(spec) = spec else { return *is_excepted &= is_in_multi };
+        *is_excepted = match spec.command {
+            Command::Client if spec.short_name() == "caching" => {
+                *is_excepted || options.check_caching(args.get(2)).is_ok()
+            }
+            Command::Client | Command::Multi => *is_excepted,
+            Command::Exec | Command::Discard => false,
+            _ => *is_excepted && is_in_multi,
+        };
+        if is_wanted && (spec.flags.contains(&"readonly") || spec.command.is_script()) {
+            let keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
+            // A longer key is never written.
+            keys.filter(|key| key.len() <= NAME_BYTES_MAX).for_each(|key| put_bytes(queued, key));
+        }
+        if !queued.is_empty() && (!is_in_multi || spec.command == Command::Exec) {
+            let mut keys = Reader::new(queued, "keys");
+            while let Ok(key) = keys.bytes() {
+                read_ends[bucket(key)] = ticket + 1;
+            }
+            read.append(&mut take(queued));
+            self.cache.has_news = true;
+        }
+    }
+}
+
+impl Session {
+    /// Whether it has something for [`Hub::track`](crate::hub::Hub::track).
+    #[inline]
+    pub fn has_tracked(&self) -> bool {
+        self.connection.cache.has_news
+    }
+
+    /// The keys that are about to be read, each behind its length; `None`: there is no news.
+    pub(crate) fn take_tracked(&mut self) -> Option<Vec<u8>> {
+        let Cache { tracking, has_news, .. } = &mut self.connection.cache;
+        take(has_news).then(|| tracking.as_mut().map_or_else(Vec::new, |tracking| take(&mut tracking.read)))
+    }
+
+    pub(crate) fn tracking(&self) -> Option<&TrackingOptions> {
+        self.connection.cache.tracking.as_ref().map(|tracking| &tracking.options)
+    }
+
+    /// Whether the client tracks keys with NOLOOP: its own writes do not invalidate its cache.
+    #[inline]
+    pub fn is_no_loop(&self) -> bool {
+        self.tracking().is_some_and(|options| options.is_no_loop)
+    }
+
+    pub(crate) fn cache_generation(&self) -> u64 {
+        self.connection.cache.generation
+    }
+
+    /// Has the client drop some keys, or all. Returns whether [`Session::repeat_invalidations`] has to follow.
+    pub(crate) fn invalidate(&mut self, keys: Option<&[&[u8]]>) -> bool {
+        self.send_invalidation(keys);
+        match keys {
+            Some(keys) => keys.iter().for_each(|key| self.invalidate_later(Some(key))),
+            None => {
+                self.invalidate_later(None);
+                self.connection.cache.generation += 1;
+            }
+        }
+        self.connection.cache.tracking.as_ref().is_some_and(|tracking| !tracking.owed.is_empty())
+    }
+
+    /// Has it drop a key, or all, behind the reads that are under way.
+    pub(crate) fn invalidate_later(&mut self, key: Option<&[u8]>) {
+        if let Some(tracking) = &mut self.connection.cache.tracking {
+            tracking.owe(key, self.replies.first_ticket().0);
+        }
+    }
+
+    /// Sends what is owed, if replies have left since the last time. Returns whether more of them are to come.
+    pub(crate) fn repeat_invalidations(&mut self) -> bool {
+        let Some(tracking) = &mut self.connection.cache.tracking else { return false };
+        let first = self.replies.first_ticket().0;
+        if replace(&mut tracking.repeated_at, first) == first || tracking.owed.is_empty() {
+            return !tracking.owed.is_empty();
+        }
+        let owed = tracking.owed.clone();
+        tracking.owed.retain(|_, end| first < *end);
+        tracking.owed_bytes = tracking.owed.keys().flatten().map(|key| key.len()).sum();
+        let has_more = !tracking.owed.is_empty();
+        self.send_invalidation(owed.keys().map(Option::as_deref).collect::<Option<Vec<_>>>().as_deref());
+        has_more
+    }
+
+    fn send_invalidation(&mut self, keys: Option<&[&[u8]]>) {
+        let Some(redirect) = self.tracking().map(|options| options.redirect) else { return };
+        let mut bytes = Vec::new();
+        if let Some(keys) = keys {
+            let out = &mut ReplyWriter::new(&mut bytes, Protocol::Resp2);
+            out.array(keys.len());
+            keys.iter().for_each(|key| out.bulk(key));
+        }
+        let is_resp3 = self.protocol() == Protocol::Resp3;
+        if redirect == 0 {
+            if is_resp3 {
+                self.push_invalidation(&bytes);
+            }
+        } else if !self.connection.clients.all().redirect(redirect, &bytes) {
+            self.connection.record.is_redirect_broken.store(true, Relaxed);
+            if is_resp3 {
+                self.push(format!(">2\r\n$21\r\ntracking-redir-broken\r\n:{redirect}\r\n").as_bytes());
+            }
+        }
+    }
+
+    /// Sends the invalidations that other connections have redirected to this one.
+    pub(crate) fn push_redirected(&mut self) {
+        let redirected = self.connection.record.take_redirected();
+        let mut each = Reader::new(&redirected, "invalidations");
+        while let Ok(keys) = each.bytes() {
+            self.push_invalidation(keys);
+        }
+    }
+
+    /// `keys`: an encoded array; empty for all keys.
+    fn push_invalidation(&mut self, keys: &[u8]) {
+        let (head, nil): (&[u8], &[u8]) = match self.protocol() {
+            Protocol::Resp3 => (b">2\r\n$10\r\ninvalidate\r\n", b"_\r\n"),
+            _ if self.is_subscriber() => {
+                (b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n", b"$-1\r\n")
+            }
+            _ => return,
+        };
+        // Behind the EXEC that caused it, whose reply is whole in a moment.
+        if let Some(Due::Finish(exec, ..)) = self.due
+            && self.replies.is_next(exec)
+        {
+            self.hold_pushes(exec);
+        }
+        self.push(&[head, if keys.is_empty() { nil } else { keys }].concat());
+    }
+}

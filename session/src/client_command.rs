@@ -1,0 +1,114 @@
+//! A command as a session gives it to its host.
+
+use core::ops::Range;
+use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
+use ringfort_ring::Slot;
+use ringfort_wire::request::CommandBody;
+
+/// Number of a command of one session that waits for its reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Ticket(pub(crate) u64);
+
+/// The slots of a command's keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Slots {
+    /// The command has no keys (DBSIZE, FLUSHALL, KEYS).
+    None,
+    /// All keys are in this slot; of SCAN, the slot of its cursor.
+    One(Slot),
+    /// The keys are in several slots (only in [`Mode::Proxy`](crate::Mode::Proxy) and for [`Scope::Split`](ringfort_resp::Scope::Split)).
+    Many,
+}
+
+/// The arguments of a command, its name first; they borrow the session's input buffer.
+#[derive(Debug, Clone, Copy)]
+pub struct Args<'a> {
+    pub(crate) buf: &'a [u8],
+    pub(crate) ranges: &'a [Range<usize>],
+    /// That of the keys among them.
+    pub(crate) database: u8,
+}
+
+impl<'a> Args<'a> {
+    pub(crate) fn new(decoder: &'a CommandDecoder, buf: &'a [u8], database: u8) -> Self {
+        Self { buf: decoder.source(buf), ranges: decoder.args(), database }
+    }
+
+    /// Bytes of their command when it is encoded.
+    #[inline]
+    pub fn body_bytes(&self) -> usize {
+        7 + self.ranges[1..].iter().map(|range| 4 + range.end - range.start).sum::<usize>()
+    }
+
+    #[inline]
+    pub(crate) fn encode(&self, spec: &CommandSpec, protocol: Protocol, out: &mut Vec<u8>) {
+        let start = out.len();
+        CommandBody::encode(out, spec.command as u16, protocol, self.rest());
+        if self.database != 0 {
+            CommandBody::mark_database(&mut out[start..], self.database);
+        }
+    }
+
+    /// How many there are, the name included; never 0.
+    #[expect(clippy::len_without_is_empty, reason = "a command has at least its name")]
+    pub fn len(&self) -> usize {
+        self.ranges.len()
+    }
+
+    /// Argument `i`; 0 is the name.
+    ///
+    /// # Panics
+    /// There is no argument `i`.
+    #[inline]
+    pub fn get(&self, i: usize) -> &'a [u8] {
+        &self.buf[self.ranges[i].clone()]
+    }
+
+    /// All but the name, in order.
+    pub fn rest(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a> {
+        let buf = self.buf;
+        self.ranges[1..].iter().map(move |range| &buf[range.clone()])
+    }
+
+    /// All of them in order.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a> {
+        let buf = self.buf;
+        self.ranges.iter().map(move |range| &buf[range.clone()])
+    }
+}
+
+/// A command that the host has to get answered, by [`Session::answer`](crate::Session::answer) with its ticket.
+#[derive(Debug, Clone, Copy)]
+pub struct Ask<'a> {
+    /// Its place among the replies.
+    pub ticket: Ticket,
+    /// Which command it is; its arity is right.
+    pub spec: &'static CommandSpec,
+    /// The form of its reply.
+    pub protocol: Protocol,
+    /// Where its keys are.
+    pub slots: Slots,
+    /// Whether the connection said READONLY.
+    pub is_readonly: bool,
+    /// Whether its keys are read without being used (CLIENT NO-TOUCH).
+    pub is_no_touch: bool,
+    /// Its arguments.
+    pub args: Args<'a>,
+}
+
+impl Ask<'_> {
+    /// The database of its keys.
+    pub fn database(&self) -> u8 {
+        self.args.database
+    }
+
+    /// Appends it as requests and log entries carry it: [`Args::body_bytes`] bytes.
+    #[inline]
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let start = out.len();
+        self.args.encode(self.spec, self.protocol, out);
+        if self.is_no_touch {
+            CommandBody::mark_no_touch(&mut out[start..]);
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Passwords: who may do what before AUTH, AUTH itself, ACL.
+//!
+//! There is one user, `default`, with the password of the cluster's setting `requirepass`; without one, all may do
+//! everything. As in Redis, a connection stays authenticated when the password changes, unless an outdated map has
+//! admitted it (`clients/admissions.rs`).
+
+use crate::clients::Grant;
+use crate::connection::{Connection, Outcome};
+use crate::protected_mode::is_protected;
+use crate::session::NO_MAP;
+use crate::unauthenticated::Allowance;
+use crate::{Args, Host, Session};
+use ringfort_resp::{Command, CommandSpec, ReplyWriter};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::settings::REQUIREPASS;
+
+const SUSPENDED: &str = "LOADING Ringfort is starting: it asks the other nodes for the current cluster map";
+const WRONG: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
+                           sure your configuration is correct?";
+pub(crate) const DENIED: &str = "DENIED Ringfort is running in protected mode and has no password, so it serves only \
+    loopback clients. From there, run 'CONFIG SET requirepass PASSWORD'. To serve anybody, run 'CONFIG SET \
+    protected-mode no', or set protected_mode = false in the config file and restart.";
+
+impl Connection {
+    /// Whether the connection may execute a command now.
+    ///
+    /// # Errors
+    /// The text of the error reply.
+    pub(crate) fn admit(&mut self, spec: &CommandSpec, host: &dyn Host) -> Outcome {
+        let Some(map) = host.map() else {
+            // Whether there is a password is not known yet; what tells of other clients, or touches them, must wait.
+            let is_about_others = match spec.command {
+                Command::Auth | Command::Monitor | Command::SlowLog => true,
+                Command::Client => matches!(spec.short_name(), "kill" | "list" | "pause"),
+                _ => false,
+            };
+            return if is_about_others { Err(NO_MAP.to_owned()) } else { Ok(()) };
+        };
+        if self.is_authenticated() {
+            self.knows_password = true;
+            return Ok(());
+        }
+        if self.clients.all().are_admissions_suspended() {
+            return if concerns_only_itself(spec) { Ok(()) } else { Err(SUSPENDED.to_owned()) };
+        }
+        let is_first = !core::mem::replace(&mut self.knows_password, true);
+        let grant = if is_first { Grant::Authenticated } else { Grant::WhileOpen };
+        if map.setting(REQUIREPASS).is_empty() && self.grant(grant, map) || spec.flags.contains(&"no_auth") {
+            Ok(())
+        } else {
+            Err("NOAUTH Authentication required.".to_owned())
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.record.admission.is_authenticated()
+    }
+
+    /// The map by which clients are admitted. `None`: there is none yet, or the process doubts it.
+    pub(crate) fn trusted_map<'a>(&self, host: &'a dyn Host) -> Option<&'a ClusterMap> {
+        host.map().filter(|_| !self.clients.all().are_admissions_suspended())
+    }
+
+    /// Whether protected mode keeps the client out. One that was served before stays, as in Redis.
+    pub(crate) fn is_denied(&self, host: &dyn Host) -> bool {
+        let is_closed = |map| is_protected(Some(map)) && map.setting(REQUIREPASS).is_empty();
+        !self.is_authenticated()
+            && self.trusted_map(host).is_some_and(is_closed)
+            && !self.record.address.is_loopback()
+    }
+
+    /// Whether HELLO without AUTH must be refused.
+    pub(crate) fn needs_password(&self, host: &dyn Host) -> bool {
+        !self.is_authenticated()
+            && self.trusted_map(host).is_some_and(|map| !map.setting(REQUIREPASS).is_empty())
+    }
+
+    /// AUTH, and the part of HELLO.
+    pub(crate) fn authenticate(&mut self, user: &[u8], password: &[u8], host: &dyn Host) -> Outcome {
+        host.map().ok_or(NO_MAP)?;
+        let map = self.trusted_map(host).ok_or(SUSPENDED)?;
+        let required = map.setting(REQUIREPASS);
+        let is_right = user == b"default" && (required.is_empty() || is_same(required.as_bytes(), password));
+        if is_right && self.grant(Grant::Authenticated, map) { Ok(()) } else { Err(WRONG.to_owned()) }
+    }
+
+    pub(crate) fn auth(&mut self, args: Args<'_>, host: &dyn Host) -> Outcome {
+        match args.len() {
+            2 if host.map().is_some_and(|map| map.setting(REQUIREPASS).is_empty()) => {
+                Err(NO_PASSWORD.to_owned())
+            }
+            2 => self.authenticate(b"default", args.get(1), host),
+            3 => self.authenticate(args.get(1), args.get(2), host),
+            _ => Err("ERR syntax error".to_owned()),
+        }
+    }
+
+    /// Admits the connection by the settings of `map`. Returns `false` if the process has newer ones that refuse it.
+    fn grant(&self, grant: Grant, map: &ClusterMap) -> bool {
+        self.clients.all().admit(&self.record, grant, map, self.clients.wall_us() / 1000)
+    }
+}
+
+impl Session {
+    /// An outdated map has admitted this connection, and its next command gets NOAUTH. That does not stop what a client
+    /// receives without another command, so such a connection is closed, as Redis does when a user loses a channel.
+    #[cold]
+    pub(crate) fn handle_revocation(&mut self) {
+        // An awaited command may be a blocking pop or a subscription in the making. CONFIG SET is neither, and its client
+        // must learn the outcome.
+        let is_config =
+            |ticket| self.replies.asked(ticket).is_some_and(|asked| asked.spec.command == Command::Config);
+        let is_waiting = self.awaited.is_some_and(|ticket| !is_config(ticket));
+        let connection = &self.connection;
+        self.is_cut |=
+            is_waiting || connection.is_subscriber || connection.is_monitor || connection.is_tracking();
+        self.allow(Allowance::Stranger);
+    }
+}
+
+/// Whether a command neither shows nor changes anything but its own connection. Libraries send these when they connect.
+fn concerns_only_itself(spec: &CommandSpec) -> bool {
+    match spec.command {
+        Command::Client => matches!(spec.short_name(), "setname" | "setinfo" | "id"),
+        command => matches!(
+            command,
+            Command::Ping
+                | Command::Echo
+                | Command::Hello
+                | Command::Select
+                | Command::ReadOnly
+                | Command::ReadWrite
+                | Command::Reset
+                | Command::Quit
+        ),
+    }
+}
+
+/// Compares in a time that depends on the lengths alone.
+fn is_same(required: &[u8], given: &[u8]) -> bool {
+    let differences = required.iter().zip(given.iter().chain(core::iter::repeat(&0)));
+    let differs = differences.fold(0, |differs, (a, b)| core::hint::black_box(differs | (a ^ b)));
+    differs == 0 && required.len() == given.len()
+}
+
+/// ACL: who am I, and who is there. There is one user, and no way to make another.
+pub(crate) fn acl(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
+    match spec.short_name() {
+        "whoami" => out.bulk(b"default"),
+        _ => {
+            out.array(1);
+            out.bulk(b"default");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_the_same_or_not() {
+        for (required, given, same) in [
+            (&b"secret"[..], &b"secret"[..], true),
+            (b"secret", b"secreT", false),
+            (b"secret", b"secre", false),
+            (b"secret", b"secret\0", false),
+            (b"secret", b"", false),
+            (b"a\0", b"a", false),
+        ] {
+            assert_eq!(is_same(required, given), same, "{}", given.escape_ascii());
+        }
+    }
+}

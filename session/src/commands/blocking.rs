@@ -1,0 +1,287 @@
+//! A command that may wait, taken apart for the [hub](crate::hub).
+//!
+//! One that is malformed goes to a partition as it is, which knows Redis's error for it.
+
+use crate::connection::integer;
+use crate::dispatch::Verdict;
+use crate::hub_ops::Deed;
+use crate::session::Next;
+use crate::{Args, Host, Mode, Session, Slots};
+use core::ops::Range;
+use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
+use ringfort_ring::{PartitionId, Slot, slot_of};
+use ringfort_wire::request::CommandBody;
+use ringfort_wire::watch::{LEVEL, Need};
+
+/// Most keys of a command that waits.
+const WAIT_KEYS_MAX: usize = 4096;
+/// Most bytes of its arguments.
+const WAIT_BYTES_MAX: usize = 1 << 20;
+
+/// What is waited for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// Elements, which this command would put back.
+    Pop(Command),
+    Move,
+    Read,
+    /// With the position of the group among the arguments.
+    ReadGroup(usize),
+    Followers {
+        wanted: u16,
+        sure: u16,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Timeout {
+    /// Streams of several slots, without BLOCK.
+    AtOnce,
+    Ms(u64),
+    Never,
+}
+
+impl Timeout {
+    fn of_ms(ms: i64) -> Option<Self> {
+        u64::try_from(ms).ok().map(|ms| if ms == 0 { Self::Never } else { Self::Ms(ms) })
+    }
+}
+
+/// A goal, where its keys stand among the arguments, and its timeout.
+type Shape = (Goal, Range<usize>, Timeout);
+
+#[derive(Debug)]
+pub(crate) struct Wait {
+    command: Command,
+    pub(crate) goal: Goal,
+    pub(crate) timeout: Timeout,
+    pub(crate) protocol: Protocol,
+    pub(crate) database: u8,
+    pub(crate) is_tls: bool,
+    is_no_touch: bool,
+    /// One for each key; of WAIT, for each partition.
+    pub(crate) slots: Vec<Slot>,
+    /// Without the name.
+    args: Vec<Box<[u8]>>,
+    keys: Range<usize>,
+}
+
+impl Wait {
+    pub(crate) fn need(&self) -> Need {
+        match self.goal {
+            Goal::Pop(Command::ZAdd) => Need::SortedSet,
+            Goal::Pop(_) | Goal::Move => Need::List,
+            Goal::Read => Need::Stream,
+            Goal::ReadGroup(_) => Need::Group,
+            Goal::Followers { .. } => Need::Followers,
+        }
+    }
+
+    pub(crate) fn is_of_streams(&self) -> bool {
+        matches!(self.goal, Goal::Read | Goal::ReadGroup(_))
+    }
+
+    pub(crate) fn key(&self, i: usize) -> &[u8] {
+        self.args[self.keys.clone()].get(i).map_or(&[], |key| key)
+    }
+
+    pub(crate) fn group(&self) -> &[u8] {
+        if let Goal::ReadGroup(at) = self.goal { &self.args[at] } else { &[] }
+    }
+
+    /// The ID that goes with a stream.
+    pub(crate) fn after(&self, i: usize) -> &[u8] {
+        if self.is_of_streams() { &self.args[self.keys.end + i] } else { &[] }
+    }
+
+    /// Replaces `$`, so that no entry is missed from here on.
+    pub(crate) fn fix_after(&mut self, i: usize, id: &[u8]) {
+        if self.goal == Goal::Read && !id.is_empty() {
+            self.args[self.keys.end + i] = id.into();
+        }
+    }
+
+    pub(crate) fn args_bytes(&self) -> usize {
+        self.args.iter().map(|arg| size_of_val(arg) + arg.len()).sum()
+    }
+
+    /// The command with only some of its keys, encoded. A partition executes it without waiting.
+    pub(crate) fn claim(&self, keys: Range<usize>) -> Vec<u8> {
+        let mut args: Vec<&[u8]> = self.args[..self.keys.start].iter().map(|arg| &**arg).collect();
+        if matches!(self.command, Command::BLMPop | Command::BZMPop) {
+            args[1] = b"1";
+        }
+        args.extend(keys.clone().map(|i| self.key(i)));
+        match self.is_of_streams() {
+            true => args.extend(keys.map(|i| self.after(i))),
+            false => args.extend(self.args[self.keys.end..].iter().map(|arg| &**arg)),
+        }
+        let mut body = Vec::new();
+        CommandBody::encode(&mut body, self.command as u16, self.protocol, args.iter());
+        CommandBody::mark_database(&mut body, self.database);
+        if self.is_no_touch {
+            CommandBody::mark_no_touch(&mut body);
+        }
+        body
+    }
+}
+
+impl Session {
+    /// Outside of MULTI, a proxy waits for keys of any slots.
+    pub(crate) fn allow_slots(&self, verdict: Verdict) -> Verdict {
+        match verdict {
+            Verdict::CrossSlot(spec)
+                if spec.is_blocking
+                    && !matches!(spec.command, Command::BLMove | Command::BRPopLPush)
+                    && self.mode == Mode::Proxy
+                    && self.multi.is_none() =>
+            {
+                Verdict::Host(spec, Slots::Many)
+            }
+            other => other,
+        }
+    }
+
+    /// Leaves a blocking command that starts at `start` to the hub, or returns it if a partition can answer it at once.
+    pub(crate) fn wait_for_keys(
+        &mut self,
+        spec: &'static CommandSpec,
+        slots: Slots,
+        start: usize,
+        host: &dyn Host,
+    ) -> Option<Next> {
+        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let rest: Vec<&[u8]> = args.rest().collect();
+        let shape = shape(spec.command, &rest, self.connection.clients.wall_us() / 1000);
+        let Some(shape) = shape.filter(|(.., timeout)| *timeout != Timeout::AtOnce || slots == Slots::Many)
+        else {
+            let first = spec.keys_among(args.len(), |i| args.get(i)).next();
+            return Some(Next::Decoded(spec, first.map_or(slots, |i| Slots::One(slot_of(args.get(i))))));
+        };
+        let keys = &rest[shape.1.clone()];
+        if host.map().is_none_or(|map| map.feature_level < LEVEL) {
+            self.refuse(Some(spec), "ERR this command is not supported by the feature level of the cluster");
+        } else if WAIT_KEYS_MAX < keys.len() || WAIT_BYTES_MAX < args.body_bytes() {
+            let error =
+                format!("ERR this command takes at most {WAIT_KEYS_MAX} keys and {WAIT_BYTES_MAX} bytes");
+            self.refuse(Some(spec), &error);
+        } else {
+            let slots = keys.iter().map(|key| slot_of(key)).collect();
+            self.begin_wait(spec, start, shape, slots);
+        }
+        None
+    }
+
+    /// WAIT. A majority holds every answered write, so only a wish for more has to wait.
+    pub(crate) fn wait_for_followers(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
+        match followers(Args::new(&self.decoder, &self.input[start..], 0), host) {
+            Some((shape, slots)) => self.begin_wait(spec, start, shape, slots),
+            None => self.execute(spec, start, host),
+        }
+    }
+
+    fn begin_wait(
+        &mut self,
+        spec: &'static CommandSpec,
+        start: usize,
+        (goal, keys, timeout): Shape,
+        slots: Vec<Slot>,
+    ) {
+        let wait = Wait {
+            command: spec.command,
+            goal,
+            timeout,
+            protocol: self.protocol(),
+            database: self.connection.database,
+            is_tls: self.is_tls(),
+            is_no_touch: self.connection.is_no_touch(),
+            slots,
+            args: Args::new(&self.decoder, &self.input[start..], 0).rest().map(Box::from).collect(),
+            keys,
+        };
+        let ticket = self.expect(spec, start);
+        self.add_deed(ticket, Deed::Wait(Box::new(wait)));
+        if timeout != Timeout::AtOnce {
+            self.block(ticket);
+        }
+    }
+}
+
+/// Nobody notes where a client has written, so all partitions are asked in which it may have.
+fn followers(args: Args<'_>, host: &dyn Host) -> Option<(Shape, Vec<Slot>)> {
+    let map = host.map().filter(|map| LEVEL <= map.feature_level)?;
+    let replicas = i64::from(map.replicas);
+    let (wanted, sure) =
+        (u16::try_from(integer(args.get(1))?.min(replicas - 1)).ok()?, (replicas / 2) as u16);
+    let timeout = Timeout::of_ms(integer(args.get(2))?).filter(|_| sure < wanted)?;
+    let is_served = |p: &PartitionId| host.my_node().is_none_or(|me| host.leader_of(*p) == Some(me));
+    let served = (0..map.partitions.get()).map(PartitionId).filter(is_served);
+    Some((
+        (Goal::Followers { wanted, sure }, 0..0, timeout),
+        served.map(|p| map.partitions.slots(p).0).collect(),
+    ))
+}
+
+/// As in Redis, a zero byte ends an option.
+fn is(word: &[u8], option: &str) -> bool {
+    word.split(|byte| *byte == 0).next().is_some_and(|word| word.eq_ignore_ascii_case(option.as_bytes()))
+}
+
+fn shape(command: Command, args: &[&[u8]], now_ms: u64) -> Option<Shape> {
+    let last = args.len().checked_sub(1)?;
+    let (goal, keys, timeout) = match command {
+        Command::BLPop => (Goal::Pop(Command::LPush), 0..last, args[last]),
+        Command::BRPop => (Goal::Pop(Command::RPush), 0..last, args[last]),
+        Command::BZPopMin | Command::BZPopMax => (Goal::Pop(Command::ZAdd), 0..last, args[last]),
+        Command::BLMove | Command::BRPopLPush => {
+            args.get(2..last)?.iter().try_for_each(|end| push_at(end).map(drop))?;
+            (Goal::Move, 0..1, args[last])
+        }
+        Command::BLMPop | Command::BZMPop => {
+            let positive = |number: &[u8]| usize::try_from(parse_i64(number)?).ok().filter(|n| *n != 0);
+            let keys = 2..positive(args.get(1)?)?.checked_add(2)?;
+            let end = match *args.get(keys.end..)? {
+                [end] => end,
+                [end, option, count] if is(option, "count") && positive(count).is_some() => end,
+                _ => return None,
+            };
+            let push = match command {
+                Command::BLMPop => push_at(end),
+                _ => (is(end, "min") || is(end, "max")).then_some(Command::ZAdd),
+            };
+            (Goal::Pop(push?), keys, args[0])
+        }
+        Command::XRead | Command::XReadGroup => {
+            return shape_of_streams(command == Command::XReadGroup, args, now_ms);
+        }
+        _ => return None,
+    };
+    Some((goal, keys, timeout::parse_seconds(timeout, now_ms).ok()?.map_or(Timeout::Never, Timeout::Ms)))
+}
+
+fn push_at(end: &[u8]) -> Option<Command> {
+    if is(end, "left") { Some(Command::LPush) } else { is(end, "right").then_some(Command::RPush) }
+}
+
+fn shape_of_streams(has_group: bool, args: &[&[u8]], now_ms: u64) -> Option<Shape> {
+    let (mut at, mut goal, mut timeout) = (0, (!has_group).then_some(Goal::Read), Timeout::AtOnce);
+    loop {
+        at += match &args[at..] {
+            [name, ms, ..] if is(name, "block") => {
+                timeout =
+                    Timeout::of_ms(parse_i64(ms).filter(|ms| ms.checked_add_unsigned(now_ms).is_some())?)?;
+                2
+            }
+            [name, count, ..] if is(name, "count") && parse_i64(count).is_some() => 2,
+            [name, _, _, ..] if is(name, "group") && has_group => {
+                goal = Some(Goal::ReadGroup(at + 1));
+                3
+            }
+            [name, ..] if is(name, "noack") && has_group => 1,
+            [name, rest @ ..] if is(name, "streams") && !rest.is_empty() && rest.len().is_multiple_of(2) => {
+                return Some((goal?, at + 1..at + 1 + rest.len() / 2, timeout));
+            }
+            _ => return None,
+        };
+    }
+}

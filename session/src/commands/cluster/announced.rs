@@ -1,0 +1,104 @@
+//! The nodes that clients are told of: each worker with a port of its own is one.
+
+use crate::Host;
+use ringfort_ring::{NodeId, PartitionId};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::map::MapNode;
+use std::borrow::Cow;
+
+/// The cluster as one client is to see it.
+pub(super) struct Announced<'a> {
+    /// With workers in place of their nodes.
+    pub(super) map: Cow<'a, ClusterMap>,
+    /// By partition.
+    leaders: Vec<Option<NodeId>>,
+    /// Whose port the client came to.
+    me: Option<NodeId>,
+    /// That node, if its workers stand in its place in `map`.
+    pub(super) whole: Option<&'a MapNode>,
+}
+
+impl<'a> Announced<'a> {
+    pub(super) fn new(real: &'a ClusterMap, host: &dyn Host, is_tls: bool) -> Self {
+        let ports_of =
+            |node: &NodeId| real.worker_ports(node).filter(|ports| ports.port(0, is_tls).is_some());
+        let owner = |node: &NodeId, partition| match ports_of(node) {
+            Some(ports) => worker_id(node, ports.owner(partition)),
+            None => node.clone(),
+        };
+        let mut map = Cow::Borrowed(real);
+        if real.nodes.iter().any(|node| ports_of(&node.id).is_some()) {
+            let map = map.to_mut();
+            for node in core::mem::take(&mut map.nodes) {
+                let Some(ports) = ports_of(&node.id) else {
+                    map.nodes.push(node);
+                    continue;
+                };
+                map.nodes.extend((0..ports.workers).filter_map(|worker| {
+                    Some(MapNode {
+                        id: worker_id(&node.id, worker),
+                        client: ports.address(&node, worker, false)?,
+                        tls_client: ports.address(&node, worker, true),
+                        ..node.clone()
+                    })
+                }));
+            }
+            for (partition, group) in real.partitions.iter().zip(&mut map.groups) {
+                let seated = group.seats.iter_mut().chain(&mut group.leaving).map(|seat| &mut seat.node);
+                for node in seated.chain([&mut group.leader]).chain(&mut group.deputy) {
+                    *node = owner(node, partition);
+                }
+            }
+        }
+        let my_worker = host.my_node().and_then(|node| {
+            let ports = ports_of(node)?;
+            let worker = host.facts().tcp_port.checked_sub(ports.first)?;
+            (worker < ports.workers).then(|| worker_id(node, worker))
+        });
+        let me = my_worker.or_else(|| host.my_node().cloned());
+        Self {
+            leaders: real.partitions.iter().map(|p| Some(owner(host.leader_of(p)?, p))).collect(),
+            whole: me.as_ref().filter(|me| map.node(me).is_none()).and_then(|me| real.node(me)),
+            me,
+            map,
+        }
+    }
+
+    /// One node at `address` that has all partitions. Proxies behind one address are the same node.
+    pub(super) fn of_proxy(
+        real: &ClusterMap,
+        address: String,
+        is_tls: bool,
+        is_led: impl Fn(PartitionId) -> bool,
+    ) -> Self {
+        let id = NodeId(format!("proxy/{address}"));
+        let (client, tls_client) = if is_tls { (String::new(), Some(address)) } else { (address, None) };
+        let mut map = real.clone();
+        map.nodes.truncate(1);
+        if let Some(node) = map.nodes.first_mut() {
+            *node = MapNode { id: id.clone(), client, tls_client, peer: String::new(), ..node.clone() };
+        }
+        let leaders = real.partitions.iter().map(|p| is_led(p).then(|| id.clone())).collect();
+        Self { map: Cow::Owned(map), leaders, me: Some(id), whole: None }
+    }
+
+    /// As [`Host::leader_of`].
+    pub(super) fn leader_of(&self, partition: PartitionId) -> Option<&NodeId> {
+        self.leaders.get(usize::from(partition.0))?.as_ref()
+    }
+
+    /// As [`Host::my_node`].
+    pub(super) fn my_node(&self) -> Option<&NodeId> {
+        self.me.as_ref()
+    }
+
+    /// The first worker of a node whose workers stand in its place.
+    pub(super) fn first_worker(&self, node: &MapNode) -> Option<&MapNode> {
+        self.map.node(&worker_id(&node.id, 0))
+    }
+}
+
+/// No node's id has a slash.
+fn worker_id(node: &NodeId, worker: u16) -> NodeId {
+    NodeId(format!("{node}/{worker}"))
+}

@@ -1,0 +1,149 @@
+//! The commands of pub/sub: who may send them, and what they ask of the [hub](crate::hub).
+
+use crate::connection::Connection;
+use crate::dispatch::{Verdict, slots_of};
+use crate::hub_ops::Deed;
+use crate::session::NO_MAP;
+use crate::{Args, Host, Slots};
+use ringfort_resp::{Command, CommandSpec, Protocol};
+use ringfort_wire::watch::{LEVEL, NAME_BYTES_MAX, Topic};
+
+/// Memory that a message takes beside its bytes while it waits, about.
+const MESSAGE_BYTES: usize = 128;
+
+/// What is to be published.
+#[derive(Debug)]
+pub(crate) struct Message {
+    pub(crate) topic: Topic,
+    channel_len: usize,
+    bytes: Vec<u8>,
+}
+
+impl Message {
+    pub(crate) fn new(is_shard: bool, channel: &[u8], payload: &[u8]) -> Self {
+        let topic = if is_shard { Topic::Shard } else { Topic::Channel };
+        Self { topic, channel_len: channel.len(), bytes: [channel, payload].concat() }
+    }
+
+    pub(crate) fn channel(&self) -> &[u8] {
+        &self.bytes[..self.channel_len]
+    }
+
+    pub(crate) fn payload(&self) -> &[u8] {
+        &self.bytes[self.channel_len..]
+    }
+
+    pub(crate) fn held_bytes(&self) -> usize {
+        MESSAGE_BYTES + self.bytes.len()
+    }
+}
+
+/// What PUBSUB asks.
+#[derive(Debug)]
+pub(crate) enum Query {
+    /// Those that match a pattern.
+    Channels(Topic, Vec<u8>),
+    /// How many each of these channels has.
+    Subscribers(Topic, Vec<Vec<u8>>),
+    Patterns,
+}
+
+pub(crate) fn is_publication(spec: &CommandSpec) -> bool {
+    matches!(spec.command, Command::Publish | Command::SPublish)
+}
+
+pub(crate) fn is_subscription(spec: &CommandSpec) -> bool {
+    use Command::{PSubscribe, PUnsubscribe, SSubscribe, SUnsubscribe, Subscribe, Unsubscribe};
+    matches!(spec.command, Subscribe | PSubscribe | SSubscribe | Unsubscribe | PUnsubscribe | SUnsubscribe)
+}
+
+/// Whether the hub answers a command.
+pub(crate) fn is_deed(spec: &CommandSpec) -> bool {
+    is_publication(spec)
+        || is_subscription(spec)
+        || spec.command == Command::PubSub && spec.name != "pubsub|help"
+}
+
+/// Such a command, once it is judged.
+pub(crate) fn deed(spec: &CommandSpec, args: Args<'_>) -> Deed {
+    let names = |first| args.iter().skip(first).map(<[u8]>::to_vec).collect();
+    let pattern = || args.iter().nth(2).unwrap_or(b"*").to_vec();
+    match spec.command {
+        Command::Publish => Deed::Publish(Message::new(false, args.get(1), args.get(2))),
+        Command::SPublish => Deed::Publish(Message::new(true, args.get(1), args.get(2))),
+        Command::Subscribe => Deed::Subscribe(Topic::Channel, names(1)),
+        Command::PSubscribe => Deed::Subscribe(Topic::Pattern, names(1)),
+        Command::SSubscribe => Deed::Subscribe(Topic::Shard, names(1)),
+        Command::Unsubscribe => Deed::Unsubscribe(Topic::Channel, names(1)),
+        Command::PUnsubscribe => Deed::Unsubscribe(Topic::Pattern, names(1)),
+        Command::SUnsubscribe => Deed::Unsubscribe(Topic::Shard, names(1)),
+        _ => Deed::Ask(match spec.short_name() {
+            "channels" => Query::Channels(Topic::Channel, pattern()),
+            "shardchannels" => Query::Channels(Topic::Shard, pattern()),
+            "numsub" => Query::Subscribers(Topic::Channel, names(2)),
+            "shardnumsub" => Query::Subscribers(Topic::Shard, names(2)),
+            _ => Query::Patterns,
+        }),
+    }
+}
+
+impl Connection {
+    /// Whether it could not tell a reply from a message, so that it may send only a few commands.
+    pub(crate) fn is_in_subscriber_mode(&self) -> bool {
+        self.is_subscriber && self.protocol() == Protocol::Resp2
+    }
+
+    /// The verdict on a command of pub/sub, or on one that a subscriber must not send.
+    pub(crate) fn judge_channels(
+        &self,
+        spec: &'static CommandSpec,
+        args: Args<'_>,
+        host: &dyn Host,
+    ) -> Option<Verdict> {
+        let refuse = |error: &str| Some(Verdict::Error(Some(spec), error.to_owned()));
+        if self.is_in_subscriber_mode()
+            && !is_subscription(spec)
+            && !matches!(spec.command, Command::Ping | Command::Quit | Command::Reset)
+        {
+            return refuse(&format!(
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
+                 context",
+                spec.name
+            ));
+        }
+        if !is_deed(spec) {
+            return None;
+        }
+        let Some(map) = host.map() else { return refuse(NO_MAP) };
+        if map.feature_level < LEVEL {
+            return refuse("ERR this command is not supported by the feature level of the cluster");
+        }
+        if self.is_monitor && is_publication(spec) {
+            return refuse("ERR Replica can't interact with the keyspace");
+        }
+        let names = if is_publication(spec) { 1 } else { args.len() };
+        if args.rest().take(names).any(|name| NAME_BYTES_MAX < name.len()) {
+            return refuse(&format!("ERR a channel or pattern has at most {NAME_BYTES_MAX} bytes"));
+        }
+        if 3 < args.len() && spec.name.ends_with("channels") {
+            let word = String::from_utf8_lossy(args.get(1));
+            let error =
+                format!("ERR unknown subcommand or wrong number of arguments for '{word}'. Try PUBSUB HELP.");
+            return Some(Verdict::Fails(spec, error));
+        }
+        match host.my_node().map(|me| (me, slots_of(spec, args))) {
+            Some((_, Slots::Many)) => return refuse(crate::dispatch::CROSSSLOT),
+            // While no leader is known the hub waits for one.
+            Some((me, Slots::One(slot))) if spec.command != Command::SUnsubscribe => {
+                let partition = map.partitions.of(slot);
+                let other = host.leader_of(partition).filter(|leader| *leader != me);
+                if let Some(address) = other.and_then(|node| map.client_address(node, partition, self.is_tls))
+                {
+                    return refuse(&format!("MOVED {} {address}", slot.0));
+                }
+            }
+            _ => {}
+        }
+        Some(Verdict::Connection(spec))
+    }
+}

@@ -1,0 +1,218 @@
+//! EVAL, EVALSHA, FCALL and SCRIPT in a session.
+//!
+//! A script that has its keys, and whose partition has its body, goes there like any command. Everything else is a [`Job`]: several
+//! requests under one ticket. The session decodes nothing meanwhile, so no command of a pipeline overtakes a script.
+
+mod job;
+
+pub(crate) use job::{Job, Request};
+
+use crate::dispatch::{Verdict, slots_of};
+use crate::script_cache::{Fact, Traits};
+use crate::session::{Due, NAMES_MAX, Next, Pending};
+use crate::{Answer, Args, Ask, Host, Mode, Session, Slots, Ticket};
+use job::Progress;
+use ringfort_resp::{Command, CommandSpec};
+use ringfort_script::{Flags, Sha};
+use ringfort_wire::script::{BODY_BYTES_MAX, BODY_TOO_LONG, NO_SCRIPT, count_keys};
+use std::sync::LazyLock;
+
+const NO_CLUSTER: &str = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
+
+/// The rows of scripts that go through the log.
+static WRITING: LazyLock<[CommandSpec; 3]> = LazyLock::new(|| {
+    [Command::Eval, Command::EvalSha, Command::FCall].map(|command| {
+        let mut spec = *command.spec();
+        spec.is_write = true;
+        spec
+    })
+});
+
+/// Judges a command that [runs Lua](Command::is_script). It counts as a write until its flags are known.
+pub(crate) fn judge_run(spec: &'static CommandSpec, args: Args<'_>) -> Verdict {
+    let checked = match (spec.command, args.get(1).len()) {
+        (Command::EvalSha | Command::EvalShaRo, len) if len != 40 => Err(NO_SCRIPT),
+        (Command::Eval | Command::EvalRo, len) if BODY_BYTES_MAX < len => Err(BODY_TOO_LONG),
+        _ => count_keys(args.get(2), args.len() - 3),
+    };
+    let spec = WRITING.iter().find(|writing| writing.command == spec.command).unwrap_or(spec);
+    match checked.map(|_| slots_of(spec, args)) {
+        Err(error) => Verdict::Fails(spec, error.to_owned()),
+        Ok(Slots::Many) => Verdict::CrossSlot(spec),
+        Ok(slots) => Verdict::Host(spec, slots),
+    }
+}
+
+/// Judges SCRIPT.
+pub(crate) fn judge_script(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
+    let is = |word: &str| args.len() == 3 && args.get(2).eq_ignore_ascii_case(word.as_bytes());
+    let error = match spec.short_name() {
+        "help" => return Verdict::Connection(spec),
+        "debug" if is("no") => return Verdict::Reply(spec, b"+OK\r\n"),
+        "debug" if is("yes") || is("sync") => "ERR Ringfort has no Lua debugger; use redis.log",
+        "debug" => "ERR Use SCRIPT DEBUG YES/SYNC/NO",
+        "flush" if 2 < args.len() && !is("sync") && !is("async") => {
+            "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
+        }
+        "load" if BODY_BYTES_MAX < args.get(2).len() => BODY_TOO_LONG,
+        "exists" if NAMES_MAX < args.len() - 2 => "ERR too many scripts; ask for at most 1024 at once",
+        _ if host.map().is_none() => crate::session::NO_MAP,
+        _ => return Verdict::Host(spec, Slots::None),
+    };
+    Verdict::Fails(spec, error.to_owned())
+}
+
+/// The row under which a script with these traits is sent.
+fn row_for(
+    spec: &'static CommandSpec,
+    traits: Traits,
+    mode: Mode,
+) -> Result<&'static CommandSpec, &'static str> {
+    match traits {
+        Traits { is_no_cluster: true, .. } if mode == Mode::Node => Err(NO_CLUSTER),
+        Traits { is_read_only: true, .. } => Ok(spec.command.spec()),
+        _ => Ok(spec),
+    }
+}
+
+impl Session {
+    /// Takes a script, SCRIPT, or FUNCTION KILL or STATS, which starts at `start`.
+    pub(crate) fn script(
+        &mut self,
+        spec: &'static CommandSpec,
+        slots: Slots,
+        start: usize,
+        host: &dyn Host,
+    ) -> Option<Next> {
+        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
+        if !spec.command.is_script() {
+            let job = match spec.short_name() {
+                "stats" => Job::stats(self.protocol(), super::function::counts(host)),
+                _ => Job::of_script(spec, args),
+            };
+            return Some(self.begin_job(Box::new(job), spec, start));
+        }
+        let job = match self.prepare(spec, slots, args, host) {
+            Err(job) => job.before(Request::copy(spec, slots, args)),
+            Ok(traits) => match row_for(spec, traits, self.mode) {
+                Ok(spec) if spec.command.is_function_call() => {
+                    let next = self.begin_job(
+                        Box::new(Job::run(Request::call(spec, slots, args, host))),
+                        spec,
+                        start,
+                    );
+                    // With keys it is one request, which nothing can overtake.
+                    self.awaited.take_if(|_| slots != Slots::None);
+                    return Some(next);
+                }
+                Ok(spec) if slots == Slots::None && traits.may_call => {
+                    Job::run(Request::copy(spec, slots, args))
+                }
+                Ok(spec) => return Some(Next::Decoded(spec, slots)),
+                Err(error) => {
+                    self.refuse(Some(spec), error);
+                    return None;
+                }
+            },
+        };
+        Some(self.begin_job(Box::new(job), spec, start))
+    }
+
+    /// Sees to it that EXEC will find the script that was just queued, if that is one.
+    pub(crate) fn prepare_queued(
+        &mut self,
+        spec: &'static CommandSpec,
+        start: usize,
+        host: &dyn Host,
+    ) -> Option<Next> {
+        let multi = self.multi.as_ref().filter(|multi| spec.command.is_script() && !multi.is_spoiled)?;
+        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        judge_run(spec, args).executes()?;
+        let job = self.prepare(spec, multi.slots(), args, host).err()?;
+        Some(self.begin_job(job, spec, start))
+    }
+
+    /// Returns the traits of a script that can be sent now, or else what has to be done first.
+    fn prepare(
+        &self,
+        spec: &CommandSpec,
+        slots: Slots,
+        args: Args<'_>,
+        host: &dyn Host,
+    ) -> Result<Traits, Box<Job>> {
+        let (script, known) = (args.get(1), self.connection.clients.scripts());
+        match spec.command {
+            Command::EvalSha | Command::EvalShaRo => {
+                let partition = match slots {
+                    Slots::One(slot) => host.map().map(|map| map.partitions.of(slot)),
+                    Slots::None | Slots::Many => None,
+                };
+                let fact = Fact::loaded(script, partition);
+                known.get(fact).ok_or_else(|| Box::new(Job::probe(script, slots, fact)))
+            }
+            Command::Eval | Command::EvalRo => {
+                let traits =
+                    if slots == Slots::None { Traits::of(script) } else { Traits::of_shebang(script) };
+                if spec.is_write && !traits.is_read_only {
+                    return Ok(traits);
+                }
+                // A read leaves no body behind for EVALSHA.
+                let fact = Fact::kept(&Sha::of(script).hex());
+                known
+                    .get(fact)
+                    .map(|_| traits)
+                    .ok_or_else(|| Box::new(Job::keep(script, slots, fact, traits)))
+            }
+            _ => {
+                let function = host.map().and_then(|map| map.functions().find(script));
+                Ok(Traits::of_flags(Flags::from_bits(function.map_or(0, |function| function.flags))))
+            }
+        }
+    }
+
+    fn begin_job(&mut self, job: Box<Job>, spec: &'static CommandSpec, start: usize) -> Next {
+        let ticket = self.expect(spec, start);
+        self.awaited = Some(ticket);
+        self.keep_job(ticket, job);
+        Next::Exec(ticket)
+    }
+
+    fn keep_job(&mut self, ticket: Ticket, job: Box<Job>) {
+        self.executing_bytes += job.bytes();
+        self.pending.insert(ticket, Pending::Script(job));
+    }
+
+    /// The request of a job that is pending.
+    pub(crate) fn job_ask(&self, ticket: Ticket) -> Option<Ask<'_>> {
+        let Pending::Script(job) = self.pending.get(&ticket)? else { return None };
+        Some(self.ask(ticket, job.request.spec, job.request.slots, job.request.args()))
+    }
+
+    /// Takes the answer to a job's request.
+    pub(crate) fn answer_job(&mut self, ticket: Ticket, mut job: Box<Job>, answer: Answer<'_>) {
+        self.executing_bytes -= job.bytes();
+        let reply = match job.advance(&answer.bytes(), self.mode, &self.connection.clients) {
+            Progress::Asks => {
+                self.due = Some(Due::Again(ticket));
+                return self.keep_job(ticket, job);
+            }
+            Progress::Passes => return self.answer_with(ticket, answer),
+            Progress::Answers(reply) => reply,
+        };
+        self.awaited = None;
+        let is_next = self.replies.is_next(ticket);
+        if let Some(asked) = self.replies.answer(ticket, Answer::Copied(&reply))
+            && !reply.is_empty()
+        {
+            self.answered(&asked, reply.strip_prefix(b"-"), is_next);
+        }
+    }
+
+    /// Looks at the text of a partition's error: NOSCRIPT shows that another process has flushed the scripts.
+    #[inline]
+    pub(crate) fn notice_flush(&self, error: Option<&[u8]>) {
+        if error.is_some_and(|error| error.starts_with(b"NOSCRIPT")) {
+            self.connection.clients.all().forget_scripts();
+        }
+    }
+}

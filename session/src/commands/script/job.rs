@@ -1,0 +1,260 @@
+//! The requests that one command about scripts takes, one after the other.
+//!
+//! ```text
+//!  first EVALSHA for a partition: Probe --not loaded there--> Find --body--> Keep (in all) --> Run --Elsewhere--> Run
+//!  first EVAL that is a read:     Keep (in its own) --> Run
+//!  SCRIPT LOAD:                   Check --not loaded in all--> Load
+//! ```
+
+use super::row_for;
+use crate::clients::WorkerClients;
+use crate::commands::function;
+use crate::script_cache::{Fact, Traits};
+use crate::{Args, Host, Mode, Slots};
+use core::ops::Range;
+use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, reply};
+use ringfort_script::Sha;
+use ringfort_wire::script::{EVALUATED, LOADED, NO_SCRIPT, elsewhere};
+
+/// How often a script without KEYS follows its first key. It starts anew each time, and may make that key from the time.
+const REDIRECTS_MAX: u8 = 3;
+
+const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
+const UNKILLABLE: &str = "UNKILLABLE Sorry the script may write, so every replica runs it. It ends at its budget, the setting 'script-units'.";
+
+/// A command that owns its arguments.
+#[derive(Debug)]
+pub(crate) struct Request {
+    pub(super) spec: &'static CommandSpec,
+    pub(super) slots: Slots,
+    database: u8,
+    bytes: Vec<u8>,
+    ranges: Vec<Range<usize>>,
+}
+
+impl Request {
+    fn new<'a>(command: Command, slots: Slots, args: impl IntoIterator<Item = &'a [u8]>) -> Self {
+        let mut bytes = Vec::new();
+        let ranges = [&[][..]].into_iter().chain(args).map(|arg| {
+            bytes.extend_from_slice(arg);
+            bytes.len() - arg.len()..bytes.len()
+        });
+        Self { spec: command.spec(), slots, database: 0, ranges: ranges.collect(), bytes }
+    }
+
+    /// The client's own.
+    pub(super) fn copy(spec: &'static CommandSpec, slots: Slots, args: Args<'_>) -> Self {
+        Self { spec, database: args.database, ..Self::new(spec.command, slots, args.rest()) }
+    }
+
+    /// The client's FCALL, with the version of the functions that this process knows.
+    pub(crate) fn call(spec: &'static CommandSpec, slots: Slots, args: Args<'_>, host: &dyn Host) -> Self {
+        let mut call = Self::copy(spec, slots, args);
+        let (start, version) = (call.bytes.len(), host.map().map_or(0, |map| map.functions().version));
+        call.bytes.extend_from_slice(&version.to_le_bytes());
+        call.ranges.push(start..call.bytes.len());
+        call
+    }
+
+    pub(crate) fn args(&self) -> Args<'_> {
+        Args { buf: &self.bytes, ranges: &self.ranges, database: self.database }
+    }
+}
+
+/// What a job's request is for.
+#[derive(Debug, Clone, Copy)]
+enum Stage {
+    Probe(Fact),
+    /// With what the probe has found: a follower may have answered that, and is not asked now.
+    Find(Fact, Option<Traits>),
+    Keep(Fact, Traits),
+    /// With the redirections so far.
+    Run(u8),
+    Check(Sha),
+    Load(Sha),
+    /// Of so many scripts.
+    Exists(usize),
+    Flush,
+    Kill,
+    /// With the numbers of libraries and functions.
+    Stats(Protocol, [usize; 2]),
+}
+
+/// What follows from an answer.
+pub(super) enum Progress {
+    /// Another request.
+    Asks,
+    /// It is the client's reply.
+    Passes,
+    /// This is; nothing for a script that is queued.
+    Answers(Vec<u8>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Job {
+    stage: Stage,
+    pub(super) request: Request,
+    /// The request for which the others prepare; `None` for a script that is queued.
+    last: Option<Request>,
+    /// What was learned although some partition could not be reached. It is forgotten if the script fails too.
+    doubted: Option<Fact>,
+}
+
+impl Job {
+    fn new(stage: Stage, request: Request) -> Self {
+        Self { stage, request, last: None, doubted: None }
+    }
+
+    /// That of SCRIPT LOAD, EXISTS, FLUSH or KILL.
+    pub(super) fn of_script(spec: &CommandSpec, args: Args<'_>) -> Self {
+        let all = Slots::None;
+        match spec.short_name() {
+            "load" => {
+                let sha = Sha::of(args.get(2));
+                Self::new(Stage::Check(sha), Request::new(Command::ScriptCount, all, [&sha.hex()[..]]))
+                    .before(Request::new(Command::ScriptKeep, all, [LOADED, args.get(2)]))
+            }
+            "exists" => {
+                let names = args.rest().skip(1).map(|name| if name.len() == 40 { name } else { &[] });
+                Self::new(Stage::Exists(args.len() - 2), Request::new(Command::ScriptCount, all, names))
+            }
+            "flush" => Self::new(Stage::Flush, Request::new(Command::ScriptFlush, all, [])),
+            _ => Self::new(
+                Stage::Kill,
+                Request::new(Command::ScriptKill, all, [spec.command.spec().name.as_bytes()]),
+            ),
+        }
+    }
+
+    /// That of FUNCTION STATS.
+    pub(super) fn stats(protocol: Protocol, counts: [usize; 2]) -> Self {
+        Self::new(Stage::Stats(protocol, counts), Request::new(Command::FunctionStats, Slots::None, []))
+    }
+
+    /// Makes sure that a script is loaded where it will run.
+    pub(super) fn probe(name: &[u8], slots: Slots, fact: Fact) -> Self {
+        Self::new(Stage::Probe(fact), Request::new(Command::ScriptCount, slots, [name]))
+    }
+
+    /// Leaves a body where it will run.
+    pub(super) fn keep(body: &[u8], slots: Slots, fact: Fact, traits: Traits) -> Self {
+        Self::new(Stage::Keep(fact, traits), Request::new(Command::ScriptKeep, slots, [EVALUATED, body]))
+    }
+
+    /// Runs a script, and follows it to the partition of its first key.
+    pub(super) fn run(script: Request) -> Self {
+        Self::new(Stage::Run(0), script)
+    }
+
+    pub(super) fn before(self, last: Request) -> Self {
+        Self { last: Some(last), ..self }
+    }
+
+    /// Of memory, about.
+    pub(super) fn bytes(&self) -> usize {
+        self.last
+            .iter()
+            .chain([&self.request])
+            .map(|request| request.bytes.len() + size_of_val(&request.ranges[..]))
+            .sum()
+    }
+
+    /// Takes the answer to its request.
+    pub(super) fn advance(&mut self, answer: &[u8], mode: Mode, clients: &WorkerClients) -> Progress {
+        let is_error = answer.starts_with(b"-");
+        match self.stage {
+            Stage::Probe(_) if is_error && self.last.is_none() => Progress::Answers(Vec::new()),
+            Stage::Probe(_) | Stage::Load(_) | Stage::Exists(_) | Stage::Kill if is_error => Progress::Passes,
+            Stage::Probe(fact) => match Traits::from_counts(&integers(answer)) {
+                Some((traits, true)) => self.run_last(fact, traits, mode, clients),
+                found => {
+                    let find = Request::new(Command::ScriptBody, Slots::None, self.request.args().rest());
+                    self.ask(Stage::Find(fact, found.map(|(traits, _)| traits)), find)
+                }
+            },
+            Stage::Find(fact, probed) => match (bulk(answer), probed) {
+                (Some(body), _) => {
+                    let spread = Request::new(Command::ScriptKeep, Slots::None, [LOADED, body]);
+                    self.ask(Stage::Keep(fact, Traits::of(body)), spread)
+                }
+                (None, Some(traits)) => self.run_last(fact, traits, mode, clients),
+                (None, None) => {
+                    clients.scripts().forget(Fact::kept(&self.request.args().get(1).to_ascii_lowercase()));
+                    answers(|reply| self.last.iter().for_each(|_| reply.error(NO_SCRIPT)))
+                }
+            },
+            // Also after an error, which may be that of another partition. The script's own will tell.
+            Stage::Keep(fact, traits) => {
+                let is_final = answer.starts_with(b"-ERR") && !answer.starts_with(b"-ERR outcome unknown");
+                self.doubted = (is_error && !is_final).then_some(fact);
+                self.run_last(fact, traits, mode, clients)
+            }
+            Stage::Run(redirects) => {
+                let is_keyless = self.request.args().get(2) == b"0";
+                let Some(slot) = elsewhere(answer).filter(|_| is_keyless && redirects < REDIRECTS_MAX) else {
+                    if is_error && let Some(fact) = self.doubted {
+                        clients.scripts().forget(fact);
+                    }
+                    return Progress::Passes;
+                };
+                (self.stage, self.request.slots) = (Stage::Run(redirects + 1), Slots::One(slot));
+                Progress::Asks
+            }
+            // Also after an error: the partitions that answer are to have it.
+            Stage::Check(sha) => match (Traits::from_counts(&integers(answer)), self.last.take()) {
+                (None | Some((_, false)), Some(load)) => self.ask(Stage::Load(sha), load),
+                _ => answers(|reply| reply.bulk(&sha.hex())),
+            },
+            Stage::Load(sha) => answers(|reply| reply.bulk(&sha.hex())),
+            Stage::Exists(names) => answers(|reply| {
+                let counts = integers(answer);
+                reply.array(names);
+                (0..names).for_each(|i| {
+                    reply.integer(counts.get(1 + i * Traits::COUNTS).map_or(0, |count| count.signum()))
+                });
+            }),
+            Stage::Stats(protocol, counts) => answers(|reply| {
+                function::write_stats(bulk(answer), counts, &mut ReplyWriter::new(reply.buffer(), protocol));
+            }),
+            Stage::Flush => {
+                clients.all().forget_scripts();
+                Progress::Passes
+            }
+            Stage::Kill => answers(|reply| match integers(answer)[..] {
+                [(1..), _] => reply.ok(),
+                [_, (1..)] => reply.error(UNKILLABLE),
+                _ => reply.error(NOT_BUSY),
+            }),
+        }
+    }
+
+    fn ask(&mut self, stage: Stage, request: Request) -> Progress {
+        (self.stage, self.request) = (stage, request);
+        Progress::Asks
+    }
+
+    /// The body is where it has to be.
+    fn run_last(&mut self, fact: Fact, traits: Traits, mode: Mode, clients: &WorkerClients) -> Progress {
+        clients.scripts().learn(fact, traits);
+        let Some(script) = self.last.take() else { return Progress::Answers(Vec::new()) };
+        match row_for(script.spec, traits, mode) {
+            Ok(spec) => self.ask(Stage::Run(0), Request { spec, ..script }),
+            Err(error) => answers(|reply| reply.error(error)),
+        }
+    }
+}
+
+/// These replies are the same in both protocols.
+fn answers(write: impl FnOnce(&mut ReplyWriter<'_>)) -> Progress {
+    let mut reply = Vec::new();
+    write(&mut ReplyWriter::new(&mut reply, Protocol::Resp2));
+    Progress::Answers(reply)
+}
+
+fn integers(answer: &[u8]) -> Vec<i64> {
+    reply::array_elements(answer).into_iter().flatten().map_while(reply::integer).collect()
+}
+
+fn bulk(answer: &[u8]) -> Option<&[u8]> {
+    answer.strip_prefix(b"$")?.splitn(2, |byte| *byte == b'\n').nth(1)?.strip_suffix(b"\r\n")
+}

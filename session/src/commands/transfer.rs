@@ -1,0 +1,62 @@
+//! RINGFORT TRANSFER, DRAIN, UNDRAIN: which nodes are to lead. RINGFORT UPGRADE: at which level the cluster is.
+
+use crate::session::NO_MAP;
+use crate::{Args, Host};
+use ringfort_ring::NodeId;
+use ringfort_wire::{ClusterMap, MetaWrite};
+
+/// The change that RINGFORT TRANSFER partition node asks for; the error is the text of the error reply.
+pub(crate) fn change(args: Args<'_>, host: &dyn Host) -> Result<MetaWrite, String> {
+    let map = host.map().ok_or(NO_MAP)?;
+    let text = |i| String::from_utf8_lossy(args.get(i)).into_owned();
+    let (partition, node) = (text(2), NodeId(text(3)));
+    let number = partition.parse::<u16>().ok().filter(|number| *number < map.partitions.get());
+    let Some(number) = number else {
+        return Err(format!(
+            "ERR there is no partition {partition}; they are 0 to {}",
+            map.partitions.get() - 1
+        ));
+    };
+    check_member(map, &node)?;
+    let seats = &map.groups[usize::from(number)].seats;
+    if !seats.iter().any(|seat| seat.node == node) {
+        let holders = names(seats.iter().map(|seat| &seat.node).collect());
+        return Err(format!(
+            "ERR {node} has no replica of partition {number}; its replicas are on {holders}"
+        ));
+    }
+    Ok(MetaWrite::Lead(number, node))
+}
+
+/// The change that RINGFORT DRAIN node, or UNDRAIN, asks for; the error is the text of the error reply.
+pub(crate) fn drain(args: Args<'_>, is_drained: bool, host: &dyn Host) -> Result<MetaWrite, String> {
+    let map = host.map().ok_or(NO_MAP)?;
+    let node = NodeId(String::from_utf8_lossy(args.get(2)).into_owned());
+    check_member(map, &node)?;
+    Ok(MetaWrite::Drain(node, is_drained))
+}
+
+/// The change that RINGFORT UPGRADE level asks for; the error is the text of the error reply.
+pub(crate) fn upgrade(args: Args<'_>, host: &dyn Host) -> Result<MetaWrite, String> {
+    let map = host.map().ok_or(NO_MAP)?;
+    let level = core::str::from_utf8(args.get(2)).ok().and_then(|text| text.parse().ok());
+    match level {
+        Some(level) if map.feature_level <= level => Ok(MetaWrite::Level(level)),
+        Some(_) => {
+            Err(format!("ERR the cluster is at feature level {}: there is no way back", map.feature_level))
+        }
+        None => Err("ERR value is not an integer or out of range".to_owned()),
+    }
+}
+
+fn check_member(map: &ClusterMap, node: &NodeId) -> Result<(), String> {
+    if map.node(node).is_some() {
+        return Ok(());
+    }
+    let all = names(map.nodes.iter().map(|node| &node.id).collect());
+    Err(format!("ERR there is no node '{node}'; the nodes are {all}"))
+}
+
+fn names(nodes: Vec<&NodeId>) -> String {
+    nodes.iter().map(|id| id.0.as_str()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,482 @@
+//! The commands that a connection answers by itself.
+
+use crate::clients::{Address, Held, Place, Record, SlowEntry, WorkerClients};
+use crate::commands::{auth, cluster, command, config, info, latency, monitor, server, slow_log};
+use crate::replies::Asked;
+use crate::replies::recent_args::{self, RecentArgs};
+use crate::{Args, Host, RingfortQuery};
+use core::sync::atomic::Ordering::Relaxed;
+use ringfort_resp::commands::{self, write_help, wrong_arity_error};
+use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
+use ringfort_wire::level;
+use ringfort_wire::request::DATABASES;
+use std::sync::Arc;
+
+const HELLO_BEFORE_AUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
+                                 <proto> AUTH <user> <pass> option can be used to authenticate the client and select \
+                                 the RESP protocol version at the same time";
+
+/// Which replies CLIENT REPLY drops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Silence {
+    No,
+    /// That of the next command.
+    Next,
+    All,
+}
+
+/// The state that connection commands change.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    /// What it shares with the other connections of the process.
+    pub(crate) clients: WorkerClients,
+    place: Place,
+    /// What the others see of it.
+    pub(crate) record: Arc<Record>,
+    protocol: Protocol,
+    pub(crate) database: u8,
+    is_readonly: bool,
+    /// Whether the client came by TLS, so that it is sent to TLS addresses.
+    pub(crate) is_tls: bool,
+    /// Whether it said MONITOR.
+    pub(crate) is_monitor: bool,
+    /// Whether it has any subscription.
+    pub(crate) is_subscriber: bool,
+    pub(crate) cache: crate::cache::Cache,
+    /// The command that was looked up last: most are followed by another of the same name.
+    last_command: Option<&'static CommandSpec>,
+    /// Whether it has been seen if there is a password; before the first map nobody knows.
+    pub(crate) knows_password: bool,
+    pub(crate) silence: Silence,
+    /// Whether the last command was CLIENT REPLY ON.
+    pub(crate) is_reply_on: bool,
+}
+
+/// A reply is written, or the text of an error reply.
+pub(crate) type Outcome = Result<(), String>;
+
+impl Connection {
+    pub(crate) fn new(place: Place, address: &Address, clients: WorkerClients) -> Self {
+        Self {
+            record: clients.register(&place, address),
+            clients,
+            place,
+            protocol: Protocol::Resp2,
+            database: 0,
+            is_readonly: false,
+            is_tls: false,
+            is_monitor: false,
+            is_subscriber: false,
+            cache: Default::default(),
+            last_command: None,
+            knows_password: false,
+            silence: Silence::No,
+            is_reply_on: false,
+        }
+    }
+
+    /// Finds a command by its name.
+    pub(crate) fn look_up(&mut self, name: &[u8]) -> Option<&'static CommandSpec> {
+        let last = self.last_command.filter(|last| last.name.as_bytes().eq_ignore_ascii_case(name));
+        let spec = last.or_else(|| commands::lookup(name));
+        self.last_command = spec;
+        spec
+    }
+
+    /// Says at times that connections are cut because they speak HTTP.
+    pub(crate) fn warn_of_http(&self) {
+        if self.clients.takes_http_warning() {
+            tracing::warn!(
+                client = %self.record.address.peer,
+                "an HTTP request came to a port for Redis clients and was cut off: a web page may be trying to send \
+                 commands through a browser"
+            );
+        }
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        self.place.id()
+    }
+
+    pub(crate) fn name(&self) -> String {
+        self.record.names.lock().name.clone()
+    }
+
+    pub(crate) fn set_name(&self, name: String) {
+        self.record.names.lock().name = name;
+    }
+
+    pub(crate) fn set_key(&self, key: u64) {
+        self.record.set_key(key);
+    }
+
+    pub(crate) fn is_killed(&self) -> bool {
+        self.record.is_killed.load(Relaxed)
+    }
+
+    pub(crate) fn take_lines(&self) -> Vec<u8> {
+        if self.is_monitor { self.record.take_lines() } else { Vec::new() }
+    }
+
+    pub(crate) fn hold(&self, held: Held) {
+        self.record.hold(held, self.clients.now_us());
+    }
+
+    /// Whether it was silent for longer than the setting `timeout` allows; a monitor or subscriber may be.
+    pub(crate) fn is_idle(&self) -> bool {
+        let idle_s = self.record.idle_s(self.clients.now_us());
+        !self.is_monitor
+            && !self.is_subscriber
+            && self.clients.idle_max_s().is_some_and(|max_s| idle_s > max_s)
+    }
+
+    /// Whether CLIENT PAUSE holds a command up; CLIENT LIST shows it then. CLIENT UNPAUSE is never held up (in Redis it
+    /// is), so that a pause that is too long can be ended.
+    pub(crate) fn is_paused(&self, spec: &CommandSpec) -> bool {
+        let is_publication = crate::commands::pubsub::is_publication(spec);
+        let is_paused =
+            self.clients.all().pause().holds(is_publication || spec.is_write, self.clients.now_us())
+                && spec.name != "client|unpause";
+        if is_paused {
+            self.set_paused(true);
+        }
+        is_paused
+    }
+
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        self.record.is_paused.store(is_paused, Relaxed);
+    }
+
+    /// A command is to be executed.
+    pub(crate) fn asked(&self, spec: &CommandSpec) {
+        self.record.asked(spec, self.clients.now_us());
+    }
+
+    /// What is remembered of a command until it is answered. `whole`: its bytes; they are kept for the slow log.
+    #[inline]
+    pub(crate) fn note(
+        &self,
+        spec: &'static CommandSpec,
+        whole: &[u8],
+        args: Args<'_>,
+        kept: &mut RecentArgs,
+    ) -> Asked {
+        let args = match spec.scope {
+            _ if !self.clients.has_slow_log() => recent_args::Place::default(),
+            Scope::Connection => kept.push(monitor::redacted(spec, args).into_iter()),
+            _ if whole.len() <= recent_args::WHOLE_BYTES_MAX => kept.push_whole(whole),
+            _ => kept.push(args.iter()),
+        };
+        Asked { spec, at_us: self.clients.now_us(), args, is_silent: false }
+    }
+
+    /// Counts a command that was answered after `us`, perhaps with the text of an error.
+    #[inline]
+    pub(crate) fn count(&self, spec: &CommandSpec, us: u64, error: Option<&[u8]>) {
+        self.clients.stats().answered(spec, us, error.is_some());
+        if let Some(error) = error {
+            self.clients.stats().failed_with(error);
+        }
+    }
+
+    /// What monitors see of a command.
+    pub(crate) fn shown(&self, spec: &CommandSpec, args: Args<'_>) -> Vec<u8> {
+        monitor::shown(args.database, &self.record.address.peer, &monitor::redacted(spec, args))
+    }
+
+    /// Sends that to them.
+    pub(crate) fn show(&self, shown: &[u8]) {
+        self.clients.all().monitor(&monitor::line(self.clients.wall_us(), shown));
+    }
+
+    /// Whether the reply of the command that comes now is dropped.
+    pub(crate) fn take_silence(&mut self) -> bool {
+        let silence = self.silence;
+        if silence == Silence::Next {
+            self.silence = Silence::No;
+        }
+        silence != Silence::No
+    }
+
+    /// Whether the last command was CLIENT REPLY ON, whose own reply is always seen.
+    pub(crate) fn take_reply_on(&mut self) -> bool {
+        core::mem::take(&mut self.is_reply_on)
+    }
+
+    pub(crate) fn log_slow(&self, us: u64, args: impl FnOnce() -> Vec<Vec<u8>>) {
+        self.clients.log_slow(|| SlowEntry {
+            id: 0,
+            unix_s: self.clients.wall_us() / 1_000_000,
+            us,
+            args: args(),
+            addr: self.record.address.peer.clone(),
+            name: self.name(),
+        });
+    }
+
+    pub(crate) fn protocol(&self) -> Protocol {
+        self.protocol
+    }
+
+    pub(crate) fn is_readonly(&self) -> bool {
+        self.is_readonly
+    }
+
+    /// Executes a command of [`ringfort_resp::Scope::Connection`] whose arity is right, counts it and appends its reply.
+    pub(crate) fn execute(
+        &mut self,
+        spec: &'static CommandSpec,
+        args: Args<'_>,
+        host: &dyn Host,
+        out: &mut Vec<u8>,
+    ) {
+        let error = self.try_execute(spec, args, host, out).err();
+        if let Some(error) = &error {
+            ReplyWriter::new(out, self.protocol).error(error);
+        }
+        self.count(spec, 0, error.as_ref().map(String::as_bytes));
+    }
+
+    /// Appends the reply, or appends nothing and returns the text of the error reply.
+    fn try_execute(
+        &mut self,
+        spec: &'static CommandSpec,
+        args: Args<'_>,
+        host: &dyn Host,
+        out: &mut Vec<u8>,
+    ) -> Outcome {
+        // HELLO and RESET change the protocol, and their own replies are in the new one.
+        match spec.command {
+            Command::Hello => return self.hello(args, host, out),
+            Command::Reset => {
+                self.reset();
+                ReplyWriter::new(out, self.protocol).simple("RESET");
+                return Ok(());
+            }
+            _ => {}
+        }
+        let out = &mut ReplyWriter::new(out, self.protocol);
+        match spec.command {
+            Command::Ping => match args.len() {
+                1 | 2 if self.is_in_subscriber_mode() => {
+                    out.array(2);
+                    out.bulk(b"pong");
+                    out.bulk(args.rest().next().unwrap_or_default());
+                }
+                1 => out.simple("PONG"),
+                2 => out.bulk(args.get(1)),
+                _ => return Err(wrong_arity_error(spec.name)),
+            },
+            Command::Echo => out.bulk(args.get(1)),
+            // Slots do not migrate one by one, so that nobody is sent here to ask.
+            Command::Quit | Command::Asking => out.ok(),
+            Command::ReadOnly | Command::ReadWrite => {
+                self.set_readonly(spec.command == Command::ReadOnly);
+                out.ok();
+            }
+            Command::Auth => {
+                self.auth(args, host)?;
+                out.ok();
+            }
+            Command::Monitor => {
+                self.is_monitor = true;
+                self.clients.all().add_monitor(&self.record);
+                out.ok();
+            }
+            Command::SlowLog => return slow_log::execute(spec, args, self.clients.all(), out),
+            Command::Latency => return latency::execute(spec, args, self.clients.all(), out),
+            Command::Acl => auth::acl(spec, out),
+            Command::Select => {
+                self.select(database_of(args.get(1), host)?);
+                out.ok();
+            }
+            // Within a transaction, whose EXEC has done it.
+            Command::Unwatch => out.ok(),
+            Command::Info => info::write(info::text(args.rest(), host, &self.clients), b"", out),
+            container if spec.name.ends_with("|help") => write_help(container.spec(), out),
+            Command::Time
+            | Command::LastSave
+            | Command::Lolwut
+            | Command::Role
+            | Command::Wait
+            | Command::WaitAof => {
+                return server::execute(spec, args, host, self.clients.wall_us(), out);
+            }
+            Command::Client => return self.client(spec, args, out),
+            Command::Command => return command::execute(spec, args, out),
+            Command::Function => return crate::commands::function::execute(spec, args, host, out),
+            Command::Config => return config::execute(spec, args, host, self.clients.all(), out),
+            Command::Cluster => {
+                let proxy = self.clients.all().face().address(&self.record.address.local, self.is_tls);
+                return cluster::execute(spec, args, host, proxy, self.is_tls, self.is_readonly, out);
+            }
+            Command::Ringfort => return ringfort(spec, args, host, out),
+            _ => return Err(format!("ERR '{}' is not a command of a connection", spec.name)),
+        }
+        Ok(())
+    }
+
+    /// RESET: as a new connection, of the same id.
+    fn reset(&mut self) {
+        self.set_protocol(Protocol::Resp2);
+        self.set_name(String::new());
+        self.select(0);
+        self.set_readonly(false);
+        self.stop_tracking();
+        self.record.admission.clear();
+        self.knows_password = false;
+        self.is_reply_on = self.silence == Silence::All;
+        self.silence = Silence::No;
+        if core::mem::take(&mut self.is_monitor) {
+            self.clients.all().remove_monitor(self.id());
+            self.record.take_lines();
+        }
+        self.record.is_no_evict.store(false, Relaxed);
+        self.record.is_no_touch.store(false, Relaxed);
+    }
+
+    fn select(&mut self, database: u8) {
+        self.database = database;
+        self.record.database.store(database, Relaxed);
+    }
+
+    fn set_protocol(&mut self, protocol: Protocol) {
+        self.protocol = protocol;
+        self.record.is_resp3.store(protocol == Protocol::Resp3, Relaxed);
+    }
+
+    pub(crate) fn is_no_touch(&self) -> bool {
+        self.record.is_no_touch.load(Relaxed)
+    }
+
+    fn set_readonly(&mut self, is_readonly: bool) {
+        self.is_readonly = is_readonly;
+        self.record.is_readonly.store(is_readonly, Relaxed);
+    }
+
+    fn hello(&mut self, args: Args<'_>, host: &dyn Host, out: &mut Vec<u8>) -> Outcome {
+        let mut protocol = self.protocol;
+        let (mut user, mut name) = (None, None);
+        if args.len() > 1 {
+            protocol = match integer(args.get(1)) {
+                None => return Err("ERR Protocol version is not an integer or out of range".to_owned()),
+                Some(2) => Protocol::Resp2,
+                Some(3) => Protocol::Resp3,
+                Some(_) => return Err("NOPROTO unsupported protocol version".to_owned()),
+            };
+        }
+        let mut i = 2;
+        while i < args.len() {
+            let (option, left) = (args.get(i), args.len() - i - 1);
+            if option.eq_ignore_ascii_case(b"auth") && left >= 2 {
+                user = Some((args.get(i + 1), args.get(i + 2)));
+                i += 3;
+            } else if option.eq_ignore_ascii_case(b"setname") && left >= 1 {
+                name = Some(plain_text(args.get(i + 1), "Client names")?);
+                i += 2;
+            } else {
+                return Err(format!(
+                    "ERR Syntax error in HELLO option '{}'",
+                    String::from_utf8_lossy(option)
+                ));
+            }
+        }
+        match user {
+            Some((user, password)) => self.authenticate(user, password, host)?,
+            None if self.needs_password(host) => return Err(HELLO_BEFORE_AUTH.to_owned()),
+            None => {}
+        }
+        self.set_protocol(protocol);
+        if let Some(name) = name {
+            self.set_name(name);
+        }
+        let out = &mut ReplyWriter::new(out, protocol);
+        let mode: &[u8] = if host.my_node().is_some() { b"cluster" } else { b"standalone" };
+        out.map(7);
+        out.bulk(b"server");
+        out.bulk(b"redis");
+        out.bulk(b"version");
+        out.bulk(info::redis_version(host).as_bytes());
+        out.bulk(b"proto");
+        out.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
+        out.bulk(b"id");
+        out.integer(self.id().cast_signed());
+        out.bulk(b"mode");
+        out.bulk(mode);
+        out.bulk(b"role");
+        out.bulk(b"master");
+        out.bulk(b"modules");
+        out.array(0);
+        Ok(())
+    }
+}
+
+/// The database that SELECT names.
+pub(crate) fn database_of(arg: &[u8], host: &dyn Host) -> Result<u8, &'static str> {
+    let number = integer(arg).ok_or("ERR value is not an integer or out of range")?;
+    i32::try_from(number)
+        .map_err(|_| "ERR value is out of range, value must between -2147483648 and 2147483647")?;
+    match (u8::try_from(number), host.map()) {
+        (Ok(0), _) => Ok(0),
+        _ if host.my_node().is_some() => Err("ERR SELECT is not allowed in cluster mode"),
+        (Ok(DATABASES..) | Err(_), _) => Err("ERR DB index is out of range"),
+        // Refused, ioredis would go on in database 0. If the level turns out too low, the nodes refuse its commands.
+        (Ok(database), None) => Ok(database),
+        (Ok(database), Some(map)) if level::TRANSACTIONS <= map.feature_level => Ok(database),
+        _ => Err(
+            "ERR DB index is out of range: the feature level of the cluster has only 0; run `ringfort upgrade`",
+        ),
+    }
+}
+
+/// Text for people: a verbatim string where the protocol has it.
+pub(crate) fn text(out: &mut ReplyWriter<'_>, text: &str) {
+    out.verbatim(b"txt", text.as_bytes());
+}
+
+/// Redis's rule for what stands in one line of CLIENT LIST.
+pub(crate) fn plain_text(bytes: &[u8], what: &str) -> Result<String, String> {
+    match core::str::from_utf8(bytes) {
+        Ok(text) if bytes.iter().all(|b| (b'!'..=b'~').contains(b)) => Ok(text.to_owned()),
+        _ => Err(format!("ERR {what} cannot contain spaces, newlines or special characters.")),
+    }
+}
+
+/// A decimal integer as Redis reads it: no plus sign, no blanks.
+pub(crate) fn integer(bytes: &[u8]) -> Option<i64> {
+    if bytes.starts_with(b"+") {
+        return None;
+    }
+    core::str::from_utf8(bytes).ok()?.parse().ok()
+}
+
+fn ringfort(spec: &CommandSpec, args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) -> Outcome {
+    let query = match spec.short_name() {
+        "log" => return log(spec, args, host, out),
+        "fault" => {
+            let args: Vec<&[u8]> = (2..args.len()).map(|n| args.get(n)).collect();
+            out.bulk(host.fault(&args)?.as_bytes());
+            return Ok(());
+        }
+        "map" => RingfortQuery::Map,
+        "digest" => RingfortQuery::Digest,
+        _ => RingfortQuery::Node,
+    };
+    let json = host.ringfort(query).map_err(|error| format!("ERR {error}"))?;
+    out.bulk(json.as_bytes());
+    Ok(())
+}
+
+/// RINGFORT LOG: what the log of this process shows. RINGFORT LOG levels: what it shows from now on.
+fn log(spec: &CommandSpec, args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) -> Outcome {
+    match args.len() {
+        2 => out.bulk(host.log_levels().unwrap_or_default().as_bytes()),
+        3 => {
+            host.set_log_levels(&String::from_utf8_lossy(args.get(2)))
+                .map_err(|error| format!("ERR {error}"))?;
+            out.ok();
+        }
+        _ => return Err(wrong_arity_error(spec.name)),
+    }
+    Ok(())
+}

@@ -1,0 +1,216 @@
+//! Decides who answers a command that is decoded.
+
+use crate::commands::{cluster, config, function, info, script, transfer};
+use crate::connection::{Connection, integer};
+use crate::session::NO_MAP;
+use crate::{Args, Host, Mode, Slots};
+use ringfort_resp::commands::unknown_command_error;
+use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
+use ringfort_ring::{SLOTS, Slot, slot_of};
+use ringfort_wire::MetaWrite;
+use ringfort_wire::request::DATABASES;
+
+pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+
+/// The slot to which a SCAN goes whose cursor lies behind all slots.
+const LAST_SLOT: Slot = Slot(SLOTS - 1);
+
+/// Who answers a command.
+pub(crate) enum Verdict {
+    Host(&'static CommandSpec, Slots),
+    Connection(&'static CommandSpec),
+    /// The session: MULTI, EXEC, DISCARD, UNWATCH.
+    Transaction(&'static CommandSpec),
+    /// The meta group.
+    Errand(&'static CommandSpec, MetaWrite),
+    /// Nobody: the answer is this.
+    Reply(&'static CommandSpec, &'static [u8]),
+    /// Nobody: its keys are of several slots.
+    CrossSlot(&'static CommandSpec),
+    /// Nobody: the answer is this error, which Redis finds only when it executes the command. A transaction goes on.
+    Fails(&'static CommandSpec, String),
+    /// Nobody: the answer is this error.
+    Error(Option<&'static CommandSpec>, String),
+    /// Nobody: this is an HTTP request, whose body may be a web page's commands. As in Redis the connection is cut.
+    Http,
+    /// Nobody: protected mode keeps the client out.
+    Denied,
+}
+
+impl Verdict {
+    /// The command, if anybody executes it.
+    pub(crate) fn executes(&self) -> Option<&'static CommandSpec> {
+        match self {
+            Self::Host(spec, _)
+            | Self::Errand(spec, _)
+            | Self::Reply(spec, _)
+            | Self::Connection(spec)
+            | Self::Transaction(spec) => Some(spec),
+            Self::CrossSlot(_) | Self::Fails(..) | Self::Error(..) | Self::Http | Self::Denied => None,
+        }
+    }
+
+    /// The command, if it is one that this connection may send.
+    pub(crate) fn accepted(&self) -> Option<&'static CommandSpec> {
+        match self {
+            Self::CrossSlot(spec) | Self::Fails(spec, _) => Some(spec),
+            _ => self.executes(),
+        }
+    }
+}
+
+/// The first word of an HTTP request that may have a body, and of the header that each request has.
+const HTTP_WORDS: [&[u8]; 2] = [b"POST", b"Host:"];
+
+pub(crate) fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, host: &dyn Host) -> Verdict {
+    if connection.is_denied(host) {
+        return Verdict::Denied;
+    }
+    let name = args.get(0);
+    let Some(spec) = connection.look_up(name) else {
+        return match HTTP_WORDS.iter().any(|word| word.eq_ignore_ascii_case(name)) {
+            true => Verdict::Http,
+            false => Verdict::Error(None, unknown_command_error(name, args.rest())),
+        };
+    };
+    let spec = match spec.judge(args.rest()) {
+        // Without a destination it is a read, which one replica executes and no log keeps.
+        Ok(spec) => match spec.without_destination() {
+            Some(read) if spec.keys_among(args.len(), |i| args.get(i)).count() == 1 => read.spec(),
+            _ => spec,
+        },
+        // Half a pair.
+        Err(error) if spec.subcommands.is_empty() && spec.is_arity_ok(args.len()) => {
+            return Verdict::Fails(spec, error);
+        }
+        Err(error) => return Verdict::Error(Some(spec), error),
+    };
+    if let Err(error) = connection.admit(spec, host) {
+        return Verdict::Error(Some(spec), error);
+    }
+    if let Some(verdict) = connection.judge_channels(spec, args, host) {
+        return verdict;
+    }
+    if matches!(spec.command, Command::Multi | Command::Exec | Command::Discard | Command::Unwatch) {
+        return Verdict::Transaction(spec);
+    }
+    if spec.scope == Scope::Connection {
+        if spec.command == Command::Cluster && connection.clients.all().face().refuses_cluster {
+            return Verdict::Fails(spec, "ERR This instance has cluster support disabled".to_owned());
+        }
+        return judge_of_connection(mode, spec, args, host);
+    }
+    if host.map().is_none() {
+        return Verdict::Error(Some(spec), NO_MAP.to_owned());
+    }
+    if connection.is_monitor {
+        return Verdict::Error(Some(spec), "ERR Replica can't interact with the keyspace".to_owned());
+    }
+    if spec.command.is_function_call() {
+        return function::judge_call(spec, args, host);
+    }
+    if spec.command.is_script() {
+        return script::judge_run(spec, args);
+    }
+    if spec.scope == Scope::Cursor {
+        return match ScanArgs::parse(&args.rest().collect::<Vec<_>>()) {
+            Ok(scan) => Verdict::Host(spec, Slots::One(scan.cursor.map_or(LAST_SLOT, |at| Slot(at.slot())))),
+            Err(error) => Verdict::Error(Some(spec), error.to_string()),
+        };
+    }
+    let slots = slots_of(spec, args);
+    if slots == Slots::Many && (mode == Mode::Node || spec.scope != Scope::Split) {
+        return Verdict::CrossSlot(spec);
+    }
+    if mode == Mode::Node
+        && let Some(what) = other_database(spec, args)
+    {
+        return Verdict::Fails(spec, format!("ERR {what} is not allowed in cluster mode"));
+    }
+    Verdict::Host(spec, slots)
+}
+
+/// Redis's words for what a command does with another database than 0, which a node's own port does not have.
+fn other_database(spec: &CommandSpec, args: Args<'_>) -> Option<&'static str> {
+    match spec.command {
+        Command::Move => Some("MOVE"),
+        Command::SwapDb => Some("SWAPDB"),
+        Command::Copy if matches!(copy_database(args), Some(1..)) => Some("Copying to another database"),
+        _ => None,
+    }
+}
+
+/// The database to which COPY copies; `None`: the partition will refuse its options.
+fn copy_database(args: Args<'_>) -> Option<i64> {
+    let (mut options, mut database) = (args.rest().skip(2), 0);
+    while let Some(option) = options.next() {
+        // As in Redis, a zero byte ends an option.
+        let option = option.split(|byte| *byte == 0).next()?;
+        if option.eq_ignore_ascii_case(b"db") {
+            database = integer(options.next()?).filter(|number| (0..DATABASES.into()).contains(number))?;
+        } else if !option.eq_ignore_ascii_case(b"replace") {
+            return None;
+        }
+    }
+    Some(database)
+}
+
+/// A command of [`Scope::Connection`]: some of them ask the cluster all the same.
+fn judge_of_connection(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
+    if spec.command == Command::Script {
+        return script::judge_script(spec, args, host);
+    }
+    if spec.command == Command::Function {
+        return function::judge(mode, spec, args, host);
+    }
+    if spec.command == Command::Config {
+        return match config::change(spec, args, host) {
+            Ok(Some(write)) => Verdict::Errand(spec, write),
+            Ok(None) => Verdict::Connection(spec),
+            Err(error) => Verdict::Error(Some(spec), error),
+        };
+    }
+    let change = match spec.name {
+        "ringfort|transfer" => Some(transfer::change(args, host)),
+        "ringfort|drain" => Some(transfer::drain(args, true, host)),
+        "ringfort|undrain" => Some(transfer::drain(args, false, host)),
+        "ringfort|upgrade" => Some(transfer::upgrade(args, host)),
+        _ => None,
+    };
+    if let Some(change) = change {
+        return match change {
+            Ok(write) => Verdict::Errand(spec, write),
+            Err(error) => Verdict::Error(Some(spec), error),
+        };
+    }
+    if let Some(question) = cluster::slot_question(spec) {
+        return judge_slot_question(question, args, host);
+    }
+    let is_keyspace_asked = spec.command == Command::Info && info::is_with_keyspace(args.rest());
+    if is_keyspace_asked && mode == Mode::Proxy && host.map().is_some() {
+        return Verdict::Host(spec, Slots::None);
+    }
+    Verdict::Connection(spec)
+}
+
+/// CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT. As in Redis Cluster, a node answers for the slots it serves, and of any other
+/// slot that it is empty.
+fn judge_slot_question(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
+    let slot = match cluster::slot_of_question(spec, args) {
+        Ok(slot) => slot,
+        Err(error) => return Verdict::Error(Some(spec), error),
+    };
+    let Some(map) = host.map() else { return Verdict::Error(Some(spec), NO_MAP.to_owned()) };
+    let is_elsewhere = host.my_node().is_some() && host.leader_of(map.partitions.of(slot)) != host.my_node();
+    match spec.command {
+        Command::SlotCount if is_elsewhere => Verdict::Reply(spec, b":0\r\n"),
+        _ if is_elsewhere => Verdict::Reply(spec, b"*0\r\n"),
+        _ => Verdict::Host(spec, Slots::One(slot)),
+    }
+}
+
+pub(crate) fn slots_of(spec: &CommandSpec, args: Args<'_>) -> Slots {
+    let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| slot_of(args.get(i)));
+    let Some(first) = keys.next() else { return Slots::None };
+    if keys.all(|slot| slot == first) { Slots::One(first) } else { Slots::Many }
+}

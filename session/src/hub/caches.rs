@@ -1,0 +1,344 @@
+//! Client-side caches: what the hub cannot vouch for, it invalidates.
+//!
+//! ```text
+//!  hub     Track, then the read                Probe{time}
+//!  leader                       reply  Changed             Vouched{time}
+//! ```
+//!
+//! `Track` stands before its read on their link, so reads need not know of it. A read that is executed elsewhere meets a later
+//! office; then this one vouches no more. `Vouched` stands behind the notes of all writes that were acknowledged before its
+//! probe left, so its time bounds the age of a cache however late it comes.
+
+mod cached_keys;
+
+use super::{Audience, Caller, Hub};
+use crate::Session;
+use crate::commands::tracking::TrackingOptions;
+use crate::link::LinkId;
+use cached_keys::{CachedKey, CachedKeys, KeyId};
+use core::mem::{replace, take};
+use ringfort_wire::frame::Reader;
+use ringfort_wire::leads::Office;
+use ringfort_wire::watch::{Note, Topic, Watch, key_hash};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Time for which an answered probe counts, µs. With the wait for a sweep and a slow clock that stays below a second.
+const TRUST_US: u64 = 700_000;
+/// Time after which the next sweep probes again, µs.
+const PROBE_US: u64 = 150_000;
+/// Keys that a sweep drops when no client tracks any more.
+const SWEPT_KEYS: usize = 4096;
+/// Answered requests of NOLOOP clients above which a turn forgets them.
+const AUTHORS_KEPT: usize = 4096;
+
+/// What is known of one partition's changes.
+#[derive(Debug, Default)]
+struct Trust {
+    /// No cache lacks a write that was acknowledged before.
+    vouched_us: u64,
+    probed_us: u64,
+    /// Whether the office that is followed tells this hub of keys, and whether such a one has ended since the last turn.
+    is_served: bool,
+    is_lost: bool,
+    /// Whether BCAST clients may miss changes until the next probe is answered.
+    is_doubted: bool,
+}
+
+/// A CLIENT TRACKING ON that waits for the nodes.
+#[derive(Debug)]
+struct Start {
+    caller: Caller,
+    prefixes: Vec<u64>,
+    serial: u64,
+    deadline_us: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Caches {
+    clients: BTreeSet<u64>,
+    starts: Vec<Start>,
+    keys: CachedKeys,
+    /// Those that have gone in this turn without a change.
+    evicted: Vec<CachedKey>,
+    /// The sizes of `keys` that INFO shows.
+    counted: [usize; 2],
+    trusts: BTreeMap<u16, Trust>,
+    has_lost: bool,
+    /// Of this turn, by prefix: the keys that have changed, each with the client that alone has changed it.
+    broadcasts: BTreeMap<u64, BTreeMap<Vec<u8>, Option<u64>>>,
+    /// Whether BCAST clients have to drop everything in this turn.
+    is_flush_due: bool,
+    /// Clients that are owed invalidations behind replies.
+    owed: BTreeSet<u64>,
+    /// The clients of requests that were just answered.
+    authors: BTreeMap<(LinkId, u64), u64>,
+}
+
+impl Hub {
+    /// Whether a client has tracking on.
+    #[inline]
+    pub fn has_trackers(&self) -> bool {
+        !self.caches.clients.is_empty()
+    }
+
+    /// A request of a NOLOOP client is answered; the notes of its changes follow.
+    pub fn note_author(&mut self, link: LinkId, request: u64, client: u64) {
+        self.caches.authors.insert((link, request), client);
+    }
+
+    /// Takes the keys that a session is about to read. The [output](Hub::take_output) must reach each worker before those reads.
+    pub fn track(&mut self, client: u64, session: &mut Session) {
+        let Some(keys) = session.take_tracked() else { return };
+        let Some(is_broadcast) = session.tracking().map(|options| options.is_broadcast) else {
+            return self.stop_tracking(client);
+        };
+        let mut keys = Reader::new(&keys, "keys");
+        while let Ok(key) = keys.bytes() {
+            let (partition, hash) = (self.partition_of(key), key_hash(key));
+            let Some((link, office)) = self.teller(partition) else {
+                session.invalidate_later(Some(key));
+                self.caches.owed.insert(client);
+                continue;
+            };
+            if is_broadcast {
+                continue;
+            }
+            while let Some(other) = self.caches.keys.in_the_way_of((partition, hash), key) {
+                let evicted = self.untrack(other);
+                self.caches.evicted.extend(evicted);
+            }
+            if self.caches.keys.add((partition, hash), key, client, session.cache_generation()) {
+                self.links.send(link, &Watch::Track { partition, office, hash });
+            }
+        }
+    }
+
+    /// The office that tells of a partition's keys: on a node's port, only one of that node.
+    fn teller(&self, partition: u16) -> Option<(LinkId, Office)> {
+        self.leader(partition)
+            .filter(|(link, _)| self.home.is_none() || self.links.node(*link) == self.home.as_ref())
+    }
+
+    fn untrack(&mut self, (partition, hash): KeyId) -> Option<CachedKey> {
+        if let Some((link, _)) = self.teller(partition) {
+            self.links.send(link, &Watch::Untrack { partition, hash });
+        }
+        self.caches.keys.remove((partition, hash))
+    }
+
+    pub(super) fn start_tracking(
+        &mut self,
+        caller: Caller,
+        options: TrackingOptions,
+        audience: &mut impl Audience,
+    ) {
+        let names: Vec<_> = options.prefixes.clone();
+        if !self.subjects.has_room(&names) {
+            return caller.fail(super::pubsub::subscriptions::TOO_MANY, audience);
+        }
+        let Some(session) = audience.session(caller.client) else { return };
+        session.start_tracking(options);
+        self.caches.clients.insert(caller.client);
+        let joined = names.iter().filter_map(|name| self.join(caller.client, Topic::Prefix, name));
+        let prefixes: Vec<u64> = joined.map(|(id, _)| id).collect();
+        // Without prefixes the links only have to be attached.
+        let serial = if prefixes.is_empty() { 1 } else { self.links.serial() };
+        self.caches.starts.push(Start { caller, prefixes, serial, deadline_us: self.now_us + TRUST_US });
+        self.is_stirred = true;
+    }
+
+    pub(super) fn settle_starts(&mut self, audience: &mut impl Audience) {
+        for start in take(&mut self.caches.starts) {
+            let unaware_us = self.links.last_heard_without(start.serial);
+            if unaware_us.is_some_and(|heard_us| self.now_us < start.deadline_us.min(heard_us + TRUST_US)) {
+                self.caches.starts.push(start);
+                continue;
+            }
+            if unaware_us.is_some() && !start.prefixes.is_empty() {
+                self.caches.trusts.values_mut().for_each(|trust| trust.is_doubted = true);
+            }
+            for id in start.prefixes {
+                if let Some(subject) = self.subjects.by_id.get_mut(id) {
+                    subject.members.insert(start.caller.client);
+                }
+            }
+            start.caller.answer(b"+OK\r\n", audience);
+        }
+    }
+
+    pub(super) fn stop_tracking(&mut self, client: u64) {
+        if !self.caches.clients.remove(&client) {
+            return;
+        }
+        self.caches.starts.retain(|start| start.caller.client != client);
+        for name in self.subjects.names_of(client, Topic::Prefix) {
+            if let Some(id) = self.subjects.find(Topic::Prefix, &name) {
+                self.leave(client, id);
+            }
+        }
+    }
+
+    pub(super) fn take_change(&mut self, note: &Note<'_>, audience: &mut impl Audience) {
+        match *note {
+            Note::Changed { partition, hash, author } => self.changed((partition, hash), author, audience),
+            Note::Prefixed { partition, author, ids, key } => {
+                let author = self.client_of(partition, author);
+                for id in ids {
+                    let keys = self.caches.broadcasts.entry(u64::from_le_bytes(*id)).or_default();
+                    keys.entry(key.to_vec()).or_insert(author).take_if(|first| Some(*first) != author);
+                }
+            }
+            Note::Flushed { partition } => {
+                self.caches.is_flush_due |= self.caches.trust(partition).is_served;
+                while let Some(cached) =
+                    self.caches.keys.first_of(partition).and_then(|id| self.caches.keys.remove(id))
+                {
+                    self.caches.invalidate(&cached.readers, None, audience);
+                }
+            }
+            Note::Vouched { partition, asked_us } => {
+                let trust = self.caches.trust(partition);
+                if trust.vouched_us <= asked_us {
+                    trust.vouched_us = asked_us;
+                    self.caches.is_flush_due |= take(&mut trust.is_doubted);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn changed(&mut self, id: KeyId, author: u64, audience: &mut impl Audience) {
+        if let Some(CachedKey { key, mut readers }) = self.caches.keys.remove(id) {
+            let spared = self
+                .client_of(id.0, author)
+                .filter(|client| audience.session(*client).is_some_and(|s| s.is_no_loop()));
+            let spared = readers.extract_if(.., |(client, _)| Some(*client) == spared).next();
+            self.caches.invalidate(&readers, Some(&key), audience);
+            if let Some((client, generation)) = spared {
+                self.caches.keys.add(id, &key, client, generation);
+                return;
+            }
+        }
+        if author != 0 {
+            self.untrack(id);
+        }
+    }
+
+    fn client_of(&self, partition: u16, author: u64) -> Option<u64> {
+        match self.home {
+            _ if author == 0 => None,
+            Some(_) => Some(author),
+            None => self.caches.authors.get(&(self.leader(partition)?.0, author)).copied(),
+        }
+    }
+
+    /// Another office is followed, or none.
+    pub(super) fn renew_trust(&mut self, partition: u16) {
+        let (is_served, is_broadcast) =
+            (self.teller(partition).is_some(), self.subjects.prefix_members().next().is_some());
+        let trust = self.caches.trust(partition);
+        trust.is_doubted |= is_broadcast;
+        trust.is_lost |= replace(&mut trust.is_served, is_served);
+        self.caches.has_lost |= trust.is_lost;
+        self.caches.authors.clear();
+    }
+
+    pub(super) fn sweep_caches(&mut self) {
+        if !self.has_trackers() {
+            for id in self.caches.keys.ids().take(SWEPT_KEYS).collect::<Vec<_>>() {
+                self.untrack(id);
+            }
+        }
+        let (now_us, is_broadcast) = (self.now_us, self.subjects.prefix_members().next().is_some());
+        for partition in self.all_partitions() {
+            let (teller, has_keys) = (self.teller(partition), self.caches.keys.first_of(partition).is_some());
+            let trust = self.caches.trusts.entry(partition).or_default();
+            trust.is_doubted &= is_broadcast;
+            let is_cached = has_keys || is_broadcast && (trust.is_served || self.home.is_none());
+            if !is_cached {
+                trust.vouched_us = now_us;
+                continue;
+            }
+            if trust.vouched_us + TRUST_US <= now_us {
+                (trust.is_lost, self.caches.has_lost) = (true, true);
+            } else if let Some((link, office)) = teller.filter(|_| trust.probed_us + PROBE_US <= now_us) {
+                trust.probed_us = now_us;
+                self.links.send(link, &Watch::Probe { partition, office, asked_us: now_us });
+            }
+        }
+    }
+
+    /// Ends a turn: invalidates what is lost, evicted, broadcast or owed.
+    pub(super) fn settle_caches(&mut self, audience: &mut impl Audience) {
+        if take(&mut self.caches.has_lost) {
+            self.all_partitions().for_each(|partition| self.evict_if_lost(partition));
+        }
+        let caches = &mut self.caches;
+        for CachedKey { key, readers } in take(&mut caches.evicted) {
+            caches.invalidate(&readers, Some(&key), audience);
+        }
+        if !caches.broadcasts.is_empty() || caches.is_flush_due {
+            self.broadcast(audience);
+        }
+        let Caches { owed, authors, keys, counted, .. } = &mut self.caches;
+        if !owed.is_empty() {
+            owed.retain(|client| audience.session(*client).is_some_and(Session::repeat_invalidations));
+        }
+        if AUTHORS_KEPT < authors.len() {
+            authors.clear();
+        }
+        if *counted != keys.lens() {
+            self.shared.all().pushes().count_tracked(replace(counted, keys.lens()), keys.lens());
+        }
+    }
+
+    fn evict_if_lost(&mut self, partition: u16) {
+        let trust = self.caches.trust(partition);
+        if take(&mut trust.is_lost) {
+            trust.vouched_us = self.now_us;
+            trust.is_doubted = self.subjects.prefix_members().next().is_some();
+            self.caches.is_flush_due = true;
+            while let Some(cached) = self.caches.keys.first_of(partition).and_then(|id| self.untrack(id)) {
+                self.caches.evicted.push(cached);
+            }
+        }
+    }
+
+    fn broadcast(&mut self, audience: &mut impl Audience) {
+        let Caches { broadcasts, is_flush_due, owed, .. } = &mut self.caches;
+        for (id, changed) in take(broadcasts) {
+            for &client in self.subjects.by_id.get(id).into_iter().flat_map(|subject| &subject.members) {
+                let Some(session) = audience.session(client) else { continue };
+                let others =
+                    changed.iter().filter(|(_, author)| **author != Some(client) || !session.is_no_loop());
+                let keys: Vec<&[u8]> = others.map(|(key, _)| &key[..]).collect();
+                if !keys.is_empty() && session.invalidate(Some(&keys)) {
+                    owed.insert(client);
+                }
+            }
+        }
+        if take(is_flush_due) {
+            for client in self.subjects.prefix_members().collect::<BTreeSet<_>>() {
+                if audience.session(client).is_some_and(|session| session.invalidate(None)) {
+                    owed.insert(client);
+                }
+            }
+        }
+    }
+}
+
+impl Caches {
+    fn trust(&mut self, partition: u16) -> &mut Trust {
+        self.trusts.entry(partition).or_default()
+    }
+
+    /// Has the readers of a key drop it; without a key, everything.
+    fn invalidate(&mut self, readers: &[(u64, u64)], key: Option<&[u8]>, audience: &mut impl Audience) {
+        for &(client, generation) in readers {
+            let session = audience.session(client).filter(|session| session.cache_generation() == generation);
+            if session.is_some_and(|session| session.invalidate(key.as_ref().map(core::slice::from_ref))) {
+                self.owed.insert(client);
+            }
+        }
+    }
+}

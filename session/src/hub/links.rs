@@ -1,0 +1,217 @@
+//! A hub's links, and which subscriptions each of them carries.
+//!
+//! A channel is watched at every replica of its partition, a pattern at every worker. So a new leader has its watches before
+//! it leads, and need not wait for anybody.
+//!
+//! Each change has a *serial*, and is followed by a `Sync` of at least that number on the links that it went to.
+
+use super::Hub;
+use super::pubsub::subscribed_names::EVERYWHERE;
+use crate::link::LinkId;
+use core::mem::take;
+use ringfort_ring::NodeId;
+use ringfort_wire::ClusterMap;
+use ringfort_wire::watch::{Note, Watch};
+use std::collections::BTreeMap;
+
+/// Silence after which nothing more is sent on a link until it speaks again, µs. That bounds its output.
+const MUTE_US: u64 = 5_000_000;
+/// Capacity of a link's output that is kept, bytes.
+const KEPT_BYTES: usize = 64 << 10;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// The next turn attaches it.
+    Fresh,
+    /// What comes before the answer to this serial belongs to an earlier attachment.
+    Attaching(u64),
+    Attached,
+    Mute,
+}
+
+#[derive(Debug)]
+struct Link {
+    node: NodeId,
+    workers: u16,
+    state: State,
+    output: Vec<u8>,
+    /// The partitions whose subscriptions it gets, or [`EVERYWHERE`], each with the serial since which it does.
+    carries: BTreeMap<u16, u64>,
+    needs_sync: bool,
+    synced: u64,
+    heard_us: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Links {
+    up: BTreeMap<LinkId, Link>,
+    /// By partition, the nodes of its replicas.
+    seats: Vec<Vec<NodeId>>,
+    last_serial: u64,
+}
+
+impl Links {
+    /// The serial of what changes now; never 0.
+    pub(super) fn serial(&self) -> u64 {
+        self.last_serial + 1
+    }
+
+    pub(super) fn send(&mut self, link: LinkId, watch: &Watch<'_>) {
+        if let Some(link) = self.up.get_mut(&link) {
+            watch.encode(&mut link.output);
+        }
+    }
+
+    /// Sends a change on all links that carry its place.
+    pub(super) fn spread(&mut self, place: u16, watch: &Watch<'_>) {
+        for link in self.up.values_mut().filter(|link| link.carries.contains_key(&place)) {
+            watch.encode(&mut link.output);
+            link.needs_sync = true;
+        }
+    }
+
+    /// Ends the changes of a turn.
+    pub(super) fn sync(&mut self) {
+        self.last_serial += 1;
+        for link in self.up.values_mut() {
+            if take(&mut link.needs_sync) {
+                Watch::Sync { serial: self.last_serial }.encode(&mut link.output);
+            }
+        }
+    }
+
+    /// The serial up to which the worker behind a link is known to have the subscriptions of a place.
+    pub(super) fn synced(&self, link: LinkId, place: u16) -> u64 {
+        let has_place = |link: &&Link| link.carries.get(&place).is_some_and(|since| *since <= link.synced);
+        self.up.get(&link).filter(has_place).map_or(0, |link| link.synced)
+    }
+
+    /// When a worker was last heard that lacks the patterns and prefixes up to a serial; `None`: all have them.
+    pub(super) fn last_heard_without(&self, serial: u64) -> Option<u64> {
+        self.up
+            .iter()
+            .filter(|(id, _)| self.synced(**id, EVERYWHERE) < serial)
+            .map(|(_, link)| link.heard_us)
+            .max()
+    }
+
+    pub(super) fn heard_us(&self, link: LinkId) -> u64 {
+        self.up.get(&link).map_or(0, |link| link.heard_us)
+    }
+
+    pub(super) fn node(&self, link: LinkId) -> Option<&NodeId> {
+        self.up.get(&link).map(|link| &link.node)
+    }
+
+    fn select(&self, is_it: impl Fn(&Link) -> bool) -> Vec<LinkId> {
+        self.up.iter().filter(|(_, link)| is_it(link)).map(|(id, _)| *id).collect()
+    }
+}
+
+impl Hub {
+    /// A link is up, to a node that knows watches and has so many workers.
+    pub fn link_up(&mut self, id: LinkId, node: NodeId, workers: u16) {
+        // Those lead to a process that is gone.
+        for other in self.links.select(|link| link.node == node && link.workers != workers) {
+            self.link_down(other);
+        }
+        self.link_down(id);
+        let link = Link {
+            node,
+            workers,
+            state: State::Fresh,
+            output: Vec::new(),
+            carries: BTreeMap::new(),
+            needs_sync: false,
+            synced: 0,
+            heard_us: 0,
+        };
+        self.links.up.insert(id, link);
+    }
+
+    /// A link is lost.
+    pub fn link_down(&mut self, id: LinkId) {
+        if self.links.up.remove(&id).is_some() {
+            self.close_offices(id);
+        }
+    }
+
+    /// Hands the frames for each link to `send`.
+    pub fn take_output(&mut self, mut send: impl FnMut(LinkId, &[u8])) {
+        for (id, link) in self.links.up.iter_mut().filter(|(_, link)| !link.output.is_empty()) {
+            send(*id, &link.output);
+            link.output.clear();
+            link.output.shrink_to(KEPT_BYTES);
+        }
+    }
+
+    /// Takes what a note says of its link. Returns whether the note counts.
+    pub(super) fn hear(&mut self, id: LinkId, note: &Note<'_>) -> bool {
+        let Some(link) = self.links.up.get_mut(&id) else { return false };
+        link.heard_us = self.now_us;
+        match (link.state, *note) {
+            (State::Attaching(first), Note::Synced { serial }) if serial < first => {}
+            (State::Attaching(_) | State::Attached, Note::Synced { serial }) => {
+                (link.state, link.synced, self.is_stirred) = (State::Attached, serial, true);
+            }
+            (State::Attached, Note::Forgot {}) | (State::Mute, _) => self.detach(id, State::Fresh),
+            (state, _) => return state == State::Attached,
+        }
+        false
+    }
+
+    fn detach(&mut self, id: LinkId, state: State) {
+        if let Some(link) = self.links.up.get_mut(&id) {
+            (link.state, link.needs_sync, link.synced) = (state, false, 0);
+            link.carries.clear();
+            self.close_offices(id);
+        }
+    }
+
+    pub(super) fn attach_links(&mut self) {
+        for id in self.links.select(|link| link.state == State::Fresh) {
+            let serial = self.links.serial();
+            let Some(link) = self.links.up.get_mut(&id) else { continue };
+            (link.state, link.heard_us) = (State::Attaching(serial), self.now_us);
+            let is_foreign = self.home.as_ref().is_some_and(|home| *home != link.node);
+            Watch::Attach { hub: self.id, serial, is_foreign }.encode(&mut link.output);
+            self.events.setting().encode(&mut link.output);
+            self.carry(id, EVERYWHERE);
+            self.carry_seated(id);
+        }
+    }
+
+    pub(super) fn follow_seats(&mut self, map: &ClusterMap) {
+        let seats = map.groups.iter().map(|group| group.peers().map(|seat| seat.node.clone()).collect());
+        self.links.seats = seats.collect();
+        for id in self.links.select(|link| !link.carries.is_empty()) {
+            self.carry_seated(id);
+        }
+    }
+
+    fn carry_seated(&mut self, id: LinkId) {
+        let Some(link) = self.links.up.get(&id) else { return };
+        let own = (0..).zip(&self.links.seats).skip(id.worker.into()).step_by(link.workers.max(1).into());
+        let seated: Vec<u16> = own.filter(|(_, nodes)| nodes.contains(&link.node)).map(|(p, _)| p).collect();
+        seated.into_iter().for_each(|partition| self.carry(id, partition));
+    }
+
+    /// Has a link carry the subscriptions of a place, for as long as it is attached.
+    pub(super) fn carry(&mut self, id: LinkId, place: u16) {
+        let serial = self.links.serial();
+        if let Some(link) = self.links.up.get_mut(&id).filter(|link| !link.carries.contains_key(&place)) {
+            link.carries.insert(place, serial);
+            link.needs_sync = true;
+            for (id, subject) in self.subjects.at(place) {
+                subject.watch(id).encode(&mut link.output);
+            }
+        }
+    }
+
+    pub(super) fn sweep_links(&mut self) {
+        for id in self.links.select(|link| !link.carries.is_empty() && link.heard_us + MUTE_US <= self.now_us)
+        {
+            self.detach(id, State::Mute);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! From a note to its subscribers: encoded once for each protocol, copied once for each client, never twice.
+
+use super::subscribed_names::Subject;
+use crate::hub::{Audience, Hub, SWEEP_US};
+use bytes::Bytes;
+use core::mem::take;
+use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_wire::watch::{Numbers, Topic};
+use std::collections::BTreeMap;
+
+/// Size from which on subscribers share a message.
+const SHARED_BYTES: usize = 16 << 10;
+/// Sweeps for which a publisher's number is remembered at least: longer than it tries, and keeps its receipts.
+const SEEN_SWEEPS: u64 = 120_000_000 / SWEEP_US;
+
+#[derive(Debug, Default)]
+pub(in crate::hub) struct Deliveries {
+    /// By partition and publisher: the last number, and the sweep in which it was named.
+    seen: BTreeMap<(u16, u64), (u64, u64)>,
+    sweeps: u64,
+    /// The message in RESP2 and in RESP3.
+    encoded: [Vec<u8>; 2],
+    /// Of this turn.
+    pub(in crate::hub) count: u64,
+}
+
+impl Deliveries {
+    /// Whether a number is above all that were seen; from now on it is seen.
+    pub(in crate::hub) fn is_new(&mut self, partition: u16, publisher: u64, number: u64) -> bool {
+        let seen = self.seen.entry((partition, publisher)).or_default();
+        let is_new = seen.0 < number;
+        *seen = (seen.0.max(number), self.sweeps);
+        is_new
+    }
+
+    pub(in crate::hub) fn sweep(&mut self) {
+        self.sweeps += 1;
+        if self.sweeps.is_multiple_of(SEEN_SWEEPS) {
+            self.seen.retain(|_, (_, named)| self.sweeps < *named + SEEN_SWEEPS);
+        }
+    }
+}
+
+impl Hub {
+    /// Pushes a message to the members of subjects.
+    pub(in crate::hub) fn deliver(
+        &mut self,
+        partition: u16,
+        ids: Numbers<'_>,
+        channel: &[u8],
+        payload: &[u8],
+        audience: &mut impl Audience,
+    ) {
+        self.keep_early(partition, ids, channel, payload);
+        let Deliveries { encoded, count, .. } = &mut self.deliveries;
+        for id in ids.iter().map(|id| u64::from_le_bytes(*id)) {
+            let Some(subject) = self.subjects.by_id.get(id) else { continue };
+            // A node's worker has no timer that is fine enough.
+            let is_held = self.home.is_none()
+                && payload.len() < SHARED_BYTES
+                && self.bursts.hold(id, subject.members.len());
+            let mut shared: [Option<Bytes>; 2] = [None, None];
+            encoded.iter_mut().for_each(Vec::clear);
+            for &client in &subject.members {
+                let session =
+                    if is_held { audience.session_quietly(client) } else { audience.session(client) };
+                // After RESET it is a member until the next turn.
+                let Some(session) = session.filter(|session| session.is_subscriber()) else {
+                    continue;
+                };
+                let form = usize::from(session.protocol() == Protocol::Resp3);
+                let (bytes, shared) = (&mut encoded[form], &mut shared[form]);
+                if bytes.is_empty() && shared.is_none() {
+                    encode(subject, channel, payload, &mut ReplyWriter::new(bytes, session.protocol()));
+                    *shared = (SHARED_BYTES <= bytes.len()).then(|| take(bytes).into());
+                }
+                match shared {
+                    Some(bytes) => session.push_shared(bytes),
+                    None => session.push(bytes),
+                }
+                *count += 1;
+            }
+        }
+    }
+}
+
+pub(in crate::hub) fn encode(subject: &Subject, channel: &[u8], payload: &[u8], out: &mut ReplyWriter<'_>) {
+    if subject.topic == Topic::Pattern {
+        out.push(4);
+        out.bulk(b"pmessage");
+        out.bulk(&subject.name);
+    } else {
+        out.push(3);
+        out.bulk(if subject.topic == Topic::Shard { b"smessage" } else { b"message" });
+    }
+    out.bulk(channel);
+    out.bulk(payload);
+}

@@ -1,0 +1,144 @@
+//! PUBSUB: the leaders are asked, and asked again if one of them changes meanwhile.
+
+use crate::commands::pubsub::Query;
+use crate::hub::{Audience, Caller, Hub};
+use crate::link::Failure;
+use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_wire::frame::Reader;
+use ringfort_wire::watch::{NAMES_BYTES_MAX, Topic, Watch};
+use std::collections::{BTreeMap, BTreeSet};
+
+const TOO_MANY: &str = "ERR too many channels match; use a narrower pattern";
+
+#[derive(Debug)]
+struct Question {
+    caller: Caller,
+    query: Query,
+    partitions: BTreeSet<u16>,
+    deadline_us: u64,
+}
+
+#[derive(Debug, Default)]
+struct Answers {
+    missing: usize,
+    counts: Vec<u64>,
+    names: BTreeSet<Vec<u8>>,
+    bytes: usize,
+    is_cut_short: bool,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::hub) struct Questions {
+    unasked: Vec<Question>,
+    asked: BTreeMap<u64, (Question, Answers)>,
+    last_number: u64,
+}
+
+impl Questions {
+    pub(in crate::hub) fn ask_again(&mut self, partition: u16) {
+        for (number, (question, answers)) in core::mem::take(&mut self.asked) {
+            if question.partitions.contains(&partition) {
+                self.unasked.push(question);
+            } else {
+                self.asked.insert(number, (question, answers));
+            }
+        }
+    }
+}
+
+impl Hub {
+    pub(in crate::hub) fn ask(&mut self, caller: Caller, query: Query) {
+        let partitions = match &query {
+            Query::Subscribers(_, names) => names.iter().map(|name| self.partition_of(name)).collect(),
+            Query::Channels(..) => self.all_partitions().collect(),
+            // Every worker has them all.
+            Query::Patterns => {
+                [self.all_partitions().find(|p| self.leader(*p).is_some()).unwrap_or(0)].into()
+            }
+        };
+        let deadline_us = self.now_us + self.deadline_us;
+        self.questions.unasked.push(Question { caller, query, partitions, deadline_us });
+        (self.has_channels, self.is_stirred) = (true, true);
+    }
+
+    pub(in crate::hub) fn take_answer(&mut self, question: u64, part: u32, count: u64, names: &[u8]) {
+        let Some((_, answers)) = self.questions.asked.get_mut(&question) else { return };
+        answers.missing = answers.missing.saturating_sub(1);
+        self.is_stirred |= answers.missing == 0;
+        if let Some(counted) = answers.counts.get_mut(part as usize) {
+            *counted = count;
+            return;
+        }
+        answers.bytes += names.len();
+        let mut r = Reader::new(if answers.bytes <= NAMES_BYTES_MAX { names } else { &[] }, "channels");
+        answers.is_cut_short |=
+            !(0..count).all(|_| r.bytes().map(|name| answers.names.insert(name.to_vec())).is_ok());
+    }
+
+    pub(in crate::hub) fn settle_questions(&mut self, audience: &mut impl Audience) {
+        for question in core::mem::take(&mut self.questions.unasked) {
+            match question.partitions.iter().find(|p| self.leader(**p).is_none()) {
+                None => self.send_question(question),
+                Some(_) if self.now_us < question.deadline_us => self.questions.unasked.push(question),
+                Some(&partition) => question.caller.fail(&Failure::NotExecuted.text(partition), audience),
+            }
+        }
+        self.questions.asked.retain(|_, (Question { caller, query, deadline_us, .. }, answers)| {
+            match answers.missing {
+                0 if answers.is_cut_short => caller.fail(TOO_MANY, audience),
+                0 => caller.answer(&reply(query, answers), audience),
+                _ if self.now_us < *deadline_us => return true,
+                _ => caller.fail("CLUSTERDOWN a node did not answer in time", audience),
+            }
+            false
+        });
+    }
+
+    fn send_question(&mut self, asked: Question) {
+        self.questions.last_number += 1;
+        let question = self.questions.last_number;
+        let links: BTreeSet<_> = asked.partitions.iter().filter_map(|p| Some(self.leader(*p)?.0)).collect();
+        let mut send_to_all = |watch| links.iter().for_each(|link| self.links.send(*link, &watch));
+        let (missing, counts) = match &asked.query {
+            Query::Channels(topic, pattern) => {
+                send_to_all(Watch::List { question, topic: *topic, pattern });
+                (links.len(), 0)
+            }
+            Query::Patterns => {
+                send_to_all(Watch::Count { question, part: 0, topic: Topic::Pattern, name: b"" });
+                (1, 1)
+            }
+            Query::Subscribers(topic, names) => {
+                for (part, name) in (0..).zip(names) {
+                    if let Some((link, _)) = self.leader(self.partition_of(name)) {
+                        self.links.send(link, &Watch::Count { question, part, topic: *topic, name });
+                    }
+                }
+                (names.len(), names.len())
+            }
+        };
+        let answers = Answers { missing, counts: vec![0; counts], ..Answers::default() };
+        self.questions.asked.insert(question, (asked, answers));
+    }
+}
+
+/// The same in both protocols.
+fn reply(query: &Query, answers: &Answers) -> Vec<u8> {
+    let mut reply = Vec::new();
+    let mut out = ReplyWriter::new(&mut reply, Protocol::Resp2);
+    match query {
+        Query::Channels(..) => {
+            out.array(answers.names.len());
+            answers.names.iter().for_each(|name| out.bulk(name));
+        }
+        Query::Patterns => out.integer(answers.counts[0].cast_signed()),
+        Query::Subscribers(_, names) => {
+            out.array(2 * names.len());
+            for (name, count) in names.iter().zip(&answers.counts) {
+                out.bulk(name);
+                out.integer(count.cast_signed());
+            }
+        }
+    }
+    reply
+}

@@ -1,0 +1,150 @@
+//! The names to which a hub's clients have subscribed.
+
+use crate::hub::Hub;
+use crate::slab::Slab;
+use ringfort_wire::watch::{NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic, Watch};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// In place of a partition: any of them may tell of it.
+pub(in crate::hub) const EVERYWHERE: u16 = u16::MAX;
+
+#[derive(Debug)]
+pub(in crate::hub) struct Subject {
+    pub(in crate::hub) topic: Topic,
+    pub(in crate::hub) name: Arc<[u8]>,
+    /// Its partition, or [`EVERYWHERE`].
+    pub(in crate::hub) place: u16,
+    /// Since which it is watched.
+    pub(in crate::hub) serial: u64,
+    /// The clients that have their confirmation.
+    pub(in crate::hub) members: BTreeSet<u64>,
+    /// Those, and the ones that wait for it.
+    subscribers: u32,
+}
+
+impl Subject {
+    /// Whether a client waits for its confirmation.
+    pub(in crate::hub) fn has_newcomers(&self) -> bool {
+        self.members.len() < self.subscribers as usize
+    }
+
+    pub(in crate::hub) fn watch(&self, id: u64) -> Watch<'_> {
+        Watch::Subscribe { id, topic: self.topic, subscribers: self.subscribers, name: &self.name }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(in crate::hub) struct Subjects {
+    pub(in crate::hub) by_id: Slab<Subject>,
+    by_name: [BTreeMap<Arc<[u8]>, u64>; Topic::ALL.len()],
+    by_place: BTreeSet<(u16, u64)>,
+    by_client: BTreeMap<u64, [BTreeSet<u64>; Topic::ALL.len()]>,
+    subscriptions: usize,
+    name_bytes: usize,
+}
+
+impl Subjects {
+    pub(in crate::hub) fn at(&self, place: u16) -> impl Iterator<Item = (u64, &Subject)> {
+        let ids = self.by_place.range((place, 0)..=(place, u64::MAX));
+        ids.filter_map(|&(_, id)| Some((id, self.by_id.get(id)?)))
+    }
+
+    /// Those to which a partition may publish.
+    pub(in crate::hub) fn concerned(&self, partition: u16) -> impl Iterator<Item = &Subject> {
+        self.at(partition)
+            .chain(self.at(EVERYWHERE))
+            .map(|(_, subject)| subject)
+            .filter(|subject| subject.topic != Topic::Prefix)
+    }
+
+    /// The clients of CLIENT TRACKING with BCAST, once for each of their prefixes.
+    pub(in crate::hub) fn prefix_members(&self) -> impl Iterator<Item = u64> {
+        let prefixes = self.by_name[Topic::Prefix as usize].values().filter_map(|id| self.by_id.get(*id));
+        prefixes.flat_map(|subject| &subject.members).copied()
+    }
+
+    pub(in crate::hub) fn find(&self, topic: Topic, name: &[u8]) -> Option<u64> {
+        self.by_name[topic as usize].get(name).copied()
+    }
+
+    pub(in crate::hub) fn names_of(&self, client: u64, topic: Topic) -> Vec<Vec<u8>> {
+        let ids = self.by_client.get(&client).into_iter().flat_map(|own| &own[topic as usize]);
+        ids.filter_map(|id| Some(self.by_id.get(*id)?.name.to_vec())).collect()
+    }
+
+    /// A client's channels, patterns and shard channels.
+    pub(in crate::hub) fn counts_of(&self, client: u64) -> [usize; 3] {
+        self.by_client.get(&client).map_or([0; 3], |own| core::array::from_fn(|topic| own[topic].len()))
+    }
+
+    pub(in crate::hub) fn has_room(&self, names: &[Vec<u8>]) -> bool {
+        self.subscriptions + names.len() <= SUBSCRIPTIONS_MAX
+            && self.name_bytes + names.iter().map(Vec::len).sum::<usize>() <= NAMES_BYTES_MAX
+    }
+}
+
+impl Hub {
+    /// Subscribes a client, which is no member yet. Returns the subject's id and place, unless it had subscribed before.
+    pub(in crate::hub) fn join(&mut self, client: u64, topic: Topic, name: &[u8]) -> Option<(u64, u16)> {
+        let id = self.subjects.find(topic, name).unwrap_or_else(|| self.add_subject(topic, name));
+        let subjects = &mut self.subjects;
+        let is_new = subjects.by_client.entry(client).or_default()[topic as usize].insert(id);
+        let subject = subjects.by_id.get_mut(id).filter(|_| is_new)?;
+        subject.subscribers += 1;
+        subjects.subscriptions += 1;
+        self.links.spread(subject.place, &subject.watch(id));
+        Some((id, subject.place))
+    }
+
+    fn add_subject(&mut self, topic: Topic, name: &[u8]) -> u64 {
+        let place = match topic {
+            Topic::Pattern | Topic::Prefix => EVERYWHERE,
+            // Keyspace events come from the partitions of their keys.
+            Topic::Channel if topic.may_hear_events(name) => EVERYWHERE,
+            Topic::Channel | Topic::Shard => self.partition_of(name),
+        };
+        let (subjects, name, serial) = (&mut self.subjects, Arc::<[u8]>::from(name), self.links.serial());
+        self.shared.all().pushes().add_name(topic, &name);
+        let subject = Subject {
+            topic,
+            name: Arc::clone(&name),
+            place,
+            serial,
+            members: BTreeSet::new(),
+            subscribers: 0,
+        };
+        let id = subjects.by_id.insert(subject);
+        subjects.name_bytes += name.len();
+        subjects.by_name[topic as usize].insert(name, id);
+        subjects.by_place.insert((place, id));
+        id
+    }
+
+    /// Ends a client's subscription; returns the subject's place if it had one.
+    pub(in crate::hub) fn leave(&mut self, client: u64, id: u64) -> Option<u16> {
+        let subjects = &mut self.subjects;
+        let subject = subjects.by_id.get_mut(id)?;
+        subjects.by_client.get_mut(&client)?[subject.topic as usize].take(&id)?;
+        subject.members.remove(&client);
+        subject.subscribers -= 1;
+        subjects.subscriptions -= 1;
+        let place = subject.place;
+        self.links.spread(place, &subject.watch(id));
+        if subject.subscribers == 0 {
+            self.shared.all().pushes().remove_name(subject.topic, &subject.name);
+            subjects.name_bytes -= subject.name.len();
+            subjects.by_name[subject.topic as usize].remove(&subject.name);
+            subjects.by_place.remove(&(place, id));
+            subjects.by_id.remove(id);
+        }
+        Some(place)
+    }
+
+    pub(in crate::hub) fn leave_all(&mut self, client: u64) {
+        for id in self.subjects.by_client.get(&client).cloned().into_iter().flatten().flatten() {
+            self.leave(client, id);
+        }
+        self.subjects.by_client.remove(&client);
+    }
+}

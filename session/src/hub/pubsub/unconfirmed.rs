@@ -1,0 +1,94 @@
+//! Messages that come for a subscription before its confirmation has left follow that confirmation.
+//!
+//! A leader counts a subscriber as soon as it knows of it, while the confirmation may wait for other leaders. And many clients
+//! publish on another connection without waiting for it. When messages are dropped here, so are all earlier ones of their
+//! partition: a subscriber may begin later, but has no gap.
+
+use super::deliveries::encode;
+use crate::hub::{Audience, Hub};
+use ringfort_resp::ReplyWriter;
+use ringfort_wire::watch::Numbers;
+use std::collections::VecDeque;
+
+/// Most messages that are kept, and their bytes.
+const KEPT_MAX: usize = 1024;
+const KEPT_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Debug)]
+struct Kept {
+    partition: u16,
+    subject: u64,
+    /// Up to this serial its leader knew the subscriptions.
+    synced: u64,
+    channel_len: usize,
+    bytes: Vec<u8>,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::hub) struct Early {
+    kept: VecDeque<Kept>,
+    bytes: usize,
+}
+
+impl Early {
+    fn add(&mut self, kept: Kept) {
+        self.bytes += kept.bytes.len();
+        self.kept.push_back(kept);
+        while (KEPT_MAX < self.kept.len() || KEPT_BYTES_MAX < self.bytes)
+            && let Some(oldest) = self.kept.pop_front()
+        {
+            self.bytes -= oldest.bytes.len();
+        }
+    }
+
+    /// Drops a partition's messages, behind which some may be missing.
+    pub(in crate::hub) fn forget(&mut self, partition: u16) {
+        self.kept.retain(|kept| kept.partition != partition);
+        self.bytes = self.kept.iter().map(|kept| kept.bytes.len()).sum();
+    }
+}
+
+impl Hub {
+    /// Keeps a message for those of its subjects that clients are joining.
+    pub(in crate::hub) fn keep_early(
+        &mut self,
+        partition: u16,
+        ids: Numbers<'_>,
+        channel: &[u8],
+        payload: &[u8],
+    ) {
+        if self.changes.is_empty() {
+            return;
+        }
+        let Some((link, _)) = self.leader(partition) else { return self.early.forget(partition) };
+        for id in ids.iter().map(|id| u64::from_le_bytes(*id)) {
+            if let Some(subject) = self.subjects.by_id.get(id).filter(|subject| subject.has_newcomers()) {
+                let (synced, bytes) = (self.links.synced(link, subject.place), [channel, payload].concat());
+                self.early.add(Kept { partition, subject: id, synced, channel_len: channel.len(), bytes });
+            }
+        }
+    }
+
+    /// Pushes what was kept for the subjects that a client has joined under `serial`.
+    pub(in crate::hub) fn deliver_early(
+        &mut self,
+        client: u64,
+        mut joined: Vec<u64>,
+        serial: u64,
+        audience: &mut impl Audience,
+    ) {
+        let Some(session) = audience.session(client) else { return };
+        joined.sort_unstable();
+        for kept in &self.early.kept {
+            if serial <= kept.synced
+                && joined.binary_search(&kept.subject).is_ok()
+                && let Some(subject) = self.subjects.by_id.get(kept.subject)
+            {
+                let ((channel, payload), mut push) = (kept.bytes.split_at(kept.channel_len), Vec::new());
+                encode(subject, channel, payload, &mut ReplyWriter::new(&mut push, session.protocol()));
+                session.push(&push);
+                self.deliveries.count += 1;
+            }
+        }
+    }
+}

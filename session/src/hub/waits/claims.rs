@@ -1,0 +1,218 @@
+//! The commands that a hub has its host execute: claims, and put-backs of what was claimed for nobody.
+//!
+//! A pop has no deadline, so its outcome is learnt however long a partition is away. Its waiter may go on without it.
+
+use super::waiter::Waiter;
+use super::{NO_LEADER, Next, PATIENCE_US, TOO_MANY};
+use crate::Ticket;
+use crate::commands::blocking::Goal;
+use crate::hub::{Audience, Hub, SWEEP_US};
+use crate::slab::Slab;
+use core::mem::take;
+use core::ops::Range;
+use ringfort_resp::{Command, Protocol, Value, reply};
+use ringfort_ring::Slot;
+use ringfort_wire::request::CommandBody;
+
+/// The client in whose name a host executes [`Order`]s; no [`Slab`] has this key.
+pub const HUB_CLIENT: u64 = 0;
+
+/// Most claims and put-backs that are under way, beyond one for each waiter.
+const ORPHANS_MAX: usize = 65_536;
+/// How often a put-back that is refused is tried: for a minute.
+const PUT_BACK_TRIES: u64 = 60_000_000 / SWEEP_US;
+
+/// A command for a partition. Its reply goes to [`Hub::order_done`].
+#[derive(Debug)]
+pub struct Order {
+    /// Names it.
+    pub ticket: Ticket,
+    /// That of its keys.
+    pub slot: Slot,
+    /// Whether it enters the log.
+    pub is_write: bool,
+    /// Whether it is tried until it is answered.
+    pub is_patient: bool,
+    /// Whether a redirection names a TLS address.
+    pub is_tls: bool,
+    /// The encoded command.
+    pub body: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct PutBack {
+    slot: Slot,
+    body: Vec<u8>,
+    tries: u64,
+}
+
+#[derive(Debug)]
+enum Purpose {
+    Claim { waiter: u64, keys: Range<usize>, goal: Goal, slot: Slot, database: u8 },
+    Probe { waiter: u64 },
+    PutBack(PutBack),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Claims {
+    under_way: Slab<Purpose>,
+    orders: Vec<Order>,
+    answers: Vec<(u64, Vec<u8>)>,
+    refused: Vec<PutBack>,
+    retry_us: u64,
+}
+
+impl Claims {
+    fn len(&self) -> usize {
+        self.under_way.len() + self.refused.len()
+    }
+
+    fn order(&mut self, purpose: Purpose, slot: Slot, is_tls: bool, body: Vec<u8>) -> u64 {
+        let is_write = !matches!(purpose, Purpose::Claim { goal: Goal::Read, .. } | Purpose::Probe { .. });
+        let is_patient = matches!(purpose, Purpose::Claim { goal: Goal::Pop(_), .. } | Purpose::PutBack(_));
+        let id = self.under_way.insert(purpose);
+        self.orders.push(Order { ticket: Ticket(id), slot, is_write, is_patient, is_tls, body });
+        id
+    }
+
+    fn put_back(&mut self, put_back: PutBack) {
+        let (slot, body) = (put_back.slot, put_back.body.clone());
+        self.order(Purpose::PutBack(put_back), slot, false, body);
+    }
+
+    fn settle_put_back(&mut self, put_back: PutBack, answer: &[u8]) {
+        let Some(error) = answer.strip_prefix(b"-") else { return };
+        let is_final = error.starts_with(b"WRONGTYPE") || error.starts_with(b"ERR outcome unknown");
+        if is_final || PUT_BACK_TRIES <= put_back.tries {
+            let (slot, error) = (put_back.slot.0, String::from_utf8_lossy(error.trim_ascii_end()));
+            tracing::warn!(slot, %error, "what was popped for a client that has gone could not be put back");
+        } else {
+            self.refused.push(PutBack { tries: put_back.tries + 1, ..put_back });
+        }
+    }
+}
+
+impl Hub {
+    /// What the host is to execute, in this order.
+    pub fn take_orders(&mut self) -> Vec<Order> {
+        take(&mut self.waits.claims.orders)
+    }
+
+    /// Takes the reply to an order. It waits for the turn, by which it is known who has hung up.
+    pub fn order_done(&mut self, ticket: Ticket, reply: Vec<u8>) {
+        self.waits.claims.answers.push((ticket.0, reply));
+    }
+
+    /// Whether elements could be lost if the process ended now.
+    pub fn has_claims(&self) -> bool {
+        self.waits.claims.len() != 0
+    }
+
+    pub(super) fn claim(&mut self, waiter: &mut Waiter, position: usize) -> Next {
+        if self.waits.waiters.len() + ORPHANS_MAX <= self.waits.claims.len() && !waiter.has_entries() {
+            return Next::error(TOO_MANY);
+        }
+        let (keys, wait) = (waiter.use_offer(position), &waiter.wait);
+        let (goal, slot, body) = (wait.goal, wait.slots[position], wait.claim(keys.clone()));
+        let purpose = Purpose::Claim { waiter: waiter.number, keys, goal, slot, database: wait.database };
+        let id = self.waits.claims.order(purpose, slot, wait.is_tls, body);
+        // Any other claim is answered by its host in time, and could not be undone.
+        let until_us = match goal {
+            Goal::Pop(_) => {
+                waiter.end_us.max(self.now_us).saturating_add(PATIENCE_US).min(self.now_us + self.deadline_us)
+            }
+            _ => u64::MAX,
+        };
+        waiter.claim = Some((id, until_us));
+        Next::Until(until_us)
+    }
+
+    /// On a node that seems not to lead a waiter's partition: a harmless read there is answered with MOVED once another does.
+    pub(super) fn ask_the_way(&mut self, waiter: &mut Waiter, position: usize) -> Next {
+        if self.now_us < waiter.probe_us {
+            return Next::Until(waiter.probe_us);
+        }
+        if self.deadline_us <= waiter.probes * SWEEP_US
+            || waiter.end_us.saturating_add(PATIENCE_US) <= self.now_us
+        {
+            return Next::error(NO_LEADER);
+        }
+        (waiter.probes, waiter.probe_us) = (waiter.probes + 1, self.now_us + SWEEP_US);
+        let (mut body, wait) = (Vec::new(), &waiter.wait);
+        CommandBody::encode(&mut body, Command::DbSize as u16, Protocol::Resp2, core::iter::empty::<&[u8]>());
+        self.waits.claims.order(
+            Purpose::Probe { waiter: waiter.number },
+            wait.slots[position],
+            wait.is_tls,
+            body,
+        );
+        Next::Until(waiter.probe_us)
+    }
+
+    pub(super) fn settle_claims(&mut self, audience: &mut impl Audience) {
+        let (waits, mut put_backs) = (&mut self.waits, Vec::new());
+        for (id, answer) in take(&mut waits.claims.answers) {
+            match waits.claims.under_way.remove(id) {
+                Some(Purpose::Claim { waiter: number, keys, goal, slot, database }) => {
+                    waits.stirred.push(number);
+                    if let Some(waiter) = waits.waiters.get_mut(&number) {
+                        let is_there =
+                            audience.session(waiter.caller.client).is_some_and(|session| !session.is_gone());
+                        if is_there && waiter.claim.take_if(|claim| claim.0 == id).is_some() {
+                            waiter.claimed(keys, answer);
+                            continue;
+                        }
+                        waiter.pass(keys);
+                    }
+                    put_backs.extend(undo(goal, database, &answer).map(|body| PutBack {
+                        slot,
+                        body,
+                        tries: 0,
+                    }));
+                }
+                Some(Purpose::Probe { waiter: number }) if answer.starts_with(b"-MOVED") => {
+                    if let Some(waiter) = waits.waiters.get_mut(&number).filter(|waiter| waiter.probes != 0) {
+                        waiter.send_away(answer);
+                        waits.stirred.push(number);
+                    }
+                }
+                Some(Purpose::PutBack(put_back)) => waits.claims.settle_put_back(put_back, &answer),
+                Some(Purpose::Probe { .. }) | None => {}
+            }
+        }
+        if waits.claims.retry_us <= self.now_us {
+            waits.claims.retry_us = self.now_us + SWEEP_US;
+            put_backs.extend(waits.claims.refused.drain(..).rev());
+        }
+        // What was popped first ends up outermost.
+        put_backs.into_iter().rev().for_each(|put_back| waits.claims.put_back(put_back));
+    }
+}
+
+/// The command that returns what a pop has answered, if anything.
+fn undo(goal: Goal, database: u8, answer: &[u8]) -> Option<Vec<u8>> {
+    let Goal::Pop(push) = goal else { return None };
+    let mut words = Vec::new();
+    flatten(reply::parse(answer).ok()??.0, &mut words);
+    let (key, popped) = words.split_first()?;
+    let mut args = vec![push.spec().name.as_bytes(), key];
+    if push == Command::ZAdd {
+        // A score that was set meanwhile stays.
+        args.push(b"NX");
+    }
+    // Backwards, scores come before their members, and a list gets its order again.
+    args.extend(popped.iter().rev().map(Vec::as_slice));
+    let mut body = Vec::new();
+    CommandBody::encode(&mut body, Command::PutBack as u16, Protocol::Resp2, args.iter());
+    CommandBody::mark_database(&mut body, database);
+    Some(body)
+}
+
+fn flatten(value: Value, words: &mut Vec<Vec<u8>>) {
+    match value {
+        Value::Bulk(bytes) => words.push(bytes),
+        Value::Double(score) => words.push(format!("{score:e}").into_bytes()),
+        Value::Array(elements) => elements.into_iter().for_each(|element| flatten(element, words)),
+        _ => {}
+    }
+}

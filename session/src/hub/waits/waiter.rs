@@ -1,0 +1,207 @@
+//! One blocking command: what it has heard of its keys, and what its claims have brought.
+
+use crate::commands::blocking::{Goal, Timeout, Wait};
+use crate::hub::Caller;
+use core::ops::Range;
+use ringfort_resp::reply::{self, Item, Scalar};
+use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_ring::PartitionCount;
+use ringfort_wire::watch::{Note, PLACE_BYTES};
+use std::collections::BTreeSet;
+
+/// Timeouts end at multiples of this, so that many share a turn and its frames, µs.
+const GRAIN_US: u64 = 10_000;
+/// Bytes of entries at which no further stream is read for the same reply.
+const ENTRIES_BYTES_MAX: usize = 48 << 20;
+
+/// The least one is claimed first, and of equal ones that of the first key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Offer {
+    /// The stream will answer an error, so no other one must deliver entries.
+    Fault,
+    /// It was there when the command came.
+    Found,
+    /// As in Redis, the key that was filled first is served.
+    Filled(u64),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Place {
+    pub(super) partition: u16,
+    /// Whether the office that is followed was told of it.
+    pub(super) is_entered: bool,
+    /// Whether any leader has answered.
+    pub(super) is_known: bool,
+    /// Whether its claim has found nothing, and the leader does not know yet.
+    pub(super) passes: bool,
+    offer: Option<Offer>,
+    followers: u16,
+}
+
+#[derive(Debug)]
+pub(super) struct Waiter {
+    pub(super) number: u64,
+    pub(super) caller: Caller,
+    pub(super) wait: Wait,
+    pub(super) places: Vec<Place>,
+    /// What it counts towards the hub's bound.
+    pub(super) bytes: usize,
+    pub(super) since_us: u64,
+    pub(super) end_us: u64,
+    pub(super) timer_us: u64,
+    /// Whether it has found nothing at first, and so shows as blocked.
+    pub(super) is_settled: bool,
+    /// The claim that is under way, and until when it is waited for.
+    pub(super) claim: Option<(u64, u64)>,
+    /// How often it has asked in vain who leads, and when it may again.
+    pub(super) probes: u64,
+    pub(super) probe_us: u64,
+    reply: Option<Vec<u8>>,
+    /// The streams that have had entries, how many they are, and the position behind the last.
+    entries: Vec<u8>,
+    streams: usize,
+    next: usize,
+}
+
+impl Waiter {
+    pub(super) fn new(
+        number: u64,
+        caller: Caller,
+        wait: Wait,
+        partitions: PartitionCount,
+        now_us: u64,
+    ) -> Self {
+        let places =
+            wait.slots.iter().map(|slot| Place { partition: partitions.of(*slot).0, ..Place::default() });
+        let end_us = match wait.timeout {
+            Timeout::AtOnce => Some(now_us),
+            Timeout::Ms(ms) => {
+                now_us.saturating_add(ms.saturating_mul(1000)).checked_next_multiple_of(GRAIN_US)
+            }
+            Timeout::Never => None,
+        };
+        Self {
+            number,
+            caller,
+            places: places.collect(),
+            bytes: wait.args_bytes() + wait.slots.len() * (PLACE_BYTES + wait.group().len()),
+            wait,
+            since_us: now_us,
+            end_us: end_us.unwrap_or(u64::MAX),
+            timer_us: 0,
+            is_settled: false,
+            claim: None,
+            probes: 0,
+            probe_us: 0,
+            reply: None,
+            entries: Vec::new(),
+            streams: 0,
+            next: 0,
+        }
+    }
+
+    /// `serial` rises from note to note.
+    pub(super) fn hear(&mut self, position: usize, note: &Note<'_>, serial: u64, now_us: u64) {
+        let Some(place) = self.places.get_mut(position) else { return };
+        let (is_first, is_of_streams) =
+            (!core::mem::replace(&mut place.is_known, true), self.wait.is_of_streams());
+        match *note {
+            Note::Held { followers, .. } => place.followers = place.followers.max(followers),
+            Note::Entered { is_offered, is_faulty, after, .. } if is_first => {
+                self.wait.fix_after(position, after);
+                // XREADGROUP creates its consumer also where there is nothing to read.
+                let is_tried = is_offered || matches!(self.wait.goal, Goal::ReadGroup(_));
+                place.offer =
+                    is_tried.then_some(if is_faulty && is_of_streams { Offer::Fault } else { Offer::Found });
+            }
+            Note::Entered { is_offered: true, .. } | Note::Offer { .. } if now_us < self.end_us => {
+                place.offer.get_or_insert(if is_of_streams { Offer::Found } else { Offer::Filled(serial) });
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns whether it has a place in one of these partitions.
+    pub(super) fn lose_places(&mut self, partitions: &BTreeSet<u16>) -> bool {
+        let mut has_one = false;
+        for place in self.places.iter_mut().filter(|place| partitions.contains(&place.partition)) {
+            (place.is_entered, has_one) = (false, true);
+            // A reply must not lack a stream that had entries.
+            place.offer = place.offer.filter(|_| self.wait.is_of_streams());
+        }
+        has_one
+    }
+
+    /// The position of the key to claim next.
+    pub(super) fn choice(&self) -> Option<usize> {
+        let offers =
+            self.places.iter().enumerate().skip(self.next).filter_map(|(i, place)| Some((place.offer?, i)));
+        offers.min().map(|(_, i)| i).filter(|_| self.entries.len() < ENTRIES_BYTES_MAX)
+    }
+
+    /// Uses an offer, and returns the keys of its claim. Streams of one slot are read in one step.
+    pub(super) fn use_offer(&mut self, position: usize) -> Range<usize> {
+        let slots = &self.wait.slots;
+        let is_whole = self.wait.is_of_streams() && slots.iter().all(|slot| *slot == slots[0]);
+        let keys = if is_whole { 0..slots.len() } else { position..position + 1 };
+        self.places[keys.clone()].iter_mut().for_each(|place| place.offer = None);
+        keys
+    }
+
+    pub(super) fn pass(&mut self, keys: Range<usize>) {
+        self.places[keys].iter_mut().for_each(|place| place.passes = true);
+    }
+
+    /// Takes the answer to its claim of these keys.
+    pub(super) fn claimed(&mut self, keys: Range<usize>, answer: Vec<u8>) {
+        let is_of_group = matches!(self.wait.goal, Goal::ReadGroup(_));
+        let waits_for_leader = !is_of_group && self.wait.timeout != Timeout::AtOnce;
+        match reply::item(&answer, 0).ok().flatten() {
+            Some((Item::Scalar(Scalar::Null), _)) => self.pass(keys),
+            _ if waits_for_leader && answer.starts_with(b"-CLUSTERDOWN") => self.pass(keys),
+            Some((Item::Array(count) | Item::Map(count), start)) if self.wait.is_of_streams() => {
+                self.entries.extend_from_slice(&answer[start..]);
+                (self.streams, self.next) = (self.streams + count, keys.end);
+            }
+            // Entries that a group has delivered must reach the consumer; its next call meets the error.
+            _ if is_of_group && self.has_entries() => self.reply = Some(self.last_reply()),
+            _ => self.reply = Some(answer),
+        }
+    }
+
+    /// Its partition is led elsewhere.
+    pub(super) fn send_away(&mut self, error: Vec<u8>) {
+        let is_counting = matches!(self.wait.goal, Goal::Followers { .. });
+        self.reply = Some(if is_counting { self.last_reply() } else { error });
+    }
+
+    pub(super) fn has_entries(&self) -> bool {
+        self.streams != 0
+    }
+
+    /// Its reply, if it has what it waits for.
+    pub(super) fn take_reply(&mut self) -> Option<Vec<u8>> {
+        let is_served = match self.wait.goal {
+            Goal::Followers { wanted, .. } => self.places.iter().all(|place| wanted <= place.followers),
+            _ => self.next == self.places.len(),
+        };
+        self.reply.take().or_else(|| is_served.then(|| self.last_reply()))
+    }
+
+    /// Its reply when it waits no longer.
+    pub(super) fn last_reply(&self) -> Vec<u8> {
+        let mut reply = Vec::new();
+        let mut writer = ReplyWriter::new(&mut reply, self.wait.protocol);
+        match (self.wait.goal, self.wait.protocol) {
+            (Goal::Followers { sure, .. }, _) => {
+                let fewest = self.places.iter().map(|place| place.followers).min();
+                writer.integer(fewest.unwrap_or(0).max(sure).into());
+            }
+            _ if !self.has_entries() => writer.null_array(),
+            (_, Protocol::Resp2) => writer.array(self.streams),
+            (_, Protocol::Resp3) => writer.map(self.streams),
+        }
+        reply.extend_from_slice(&self.entries);
+        reply
+    }
+}

@@ -1,0 +1,73 @@
+//! What a Redis client talks to, on a proxy or on a node: its connection's state, and what connections share.
+//!
+//! The crate has no sockets and no runtime. The *host*, a worker of a proxy or of a node, pushes the client's bytes into a
+//! [`Session`], takes out the commands that need data, and gives their replies back in any order. The session answers all
+//! other commands itself, and writes the replies in request order.
+//!
+//! Three commands show the ways through it:
+//!
+//! - HSET has one key and needs nothing but its partition, so it takes the fast path (`fast_path.rs`). Everything else
+//!   takes the general path, [`Session::next`], where `dispatch.rs` chooses a handler.
+//! - EVALSHA becomes a job (`commands/script.rs`) that gives the host one request after the other.
+//! - BLPOP is parsed in `commands/blocking.rs` and handed to the worker's [`hub`]. The hub waits at the key's leader, and
+//!   pops when the leader offers an element.
+//!
+//! One connection:
+//!
+//! - `session`, `dispatch`, `fast_path`, `replies`: decoding, choosing a handler, and ordering the replies.
+//! - `connection`, `commands`: the connection's settings, and the commands that are not simply sent to a partition.
+//! - `multi`: MULTI, EXEC and WATCH.
+//!
+//! One worker:
+//!
+//! - [`hub`], [`link`]: subscriptions, blocking commands and client-side caching, for all clients of the worker.
+//! - [`meta_requests`]: changes of the cluster map that clients wait for.
+//! - [`script_cache`]: which partitions have which scripts.
+//!
+//! The whole process:
+//!
+//! - [`clients`], [`open_files`]: the list of connections, and their limits.
+//! - [`stats`], [`data_stats`], [`metrics`]: what INFO and Prometheus show.
+//! - [`advertised`], [`protected_mode`]: the address that a proxy reports, and who is served without a password.
+//! - [`functions`]: checking a library before FUNCTION LOAD stores it.
+
+pub mod advertised;
+mod blocked;
+mod cache;
+mod client_command;
+pub mod clients;
+mod commands;
+mod connection;
+pub mod data_stats;
+mod dispatch;
+mod fast_path;
+pub mod functions;
+pub mod hub;
+mod hub_ops;
+pub mod link;
+pub mod meta_requests;
+pub mod metrics;
+mod multi;
+pub mod open_files;
+mod pending_reads;
+pub mod protected_mode;
+pub mod random;
+mod replies;
+pub mod script_cache;
+mod session;
+pub mod slab;
+pub mod stats;
+mod unauthenticated;
+
+pub use client_command::{Args, Ask, Slots, Ticket};
+pub use commands::cluster::map_json;
+pub use commands::info::{Facts, FollowerReads, Keyspace, Usage};
+pub use fast_path::{Plain, UnderWay};
+pub use pending_reads::PendingReads;
+pub use replies::Answer;
+pub use session::{
+    BULK_BYTES, Host, Mode, OUTPUT_BYTES_MAX, OUTPUT_PAUSE_BYTES, PIPELINE_MAX, RingfortQuery, Session,
+};
+
+#[cfg(test)]
+mod testing;

@@ -1,0 +1,250 @@
+//! MULTI, EXEC, DISCARD and UNWATCH in a session.
+//!
+//! Commands are queued here. EXEC is one [`Ask`] with all those that have keys. The others (PING, PUBLISH, ...) are executed
+//! when its answer has come, since a watched key may undo them too; until then the session decodes nothing.
+
+pub(crate) mod transaction;
+pub(crate) mod watched;
+
+use crate::commands::script::Request;
+use crate::commands::{monitor, pubsub};
+use crate::dispatch::Verdict;
+use crate::replies::recent_args;
+use crate::session::{Due, Pending};
+use crate::{Answer, Args, Ask, Host, Session, Slots, Ticket, connection};
+use core::mem::take;
+use ringfort_resp::{Command, CommandDecoder, CommandSpec, Limits, ReplyWriter, Scope, reply};
+use ringfort_wire::request::CommandBody;
+use transaction::{Step, Transaction};
+
+const OK: &[u8] = b"+OK\r\n";
+const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
+
+/// Whether a command behind MULTI waits for EXEC.
+pub(crate) fn is_queued(spec: &CommandSpec) -> bool {
+    use Command::{Discard, Exec, Multi, Quit, Reset, Watch};
+    !matches!(spec.command, Multi | Exec | Discard | Watch | Quit | Reset)
+}
+
+impl Session {
+    /// Executes MULTI, EXEC, DISCARD or UNWATCH, which starts at `start`. Returns the ticket of an EXEC for the host.
+    pub(crate) fn transact(
+        &mut self,
+        spec: &'static CommandSpec,
+        start: usize,
+        host: &dyn Host,
+    ) -> Option<Ticket> {
+        let reply: &[u8] = match (spec.command, self.multi.is_some()) {
+            (Command::Exec, true) => return self.exec(start, host),
+            (Command::Exec, false) => b"-ERR EXEC without MULTI\r\n",
+            (Command::Discard, false) => b"-ERR DISCARD without MULTI\r\n",
+            (Command::Multi, true) => b"-ERR MULTI calls can not be nested\r\n",
+            (Command::Multi, false) => {
+                self.multi = Some(Box::new(Transaction::new(self.connection.database)));
+                self.note_queued();
+                OK
+            }
+            _ => {
+                self.discard();
+                OK
+            }
+        };
+        self.answer_at_once(spec, start, reply);
+        None
+    }
+
+    /// Forgets what is queued and watched.
+    pub(crate) fn discard(&mut self) {
+        (self.multi, self.watched) = Default::default();
+        self.note_queued();
+    }
+
+    /// Tells CLIENT LIST.
+    fn note_queued(&self) {
+        self.connection
+            .record
+            .set_queued(self.multi.as_ref().map(|multi| (multi.steps.len(), multi.held_bytes)));
+    }
+
+    /// Answers a command that nobody executes; the transaction that it is a part of fails with it.
+    pub(crate) fn reject(&mut self, spec: Option<&'static CommandSpec>, error: &str) {
+        if spec.is_some_and(|spec| spec.command == Command::Exec) {
+            self.discard();
+            let why = error.strip_prefix("ERR ").unwrap_or(error);
+            return self.refuse(spec, &format!("EXECABORT Transaction discarded because of: {why}"));
+        }
+        if let Some(multi) = &mut self.multi {
+            multi.is_spoiled = true;
+        }
+        self.refuse(spec, error);
+    }
+
+    /// Queues the command that starts at `start`.
+    pub(crate) fn queue(
+        &mut self,
+        spec: &'static CommandSpec,
+        verdict: Verdict,
+        start: usize,
+        host: &dyn Host,
+    ) {
+        let Some(multi) = &mut self.multi else { return };
+        let (whole, protocol) = (&self.input[start..self.start], self.connection.protocol());
+        let args = Args::new(&self.decoder, whole, multi.database);
+        let is_about_replies =
+            matches!(spec.command, Command::Hello | Command::Monitor) || spec.name == "client|reply";
+        let mut queued = match verdict {
+            // Nobody knows yet whether this client needs a password.
+            _ if host.map().is_none() => Err(crate::session::NO_MAP.to_owned()),
+            Verdict::Fails(_, error) => {
+                multi.push_own(spec, Step::Failure(error.as_str().into()), error.len())
+            }
+            Verdict::Errand(..) | Verdict::Reply(..) => Err(NOT_ALLOWED.to_owned()),
+            _ if spec.command == Command::SSubscribe => {
+                let error = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client";
+                multi.push_own(spec, Step::Failure(error.into()), error.len())
+            }
+            Verdict::Host(..) if matches!(spec.command, Command::Script | Command::Function) => {
+                Err(NOT_ALLOWED.to_owned())
+            }
+            _ if is_about_replies => Err(NOT_ALLOWED.to_owned()),
+            // The reads behind it would not be tracked.
+            _ if crate::commands::tracking::is_start(spec, args) => Err(NOT_ALLOWED.to_owned()),
+            _ if matches!(spec.command, Command::SlotCount | Command::SlotKeys) => {
+                Err(NOT_ALLOWED.to_owned())
+            }
+            _ if spec.scope == Scope::Connection => {
+                if spec.command == Command::Select {
+                    multi.database = connection::database_of(args.get(1), host).unwrap_or(multi.database);
+                }
+                multi.push_own(spec, Step::Connection(whole.into()), whole.len())
+            }
+            _ if matches!(spec.scope, Scope::AllPartitions | Scope::Cursor) => Err(format!(
+                "CROSSSLOT {} is about all slots, and a transaction about one; send it outside of MULTI",
+                spec.name.to_ascii_uppercase()
+            )),
+            Verdict::Host(_, slots) if spec.command.is_function_call() => {
+                multi.push(spec, slots, protocol, Request::call(spec, slots, args, host).args())
+            }
+            Verdict::Host(_, slots) => multi.push(spec, slots, protocol, args),
+            _ => multi.push(spec, Slots::Many, protocol, args),
+        };
+        if queued.is_ok() && self.connection.clients.all().is_monitored() && monitor::shows(spec) {
+            let shown = self.connection.shown(spec, args);
+            queued = multi.reserve(shown.len()).map(|()| multi.shown.push(shown));
+        }
+        self.answer_queued(spec, queued);
+    }
+
+    pub(crate) fn answer_queued(&mut self, spec: &'static CommandSpec, queued: Result<(), String>) {
+        match queued {
+            Ok(()) if self.is_silent => {}
+            Ok(()) => self.replies.write_raw(|out| out.extend_from_slice(b"+QUEUED\r\n")),
+            Err(error) => self.reject(Some(spec), &error),
+        }
+        self.note_queued();
+    }
+
+    fn exec(&mut self, start: usize, host: &dyn Host) -> Option<Ticket> {
+        let (mut multi, watched) = (self.multi.take()?, take(&mut self.watched));
+        self.note_queued();
+        let ticket = self.expect(multi.spec(), start);
+        match multi.seal(&watched, host.map().map(|map| map.partitions)) {
+            _ if multi.is_spoiled => {
+                self.answer_error(ticket, "EXECABORT Transaction discarded because of previous errors.");
+            }
+            Err(error) => self.answer_error(ticket, &error),
+            Ok(_) if watched.is_blind => {
+                let mut nil = Vec::new();
+                ReplyWriter::new(&mut nil, self.protocol()).null_array();
+                self.answer(ticket, &nil);
+            }
+            Ok(false) => self.finish_exec(ticket, &multi, b"*0\r\n", host),
+            Ok(true) => {
+                self.awaited = multi.is_mixed.then_some(ticket);
+                self.executing_bytes += multi.held_bytes;
+                self.pending.insert(ticket, Pending::Exec(multi));
+                return Some(ticket);
+            }
+        }
+        None
+    }
+
+    /// The command for the host of an EXEC that is pending.
+    pub(crate) fn exec_ask(&self, ticket: Ticket) -> Option<Ask<'_>> {
+        let Pending::Exec(multi) = self.pending.get(&ticket)? else { return None };
+        let ask = self.ask(ticket, multi.spec(), multi.slots(), multi.args());
+        Some(Ask { is_readonly: ask.is_readonly && !multi.has_looks(), ..ask })
+    }
+
+    /// Takes the partition's answer to EXEC.
+    pub(crate) fn answer_exec(&mut self, ticket: Ticket, multi: Box<Transaction>, answer: Answer<'_>) {
+        self.executing_bytes -= multi.held_bytes;
+        let bytes = answer.bytes();
+        if let Some(replies) = reply::array_elements(&bytes) {
+            self.count_executed(ticket, &multi, &replies);
+            if multi.is_mixed {
+                self.due = Some(Due::Finish(ticket, multi, bytes.into_owned()));
+                return;
+            }
+        }
+        self.answer_with(ticket, answer);
+    }
+
+    /// Tells the statistics and the slow log of the commands that a partition executed. Each took as long as its EXEC.
+    fn count_executed(&self, ticket: Ticket, multi: &Transaction, replies: &[&[u8]]) {
+        let clients = &self.connection.clients;
+        let us = self.replies.asked(ticket).map_or(0, |asked| clients.now_us().saturating_sub(asked.at_us));
+        let specs = multi.steps.iter().filter(|(_, step)| matches!(step, Step::Partition));
+        for (((spec, _), reply), command) in specs.zip(replies).zip(multi.commands()) {
+            self.connection.count(spec, us, reply.strip_prefix(b"-"));
+            self.notice_flush(reply.strip_prefix(b"-"));
+            if clients.is_slow(us) {
+                self.connection.log_slow(us, || {
+                    let mut args =
+                        CommandBody::decode(command).and_then(|body| body.args()).unwrap_or_default();
+                    args.truncate(args.len().saturating_sub(spec.command.is_function_call().into()));
+                    args.insert(0, spec.command.spec().name.as_bytes());
+                    recent_args::as_shown(args.into_iter())
+                });
+            }
+        }
+    }
+
+    /// Executes the connection's share of a transaction, and puts its replies among those of the partition.
+    pub(crate) fn finish_exec(
+        &mut self,
+        ticket: Ticket,
+        multi: &Transaction,
+        answer: &[u8],
+        host: &dyn Host,
+    ) {
+        let mut replies = reply::array_elements(answer).unwrap_or_default().into_iter();
+        let (mut out, mut decoder, protocol) =
+            (Vec::new(), CommandDecoder::new(Limits::default()), self.protocol());
+        ReplyWriter::new(&mut out, protocol).array(multi.steps.len());
+        let mut deeds = Vec::new();
+        for (spec, step) in &multi.steps {
+            match step {
+                // So much ends the session anyway.
+                _ if crate::OUTPUT_BYTES_MAX < out.len() => break,
+                Step::Partition => out.extend_from_slice(replies.next().unwrap_or(b"-ERR no reply\r\n")),
+                Step::Failure(error) => {
+                    ReplyWriter::new(&mut out, protocol).error(error);
+                    self.connection.count(spec, 0, Some(error.as_bytes()));
+                }
+                Step::Connection(whole) if pubsub::is_deed(spec) => {
+                    deeds.push((out.len(), *spec, &whole[..]))
+                }
+                Step::Connection(whole) => {
+                    decoder.decode(whole).expect("it was decoded before");
+                    self.connection.execute(spec, Args::new(&decoder, whole, 0), host, &mut out);
+                }
+            }
+        }
+        self.answer_around(ticket, &out, &deeds);
+        self.deed_done();
+        if self.connection.is_killed() {
+            self.close();
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! What a client is sent unasked: between two replies, past those that are not ready.
+
+use crate::clients::Cut;
+use crate::{Session, Ticket};
+use bytes::Bytes;
+
+/// Unsent bytes at which a subscriber or monitor is cut; as Redis's `client-output-buffer-limit pubsub`.
+pub(crate) const PUSHED_BYTES_MAX: usize = 32 << 20;
+/// The same when it has had so many for so long without a break.
+const SLOW_BYTES: usize = 8 << 20;
+const SLOW_US: u64 = 60_000_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Pushes {
+    /// While an EXEC's reply leaves in pieces: its last ticket, and the pushes that wait for it.
+    held: Option<(Ticket, Vec<u8>)>,
+    slow_since_us: Option<u64>,
+}
+
+impl Session {
+    /// Sends whole frames in the client's protocol.
+    #[inline]
+    pub fn push(&mut self, frames: &[u8]) {
+        if self.takes_push(frames.len()) {
+            match &mut self.pushes.held {
+                Some((_, held)) => held.extend_from_slice(frames),
+                None => self.replies.push(frames),
+            }
+            self.count_held();
+        }
+    }
+
+    /// The same without a copy.
+    pub(crate) fn push_shared(&mut self, frames: &Bytes) {
+        if self.pushes.held.is_some() {
+            self.push(frames);
+        } else if self.takes_push(frames.len()) {
+            self.replies.push_shared(frames.clone());
+            self.count_held();
+        }
+    }
+
+    /// Whether so many more bytes are to be sent. If they are too many, the client is cut.
+    #[inline]
+    pub(crate) fn takes_push(&mut self, bytes: usize) -> bool {
+        self.buffers = crate::session::Buffers::Used;
+        self.cut_if_slow(bytes);
+        !self.is_closing && !self.is_cut
+    }
+
+    #[inline]
+    pub(crate) fn cut_if_slow(&mut self, coming_bytes: usize) {
+        let unsent =
+            self.replies.output_bytes() + self.pushes.held.as_ref().map_or(0, |(_, held)| held.len());
+        if unsent < SLOW_BYTES {
+            self.pushes.slow_since_us = None;
+        }
+        if SLOW_BYTES <= unsent + coming_bytes {
+            self.judge_slow(unsent + coming_bytes);
+        }
+    }
+
+    #[cold]
+    fn judge_slow(&mut self, unsent: usize) {
+        let now_us = self.connection.clients.now_us();
+        let since_us = *self.pushes.slow_since_us.get_or_insert(now_us);
+        let is_limited = self.is_subscriber() || self.connection.is_monitor || self.pushes.held.is_some();
+        if is_limited && !self.is_cut && (PUSHED_BYTES_MAX < unsent || since_us + SLOW_US <= now_us) {
+            let client = &self.connection.record.address.peer;
+            tracing::warn!(%client, unsent, "a subscriber or monitor reads too slowly and is disconnected");
+            self.cut_for(Cut::Slow);
+        }
+    }
+
+    pub(crate) fn cut_for(&mut self, why: Cut) {
+        if !core::mem::replace(&mut self.is_cut, true) {
+            self.connection.clients.all().pushes().count_cut(why);
+        }
+    }
+
+    /// Keeps pushes back until the reply of a deed is in the output.
+    pub(crate) fn hold_pushes(&mut self, last: Ticket) {
+        self.pushes.held.get_or_insert((last, Vec::new())).0 = last;
+        // Else a pipeline of transactions could keep them back for ever.
+        self.awaited = Some(last);
+    }
+
+    /// A command is answered for which pushes may be held.
+    pub(crate) fn deed_done(&mut self) {
+        if let Some((_, held)) = self.pushes.held.take_if(|(last, _)| *last < self.replies.first_ticket()) {
+            self.push(&held);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_subscriber(&self) -> bool {
+        self.connection.is_subscriber
+    }
+
+    /// Takes the numbers of its channels, patterns and shard channels.
+    pub(crate) fn set_subscriptions(&mut self, counts: [usize; 3]) {
+        self.connection.is_subscriber = counts != [0; 3];
+        self.connection.record.set_subscriptions(counts);
+    }
+}

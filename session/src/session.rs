@@ -1,0 +1,852 @@
+//! One client's connection: bytes in, commands out, replies back in request order. No I/O, no clock.
+//!
+//! A proxy and a node's client port both hold one [`Session`] for each connection:
+//!
+//! ```text
+//!  socket --push_input--> input --next--> Ask (a command for partitions) --> the host's business
+//!                                   |                                              |
+//!                                   +-- PING, HELLO, CLUSTER, ... answered here    | answer(ticket, reply)
+//!                                                        v                         v
+//!  socket <--sent------- output <---------------- replies in request order <-------+
+//! ```
+
+use crate::clients::{Address, HELD_STEP, Held, Place, WorkerClients};
+use crate::commands::{auth, info, monitor, pubsub, script, tracking};
+use crate::connection::Connection;
+use crate::dispatch::{CROSSSLOT, Verdict, judge};
+use crate::multi::transaction::{TRANSACTION_BYTES_MAX, Transaction};
+use crate::multi::watched::Watched;
+use crate::replies::recent_args::RecentArgs;
+use crate::replies::unread::Flow;
+use crate::replies::{self, pushes, recent_args};
+use crate::replies::{Asked, ReplyQueue};
+use crate::unauthenticated::Allowance;
+use crate::{Answer, Args, Ask, Facts, Slots, Ticket};
+use crate::{hub_ops, multi};
+use ringfort_resp::{Command, CommandDecoder, CommandSpec, Protocol, ReplyWriter, Status};
+use ringfort_ring::{NodeId, PartitionId};
+use ringfort_wire::{ClusterMap, MetaWrite, level};
+use std::collections::BTreeMap;
+
+/// Most unanswered commands of one session (fewer while its replies are large); at the limit it stops decoding and its caller stops reading the socket.
+pub const PIPELINE_MAX: usize = 1024;
+/// Unsent bytes of replies at which a session stops decoding until the client has read some, unless the client keeps writing.
+pub const OUTPUT_PAUSE_BYTES: usize = 1 << 20;
+/// Most bytes of replies held for a client, in order or not; a client that lets them grow further gets an error, and no more.
+/// It leaves room for the replies that are under way when a session stops executing.
+pub const OUTPUT_BYTES_MAX: usize = 320 << 20;
+/// Unsent bytes for one receiver from which on its output is paced as a large reply.
+pub const BULK_BYTES: usize = 1 << 20;
+
+/// Most names or ids of a question that gives an entry for each: COMMAND INFO and DOCS, CLIENT LIST ID.
+pub(crate) const NAMES_MAX: usize = 1024;
+
+/// Capacity of the input buffer that is kept from one command to the next, bytes.
+const INPUT_KEPT_BYTES: usize = 64 << 10;
+
+/// What commands that need the cluster map are told before there is one.
+pub(crate) const NO_MAP: &str = "LOADING Ringfort is starting: no cluster map yet";
+
+/// Which port the session belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// A proxy: commands of [`Scope::Split`](ringfort_resp::Scope::Split) may have keys in several slots.
+    Proxy,
+    /// A node's client port, as in Redis Cluster: all keys of a command lie in one slot.
+    Node,
+}
+
+/// What RINGFORT asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RingfortQuery {
+    /// The cluster map with the leaders.
+    Map,
+    /// The state of the answering process.
+    Node,
+    /// Digests of the answering node's replicas.
+    Digest,
+}
+
+/// What a session must know of the process that holds it.
+pub trait Host {
+    /// The cluster map; `None` until one is known (then commands with keys answer LOADING).
+    fn map(&self) -> Option<&ClusterMap>;
+    /// The node believed to lead a partition; `None` when nobody is known to.
+    fn leader_of(&self, partition: PartitionId) -> Option<&NodeId>;
+    /// The node whose client port this is; `None` for a proxy.
+    fn my_node(&self) -> Option<&NodeId>;
+    /// What INFO shows.
+    fn facts(&self) -> Facts;
+    /// What INFO shows of the data; `None` when that is not known.
+    fn figures(&self) -> Option<crate::data_stats::Figures> {
+        None
+    }
+    /// The number and the bytes of the scripts of the partition that has most.
+    fn scripts(&self) -> [u64; 2] {
+        [0; 2]
+    }
+    /// JSON that answers RINGFORT.
+    ///
+    /// # Errors
+    /// The text of the error reply after `ERR `.
+    fn ringfort(&self, query: RingfortQuery) -> Result<String, String>;
+    /// The levels that the process logs, for RINGFORT LOG. `None` if logging has not been started.
+    fn log_levels(&self) -> Option<String> {
+        None
+    }
+    /// Changes the levels that the process logs.
+    ///
+    /// # Errors
+    /// The text of the error reply after `ERR `.
+    fn set_log_levels(&self, _levels: &str) -> Result<(), String> {
+        Err("this process has no log".to_owned())
+    }
+    /// Executes RINGFORT FAULT with the arguments after its name, and returns the active faults as JSON.
+    ///
+    /// # Errors
+    /// The whole text of the error reply.
+    fn fault(&self, _args: &[&[u8]]) -> Result<String, String> {
+        Err("ERR this process cannot inject faults".to_owned())
+    }
+}
+
+/// Whether a session's buffers are needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Buffers {
+    /// Something came since they were looked at.
+    Used,
+    /// Nothing did; when that is so for once more, they go.
+    Resting,
+    GivenBack,
+}
+
+/// A command whose answer is not passed on as it comes.
+#[derive(Debug)]
+pub(crate) enum Pending {
+    /// The text of an INFO that waits for the numbers of keys, with the form of its reply.
+    Info(Protocol, String),
+    /// Its database and keys.
+    Watch(u8, Vec<Vec<u8>>),
+    Exec(Box<Transaction>),
+    Script(Box<script::Job>),
+    /// A FUNCTION LOAD of this library.
+    Load(ringfort_wire::functions::Text),
+}
+
+/// What is to be done before anything more is decoded. It has its ticket, so it waits for no room.
+#[derive(Debug)]
+pub(crate) enum Due {
+    /// An EXEC was taken back, or a script's job has a request.
+    Again(Ticket),
+    /// The partition has answered its share of an EXEC.
+    Finish(Ticket, Box<Transaction>, Vec<u8>),
+}
+
+/// A command for the host.
+pub(crate) enum Next {
+    /// It starts at `last_start`.
+    Decoded(&'static CommandSpec, Slots),
+    /// An EXEC or a script's job, which is pending.
+    Exec(Ticket),
+}
+
+/// One client's connection.
+///
+/// # Invariants
+/// - Replies leave in the order of the commands.
+/// - At most [`PIPELINE_MAX`] commands are unanswered and at most [`OUTPUT_BYTES_MAX`] bytes of replies are held (one reply
+///   beyond it ends the session); the input buffer holds at most one command of the largest size and what the caller
+///   read with its end.
+#[derive(Debug)]
+pub struct Session {
+    pub(crate) mode: Mode,
+    pub(crate) connection: Connection,
+    pub(crate) input: Vec<u8>,
+    /// Start of the bytes in `input` that are not decoded yet.
+    pub(crate) start: usize,
+    /// Start of the command that was given out last.
+    last_start: usize,
+    pub(crate) decoder: CommandDecoder,
+    pub(crate) allowance: Allowance,
+    pub(crate) flow: Flow,
+    /// Whether the decoder has seen all of the input and needs more.
+    pub(crate) is_starved: bool,
+    /// Whether nothing more is decoded: QUIT, a protocol error, or the caller's wish.
+    pub(crate) is_closing: bool,
+    /// Whether the client will send no more.
+    pub(crate) is_input_ended: bool,
+    /// A change for the meta group that the caller has not taken yet.
+    errand: Option<(Ticket, MetaWrite)>,
+    /// A command that what follows depends on, such as an errand or WATCH: until it is answered nothing more is decoded.
+    pub(crate) awaited: Option<Ticket>,
+    /// The last of those that could wait without end.
+    pub(crate) blocked: Option<Ticket>,
+    pub(crate) deeds: hub_ops::Deeds,
+    pub(crate) pushes: pushes::Pushes,
+    /// Whether its next command waits for the end of CLIENT PAUSE.
+    pub(crate) is_paused: bool,
+    /// Whether its next command was given out before and taken back.
+    pub(crate) is_put_back: bool,
+    /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
+    pub(crate) is_silent: bool,
+    /// Whether somebody ended it.
+    pub(crate) is_cut: bool,
+    /// See [`Session::is_bulk`].
+    is_bulk: bool,
+    /// Bytes that are counted for it in [`Clients::held`](crate::clients::Clients::held).
+    pub(crate) counted: usize,
+    /// Most unanswered commands.
+    pipeline_max: usize,
+    pub(crate) buffers: Buffers,
+    pub(crate) replies: ReplyQueue,
+    pub(crate) recent_args: RecentArgs,
+    pub(crate) pending: BTreeMap<Ticket, Pending>,
+    pub(crate) due: Option<Due>,
+    /// What is queued since MULTI.
+    pub(crate) multi: Option<Box<Transaction>>,
+    pub(crate) watched: Watched,
+    /// Bytes of the transactions and publications that are pending.
+    pub(crate) executing_bytes: usize,
+}
+
+impl Session {
+    /// A session for a connection just accepted; `clients` is what it shares with the others.
+    pub fn new(mode: Mode, place: Place, address: &Address, clients: WorkerClients) -> Self {
+        Self {
+            mode,
+            connection: Connection::new(place, address, clients),
+            input: Vec::new(),
+            start: 0,
+            last_start: 0,
+            decoder: Allowance::Stranger.decoder(),
+            allowance: Allowance::Stranger,
+            flow: Flow::Moving,
+            is_starved: true,
+            is_closing: false,
+            is_input_ended: false,
+            errand: None,
+            awaited: None,
+            blocked: None,
+            deeds: Default::default(),
+            pushes: Default::default(),
+            is_paused: false,
+            is_put_back: false,
+            is_silent: false,
+            is_cut: false,
+            is_bulk: false,
+            counted: 0,
+            pipeline_max: PIPELINE_MAX,
+            buffers: Buffers::GivenBack,
+            replies: ReplyQueue::default(),
+            recent_args: RecentArgs::default(),
+            pending: BTreeMap::new(),
+            due: None,
+            multi: None,
+            watched: Watched::default(),
+            executing_bytes: 0,
+        }
+    }
+
+    /// Another bound than [`PIPELINE_MAX`].
+    pub fn set_pipeline_max(&mut self, commands: usize) {
+        self.pipeline_max = commands;
+    }
+
+    /// Says that the client came by TLS: it is told the nodes' TLS addresses.
+    pub fn set_tls(&mut self) {
+        self.connection.is_tls = true;
+    }
+
+    /// Whether the client came by TLS.
+    pub fn is_tls(&self) -> bool {
+        self.connection.is_tls
+    }
+
+    /// Its CLIENT ID.
+    pub fn id(&self) -> u64 {
+        self.connection.id()
+    }
+
+    /// The protocol version that the client speaks now.
+    pub fn protocol(&self) -> Protocol {
+        self.connection.protocol()
+    }
+
+    /// Whether the caller should read the socket: not while too much is unanswered or unread.
+    pub fn wants_input(&self) -> bool {
+        (self.has_room() && self.is_starved || self.reads_ahead()) && !self.is_input_ended
+    }
+
+    /// Takes bytes of the client; afterwards call [`Session::next`] until it returns `None`.
+    pub fn push_input(&mut self, bytes: &[u8]) {
+        if self.is_closing || self.is_cut || bytes.is_empty() {
+            return;
+        }
+        self.buffers = Buffers::Used;
+        self.connection.clients.stats().received(bytes.len());
+        self.input.extend_from_slice(bytes);
+        self.is_starved = false;
+        self.count_held();
+    }
+
+    /// Whether [`Session::next`] may find a command: call it again after answers and after sent output.
+    #[inline]
+    pub fn wants_next(&self) -> bool {
+        !self.is_starved && self.has_room() || self.due.is_some()
+    }
+
+    #[inline]
+    pub(crate) fn has_room(&self) -> bool {
+        !self.is_closing
+            && !self.is_cut
+            && self.awaited.is_none()
+            && !self.is_paused
+            && self.executing_bytes < TRANSACTION_BYTES_MAX
+            && self.replies.unanswered() < self.pipeline_max
+            && (self.replies.output_bytes() < OUTPUT_PAUSE_BYTES || self.executes_ahead())
+            && self.replies.has_room()
+    }
+
+    /// Decodes on, answering what the connection itself can answer, up to the next command for the host.
+    ///
+    /// `None`: more input is needed, or the session is at a limit ([`Session::wants_next`] tells when to go on), or it is
+    /// closing, or there is an errand to take ([`Session::take_errand`]).
+    pub fn next(&mut self, host: &dyn Host) -> Option<Ask<'_>> {
+        let (mut spec, slots) = match self.next_for_host(host) {
+            Some(Next::Decoded(spec, slots)) => (spec, slots),
+            Some(Next::Exec(ticket)) => return self.exec_ask(ticket).or_else(|| self.job_ask(ticket)),
+            None => {
+                self.note_held();
+                return None;
+            }
+        };
+        let ticket = self.expect(spec, self.last_start);
+        let mut args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
+        match spec.command {
+            Command::Info => {
+                let text = info::text(args.rest(), host, &self.connection.clients);
+                self.pending.insert(ticket, Pending::Info(self.connection.protocol(), text));
+                let has_databases = host.map().is_some_and(|map| level::TRANSACTIONS <= map.feature_level);
+                spec = if has_databases { Command::Keyspace.spec() } else { Command::DbSize.spec() };
+                args.ranges = &args.ranges[..1];
+            }
+            Command::Watch => {
+                let keys = args.rest().map(<[u8]>::to_vec).collect();
+                self.pending.insert(ticket, Pending::Watch(args.database, keys));
+                self.awaited = Some(ticket);
+            }
+            _ => {}
+        }
+        Some(self.ask(ticket, spec, slots, args))
+    }
+
+    #[inline]
+    pub(crate) fn ask<'a>(
+        &self,
+        ticket: Ticket,
+        spec: &'static CommandSpec,
+        slots: Slots,
+        args: Args<'a>,
+    ) -> Ask<'a> {
+        // What is read after WATCH must not be older than what that saw.
+        let is_watching = || spec.command == Command::Watch || !self.watched.is_empty();
+        Ask {
+            ticket,
+            spec,
+            protocol: self.connection.protocol(),
+            slots,
+            // Only a leader tells caches of changes.
+            is_readonly: self.connection.is_readonly() && !is_watching() && !self.connection.is_tracking(),
+            is_no_touch: self.connection.is_no_touch(),
+            args,
+        }
+    }
+
+    /// Takes the command that [`Session::next`] gave out last back, unanswered; the next call gives it out again, under the
+    /// same ticket.
+    pub fn put_back(&mut self) {
+        let ticket = self.awaited.unwrap_or_else(|| self.replies.last_ticket());
+        if matches!(self.pending.get(&ticket), Some(Pending::Exec(_) | Pending::Script(_))) {
+            self.due = Some(Due::Again(ticket));
+            return;
+        }
+        self.awaited = None;
+        self.start = self.last_start;
+        self.is_put_back = true;
+        self.replies.expect_one_less();
+    }
+
+    /// Takes a change that the client asks of the meta group; it is answered by [`Session::answer`], as any command.
+    pub fn take_errand(&mut self) -> Option<(Ticket, MetaWrite)> {
+        self.errand.take()
+    }
+
+    fn next_for_host(&mut self, host: &dyn Host) -> Option<Next> {
+        match self.due.take() {
+            Some(Due::Again(ticket)) => return Some(Next::Exec(ticket)),
+            Some(Due::Finish(ticket, multi, answer)) => self.finish_exec(ticket, &multi, &answer, host),
+            None => {}
+        }
+        while self.wants_next() {
+            let start = self.start;
+            match self.decoder.decode(&self.input[start..]) {
+                Ok(Status::Complete { consumed }) => self.start += consumed,
+                Ok(Status::Incomplete) => {
+                    self.is_starved = true;
+                    break;
+                }
+                Err(error) => {
+                    self.handle_undecodable(&error, host);
+                    continue;
+                }
+            }
+            if !self.decoder.args().is_empty()
+                && let Some(next) = self.dispatch(start, host)
+            {
+                self.last_start = start;
+                return Some(next);
+            }
+        }
+        self.drop_decoded();
+        None
+    }
+
+    /// Hands the command that was decoded last, and starts at `start`, to whoever answers it.
+    #[inline]
+    fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
+        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
+        let is_plain = !self.is_put_back && self.connection.is_plain();
+        let Some((spec, slot)) = is_plain.then(|| self.connection.judge_plain(args)).flatten() else {
+            return self.dispatch_by_verdict(start, host);
+        };
+        self.connection.asked(spec);
+        self.is_silent = false;
+        let Some(multi) = &mut self.multi else { return Some(Next::Decoded(spec, Slots::One(slot))) };
+        let queued = multi.push(spec, Slots::One(slot), self.connection.protocol(), args);
+        self.answer_queued(spec, queued);
+        None
+    }
+
+    #[inline(never)]
+    fn dispatch_by_verdict(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
+        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
+        let verdict = judge(self.mode, args, &mut self.connection, host);
+        let verdict = self.allow_slots(verdict);
+        if matches!(verdict, Verdict::Errand(_, MetaWrite::Functions(_))) && self.replies.unanswered() != 0 {
+            // An FCALL before it would run what it loads.
+            (self.start, self.awaited) = (start, Some(self.replies.last_unanswered()));
+            return None;
+        }
+        let queued =
+            self.multi.as_ref().and_then(|_| verdict.accepted()).filter(|spec| multi::is_queued(spec));
+        if !core::mem::take(&mut self.is_put_back) {
+            if let Some(spec) = verdict.executes() {
+                let ending =
+                    self.multi.as_deref().filter(|multi| spec.command == Command::Exec && !multi.is_spoiled);
+                if self.connection.is_paused(ending.map_or(spec, Transaction::spec)) {
+                    (self.start, self.is_paused) = (start, true);
+                    return None;
+                }
+                self.connection.asked(spec);
+                if self.connection.clients.all().is_monitored() && queued.is_none() && monitor::shows(spec) {
+                    ending
+                        .iter()
+                        .flat_map(|multi| &multi.shown)
+                        .for_each(|shown| self.connection.show(shown));
+                    self.connection.show(&self.connection.shown(spec, args));
+                }
+            }
+            self.is_silent = self.connection.take_silence();
+            if self.connection.is_tracking() {
+                let is_dropped =
+                    queued.is_some() && self.multi.as_ref().is_some_and(|multi| multi.is_spoiled);
+                let (spec, ticket) = (
+                    verdict.executes().filter(|_| !is_dropped),
+                    self.replies.last_ticket().0.wrapping_add(1),
+                );
+                self.connection.note_reads(spec, args, self.multi.is_some(), ticket);
+            }
+        }
+        if let Some(spec) = queued {
+            self.queue(spec, verdict, start, host);
+            return self.prepare_queued(spec, start, host);
+        }
+        match verdict {
+            Verdict::Host(spec, slots)
+                if spec.command.is_script()
+                    || matches!(spec.command, Command::Script | Command::Function) =>
+            {
+                return self.script(spec, slots, start, host);
+            }
+            Verdict::Host(spec, slots) if spec.is_blocking => {
+                return self.wait_for_keys(spec, slots, start, host);
+            }
+            Verdict::Host(spec, slots) if spec.command != Command::Watch => {
+                return Some(Next::Decoded(spec, slots));
+            }
+            Verdict::Host(watch, _) if self.multi.is_some() => {
+                self.answer_at_once(watch, start, b"-ERR WATCH inside MULTI is not allowed\r\n");
+            }
+            Verdict::Host(watch, slots) => match self.watched.admit(args) {
+                Ok(()) => return Some(Next::Decoded(watch, slots)),
+                Err(error) => self.refuse(Some(watch), error),
+            },
+            Verdict::Transaction(spec) => return self.transact(spec, start, host).map(Next::Exec),
+            Verdict::Errand(spec, write) => {
+                let ticket = self.expect(spec, start);
+                self.note_load(ticket, spec, &write);
+                self.errand = Some((ticket, write));
+                self.awaited = Some(ticket);
+            }
+            Verdict::Reply(spec, reply) => self.answer_at_once(spec, start, reply),
+            Verdict::CrossSlot(spec) => self.reject(Some(spec), CROSSSLOT),
+            Verdict::Fails(spec, error) => self.refuse(Some(spec), &error),
+            Verdict::Error(spec, error) => self.reject(spec, &error),
+            Verdict::Connection(spec) if pubsub::is_deed(spec) => self.defer(spec, start),
+            Verdict::Connection(spec) if spec.command == Command::Wait => {
+                self.wait_for_followers(spec, start, host)
+            }
+            Verdict::Connection(spec) if tracking::is_start(spec, args) => {
+                self.defer_tracking(spec, start, host)
+            }
+            Verdict::Connection(spec) => self.execute(spec, start, host),
+            Verdict::Denied => self.close_with(auth::DENIED),
+            Verdict::Http => {
+                self.connection.warn_of_http();
+                self.is_cut = true;
+            }
+        }
+        None
+    }
+
+    pub(crate) fn answer_at_once(&mut self, spec: &'static CommandSpec, start: usize, reply: &[u8]) {
+        if !self.is_silent {
+            self.replies.write_raw(|out| out.extend_from_slice(reply));
+        }
+        self.connection.count(spec, 0, reply.strip_prefix(b"-"));
+        self.log_if_all_are_slow(spec, start);
+    }
+
+    /// Of a command that took no time.
+    fn log_if_all_are_slow(&self, spec: &CommandSpec, start: usize) {
+        if self.connection.clients.is_slow(0) {
+            let args = Args::new(&self.decoder, &self.input[start..], 0);
+            self.connection.log_slow(0, || recent_args::as_shown(monitor::redacted(spec, args).into_iter()));
+        }
+    }
+
+    /// Makes room for the reply to the command that starts at `start`.
+    #[inline]
+    pub(crate) fn expect(&mut self, spec: &'static CommandSpec, start: usize) -> Ticket {
+        let whole = &self.input[start..self.start];
+        let asked =
+            self.connection.note(spec, whole, Args::new(&self.decoder, whole, 0), &mut self.recent_args);
+        self.replies.expect_one(Asked { is_silent: self.is_silent, ..asked })
+    }
+
+    /// Answers a command that nobody executes.
+    pub(crate) fn refuse(&mut self, spec: Option<&'static CommandSpec>, error: &str) {
+        let stats = self.connection.clients.stats();
+        if let Some(spec) = spec {
+            stats.rejected(spec);
+        }
+        stats.failed_with(error.as_bytes());
+        if !self.is_silent {
+            self.replies.write(self.connection.protocol(), |w| w.error(error));
+        }
+    }
+
+    /// Executes a command of the connection itself, whose arguments start at `start`.
+    pub(crate) fn execute(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
+        let connection = &mut self.connection;
+        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let mut unseen = Vec::new();
+        if self.is_silent {
+            connection.execute(spec, args, host, &mut unseen);
+        } else {
+            self.replies.write_raw(|out| connection.execute(spec, args, host, out));
+        }
+        self.log_if_all_are_slow(spec, start);
+        if spec.command == Command::Reset {
+            self.discard();
+            self.reset_subscriptions();
+            self.allow(Allowance::Stranger);
+        }
+        let is_on_again = self.connection.take_reply_on();
+        if self.is_silent && is_on_again {
+            self.replies.write_raw(|out| out.append(&mut unseen));
+        }
+        if spec.command == Command::Quit || self.connection.is_killed() {
+            self.close();
+        }
+    }
+
+    #[cold]
+    fn log_slow(&self, asked: &Asked, us: u64) {
+        self.connection.log_slow(us, || {
+            self.recent_args.get(asked.args).unwrap_or_else(|| vec![asked.spec.name.into()])
+        });
+    }
+
+    /// Counts what the session holds among what all do, in steps, so that small commands touch nothing shared. Whoever makes
+    /// all of them hold too much is cut, and what it held is dropped.
+    pub(crate) fn count_held(&mut self) {
+        let queued = self.multi.as_ref().map_or(0, |multi| multi.held_bytes);
+        let commands = self.input.len() - self.start + queued + self.executing_bytes + self.watched.bytes;
+        let held = commands + self.replies.output_bytes() + self.replies.waiting_bytes();
+        if held.abs_diff(self.counted) < HELD_STEP && (held > 0 || self.counted == 0) {
+            return;
+        }
+        self.bound_held(held);
+    }
+
+    /// Tells CLIENT LIST how much memory the session holds.
+    pub(crate) fn note_held(&mut self) {
+        self.count_held();
+        self.connection.hold(Held {
+            input: self.input.len() - self.start,
+            input_free: self.input.capacity() - self.input.len(),
+            output: self.replies.output_bytes(),
+            waiting: self.replies.waiting_bytes(),
+        });
+    }
+
+    /// Takes the number under which the host knows it: [`WorkerClients::take_noted`] names it so.
+    pub fn set_key(&mut self, key: u64) {
+        self.connection.set_key(key);
+        self.attend();
+    }
+
+    /// Does what others asked of this connection: CLIENT KILL, lines of MONITOR.
+    pub fn attend(&mut self) {
+        if self.connection.is_killed() {
+            self.is_cut = true;
+        }
+        if self.connection.record.admission.take_revoked() {
+            self.handle_revocation();
+        }
+        self.push_redirected();
+        let lines = self.connection.take_lines();
+        if !lines.is_empty() && self.takes_push(lines.len()) {
+            // Behind the replies that wait: MONITOR's own may be among them.
+            self.replies.write_raw(|out| out.extend_from_slice(&lines));
+            self.count_held();
+        }
+    }
+
+    /// Whether its next command waits for the end of CLIENT PAUSE; [`Session::resume`] lets it go on.
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    /// The pause is over.
+    pub fn resume(&mut self) {
+        self.is_paused = false;
+        self.connection.set_paused(false);
+    }
+
+    /// Ends the session if the client was silent for too long (the setting `timeout`), or if each waits for the other to
+    /// read. Afterwards it may be [over](Session::is_over), or [drop input](Session::drops_input).
+    pub fn cut_if_idle(&mut self) {
+        self.dismiss_if_deadlocked();
+        self.cut_if_slow(0);
+        if self.replies.unanswered() == 0 && !self.is_paused && self.connection.is_idle() {
+            self.is_cut = true;
+        }
+    }
+
+    /// Gives the buffers back of a session that holds nothing and was not used since the last call, so that thousands of
+    /// idle connections stay small; one that is used keeps them from one command to the next. Returns whether it did.
+    pub fn give_back_buffers(&mut self) -> bool {
+        let holds_something = self.start < self.input.len()
+            || self.replies.unanswered() > usize::from(self.is_blocked())
+            || self.replies.output_bytes() > 0
+            || self.is_paused;
+        match self.buffers {
+            Buffers::Used => {
+                self.buffers = Buffers::Resting;
+                return false;
+            }
+            Buffers::Resting if !holds_something => self.buffers = Buffers::GivenBack,
+            Buffers::Resting | Buffers::GivenBack => return false,
+        }
+        self.input = Vec::new();
+        self.start = 0;
+        self.decoder = self.allowance.decoder();
+        self.replies.give_back_buffers();
+        self.give_back_deeds();
+        self.recent_args.give_back_buffer();
+        self.note_held();
+        true
+    }
+
+    /// Bytes of memory that its buffers have, used or not.
+    #[cfg(test)]
+    fn buffer_bytes(&self) -> usize {
+        self.input.capacity() + self.replies.buffer_bytes() + self.recent_args.buffer_bytes()
+    }
+
+    /// Forgets the input that is decoded; what is left moves to the front.
+    pub(crate) fn drop_decoded(&mut self) {
+        if self.start == self.input.len() {
+            self.input.clear();
+            self.input.shrink_to(INPUT_KEPT_BYTES);
+        } else {
+            self.input.drain(..self.start);
+        }
+        self.start = 0;
+    }
+
+    /// Answers a command that [`Session::next`] gave out. A ticket that is answered already is ignored.
+    pub fn answer(&mut self, ticket: Ticket, reply: &[u8]) {
+        self.answer_with(ticket, Answer::Copied(reply));
+    }
+
+    /// As [`Session::answer`].
+    #[inline]
+    pub fn answer_with(&mut self, ticket: Ticket, reply: Answer<'_>) {
+        // Most answers of writes: it needs no buffer, and adds too little to be counted among what is held.
+        if matches!(reply, Answer::Copied(replies::OK)) && self.awaited.is_none() && self.pending.is_empty() {
+            let is_next = self.replies.is_next(ticket);
+            if let Some(asked) = self.replies.answer_ok(ticket) {
+                self.answered(&asked, None, is_next);
+            }
+        } else {
+            self.answer_any(ticket, reply);
+        }
+    }
+
+    fn answer_any(&mut self, ticket: Ticket, reply: Answer<'_>) {
+        if !self.pending.is_empty()
+            && let Some(pending) = self.pending.remove(&ticket)
+        {
+            return self.answer_pending(ticket, pending, reply);
+        }
+        self.awaited = self.awaited.filter(|awaited| *awaited != ticket);
+        let error = match reply {
+            Answer::Copied(reply) => reply.strip_prefix(b"-"),
+            Answer::Shared(_) => None,
+        };
+        self.notice_flush(error);
+        let is_next = self.replies.is_next(ticket);
+        let Some(asked) = self.replies.answer(ticket, reply) else { return };
+        self.answered(&asked, error, is_next);
+        self.count_held();
+    }
+
+    /// Tells the statistics and the slow log. `is_oldest`: the commands before it were answered.
+    #[inline]
+    pub(crate) fn answered(&mut self, asked: &Asked, error: Option<&[u8]>, is_oldest: bool) {
+        let (clients, us) =
+            (&self.connection.clients, self.connection.clients.now_us().saturating_sub(asked.at_us));
+        self.connection.count(asked.spec, us, error);
+        // As in Redis, the slow log shows the commands of a transaction in place of its EXEC.
+        if clients.is_slow(us) && asked.spec.command != Command::Exec {
+            self.log_slow(asked, us);
+        }
+        if is_oldest {
+            match self.replies.oldest() {
+                Some(oldest) => self.recent_args.forget_before(oldest.args),
+                None => self.recent_args.clear(),
+            }
+        }
+    }
+
+    fn answer_pending(&mut self, ticket: Ticket, pending: Pending, answer: Answer<'_>) {
+        match pending {
+            Pending::Info(protocol, text) => {
+                let mut whole = Vec::new();
+                info::write(text, &answer.bytes(), &mut ReplyWriter::new(&mut whole, protocol));
+                self.answer(ticket, &whole);
+            }
+            Pending::Watch(database, keys) => {
+                let answer = answer.bytes();
+                let reply = self.watched.add(database, keys, &answer);
+                self.answer(ticket, reply);
+            }
+            Pending::Exec(multi) => self.answer_exec(ticket, multi, answer),
+            Pending::Script(job) => self.answer_job(ticket, job, answer),
+            Pending::Load(name) => self.answer_load(ticket, &name, answer),
+        }
+    }
+
+    /// Answers a command with an error such as `CROSSSLOT Keys in request don't hash to the same slot`.
+    pub fn answer_error(&mut self, ticket: Ticket, error: &str) {
+        let mut reply = Vec::with_capacity(error.len() + 3);
+        ReplyWriter::new(&mut reply, self.connection.protocol()).error(error);
+        self.answer(ticket, &reply);
+    }
+
+    /// Decodes nothing more; the session ends when what was asked is answered and sent.
+    pub fn close(&mut self) {
+        self.is_closing = true;
+        self.start = self.input.len();
+        self.drop_decoded();
+    }
+
+    /// As [`Session::close`], with an error after the last reply.
+    pub(crate) fn close_with(&mut self, error: &str) {
+        self.replies.write(self.connection.protocol(), |w| w.error(error));
+        self.close();
+    }
+
+    /// The client will send no more: the session ends when what it sent is answered and the answers are sent.
+    pub fn end_input(&mut self) {
+        self.is_input_ended = true;
+    }
+
+    /// Commands given out and not answered.
+    pub fn unanswered(&self) -> usize {
+        self.replies.unanswered()
+    }
+
+    /// The largest reply to a read for which there is room: a client that does not read what it asked for gets no more of
+    /// what is large. The reply for which others wait has room when those before it are sent.
+    pub fn reply_room(&self, ticket: Ticket) -> usize {
+        let output = self.replies.output_bytes();
+        let is_free = match self.replies.is_next(ticket) {
+            true => output < OUTPUT_PAUSE_BYTES || self.executes_ahead(),
+            false => output + self.replies.waiting_bytes() == 0,
+        };
+        if is_free { usize::MAX } else { OUTPUT_PAUSE_BYTES }
+    }
+
+    /// Bytes to send to the client; there may be more when they are sent.
+    pub fn output(&self) -> &[u8] {
+        if self.is_cut { &[] } else { self.replies.output() }
+    }
+
+    /// Whether so much is to be sent, or was when it began, that it leaves at the pace of large replies.
+    pub fn is_bulk(&mut self) -> bool {
+        let bytes = self.replies.output_bytes();
+        self.is_bulk = BULK_BYTES <= bytes || self.is_bulk && bytes > 0;
+        self.is_bulk && !self.is_cut
+    }
+
+    /// Forgets `count` bytes of the output, which have been sent.
+    pub fn sent(&mut self, count: usize) {
+        self.connection.clients.stats().sent(count);
+        self.replies.sent(count);
+        self.note_held();
+    }
+
+    /// Whether the connection is to be closed now: all is said, or the client holds more
+    /// than its share while all clients pass [`CLIENTS_BYTES_MAX`](crate::clients::CLIENTS_BYTES_MAX).
+    pub fn is_over(&self) -> bool {
+        let has_hung_up = self.has_hung_up();
+        let is_last = self.is_closing || (self.is_input_ended && self.is_starved) || has_hung_up;
+        self.is_cut
+            || (is_last
+                && self.replies.unanswered() == usize::from(has_hung_up)
+                && self.replies.output_bytes() == 0)
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.connection.clients.all().count_held(&mut self.counted, 0);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,72 @@
+//! How much a client may send before AUTH.
+//!
+//! Every decoder starts with a stranger's limits. Who the client is matters only when a command passes them, so other
+//! commands pay nothing.
+
+use crate::commands::auth::DENIED;
+use crate::session::NO_MAP;
+use crate::{Host, Session};
+use ringfort_resp::{CommandDecoder, Limits, ProtocolError};
+
+/// Redis's limits before AUTH: arguments of a command, and bytes of each.
+const STRANGER_ARGS_MAX: usize = 10;
+const STRANGER_BULK_BYTES_MAX: usize = 16 << 10;
+
+/// The limits of a session's decoder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Allowance {
+    Stranger,
+    /// As many bytes, in any shape: for inline commands, and while nobody knows whether there is a password.
+    AnyShape,
+    Full,
+}
+
+impl Allowance {
+    pub(crate) fn decoder(self) -> CommandDecoder {
+        let full = Limits::default();
+        CommandDecoder::new(match self {
+            Self::Stranger => {
+                Limits { args_max: STRANGER_ARGS_MAX, bulk_bytes_max: STRANGER_BULK_BYTES_MAX, ..full }
+            }
+            Self::AnyShape => {
+                Limits { command_bytes_max: STRANGER_ARGS_MAX * STRANGER_BULK_BYTES_MAX, ..full }
+            }
+            Self::Full => full,
+        })
+    }
+}
+
+impl Session {
+    pub(crate) fn allow(&mut self, allowance: Allowance) {
+        (self.allowance, self.decoder) = (allowance, allowance.decoder());
+    }
+
+    /// Has the command decoded again if the client is allowed more; otherwise answers the error and closes.
+    #[cold]
+    pub(crate) fn handle_undecodable(&mut self, error: &ProtocolError, host: &dyn Host) {
+        if self.connection.is_denied(host) {
+            return self.close_with(DENIED);
+        }
+        let command = &self.input[self.start..];
+        let map = self.connection.trusted_map(host);
+        let allowance = match map {
+            Some(_) if !self.connection.needs_password(host) => Allowance::Full,
+            Some(_) if command.starts_with(b"*") => Allowance::Stranger,
+            _ => Allowance::AnyShape,
+        };
+        if self.allowance < allowance {
+            return self.allow(allowance);
+        }
+        match (Allowance::Full.decoder().decode(command), error) {
+            (Err(error), _) => {
+                self.replies.write(self.connection.protocol(), |w| w.protocol_error(&error));
+                self.close();
+            }
+            _ if map.is_none() => self.close_with(NO_MAP),
+            (_, ProtocolError::MultibulkLength) => {
+                self.close_with("ERR Protocol error: unauthenticated multibulk length")
+            }
+            _ => self.close_with("ERR Protocol error: unauthenticated bulk length"),
+        }
+    }
+}
