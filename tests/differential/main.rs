@@ -10,10 +10,10 @@
 
 mod caches;
 mod channels;
-#[path = "../system/client.rs"]
+#[path = "../system/support/client.rs"]
 #[expect(dead_code, reason = "written for the system tests")]
 mod client;
-#[path = "../system/cluster.rs"]
+#[path = "../system/support/cluster.rs"]
 #[expect(dead_code, reason = "written for the system tests")]
 mod cluster;
 mod connection;
@@ -22,14 +22,14 @@ mod functions;
 mod generator;
 mod global;
 mod link;
-#[path = "../system/process.rs"]
+#[path = "../system/support/process.rs"]
 #[expect(dead_code, reason = "written for the system tests")]
 mod process;
 #[path = "../../store/tests/differential/redis.rs"]
 mod redis;
 mod scripts;
 mod transactions;
-#[path = "../system/wait.rs"]
+#[path = "../system/support/wait.rs"]
 mod wait;
 mod waits;
 

@@ -1,7 +1,7 @@
 //! The `redis` crate, unmodified: sync, async and cluster clients, RESP2 and RESP3, over the death of a node.
 
-use crate::cluster::{Cluster, Options, START};
-use crate::wait::eventually;
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::wait::eventually;
 use redis::cluster::{ClusterClient, ClusterClientBuilder};
 use redis::cluster_read_routing::RandomReplicaStrategy;
 use redis::{AsyncCommands, Commands, ErrorKind, RedisError, RedisResult, ServerErrorKind};

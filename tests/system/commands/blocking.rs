@@ -1,0 +1,63 @@
+//! Blocking commands while a leader hands over, another is killed, and the proxy stops.
+
+use crate::support::client::{Client, encode_line, moved_to};
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::wait::eventually;
+
+/// Sends a command, and returns when the process of `witness` has so many blocked clients.
+fn block(mut client: Client, line: &str, witness: &mut Client, count: usize) -> Client {
+    client.send(&encode_line(line)).expect("it is open");
+    eventually(line, START, || {
+        let info = witness.call("INFO clients");
+        info.contains(&format!("blocked_clients:{count}\r\n")).then_some(()).ok_or(info)
+    });
+    client
+}
+
+#[test]
+fn waiters_keep_their_order_through_a_hand_over_and_a_kill() {
+    let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    cluster.wait_for_preferred_leaders();
+    let (first, mut client) = (cluster.leader_of("jobs"), cluster.client());
+    let heir = (first + 1) % 3;
+    assert_eq!(client.call("XGROUP CREATE {jobs}log g 0 MKSTREAM"), "+OK\r\n");
+    assert_eq!([client.call("WAIT 2 0"), cluster.node_client(first).call("WAIT 9 0")], [":2\r\n"; 2]);
+    let waiters = [1, 2, 3].map(|n| block(cluster.client(), "BLPOP urgent jobs 0", &mut client, n));
+    let mut reader = block(cluster.client(), "XREAD BLOCK 0 STREAMS {jobs}log $", &mut client, 4);
+
+    assert_eq!(
+        moved_to(&cluster.node_client(heir).call("BLPOP jobs 0")),
+        Some(cluster.addresses[first].client)
+    );
+    let large = "x".repeat(1 << 20);
+    assert_eq!(client.call(&format!("RPUSH {{jobs}}large {large}")), ":1\r\n");
+    assert!(cluster.node_client(first).call("BLPOP {jobs}large 0").contains(&large));
+    let mut direct = block(cluster.node_client(first), "BLPOP jobs 0", &mut cluster.node_client(first), 1);
+    let partition = ringfort_ring::slot_of(b"jobs").0 / (ringfort_ring::SLOTS / cluster.options.partitions);
+    assert_eq!(client.call(&format!("RINGFORT TRANSFER {partition} n{}", heir + 1)), "+OK\r\n");
+    assert_eq!(moved_to(&direct.reply()), Some(cluster.addresses[heir].client));
+
+    cluster.kill(heir);
+    assert_eq!(client.call(&format!("XADD {{jobs}}log 1 f {large}")), "$3\r\n1-0\r\n");
+    assert!(reader.reply().contains(&large));
+    assert_eq!(client.call("WAIT 2 50"), ":1\r\n");
+    for (n, mut waiter) in waiters.into_iter().enumerate() {
+        assert_eq!(client.call(&format!("RPUSH jobs {n}")), ":1\r\n");
+        assert_eq!(waiter.reply(), format!("*2\r\n$4\r\njobs\r\n$1\r\n{n}\r\n"));
+    }
+    let slow = client.call("SLOWLOG GET -1");
+    assert!(!slow.to_uppercase().contains("BLPOP"), "{slow}");
+
+    for (end, error) in
+        [("XGROUP DESTROY s g", "-NOGROUP"), ("FLUSHALL", "-NOGROUP"), ("SET s v", "-WRONGTYPE")]
+    {
+        assert_eq!(client.call("XGROUP CREATE s g 0 MKSTREAM"), "+OK\r\n");
+        let mut consumer =
+            block(cluster.client(), "XREADGROUP GROUP g c BLOCK 0 STREAMS s >", &mut client, 1);
+        client.call(end);
+        assert!(consumer.reply().starts_with(error), "{end}");
+    }
+    let mut last = block(cluster.client(), "BLPOP jobs 0", &mut client, 1);
+    cluster.stop_proxy();
+    assert_eq!(last.rest(), "");
+}

@@ -1,0 +1,96 @@
+//! Client-side caches and keyspace events, through the proxy and on nodes' ports, while a node dies.
+
+use crate::support::client::{Client, moved_to};
+use crate::support::cluster::{Cluster, Options};
+use std::collections::BTreeSet;
+
+const KEYS: usize = 60;
+const INVALIDATED: &str = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
+const FLUSHED: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
+
+fn tracker(mut client: Client, options: &str) -> Client {
+    client.call("HELLO 3");
+    assert_eq!(client.call(format!("CLIENT TRACKING ON {options}").trim()), "+OK\r\n");
+    client
+}
+
+/// The keys of the next events, none of which comes twice.
+fn heard(subscriber: &mut Client, count: usize) -> BTreeSet<String> {
+    let keys: BTreeSet<_> =
+        (0..count).filter_map(|_| subscriber.reply().lines().last().map(str::to_owned)).collect();
+    assert_eq!(keys.len(), count);
+    keys
+}
+
+fn check_a_nodes_port(cluster: &Cluster, leader: usize) {
+    let mut follower = tracker(cluster.node_client((leader + 1) % 3), "");
+    follower.call("READONLY");
+    assert_eq!(moved_to(&follower.call("GET k")), Some(cluster.addresses[leader].client));
+    // One for each worker.
+    let mut targets = [(); 2].map(|()| tracker(cluster.node_client(leader), "NOLOOP"));
+    let mut reader = cluster.node_client(leader);
+    for target in &mut targets {
+        assert_eq!(
+            [target.call("GET k"), target.call("SET k 1"), target.call("DEL k")],
+            ["_\r\n", "+OK\r\n", ":1\r\n"]
+        );
+        reader.call("SET k 2");
+        assert_eq!(target.reply(), INVALIDATED, "its own writes have left the key tracked");
+        let id = target.value("CLIENT ID").as_integer().expect("it has one");
+        reader.call(&format!("CLIENT TRACKING ON REDIRECT {id}"));
+        reader.call("GET k");
+        reader.call("DEL k");
+        assert_eq!(target.reply(), INVALIDATED);
+        let info = reader.call("CLIENT INFO");
+        assert!(info.contains(" flags=t ") && info.contains(&format!(" redir={id} ")), "{info}");
+    }
+}
+
+#[test]
+fn caches_are_invalidated_and_each_expiry_is_told_once_through_a_kill() {
+    let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    cluster.wait_for_preferred_leaders();
+    let leader = cluster.leader_of("k");
+    check_a_nodes_port(&cluster, leader);
+
+    let (mut writer, mut reader) = (cluster.client(), tracker(cluster.client(), ""));
+    for (before, change, told) in [
+        ("PING", "SWAPDB 0 1", FLUSHED),
+        ("SET k v PX 300", "PING", INVALIDATED),
+        ("HSETEX k PX 300 FIELDS 1 f v", "PING", INVALIDATED),
+    ] {
+        writer.call(before);
+        // On a slow machine it has expired already.
+        if reader.call("EXISTS k") == ":1\r\n" || told == FLUSHED {
+            writer.call(change);
+            assert_eq!(reader.reply(), told, "{before}");
+        }
+        reader = tracker(cluster.client(), "");
+    }
+
+    assert_eq!(writer.call("CONFIG SET notify-keyspace-events Exe"), "+OK\r\n");
+    let mut subscriber = cluster.client();
+    subscriber.call("PSUBSCRIBE __keyevent@0__:*");
+    let mut broadcast = tracker(cluster.client(), "BCAST PREFIX k");
+    reader.call("GET k");
+    let info = writer.call("INFO");
+    assert!(
+        info.contains("tracking_clients:2\r\n") && info.contains("tracking_total_prefixes:1\r\n"),
+        "{info}"
+    );
+    let keys: BTreeSet<String> = (0..KEYS).map(|i| format!("e{i}")).collect();
+    for (i, key) in keys.iter().enumerate() {
+        assert_eq!(writer.call(&format!("SET {key} v PX {}", 1 + 10 * i)), "+OK\r\n");
+    }
+    let early = heard(&mut subscriber, KEYS / 4);
+    cluster.kill(leader);
+    assert_eq!([reader.reply(), broadcast.reply()], [INVALIDATED, FLUSHED]);
+    drop(broadcast);
+    assert_eq!(&early | &heard(&mut subscriber, KEYS - KEYS / 4), keys);
+
+    writer.call(&format!("SET k {}", "v".repeat(1000)));
+    assert_eq!(reader.call("EXISTS k"), ":1\r\n");
+    assert_eq!(writer.call("CONFIG SET maxmemory 1000 maxmemory-policy allkeys-lru"), "+OK\r\n");
+    assert_eq!(reader.reply(), INVALIDATED);
+    assert!(subscriber.reply().ends_with(":evicted\r\n$1\r\nk\r\n"));
+}

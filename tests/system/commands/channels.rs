@@ -1,0 +1,80 @@
+//! Pub/sub between the proxy and the nodes' ports, while leaders change.
+
+use crate::support::client::{Client, encode, moved_to};
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::wait::eventually;
+
+const BURST: usize = 20;
+
+fn text(words: &[&str]) -> String {
+    let frame = encode(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
+    String::from_utf8(frame).expect("words are text")
+}
+
+/// Both publishers send a burst, which is under way while something happens. All subscribers get all of it.
+fn publish_across(
+    publishers: &mut [Client; 2],
+    subscribers: &mut [Client; 3],
+    name: &str,
+    happen: impl FnOnce(),
+) {
+    let mut send = |numbers: std::ops::Range<usize>| {
+        for (p, publisher) in publishers.iter_mut().enumerate() {
+            let lines: String =
+                numbers.clone().map(|i| text(&["PUBLISH", "news", &format!("{p} {name} {i}")])).collect();
+            publisher.send(lines.as_bytes()).expect("it is open");
+        }
+    };
+    send(0..BURST / 2);
+    happen();
+    send(BURST / 2..BURST);
+    for publisher in publishers {
+        (0..BURST).for_each(|_| assert_eq!(publisher.reply(), ":3\r\n", "{name}"));
+    }
+    for subscriber in subscribers {
+        let mut heard: Vec<String> =
+            (0..2 * BURST).filter_map(|_| subscriber.reply().lines().last().map(str::to_owned)).collect();
+        heard.sort_by_key(|payload| payload.as_bytes()[0]);
+        let sent: Vec<_> = (0..2 * BURST).map(|i| format!("{} {name} {}", i / BURST, i % BURST)).collect();
+        assert_eq!(heard, sent);
+    }
+}
+
+#[test]
+fn subscribers_stay_and_miss_nothing_through_a_hand_over_and_a_kill() {
+    let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    cluster.wait_for_preferred_leaders();
+    let first = cluster.leader_of("news");
+    let (heir, other) = ((first + 1) % 3, (first + 2) % 3);
+    let mut publishers = [cluster.client(), cluster.node_client(other)];
+    let mut subscribers = [cluster.client(), cluster.node_client(first), cluster.node_client(other)];
+    for (subscriber, line) in
+        subscribers.iter_mut().zip(["SUBSCRIBE news", "SUBSCRIBE news", "PSUBSCRIBE n*"])
+    {
+        assert!(subscriber.call(line).ends_with(":1\r\n"));
+    }
+    assert_eq!(publishers[1].call("PUBSUB NUMSUB news"), "*2\r\n$4\r\nnews\r\n:2\r\n");
+    let listed = publishers[0].call("CLIENT LIST TYPE pubsub");
+    assert!(listed.contains("flags=P db=0 sub=1 psub=0 ssub=0") && !listed.contains("flags=N"), "{listed}");
+    let info = publishers[1].call("INFO");
+    assert!(info.contains("pubsub_clients:1\r\n") && info.contains("pubsub_patterns:1\r\n"), "{info}");
+
+    let mut sharded = cluster.node_client(first);
+    assert_eq!(moved_to(&publishers[1].call("SSUBSCRIBE news")), Some(cluster.addresses[first].client));
+    assert!(sharded.call("SSUBSCRIBE news").ends_with(":1\r\n"));
+    let large = "x".repeat(1 << 20);
+    assert_eq!(publishers[0].call(&format!("SPUBLISH news {large}")), ":1\r\n");
+    assert!(sharded.reply() == text(&["smessage", "news", &large]));
+
+    let partition = ringfort_ring::slot_of(b"news").0 / (ringfort_ring::SLOTS / cluster.options.partitions);
+    assert_eq!(publishers[0].call(&format!("RINGFORT TRANSFER {partition} n{}", heir + 1)), "+OK\r\n");
+    eventually("the hand-over", START, || {
+        publish_across(&mut publishers, &mut subscribers, "hand-over", || ());
+        if cluster.leader_of("news") == heir { Ok(()) } else { Err("not yet".to_owned()) }
+    });
+    assert_eq!(sharded.reply(), "*3\r\n$12\r\nsunsubscribe\r\n$4\r\nnews\r\n:0\r\n");
+    publish_across(&mut publishers, &mut subscribers, "kill", || cluster.kill(heir));
+
+    assert_eq!(publishers[0].call("CLIENT KILL TYPE pubsub"), ":1\r\n");
+    assert_eq!(subscribers[0].rest(), "");
+}

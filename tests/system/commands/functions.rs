@@ -1,0 +1,68 @@
+//! Functions on real processes. Their replies are compared with Redis's in `tests/differential`.
+
+use crate::commands::scripts::{pipeline, wait_for};
+use crate::support::client::{Client, encode, encode_line};
+use crate::support::cluster::{Cluster, Options};
+
+const LOADED: &str = "$3\r\nlib\r\n";
+
+/// Loads a library whose `add` adds `step`. It is so long that a new replica of any group that has it gets a snapshot.
+fn load(client: &mut Client, options: &[&[u8]], step: u32) -> String {
+    let code = format!(
+        "#!lua name=lib
+        local function reading(name, f) redis.register_function{{function_name = name, callback = f, flags = {{'no-writes'}}}} end
+        redis.register_function('add', function(keys, args) return redis.call('incrby', keys[1] or args[1], {step}) end)
+        reading('step', function() return {step} end)
+        reading('spin', function() while true do end end){}",
+        " ".repeat(70_000)
+    );
+    client
+        .send(&encode(&[&[&b"FUNCTION"[..], b"LOAD"], options, &[code.as_bytes()]].concat()))
+        .expect("sent");
+    client.reply()
+}
+
+#[test]
+fn a_library_runs_everywhere_at_once_and_lasts_like_data() {
+    let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    let mut client = cluster.client();
+    assert_eq!(client.call("CONFIG SET script-units 10000000000"), "+OK\r\n");
+    assert_eq!(load(&mut client, &[], 1), LOADED);
+    let calls = "FCALL add 1 a; FCALL_RO step 1 b; FCALL add 0 c; MULTI; FCALL add 1 d; EXEC";
+    assert_eq!(pipeline(&mut client, calls), ":1 :1 :1 +OK +QUEUED *1 :1");
+    assert!(!client.call("RINGFORT MAP").contains("register_function"));
+
+    let lost = cluster.meta_leader();
+    cluster.kill(lost);
+    assert_eq!(load(&mut client, &[b"REPLACE"], 10), LOADED);
+    assert_eq!(pipeline(&mut client, calls), ":11 :10 :11 +OK +QUEUED *1 :11");
+
+    std::fs::remove_dir_all(cluster.node_folder(lost)).expect("removed");
+    cluster.start_node(lost);
+    cluster.wait_until_joined(lost);
+    cluster.wait_until_whole();
+    cluster.stop_all();
+    cluster.start_all();
+    cluster.wait_for_preferred_leaders();
+    let (mut client, leader) = (cluster.client(), cluster.leader_of("a"));
+    assert_eq!(pipeline(&mut client, calls), ":21 :10 :21 +OK +QUEUED *1 :21");
+
+    // As a cluster client does it.
+    let mut nodes = [0, 1, 2].map(|n| cluster.node_client((leader + n) % 3));
+    assert_eq!(load(&mut nodes[0], &[], 100), "-ERR Library 'lib' already exists\r\n");
+    assert_eq!(nodes.each_mut().map(|node| node.call("FUNCTION DELETE lib")), ["+OK\r\n"; 3]);
+    assert_eq!(nodes.each_mut().map(|node| load(node, &[], 100)), [LOADED; 3]);
+    assert!(
+        pipeline(&mut nodes[1], "READONLY; FCALL step 1 a").starts_with("+OK -MOVED "),
+        "it has older code"
+    );
+    assert_eq!(pipeline(&mut nodes[0], "FCALL step 1 a; FCALL add 1 a"), ":100 :121");
+    wait_for(&mut nodes[1], "FCALL step 1 a", ":100\r\n");
+    wait_for(&mut client, "FCALL step 1 b", ":100\r\n");
+
+    nodes[0].send(&encode_line("FCALL spin 1 a")).expect("sent");
+    wait_for(&mut client, "FUNCTION STATS", "*4\r\n$5\r\nfcall\r\n$4\r\nspin\r\n$1\r\n1\r\n$1\r\na\r\n");
+    assert_eq!(client.call("FUNCTION KILL"), "+OK\r\n");
+    assert!(nodes[0].reply().starts_with("-ERR Script killed by user"));
+    cluster.wait_until_digests_are_equal();
+}

@@ -1,0 +1,15 @@
+//! What Redis clients see: commands, transactions, scripts, pub/sub, expiry and eviction.
+
+mod basics;
+mod blocking;
+mod caches;
+mod channels;
+mod clients;
+mod expiry;
+mod functions;
+mod long;
+mod memory;
+mod scan;
+pub(crate) mod scripts;
+mod settings;
+mod transactions;

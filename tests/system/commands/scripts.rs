@@ -1,0 +1,119 @@
+//! Scripts on real processes. Their replies are compared with Redis's in `tests/differential`.
+
+use crate::support::client::{Client, encode, encode_line, moved_to};
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::wait::eventually;
+use ringfort_script::Sha;
+
+const OK: &str = "+OK\r\n";
+
+// They have no blanks, so that each is one word of a line.
+const INCR: &str = "return(redis.call('incr',KEYS[1]))";
+const KEYLESS: &str = "return(redis.call('incr',ARGV[1]))";
+const DOUBLE: &str = "return(redis.call('incrby',KEYS[1],redis.call('get',KEYS[1])))";
+const GET: &str = "return(0+redis.call('get',KEYS[1]))";
+
+fn sha(script: &str) -> Sha {
+    Sha::of(script.as_bytes())
+}
+
+/// Sends commands, separated by `;`, at once, and returns their replies with blanks for line ends.
+pub(crate) fn pipeline(client: &mut Client, lines: &str) -> String {
+    client.send(&lines.split(';').flat_map(encode_line).collect::<Vec<_>>()).expect("sent");
+    lines.split(';').map(|_| client.reply()).collect::<String>().trim_end().replace("\r\n", " ")
+}
+
+#[track_caller]
+pub(crate) fn wait_for(client: &mut Client, line: &str, part: &str) {
+    eventually(&format!("{part} in {line}"), START, || {
+        let reply = client.call(line);
+        if reply.contains(part) { Ok(()) } else { Err(reply) }
+    });
+}
+
+#[test]
+fn a_script_runs_everywhere_after_a_failover_and_a_restart() {
+    let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    let (mut client, [incr, keyless, double, get]) =
+        (cluster.client(), [INCR, KEYLESS, DOUBLE, GET].map(sha));
+    assert_eq!(
+        pipeline(
+            &mut client,
+            &format!("SCRIPT LOAD {INCR}; EVAL {KEYLESS} 0 a; EVAL {DOUBLE} 1 a; EVAL_RO {GET} 1 a")
+        ),
+        format!("$40 {incr} :1 :2 :2")
+    );
+    let leader = cluster.leader_of("a");
+    cluster.kill(leader);
+    cluster.restart_proxy();
+    cluster.wait_until_serving();
+    // Only the partition of `a` has the last two. Nothing overtakes them while they are fetched.
+    let lines = format!(
+        "EVALSHA {incr} 1 b; GET b; EVALSHA {double} 1 b; INCR b; MULTI; EVALSHA_RO {get} 1 b; EXEC; INCR b"
+    );
+    assert_eq!(pipeline(&mut cluster.client(), &lines), ":1 $1 1 :2 :3 +OK +QUEUED *1 :3 :4");
+
+    cluster.start_node(leader);
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.wait_for_preferred_leaders();
+    let (mut client, leader) = (cluster.client(), cluster.leader_of("c"));
+    assert_eq!(pipeline(&mut client, &format!("EVALSHA {keyless} 0 b; INCR b")), ":5 :6");
+    let lines = format!("EVALSHA {incr} 1 c; EVALSHA {double} 1 c; EVALSHA {keyless} 0 c");
+    let [mut node, mut follower] = [leader, (leader + 1) % 3].map(|n| cluster.node_client(n));
+    assert_eq!(pipeline(&mut node, &lines), ":1 :2 :3");
+    assert_eq!(
+        moved_to(&follower.call(&format!("EVALSHA {keyless} 0 c"))),
+        Some(cluster.addresses[leader].client)
+    );
+    assert_eq!(follower.call("READONLY"), OK);
+    wait_for(&mut follower, &format!("EVALSHA_RO {get} 1 c"), ":3\r\n");
+    let mut listener = cluster.client();
+    listener.call("SUBSCRIBE news");
+    for client in [&mut client, &mut node] {
+        let publish = "EVAL redis.call('publish','news',ARGV[1])return(redis.call('exists','c'))";
+        assert_eq!(
+            pipeline(client, &format!("{publish} 0 one; MULTI; {publish} 1 c two; EXEC")),
+            ":1 +OK +QUEUED *1 :1"
+        );
+        assert!(listener.reply().ends_with("one\r\n") && listener.reply().ends_with("two\r\n"));
+        wait_for(client, "INFO memory", "number_of_cached_scripts:5\r\n");
+    }
+
+    assert_eq!(
+        pipeline(&mut client, &format!("SCRIPT EXISTS {incr} x; SCRIPT FLUSH; SCRIPT EXISTS {incr}")),
+        "*2 :1 :0 +OK *1 :0"
+    );
+    assert!(node.call(&format!("EVALSHA {incr} 1 c")).starts_with("-NOSCRIPT "));
+    cluster.wait_until_digests_are_equal();
+}
+
+#[test]
+fn an_operator_sees_a_long_script_and_kills_it() {
+    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    // The script shares the proxy's lane with the writes that get BUSY, and they must not disturb it.
+    let (mut admin, mut runner) = (cluster.client(), cluster.client());
+    assert!(admin.call("SCRIPT KILL").starts_with("-NOTBUSY "));
+    let large = "return(#('x'):rep(1e6))";
+    for (bytes, reply) in [("64kb", "exceeded its memory"), ("256mb", ":1000000")] {
+        assert_eq!(
+            admin
+                .call(&format!("CONFIG SET script-units 10000000000 script-bytes {bytes} lua-time-limit 10")),
+            OK
+        );
+        wait_for(&mut admin, &format!("EVAL {large} 1 a"), reply);
+    }
+    let endless = "#!lua flags=no-writes\nwhile true do end";
+    runner.send(&encode(&[b"EVAL", endless.as_bytes(), b"1", b"a"])).expect("sent");
+    eventually("the script in the status", START, || {
+        let problems = cluster.status()["problems"].to_string();
+        if problems.contains(&format!("script {} has held", sha(endless))) { Ok(()) } else { Err(problems) }
+    });
+    for client in [&mut admin, &mut cluster.node_client(0)] {
+        assert!(client.call("INCR a").starts_with("-BUSY "));
+        assert_eq!(client.call("SET b 1"), OK);
+    }
+    assert_eq!(pipeline(&mut admin, "SCRIPT KILL; INCR a"), "+OK :1");
+    assert!(runner.reply().starts_with("-ERR Script killed by user"));
+    assert!(runner.call("SLOWLOG GET -1").contains(endless));
+}

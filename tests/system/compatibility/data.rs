@@ -1,0 +1,215 @@
+//! Data folders of earlier versions open whole and go on: `tests/data/VERSION/STOP`, written by `scripts/data-fixture`.
+
+use crate::operations::operator::ringfort;
+use crate::support::client::Client;
+use crate::support::cluster::{Cluster, START};
+use crate::support::wait::eventually;
+use ringfort_wire::{FEATURE_LEVEL, level};
+use serde_json::Value as Json;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+/// Keys that are written behind the old data: some in every partition.
+const NEW_KEYS: usize = 200;
+
+/// Written once the upgrade is finished, in the form of a list of contents.
+const NEW_TYPES: &str = "\
+XADD new:stream 1-1 f v\t$3\\r\\n1-1\\r\\n
+XGROUP CREATE new:stream group 0\t+OK\\r\\n
+XCLAIM new:stream group ada 0 1-1 FORCE JUSTID\t*1\\r\\n$3\\r\\n1-1\\r\\n
+HSETEX new:hash EXAT 4102444800 FIELDS 1 f v\t:1\\r\\n
+PFADD new:visitors a b\t:1\\r\\n
+SCRIPT LOAD 'return 1'\t$40\\r\\ne0e1f9fabfc9d4800c877a703b823ac0578ff8db\\r\\n
+FUNCTION LOAD \"#!lua name=new\\nredis.register_function('new', function() return 7 end)\"\t$3\\r\\nnew\\r\\n";
+/// Asked after the restart that follows.
+const NEW_TYPES_KEPT: &str = "\
+XACK new:stream group 1-1\t:1\\r\\n
+HEXPIRETIME new:hash FIELDS 1 f\t*1\\r\\n:4102444800\\r\\n
+PFCOUNT new:visitors\t:2\\r\\n
+EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 1 new:0\t:1\\r\\n
+FCALL new 1 new:0\t:7\\r\\n";
+
+fn entries(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
+    paths.sort();
+    paths
+}
+
+pub(crate) fn copy(from: &Path, to: &Path) {
+    if !from.is_dir() {
+        fs::copy(from, to).expect("a file is copied");
+        return;
+    }
+    fs::create_dir_all(to).expect("a folder is made");
+    for path in entries(from) {
+        copy(&path, &to.join(path.file_name().expect("a name")));
+    }
+}
+
+/// The nodes find each other by the addresses in their data, so only one process may run them at a time.
+fn claim_addresses() -> File {
+    let path = std::env::temp_dir().join("ringfort-system-data.lock");
+    let file = File::options().create(true).truncate(false).write(true).open(path).expect("a lock file");
+    file.lock().expect("the lock");
+    file
+}
+
+/// Asks for all that the list of contents names. A line is a command, a tab and the reply with its escapes.
+#[track_caller]
+fn assert_contents(client: &mut Client, contents: &str) {
+    for line in contents.lines() {
+        let (command, expected) = line.split_once('\t').expect("a command and its reply");
+        client.send(format!("{command}\r\n").as_bytes()).expect("sent");
+        let reply = client.try_reply().unwrap_or_else(|error| panic!("{command}: {error}"));
+        assert_eq!(reply.escape_ascii().to_string(), expected, "{command}");
+    }
+}
+
+#[track_caller]
+fn assert_new(client: &mut Client, value: &str) {
+    for n in 0..NEW_KEYS {
+        let reply = client.call(&format!("GET new:{n}"));
+        assert_eq!(reply, format!("${}\r\n{value}\r\n", value.len()), "new:{n}");
+    }
+}
+
+/// The nodes start with a copy of what stands in `folder`, as they would on the machines where it was written.
+#[expect(clippy::print_stdout, reason = "which folder a failure is about")]
+fn open(folder: &Path) {
+    println!("{}", folder.display());
+    let mut cluster = Cluster::of_file(&folder.join("cluster.toml"));
+    for n in 0..cluster.options.nodes {
+        copy(&folder.join(format!("n{}", n + 1)), &cluster.node_folder(n));
+    }
+    let contents = fs::read_to_string(folder.join("contents")).expect("the list of contents");
+    cluster.start_all();
+    // A killed node starts with the map that it had saved, and so with older settings.
+    cluster.wait_until_the_map_has_spread();
+    assert_contents(&mut cluster.client(), &contents);
+    cluster.wait_until_whole();
+    cluster.wait_until_digests_are_equal();
+
+    let mut client = cluster.client();
+    for n in 0..NEW_KEYS {
+        assert_eq!(client.call(&format!("SET new:{n} 41")), "+OK\r\n");
+        assert_eq!(client.call(&format!("INCR new:{n}")), ":42\r\n");
+    }
+    cluster.wait_until_equal();
+    cluster.kill_all();
+    cluster.start_all();
+    assert_contents(&mut cluster.client(), &contents);
+    assert_new(&mut cluster.client(), "42");
+
+    // Two nodes serve while the third may still read its data.
+    cluster.wait_until_equal();
+    finish_upgrade(&cluster);
+    let mut client = cluster.client();
+    for n in 0..NEW_KEYS {
+        assert_eq!(client.call(&format!("INCR new:{n}")), ":43\r\n");
+    }
+    assert_eq!(client.call("RPUSH new:list a b"), ":2\r\n");
+    assert_eq!(client.call("ZADD new:zset 1.5 a"), ":1\r\n");
+    assert_contents(&mut client, NEW_TYPES);
+    for line in ["SELECT 9", "WATCH new:0", "MULTI", "INCR new:0"] {
+        assert!(client.call(line).starts_with('+'), "{line}");
+    }
+    assert_eq!(client.call("EXEC"), "*1\r\n:1\r\n");
+    cluster.stop_all();
+    cluster.start_all();
+    assert_contents(&mut cluster.client(), &contents);
+    assert_new(&mut cluster.client(), "43");
+    assert_contents(&mut cluster.client(), NEW_TYPES_KEPT);
+    assert_eq!(cluster.client().call("LINDEX new:list 1"), "$1\r\nb\r\n");
+    assert_eq!(cluster.client().call("ZSCORE new:zset a"), "$3\r\n1.5\r\n");
+    assert_eq!(cluster.client().call("MOVE new:0 9"), ":0\r\n", "that database has the key too");
+    cluster.wait_until_equal();
+    cluster.stop_all();
+}
+
+/// From here on everything is written as the newest level has it.
+fn finish_upgrade(cluster: &Cluster) {
+    let config = cluster.config_path();
+    let done = ringfort(&["upgrade", "--finish", "--config", config.to_str().expect("a UTF-8 path")]);
+    assert!(done.status.success(), "{done:?}");
+    eventually("the newest level", START, || match &cluster.map_json()["feature_level"] {
+        level if *level == FEATURE_LEVEL => Ok(()),
+        level => Err(level.to_string()),
+    });
+    cluster.wait_until_the_map_has_spread();
+}
+
+#[test]
+fn folders_of_earlier_versions_open_whole_and_go_on() {
+    let _claim = claim_addresses();
+    let versions = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data"));
+    let folders: Vec<_> = versions.iter().flat_map(|version| entries(version)).collect();
+    assert!(folders.iter().any(|folder| folder.ends_with("planned")), "{folders:?}");
+    assert!(folders.iter().any(|folder| folder.ends_with("killed")), "{folders:?}");
+    folders.iter().for_each(|folder| open(folder));
+}
+
+/// For each partition, `PARTITION:APPLIED:DIGEST`, as `scripts/replay-fixture` records it.
+fn digests(cluster: &Cluster, n: usize) -> Result<String, String> {
+    let mut client = Client::try_connect(cluster.addresses[n].client).map_err(|error| error.to_string())?;
+    let reply = client.try_call("RINGFORT DIGEST").map_err(|error| error.to_string())?;
+    let json = reply.split_once("\r\n").map_or("", |(_, json)| json);
+    let json: Json = serde_json::from_str(json).map_err(|error| format!("{reply}: {error}"))?;
+    let groups =
+        json["groups"].as_array().into_iter().flatten().filter(|group| !group["partition"].is_null());
+    let describe = |group: &Json| {
+        format!(
+            "{}:{}:{}",
+            group["partition"],
+            group["applied"],
+            group["digest"].as_str().unwrap_or_default()
+        )
+    };
+    Ok(groups.map(describe).collect::<Vec<_>>().join(" "))
+}
+
+/// A digest covers the keys, the replies that sessions keep, and where scripts met their limits. A node that starts alone
+/// has no majority and appends nothing, so its state is that of its files.
+#[test]
+fn logs_replay_to_the_digests_that_released_versions_computed() {
+    let _claim = claim_addresses();
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
+    let read = |release: &PathBuf| fs::read_to_string(release.join("digests")).expect("the recorded digests");
+    let recorded: String = entries(&tests.join("replay")).iter().map(read).collect();
+    assert!(recorded.contains("replay/5ea2956/n1 "), "{recorded}");
+    for line in recorded.lines() {
+        let (name, expected) = line.split_once(' ').expect("a folder and its digests");
+        let folder = tests.join(name);
+        let n = ["n1", "n2", "n3"].iter().position(|node| folder.ends_with(node)).expect("a node's folder");
+        let mut cluster = Cluster::of_file(&folder.with_file_name("cluster.toml"));
+        copy(&folder, &cluster.node_folder(n));
+        cluster.start_node(n);
+        eventually(name, START, || match digests(&cluster, n)? {
+            found if found == expected => Ok(()),
+            found => Err(format!("found    {found}\nexpected {expected}")),
+        });
+    }
+}
+
+#[test]
+fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
+    let _claim = claim_addresses();
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/34473f5/planned");
+    let cluster = Cluster::of_file(&folder.join("cluster.toml"));
+    let data = cluster.folder.0.join("up");
+    copy(&folder, &data);
+    let mut up = cluster.start_up(&data);
+    up.wait_until_it_says(&format!(
+        "the upgrade is finished: the cluster is at feature level {}",
+        level::NEWEST_FINAL
+    ));
+    if level::DRAFT != 0 {
+        up.wait_until_it_says(&format!("the cluster stays at feature level {}", level::NEWEST_FINAL));
+        // The node that is asked may get the new map a moment after `up`.
+        eventually("the level in a node's map", START, || match &cluster.map_json()["feature_level"] {
+            level if *level == level::NEWEST_FINAL => Ok(()),
+            level => Err(level.to_string()),
+        });
+    }
+    up.stop();
+}

@@ -1,0 +1,144 @@
+//! What the processes of a running cluster tell: INFO, metrics, logs, faults, and the exit codes of the tools beside it.
+
+use super::json::Fields;
+use super::list::List;
+use crate::operations::metrics::{PAGE, ask, parse};
+use crate::operations::operator::ringfort;
+use crate::support::client::Client;
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::process::Process;
+use crate::support::wait::eventually;
+use ringfort_resp::reply::Value;
+use serde_json::Value as Json;
+use std::net::SocketAddr;
+
+/// Labels whose values are not ours alone to choose.
+const OPEN_LABELS: [&str; 2] = ["command", "version"];
+/// Fields of INFO with names behind them.
+const OPEN_FIELDS: [&str; 3] = ["cmdstat_", "errorstat_", "latency_percentiles_usec_"];
+
+/// Starts a cluster of one node and a proxy, and asks them. Their JSON goes to the list of all JSON.
+pub(super) fn lists(json: &mut List) -> [List; 3] {
+    let cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let path = |name: &str| cluster.folder.0.join(name).to_str().expect("a UTF-8 path").to_owned();
+    let (config, data) = (path("cluster.toml"), path("data"));
+    let args = ["up", "--faults", "--log-format", "json", "--config", &config, "--data-dir", &data];
+    let mut up = Process::start(&args, &cluster.folder.0.join("up.log"));
+    let node = cluster.addresses[0];
+    eventually("a cluster that serves", START, || {
+        for address in [cluster.proxy_address, node.proxy] {
+            let reply = Client::try_connect(address).and_then(|mut client| client.try_call("SET key value"));
+            if reply.as_ref().ok().is_none_or(|reply| reply != "+OK\r\n") {
+                return Err(format!("{reply:?}"));
+            }
+        }
+        Ok(())
+    });
+    let mut info = List::new("info");
+    add_info("node", node.client, &mut info);
+    add_info("proxy", cluster.proxy_address, &mut info);
+    let mut http = List::new("http");
+    add_http("node", node.metrics, &mut http);
+    add_http("proxy", cluster.proxy_metrics, &mut http);
+    let mut exits = List::new("exit_codes");
+    add_exit_codes(&cluster, &mut exits);
+    add_faults(cluster.proxy_address, json);
+    up.stop();
+    add_logs(&up.output(), json);
+    [info, http, exits]
+}
+
+/// `ROLE SECTION`, `ROLE SECTION FIELD`, and of a field with several values one line each.
+fn add_info(role: &str, address: SocketAddr, list: &mut List) {
+    let mut client = Client::connect(address);
+    client.call("GET");
+    // A node counts its keys every 100 ms.
+    let text = eventually("keys", START, || match client.value("INFO everything") {
+        Value::Bulk(text) if text.windows(4).any(|bytes| bytes == b"db0:") => Ok(text),
+        other => Err(format!("{other:?}")),
+    });
+    let mut section = String::new();
+    for line in String::from_utf8(text.to_vec()).expect("text").lines() {
+        if let Some(title) = line.strip_prefix("# ") {
+            section = title.to_ascii_lowercase();
+            list.add(format!("{role} {section}"));
+        } else if let Some((name, value)) = line.split_once(':') {
+            let open = OPEN_FIELDS.iter().find(|prefix| name.starts_with(**prefix));
+            let name = open.map_or_else(|| name.to_owned(), |prefix| format!("{prefix}*"));
+            let parts = value.split(',').filter_map(|part| part.split_once('='));
+            list.extend(parts.map(|(part, _)| format!("{role} {section} {name} {part}")));
+            list.add(format!("{role} {section} {name}"));
+        }
+    }
+}
+
+/// `ROLE PATH`, and of each metric `ROLE NAME{LABELS} TYPE`.
+fn add_http(role: &str, address: SocketAddr, list: &mut List) {
+    let paths = PAGE.lines().filter_map(|line| line.strip_prefix("| `/")?.split_once('`'));
+    for (path, _) in paths {
+        eventually(&format!("/{path} of a {role}"), START, || match ask(address, &format!("GET /{path}"))? {
+            (200, _) => Ok(()),
+            (_, body) => Err(body),
+        });
+        list.add(format!("{role} /{path}"));
+    }
+    let (_, text) = ask(address, "GET /metrics").expect("an answer");
+    for (name, family) in parse(&text) {
+        for (series, _) in &family.samples {
+            let labels = series.split_once('{').map_or("", |(_, labels)| labels.trim_end_matches('}'));
+            let labels = labels.split(',').filter_map(|label| label.split_once('='));
+            // The buckets of a histogram may become finer.
+            let labels = labels.filter(|(label, _)| *label != "le").map(|(label, value)| {
+                format!("{label}={}", if OPEN_LABELS.contains(&label) { "*" } else { value })
+            });
+            let labels = labels.collect::<Vec<_>>().join(",");
+            let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
+            list.add(format!("{role} {name}{labels} {}", family.kind));
+        }
+    }
+}
+
+/// What `ringfort` ends with: see the head of `src/cli/mod.rs`.
+fn add_exit_codes(cluster: &Cluster, list: &mut List) {
+    let path = |name: &str, text: &str| {
+        let path = cluster.folder.0.join(name);
+        std::fs::write(&path, text).expect("the file is written");
+        path.to_str().expect("a UTF-8 path").to_owned()
+    };
+    let same = cluster.config_text();
+    let right = path("same.toml", &same);
+    let changed = path("changed.toml", &same.replace("move_rate = \"64mb\"", "move_rate = \"32mb\""));
+    let wrong = path("wrong.toml", "");
+    for (what, args) in [
+        ("done", &["check-config", &right][..]),
+        ("failed", &["check-config", &wrong]),
+        ("wrong usage", &["check-config"]),
+        ("plan: nothing to do", &["plan", &right]),
+        ("plan: changes", &["plan", &changed]),
+        ("plan: refused", &["plan", &wrong]),
+    ] {
+        let code = ringfort(args).status.code().expect("it ends by itself");
+        list.add(format!("ringfort {code} {what}"));
+    }
+}
+
+fn add_faults(address: SocketAddr, list: &mut List) {
+    let mut client = Client::connect(address);
+    let steps = ["", "CUT n1 60000", "DISK-FULL 60000", "DISK-SLOW 1 60000", "HEAL"];
+    let answers = steps.map(|step| match client.value(&format!("RINGFORT FAULT {step}")) {
+        Value::Bulk(json) => serde_json::from_slice(&json).expect("JSON"),
+        other => panic!("{step}: {other:?}"),
+    });
+    Fields::of(answers).add_to(list, "RINGFORT FAULT");
+}
+
+/// Every line has these fields; the others are the event's own.
+fn add_logs(output: &str, list: &mut List) {
+    let lines = output.lines().filter(|line| line.starts_with('{'));
+    let lines: Vec<Json> = lines.map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    let is_common = |name: &str| lines.iter().all(|line| !line[name].is_null());
+    let first = lines.first().and_then(Json::as_object).expect("a line");
+    let common = first.iter().filter(|(name, _)| is_common(name));
+    Fields::of([common.map(|(name, value)| (name.clone(), value.clone())).collect()])
+        .add_to(list, "ringfort up --log-format json");
+}

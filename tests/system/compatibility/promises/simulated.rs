@@ -1,0 +1,232 @@
+//! JSON of nodes that hold what seldom is, all at once: built from the node's own parts, and asked by the built binary.
+
+use super::json::Fields;
+use super::list::List;
+use crate::operations::operator::ringfort;
+use crate::support::cluster::TempFolder;
+use crate::support::process::Process;
+use crate::support::wait::eventually;
+use ringfort::config::Config;
+use ringfort::meta::form::first_map;
+use ringfort::meta::plan::{Facts, GroupFacts, Wanted, plan};
+use ringfort::shard::membership::Membership;
+use ringfort::shard::scripts::{LongScript, ScriptStatus};
+use ringfort::shard::{Activity, FollowerStatus, GroupStatus};
+use ringfort::worker::shared::NodeState;
+use ringfort::worker::status::WorkerStatus;
+use ringfort::worker::{Shared, View};
+use ringfort_proxy::http::health;
+use ringfort_proxy::session::{Host as _, RingfortQuery};
+use ringfort_ring::{NodeId, PartitionId};
+use ringfort_store::MemoryLimit;
+use ringfort_wire::functions::{Functions, Receipt};
+use ringfort_wire::map::{MapAside, MapChange, MapRecovery, MapSeat, WorkerPorts};
+use ringfort_wire::{ClusterMap, GroupId};
+use serde_json::Value as Json;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Adds what nodes tell, and what the tools make of it.
+pub(super) fn add(list: &mut List) {
+    let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    let addresses = listeners.each_ref().map(|listener| listener.local_addr().expect("its address"));
+    let config = config(&addresses, 3);
+    let (full, plain) = (full_map(&config), first_map(&config, 1, &stores(&config)).expect("a placement"));
+    let nodes = || [full_node(&full), plain_node(&plain)];
+    let told = |query| nodes().map(|node| ask(&node, query));
+    Fields::of(told(RingfortQuery::Map)).add_to(list, "RINGFORT MAP");
+    Fields::of(told(RingfortQuery::Node)).add_to(list, "RINGFORT NODE");
+    Fields::of(told(RingfortQuery::Digest)).add_to(list, "RINGFORT DIGEST");
+    let answers = [None, Some("it reads its data")].map(|reason| parse(health("up", reason).body.as_bytes()));
+    Fields::of(answers).add_to(list, "/health");
+    Fields::of(plans(&plain, &addresses)).add_to(list, "ringfort plan --json");
+
+    let [first, others @ ..] = listeners;
+    serve(first, Vec::from(nodes()));
+    for other in others {
+        // It is down: whoever connects is cut.
+        std::thread::spawn(move || other.incoming().for_each(drop));
+    }
+    let at = addresses[0].to_string();
+    let statuses = nodes().map(|_| parse(&ringfort(&["status", "--json", "--at", &at]).stdout));
+    Fields::of(statuses).add_to(list, "ringfort status --json");
+    Fields::of([watched(addresses[1])]).add_to(list, "ringfort status --watch --json");
+}
+
+fn config(addresses: &[SocketAddr], replicas: u16) -> Config {
+    let mut toml = format!("[cluster]\nname = \"x\"\npartitions = 16\nreplicas = {replicas}\n");
+    for (n, client) in addresses.iter().enumerate() {
+        toml += &format!("[[node]]\nid = \"n{n}\"\nclient = \"{client}\"\npeer = \"127.0.0.1:{}\"\n", n + 1);
+    }
+    Config::parse(&toml, "x.toml").expect("a right config")
+}
+
+fn stores(config: &Config) -> Vec<(NodeId, u128)> {
+    config.nodes.iter().map(|node| node.id.clone()).zip(1..).collect()
+}
+
+/// A map in the midst of everything, each of whose fields holds something somewhere.
+fn full_map(config: &Config) -> ClusterMap {
+    let mut map = first_map(config, 1, &stores(config)).expect("a placement");
+    map.epoch = 2;
+    map.planned_epoch = 1;
+    map.fsync = true;
+    map.former_nodes.insert(NodeId("n9".to_owned()));
+    map.settings.insert("requirepass".to_owned(), "secret".to_owned());
+    let node = &mut map.nodes[2];
+    node.zone = "a".to_owned();
+    node.tls_client = Some("127.0.0.1:4".to_owned());
+    (node.is_leaving, node.is_drained, node.is_down) = (true, true, true);
+    map.change = Some(MapChange {
+        at_ms: 1,
+        total: 1,
+        is_abort: true,
+        is_repair: true,
+        nodes: map.nodes.clone(),
+        replicas: map.replicas,
+        moving: map.moving,
+    });
+    let [first, second, ..] = &mut map.groups[..] else { panic!("there are 16") };
+    let placed = first.placed();
+    let old = first.seats.clone();
+    // The last seat gets a new replica, the one before it is back.
+    first.reseat(&old[2].node, 100);
+    first.returned.push(old[1].replica);
+    first.turned_epoch = 1;
+    first.target = Some(placed.clone());
+    first.before = Some(placed);
+    first.deputy = Some(old[1].node.clone());
+    first.asides.push(MapAside { replica: old[0].replica, is_suspect: true, term: 1, index: 1 });
+    first.loss_accepted_ms = Some(1);
+    let recovery = |from: Option<&MapSeat>| {
+        let (is_loss_accepted, is_awaited) = (true, true);
+        let from = from.cloned();
+        Some(MapRecovery { at_ms: 1, from, heard: 1, suspects: 1, replicas: 3, is_loss_accepted, is_awaited })
+    };
+    first.recovery = recovery(Some(&old[0]));
+    second.recovery = recovery(None);
+    map.meta.clone_from(first);
+    map.record_access_change(1);
+    for (node, tls_first) in [("n2", None), ("n3", Some(7))] {
+        map.set_worker_ports(&NodeId(node.to_owned()), Some(WorkerPorts { workers: 2, first: 5, tls_first }));
+    }
+    let library = ringfort_proxy::functions::named(b"#!lua name=lib\n").expect("a first line");
+    let receipts = [Receipt { id: 1, epoch: 2, error: Some("ERR".to_owned()) }].into();
+    *map.functions_mut() = Functions { version: 2, libraries: vec![library], receipts, forgotten_epoch: 1 };
+    assert_eq!(empty_fields(&format!("{map:#?}")), [""; 0], "give these fields of the map a value here");
+    map
+}
+
+/// The fields that hold nothing anywhere in a value, of its text by `{:#?}`: JSON may leave such out.
+fn empty_fields(text: &str) -> Vec<&str> {
+    let fields = || text.lines().filter_map(|line| line.trim().split_once(": "));
+    let is_empty = |value: &str| ["None,", "[],", "{},", "false,", "0,", "\"\","].contains(&value);
+    let mut names: Vec<_> = fields().filter(|(_, value)| is_empty(value)).map(|(name, _)| name).collect();
+    names.retain(|name| fields().all(|(other, value)| other != *name || is_empty(value)));
+    names
+}
+
+/// A node that leads one partition, whose members change, and follows nobody it knows of in another.
+fn full_node(map: &ClusterMap) -> View {
+    let groups = vec![
+        group(GroupId::META, Some(&map.nodes[0].id), &map.nodes[1].id),
+        group(GroupId::of(PartitionId(0)), Some(&map.nodes[0].id), &map.nodes[1].id),
+        group(GroupId::of(PartitionId(1)), None, &map.nodes[1].id),
+    ];
+    let node = node(map);
+    node.publish_digests(0, groups.iter().map(|group| (group.id, 1, 1)).collect());
+    let running = Some(LongScript { name: "f".to_owned(), ms: 1, is_killable: true });
+    node.publish_scripts(0, [(groups[1].id, ScriptStatus { kept: [1, 1], running })].into());
+    node.publish(0, groups);
+    node.publish_worker(0, WorkerStatus { proxy_level: Some(1), ..WorkerStatus::default() });
+    node.memory_bytes.store(1, Ordering::Relaxed);
+    node.set_state(NodeState::Up);
+    View::new(node)
+}
+
+/// A node that has just started.
+fn plain_node(map: &ClusterMap) -> View {
+    View::new(node(map))
+}
+
+fn node(map: &ClusterMap) -> Arc<Shared> {
+    let node = Shared::new(map.nodes[0].id.clone(), 1, 1, 1, 1, 1);
+    assert!(node.set_map(map), "it had none");
+    Arc::new(node)
+}
+
+fn group(id: GroupId, leader: Option<&NodeId>, follower: &NodeId) -> GroupStatus {
+    GroupStatus {
+        id,
+        replica: 1,
+        is_leader: leader.is_some(),
+        leader: leader.cloned(),
+        term: 1,
+        commit: 1,
+        applied: 1,
+        last: 1,
+        keys: 1,
+        expires: 1,
+        bytes: 1,
+        limit: MemoryLimit::default(),
+        evicted_keys: 1,
+        followers: vec![FollowerStatus { node: follower.clone(), behind: 1, in_sync: true }],
+        activity: Activity::default(),
+        membership: Membership { epoch: 1, voters: vec![1], outgoing: vec![2], learners: vec![3] },
+    }
+}
+
+fn ask(node: &View, query: RingfortQuery) -> Json {
+    parse(node.ringfort(query).expect("it has a map").as_bytes())
+}
+
+fn parse(json: &[u8]) -> Json {
+    serde_json::from_slice(json).unwrap_or_else(|e| panic!("{e}: {}", String::from_utf8_lossy(json)))
+}
+
+/// Has nodes answer the questions of one `ringfort status` each, one node after the other.
+fn serve(listener: TcpListener, nodes: Vec<View>) {
+    std::thread::spawn(move || {
+        for node in nodes {
+            for query in [RingfortQuery::Map, RingfortQuery::Node] {
+                let (mut stream, _) = listener.accept().expect("a connection");
+                let _ = stream.read(&mut [0; 256]).expect("a question");
+                let json = node.ringfort(query).expect("it has a map");
+                write!(stream, "${}\r\n{json}\r\n", json.len()).expect("somebody reads");
+            }
+        }
+    });
+}
+
+/// What `ringfort status --watch --json` says of a cluster that does not answer.
+fn watched(nobody: SocketAddr) -> Json {
+    let folder = TempFolder::new();
+    let args = ["status", "--watch", "--json", "--at", &nobody.to_string()];
+    let watch = Process::start(&args, &folder.0.join("log"));
+    let line = eventually("a line", Duration::from_secs(20), || {
+        watch.output().split_once('\n').map(|(line, _)| line.to_owned()).ok_or_else(|| "none".to_owned())
+    });
+    parse(line.as_bytes())
+}
+
+/// Plans of a node in place of another, of fewer nodes and replicas, and of more: what `ringfort plan --json` prints.
+fn plans(map: &ClusterMap, addresses: &[SocketAddr]) -> [Json; 3] {
+    let plan = |map: &ClusterMap, wanted: &Wanted| {
+        let live = map.nodes.iter().map(|node| node.id.clone()).collect();
+        let group = GroupFacts { leader: Some(map.nodes[0].id.clone()), live, keys: 1, bytes: 1 };
+        let partitions = vec![group.clone(); map.groups.len()];
+        let plan = plan(map, wanted, &Facts { partitions, meta: group, ..Facts::default() });
+        serde_json::to_value(plan.expect("it is not refused")).expect("a plan is JSON")
+    };
+    let mut other = Wanted::of_map(map);
+    let (_, mut node) = other.nodes.pop_last().expect("there are three");
+    node.client = "127.0.0.1:5".to_owned();
+    node.peer = "127.0.0.1:6".to_owned();
+    other.nodes.insert(NodeId("n8".to_owned()), node);
+    let single = config(&addresses[..1], 1);
+    let single_map = first_map(&single, 1, &stores(&single)).expect("a placement");
+    [plan(map, &other), plan(map, &Wanted::of_config(&single)), plan(&single_map, &Wanted::of_map(map))]
+}

@@ -1,0 +1,69 @@
+//! Feature levels, as processes and operators see them.
+
+use crate::operations::operator::ringfort;
+use crate::support::client::proxy_hello;
+use crate::support::cluster::{Cluster, Options};
+use ringfort_proxy::server::peer;
+use ringfort_wire::FEATURE_LEVEL;
+use ringfort_wire::hello::{Channel, Hello};
+use ringfort_wire::level;
+use std::fs;
+
+#[test]
+fn who_does_not_know_the_level_of_the_cluster_is_told_what_to_install() {
+    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let address = cluster.addresses[0].peer.to_string();
+    for channel in [Channel::Raft, Channel::Requests, Channel::Snapshot, Channel::Control] {
+        let hello = Hello { feature_level: FEATURE_LEVEL - 1, ..proxy_hello(channel) };
+        let refused = runtime.block_on(peer::connect(&address, hello, None)).expect_err("it is too old");
+        let said = refused.to_string();
+        assert!(peer::is_refusal(&refused) && said.contains("install the version of Ringfort"), "{said}");
+    }
+    let at = cluster.addresses[0].client.to_string();
+    for (args, expected) in [
+        (&["upgrade", "--at", &at][..], "nothing to finish"),
+        (&["upgrade", "--finish", "--at", &at], "nothing to finish"),
+        (&["status", "--at", &at], concat!("version ", env!("CARGO_PKG_VERSION"), ", level ")),
+    ] {
+        let out = ringfort(args);
+        assert!(String::from_utf8_lossy(&out.stdout).contains(expected), "{args:?}: {out:?}");
+    }
+    let mut client = cluster.node_client(0);
+    assert_eq!(client.call(&format!("RINGFORT UPGRADE {FEATURE_LEVEL}")), "+OK\r\n", "it is there");
+    let refused = client.call("RINGFORT UPGRADE 99");
+    assert!(refused.starts_with("-ERR this node knows feature levels up to"), "{refused}");
+    assert!(client.call("RINGFORT UPGRADE 0").ends_with("there is no way back\r\n"));
+    assert!(client.call("RINGFORT UPGRADE x").starts_with("-ERR value is not an integer"));
+}
+
+#[test]
+fn a_peer_and_a_folder_of_another_draft_are_refused_by_name() {
+    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    assert_eq!(
+        cluster.map_json()["feature_level"],
+        FEATURE_LEVEL,
+        "a new cluster starts at the newest level"
+    );
+    let own = if level::DRAFT == 0 { "the final form".to_owned() } else { format!("draft {}", level::DRAFT) };
+    let other = level::DRAFT | 0x80;
+    let assert_names_both = |said: &str| {
+        let theirs = format!("draft {other} of feature level {FEATURE_LEVEL}");
+        assert!(said.contains(&theirs) && said.contains(&format!("has {own}:")), "{said}");
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let hello =
+        Hello { feature_level: u16::from(other) << 8 | FEATURE_LEVEL, ..proxy_hello(Channel::Control) };
+    let connected = runtime.block_on(peer::connect(&cluster.addresses[0].peer.to_string(), hello, None));
+    assert_names_both(&connected.expect_err("it is of another draft").to_string());
+
+    cluster.stop_all();
+    let file = cluster.node_folder(0).join("cluster.json");
+    let map = fs::read_to_string(&file).expect("the map");
+    let draft = |number| format!(r#""feature_level_draft":{number},"#);
+    let map =
+        map.replace(&draft(level::DRAFT), "").replace(r#""cluster_id""#, &(draft(other) + r#""cluster_id""#));
+    fs::write(&file, map).expect("the map is written");
+    assert_names_both(&cluster.node_with(0, &cluster.config_path(), &cluster.node_folder(0)).refusal()[0]);
+    assert_names_both(&cluster.start_up(&cluster.data).refusal()[0]);
+}

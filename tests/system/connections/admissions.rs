@@ -1,0 +1,115 @@
+//! A process that has missed a change of the password admits nobody by the old one for good.
+
+use crate::failures::faults::{cut_between, prepared};
+use crate::support::client::Client;
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::process::Process;
+use crate::support::wait::eventually;
+use std::net::SocketAddr;
+
+const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
+
+fn set_password(admin: &mut Client, password: &str) {
+    eventually("a new password", START, || match admin.call(&format!("CONFIG SET requirepass {password}")) {
+        reply if reply == "+OK\r\n" => Ok(()),
+        reply => Err(reply),
+    });
+}
+
+/// The first reply to a new connection that does not say that the process is starting.
+fn first_verdict(address: SocketAddr, command: &str) -> String {
+    eventually("a process that has started", START, || {
+        match Client::try_connect(address).and_then(|mut client| client.try_call(command)) {
+            Ok(reply) if !reply.starts_with("-LOADING") => Ok(reply),
+            other => Err(format!("{other:?}")),
+        }
+    })
+}
+
+#[test]
+fn a_restarted_node_never_admits_by_the_password_that_it_has_stored() {
+    let mut cluster = Cluster::start(Options::default());
+    cluster.wait_until_all_serve();
+    let (mut admin, node) = (cluster.client(), cluster.addresses[2]);
+    for (password, command, refusal) in
+        [("first", "CONFIG GET timeout", "-NOAUTH "), ("second", "AUTH first", "-WRONGPASS ")]
+    {
+        cluster.kill(2);
+        set_password(&mut admin, password);
+        cluster.start_node(2);
+        for (address, command) in
+            [(node.client, command), (node.proxy, command.replace("CONFIG GET", "GET").as_str())]
+        {
+            let reply = first_verdict(address, command);
+            assert!(reply.starts_with(refusal), "{command} at {address}: {reply}");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
+    let mut cluster = prepared(Options { workers: 2, ..Options::default() });
+    cluster.wait_until_all_serve();
+    let (mut admin, mut operator) = (cluster.client(), [0, 1, 2].map(|n| cluster.node_client(n)));
+    (1..3).for_each(|other| cut_between(&cluster, 0, other));
+    // This one sends no command before the change.
+    let mut before = cluster.node_client(0);
+    set_password(&mut admin, "secret");
+    let commands = ["PING", "MULTI", "MONITOR", "SUBSCRIBE channel"];
+    let [mut after, mut queuing, mut monitor, mut subscriber] = commands.map(|command| {
+        let mut client = cluster.node_client(0);
+        client.send(format!("{command}\r\n").as_bytes()).expect("sent");
+        // A subscription is confirmed only when its leader is reached.
+        assert!(command.starts_with("SUBSCRIBE") || !client.reply().starts_with('-'), "{command}");
+        client
+    });
+
+    // The first node of the file has the old map, and a new proxy asks it first.
+    cluster.stop_proxy();
+    cluster.start_proxy();
+    assert_eq!(first_verdict(cluster.proxy_address, "GET k"), NOAUTH);
+
+    operator.iter_mut().for_each(|client| assert!(client.call("RINGFORT FAULT HEAL").starts_with('$')));
+    eventually("the password", START, || match cluster.node_client(0).call("PING") {
+        reply if reply == NOAUTH => Ok(()),
+        reply => Err(reply),
+    });
+    assert_eq!([before.call("PING"), after.call("SET k v")], ["+PONG\r\n", NOAUTH]);
+    assert_eq!([after.call("AUTH secret"), after.call("PING")], ["+OK\r\n", "+PONG\r\n"]);
+    assert!(queuing.call("EXEC").contains("NOAUTH"));
+    assert!(!monitor.rest().contains("AUTH"));
+    assert!(!operator[1].call("PUBLISH channel news").contains("NOAUTH"));
+    // If the subscription has failed for lack of a leader, the connection is still open.
+    let _ = subscriber.send(b"QUIT\r\n");
+    assert!(!subscriber.rest().contains("news"));
+}
+
+#[test]
+fn a_proxy_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
+    let mut cluster = Cluster::start(Options::default());
+    cluster.wait_until_all_serve();
+    cluster.stop_proxy();
+    let config = cluster.config_path().display().to_string();
+    let args = ["proxy", "--parent-pipe", "--faults", "--workers", "2", "--config", &config];
+    let _proxy = Process::start(&args, &cluster.folder.0.join("proxy.log"));
+    cluster.wait_until_serving();
+    let mut before = cluster.client();
+    (1..=3).for_each(|n| assert!(before.call(&format!("RINGFORT FAULT CUT n{n} 60000")).starts_with('$')));
+    set_password(&mut cluster.node_client(0), "secret");
+    let (mut after, mut blocked) = (cluster.client(), cluster.client());
+    assert_eq!([after.call("PING"), blocked.call("PING")], ["+PONG\r\n"; 2]);
+    blocked.send(b"BLPOP list 0\r\nQUIT\r\n").expect("sent");
+
+    assert!(before.call("RINGFORT FAULT HEAL").starts_with('$'));
+    eventually("a revoked connection", START, || match after.call("PING") {
+        reply if reply == NOAUTH => Ok(()),
+        reply => Err(reply),
+    });
+    assert_eq!(after.call("SET k v"), NOAUTH);
+    // The end of the connection is waited for, which a blocked client would never see.
+    assert!(!blocked.rest().starts_with('*'));
+    eventually("a connection that still writes", START, || match before.call("SET k v") {
+        reply if reply == "+OK\r\n" => Ok(()),
+        reply => Err(reply),
+    });
+}

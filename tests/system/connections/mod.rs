@@ -1,0 +1,14 @@
+//! Sockets and their limits: TLS, authentication, malformed input, slow clients and overload.
+
+mod admissions;
+mod bad_input;
+mod departures;
+mod guards;
+mod large_replies;
+mod limits;
+mod overload;
+mod secret;
+mod sockets;
+mod stop;
+mod tls;
+mod worker_ports;

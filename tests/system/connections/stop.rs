@@ -1,0 +1,98 @@
+//! A proxy that is stopped as planned answers all that it has read, and executes nothing else.
+
+use crate::support::client::{Client, encode_line};
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::wait::eventually;
+use rustix::process::Signal;
+use std::io::{self, Write as _};
+use std::net::SocketAddr;
+use std::sync::mpsc;
+use std::thread::JoinHandle;
+
+/// Replies that each client has before the signal comes.
+const REPLIES_BEFORE: u64 = 500;
+/// Clients of a proxy.
+const CLIENTS: u64 = 4;
+
+/// A client that increments its own counter and reads it, without waiting for replies, until the connection ends. Gives back
+/// the last number that it was told.
+fn count_up(address: SocketAddr, key: String, has_begun: mpsc::Sender<()>) -> JoinHandle<u64> {
+    std::thread::spawn(move || {
+        let mut client = Client::connect(address);
+        let mut sender = client.sender();
+        let batch =
+            [encode_line(&format!("INCR {key}")), encode_line(&format!("GET {key}"))].concat().repeat(50);
+        let sending = std::thread::spawn(move || while sender.write_all(&batch).is_ok() {});
+        let mut last = 0;
+        let error = loop {
+            let reply = match client.try_reply() {
+                Ok(reply) => String::from_utf8(reply).expect("text"),
+                Err(error) => break error,
+            };
+            last += 1;
+            assert_eq!(reply, format!(":{last}\r\n"));
+            if last == REPLIES_BEFORE {
+                has_begun.send(()).expect("the test listens");
+            }
+            match client.try_reply() {
+                // No other client writes to the key.
+                Ok(reply) => assert!(reply.ends_with(format!("\r\n{last}\r\n").as_bytes()), "after {last}"),
+                Err(error) => break error,
+            }
+        };
+        assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof, "after {last}: {error}");
+        drop(client);
+        sending.join().expect("it ends with the connection");
+        last
+    })
+}
+
+/// Stops what serves `address` while clients are busy there, and compares what they were told with what was done.
+#[track_caller]
+fn stop_under_load(cluster: &mut Cluster, address: SocketAddr, stop: impl FnOnce(&mut Cluster)) {
+    let (begin, has_begun) = mpsc::channel();
+    let key = |n: u64| format!("{address}:{n}");
+    let clients: Vec<_> = (0..CLIENTS).map(|n| count_up(address, key(n), begin.clone())).collect();
+    clients.iter().for_each(|_| has_begun.recv().expect("a client that is served"));
+    stop(cluster);
+    let told: Vec<u64> = clients.into_iter().map(|client| client.join().expect("right replies")).collect();
+    cluster.start_all();
+    let mut client = cluster.client();
+    for (n, told) in (0..).zip(told) {
+        let done = told.to_string();
+        assert_eq!(client.call(&format!("GET {}", key(n))), format!("${}\r\n{done}\r\n", done.len()));
+    }
+}
+
+#[test]
+fn a_stopped_proxy_has_answered_all_that_was_executed() {
+    let mut cluster = Cluster::start(Options::default());
+    let address = cluster.proxy_address;
+    stop_under_load(&mut cluster, address, Cluster::stop_proxy);
+    let address = cluster.addresses[1].proxy;
+    cluster.wait_until_proxy_serves(address);
+    stop_under_load(&mut cluster, address, |cluster| cluster.stop_node(1));
+}
+
+#[test]
+fn a_second_signal_ends_a_proxy_that_waits_for_its_clients() {
+    let mut cluster = Cluster::start(Options::default());
+    let mut client = cluster.client();
+    assert_eq!(client.call(&format!("SET big {}", "v".repeat(1 << 20))), "+OK\r\n");
+    // More than sockets hold, and nobody reads it.
+    client.send(&encode_line("GET big").repeat(64)).expect("sent");
+    eventually("a reply on its way", START, || match client.has_input() {
+        true => Ok(()),
+        false => Err("nothing came".to_owned()),
+    });
+    let address = cluster.proxy_address;
+    cluster.proxy().signal(Signal::TERM);
+    eventually("a free port", START, || match Client::try_connect(address) {
+        Ok(_) => Err("somebody listens".to_owned()),
+        Err(_) => Ok(()),
+    });
+    assert!(cluster.proxy().is_running(), "it does not wait for its client");
+    cluster.proxy().stop();
+    let said = cluster.proxy().output();
+    assert!(!said.contains("did not get or take all their replies"), "it waited to the end:\n{said}");
+}

@@ -1,0 +1,17 @@
+//! Crashes, pauses, power loss and failing disks, and the recovery from them.
+
+#[cfg(debug_assertions)]
+mod disk_errors;
+mod disk_full;
+mod failover;
+#[cfg(debug_assertions)]
+mod failpoints;
+pub(crate) mod faults;
+#[cfg(debug_assertions)]
+mod power;
+mod reads;
+mod recovery;
+#[cfg(debug_assertions)]
+mod skip;
+mod snapshot;
+mod volumes;

@@ -1,0 +1,14 @@
+//! How a cluster forms and changes: nodes join, leave, restart and change their addresses.
+
+mod addresses;
+mod announcements;
+mod bootstrap;
+mod drain;
+mod follow;
+mod maps;
+mod move_faults;
+mod moves;
+#[cfg(debug_assertions)]
+mod names;
+mod plan;
+mod restart;

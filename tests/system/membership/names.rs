@@ -1,0 +1,148 @@
+//! Nodes with host names, while the name server is silent, fails or gives dead addresses.
+
+use crate::support::client::Client;
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::process::Process;
+use crate::support::wait::eventually;
+use ringfort::failpoint::HOSTS;
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::process::Command;
+
+/// A cluster whose nodes are called `n1.test` and so on, with a file in place of the name server.
+struct Named {
+    cluster: Cluster,
+    /// The address on which all nodes listen.
+    ip: Ipv4Addr,
+}
+
+impl Named {
+    fn prepare() -> Self {
+        let cluster = Cluster::prepare(Options::default());
+        let SocketAddr::V4(proxy) = cluster.proxy_address else { panic!("tests use IPv4") };
+        let secret = cluster.folder.0.join("secret");
+        fs::write(&secret, "0123456789abcdef0123").expect("written");
+        fs::set_permissions(&secret, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("private");
+        let mut text =
+            cluster.config_text().replace("[proxy]", &format!("peer_secret_file = {secret:?}\n[proxy]"));
+        for (n, node) in (1..).zip(&cluster.addresses) {
+            let (client, peer) = (node.client.port(), node.peer.port());
+            text = text.replace(&format!("\"{}\"", node.client), &format!("\"n{n}.test:{client}\""));
+            text = text.replace(
+                &format!("\"{}\"", node.peer),
+                &format!("\"n{n}.test:{peer}\"\nbind = \"{}\"", proxy.ip()),
+            );
+        }
+        fs::write(cluster.config_path(), text).expect("written");
+        Self { ip: *proxy.ip(), cluster }
+    }
+
+    /// Gives every node's name the same answer: addresses, or `silent`. With `None` the lookups fail.
+    fn answer(&self, answer: Option<&str>) {
+        let lines = answer.iter().flat_map(|answer| (1..=3).map(move |n| format!("n{n}.test {answer}\n")));
+        let (new, path) = (self.cluster.folder.0.join("hosts.new"), self.cluster.folder.0.join("hosts"));
+        fs::write(&new, lines.collect::<String>()).and_then(|()| fs::rename(new, path)).expect("written");
+    }
+
+    fn command(&self, args: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringfort"));
+        command.args(args.split(' ')).env(HOSTS, "hosts").current_dir(&self.cluster.folder.0);
+        command
+    }
+
+    fn start(&self, name: &str) -> Process {
+        let role =
+            if name == "proxy" { name.to_owned() } else { format!("node --id {name} --data-dir {name}") };
+        let log = self.cluster.folder.0.join(format!("{name}.log"));
+        let _ = fs::remove_file(&log);
+        Process::spawn(
+            &mut self.command(&format!("{role} --config cluster.toml --workers 1 --parent-pipe")),
+            &log,
+        )
+    }
+
+    /// Waits until `status` prints `part`, with or without success.
+    #[track_caller]
+    fn wait_for_status(&self, args: &str, part: &str) {
+        eventually(part, START, || {
+            let output = self.command(&format!("status --json {args}")).output().expect("the binary runs");
+            let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            if text.contains(part) { Ok(()) } else { Err(text) }
+        });
+    }
+
+    #[track_caller]
+    fn wait_until_it_serves(&self, proxy: SocketAddr) {
+        eventually("a proxy that serves", START, || {
+            match Client::try_connect(proxy).and_then(|mut client| client.try_call("DBSIZE")) {
+                Ok(reply) if reply.starts_with(':') => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+    }
+}
+
+#[track_caller]
+fn wait_for_log(process: &Process, part: &str) {
+    eventually(part, START, || {
+        Some(process.output()).filter(|log| log.contains(part)).ok_or_else(|| process.output())
+    });
+}
+
+#[test]
+fn a_silent_or_failing_name_server_is_named_and_outlasted() {
+    let named = Named::prepare();
+    let ip = named.ip.to_string();
+    named.answer(Some(&ip));
+    let [n1, _n2, mut n3, mut proxy] = ["n1", "n2", "n3", "proxy"].map(|name| named.start(name));
+    named.wait_for_status("--config cluster.toml", "\"health\": \"ok\"");
+
+    // Neither a start nor a stop waits for a lookup that never ends.
+    named.answer(Some("silent"));
+    for (process, name) in [(&mut n3, "n3"), (&mut proxy, "proxy")] {
+        process.kill();
+        *process = named.start(name);
+        wait_for_log(process, "the lookup of n1.test is slow");
+    }
+    for (process, name) in [(&mut n3, "n3"), (&mut proxy, "proxy")] {
+        process.stop();
+        *process = named.start(name);
+        wait_for_log(process, "the lookup of n1.test is slow");
+    }
+    wait_for_log(&n1, "its last address is used");
+
+    // One answer is enough, however late it comes.
+    named.answer(Some(&ip));
+    named.wait_until_it_serves(named.cluster.proxy_address);
+    named.wait_until_it_serves(named.cluster.addresses[2].proxy);
+    named.answer(None);
+    named.wait_for_status("--config cluster.toml", "the lookup of n1.test failed: no such name");
+    assert_eq!(named.cluster.client().call("CONFIG SET timeout 7"), "+OK\r\n");
+    assert_eq!(named.cluster.node_client(2).call("CONFIG SET timeout 8"), "+OK\r\n");
+    eventually("a node that reports its lookups", START, || {
+        let problems = named.cluster.node_json(0)?["lookup_problems"].to_string();
+        if problems.contains("failed: no such name; its last address is used") {
+            Ok(())
+        } else {
+            Err(problems)
+        }
+    });
+}
+
+#[test]
+fn a_changed_address_is_followed_past_one_that_never_answers() {
+    let named = Named::prepare();
+    let [_, b, c, d] = named.ip.octets();
+    // Another loopback address of this test's own, where the nodes' ports accept connections and say nothing.
+    let mute = Ipv4Addr::new(127, b, c, d ^ 0x80);
+    let ports = named.cluster.addresses.iter().flat_map(|node| [node.client.port(), node.peer.port()]);
+    let _listeners: Vec<_> =
+        ports.map(|port| TcpListener::bind((mute, port)).expect("a free port")).collect();
+    named.answer(Some(&mute.to_string()));
+    let processes = ["n1", "n2", "n3", "proxy"].map(|name| named.start(name));
+    wait_for_log(&processes[3], "no cluster map yet");
+
+    named.answer(Some(&format!("{mute} {}", named.ip)));
+    named.wait_until_it_serves(named.cluster.proxy_address);
+    named.wait_for_status("--config cluster.toml", "\"health\": \"ok\"");
+}

@@ -1,0 +1,209 @@
+//! What a new user meets: one binary in an empty folder, and a terminal of 80 columns.
+
+use crate::support::client::Client;
+use crate::support::cluster::{Cluster, HAND_OVER, Options, START};
+use crate::support::process::Process;
+use crate::support::wait::eventually;
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs;
+use std::net::{IpAddr, TcpListener};
+use std::path::PathBuf;
+use std::process::Command;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_ringfort");
+const FILE: &str = "data/demo/local.toml";
+
+/// A folder with the built-in file where `up` puts it, on a loopback address of its own: the proxy on 26379, nodes from 27001.
+struct Home {
+    cluster: Cluster,
+    host: IpAddr,
+}
+
+impl Home {
+    fn new() -> Self {
+        let cluster = Cluster::prepare(Options::default());
+        let home = Self { host: cluster.proxy_address.ip(), cluster };
+        fs::create_dir_all(home.path("data/demo")).expect("the folder is made");
+        home.save("");
+        home
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.cluster.folder.0.join(name)
+    }
+
+    fn save(&self, more: &str) {
+        let text = ringfort::config::LOCAL_TOML.replace("partitions = 64", "partitions = 16") + more;
+        let text = text.replace("127.0.0.1:", &format!("{}:2", self.host));
+        fs::write(self.path(FILE), text).expect("the file is written");
+    }
+
+    fn add_node(&self) {
+        self.save("[[node]]\nid = \"n4\"\nclient = \"127.0.0.1:7004\"\npeer = \"127.0.0.1:7104\"\n");
+    }
+
+    fn ringfort(&self, args: &str) -> Command {
+        let mut command = Command::new(BINARY);
+        command.args(args.split(' ')).current_dir(self.path("")).env_remove("RINGFORT_PASSWORD");
+        command
+    }
+
+    /// Starts an `up` and waits for its banner.
+    fn start(&self, command: &mut Command) -> Process {
+        let _ = fs::remove_file(self.path("out"));
+        let up = Process::spawn(command.current_dir(self.path("")), &self.path("out"));
+        says(&up, "node pids");
+        up
+    }
+
+    fn call(&self, port: u16, command: &str) -> String {
+        Client::try_connect((self.host, port).into()).expect("it listens").call(command)
+    }
+}
+
+/// Runs a command that is to end with `code`; returns all that it said.
+#[track_caller]
+fn ends(command: &mut Command, code: i32) -> String {
+    let output = command.output().expect("it runs");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{said}");
+    said
+}
+
+/// Waits until `what` is said; returns what follows it.
+#[track_caller]
+fn says(up: &Process, what: &str) -> String {
+    eventually(what, HAND_OVER, || {
+        let said = up.output();
+        said.split_once(what).map(|(_, rest)| rest.to_owned()).ok_or(said)
+    })
+}
+
+fn pid(text: &str) -> Pid {
+    let digits: String = text.chars().take_while(char::is_ascii_digit).collect();
+    digits.parse().ok().and_then(Pid::from_raw).expect("a process id")
+}
+
+#[test]
+fn a_terminal_shows_few_short_lines_and_files_have_the_rest() {
+    let home = Home::new();
+    std::os::unix::fs::symlink(BINARY, home.path("ringfort")).expect("a link");
+    let line = "stty cols 80 rows 24; PATH=$PWD:$PATH NO_COLOR=1 exec ringfort up";
+    let mut up =
+        home.start(Command::new("script").args(["-qefc", line, "/dev/null"]).env("SHELL", "/bin/sh"));
+    says(&up, "look inside       ringfort status --watch\r\n");
+    home.add_node();
+    says(&up, "[up] done in ");
+    for name in ["n1", "n2", "n3", "n4", "proxy"] {
+        let log = fs::read_to_string(home.path(&format!("data/demo/{name}.log"))).expect("a log");
+        assert!(log.contains(" INFO "), "{log}");
+        // The disk of a busy machine may really be slow.
+        assert!(log.lines().all(|line| line.contains(" INFO ") || line.contains("longest_ms")), "{log}");
+    }
+    home.save("colour = 1\n");
+    says(&up, "cannot be used as it is");
+    let lock = fs::read_to_string(home.path("data/demo/up.lock")).expect("its lock");
+    kill_process(pid(&lock), Signal::INT).expect("it runs");
+    assert!(up.exit_status(START).success());
+    let said = up.output();
+    assert!(said.lines().all(|line| line.len() <= 80 && !line.contains("INFO")), "{said}");
+}
+
+#[test]
+fn a_node_comes_back_when_the_binary_is_gone() {
+    let home = Home::new();
+    // By another process: a file that this one has open for writing while another test forks cannot be run.
+    ends(Command::new("cp").arg(BINARY).arg(home.path("ringfort")), 0);
+    let mut up =
+        home.start(Command::new(home.path("ringfort")).args(["up", "--log-to", "files", "--faults"]));
+    says(&up, "./ringfort status --watch\n");
+    says(&up, "[n1] warning: faults are enabled");
+    fs::remove_file(home.path("ringfort")).expect("it is removed");
+    kill_process(pid(&says(&up, "kill -9 ")), Signal::KILL).expect("it runs");
+    let again = pid(&says(&up, "n2 runs again (pid ")).as_raw_nonzero();
+    eventually("its name", START, || match fs::read_to_string(format!("/proc/{again}/comm")) {
+        Ok(name) if name == "ringfort\n" => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    up.stop();
+}
+
+#[test]
+fn taken_ports_are_told_at_once_and_port_moves_all() {
+    let home = Home::new();
+    let host = home.host;
+    let _taken = [26379, 27102].map(|port| TcpListener::bind((host, port)).expect("a free port"));
+    let said = ends(&mut home.ringfort("up"), 1);
+    let expected = format!(
+        "error: port {host}:26379 (listen of [proxy]) is taken\n\
+         error: port {host}:27102 (peer of node n2) is taken\n\
+         error: stop what uses them or change them in {FILE}\n\
+         error: or move all ports: `ringfort up --port "
+    );
+    assert!(said.starts_with(&expected), "{said}");
+    let mut up = home.start(&mut home.ringfort("up --port 28379"));
+    home.add_node();
+    says(&up, "[up] done in ");
+    assert!(ends(&mut home.ringfort("status"), 0).contains(&format!("{host}:29004")));
+    assert!(ends(&mut home.ringfort(&format!("plan {FILE}")), 0).starts_with("nothing to do"));
+    fs::copy(home.path(FILE), home.path("copy.toml")).expect("a copy");
+    assert!(ends(&mut home.ringfort("plan copy.toml --port 28379"), 0).starts_with("nothing to do"));
+    up.stop();
+}
+
+#[test]
+fn a_cluster_takes_its_data_to_other_ports() {
+    let home = Home::new();
+    let mut up = home.start(&mut home.ringfort("up"));
+    assert_eq!(home.call(26379, "SET k v"), "+OK\r\n");
+    up.stop();
+    let taken = [27101, 27102].map(|port| TcpListener::bind((home.host, port)).expect("a free port"));
+    let mut up = home.start(&mut home.ringfort("up --port 28379"));
+    says(&up, &format!("cluster demo is as {FILE} says"));
+    up.stop();
+    drop(taken);
+    let mut up = home.start(&mut home.ringfort("up --port 26380"));
+    says(&up, &format!("cluster demo is as {FILE} says"));
+    assert_eq!(home.call(27004, "PING"), "+PONG\r\n");
+    eventually("the value", START, || match home.call(26380, "GET k") {
+        reply if reply == "$1\r\nv\r\n" => Ok(()),
+        reply => Err(reply),
+    });
+    up.stop();
+}
+
+#[test]
+fn a_missing_password_is_named() {
+    let home = Home::new();
+    let mut up = home.start(&mut home.ringfort("up"));
+    assert_eq!(home.call(26379, "CONFIG SET requirepass sesame"), "+OK\r\n");
+    for port in [26379, 27001, 27002, 27003] {
+        eventually("a password", START, || match home.call(port, "PING") {
+            reply if reply.starts_with("-NOAUTH") => Ok(()),
+            reply => Err(reply),
+        });
+    }
+    let (at, plan) = (format!("status --at {}:27001", home.host), format!("plan {FILE}"));
+    for args in ["status", &at, &plan, "log-level", "drain n1", "upgrade", "abort"] {
+        let mut command = home.ringfort(args);
+        assert_eq!(ends(&mut command, 1), "error: a password is required: set RINGFORT_PASSWORD\n");
+        command.env("RINGFORT_PASSWORD", "barley");
+        assert_eq!(ends(&mut command, 1), "error: the password in RINGFORT_PASSWORD is wrong\n");
+    }
+    ends(home.ringfort("status").env("RINGFORT_PASSWORD", "sesame"), 0);
+    up.stop();
+}
+
+#[test]
+fn the_one_binary_fills_measures_and_checks() {
+    let home = Home::new();
+    let mut up = home.start(&mut home.ringfort("up"));
+    let at = format!("{}:26379", home.host);
+    let run = |args: &str| ends(&mut home.ringfort(&format!("{args} --target {at} --keys 100")), 0);
+    run("bench fill");
+    assert_eq!(home.call(26379, "DBSIZE"), ":100\r\n");
+    assert!(run("bench --duration 1s --rate 200").contains(&format!("-> {at}")));
+    assert!(run("check --duration 1s --rate 200").contains("lost 0, stale 0, duplicated 0"));
+    assert!(ends(&mut home.ringfort("bench"), 2).contains("--target"));
+    up.stop();
+}

@@ -1,0 +1,6 @@
+//! What an operator uses: the command line, `ringfort up`, status reports and metrics.
+
+mod cli;
+mod first_hour;
+pub(crate) mod metrics;
+pub(crate) mod operator;
