@@ -9,5 +9,4 @@ mod connections;
 mod failures;
 mod membership;
 mod operations;
-mod redis_crate;
 mod support;

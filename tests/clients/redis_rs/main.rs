@@ -1,21 +1,21 @@
 //! The `redis` crate, unmodified: sync, async and cluster clients, RESP2 and RESP3, over the death of a node.
 
-use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
+mod cluster;
+#[path = "../../system/support/wait.rs"]
+mod wait;
+
+use cluster::{Cluster, START};
 use redis::cluster::{ClusterClient, ClusterClientBuilder};
 use redis::cluster_read_routing::RandomReplicaStrategy;
 use redis::{AsyncCommands, Commands, ErrorKind, RedisError, RedisResult, ServerErrorKind};
-
-fn cluster() -> Cluster {
-    Cluster::start(Options::default())
-}
+use wait::eventually;
 
 fn client(cluster: &Cluster, options: &str) -> redis::Client {
     redis::Client::open(format!("redis://{}/{options}", cluster.proxy_address)).expect("an address")
 }
 
 fn cluster_client(cluster: &Cluster) -> ClusterClient {
-    let seeds = cluster.addresses.iter().map(|a| format!("redis://{}/", a.client));
+    let seeds = cluster.node_addresses.iter().map(|address| format!("redis://{address}/"));
     ClusterClient::new(seeds.collect::<Vec<_>>()).expect("addresses")
 }
 
@@ -56,7 +56,7 @@ async fn async_basics(c: &mut impl AsyncCommands, tag: &str) -> RedisResult<()> 
 
 #[test]
 fn a_sync_client_of_the_proxy_does_what_it_does_with_redis() {
-    let mut cluster = cluster();
+    let mut cluster = Cluster::start();
     for options in ["", "?protocol=resp3"] {
         let mut c = client(&cluster, options).get_connection().expect("a connection");
         basics(&mut c, "sync").expect("every command");
@@ -86,7 +86,7 @@ fn a_sync_client_of_the_proxy_does_what_it_does_with_redis() {
 
 #[test]
 fn a_sync_cluster_client_finds_the_new_leader() {
-    let mut cluster = cluster();
+    let mut cluster = Cluster::start();
     let mut c = cluster_client(&cluster).get_connection().expect("a connection");
     for tag in ["a", "b", "c", "d"] {
         basics(&mut c, tag).expect("every command");
@@ -108,7 +108,7 @@ fn a_sync_cluster_client_finds_the_new_leader() {
 
 #[test]
 fn async_clients_do_what_they_do_with_redis() {
-    let mut cluster = cluster();
+    let mut cluster = Cluster::start();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     for options in ["", "?protocol=resp3"] {
         let client = client(&cluster, options);
@@ -131,8 +131,9 @@ fn async_clients_do_what_they_do_with_redis() {
 
 #[test]
 fn a_cluster_client_reads_from_followers() {
-    let cluster = cluster();
-    let seeds = cluster.addresses.iter().map(|a| format!("redis://{}/", a.client)).collect::<Vec<_>>();
+    let cluster = Cluster::start();
+    let seeds =
+        cluster.node_addresses.iter().map(|address| format!("redis://{address}/")).collect::<Vec<_>>();
     let builder = ClusterClientBuilder::new(seeds).read_routing_strategy(RandomReplicaStrategy);
     let mut c = builder.build().expect("addresses").get_connection().expect("a connection");
     for n in 0..100 {
@@ -146,7 +147,7 @@ fn a_cluster_client_reads_from_followers() {
         });
     }
     let read = |n: usize| -> u64 {
-        let info = cluster.node_client(n).call("INFO replication");
+        let info = cluster.info(n, "replication");
         let count =
             info.split("follower_reads:").nth(1).and_then(|rest| rest.split("\r\n").next()?.parse().ok());
         count.unwrap_or_else(|| panic!("{info}"))
