@@ -139,9 +139,17 @@ fn finish_upgrade(cluster: &Cluster) {
     cluster.wait_until_the_map_has_spread();
 }
 
+/// All stored folders have the same addresses, so these checks cannot run side by side. As separate tests, two of them
+/// would each block a test thread while they wait for the lock.
 #[test]
-fn folders_of_earlier_versions_open_whole_and_go_on() {
+fn data_of_released_versions_still_works() {
     let _claim = claim_addresses();
+    folders_of_earlier_versions_open_whole_and_go_on();
+    logs_replay_to_the_digests_that_released_versions_computed();
+    up_raises_an_existing_cluster_only_to_the_newest_final_level();
+}
+
+fn folders_of_earlier_versions_open_whole_and_go_on() {
     let versions = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data"));
     let folders: Vec<_> = versions.iter().flat_map(|version| entries(version)).collect();
     assert!(folders.iter().any(|folder| folder.ends_with("planned")), "{folders:?}");
@@ -170,9 +178,7 @@ fn digests(cluster: &Cluster, n: usize) -> Result<String, String> {
 
 /// A digest covers the keys, the replies that sessions keep, and where scripts met their limits. A node that starts alone
 /// has no majority and appends nothing, so its state is that of its files.
-#[test]
 fn logs_replay_to_the_digests_that_released_versions_computed() {
-    let _claim = claim_addresses();
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
     let read = |release: &PathBuf| fs::read_to_string(release.join("digests")).expect("the recorded digests");
     let recorded: String = entries(&tests.join("replay")).iter().map(read).collect();
@@ -191,9 +197,7 @@ fn logs_replay_to_the_digests_that_released_versions_computed() {
     }
 }
 
-#[test]
 fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
-    let _claim = claim_addresses();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/34473f5/planned");
     let cluster = Cluster::of_file(&folder.join("cluster.toml"));
     let data = cluster.folder.0.join("up");

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// Longest that a cluster may take until it serves.
@@ -85,8 +85,8 @@ impl Drop for TempFolder {
 }
 
 /// Counts clusters and folders of this process.
-fn number() -> u8 {
-    static NEXT: AtomicU8 = AtomicU8::new(1);
+fn number() -> u32 {
+    static NEXT: AtomicU32 = AtomicU32::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
@@ -94,7 +94,7 @@ fn number() -> u8 {
 /// a port between its choice and its use, nor while its node is down.
 fn free_ports(count: usize) -> Vec<SocketAddr> {
     let [_, _, high, low] = std::process::id().to_be_bytes();
-    let host = Ipv4Addr::new(127, 1 + high % 250, low, number());
+    let host = Ipv4Addr::new(127, 1 + high % 250, low, number() as u8);
     let listeners: Vec<_> =
         (0..count).map(|_| TcpListener::bind((IpAddr::V4(host), 0)).expect("a free port")).collect();
     listeners.iter().map(|listener| listener.local_addr().expect("its address")).collect()
