@@ -18,11 +18,16 @@ impl Redis {
     /// Starts a server with further arguments; `None` when there is no `redis-server`.
     pub(crate) fn start(more: &[&str]) -> Option<Self> {
         // The free port may be taken by somebody else before the server binds it.
-        (0..5).find_map(|_| match Self::try_start(more) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Some(None),
-            Err(_) => None,
-            Ok(redis) => Some(Some(redis)),
-        })?
+        (0..5)
+            .find_map(|_| match Self::try_start(more) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                    assert!(std::env::var_os("RINGFORT_REQUIRE_TOOLS").is_none(), "there is no redis-server");
+                    Some(None)
+                }
+                Err(_) => None,
+                Ok(redis) => Some(Some(redis)),
+            })
+            .expect("redis-server is installed, but does not start")
     }
 
     fn try_start(more: &[&str]) -> std::io::Result<Self> {

@@ -102,6 +102,7 @@ fn keys_are_listed_through_the_proxy_and_on_the_nodes() {
 fn the_tools_of_redis_work(cluster: &Cluster, keys: usize) {
     let is_there = Command::new("redis-cli").arg("--version").output().is_ok();
     if !is_there {
+        assert!(std::env::var_os("RINGFORT_REQUIRE_TOOLS").is_none(), "there is no redis-cli");
         println!("skipped: there is no redis-cli");
         return;
     }

@@ -16,10 +16,9 @@ impl Tmpfs {
     fn mount(at: &Path) -> Option<Self> {
         fs::create_dir_all(at).expect("the folder is made");
         let output = Command::new("mount").args(["-t", "tmpfs", "-o", "size=400m", "tmpfs"]).arg(at).output();
-        match output {
-            Ok(output) if output.status.success() => Some(Self(at.to_owned())),
-            _ => None,
-        }
+        // A missing privilege is no failure, because the gate need not run as root.
+        assert!(output.is_ok() || std::env::var_os("RINGFORT_REQUIRE_TOOLS").is_none(), "there is no mount");
+        output.ok()?.status.success().then(|| Self(at.to_owned()))
     }
 }
 
