@@ -1,12 +1,11 @@
 # `just check` never edits; `just fix` does.
 
-# What CI asks of every commit.
+# The quick subset of the gate: everything but the tests and the smoke run.
 check:
     cargo fmt --all --check
+    scripts/lint
     cargo clippy --workspace --all-targets -- -D warnings
     RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --workspace
-    cargo bench --workspace --no-run
-    cargo deny check
 
 # Formats, and applies what clippy can apply.
 fix:
@@ -15,14 +14,13 @@ fix:
 
 # All tests.
 test:
-    cargo nextest run --workspace
-    cargo test --workspace --doc
+    cargo test --workspace
 
 # The release binary with stock Redis clients and a kill -9.
 smoke:
     cargo build --release
     scripts/smoke
 
-# Everything, as CI runs it.
+# The whole gate, as CI runs it.
 ci:
     .ci/run
