@@ -6,7 +6,8 @@ use ringfort_resp::reply::Value;
 use std::io::Write as _;
 use std::net::SocketAddr;
 
-/// Request line, reply in RESP2, reply in RESP3 where it differs. All keys have one hash tag, so that one node leads them.
+/// Rows of command, RESP2 reply, and RESP3 reply (empty if it is the same). All keys share a hash tag, so one node
+/// leads them.
 const TABLE: &[(&str, &str, &str)] = &[
     ("DEL {t}a {t}b {t}c {t}n", ":0\r\n", ""),
     ("GET {t}a", "$-1\r\n", "_\r\n"),
@@ -171,7 +172,7 @@ fn a_node_is_a_redis_cluster_node(cluster: &Cluster, leader: usize) {
     }
 }
 
-/// (first slot, last slot, leader's address) of CLUSTER SLOTS.
+/// Returns the first slot, last slot and leader's address of each range in the reply to CLUSTER SLOTS.
 fn slots(client: &mut Client) -> Vec<(i64, i64, String)> {
     let Value::Array(ranges) = client.value("CLUSTER SLOTS") else { panic!("no array") };
     let read = |range: Value| {

@@ -1,10 +1,11 @@
-//! Blocking commands while a leader hands over, another is killed, and the proxy stops.
+//! Blocking commands during a leadership transfer, the death of a leader, and a stop of the proxy.
 
 use crate::support::client::{Client, encode_line, moved_to};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 
-/// Sends a command, and returns when the process of `witness` has so many blocked clients.
+/// Sends a blocking command, and returns once the process that `witness` is connected to reports `count` blocked
+/// clients.
 fn block(mut client: Client, line: &str, witness: &mut Client, count: usize) -> Client {
     client.send(&encode_line(line)).expect("it is open");
     eventually(line, START, || {
@@ -25,6 +26,7 @@ fn waiters_keep_their_order_through_a_hand_over_and_a_kill() {
     let waiters = [1, 2, 3].map(|n| block(cluster.client(), "BLPOP urgent jobs 0", &mut client, n));
     let mut reader = block(cluster.client(), "XREAD BLOCK 0 STREAMS {jobs}log $", &mut client, 4);
 
+    // A client that is blocked on a node's own port is redirected when the leadership moves.
     assert_eq!(
         moved_to(&cluster.node_client(heir).call("BLPOP jobs 0")),
         Some(cluster.addresses[first].client)
@@ -37,6 +39,7 @@ fn waiters_keep_their_order_through_a_hand_over_and_a_kill() {
     assert_eq!(client.call(&format!("RINGFORT TRANSFER {partition} n{}", heir + 1)), "+OK\r\n");
     assert_eq!(moved_to(&direct.reply()), Some(cluster.addresses[heir].client));
 
+    // The proxy's clients stay blocked through the transfer and the kill, and are served in their original order.
     cluster.kill(heir);
     assert_eq!(client.call(&format!("XADD {{jobs}}log 1 f {large}")), "$3\r\n1-0\r\n");
     assert!(reader.reply().contains(&large));
@@ -48,6 +51,7 @@ fn waiters_keep_their_order_through_a_hand_over_and_a_kill() {
     let slow = client.call("SLOWLOG GET -1");
     assert!(!slow.to_uppercase().contains("BLPOP"), "{slow}");
 
+    // A blocked consumer gets an error when its group or stream disappears.
     for (end, error) in
         [("XGROUP DESTROY s g", "-NOGROUP"), ("FLUSHALL", "-NOGROUP"), ("SET s v", "-WRONGTYPE")]
     {

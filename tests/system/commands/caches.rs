@@ -14,7 +14,7 @@ fn tracker(mut client: Client, options: &str) -> Client {
     client
 }
 
-/// The keys of the next events, none of which comes twice.
+/// Reads `count` keyspace events, asserts that no key occurs twice, and returns the keys.
 fn heard(subscriber: &mut Client, count: usize) -> BTreeSet<String> {
     let keys: BTreeSet<_> =
         (0..count).filter_map(|_| subscriber.reply().lines().last().map(str::to_owned)).collect();
@@ -26,7 +26,7 @@ fn check_a_nodes_port(cluster: &Cluster, leader: usize) {
     let mut follower = tracker(cluster.node_client((leader + 1) % 3), "");
     follower.call("READONLY");
     assert_eq!(moved_to(&follower.call("GET k")), Some(cluster.addresses[leader].client));
-    // One for each worker.
+    // Connections are assigned to workers in turn, so this makes one for each worker.
     let mut targets = [(); 2].map(|()| tracker(cluster.node_client(leader), "NOLOOP"));
     let mut reader = cluster.node_client(leader);
     for target in &mut targets {
@@ -60,7 +60,7 @@ fn caches_are_invalidated_and_each_expiry_is_told_once_through_a_kill() {
         ("HSETEX k PX 300 FIELDS 1 f v", "PING", INVALIDATED),
     ] {
         writer.call(before);
-        // On a slow machine it has expired already.
+        // On a slow machine the key may have expired before it was read, and then no invalidation follows.
         if reader.call("EXISTS k") == ":1\r\n" || told == FLUSHED {
             writer.call(change);
             assert_eq!(reader.reply(), told, "{before}");
@@ -83,11 +83,13 @@ fn caches_are_invalidated_and_each_expiry_is_told_once_through_a_kill() {
         assert_eq!(writer.call(&format!("SET {key} v PX {}", 1 + 10 * i)), "+OK\r\n");
     }
     let early = heard(&mut subscriber, KEYS / 4);
+    // The leader dies while keys are still expiring. Each expiry must be reported exactly once all the same.
     cluster.kill(leader);
     assert_eq!([reader.reply(), broadcast.reply()], [INVALIDATED, FLUSHED]);
     drop(broadcast);
     assert_eq!(&early | &heard(&mut subscriber, KEYS - KEYS / 4), keys);
 
+    // An eviction also invalidates the key and produces an event.
     writer.call(&format!("SET k {}", "v".repeat(1000)));
     assert_eq!(reader.call("EXISTS k"), ":1\r\n");
     assert_eq!(writer.call("CONFIG SET maxmemory 1000 maxmemory-policy allkeys-lru"), "+OK\r\n");

@@ -11,7 +11,8 @@ fn text(words: &[&str]) -> String {
     String::from_utf8(frame).expect("words are text")
 }
 
-/// Both publishers send a burst, which is under way while something happens. All subscribers get all of it.
+/// Sends a burst from both publishers and calls `happen` in the middle of it. Asserts that every subscriber receives
+/// every message, in each publisher's order.
 fn publish_across(
     publishers: &mut [Client; 2],
     subscribers: &mut [Client; 3],
@@ -34,6 +35,7 @@ fn publish_across(
     for subscriber in subscribers {
         let mut heard: Vec<String> =
             (0..2 * BURST).filter_map(|_| subscriber.reply().lines().last().map(str::to_owned)).collect();
+        // The sort is stable, so it groups the messages by publisher and keeps their order.
         heard.sort_by_key(|payload| payload.as_bytes()[0]);
         let sent: Vec<_> = (0..2 * BURST).map(|i| format!("{} {name} {}", i / BURST, i % BURST)).collect();
         assert_eq!(heard, sent);

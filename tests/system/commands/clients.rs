@@ -1,4 +1,5 @@
-//! What connections know of each other: CLIENT LIST, KILL and PAUSE, MONITOR, SLOWLOG, passwords; over all workers.
+//! Commands that affect other connections, across all workers: CLIENT LIST, KILL and PAUSE, MONITOR, SLOWLOG and
+//! passwords.
 
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options};
@@ -6,7 +7,7 @@ use crate::support::wait::eventually;
 use std::process::Command;
 use std::time::Duration;
 
-/// Longest that a process may take to hear of a change.
+/// Deadline for a changed setting to reach a process.
 const HEARD: Duration = Duration::from_secs(5);
 
 fn start() -> Cluster {
@@ -17,12 +18,12 @@ fn id(client: &mut Client) -> String {
     client.call("CLIENT ID").trim_matches([':', '\r', '\n']).to_owned()
 }
 
-/// The proxy beside a node, and the node's own port: each has two workers, and deals connections to them in turn.
+/// Tests a node's embedded proxy and its client port. Each has two workers and assigns connections to them in turn.
 #[test]
 fn clients_of_all_workers_are_listed_paused_watched_and_killed() {
     let cluster = start();
     let mut admin = Client::connect(cluster.addresses[0].proxy);
-    // The proxy beside a node may hear of the map a moment after the other one.
+    // The embedded proxy may receive the map a moment after the standalone one.
     eventually("the proxy takes a setting", HEARD, || {
         match admin.call("CONFIG SET maxmemory-policy allkeys-lfu") {
             reply if reply == "+OK\r\n" => Ok(()),
@@ -52,7 +53,7 @@ fn clients_of_all_workers_are_listed_paused_watched_and_killed() {
             assert!(line.ends_with(&format!("{expected}\r\n")), "{line}");
         }
 
-        // The policy counts uses, up to the first one surely.
+        // The LFU counter is probabilistic, but the first access always increments it.
         one.call("SET used v");
         let uses = |client: &mut Client| client.call("OBJECT FREQ used");
         assert_eq!(two.call("CLIENT NO-TOUCH on"), "+OK\r\n");
@@ -60,7 +61,7 @@ fn clients_of_all_workers_are_listed_paused_watched_and_killed() {
         assert_eq!([one.call("GET used"), uses(&mut one)], ["$1\r\nv\r\n", ":6\r\n"]);
         assert_eq!(one.call("DEL used"), ":1\r\n");
 
-        // Writes wait, reads do not; it ends by itself and by word.
+        // A pause of writes lets reads through. A pause ends after its timeout, or by CLIENT UNPAUSE.
         assert_eq!(admin.call("CLIENT PAUSE 200 WRITE"), "+OK\r\n");
         assert_eq!(one.call("GET k"), "$3\r\none\r\n");
         assert_eq!([one.call("SET k 1"), two.call("SET k 2")], ["+OK\r\n", "+OK\r\n"]);

@@ -1,4 +1,4 @@
-//! Expiry through the cluster.
+//! Keys expire on every replica, and expired keys do not fill the memory.
 
 use crate::support::client::encode;
 use crate::support::cluster::{Cluster, Options};
@@ -17,10 +17,10 @@ fn an_expired_key_is_gone_everywhere() {
         "$-1\r\n" => Ok(()),
         other => Err(other.to_owned()),
     });
-    // Once nil, always nil, whoever leads and whatever its clock says.
+    // A key that was once seen as expired stays expired, whichever node leads and whatever its clock says.
     assert_eq!(client.call("EXISTS {a}k"), ":0\r\n");
     assert_eq!(client.call("TTL {a}k"), ":-2\r\n");
-    // Nobody reads these: the leaders propose their deletion.
+    // Nobody reads these keys, so the leaders must find them and propose their deletion.
     for i in 0..50 {
         assert_eq!(client.call(&format!("SET unread:{i} v PX 200")), "+OK\r\n");
     }

@@ -6,7 +6,8 @@ use crate::support::cluster::{Cluster, Options};
 
 const LOADED: &str = "$3\r\nlib\r\n";
 
-/// Loads a library whose `add` adds `step`. It is so long that a new replica of any group that has it gets a snapshot.
+/// Loads a library whose function `add` adds `step`. The code is padded so that a new replica of a group that holds it
+/// is filled by snapshot, not from the log.
 fn load(client: &mut Client, options: &[&[u8]], step: u32) -> String {
     let code = format!(
         "#!lua name=lib
@@ -32,11 +33,13 @@ fn a_library_runs_everywhere_at_once_and_lasts_like_data() {
     assert_eq!(pipeline(&mut client, calls), ":1 :1 :1 +OK +QUEUED *1 :1");
     assert!(!client.call("RINGFORT MAP").contains("register_function"));
 
+    // The library can be replaced after the leader of the meta group has died.
     let lost = cluster.meta_leader();
     cluster.kill(lost);
     assert_eq!(load(&mut client, &[b"REPLACE"], 10), LOADED);
     assert_eq!(pipeline(&mut client, calls), ":11 :10 :11 +OK +QUEUED *1 :11");
 
+    // The library reaches a node that lost its data, and survives a restart of the whole cluster.
     std::fs::remove_dir_all(cluster.node_folder(lost)).expect("removed");
     cluster.start_node(lost);
     cluster.wait_until_joined(lost);
@@ -47,7 +50,7 @@ fn a_library_runs_everywhere_at_once_and_lasts_like_data() {
     let (mut client, leader) = (cluster.client(), cluster.leader_of("a"));
     assert_eq!(pipeline(&mut client, calls), ":21 :10 :21 +OK +QUEUED *1 :21");
 
-    // As a cluster client does it.
+    // A cluster-aware client sends these commands to every node, and each must succeed.
     let mut nodes = [0, 1, 2].map(|n| cluster.node_client((leader + n) % 3));
     assert_eq!(load(&mut nodes[0], &[], 100), "-ERR Library 'lib' already exists\r\n");
     assert_eq!(nodes.each_mut().map(|node| node.call("FUNCTION DELETE lib")), ["+OK\r\n"; 3]);

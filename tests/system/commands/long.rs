@@ -1,9 +1,9 @@
-//! Commands that take many turns, on real processes.
+//! Commands that are executed in slices over many turns, on real processes.
 
 use crate::support::client::encode_line;
 use crate::support::cluster::{Cluster, Options};
 
-/// Members of each sorted set: whatever looks at all of them is long.
+/// Number of members in each sorted set. Any command that visits them all takes several turns.
 const LEN: usize = 40_000;
 
 fn with_two_boards() -> Cluster {

@@ -11,7 +11,7 @@ const MAXMEMORY: u64 = 256 << 10;
 const VALUE: [u8; 200] = [b'v'; 200];
 /// Logical bytes of one key with its expiry.
 const KEY_BYTES: u64 = 32 + 8 + 8 + VALUE.len() as u64;
-/// Ten times more than there is room for.
+/// Number of keys that take ten times `MAXMEMORY`.
 const KEYS: u64 = 10 * MAXMEMORY / KEY_BYTES;
 /// Commands sent before the first reply is read.
 const PIPELINE: u64 = 256;
@@ -41,7 +41,7 @@ fn fill(client: &mut Client, is_expiring: bool) -> u64 {
     refused
 }
 
-/// A value of each replica of partitions of node `n`.
+/// Returns the field `key` of each partition's replica in node `n`'s reply to `RINGFORT NODE`.
 fn of_groups(cluster: &Cluster, n: usize, key: &str) -> Result<Vec<Json>, String> {
     let node = cluster.node_json(n)?;
     let groups = node["groups"].as_array().ok_or("no groups")?;
@@ -97,7 +97,7 @@ fn ten_times_more_data_than_allowed() {
         }
         evicted_before = evicted;
     }
-    // The last one was noeviction: reads and deletions go on, and make room.
+    // The last policy was noeviction. Reads and deletions still work, and deletions make room for writes.
     assert_eq!(client.call("GET persistent:1"), "$1\r\nv\r\n");
     assert!(client.call("OBJECT IDLETIME persistent:1").starts_with(':'));
     eventually("a full partition", SETTLE, || {

@@ -1,4 +1,4 @@
-//! Which keys there are: through the proxy, on the nodes, and while leaders die.
+//! SCAN, KEYS, RANDOMKEY and key counts: through the proxy, on the nodes, and while leaders die.
 
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options, START};
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::process::Command;
 
-/// Keys over all slots, some of them in one slot.
+/// Writes 1,500 keys that are spread over the slots and 500 that share one slot, and returns them.
 fn fill(client: &mut Client) -> BTreeSet<String> {
     let keys: BTreeSet<String> =
         (0..1500).map(|i| format!("key:{i}")).chain((0..500).map(|i| format!("{{t}}{i}"))).collect();
@@ -23,7 +23,7 @@ fn texts(value: &Value) -> Vec<String> {
     elements.iter().map(|e| String::from_utf8(e.as_bytes().expect("text").to_vec()).expect("text")).collect()
 }
 
-/// One SCAN: the next cursor and the keys. A reply that is an error is given back.
+/// Sends one SCAN and returns the next cursor and the keys, or the error reply.
 fn scan(client: &mut Client, cursor: &str, options: &str) -> Result<(String, Vec<String>), String> {
     match client.value(&format!("SCAN {cursor} {options}")) {
         Value::Array(parts) => {
@@ -34,7 +34,8 @@ fn scan(client: &mut Client, cursor: &str, options: &str) -> Result<(String, Vec
     }
 }
 
-/// All keys of a scan; `between` is called after each batch.
+/// Runs a whole scan and returns its keys. Calls `between` with the number of keys so far after each batch but the
+/// last.
 fn scan_all(client: &mut Client, options: &str, mut between: impl FnMut(usize)) -> Vec<String> {
     let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
     loop {
@@ -78,7 +79,7 @@ fn keys_are_listed_through_the_proxy_and_on_the_nodes() {
     let drawn: BTreeSet<_> = (0..100).map(|_| client.call("RANDOMKEY")).collect();
     assert!(80 < drawn.len(), "of 100 keys drawn from 2000 only {} differ", drawn.len());
 
-    // Each node lists what it leads, and together they list everything once.
+    // Each node lists the keys of the partitions that it leads, so together they list every key once.
     let leader = cluster.leader_of("{t}");
     let mut listed = Vec::new();
     for n in 0..cluster.addresses.len() {
@@ -149,7 +150,7 @@ fn a_scan_of_a_node_is_never_redirected() {
     let mut nodes = [0, 1, 2].map(|n| cluster.node_client(n));
     for target in ["n2", "n3", "n1"] {
         assert!(cluster.client().call(&format!("RINGFORT TRANSFER 0 {target}")).starts_with("+OK"));
-        // For a moment a node still believes that it leads what it has just handed over.
+        // For a moment, a node still believes that it leads a partition that it has just transferred.
         eventually("the new leader answers", START, || {
             for node in &mut nodes {
                 let batch = scan(node, "0", "COUNT 10");

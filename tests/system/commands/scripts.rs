@@ -7,7 +7,7 @@ use ringfort_script::Sha;
 
 const OK: &str = "+OK\r\n";
 
-// They have no blanks, so that each is one word of a line.
+// These scripts contain no spaces, because `encode_line` splits commands at spaces.
 const INCR: &str = "return(redis.call('incr',KEYS[1]))";
 const KEYLESS: &str = "return(redis.call('incr',ARGV[1]))";
 const DOUBLE: &str = "return(redis.call('incrby',KEYS[1],redis.call('get',KEYS[1])))";
@@ -17,12 +17,13 @@ fn sha(script: &str) -> Sha {
     Sha::of(script.as_bytes())
 }
 
-/// Sends commands, separated by `;`, at once, and returns their replies with blanks for line ends.
+/// Sends commands, separated by `;`, as one pipeline, and returns their replies with each line end replaced by a space.
 pub(crate) fn pipeline(client: &mut Client, lines: &str) -> String {
     client.send(&lines.split(';').flat_map(encode_line).collect::<Vec<_>>()).expect("sent");
     lines.split(';').map(|_| client.reply()).collect::<String>().trim_end().replace("\r\n", " ")
 }
 
+/// Repeats the command `line` until its reply contains `part`.
 #[track_caller]
 pub(crate) fn wait_for(client: &mut Client, line: &str, part: &str) {
     eventually(&format!("{part} in {line}"), START, || {
@@ -47,7 +48,8 @@ fn a_script_runs_everywhere_after_a_failover_and_a_restart() {
     cluster.kill(leader);
     cluster.restart_proxy();
     cluster.wait_until_serving();
-    // Only the partition of `a` has the last two. Nothing overtakes them while they are fetched.
+    // Only the partition of `a` has the bodies of DOUBLE and GET, so the new proxy must fetch them. No later command
+    // may overtake a script meanwhile.
     let lines = format!(
         "EVALSHA {incr} 1 b; GET b; EVALSHA {double} 1 b; INCR b; MULTI; EVALSHA_RO {get} 1 b; EXEC; INCR b"
     );

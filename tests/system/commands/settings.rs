@@ -1,4 +1,4 @@
-//! Settings of the whole cluster: CONFIG SET through any process, seen by all of them, kept through every restart.
+//! Cluster-wide settings: a CONFIG SET through any process reaches all of them and survives restarts.
 
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options};
@@ -6,7 +6,7 @@ use crate::support::wait::eventually;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Longest that a process may take to hear of a change that another one made.
+/// Deadline for a process to learn of a setting that was changed through another one.
 const HEARD: Duration = Duration::from_secs(5);
 
 fn get(client: &mut Client, name: &str) -> String {
@@ -25,7 +25,7 @@ fn all_see(addresses: &[SocketAddr], name: &str, value: &str) {
     }
 }
 
-/// Five nodes: three of them hold the meta group, two follow its map.
+/// Uses five nodes, so that two of them have no replica of the meta group and only follow its map.
 #[test]
 fn a_setting_holds_for_every_process_and_is_kept() {
     let mut cluster = Cluster::start(Options { nodes: 5, workers: 2, ..Options::default() });
@@ -33,7 +33,7 @@ fn a_setting_holds_for_every_process_and_is_kept() {
     let mut everywhere = vec![cluster.proxy_address];
     everywhere.extend(cluster.addresses.iter().flat_map(|a| [a.client, a.proxy]));
 
-    // Who sets it sees it at once, whatever process that is.
+    // The process that accepted a CONFIG SET shows the new value at once.
     for (n, address) in everywhere.iter().enumerate() {
         let mut client = Client::connect(*address);
         let value = 100 + n;
@@ -44,7 +44,7 @@ fn a_setting_holds_for_every_process_and_is_kept() {
     }
     all_see(&everywhere, "timeout", &(100 + everywhere.len() - 1).to_string());
 
-    // What is wrong changes nothing at all.
+    // A CONFIG SET with one invalid argument changes nothing.
     let mut client = cluster.client();
     let before = client.call("CONFIG GET *");
     assert_eq!(
@@ -56,7 +56,7 @@ fn a_setting_holds_for_every_process_and_is_kept() {
     assert!(client.call("CONFIG REWRITE").starts_with("-ERR CONFIG REWRITE is not needed"));
     assert_eq!(client.call("CONFIG GET *"), before);
 
-    // The config file gives the first value of maxmemory; what is set later stays, file or no file.
+    // The config file gives only the initial value of maxmemory. A value that is set later survives a restart.
     assert_eq!(get(&mut client, "maxmemory"), (1u64 << 30).to_string());
     assert_eq!(client.call("CONFIG SET maxmemory 64mb"), "+OK\r\n");
     for n in 0..5 {
@@ -71,7 +71,7 @@ fn a_setting_holds_for_every_process_and_is_kept() {
 fn a_setting_is_changed_without_the_node_that_led_and_not_without_a_majority() {
     let mut cluster = Cluster::start(Options::default());
     cluster.wait_until_all_serve();
-    // The lowest id leads the meta group when it can.
+    // The node with the lowest id is the preferred leader of the meta group.
     cluster.kill(0);
     let mut client = cluster.client();
     assert_eq!(client.call("CONFIG SET timeout 7"), "+OK\r\n");

@@ -10,13 +10,13 @@ const OK: &str = "+OK\r\n";
 const QUEUED: &str = "+QUEUED\r\n";
 const NIL: &str = "*-1\r\n";
 
-/// Sends commands, separated by `;`, at once, and returns their replies.
+/// Sends commands, separated by `;`, as one pipeline, and returns their replies.
 fn pipeline(client: &mut Client, lines: &str) -> Vec<String> {
     client.send(&lines.split(';').flat_map(encode_line).collect::<Vec<_>>()).expect("sent");
     lines.split(';').map(|_| client.reply()).collect()
 }
 
-/// What EXEC answers to these commands.
+/// Runs commands, separated by `;`, in a transaction and returns the reply to EXEC.
 fn exec(client: &mut Client, lines: &str) -> String {
     pipeline(client, &format!("MULTI; {lines}; EXEC")).pop().expect("a reply")
 }
@@ -42,7 +42,7 @@ fn watches_outlive_their_leader_and_databases_a_restart() {
             );
             client
         });
-    // A write in another database is no change. One of the same value is.
+    // A write to the same name in another database does not count as a change. A write of the same value does.
     assert_eq!(pipeline(&mut writer, "SET {k}same 7; SELECT 1; SET {k}before 1"), [OK; 3]);
     cluster.kill(cluster.leader_of("k"));
     wait_for_reply(&mut writer, "SET {k}after 1", &[OK]);
@@ -169,7 +169,7 @@ fn transfers_keep_their_sum_while_a_node_is_killed() {
     }
 }
 
-/// Waits until a process has had 100 more.
+/// Waits until the process that `client` is connected to has executed 100 more EXECs.
 fn wait_for_execs(client: &mut Client) {
     let mut execs = || {
         let stats = client.call("INFO commandstats");

@@ -1,4 +1,5 @@
-//! A process that has missed a change of the password admits nobody by the old one for good.
+//! A process that has missed a change of the password either refuses clients, or revokes their access once it learns of
+//! it.
 
 use crate::failures::faults::{cut_between, prepared};
 use crate::support::client::Client;
@@ -16,7 +17,7 @@ fn set_password(admin: &mut Client, password: &str) {
     });
 }
 
-/// The first reply to a new connection that does not say that the process is starting.
+/// Sends `command` on new connections until the reply is not LOADING, and returns that reply.
 fn first_verdict(address: SocketAddr, command: &str) -> String {
     eventually("a process that has started", START, || {
         match Client::try_connect(address).and_then(|mut client| client.try_call(command)) {
@@ -52,19 +53,19 @@ fn a_node_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
     cluster.wait_until_all_serve();
     let (mut admin, mut operator) = (cluster.client(), [0, 1, 2].map(|n| cluster.node_client(n)));
     (1..3).for_each(|other| cut_between(&cluster, 0, other));
-    // This one sends no command before the change.
+    // This client connects before the change but sends no command until after it.
     let mut before = cluster.node_client(0);
     set_password(&mut admin, "secret");
     let commands = ["PING", "MULTI", "MONITOR", "SUBSCRIBE channel"];
     let [mut after, mut queuing, mut monitor, mut subscriber] = commands.map(|command| {
         let mut client = cluster.node_client(0);
         client.send(format!("{command}\r\n").as_bytes()).expect("sent");
-        // A subscription is confirmed only when its leader is reached.
+        // SUBSCRIBE has no reply yet, because the isolated node cannot reach the channel's leader.
         assert!(command.starts_with("SUBSCRIBE") || !client.reply().starts_with('-'), "{command}");
         client
     });
 
-    // The first node of the file has the old map, and a new proxy asks it first.
+    // A new proxy asks the first node of the config file first, and that node still has the old map.
     cluster.stop_proxy();
     cluster.start_proxy();
     assert_eq!(first_verdict(cluster.proxy_address, "GET k"), NOAUTH);
@@ -106,7 +107,7 @@ fn a_proxy_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
         reply => Err(reply),
     });
     assert_eq!(after.call("SET k v"), NOAUTH);
-    // The end of the connection is waited for, which a blocked client would never see.
+    // This reads until the connection closes, which would never happen if the client were still blocked.
     assert!(!blocked.rest().starts_with('*'));
     eventually("a connection that still writes", START, || match before.call("SET k v") {
         reply if reply == "+OK\r\n" => Ok(()),

@@ -1,4 +1,4 @@
-//! Malformed input on every port: refused as Redis does, and nobody else notices.
+//! Malformed input on every port is refused as Redis refuses it, and does not affect other connections.
 
 use crate::support::client::{Client, encode, encode_line, proxy_hello};
 use crate::support::cluster::{Cluster, Options};
@@ -6,7 +6,7 @@ use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::{Kind, Request, RequestKind, frame};
 use std::net::SocketAddr;
 
-/// Bytes, Redis's answer before it closes the connection.
+/// Returns pairs of malformed input and the protocol error that Redis sends before it closes the connection.
 fn malformed() -> Vec<(Vec<u8>, &'static str)> {
     let table: [(&[u8], &str); 9] = [
         (b"*x\r\n", "invalid multibulk length"),
@@ -31,9 +31,9 @@ fn clients_are_refused(address: SocketAddr) {
     let mut other = Client::connect(address);
     for (bytes, text) in malformed() {
         let mut client = Client::connect(address);
-        // What came before is answered first.
+        // The connection works until the malformed input arrives.
         assert_eq!(client.call("PING"), "+PONG\r\n");
-        // The server may close before it has read all.
+        // The server may close the connection before it has read all the input.
         let _ = client.send(&bytes);
         let shown = bytes[..bytes.len().min(60)].escape_ascii().to_string();
         let rest = client.rest();
@@ -61,7 +61,7 @@ fn clients_are_refused(address: SocketAddr) {
         ("EXPIRE k x".to_owned(), "-ERR value is not an integer or out of range\r\n".to_owned()),
     ] {
         let reply = other.call(&line);
-        // A node that does not lead the key says so first.
+        // A node that does not lead the key answers MOVED before it parses the arguments.
         assert!(
             reply == expected || (line.starts_with("EXPIRE") && reply.starts_with("-MOVED")),
             "{line}: {reply}"
@@ -70,7 +70,7 @@ fn clients_are_refused(address: SocketAddr) {
     // Empty lines and commands are skipped; inline commands work.
     other.send(b"\r\n*0\r\n*-1\r\nPING\r\n").expect("sent");
     assert_eq!(other.reply(), "+PONG\r\n");
-    // Many arguments are no protocol error.
+    // A very large number of arguments is not a protocol error.
     let args: Vec<&[u8]> =
         [&b"PING"[..]].into_iter().chain(std::iter::repeat_n(&b"x"[..], 100_000)).collect();
     other.send(&encode(&args)).expect("sent");
@@ -90,14 +90,14 @@ fn clients_are_refused(address: SocketAddr) {
             || reply.starts_with("-MOVED"),
         "{reply}"
     );
-    // Half a command, then nothing.
+    // A client that disconnects in the middle of a command.
     let mut client = Client::connect(address);
     client.send(&encode_line("SET k v")[..17]).expect("sent");
     drop(client);
     assert_eq!(other.call("PING"), "+PONG\r\n");
 }
 
-/// What a web page can have a browser send does nothing.
+/// An HTTP request, which a web page could make a browser send, closes the connection before its body is executed.
 fn web_pages_are_cut_off(address: SocketAddr) {
     let mut client = Client::connect(address);
     let body = "SET page 1\r\nFLUSHALL\r\n";
@@ -107,7 +107,7 @@ fn web_pages_are_cut_off(address: SocketAddr) {
     assert_eq!(client.rest(), "");
 }
 
-/// Bytes that no peer would send, each on a connection of its own.
+/// Returns inputs for the peer port that no real peer would send. Each is meant for a connection of its own.
 fn garbage(cluster_id: u128) -> Vec<Vec<u8>> {
     let hello = |channel, to_worker| {
         let mut out = Vec::new();
@@ -142,7 +142,7 @@ fn garbage(cluster_id: u128) -> Vec<Vec<u8>> {
         b"GET / HTTP/1.1\r\n\r\n".to_vec(),
         u32::MAX.to_le_bytes().to_vec(),
         [&u32::MAX.to_le_bytes()[..], &noise(4096)].concat(),
-        // A frame of the largest length that never comes.
+        // The header of a frame of the maximum length, whose body never arrives.
         [&(64_u32 << 20).to_le_bytes()[..], &[Kind::Hello as u8]].concat(),
         vec![0; 64],
         framed(Kind::Raft, &noise(100)),
@@ -172,7 +172,8 @@ fn garbage(cluster_id: u128) -> Vec<Vec<u8>> {
     all
 }
 
-/// Raft links need a member's name and store id; then their frames are damaged in every way.
+/// Returns inputs that pass the handshake with a member's name and store id, followed by a damaged Raft or snapshot
+/// frame.
 fn damaged_raft_frames(cluster: &Cluster, cluster_id: u128) -> Vec<Vec<u8>> {
     let store_id = cluster.node_json(1).expect("n2 answers")["store_id"].as_str().map(str::to_owned);
     let store_id = u128::from_str_radix(&store_id.expect("a store id"), 16).expect("digits");
@@ -186,7 +187,7 @@ fn damaged_raft_frames(cluster: &Cluster, cluster_id: u128) -> Vec<Vec<u8>> {
         frame::put(&mut out, kind, |out| out.extend_from_slice(body));
         out
     };
-    // Group, incarnation, and the beginning of a message.
+    // A group, an incarnation, and garbage in place of the Raft message.
     let message = [&1_u16.to_le_bytes()[..], &1_u32.to_le_bytes(), &[0xff; 40]].concat();
     let mut all: Vec<Vec<u8>> = (0..message.len())
         .map(|len| [hello(Channel::Raft), framed(Kind::Raft, &message[..len])].concat())
@@ -234,7 +235,7 @@ fn garbage_does_no_harm() {
         open.push(peer);
     }
     drop(open);
-    // A proxy that talks to no node is not harmed by a client's disappearance, nor are the nodes: all still serve.
+    // The cluster must still serve, and no node may have crashed.
     cluster.wait_until_serving();
     assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
     cluster.wait_until_equal();

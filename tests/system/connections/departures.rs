@@ -1,4 +1,4 @@
-//! Clients and proxies that go: without a word while much is unsent, or with only half of their connection.
+//! Clients and proxies that disconnect while much output is unsent, half-close their connection, or fall silent.
 
 use crate::support::client::{Client, encode, encode_line, proxy_hello};
 use crate::support::cluster::{Cluster, Options};
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 
 const MIB: usize = 1 << 20;
-/// Longest that a process may take to notice.
+/// Deadline for a process to notice a change of a connection.
 const NOTICED: Duration = Duration::from_secs(10);
 
 fn start() -> Cluster {
@@ -27,7 +27,7 @@ fn start() -> Cluster {
     cluster
 }
 
-/// Of each client but the asking one: its name and what it holds of replies, bytes.
+/// Returns the name and the unsent output, in bytes, of every client in CLIENT LIST but the caller.
 pub(crate) fn others(client: &mut Client) -> Vec<(String, usize)> {
     let list = client.call("CLIENT LIST");
     let field = |line: &str, key: &str| {
@@ -67,7 +67,7 @@ fn a_proxy_that_dies_with_much_unsent_is_forgotten() {
     let node = cluster.node(0).id();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let peer_address = cluster.addresses[0].peer;
-    // As a proxy: it asks for four values, and never reads them.
+    // Act as a proxy that requests four large values and never reads them all.
     let link = runtime.block_on(async {
         let address = peer_address.to_string();
         let (_, ack) = peer::connect(&address, proxy_hello(Channel::Control), None).await.expect("greeted");
@@ -91,7 +91,7 @@ fn a_proxy_that_dies_with_much_unsent_is_forgotten() {
             .encode(&mut out);
         }
         link.write_all(&out).await.expect("sent");
-        // Until the first value is on its way.
+        // Wait until the node has started to send the first value.
         while peer::read_frame(&mut link, &mut out).await.expect("a frame") != ringfort_wire::Kind::ReplyPart
         {
         }
@@ -110,7 +110,7 @@ fn a_proxy_that_dies_with_much_unsent_is_forgotten() {
     });
 }
 
-/// The sockets of a process.
+/// Returns the open sockets of a process, by their names in `/proc`.
 fn sockets(process: u32) -> BTreeSet<String> {
     let files = fs::read_dir(format!("/proc/{process}/fd")).expect("it runs").flatten();
     let names = files.filter_map(|file| fs::read_link(file.path()).ok());
@@ -169,8 +169,8 @@ fn whoever_falls_silent_is_asked_whether_it_is_there() {
             if kept { Ok(()) } else { Err(own.to_string()) }
         });
     }
-    // Links of the other nodes, of the proxy, of the nodes' own proxies: both ends. A socket with bytes on their way shows
-    // another timer for that time.
+    // Check the links from the other nodes, the standalone proxy and the embedded proxies. A socket with bytes in
+    // flight shows another timer instead of the keepalive timer, so the results of several polls are combined.
     let mut seen = BTreeSet::new();
     eventually("keepalive for links", NOTICED, || {
         let links = established(addresses.peer);
@@ -184,13 +184,13 @@ fn whoever_falls_silent_is_asked_whether_it_is_there() {
 /// One end of a TCP connection.
 struct Connection {
     remote: SocketAddr,
-    /// Its timer runs for keepalive, not for bytes on their way.
+    /// Whether the socket's pending timer is the keepalive timer, rather than the one for retransmission.
     is_kept_alive: bool,
-    /// Its name among the open files of a process.
+    /// The socket's name among the open files of a process, as in `socket:[1234]`.
     socket: String,
 }
 
-/// The established connections whose ends at `address` are this machine's.
+/// Returns the established TCP connections whose local address is `address`.
 fn established(address: SocketAddr) -> Vec<Connection> {
     const ESTABLISHED: &str = "01";
     let table = fs::read_to_string("/proc/net/tcp").expect("the table of connections");

@@ -1,4 +1,5 @@
-//! What must not end or hang a process: a terminal that hangs up, too many connections, a client that only writes.
+//! A process must neither exit nor hang because of SIGHUP, too many connections, or a client that writes without
+//! reading.
 
 use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
@@ -34,7 +35,7 @@ fn idle_connections_leave_a_node_the_files_that_it_needs() {
     let addresses = cluster.addresses[0];
     cluster.wait_until_proxy_serves(addresses.proxy);
     let mut first = Client::connect(addresses.client);
-    // The cluster's setting does not lift what this process can do.
+    // The cluster-wide setting cannot raise the limit above what this process's open files allow.
     assert_eq!(first.call("CONFIG SET maxclients 5000"), "+OK\r\n");
 
     let mut idle = Vec::new();
@@ -49,7 +50,7 @@ fn idle_connections_leave_a_node_the_files_that_it_needs() {
     assert!(first.call("INFO clients").contains("maxclients:128\r\n"));
     assert!(node.output().contains("ulimit -n"), "{}", node.output());
     idle.extend((0..FILES).map(|_| Client::connect(addresses.peer)));
-    // This takes a new link to the meta group, and a file for the new map.
+    // Changing a setting needs free file descriptors: for a new link to the meta group, and to store the new map.
     assert_eq!(first.call("CONFIG SET maxclients 6000"), "+OK\r\n");
 
     drop(idle);
@@ -65,7 +66,7 @@ fn idle_connections_leave_a_node_the_files_that_it_needs() {
 fn a_pipeline_larger_than_the_sockets_may_be_written_before_it_is_read() {
     const COMMANDS: usize = 5000;
     let cluster = Cluster::start(one_node());
-    // The key is long to fill the sockets with few commands; its tag is quick to hash.
+    // A long key fills the socket buffers with few commands. Its short hash tag keeps hashing cheap.
     let text = format!("{{t}}{}", "x".repeat(10_000));
     assert_eq!(cluster.client().call(&format!("SET {text} {text}")), "+OK\r\n");
     let reply = format!("${}\r\n{text}\r\n", text.len());

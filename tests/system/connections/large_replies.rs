@@ -1,4 +1,4 @@
-//! Writes whose replies have megabytes: every client gets its reply once, and no node keeps many of them.
+//! Writes with replies of several megabytes: every client gets its reply once, and no node keeps many such replies.
 
 use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options};
@@ -9,7 +9,7 @@ fn options() -> Options {
     Options { maxmemory: 0, workers: 1, ..Options::default() }
 }
 
-/// Small replies make a connection accept a deep pipeline.
+/// Sends commands with small replies, after which the server accepts a deep pipeline on this connection.
 fn warm_up(client: &mut Client) {
     client.send(&encode_line("INCR {page}n").repeat(1000)).expect("sent");
     (0..1000).for_each(|_| assert!(client.reply().starts_with(':')));

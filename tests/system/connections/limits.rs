@@ -1,4 +1,4 @@
-//! Large values, slow and many clients: every bound holds, and nobody else notices.
+//! Large values, slow clients and many clients: every limit holds, and other clients are not affected.
 
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options};
@@ -10,18 +10,19 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
-/// As Redis's `maxclients`, on the proxy and on each node.
+/// The default of `maxclients`, as in Redis. It applies to the proxy and to each node.
 const CLIENTS_MAX: usize = 10_000;
 
-/// Sends a command and returns the reply when it is text, else its length.
+/// Sends a command. Returns a reply of under 200 bytes as `Ok` with its text, and a longer one as `Err` with its
+/// length.
 fn call(client: &mut Client, args: &[&[u8]]) -> Result<String, usize> {
     client.send(&encode(args)).expect("sent");
     let reply = client.try_reply().expect("a reply");
     if reply.len() < 200 { Ok(String::from_utf8(reply).expect("text")) } else { Err(reply.len()) }
 }
 
-/// As [`call`] with a command that may be repeated, on a connection of its own to the proxy, or to whoever leads its key:
-/// on a busy machine a command of 31 MiB may cost a leader its office.
+/// Like [`call`], but retries an idempotent command on new connections, to the proxy or to the leader of `{t}`. On a
+/// busy machine, a command of 31 MiB can cause an election.
 fn insist(cluster: &Cluster, is_by_proxy: bool, args: &[&[u8]]) -> Result<String, usize> {
     eventually("an answer", Duration::from_secs(60), || {
         let proxy = cluster.proxy_address;
@@ -51,7 +52,7 @@ fn large_values_pass_and_too_large_ones_do_not() {
         let too_long = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
         assert_eq!(call(&[b"APPEND", b"{t}a", &large[..2 * MIB]]), Ok(too_long.to_owned()));
         assert!(call(&[b"DEL", b"{t}a", b"{t}b"]).is_ok_and(|reply| reply.starts_with(':')));
-        // One command of more than 48 MiB is no command; only its connection ends.
+        // A command of more than 48 MiB is a protocol error, which closes only its own connection.
         let address = if is_by_proxy { cluster.proxy_address } else { cluster.addresses[0].client };
         let mut client = Client::connect(address);
         let _ = client.send(&encode(&[b"MSET", b"{t}a", &large, b"{t}b", &large]));
@@ -80,7 +81,7 @@ fn a_client_that_reads_slowly_holds_nobody_up() {
         let all = get.repeat(VALUES);
         let sending = std::thread::spawn(move || sender.write_all(&all));
         assert_eq!(slow.try_reply().expect("the first").len(), MIB + "$1048576\r\n\r\n".len());
-        // It reads no more for now; others do, on the same partition.
+        // The slow client stops reading here. Another client must still be served by the same partition.
         let mut other = Client::connect(address);
         for i in 0..200 {
             assert_eq!(call(&mut other, &[b"SET", b"{t}w", b"w"]), Ok("+OK\r\n".to_owned()), "{i}");
@@ -100,7 +101,7 @@ fn a_client_that_reads_slowly_holds_nobody_up() {
 #[test]
 fn one_client_too_many_is_told_so() {
     let limit = getrlimit(Resource::Nofile);
-    // An eighth of them is not for clients.
+    // A process reserves an eighth of its open files for other uses than clients.
     let needed = (CLIENTS_MAX as u64 + 200) * 8 / 7;
     if limit.maximum.is_some_and(|maximum| maximum < needed) {
         println!("skipped: {needed} open files are needed");
@@ -113,7 +114,7 @@ fn one_client_too_many_is_told_so() {
         for client in clients.iter_mut().step_by(100) {
             assert_eq!(client.call("PING"), "+PONG\r\n");
         }
-        // They go, and others can come.
+        // Once these clients have disconnected, a new one is accepted.
         drop(clients);
         eventually("room", Duration::from_secs(20), || {
             let reply = Client::try_connect(address).and_then(|mut client| client.try_call("PING"));
@@ -126,14 +127,14 @@ fn one_client_too_many_is_told_so() {
     }
 }
 
-/// Connects until a client is turned away; every one before it is served.
+/// Opens connections until one is refused, and returns those that were served.
 fn fill(address: SocketAddr) -> Vec<Client> {
     let mut clients: Vec<Client> = Vec::new();
     loop {
         let mut client = Client::connect(address);
         let reply = client.try_call("PING").expect("a reply");
         if reply == "-ERR max number of clients reached\r\n" {
-            // `wait_until_serving` and the proxy's own may still be open.
+            // A few connections from the cluster's start may still be open and count against the limit.
             assert!((CLIENTS_MAX - 10..=CLIENTS_MAX).contains(&clients.len()), "{}", clients.len());
             assert_eq!(client.rest(), "");
             return clients;
@@ -144,7 +145,7 @@ fn fill(address: SocketAddr) -> Vec<Client> {
 }
 
 impl Process {
-    /// Bytes of memory in use.
+    /// Returns the resident memory of the process, in bytes.
     fn rss(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).expect("it runs");
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("its memory");

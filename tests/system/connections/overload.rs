@@ -1,7 +1,8 @@
-//! Everything too much at once: crowds, deep pipelines, large values, slow readers, a stalled follower, strangers on the
-//! peer port. Nothing acknowledged is lost, and memory stays within what ARCHITECTURE.md states.
+//! Every kind of overload at once: many connections, deep pipelines, large values, slow readers, a stalled follower,
+//! and unauthenticated connections on the peer port. No acknowledged write is lost, and memory stays within the
+//! documented bound.
 //!
-//! `scripts/overload` runs the first test in its big form and shows its figures.
+//! `scripts/overload` runs the first test at full size and prints its measurements.
 
 use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
@@ -20,26 +21,26 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const MIB: usize = 1 << 20;
-/// Commands that one client sends before it looks at a reply.
+/// Number of commands in each deep pipeline.
 const PIPELINE: usize = 10_000;
-/// Of a node, while it knows not whom it talks to (`GREETINGS_MAX`).
+/// Maximum number of unfinished handshakes on a node's peer port. A copy of the product's constant.
 const GREETINGS_MAX: usize = 1024;
-/// Time that it gives each of them (`GREETING_TIMEOUT`).
+/// Time that a node allows for a handshake. A copy of the product's constant.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How much of it.
+/// The amount of load.
 struct Size {
-    /// Connections, half of them on the proxy and half on a node.
+    /// Number of idle connections, half of them to the proxy and half to a node.
     connections: usize,
-    /// Clients on each of the two that ask for large values and read nothing.
+    /// Number of clients that request large values and read nothing, on the proxy and again on the node.
     slow_readers: usize,
-    /// Clients on each of the two that send [`PIPELINE`] commands at once.
+    /// Number of clients that send [`PIPELINE`] commands at once, on the proxy and again on the node.
     pipelines: usize,
-    /// Length of the part without overload, and least length of each part with one more.
+    /// Duration of the first phase, and minimum duration of each later one.
     part: Duration,
 }
 
-/// What comes in one part after the other, and stays.
+/// Names of the test's phases. A phase marked `+` adds its load to that of the earlier ones.
 const PARTS: [&str; 5] = [
     "ordinary load",
     "+ connections",
@@ -48,13 +49,13 @@ const PARTS: [&str; 5] = [
     "pipelines over, follower back",
 ];
 
-/// Operations a second of ordinary clients all the while, in the baseline too.
+/// Operations per second of the consistency checker, in all phases.
 const ORDINARY_RATE: f64 = 1000.0;
 
 impl Size {
     fn from_environment() -> Self {
         match std::env::var_os("RINGFORT_OVERLOAD") {
-            // Slow readers beyond what all clients of a process may hold: they are cut.
+            // So many slow readers exceed a process's total limit for client buffers, and some are disconnected.
             Some(_) => {
                 Self { connections: 10_000, slow_readers: 40, pipelines: 16, part: Duration::from_secs(6) }
             }
@@ -62,8 +63,8 @@ impl Size {
         }
     }
 
-    /// Most bytes that a process may hold beside what it has before: the sum of "Memory bound" in ARCHITECTURE.md for
-    /// one worker, all of whose partitions may have a full queue.
+    /// Returns the number of bytes by which a process may grow: the documented memory bound for one worker, all of
+    /// whose partitions may have a full queue.
     fn bound(&self, is_node: bool) -> usize {
         let partitions = usize::from(Options::default().partitions);
         let busy = 2 * self.slow_readers + 2 * self.pipelines;
@@ -72,7 +73,7 @@ impl Size {
         if is_node {
             let led = (64 + 16 + 4) * MIB;
             let (other_nodes, links) = (2, 1);
-            // Commands wait for a partition only if a link or a client has brought them.
+            // The partitions' queues can hold no more than links and clients are allowed to have in flight.
             let queues = (partitions * led).min(links * CREDIT_BYTES + partitions * 4 * MIB);
             clients + queues + other_nodes * 64 * MIB + links * (frame + (8 + 48) * MIB)
         } else {
@@ -81,7 +82,7 @@ impl Size {
     }
 }
 
-/// A client that does one thing after the other, and how long each took.
+/// An ordinary client that sends one write at a time and records the latencies for each phase.
 struct Bystander {
     is_over: Arc<AtomicBool>,
     phase: Arc<AtomicUsize>,
@@ -102,7 +103,7 @@ impl Bystander {
                     }
                     let started = now();
                     let reply = client.call(&format!("SET bystander:{} v", i % 64));
-                    // While a leader changes it may be told to try again.
+                    // During a change of leader, the write may fail with an error.
                     assert!(reply == "+OK\r\n" || reply.starts_with('-'), "{reply}");
                     took[phase.load(Ordering::Relaxed).min(PARTS.len() - 1)].push(now() - started);
                 }
@@ -126,13 +127,14 @@ impl Bystander {
         }
     }
 
-    /// The next part begins.
+    /// Counts the following latencies for the next phase.
     fn next_part(&self) {
         self.phase.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// Sends all of a pipeline, then reads the replies: each is the next number, or an error. Returns the last number.
+/// Sends a pipeline of INCRs while reading the replies, each of which must be a higher number or an error. Returns the
+/// last number and the count of errors.
 fn pipeline(address: SocketAddr, key: &str) -> (usize, usize) {
     let mut client = Client::connect(address);
     let mut sender = client.sender();
@@ -197,13 +199,14 @@ fn everything_too_much_at_once_loses_nothing_and_stays_in_bounds() {
     let mut slow: Vec<Client> = Vec::new();
     for i in 0..2 * size.slow_readers {
         let mut client = Client::connect(ports[i % 2]);
-        // Some ask for more than a client may leave unread, and are cut; the others hold what they asked for.
+        // Half of the clients request more than a client may leave unread, and are disconnected. The others keep their
+        // reply buffered.
         let count = if i % 4 < 2 { 8 } else { 1 };
         client.send(&encode_line("GET {t}v").repeat(count)).expect("sent");
         slow.push(client);
     }
     let since = pass(since);
-    // One that leads neither the large value, whose readers are slow, nor the check's time.
+    // Stall a node other than the leader of the large value, which the slow readers and the pipelines use.
     let stalled = (leader + 1) % 3;
     let pipelines: Vec<_> = (0..2 * size.pipelines)
         .map(|i| {
@@ -231,16 +234,16 @@ fn everything_too_much_at_once_loses_nothing_and_stays_in_bounds() {
     let failed = |i: usize| done.iter().skip(i).step_by(2).map(|((_, errors), _)| errors).sum::<usize>();
     println!("pipelines | {} of {PIPELINE} commands", done.len());
     println!("errors | {} through the proxy, {} at a node", failed(0), failed(1));
-    // Where a leader stays, no command waits for as long as the proxy's deadline.
+    // Unless the leader changed, no command may have waited until the proxy's deadline.
     let is_moved = cluster.leader_of("{t}v") != leader;
     assert!(is_moved || failed(0) == 0, "slow readers hold up the replies of others: {done:?}");
     for ((last, errors), key) in done {
-        // A number that was not acknowledged may have been counted; one that was stays.
+        // An INCR that failed may still have been applied. One that was acknowledged must have been.
         let kept = eventually("the number", START, || {
             let reply = cluster.client().call(&format!("GET {key}"));
             match reply.lines().nth(1).and_then(|number| number.parse::<usize>().ok()) {
                 Some(number) => Ok(number),
-                // The node that was asked may have led no more: then nothing was counted.
+                // The node that received the pipeline may no longer have been the leader, and then no INCR was applied.
                 None if reply == "$-1\r\n" => Ok(0),
                 None => Err(reply),
             }
@@ -274,7 +277,8 @@ fn strangers_who_stall_on_the_peer_port_give_way() {
     let mut cluster = Cluster::start(Options::default());
     let peer = cluster.addresses[0].peer;
     let connect = || TcpStream::connect(peer).expect("a connection");
-    // Sooner than after the time that each of them has, so that it was for the others.
+    // The oldest connection must be closed before its handshake times out, which shows that the newer ones displaced
+    // it.
     let _crowd = eventually("the oldest gives way", START, || {
         let before = now();
         let mut oldest = connect();
@@ -285,19 +289,19 @@ fn strangers_who_stall_on_the_peer_port_give_way() {
         let took = now() - before;
         if took < GREETING_TIMEOUT * 4 / 5 { Ok(crowd) } else { Err(format!("{took:?}")) }
     });
-    // New links are greeted all the while.
+    // Real peers can still complete their handshake meanwhile.
     cluster.restart_proxy();
     assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
 }
 
-/// As many open files as this user may have.
+/// Raises this process's limit of open files to the hard limit.
 fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).expect("within the hard limit");
 }
 
 impl Cluster {
-    /// Bytes of memory that each process has in use.
+    /// Returns the name and the resident memory, in bytes, of each process.
     fn rss(&mut self) -> Vec<(String, usize)> {
         let mut rss: Vec<_> =
             (0..3).map(|n| (format!("n{}", n + 1), self.node(n).memory("VmRSS:"))).collect();
@@ -307,12 +311,12 @@ impl Cluster {
 }
 
 impl Process {
-    /// Most bytes of memory that it has had in use.
+    /// Returns the peak resident memory of the process, in bytes.
     pub(crate) fn peak_rss(&self) -> usize {
         self.memory("VmHWM:")
     }
 
-    /// A line of its status, bytes.
+    /// Reads the field `name` of `/proc/PID/status`, in bytes.
     fn memory(&self, name: &str) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).expect("it runs");
         let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("its memory");

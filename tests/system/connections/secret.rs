@@ -1,4 +1,4 @@
-//! The peer secret: a cluster that has one works as any other, and whoever lacks it is kept out and told what to do.
+//! The peer secret: a cluster with one works as usual, and a process without it is refused with a helpful message.
 
 use crate::support::client::{Client, proxy_hello};
 use crate::support::cluster::{Cluster, Options, START};
@@ -16,7 +16,7 @@ use std::time::Duration;
 const SECRET: &str = "4f9d1c0b7a6e5d3c2b1a\n";
 const OTHER: &str = "another secret of enough bytes\n";
 
-/// A file beside the config file, for its owner only.
+/// Writes a secret file beside the config file, readable only by its owner.
 fn write_secret(cluster: &Cluster, name: &str, text: &str) -> PathBuf {
     let path = cluster.folder.0.join(name);
     fs::write(&path, text).expect("written");
@@ -24,7 +24,7 @@ fn write_secret(cluster: &Cluster, name: &str, text: &str) -> PathBuf {
     path
 }
 
-/// A config file that names a secret; `None`: one that names none.
+/// Writes a config file whose `peer_secret_file` is `secret`, or that has no such key for `None`.
 fn config(cluster: &Cluster, file: &str, secret: Option<&str>) -> PathBuf {
     let key = secret.map_or_else(String::new, |name| format!("peer_secret_file = \"{name}\"\n"));
     let path = cluster.folder.0.join(file);
@@ -41,7 +41,7 @@ fn says(process: &Process, what: &str) {
     });
 }
 
-/// What a peer port answers to bytes, until it closes or has been silent for a while.
+/// Sends bytes to a peer port and returns all that it answers until it closes or is silent for 10 s.
 fn answer(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).expect("the peer port is open");
     stream.set_read_timeout(Some(Duration::from_secs(10))).expect("set");
@@ -60,7 +60,7 @@ fn a_cluster_with_a_secret_lets_in_only_who_proves_it() {
     let wrong = config(&cluster, "wrong.toml", Some("wrong.secret"));
     let without = config(&cluster, "without.toml", None);
 
-    // A node with another secret, and one without, keep the cluster from forming, and say why.
+    // A node with a different secret, or with none, keeps the cluster from forming, and the logs say why.
     cluster.start_node(0);
     cluster.start_node(1);
     let mut third = cluster.node_with(2, &wrong, &cluster.node_folder(2));
@@ -73,7 +73,7 @@ fn a_cluster_with_a_secret_lets_in_only_who_proves_it() {
     third.kill();
     assert!(!cluster.node_folder(0).join("cluster.json").exists(), "a cluster has formed");
 
-    // A proxy is told likewise; it has the address of the one that comes later.
+    // A proxy with a different secret, or with none, is refused in the same way.
     for (file, name, why) in [
         (&wrong, "wrong.log", "has another peer secret than the node"),
         (&without, "without.log", "the process that connects has none"),
@@ -83,13 +83,14 @@ fn a_cluster_with_a_secret_lets_in_only_who_proves_it() {
         says(&proxy, why);
     }
 
-    // With the same secret everywhere it forms and serves: requests, Raft, settings and the nodes' own proxies.
+    // With the same secret everywhere, the cluster forms and all links work: requests, Raft, settings and embedded
+    // proxies.
     cluster.start_all();
     assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
     assert_eq!(Client::connect(cluster.addresses[1].proxy).call("GET k"), "$1\r\nv\r\n");
     assert_eq!(cluster.node_client(2).call("CONFIG SET timeout 5"), "+OK\r\n");
 
-    // By hand: every channel is refused, and what follows an unproven hello is not answered.
+    // Without proof of the secret every channel is refused, and frames that follow the hello get no answer.
     let secret_free = |channel, nonce| {
         let mut out = Vec::new();
         Hello { nonce, ..proxy_hello(channel) }.encode(&mut out);

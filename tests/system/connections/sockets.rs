@@ -1,4 +1,4 @@
-//! Nodes and proxies serve their clients alike with io_uring and with epoll, and say which they use.
+//! Nodes and proxies serve their clients in the same way with io_uring and with epoll, and report which they use.
 
 use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{Cluster, Options};
@@ -12,7 +12,7 @@ fn serves_a_crowd(io: &str) -> Cluster {
     let addresses = [cluster.addresses[0].client, cluster.proxy_address];
     let mut clients: Vec<_> = (0..100).map(|n| Client::connect(addresses[n % 2])).collect();
     clients.iter_mut().for_each(|client| assert_eq!(client.call("PING"), "+PONG\r\n"));
-    // When they go on, all sockets are ready at once.
+    // Pause the processes while the clients send, so that all sockets are ready at once when they resume.
     cluster.node(0).signal(Signal::STOP);
     cluster.proxy().signal(Signal::STOP);
     let value = |n: usize| n.to_string().repeat(1 + n * n);

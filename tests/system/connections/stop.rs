@@ -1,4 +1,4 @@
-//! A proxy that is stopped as planned answers all that it has read, and executes nothing else.
+//! On a planned stop, a proxy answers every command that it has read, and executes no others.
 
 use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
@@ -9,13 +9,13 @@ use std::net::SocketAddr;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 
-/// Replies that each client has before the signal comes.
+/// Number of INCR replies that each client has received before the proxy is stopped.
 const REPLIES_BEFORE: u64 = 500;
-/// Clients of a proxy.
+/// Number of concurrent clients.
 const CLIENTS: u64 = 4;
 
-/// A client that increments its own counter and reads it, without waiting for replies, until the connection ends. Gives back
-/// the last number that it was told.
+/// Starts a client that pipelines INCR and GET on its own counter until the connection closes. The thread returns the
+/// last value that was acknowledged.
 fn count_up(address: SocketAddr, key: String, has_begun: mpsc::Sender<()>) -> JoinHandle<u64> {
     std::thread::spawn(move || {
         let mut client = Client::connect(address);
@@ -47,7 +47,8 @@ fn count_up(address: SocketAddr, key: String, has_begun: mpsc::Sender<()>) -> Jo
     })
 }
 
-/// Stops what serves `address` while clients are busy there, and compares what they were told with what was done.
+/// Calls `stop` while clients are busy at `address`, and asserts that exactly the acknowledged increments were
+/// executed.
 #[track_caller]
 fn stop_under_load(cluster: &mut Cluster, address: SocketAddr, stop: impl FnOnce(&mut Cluster)) {
     let (begin, has_begun) = mpsc::channel();
@@ -79,7 +80,7 @@ fn a_second_signal_ends_a_proxy_that_waits_for_its_clients() {
     let mut cluster = Cluster::start(Options::default());
     let mut client = cluster.client();
     assert_eq!(client.call(&format!("SET big {}", "v".repeat(1 << 20))), "+OK\r\n");
-    // More than sockets hold, and nobody reads it.
+    // These replies exceed the socket buffers, and the client never reads them.
     client.send(&encode_line("GET big").repeat(64)).expect("sent");
     eventually("a reply on its way", START, || match client.has_input() {
         true => Ok(()),

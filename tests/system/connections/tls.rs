@@ -1,4 +1,4 @@
-//! TLS beside plain: the proxy, a node's client port, a node's own proxy.
+//! TLS ports beside the plain ones: on the standalone proxy, on a node's client port and on its embedded proxy.
 
 use crate::connections::departures::others;
 use crate::connections::worker_ports::FIRST_PORT;
@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
-/// Longest wait for one reply.
+/// Timeout for one reply.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Makes certificates.
+/// A certificate authority.
 struct Authority {
     issuer: rcgen::Issuer<'static, rcgen::KeyPair>,
     pem: String,
@@ -49,7 +49,8 @@ impl Authority {
         fs::write(folder.join("server.key"), key.serialize_pem()).expect("written");
     }
 
-    /// A client that trusts this authority.
+    /// Returns the configuration of a client that trusts this authority, optionally with a client certificate signed by
+    /// it.
     fn client(&self, shows_certificate: bool) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.der.clone()).expect("an authority");
@@ -67,7 +68,7 @@ impl Authority {
     }
 }
 
-/// A cluster with TLS everywhere.
+/// A cluster that has a TLS port beside each plain client port.
 struct TlsCluster {
     cluster: Cluster,
     authority: Authority,
@@ -79,7 +80,7 @@ struct TlsCluster {
 }
 
 impl TlsCluster {
-    /// With further lines in section `[tls]`.
+    /// Starts a default cluster, with the lines `more` added to the section `[tls]`.
     fn start(more: &str) -> Self {
         Self::start_with(Options::default(), more)
     }
@@ -124,7 +125,7 @@ impl TlsCluster {
 }
 
 fn free_ports(host: IpAddr, count: usize, text: &str) -> Vec<SocketAddr> {
-    // Those that the file names are free as well: nobody listens there yet.
+    // The ports in the config file also look free, because nothing listens on them yet. Skip them.
     let bind = || TcpListener::bind((host, 0)).expect("a free port");
     let (mut listeners, mut free) = (Vec::new(), Vec::new());
     while free.len() < count {
@@ -193,7 +194,7 @@ fn plain_and_tls_clients_share_the_data() {
         let mut client = tls.connect(address);
         assert_eq!(client.call("GET {t}k"), "$5\r\nplain\r\n");
         assert_eq!(client.call("SET {t}k plain"), "+OK\r\n");
-        // Many commands at once, in pieces that end anywhere.
+        // Send many commands at once, in TLS records that end in the middle of commands.
         let commands: Vec<u8> = (0..5000).flat_map(|_| encode_line("INCR {t}n")).collect();
         for piece in commands.chunks(7001) {
             client.stream.write_all(piece).expect("sent");
@@ -237,7 +238,7 @@ fn large_values_pass_by_tls() {
     let tls = TlsCluster::start("");
     let value: Vec<u8> = (0..20 * MIB).map(|i| (i % 251) as u8).collect();
     for is_by_proxy in [true, false] {
-        // On a busy machine a command of 20 MiB may cost a leader its office.
+        // On a busy machine, a command of 20 MiB can cause an election.
         eventually("a large value", Duration::from_secs(60), || {
             let node = tls.nodes[tls.cluster.leader_of("{t}")];
             let mut client = tls.connect(if is_by_proxy { tls.proxy } else { node });
@@ -333,7 +334,7 @@ fn cluster_aware_clients_are_sent_to_ports_of_their_kind() {
         }
     }
     assert!(led > 0 && not_led > 0, "{led} {not_led}");
-    // A proxy names its own TLS port.
+    // A proxy advertises its own TLS port.
     assert!(tls.connect(tls.proxy).call("CLUSTER NODES").contains(&format!(" {}@", tls.proxy)));
     for (tls_address, plain_address) in tls.nodes.iter().zip(&plain) {
         let (tls_port, plain_port) = (tls_address.port(), plain_address.port());
@@ -357,7 +358,7 @@ fn tls_may_come_to_a_cluster_that_is_there() {
     let mut tls = TlsCluster::start("");
     let with_tls = fs::read_to_string(tls.cluster.config_path()).expect("the file");
     let map = |tls: &TlsCluster| tls.cluster.node_client(0).call("RINGFORT MAP");
-    // One node after the other loses its TLS port, and gets it back.
+    // Restart the nodes one by one without their TLS ports, and then again with them.
     let without: String = with_tls
         .lines()
         .filter(|line| !line.starts_with("tls_client"))
@@ -389,7 +390,7 @@ fn clients_without_a_certificate_are_refused_where_one_is_asked_for() {
         assert_eq!(ping(tls.authority.client(false)), None);
         assert_eq!(ping(stranger.client(true)), None, "a client that does not trust the server");
     }
-    // The plain ports ask for nothing.
+    // The plain ports require no certificate.
     assert_eq!(tls.cluster.client().call("PING"), "+PONG\r\n");
 }
 
@@ -409,12 +410,12 @@ fn a_renewed_certificate_serves_without_a_restart() {
             Err(error) => Err(error.to_string()),
         }
     };
-    // By itself: the files are watched.
+    // The processes notice changed files by themselves.
     tls.authority.write_server(&folder, vec![host.clone(), "renewed".to_owned()]);
     for address in addresses {
         eventually("the renewed certificate", START, || serves(address, "renewed"));
     }
-    // A broken one changes nothing, and is told.
+    // A broken certificate is logged, and the old one stays in use.
     fs::write(folder.join("server.crt"), "broken").expect("written");
     let told = "TLS goes on with the certificate from before";
     eventually("the error of the proxy", START, || {
@@ -426,7 +427,7 @@ fn a_renewed_certificate_serves_without_a_restart() {
     for address in addresses {
         assert_eq!(serves(address, "renewed"), Ok(()));
     }
-    // At SIGHUP.
+    // A new certificate is also loaded after SIGHUP.
     tls.authority.write_server(&folder, vec![host, "again".to_owned()]);
     tls.cluster.proxy().signal(Signal::HUP);
     tls.cluster.node(0).signal(Signal::HUP);
@@ -443,7 +444,7 @@ fn clients_that_do_not_speak_tls_hold_nobody_up() {
         let mut silent: Vec<TcpStream> =
             (0..200).map(|_| TcpStream::connect(address).expect("a connection")).collect();
         for (i, client) in silent.iter_mut().enumerate() {
-            // Half of a greeting, or nothing.
+            // Send the start of a TLS record, or nothing.
             client.write_all(if i % 2 == 0 { &[0x16, 3, 1] } else { &[] }).expect("sent");
         }
         assert_eq!(tls.connect(address).call("PING"), "+PONG\r\n");

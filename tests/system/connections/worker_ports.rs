@@ -1,4 +1,4 @@
-//! Several workers: commands that cross between them, and a port for each.
+//! Nodes with several workers: commands that are forwarded between workers, and a client port for each worker.
 
 use crate::support::client::{Client, encode_line, moved_to};
 use crate::support::cluster::{Cluster, Options, START};
@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 
-/// Below the ports that the system hands out. Each cluster has an IP of its own.
+/// The first worker's port, below the range of ephemeral ports. It can be fixed because each cluster has its own IP
+/// address.
 pub(crate) const FIRST_PORT: u16 = 25_900;
 const KEYS: usize = 100;
 
@@ -18,7 +19,7 @@ fn a_pipeline_keeps_its_order_across_workers() {
     let mut client = cluster.node_client(0);
     let mut steps = Vec::new();
     for i in 0..KEYS {
-        // Some are too large for a batch's own buffer.
+        // Some values are too large for a batch's own buffer.
         let value = "v".repeat(if i % 25 == 0 { 17_000 } else { i + 1 });
         let len = value.len() + 1;
         steps.push((format!("SET k{i} {value}"), "+OK\r\n".to_owned()));
@@ -56,12 +57,13 @@ fn workers_with_ports_are_the_nodes_of_a_redis_cluster() {
     let worker = |n: u16| SocketAddr::new(n3.ip(), FIRST_PORT + n);
     assert_masters(&[worker(0), worker(1), worker(2), worker(3), worker(4), n3]);
 
-    // The node's own port still serves all of it, and is counted by nobody.
+    // The node's main port still serves all its partitions, but calls itself a replica, so that clients do not count it
+    // as a master.
     let size = |address| keys(&Client::connect(address).call("KEYS *")).len();
     assert_eq!(size(cluster.addresses[1].client), size(worker(3)) + size(worker(4)));
     assert!(cluster.node_client(1).call("CLUSTER NODES").contains(" myself,slave "));
 
-    // n1 comes back with fewer workers, n2 without their ports.
+    // Restart n1 with fewer workers, and n2 without worker ports.
     cluster.stop_node(0);
     cluster.stop_node(1);
     cluster.start_node(0);
@@ -76,7 +78,8 @@ fn workers_with_ports_are_the_nodes_of_a_redis_cluster() {
     assert_eq!(proxy.call("DBSIZE"), format!(":{left}\r\n"));
 }
 
-/// Waits until these are announced everywhere; then each key is on one of them, and the others redirect to it.
+/// Waits until each of `masters` announces exactly these addresses. Then asserts that each key is on one of them, and
+/// that the others redirect to it.
 fn assert_masters(masters: &[SocketAddr]) {
     for &address in masters {
         eventually("announced ports", START, || {

@@ -1,4 +1,4 @@
-//! A client that sees the bytes.
+//! A blocking RESP client that returns replies as raw bytes, so that tests can compare them exactly.
 
 use ringfort_resp::reply::{Value, frame_len, parse};
 use ringfort_wire::FEATURE_LEVEL;
@@ -7,25 +7,25 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Longest wait for a connection or for bytes. Above the proxy's own deadline of 5 s.
+/// Timeout for connecting, reading and writing. It is longer than the proxy's own request deadline of 5 s.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// One connection.
+/// A connection to a node or a proxy.
 pub(crate) struct Client {
     stream: TcpStream,
     input: Vec<u8>,
-    /// Bytes of `input` that are replies already returned.
+    /// Number of bytes at the start of `input` that were already returned as replies.
     taken: usize,
 }
 
 impl Client {
-    /// Connects.
+    /// Connects to `address`, and panics if that fails.
     #[track_caller]
     pub(crate) fn connect(address: SocketAddr) -> Self {
         Self::try_connect(address).unwrap_or_else(|error| panic!("{address}: {error}"))
     }
 
-    /// Connects, or says why not.
+    /// Connects to `address`.
     pub(crate) fn try_connect(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
         stream.set_nodelay(true)?;
@@ -34,22 +34,22 @@ impl Client {
         Ok(Self { stream, input: Vec::new(), taken: 0 })
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes, without encoding them.
     pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes)
     }
 
-    /// Another handle of the connection, to send on while replies are read.
+    /// Returns a second handle of the socket, so that another thread can send while this one reads replies.
     pub(crate) fn sender(&self) -> TcpStream {
         self.stream.try_clone().expect("a handle")
     }
 
-    /// Whether something has come that is not read.
+    /// Waits for unread bytes in the socket. Returns `false` after a timeout or if the connection is closed.
     pub(crate) fn has_input(&self) -> bool {
         self.stream.peek(&mut [0]).is_ok_and(|count| 0 < count)
     }
 
-    /// The bytes of the next reply.
+    /// Reads the next reply and returns its raw bytes.
     pub(crate) fn try_reply(&mut self) -> io::Result<Vec<u8>> {
         loop {
             let rest = &self.input[self.taken..];
@@ -68,14 +68,14 @@ impl Client {
         }
     }
 
-    /// The next reply as text.
+    /// Reads the next reply as text, and panics if there is none.
     #[track_caller]
     pub(crate) fn reply(&mut self) -> String {
         let reply = self.try_reply().unwrap_or_else(|error| panic!("no reply: {error}"));
         String::from_utf8(reply).expect("replies of these tests are text")
     }
 
-    /// Sends one command of words and returns the bytes of its reply as text.
+    /// Sends a command, given as words separated by spaces, and returns its raw reply as text.
     #[track_caller]
     pub(crate) fn call(&mut self, line: &str) -> String {
         self.send(&encode_line(line)).unwrap_or_else(|error| panic!("{line}: cannot be sent: {error}"));
@@ -83,37 +83,37 @@ impl Client {
         String::from_utf8(reply).expect("replies of these tests are text")
     }
 
-    /// As [`Self::call`], when a failure is no surprise.
+    /// Like [`Self::call`], but returns an I/O error instead of panicking.
     pub(crate) fn try_call(&mut self, line: &str) -> io::Result<String> {
         self.send(&encode_line(line))?;
         self.try_reply().map(|reply| String::from_utf8_lossy(&reply).into_owned())
     }
 
-    /// As [`Self::call`], parsed.
+    /// Like [`Self::call`], but parses the reply.
     #[track_caller]
     pub(crate) fn value(&mut self, line: &str) -> Value {
         let reply = self.call(line);
         parse(reply.as_bytes()).expect("a reply").expect("a whole one").0
     }
 
-    /// Reads to the end of the connection: what came before it, as text.
+    /// Reads until the server closes the connection, and returns everything that was still unread, as text.
     #[track_caller]
     pub(crate) fn rest(&mut self) -> String {
         let mut rest = self.input.split_off(self.taken);
         if let Err(error) = self.stream.read_to_end(&mut rest) {
-            // Bytes that the server had not read turn the end into a reset.
+            // If the server closes with unread input, the client sees a reset instead of EOF.
             assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "the connection stays open: {error}");
         }
         String::from_utf8_lossy(&rest).into_owned()
     }
 }
 
-/// A command of words as an array of bulk strings.
+/// Encodes a command, given as words separated by spaces, as a RESP array of bulk strings.
 pub(crate) fn encode_line(line: &str) -> Vec<u8> {
     encode(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>())
 }
 
-/// A command as an array of bulk strings.
+/// Encodes a command as a RESP array of bulk strings.
 pub(crate) fn encode(args: &[&[u8]]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
     for arg in args {
@@ -124,12 +124,12 @@ pub(crate) fn encode(args: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// The address in a MOVED reply.
+/// Returns the address in a MOVED reply, or `None` for any other reply.
 pub(crate) fn moved_to(reply: &str) -> Option<SocketAddr> {
     reply.strip_prefix("-MOVED ")?.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// The greeting of a proxy that knows nothing of the cluster yet, for worker 0 of a node without a peer secret.
+/// Returns the handshake of a proxy that does not know the cluster yet, for worker 0 of a node without a peer secret.
 pub(crate) fn proxy_hello(channel: Channel) -> Hello {
     Hello {
         feature_level: FEATURE_LEVEL,

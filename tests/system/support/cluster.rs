@@ -1,4 +1,6 @@
-//! A cluster of processes in a folder of its own.
+//! Starts and controls a cluster of real processes in a temporary folder, and waits for its states.
+//!
+//! Nodes are numbered from 0: node `n` has the id `n{n + 1}` in the config file.
 
 use super::client::{Client, moved_to};
 use super::process::Process;
@@ -14,14 +16,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// Longest that a cluster may take until it serves.
+/// Deadline for a cluster to start serving. Most other waits use it too.
 pub(crate) const START: Duration = Duration::from_secs(30);
-/// Longest that leaderships may take to come and go.
+/// Deadline for leadership transfers to finish.
 pub(crate) const HAND_OVER: Duration = Duration::from_secs(60);
-/// Longest that replicas may take to agree after the last write.
+/// Deadline for the replicas to converge after the last write.
 const SETTLE: Duration = Duration::from_secs(30);
 
-/// What to start.
+/// The size and settings of a test cluster.
 #[derive(Clone)]
 pub(crate) struct Options {
     pub(crate) nodes: usize,
@@ -30,13 +32,13 @@ pub(crate) struct Options {
     pub(crate) durability: &'static str,
     /// Name of the cluster.
     pub(crate) name: &'static str,
-    /// Workers of each node.
+    /// Number of worker threads in each node.
     pub(crate) workers: u8,
-    /// `maxmemory`, bytes.
+    /// The `maxmemory` setting, in bytes.
     pub(crate) maxmemory: u64,
-    /// `move_rate`.
+    /// The `move_rate` setting, as written in the config file.
     pub(crate) move_rate: &'static str,
-    /// Whether the nodes run the binary with failpoints, each under its control file.
+    /// Whether the nodes run with failpoints enabled, each with its own control file.
     pub(crate) failpoints: bool,
 }
 
@@ -61,13 +63,13 @@ impl Default for Options {
 pub(crate) struct Addresses {
     pub(crate) client: SocketAddr,
     pub(crate) peer: SocketAddr,
-    /// The proxy within the node.
+    /// The port of the proxy that is embedded in the node.
     pub(crate) proxy: SocketAddr,
-    /// Metrics and health.
+    /// The HTTP port for metrics and health checks.
     pub(crate) metrics: SocketAddr,
 }
 
-/// A folder that is removed at the end.
+/// A temporary folder that is removed on drop.
 pub(crate) struct TempFolder(pub(crate) PathBuf);
 
 impl TempFolder {
@@ -84,14 +86,14 @@ impl Drop for TempFolder {
     }
 }
 
-/// Counts clusters and folders of this process.
+/// Returns a number that is unique in this process, for folder names and loopback addresses.
 fn number() -> u32 {
     static NEXT: AtomicU32 = AtomicU32::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Free ports on a loopback address of its own: no other test and no outgoing connection (those come from 127.0.0.1) takes
-/// a port between its choice and its use, nor while its node is down.
+/// Returns free ports on a loopback address that is chosen for this call. No other test and no outgoing connection
+/// (those come from 127.0.0.1) can then take a port before its node binds it, or while the node is down.
 fn free_ports(count: usize) -> Vec<SocketAddr> {
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let host = Ipv4Addr::new(127, 1 + high % 250, low, number() as u8);
@@ -100,13 +102,13 @@ fn free_ports(count: usize) -> Vec<SocketAddr> {
     listeners.iter().map(|listener| listener.local_addr().expect("its address")).collect()
 }
 
-/// The nodes, a proxy, their config file and data.
+/// The processes of a test cluster (its nodes and one standalone proxy), with their config file and data.
 pub(crate) struct Cluster {
     nodes: Vec<Option<Process>>,
     proxy: Option<Process>,
     pub(crate) addresses: Vec<Addresses>,
     pub(crate) proxy_address: SocketAddr,
-    /// The proxy's metrics and health.
+    /// The standalone proxy's HTTP port for metrics and health checks.
     pub(crate) proxy_metrics: SocketAddr,
     pub(crate) options: Options,
     /// Holds the logs and, unless a test says otherwise, the nodes' data.
@@ -133,7 +135,7 @@ impl Cluster {
         cluster
     }
 
-    /// With the addresses of a config file, which it copies; starts nothing.
+    /// Prepares a cluster with a copy of an existing config file, and so with its addresses. Starts nothing.
     pub(crate) fn of_file(file: &Path) -> Self {
         let config = Config::load(file).expect("a config file");
         let node = |node: &NodeConfig| Addresses {
@@ -158,7 +160,7 @@ impl Cluster {
         cluster
     }
 
-    /// Gives the config file another node, which the cluster does not know yet. Returns its number.
+    /// Adds a node to the config file, without starting it or applying the change. Returns the node's index.
     pub(crate) fn add_node(&mut self) -> usize {
         let ports = free_ports(4);
         let (client, peer, proxy, metrics) = (ports[0], ports[1], ports[2], ports[3]);
@@ -168,14 +170,14 @@ impl Cluster {
         self.nodes.len() - 1
     }
 
-    /// Starts everything and waits until it serves.
+    /// Starts the nodes and the proxy, and waits until the cluster serves.
     pub(crate) fn start(options: Options) -> Self {
         let mut cluster = Self::prepare(options);
         cluster.start_all();
         cluster
     }
 
-    /// Starts whatever does not run and waits until all partitions can be read through the proxy.
+    /// Starts the processes that are not running, and waits until all partitions can be read through the proxy.
     #[track_caller]
     pub(crate) fn start_all(&mut self) {
         for n in 0..self.nodes.len() {
@@ -189,7 +191,7 @@ impl Cluster {
         self.wait_until_serving();
     }
 
-    /// A new proxy in place of the old one; waits until it serves.
+    /// Kills the proxy, starts a new one and waits until it serves.
     #[track_caller]
     pub(crate) fn restart_proxy(&mut self) {
         self.proxy = None;
@@ -197,7 +199,7 @@ impl Cluster {
         self.wait_until_serving();
     }
 
-    /// Starts the proxy and waits for nothing.
+    /// Starts the proxy without waiting for it.
     pub(crate) fn start_proxy(&mut self) {
         let log = self.folder.0.join("proxy.log");
         let config = self.config_path();
@@ -211,7 +213,7 @@ impl Cluster {
         self.wait_until_proxy_serves(self.proxy_address);
     }
 
-    /// Waits for the last node too: the cluster serves as soon as a majority does.
+    /// Waits until the embedded proxy of every node serves. The standalone proxy already serves once a majority is up.
     #[track_caller]
     pub(crate) fn wait_until_all_serve(&mut self) {
         for n in 0..self.nodes.len() {
@@ -219,7 +221,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until the nodes and the proxy have the newest map that any of them has now.
+    /// Waits until every node and the proxy have reached the highest map epoch that any of them has at the start.
     #[track_caller]
     pub(crate) fn wait_until_the_map_has_spread(&self) {
         let mut newest = None;
@@ -233,7 +235,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until all partitions can be read through one proxy.
+    /// Waits until all partitions can be read through the proxy at the given address.
     #[track_caller]
     pub(crate) fn wait_until_proxy_serves(&mut self, proxy: SocketAddr) {
         eventually("a cluster that serves", START, || {
@@ -248,12 +250,12 @@ impl Cluster {
         });
     }
 
-    /// The config file.
+    /// Returns the path of the config file.
     pub(crate) fn config_path(&self) -> PathBuf {
         self.folder.0.join("cluster.toml")
     }
 
-    /// Its text.
+    /// Generates the text of the config file from the options and addresses.
     pub(crate) fn config_text(&self) -> String {
         let Options { name, partitions, replicas, durability, maxmemory, move_rate, .. } = &self.options;
         let mut text = format!(
@@ -271,7 +273,7 @@ impl Cluster {
         text
     }
 
-    /// Starts node `n` (from 0) and waits for nothing.
+    /// Starts node `n` without waiting for it.
     pub(crate) fn start_node(&mut self, n: usize) {
         self.nodes[n] = Some(self.node_with(n, &self.config_path(), &self.node_folder(n)));
     }
@@ -281,7 +283,7 @@ impl Cluster {
         self.nodes[n] = Some(self.node_with(n, config, &self.node_folder(n)));
     }
 
-    /// A process of node `n` with another config file or folder.
+    /// Starts node `n` with the given config file and data folder. The caller owns the process, not the cluster.
     pub(crate) fn node_with(&self, n: usize, config: &Path, data: &Path) -> Process {
         self.node_with_more(n, config, data, &[])
     }
@@ -306,7 +308,7 @@ impl Cluster {
             &workers,
         ];
         let args = [&args[..], more].concat();
-        // Each further process of a node has a file of its own, so that a test reads only what that one says.
+        // Each start of a node gets a new log file, so that a test does not match the output of an earlier process.
         let log = (0..).map(|i| self.folder.0.join(format!("{id}.{i}.log"))).find(|path| !path.exists());
         let log = log.expect("a free name");
         #[cfg(debug_assertions)]
@@ -316,7 +318,7 @@ impl Cluster {
         Process::start(&args, &log)
     }
 
-    /// Starts `ringfort up` with this cluster's config file, in place of its single processes.
+    /// Starts `ringfort up` with this cluster's config file, instead of starting each process separately.
     pub(crate) fn start_up(&self, data: &Path) -> Process {
         let config = self.config_path();
         Process::start(
@@ -345,18 +347,18 @@ impl Cluster {
         self.proxy.as_mut().expect("the proxy was started")
     }
 
-    /// SIGKILL for node `n`.
+    /// Kills node `n` with SIGKILL and waits until it has exited.
     pub(crate) fn kill(&mut self, n: usize) {
         self.nodes[n] = None;
     }
 
-    /// SIGKILL for all nodes; no one has ended before the last is killed.
+    /// Kills all nodes with SIGKILL. All are signalled before the first is awaited, so that they die together.
     pub(crate) fn kill_all(&mut self) {
         self.nodes.iter().flatten().for_each(|node| node.signal(Signal::KILL));
         self.nodes.iter_mut().for_each(|node| *node = None);
     }
 
-    /// Planned stop of the proxy, if it runs.
+    /// Stops the proxy with SIGTERM, if it is running, and expects a clean exit.
     #[track_caller]
     pub(crate) fn stop_proxy(&mut self) {
         if let Some(mut proxy) = self.proxy.take() {
@@ -364,14 +366,14 @@ impl Cluster {
         }
     }
 
-    /// Planned stop of node `n`.
+    /// Stops node `n` with SIGTERM and expects a clean exit.
     #[track_caller]
     pub(crate) fn stop_node(&mut self, n: usize) {
         self.node(n).stop();
         self.nodes[n] = None;
     }
 
-    /// Planned stop of everything, the proxy first.
+    /// Stops the proxy and then all nodes with SIGTERM, and expects clean exits.
     #[track_caller]
     pub(crate) fn stop_all(&mut self) {
         self.stop_proxy();
@@ -383,19 +385,19 @@ impl Cluster {
         }
     }
 
-    /// A client of the proxy.
+    /// Connects to the standalone proxy.
     #[track_caller]
     pub(crate) fn client(&self) -> Client {
         Client::connect(self.proxy_address)
     }
 
-    /// A client of node `n`.
+    /// Connects to the client port of node `n`.
     #[track_caller]
     pub(crate) fn node_client(&self, n: usize) -> Client {
         Client::connect(self.addresses[n].client)
     }
 
-    /// The node that leads the partition of `key`, found by following MOVED from the first node that answers.
+    /// Waits until a node serves `key` as its partition's leader, and returns that node's index.
     #[track_caller]
     pub(crate) fn leader_of(&self, key: &str) -> usize {
         eventually("a leader", START, || {
@@ -420,7 +422,7 @@ impl Cluster {
         })
     }
 
-    /// The node that leads the meta group.
+    /// Waits until the meta group has a leader, and returns that node's index.
     #[track_caller]
     pub(crate) fn meta_leader(&self) -> usize {
         eventually("a leader of the meta group", START, || {
@@ -429,7 +431,7 @@ impl Cluster {
         })
     }
 
-    /// `RINGFORT NODE` of node `n`.
+    /// Returns the parsed reply of node `n` to `RINGFORT NODE`.
     pub(crate) fn node_json(&self, n: usize) -> Result<Json, String> {
         let mut client = Client::try_connect(self.addresses[n].client).map_err(|e| e.to_string())?;
         let reply = client.try_call("RINGFORT NODE").map_err(|e| e.to_string())?;
@@ -437,13 +439,13 @@ impl Cluster {
         serde_json::from_str(json).map_err(|e| format!("{reply}: {e}"))
     }
 
-    /// Groups that node `n` leads.
+    /// Returns the number of groups that node `n` leads.
     pub(crate) fn leads(&self, n: usize) -> Result<usize, String> {
         led_of(&self.node_json(n)?)
     }
 
-    /// Waits until node `n` has noticed that its disk is `what` (`full`, `slow`), and leads nothing. That it leads nothing may be
-    /// old news, unless it comes with the former.
+    /// Waits until node `n` reports that its disk is `what` (`full` or `slow`) and that it leads no group. Both must be
+    /// in the same report: leading nothing might otherwise date from before the fault.
     #[track_caller]
     pub(crate) fn wait_until_its_disk_has_it_lead_nothing(&self, n: usize, what: &str) {
         eventually("a node that leads nothing, for its disk's sake", START, || {
@@ -455,7 +457,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until every partition is led by the node that it is meant for, and no follower is without a leader.
+    /// Waits until every partition is led by its preferred leader, and every replica knows its leader.
     #[track_caller]
     pub(crate) fn wait_for_preferred_leaders(&self) {
         eventually("preferred leaders", HAND_OVER, || {
@@ -470,19 +472,20 @@ impl Cluster {
         (0..self.nodes.len()).for_each(|n| self.wait_until_joined(n));
     }
 
-    /// `RINGFORT MAP` of the proxy.
+    /// Returns the proxy's parsed reply to `RINGFORT MAP`.
     pub(crate) fn map_json(&self) -> Json {
         let reply = self.client().call("RINGFORT MAP");
         let json = reply.split_once("\r\n").map_or("", |(_, json)| json);
         serde_json::from_str(json).expect("a map")
     }
 
-    /// Keys in all replicas of node `n`.
+    /// Returns the number of keys in all replicas on node `n`. Fails while one of them has unapplied entries.
     pub(crate) fn keys_on(&self, n: usize) -> Result<u64, String> {
         Ok(replicas(&self.node_json(n)?)?.values().map(|replica| replica.keys).sum())
     }
 
-    /// Waits until a load has left keys on a node. Its replicas may be an entry behind all the while.
+    /// Waits until a running load has written 50 keys to node `n`. Unlike [`Self::keys_on`], this accepts replicas with
+    /// unapplied entries, which under load they may always have.
     #[track_caller]
     pub(crate) fn wait_for_load(&self, n: usize) {
         eventually("load", START, || {
@@ -495,14 +498,14 @@ impl Cluster {
         });
     }
 
-    /// Waits until all replicas of every group have applied the same entries and hold the same keys.
+    /// Waits until all replicas of each partition have the same applied index, key count and size in bytes.
     #[track_caller]
     pub(crate) fn wait_until_equal(&self) {
         eventually("equal replicas", SETTLE, || {
             let mut first = None;
             for n in 0..self.options.nodes {
                 let own = replicas(&self.node_json(n)?)?;
-                // A node that still reads its data knows of none.
+                // A node that is still loading its data reports no replicas.
                 if own.len() != usize::from(self.options.partitions) {
                     return Err(format!("{} replicas on n{}", own.len(), n + 1));
                 }
@@ -525,7 +528,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until the digests of all replicas at the same index are equal.
+    /// Waits until all nodes report the same `RINGFORT DIGEST` for every group.
     #[track_caller]
     pub(crate) fn wait_until_digests_are_equal(&self) {
         eventually("equal digests", SETTLE, || {
@@ -551,7 +554,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until every replica of every group votes, and no other one.
+    /// Waits until every node has a voting replica of every group, and no group has learners or leaving replicas.
     #[track_caller]
     pub(crate) fn wait_until_whole(&self) {
         eventually("a whole cluster", SETTLE, || {
@@ -590,7 +593,7 @@ impl Cluster {
         });
     }
 
-    /// `ringfort status --json`.
+    /// Returns the parsed output of `ringfort status --json`.
     #[track_caller]
     pub(crate) fn status(&self) -> Json {
         let output = std::process::Command::new(env!("CARGO_BIN_EXE_ringfort"))
@@ -601,7 +604,7 @@ impl Cluster {
         serde_json::from_slice(&output.stdout).expect("JSON")
     }
 
-    /// Options of a check through the proxy, small enough for two cores.
+    /// Returns options for the consistency checker that target the proxy, with a load small enough for two cores.
     pub(crate) fn check_options(&self, duration: Duration) -> check::Options {
         check::Options {
             clients: 8,
@@ -612,7 +615,7 @@ impl Cluster {
     }
 }
 
-/// Asserts that nothing was lost, stale or duplicated, and that enough was done for that to say something.
+/// Asserts that no write was lost, stale or duplicated, and that enough writes succeeded for that to be meaningful.
 #[track_caller]
 #[expect(clippy::print_stdout, reason = "a test's numbers, shown with --nocapture")]
 pub(crate) fn assert_clean(report: &Report) {
@@ -626,7 +629,7 @@ pub(crate) fn assert_clean(report: &Report) {
     println!("{report}, failed {}, errors {:?}", report.failed, report.errors);
 }
 
-/// What must be equal on all replicas of a group.
+/// The state that must be equal on all replicas of a group.
 #[derive(Debug, PartialEq)]
 struct Replica {
     applied: u64,
@@ -635,13 +638,13 @@ struct Replica {
     bytes: u64,
 }
 
-/// How many groups a node leads, of its `RINGFORT NODE`.
+/// Counts the groups that a node leads, given its reply to `RINGFORT NODE`.
 fn led_of(node: &Json) -> Result<usize, String> {
     let groups = node["groups"].as_array().ok_or("no groups")?;
     Ok(groups.iter().filter(|group| group["role"] == "leader").count())
 }
 
-/// The replicas of partitions in `RINGFORT NODE`.
+/// Extracts the state of each partition's replica from a reply to `RINGFORT NODE`. Fails if one has unapplied entries.
 fn replicas(node: &Json) -> Result<BTreeMap<u64, Replica>, String> {
     let groups = node["groups"].as_array().ok_or("no groups")?;
     let number = |group: &Json, key: &str| group[key].as_u64().ok_or_else(|| format!("no {key} in {group}"));
@@ -662,7 +665,7 @@ fn replicas(node: &Json) -> Result<BTreeMap<u64, Replica>, String> {
         .collect()
 }
 
-/// A path as an argument.
+/// Converts a path to a command-line argument.
 fn text(path: &Path) -> &str {
     path.to_str().expect("a UTF-8 path")
 }

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-/// A running `ringfort` with its output in a file. Dropping it kills it; so does the end of the test's own process, for
-/// `--parent-pipe` watches the pipe that is held here.
+/// A running `ringfort` whose output goes to a file. Dropping it kills the process. With `--parent-pipe` the process
+/// also exits if the test itself dies, because that closes its standard input.
 pub(crate) struct Process {
     child: Child,
     log: PathBuf,
@@ -23,7 +23,7 @@ impl Process {
         Self::spawn(Command::new(binary).args(args), log)
     }
 
-    /// Starts the binary of these tests' own build, in which failpoints are, under the control file `control`.
+    /// Starts the debug binary, which has failpoints, with `control` as their control file. Ignores `RINGFORT_BIN`.
     #[cfg(debug_assertions)]
     pub(crate) fn start_with_failpoints(args: &[&str], log: &Path, control: &Path) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ringfort"));
@@ -38,12 +38,13 @@ impl Process {
         Self { child, log: log.to_owned() }
     }
 
-    /// Its process id.
+    /// Returns the process id.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// What each of its threads does now: name, state, ticks of user and system time, where it waits in the kernel.
+    /// Describes each thread for a failure report: name, state, user and system time in ticks, and where it waits in
+    /// the kernel.
     pub(crate) fn threads(&self) -> String {
         let tasks = format!("/proc/{}/task", self.id());
         let Ok(threads) = std::fs::read_dir(tasks) else { return String::new() };
@@ -57,12 +58,12 @@ impl Process {
         threads.flatten().map(describe).collect()
     }
 
-    /// All that it, and earlier processes with the same file, have said.
+    /// Returns the content of the log file, including the output of earlier processes that used the same file.
     pub(crate) fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Waits until its output contains `text`.
+    /// Waits until the process's output contains `text`.
     #[track_caller]
     pub(crate) fn wait_until_it_says(&self, text: &str) {
         eventually(text, super::cluster::START, || match self.output() {
@@ -71,7 +72,7 @@ impl Process {
         });
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits until the process has exited.
     pub(crate) fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -83,7 +84,7 @@ impl Process {
         kill_process(pid, signal).expect("the process is there");
     }
 
-    /// SIGTERM, and waits for a planned stop.
+    /// Sends SIGTERM and waits for a clean exit.
     #[track_caller]
     pub(crate) fn stop(&mut self) {
         self.signal(Signal::TERM);
@@ -91,12 +92,12 @@ impl Process {
         assert!(status.success(), "a planned stop ended with {status}:\n{}", self.output());
     }
 
-    /// Whether it still runs.
+    /// Whether the process is still running.
     pub(crate) fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Waits for its end.
+    /// Waits at most `limit` for the process to exit.
     #[track_caller]
     pub(crate) fn exit_status(&mut self, limit: Duration) -> ExitStatus {
         eventually("the end of the process", limit, || {
@@ -104,7 +105,8 @@ impl Process {
         })
     }
 
-    /// Waits until it ends by itself with exit code 1, and returns its lines that begin with `error:`.
+    /// Waits until the process exits by itself with code 1, and returns the lines of its output that start with
+    /// `error:`.
     #[track_caller]
     pub(crate) fn refusal(mut self) -> Vec<String> {
         let status = self.exit_status(Duration::from_secs(20));

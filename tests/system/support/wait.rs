@@ -2,19 +2,19 @@
 
 use std::time::{Duration, Instant};
 
-/// Pause between two looks at a condition.
+/// Pause between two checks of a condition.
 const POLL: Duration = Duration::from_millis(10);
 
-/// The time.
+/// Returns the current time. Clippy forbids `Instant::now` elsewhere.
 #[expect(clippy::disallowed_methods, reason = "a shell: deadlines of real processes")]
 pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Waits until `probe` gives a value.
+/// Calls `probe` until it returns `Ok`, and returns that value.
 ///
 /// # Panics
-/// It gave none within `limit`; the message says `what` was waited for and the last reason.
+/// `probe` did not succeed within `limit`. The message contains `what` and the last error.
 #[track_caller]
 #[expect(
     clippy::disallowed_methods,
