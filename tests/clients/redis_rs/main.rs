@@ -1,4 +1,4 @@
-//! The `redis` crate, unmodified: sync, async and cluster clients, RESP2 and RESP3, over the death of a node.
+//! The `redis` crate, unmodified: sync, async and cluster clients, with RESP2 and RESP3, while a node dies.
 
 mod cluster;
 #[path = "../../system/support/wait.rs"]
@@ -24,7 +24,7 @@ fn is_text_error(error: &RedisError) -> bool {
         && error.detail() == Some("value is not an integer or out of range")
 }
 
-/// What every sync client must do; `tag` makes the keys its own.
+/// Runs the commands that every sync client must support. `tag` is the hash tag of the keys.
 fn basics(c: &mut impl Commands, tag: &str) -> RedisResult<()> {
     let key = |n: usize| format!("{{{tag}}}:{n}");
     c.del::<_, ()>(&[key(0), key(1), key(2), key(3)])?;
@@ -40,7 +40,7 @@ fn basics(c: &mut impl Commands, tag: &str) -> RedisResult<()> {
     Ok(())
 }
 
-/// As [`basics`].
+/// The async counterpart of [`basics`].
 async fn async_basics(c: &mut impl AsyncCommands, tag: &str) -> RedisResult<()> {
     let key = |n: usize| format!("{{{tag}}}:{n}");
     c.set::<_, _, ()>(key(0), "a").await?;
@@ -78,7 +78,7 @@ fn a_sync_client_of_the_proxy_does_what_it_does_with_redis() {
     let leader = cluster.leader_of("sync:n");
     c.set::<_, _, ()>("sync:n", 0).expect("OK");
     cluster.kill(leader);
-    // The proxy holds the writes back meanwhile, and executes each once.
+    // The proxy holds the writes back during the failover, and executes each exactly once.
     for n in 1..=100 {
         assert_eq!(c.incr::<_, _, i64>("sync:n", 1).expect("a number"), n);
     }
@@ -97,7 +97,8 @@ fn a_sync_cluster_client_finds_the_new_leader() {
         Ok(n) if n >= 3 => Ok(()),
         Ok(n) => Err(format!("{n}: a write is lost")),
         Err(error) => {
-            // Of a node that refuses connections the crate's sync client asks the others nothing: it has to be made anew.
+            // If a node refuses connections, the crate's sync client does not ask the other nodes, so create a new
+            // client.
             if let Ok(new) = cluster_client(&cluster).get_connection() {
                 c = new;
             }

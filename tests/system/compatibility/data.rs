@@ -1,4 +1,5 @@
-//! Data folders of earlier versions open whole and go on: `tests/data/VERSION/STOP`, written by `scripts/data-fixture`.
+//! Data folders of earlier versions still open, are complete, and accept writes. They are in `tests/data/VERSION/STOP`,
+//! written by `scripts/data-fixture`.
 
 use crate::operations::operator::ringfort;
 use crate::support::client::Client;
@@ -9,10 +10,10 @@ use serde_json::Value as Json;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-/// Keys that are written behind the old data: some in every partition.
+/// Number of keys that are written on top of the old data, enough to reach every partition.
 const NEW_KEYS: usize = 200;
 
-/// Written once the upgrade is finished, in the form of a list of contents.
+/// Commands for newer data types, which are sent after the upgrade is finished, in the format of [`assert_contents`].
 const NEW_TYPES: &str = "\
 XADD new:stream 1-1 f v\t$3\\r\\n1-1\\r\\n
 XGROUP CREATE new:stream group 0\t+OK\\r\\n
@@ -21,7 +22,7 @@ HSETEX new:hash EXAT 4102444800 FIELDS 1 f v\t:1\\r\\n
 PFADD new:visitors a b\t:1\\r\\n
 SCRIPT LOAD 'return 1'\t$40\\r\\ne0e1f9fabfc9d4800c877a703b823ac0578ff8db\\r\\n
 FUNCTION LOAD \"#!lua name=new\\nredis.register_function('new', function() return 7 end)\"\t$3\\r\\nnew\\r\\n";
-/// Asked after the restart that follows.
+/// Commands that check the effects of [`NEW_TYPES`] after a restart.
 const NEW_TYPES_KEPT: &str = "\
 XACK new:stream group 1-1\t:1\\r\\n
 HEXPIRETIME new:hash FIELDS 1 f\t*1\\r\\n:4102444800\\r\\n
@@ -47,7 +48,8 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// The nodes find each other by the addresses in their data, so only one process may run them at a time.
+/// Takes a machine-wide lock on the stored clusters' addresses. These are part of the data, so only one test run may
+/// use them at a time.
 fn claim_addresses() -> File {
     let path = std::env::temp_dir().join("ringfort-system-data.lock");
     let file = File::options().create(true).truncate(false).write(true).open(path).expect("a lock file");
@@ -55,7 +57,8 @@ fn claim_addresses() -> File {
     file
 }
 
-/// Asks for all that the list of contents names. A line is a command, a tab and the reply with its escapes.
+/// Sends each command of `contents` and compares the reply. A line is a command, a tab, and the expected reply with
+/// ASCII escapes.
 #[track_caller]
 fn assert_contents(client: &mut Client, contents: &str) {
     for line in contents.lines() {
@@ -74,7 +77,8 @@ fn assert_new(client: &mut Client, value: &str) {
     }
 }
 
-/// The nodes start with a copy of what stands in `folder`, as they would on the machines where it was written.
+/// Starts a cluster on a copy of `folder`. Checks its contents through new writes, a kill, the end of the upgrade and a
+/// planned restart.
 #[expect(clippy::print_stdout, reason = "which folder a failure is about")]
 fn open(folder: &Path) {
     println!("{}", folder.display());
@@ -101,7 +105,7 @@ fn open(folder: &Path) {
     assert_contents(&mut cluster.client(), &contents);
     assert_new(&mut cluster.client(), "42");
 
-    // Two nodes serve while the third may still read its data.
+    // The cluster serves once two nodes are up, so the third may still be loading its data.
     cluster.wait_until_equal();
     finish_upgrade(&cluster);
     let mut client = cluster.client();
@@ -127,7 +131,7 @@ fn open(folder: &Path) {
     cluster.stop_all();
 }
 
-/// From here on everything is written as the newest level has it.
+/// Raises the cluster to the newest feature level, after which it writes the newest formats.
 fn finish_upgrade(cluster: &Cluster) {
     let config = cluster.config_path();
     let done = ringfort(&["upgrade", "--finish", "--config", config.to_str().expect("a UTF-8 path")]);
@@ -157,7 +161,7 @@ fn folders_of_earlier_versions_open_whole_and_go_on() {
     folders.iter().for_each(|folder| open(folder));
 }
 
-/// For each partition, `PARTITION:APPLIED:DIGEST`, as `scripts/replay-fixture` records it.
+/// Returns `PARTITION:APPLIED:DIGEST` for each partition on node `n`, as `scripts/replay-fixture` records it.
 fn digests(cluster: &Cluster, n: usize) -> Result<String, String> {
     let mut client = Client::try_connect(cluster.addresses[n].client).map_err(|error| error.to_string())?;
     let reply = client.try_call("RINGFORT DIGEST").map_err(|error| error.to_string())?;
@@ -176,8 +180,8 @@ fn digests(cluster: &Cluster, n: usize) -> Result<String, String> {
     Ok(groups.map(describe).collect::<Vec<_>>().join(" "))
 }
 
-/// A digest covers the keys, the replies that sessions keep, and where scripts met their limits. A node that starts alone
-/// has no majority and appends nothing, so its state is that of its files.
+/// A digest covers the keys, the replies that sessions keep, and where scripts hit their limits. Each node is started
+/// alone: without a majority it appends nothing, so its state comes only from its files.
 fn logs_replay_to_the_digests_that_released_versions_computed() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
     let read = |release: &PathBuf| fs::read_to_string(release.join("digests")).expect("the recorded digests");

@@ -1,6 +1,6 @@
-//! What programs may rely on: everything that a released version offered is there in every later one.
+//! The interfaces that programs rely on: everything that a released version offered must exist in every later one.
 //!
-//! Each test collects what the code offers and holds it against lists in `tests/promises/` ([`list`]).
+//! Each test collects what the code offers and compares it with a list in `tests/promises/` ([`list`]).
 
 mod command_line;
 mod json;
@@ -23,7 +23,8 @@ fn commands_stay() {
         let flags = if spec.flags.is_empty() { "-".to_owned() } else { spec.flags.join(",") };
         list.add(format!("{} arity {} keys {first} {last} {step} flags {flags}", spec.name, spec.arity));
         let syntax = commands::syntax(spec);
-        // Words of the name, then keys and values in lower case and options in capitals.
+        // The syntax starts with the words of the command's name. After them, options are in upper case, and keys and
+        // values in lower case.
         let words = syntax.split([' ', '[', ']', '|', '<', '>']).skip(spec.name.split('|').count());
         for option in words.filter(|word| word.starts_with(|c: char| c.is_ascii_uppercase())) {
             list.add(format!("{} option {option}", spec.name));

@@ -1,4 +1,4 @@
-//! Errors of the disk while nodes run: each has a clear message, and loses nothing.
+//! Disk errors in running nodes: each is reported with a clear message, and no data is lost.
 
 use crate::failures::failpoints::{
     Load, arm, arm_running, control, disarm, finish, prepare, restart, wait_for_snapshots,
@@ -12,10 +12,10 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Longest until an error has its effect under load.
+/// Deadline for an injected error to take effect under load.
 const EFFECT: Duration = Duration::from_secs(30);
 
-/// An error at a step, and what the node says when it stops for it.
+/// Errors that stop a node: the failpoint, the injected error, and the message that the node must log.
 const FATAL: &[(Point, &str, &str)] = &[
     (Point::LogAppend, "eio", "cannot write log-"),
     (Point::LogAppendTorn, "eio", "cannot write log-"),
@@ -31,7 +31,7 @@ const FATAL: &[(Point, &str, &str)] = &[
     (Point::SnapshotRenamed, "eio", "cannot sync the folder of snap-"),
 ];
 
-/// An error at a step that a node goes on after, and what it says.
+/// Errors that a node survives: the failpoint, the injected error, and the message that the node must log.
 const HARMLESS: &[(Point, &str, &str)] = &[
     (Point::LogAppend, "enospc", "the disk is full: writes are refused until there is room"),
     (Point::LogAppendTorn, "enospc", "the disk is full: writes are refused until there is room"),
@@ -80,7 +80,7 @@ fn what_a_node_can_go_on_after_it_goes_on_after() {
             }
         });
         if said.contains("disk is full") {
-            // The others have taken over, and writes go on.
+            // The other nodes take over its leaderships, and writes continue.
             cluster.wait_until_its_disk_has_it_lead_nothing(n, "full");
             for key in 0..50 {
                 assert_eq!(cluster.client().call(&format!("SET full:{key} v")), "+OK\r\n");
@@ -94,14 +94,14 @@ fn what_a_node_can_go_on_after_it_goes_on_after() {
 
 #[test]
 fn a_follower_gets_a_snapshot_when_the_entries_that_it_needs_cannot_be_read() {
-    // Without small limits: everything stays in the logs.
+    // Use the default limits, so that no log is compacted.
     let mut cluster = Cluster::prepare(Options { failpoints: true, ..Options::default() });
     (0..3).for_each(|n| control(&cluster, n, ""));
     cluster.start_all();
     cluster.kill(2);
     let options = check::Options { clients: 6, ..cluster.check_options(Duration::from_secs(2)) };
     assert_clean(&check::run(&options).expect("the check can run"));
-    // These have the entries on disk only, from now on.
+    // After a restart, these two nodes have the entries only on disk, not in memory.
     for n in 0..2 {
         cluster.kill(n);
         restart(&mut cluster, n);
@@ -123,7 +123,7 @@ fn a_follower_gets_a_snapshot_when_the_entries_that_it_needs_cannot_be_read() {
 
 #[test]
 fn a_node_that_cannot_read_what_it_must_apply_gets_a_snapshot() {
-    // Without small limits: everything stays in the logs.
+    // Use the default limits, so that no log is compacted.
     let mut cluster = Cluster::prepare(Options { failpoints: true, ..Options::default() });
     (0..3).for_each(|n| control(&cluster, n, ""));
     cluster.start_all();
@@ -148,7 +148,8 @@ fn snapshots(cluster: &Cluster, n: usize) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|e| e == "snap")).collect()
 }
 
-/// Flips a bit of the file, if it is still there: a node that runs may have made another one in its place.
+/// Flips one bit in the middle of the file. Does nothing if the file is gone: a running node may have replaced the
+/// snapshot.
 fn flip_a_byte_in_the_middle(path: &std::path::Path) {
     let file = match fs::File::options().read(true).write(true).open(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
@@ -160,7 +161,7 @@ fn flip_a_byte_in_the_middle(path: &std::path::Path) {
     file.write_all_at(&[byte[0] ^ 0x10], middle).expect("written");
 }
 
-/// The checksum of snapshots, on real processes.
+/// Tests the checksum of snapshots on real processes.
 #[test]
 fn a_snapshot_with_a_flipped_byte_is_refused_and_the_node_seeded_anew() {
     let mut cluster = prepare(Options::default());
@@ -168,7 +169,7 @@ fn a_snapshot_with_a_flipped_byte_is_refused_and_the_node_seeded_anew() {
     let load = Load::start(&cluster);
     wait_for_snapshots(&cluster, 2);
     cluster.kill(2);
-    // The newest of its group: the kill may have left the one before it, which nobody reads.
+    // Damage the newest snapshot of a group. The kill may have left an older one behind, which is never read.
     let damaged = snapshots(&cluster, 2)
         .into_iter()
         .max_by_key(|path| (path.as_os_str().len(), path.clone()))
@@ -183,7 +184,7 @@ fn a_snapshot_with_a_flipped_byte_is_refused_and_the_node_seeded_anew() {
     finish(cluster, load);
 }
 
-/// A leader whose snapshots have decayed on its disk must not leave a follower behind for good.
+/// A leader whose snapshots were damaged on its disk must still be able to bring a follower up to date.
 #[test]
 fn a_decayed_snapshot_is_not_sent_but_made_anew() {
     let mut cluster = prepare(Options::default());
@@ -193,13 +194,14 @@ fn a_decayed_snapshot_is_not_sent_but_made_anew() {
     let options = check::Options { clients: 6, ..cluster.check_options(Duration::from_secs(3)) };
     assert_clean(&check::run(&options).expect("the check can run"));
     (0..2).for_each(|n| wait_for_snapshots(&cluster, n));
-    // With the usual limits no compaction is due, which would put a sound snapshot in the place of a decayed one unnoticed.
+    // Restart with the default limits. With the small ones, a compaction could replace a damaged snapshot before
+    // anything reads it.
     for n in 0..2 {
         cluster.stop_node(n);
         fs::write(cluster.control_path(n), "").expect("the file is written");
         cluster.start_node(n);
     }
-    // Each partition needs both for that, so both have read their snapshots.
+    // Every partition needs both nodes to serve, so after this both have finished loading their snapshots.
     cluster.wait_until_serving();
     for path in (0..2).flat_map(|n| snapshots(&cluster, n)) {
         flip_a_byte_in_the_middle(&path);
@@ -216,7 +218,7 @@ fn a_decayed_snapshot_is_not_sent_but_made_anew() {
     cluster.wait_until_digests_are_equal();
 }
 
-/// Errors at the steps of a first start, in the order in which they come, and what the node says.
+/// Errors during a node's first start, in the order of the steps, each with the message that the node must print.
 const AT_FIRST_START: &[(Point, &str, &str)] = &[
     (Point::FolderMade, "eacces", "cannot write to the data folder"),
     (Point::NodeFileTorn, "enospc", "node.json: No space left on device"),
@@ -229,14 +231,15 @@ const AT_FIRST_START: &[(Point, &str, &str)] = &[
     (Point::BootFileTorn, "enospc", "boot: No space left on device"),
 ];
 
-/// The same of later starts.
+/// Errors during a later start, in the form of [`AT_FIRST_START`].
 const AT_START: &[(Point, &str, &str)] = &[
     (Point::BootFileTorn, "enospc", "boot: No space left on device"),
     (Point::BootFileRename, "eacces", "boot: Permission denied"),
     (Point::BootFileRenamed, "eio", "boot: Input/output error"),
 ];
 
-/// Starts node `n`, which must end with one line that says what was wrong.
+/// Starts node `n` with an injected error, and asserts that it exits with a single error line that contains the
+/// message.
 #[track_caller]
 fn start_and_fail_at(cluster: &mut Cluster, n: usize, (point, action, said): (Point, &str, &str)) {
     arm(cluster, n, point, action);
@@ -265,7 +268,7 @@ fn an_error_at_a_file_of_the_folder_is_one_clear_line_and_the_next_start_works()
         start_and_fail_at(&mut cluster, i, *failure);
         restart(&mut cluster, i);
     }
-    // A planned stop that cannot be noted is an unplanned one.
+    // A planned stop that cannot be recorded in the data folder counts as an unplanned one.
     arm_running(&cluster, 1, Point::BootFileTorn, "enospc");
     cluster.node(1).signal(rustix::process::Signal::TERM);
     let status = cluster.node(1).exit_status(START);
@@ -280,7 +283,7 @@ fn a_map_that_cannot_be_kept_is_kept_as_soon_as_it_can() {
     let mut cluster = prepare(Options::default());
     cluster.start_all();
     arm(&cluster, 1, Point::MapFileTorn, "enospc");
-    // Again and again: the first ones may come before the node has heard that its disk is to fail.
+    // Change the setting repeatedly: the first changes may arrive before the node has read its control file.
     let mut timeout = 1000;
     eventually("a warning", START, || {
         timeout += 1;

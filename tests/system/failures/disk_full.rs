@@ -1,5 +1,5 @@
-//! A disk that fills up: others lead meanwhile; if none has room writes are refused, reads go on, and writes return with the
-//! room.
+//! A real disk fills up. Nodes with free space take over the leaderships. If no node has any, writes are refused and
+//! reads continue, until there is space again.
 
 use crate::support::cluster::{Cluster, Options};
 use crate::support::wait::eventually;
@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// A memory disk; `None` where this user may not mount.
+/// A mounted tmpfs of 400 MiB, which is unmounted on drop.
 struct Tmpfs(PathBuf);
 
 impl Tmpfs {
+    /// Mounts a tmpfs at `at`. Returns `None` if this user may not mount.
     fn mount(at: &Path) -> Option<Self> {
         fs::create_dir_all(at).expect("the folder is made");
         let output = Command::new("mount").args(["-t", "tmpfs", "-o", "size=400m", "tmpfs"]).arg(at).output();
@@ -40,9 +41,9 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     cluster.start_all();
     let mut client = cluster.client();
     assert_eq!(client.call("SET k before"), "+OK\r\n");
-    // Fewer than 256 MiB are left.
+    // This leaves less than 256 MiB free, at which a node considers its disk almost full.
     fs::write(data.join("filler"), vec![1_u8; 200 << 20]).expect("the filler fits");
-    // Who notices first hands over to who has not.
+    // Wait for all nodes: the first to notice transfers its leaderships to those that have not noticed yet.
     eventually("all notice", Duration::from_secs(10), || {
         let has_noticed = |n: usize| cluster.node(n).output().contains("the disk is almost full");
         if (0..3).all(has_noticed) { Ok(()) } else { Err("not all".to_owned()) }
@@ -51,7 +52,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
         reply if reply.starts_with("-MISCONF") => Ok(()),
         reply => Err(reply),
     });
-    // What the refusals said is so: the last acknowledged value stands.
+    // Refused writes have no effect: the last acknowledged value stays.
     let value = client.call("GET k");
     assert!(value == "$6\r\nbefore\r\n" || value == "$5\r\nafter\r\n", "{value}");
     assert!(client.call("SET k never").starts_with("-MISCONF"));
@@ -59,10 +60,11 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     assert_eq!(client.call("GET k"), value);
     assert_eq!(client.call("GET n"), "$-1\r\n");
     assert!(cluster.node_client(cluster.leader_of("k")).call("SET k never").starts_with("-MISCONF"));
-    // Full to the last byte.
+    // Fill the disk to the last byte.
     fs::write(data.join("more"), vec![1_u8; 200 << 20]).expect_err("no room for so much");
     assert_eq!(client.call("GET k"), value);
-    // An election in which nobody can write down a vote: no leader until there is room, and no harm.
+    // Force an election in which no node can persist its vote. There is no leader until there is space again, but no
+    // damage either.
     let leader = cluster.leader_of("k");
     cluster.node(leader).signal(Signal::STOP);
     let _ = client.call("GET k");
@@ -75,7 +77,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     });
     assert_eq!(client.call("GET k"), "$5\r\nagain\r\n");
     cluster.wait_until_equal();
-    // The node lives on what it wrote meanwhile.
+    // What the nodes wrote on the full disk must be readable after a restart.
     cluster.kill_all();
     cluster.start_all();
     assert_eq!(cluster.client().call("GET k"), "$5\r\nagain\r\n");
@@ -98,7 +100,7 @@ fn a_leader_whose_disk_is_almost_full_hands_over_to_others_that_have_room() {
     };
     cluster.start_all();
     wait_until_it_leads(&cluster);
-    // Fewer than 256 MiB are left, and nothing that the node writes itself finds no room.
+    // This leaves less than 256 MiB free, but enough for all that the node itself writes.
     let filler = cluster.node_folder(0).join("filler");
     fs::write(&filler, vec![1_u8; 200 << 20]).expect("the filler fits");
     cluster.wait_until_its_disk_has_it_lead_nothing(0, "full");

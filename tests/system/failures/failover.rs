@@ -1,4 +1,4 @@
-//! Crashes and pauses under load: nothing acknowledged is lost, nothing is read stale, nothing happens twice.
+//! Crashes and pauses under load: no acknowledged write is lost, no read is stale, and no write is applied twice.
 
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::{eventually, now};
@@ -9,7 +9,7 @@ use std::time::Duration;
 /// How long the clients write and read.
 const LOAD: Duration = Duration::from_secs(6);
 
-/// Runs a check while `disturb` does what it does after the first second of load.
+/// Runs the consistency checker, and calls `disturb` once its load has produced 500 log entries.
 fn check_while(
     cluster: &mut Cluster,
     options: check::Options,
@@ -27,7 +27,7 @@ fn check_while(
     report
 }
 
-/// Entries applied on the first node: grows with the load.
+/// Returns the sum of the applied indexes on the first node, which grows with the load.
 fn commands(cluster: &Cluster) -> u64 {
     let node = cluster.node_json(0).expect("the first node answers");
     let groups = node["groups"].as_array().expect("groups");
@@ -83,7 +83,8 @@ fn a_paused_leader_serves_nothing_stale() {
     let report = check_while(&mut cluster, options, |cluster| {
         let leader = cluster.leader_of("k");
         cluster.node(leader).signal(Signal::STOP);
-        // Longer than an election: the others go on without it, and it wakes with its old office in mind.
+        // Keep the leader paused until the others have elected a new one. It then resumes, still believing that it
+        // leads.
         let mut client = cluster.client();
         for i in 0..20 {
             eventually("another leader", START, || match client.call(&format!("SET k {i}")).as_str() {
@@ -123,12 +124,12 @@ fn without_a_majority_clients_are_told_and_come_back() {
     assert_eq!(client.call("SET k before"), "+OK\r\n");
     cluster.kill(0);
     cluster.kill(1);
-    // The proxy's deadline is 5 s; an answer that may or may not be done says so.
+    // Each command waits at most for the proxy's deadline of 5 s. If a write may have been applied, the error says so.
     let begin = now();
     for line in ["SET k after", "GET k"] {
         let reply = client.call(line);
         let is_refused = reply.starts_with("-CLUSTERDOWN") || reply.starts_with("-ERR outcome unknown");
-        // A leader that has not noticed yet may still read under its lease.
+        // A leader that has not yet noticed the loss of its majority may still serve a read under its lease.
         assert!(is_refused || (line == "GET k" && reply.starts_with('$')), "{line}: {reply}");
     }
     let took = begin.elapsed();

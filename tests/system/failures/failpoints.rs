@@ -1,8 +1,9 @@
-//! A node dies, or its disk fails, at every step of its work with disk and network, one after the other, under load.
+//! Crashes a node at every step of its disk and network I/O, one step after the other, under load.
 //!
-//! The steps are those of [`ringfort::failpoint`]. Each test has a small cluster, some of the points and a checking load;
-//! one node at a time comes to a point, dies there, and starts again. The nodes take turns, so that what a node recovered
-//! is soon needed for a quorum. At the end nothing is lost, stale or duplicated, and all replicas are equal.
+//! The steps are the points of [`ringfort::failpoint`]. Each test runs a small cluster under the consistency checker
+//! and takes some of the points. One node at a time reaches a point, dies there, and is restarted. The nodes take
+//! turns, so that the data that one has recovered is soon needed for a quorum. At the end no write may be lost, stale
+//! or duplicated, and all replicas must be equal.
 
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
@@ -17,14 +18,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Longest until a node comes to a point under load.
+/// Deadline for a node under load to reach a failpoint.
 const HIT: Duration = Duration::from_secs(30);
-/// Duration of one check; they follow each other for as long as a test has points.
+/// Duration of one run of the checker. Runs follow each other until the test ends.
 const CHECK: Duration = Duration::from_secs(6);
-/// Constants that are made so small that segments change, groups are compacted and old segments are rewritten all the time.
+/// Limits so small that the nodes constantly start new segments, compact groups and rewrite old segments.
 const LIMITS: &str = "limit.segment_bytes=131072\nlimit.compact_bytes_min=32768\n";
 
-/// Points that a running node comes to by itself, under load.
+/// Points that a running node reaches by itself under load.
 const UNDER_LOAD: &[Point] = &[
     Point::LogSegmentCreate,
     Point::LogSegmentTorn,
@@ -59,7 +60,8 @@ const UNDER_LOAD: &[Point] = &[
     Point::ClientReplyTorn,
 ];
 
-/// Points that a node comes to when it starts on its own data. Before `LogCut*` it died in the middle of a write.
+/// Points that a node reaches when it starts with existing data. `LogCut` and `LogCutDone` need an earlier crash in the
+/// middle of a write.
 const AT_START: &[Point] = &[
     Point::LogCut,
     Point::LogCutDone,
@@ -75,7 +77,7 @@ const AT_START: &[Point] = &[
 /// Points of a planned stop.
 const AT_STOP: &[Point] = &[Point::StopLeft, Point::StopSync, Point::StopNote];
 
-/// Points of a start with another number of workers, in the order in which they come.
+/// Points of a start with a different number of workers, in the order in which they are reached.
 const AT_REHOME: &[Point] = &[
     Point::RehomeBegin,
     Point::RehomeCopied,
@@ -86,7 +88,7 @@ const AT_REHOME: &[Point] = &[
     Point::RehomeRemove,
 ];
 
-/// Points of a node whose data folder was lost, in the order in which they come.
+/// Points of a node whose data folder was lost, in the order in which they are reached.
 const WHEN_SEEDED: &[Point] = &[
     Point::FolderMade,
     Point::NodeFileRenamed,
@@ -107,7 +109,7 @@ const WHEN_SEEDED: &[Point] = &[
 /// Points of a node that seeds another one.
 const WHEN_SEEDING: &[Point] = &[Point::SnapshotSend, Point::SnapshotSent];
 
-/// Points of the node that forms a new cluster, in the order in which they come.
+/// Points of the node that forms a new cluster, in the order in which they are reached.
 const WHEN_FORMED: &[Point] = &[Point::ClusterFormed, Point::NodeMapKept, Point::NodeStarted];
 
 #[test]
@@ -118,7 +120,7 @@ fn every_point_is_in_one_list() {
     assert_eq!(points, Point::ALL, "left: the lists here; right: the table in src/failpoint.rs");
 }
 
-/// Checks that follow each other until they are told to end.
+/// A thread that runs the consistency checker repeatedly, until it is stopped.
 pub(crate) struct Load {
     is_over: Arc<AtomicBool>,
     thread: JoinHandle<Vec<check::Report>>,
@@ -148,18 +150,19 @@ impl Load {
     }
 }
 
-/// A cluster whose nodes have failpoints and small limits; nothing is started.
+/// Prepares a cluster whose nodes have failpoints and small limits. Starts nothing.
 pub(crate) fn prepare(options: Options) -> Cluster {
     let cluster = Cluster::prepare(Options { failpoints: true, partitions: 16, ..options });
     (0..cluster.options.nodes).for_each(|n| disarm(&cluster, n));
     cluster
 }
 
+/// Makes node `n` perform `action` (`crash`, or an error such as `eio`) when it reaches `point`.
 pub(crate) fn arm(cluster: &Cluster, n: usize, point: Point, action: &str) {
     control(cluster, n, &format!("{LIMITS}{}={action}\n", point.name()));
 }
 
-/// As [`arm`], and waits until the running node has heard of it.
+/// Like [`arm`], but also waits until the running node has read its control file.
 pub(crate) fn arm_running(cluster: &Cluster, n: usize, point: Point, action: &str) {
     arm(cluster, n, point, action);
     let wish = fs::read_to_string(cluster.control_path(n)).expect("it was just written");
@@ -175,6 +178,7 @@ pub(crate) fn disarm(cluster: &Cluster, n: usize) {
     control(cluster, n, LIMITS);
 }
 
+/// Replaces the control file of node `n` atomically, so that the node never reads half of it.
 pub(crate) fn control(cluster: &Cluster, n: usize, lines: &str) {
     let path = cluster.control_path(n);
     let temporary = path.with_extension("new");
@@ -182,7 +186,7 @@ pub(crate) fn control(cluster: &Cluster, n: usize, lines: &str) {
     fs::rename(&temporary, &path).expect("the control file is replaced");
 }
 
-/// How often node `n` has failed at a point.
+/// Returns how often node `n` has failed at `point`.
 fn failures(cluster: &Cluster, n: usize, point: Point) -> usize {
     let mut path = cluster.control_path(n).into_os_string();
     path.push(".hits");
@@ -190,12 +194,12 @@ fn failures(cluster: &Cluster, n: usize, point: Point) -> usize {
     fs::read_to_string(path).unwrap_or_default().lines().filter(|hit| *hit == line).count()
 }
 
-/// Asks something of node `n`'s own port.
+/// Sends a command to node `n`'s client port, so that it reaches the failpoints for clients.
 fn poke(cluster: &Cluster, n: usize) {
     let _ = Client::try_connect(cluster.addresses[n].client).and_then(|mut c| c.try_call("DBSIZE"));
 }
 
-/// Waits until node `n` has died at the point that it is armed with, and takes the point away.
+/// Waits until node `n` has crashed at `point`, then disarms it. `before` is the number of its earlier failures there.
 #[track_caller]
 fn await_crash(cluster: &mut Cluster, n: usize, point: Point, before: usize) {
     eventually(&format!("a crash of n{} at {}", n + 1, point.name()), HIT, || {
@@ -211,7 +215,7 @@ fn await_crash(cluster: &mut Cluster, n: usize, point: Point, before: usize) {
     disarm(cluster, n);
 }
 
-/// Has the running node `n` die at a point.
+/// Crashes the running node `n` at `point`.
 #[track_caller]
 fn crash_at(cluster: &mut Cluster, n: usize, point: Point) {
     let before = failures(cluster, n, point);
@@ -219,7 +223,7 @@ fn crash_at(cluster: &mut Cluster, n: usize, point: Point) {
     await_crash(cluster, n, point, before);
 }
 
-/// Starts node `n`, which does not run, and has it die at a point.
+/// Starts the stopped node `n` and waits until it crashes at `point`.
 #[track_caller]
 fn start_and_crash_at(cluster: &mut Cluster, n: usize, point: Point) {
     let before = failures(cluster, n, point);
@@ -234,20 +238,22 @@ pub(crate) fn restart(cluster: &mut Cluster, n: usize) {
     cluster.wait_until_joined(n);
 }
 
+/// Stops the load, and asserts that the checker found nothing and that all replicas are equal.
 #[track_caller]
 pub(crate) fn finish(mut cluster: Cluster, load: Load) {
     load.end();
     cluster.wait_until_whole();
     cluster.wait_until_equal();
     cluster.wait_until_digests_are_equal();
-    // And everything that is on the disks says the same.
+    // The replicas must also be equal when they are loaded from disk.
     cluster.kill_all();
     cluster.start_all();
     cluster.wait_until_equal();
     cluster.wait_until_digests_are_equal();
 }
 
-/// Waits until node `n` has a snapshot of every partition: else a log reaches back to its begin, and none is needed.
+/// Waits until node `n` has a snapshot of every partition. Before that, a new replica could be filled from the log
+/// alone.
 #[track_caller]
 pub(crate) fn wait_for_snapshots(cluster: &Cluster, n: usize) {
     eventually("a snapshot of every partition", Duration::from_secs(60), || {
@@ -313,7 +319,7 @@ fn a_crash_at_any_step_of_a_start_or_stop_loses_nothing() {
     restart(&mut cluster, 1);
     assert_eq!(cluster.node_json(1).expect("it answers")["workers"], 2);
     cluster.options.workers = 1;
-    // What was moved is needed for a quorum.
+    // Kill another node, so that the quorum depends on the data that was moved between workers.
     cluster.kill(0);
     restart(&mut cluster, 0);
     cluster.node(1).stop();

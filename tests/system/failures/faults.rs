@@ -1,11 +1,11 @@
-//! RINGFORT FAULT: links cut, disks full or slow on command, in processes that were started with `--faults` only.
+//! RINGFORT FAULT, which cuts links and makes disks full or slow in processes that were started with `--faults`.
 
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
 use ringfort_loadgen::check;
 use std::time::Duration;
 
-/// A cluster whose nodes take faults; its proxy does not.
+/// Starts a default cluster whose nodes accept RINGFORT FAULT. Its standalone proxy does not.
 fn cluster() -> Cluster {
     prepared(Options::default())
 }
@@ -19,7 +19,7 @@ pub(crate) fn prepared(options: Options) -> Cluster {
     cluster
 }
 
-/// In both directions, for longer than a test takes.
+/// Cuts the links between two nodes in both directions, for longer than a test runs.
 pub(crate) fn cut_between(cluster: &Cluster, one: usize, other: usize) {
     for (at, from) in [(one, other), (other, one)] {
         let reply = cluster.node_client(at).call(&format!("RINGFORT FAULT CUT n{} 60000", from + 1));
@@ -62,7 +62,7 @@ fn a_node_that_is_cut_off_leads_no_more_and_comes_back() {
     let leader = cluster.leader_of("k");
     let others: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
     others.iter().for_each(|&other| cut_between(&cluster, leader, other));
-    // The proxy still reaches it; the others go on.
+    // The proxy can still reach the old leader, but must find the new one that the others elect.
     eventually("another leader", START, || match client.call("SET k after").as_str() {
         "+OK\r\n" => Ok(()),
         other => Err(other.to_owned()),
@@ -93,7 +93,7 @@ fn one_direction_is_cut_until_its_time_is_over() {
     let other = (leader + 1) % 3;
     let reply = cluster.node_client(other).call(&format!("RINGFORT FAULT CUT n{} 3000", leader + 1));
     assert!(reply.contains(&format!("{{\"cuts\":{{\"n{}\":", leader + 1)), "{reply}");
-    // Nothing arrives at the other: it falls behind, while the two that are left go on.
+    // The other node receives nothing from the leader and falls behind, while the remaining two still commit.
     let applied = |n: usize| -> Result<u64, String> {
         let node = cluster.node_json(n)?;
         let groups = node["groups"].as_array().ok_or("no groups")?;
@@ -135,7 +135,7 @@ fn a_node_whose_disk_is_full_on_purpose_hands_over_and_follows_when_there_is_roo
 #[test]
 fn a_follower_on_a_full_disk_holds_up_nobody_and_catches_up() {
     let cluster = cluster();
-    // Or a leadership would come to the node after it has handed over what it had.
+    // Otherwise a leadership could move to the node after it has transferred those that it had.
     cluster.wait_for_preferred_leaders();
     let mut client = cluster.client();
     assert_eq!(client.call("SET k before"), "+OK\r\n");
@@ -143,7 +143,7 @@ fn a_follower_on_a_full_disk_holds_up_nobody_and_catches_up() {
     let load = cluster.check_options(Duration::from_secs(3));
     let checking = std::thread::spawn(move || check::run(&load));
     assert!(cluster.node_client(follower).call("RINGFORT FAULT DISK-FULL 60000").starts_with('$'));
-    // It hands over what it leads.
+    // The node transfers its leaderships of other partitions.
     cluster.wait_until_its_disk_has_it_lead_nothing(follower, "full");
     let status = cluster.status();
     assert_eq!(status["nodes"][follower]["is_disk_full"], true);
@@ -176,7 +176,7 @@ fn a_leader_whose_disk_stalls_hands_over_and_loses_nothing() {
     let leader = cluster.leader_of("k");
     let load = cluster.check_options(Duration::from_secs(3));
     let checking = std::thread::spawn(move || check::run(&load));
-    // No sync ends before the test says so.
+    // With this delay, no sync finishes before the test heals the fault.
     assert!(cluster.node_client(leader).call("RINGFORT FAULT DISK-SLOW 600000 600000").starts_with('$'));
     assert_eq!(client.call("SET k after"), "+OK\r\n");
     cluster.wait_until_its_disk_has_it_lead_nothing(leader, "slow");

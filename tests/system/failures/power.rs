@@ -1,8 +1,8 @@
 //! Loss of power, on real processes and files.
 //!
-//! Each node keeps a journal of all that it does to its data folder ([`ringfort::failpoint::note`]). From the journals the
-//! folders are built as a loss of power at one moment may leave them: what was synced by then, and of what was not synced
-//! nothing, or half of it. Then nodes start on these folders, after another boot of the machine.
+//! Each node keeps a journal of every operation on its data folder ([`ringfort::failpoint::note`]). From the journals,
+//! the test builds the folders that a power loss at a given moment could leave: all that was synced by then, and either
+//! none or half of what was not. It then starts nodes on these folders, as if the machine had rebooted.
 
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options};
@@ -14,32 +14,32 @@ use std::iter::Peekable;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Keys that are written, spread over the partitions.
+/// Number of keys, which are spread over the partitions.
 const KEYS: usize = 40;
-/// Rounds over all keys; in `buffered` the log is synced once or twice meanwhile.
+/// Number of times that each key is written. With `buffered` durability, the log is synced once or twice meanwhile.
 const ROUNDS: usize = 40;
-/// Moments at which the power is lost.
+/// Number of moments at which each test simulates a power loss.
 const MOMENTS: usize = 2;
-/// Moments that are looked at for one of them.
+/// Number of candidates from which each of those moments is chosen.
 const CANDIDATES: usize = 20;
-/// So that segments change and partitions are compacted meanwhile.
+/// Limits so small that new segments are started and partitions are compacted during the writes.
 const LIMITS: &str = "limit.segment_bytes=32768\nlimit.compact_bytes_min=8192\n";
 const JOURNAL: &str = "limit.journal=1\n";
-/// Each value is this, its key, its round, and some more bytes.
+/// The prefix of each value. It is followed by the key's number (4 digits), the round (6 digits) and padding.
 const VALUE: &[u8] = b"power-";
 const VALUE_BYTES: usize = 100;
 
-/// What becomes of data and names that were not synced.
+/// What happens to file contents and directory entries that were not synced.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Unsynced {
     Lost,
-    /// Names are there, and half of the bytes.
+    /// The directory entries survive, and half of the unsynced bytes.
     Half,
-    /// All is there: only the process has ended.
+    /// Everything survives, as when only the process dies.
     Kept,
 }
 
-/// A file: what is in it, and what of that a sync has made durable.
+/// A file's current content, and its content as of the last finished sync.
 #[derive(Debug, Default, Clone)]
 struct File {
     data: Vec<u8>,
@@ -52,11 +52,11 @@ struct Disk {
     files: Vec<File>,
     names: BTreeMap<PathBuf, usize>,
     durable: BTreeMap<PathBuf, usize>,
-    /// By their numbers, syncs that have not ended.
+    /// Syncs that have started but not finished, by their number in the journal.
     syncs: BTreeMap<String, Sync>,
 }
 
-/// What a sync makes durable when it ends: what there was at its begin.
+/// What a sync makes durable when it finishes: the state of the file or folder when the sync started.
 #[derive(Debug, Clone)]
 enum Sync {
     File(usize, Vec<u8>),
@@ -69,7 +69,7 @@ fn bytes_of(hex: &str) -> Vec<u8> {
 }
 
 impl Disk {
-    /// Follows a journal up to a moment.
+    /// Applies the journal's operations up to the time `until_us`.
     fn follow<'a>(&mut self, journal: &mut Peekable<impl Iterator<Item = &'a str>>, until_us: u64) {
         let is_due = |line: &&str| {
             let at_us = line.split(' ').next().and_then(|word| word.parse::<u64>().ok());
@@ -123,7 +123,7 @@ impl Disk {
         &mut self.files[self.names[path]]
     }
 
-    /// Names and contents after the loss of power.
+    /// Returns the paths and contents of the files after a power loss.
     fn after(&self, unsynced: Unsynced) -> impl Iterator<Item = (&PathBuf, &[u8])> {
         let names = if unsynced == Unsynced::Lost { &self.durable } else { &self.names };
         names.iter().map(move |(name, file)| {
@@ -137,7 +137,7 @@ impl Disk {
         })
     }
 
-    /// Makes the folder as it is then.
+    /// Writes the files that survive a power loss into the folder `to`. `from` is the original data folder.
     fn write(&self, from: &Path, to: &Path, unsynced: Unsynced) {
         let folders: BTreeSet<_> =
             self.names.keys().chain(self.durable.keys()).flat_map(|path| path.parent()).collect();
@@ -148,7 +148,7 @@ impl Disk {
         }
     }
 
-    /// The last round of each key that is durable.
+    /// Returns, for each key, the last round whose value is in a synced file.
     fn durable_rounds(&self) -> BTreeMap<usize, usize> {
         let mut rounds: BTreeMap<usize, usize> = BTreeMap::new();
         for (_, data) in self.after(Unsynced::Lost) {
@@ -171,7 +171,7 @@ fn in_folder(names: &BTreeMap<PathBuf, usize>, folder: &Path) -> BTreeMap<PathBu
     names.iter().filter(|(name, _)| name.parent() == Some(folder)).map(|(n, f)| (n.clone(), *f)).collect()
 }
 
-/// What was acknowledged, and when (µs). Rounds count from 1.
+/// An acknowledged write, with its time in µs since boot. Rounds count from 1.
 struct Acknowledged {
     at_us: u64,
     key: usize,
@@ -195,7 +195,7 @@ fn write_some(cluster: &Cluster) -> Vec<Acknowledged> {
     acknowledged
 }
 
-/// The round of which a key's value is; 0: it has none.
+/// Reads a key and returns the round that wrote its value, or 0 if the key does not exist.
 fn round_of(client: &mut Client, key: usize) -> Result<usize, String> {
     let reply = client.try_call(&format!("GET key:{key}")).map_err(|error| error.to_string())?;
     match reply.split_once("\r\n") {
@@ -205,12 +205,12 @@ fn round_of(client: &mut Client, key: usize) -> Result<usize, String> {
     }
 }
 
-/// A moment at which the power is lost: that of an acknowledgement.
+/// A moment at which the power is lost. It is always the time of an acknowledgement.
 struct Moment<'a> {
     at_us: u64,
-    /// The data folders as they are then.
+    /// The state of each node's data folder at this moment.
     disks: Vec<Disk>,
-    /// What was acknowledged until then, in order.
+    /// The writes that were acknowledged up to this moment, in order.
     acknowledged: &'a [Acknowledged],
     /// The last round of each key that is durable on any node.
     durable: BTreeMap<usize, usize>,
@@ -227,21 +227,21 @@ impl<'a> Moment<'a> {
         Self { at_us, disks, acknowledged: writes, durable }
     }
 
-    /// Acknowledged writes that no disk holds.
+    /// Returns the number of acknowledged writes that are not durable on any node.
     fn exposed(&self) -> usize {
         self.newer_than(&self.durable).len()
     }
 
-    /// Acknowledged writes that came after these rounds of their keys, in order.
+    /// Returns the acknowledged writes, in order, that are newer than the given round of their key.
     fn newer_than(&self, rounds: &BTreeMap<usize, usize>) -> Vec<&'a Acknowledged> {
         let round = |write: &Acknowledged| rounds.get(&write.key).copied().unwrap_or(0);
         self.acknowledged.iter().filter(|write| round(write) < write.round).collect()
     }
 }
 
-/// What is known of a cluster that wrote for a while.
+/// The record of a cluster's run, from which power losses are simulated.
 struct Past {
-    /// The data folders that it had.
+    /// The original data folder of each node.
     folders: Vec<PathBuf>,
     journals: Vec<String>,
     acknowledged: Vec<Acknowledged>,
@@ -269,7 +269,8 @@ fn live(durability: &'static str) -> (Cluster, Past) {
 }
 
 impl Past {
-    /// Moments spread over the time, each the one of several at which the most would be lost.
+    /// Splits the run into `MOMENTS` periods and returns, for each, the candidate moment with the most writes that are
+    /// not durable.
     fn worst_moments(&self) -> Vec<Moment<'_>> {
         let mut journals: Vec<_> = self.journals.iter().map(|journal| journal.lines().peekable()).collect();
         let mut disks = vec![Disk::default(); journals.len()];
@@ -288,8 +289,8 @@ impl Past {
         (0..MOMENTS).map(worst).collect()
     }
 
-    /// Has the nodes lose power at a moment, each in its way, and starts them again. Returns the last round of each key
-    /// that is there then.
+    /// Starts the nodes on the folders that a power loss at `moment` leaves, with one `unsynced` mode per node. Returns
+    /// the round of each key that can then be read.
     fn lose_power(
         &self,
         cluster: &mut Cluster,
@@ -309,7 +310,7 @@ impl Past {
     }
 }
 
-/// The round of each key's value.
+/// Reads all keys that were written before `moment`, and returns the round of each value.
 fn rounds(cluster: &Cluster, moment: &Moment<'_>) -> BTreeMap<usize, usize> {
     let mut client = cluster.client();
     let mut read = |key| eventually("a reply", Duration::from_secs(20), || round_of(&mut client, key));
@@ -317,7 +318,7 @@ fn rounds(cluster: &Cluster, moment: &Moment<'_>) -> BTreeMap<usize, usize> {
     keys.into_iter().map(|key| (key, read(key))).collect()
 }
 
-/// Ends a trial: the replicas agree, and what they hold survives a kill of all.
+/// Ends a trial: asserts that the replicas agree, and that their data survives a kill of all nodes.
 fn finish(cluster: &mut Cluster, moment: &Moment<'_>, found: &BTreeMap<usize, usize>) {
     cluster.wait_until_whole();
     cluster.wait_until_equal();
@@ -341,7 +342,7 @@ fn with_fsync_a_loss_of_power_everywhere_loses_nothing() {
     }
 }
 
-/// That something is lost shows that the other trials can fail.
+/// This test requires that some write is lost, which shows that the other tests of this file can fail.
 #[test]
 fn with_buffered_a_loss_of_power_everywhere_loses_what_no_disk_held_and_says_so() {
     let (mut cluster, past) = live("buffered");
@@ -377,7 +378,7 @@ fn with_buffered_a_loss_of_power_at_one_machine_loses_nothing() {
         assert!(0 < moment.exposed(), "all was on a disk");
         let mut unsynced = [Unsynced::Kept; 3];
         unsynced[i % 3] = Unsynced::Lost;
-        // The process of the others ends as well.
+        // On the other two machines, only the process dies.
         let found = past.lose_power(&mut cluster, moment, unsynced);
         assert_eq!(moment.newer_than(&found).len(), 0, "n{}: {found:?}", i % 3 + 1);
         finish(&mut cluster, moment, &found);

@@ -1,5 +1,5 @@
-//! Reads of processes that were stopped: nothing older than what was acknowledged before the read was sent; of a follower,
-//! nothing older than the setting allows.
+//! Reads from processes that were paused with SIGSTOP. A read returns nothing older than the writes that were
+//! acknowledged before it was sent. A follower's read returns nothing older than `replica-max-staleness-ms` allows.
 
 use crate::support::client::{Client, moved_to};
 use crate::support::cluster::{Cluster, Options, START};
@@ -12,15 +12,15 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Time between two reads of a reader, which waits for no answer in between.
+/// Interval between a reader's GETs. It does not wait for replies in between.
 const PACE: Duration = Duration::from_millis(2);
-/// How much longer than needed a process is stopped; scripts/pause-trials says 30.
+/// Returns the extra time for which a process stays paused: `PAUSE_S` seconds, or 1. scripts/pause-trials sets 30.
 fn pause_s() -> Duration {
     let seconds = std::env::var("PAUSE_S").ok().and_then(|s| s.parse().ok());
     Duration::from_secs(seconds.unwrap_or(1))
 }
 
-/// What was acknowledged, and when.
+/// The acknowledged values of the key, with the time of each acknowledgement.
 #[derive(Default)]
 struct Acknowledged(Mutex<Vec<(Instant, u64)>>);
 
@@ -29,7 +29,7 @@ impl Acknowledged {
         self.0.lock().expect("nobody panicked").push((now(), value));
     }
 
-    /// The newest value that was acknowledged at `time`.
+    /// Returns the newest value that had been acknowledged by `time`, or 0.
     fn at(&self, time: Instant) -> u64 {
         let all = self.0.lock().expect("nobody panicked");
         let before = all.partition_point(|(when, _)| *when <= time);
@@ -41,7 +41,7 @@ impl Acknowledged {
     }
 }
 
-/// Counts up the value of a key through the proxy until it is told to stop.
+/// A thread that writes increasing values to the key `k` through the proxy.
 struct Writer {
     acknowledged: Arc<Acknowledged>,
     stop: Arc<AtomicBool>,
@@ -57,7 +57,8 @@ impl Writer {
             let mut value = 0;
             while !is_over.load(Ordering::Relaxed) {
                 value += 1;
-                // What did not surely happen is followed by a greater value that did.
+                // A write whose outcome is unknown is not recorded. Later writes have greater values, so it cannot make
+                // a read look stale.
                 if client.call(&format!("SET k {value}")) == "+OK\r\n" {
                     log.add(value);
                 }
@@ -72,31 +73,32 @@ impl Writer {
     }
 }
 
-/// What became of a reader's reads.
+/// The number of a reader's GETs that returned a value, and of those that were refused.
 #[derive(Debug, Default)]
 struct Seen {
     values: u64,
     refusals: u64,
 }
 
-/// Sends reads of the key at its pace, whatever is answered, and checks every answer.
+/// Sends GETs of the key `k` at a fixed pace without waiting for replies, and checks that no reply is stale.
 struct Reader {
     stop: mpsc::Sender<()>,
     sender: JoinHandle<()>,
     receiver: JoinHandle<Seen>,
-    /// How many values it has seen so far.
+    /// Number of values received so far.
     values: Arc<AtomicU64>,
 }
 
 impl Reader {
-    /// `age`: how old an answer may be, of a client that says READONLY.
+    /// With `Some(age)`, the client sends READONLY and accepts values that are up to `age` out of date.
     fn start(name: &'static str, to: SocketAddr, age: Option<Duration>, log: &Arc<Acknowledged>) -> Self {
         let mut client = Client::connect(to);
         if age.is_some() {
             assert_eq!(client.call("READONLY"), "+OK\r\n");
         }
         let mut out = client.sender();
-        // The process that it asks stands still for so long; the two are one socket.
+        // The timeout must outlast the server's pause. It also applies to `client`, because both handles share one
+        // socket.
         out.set_read_timeout(Some(pause_s() + START)).expect("it is a socket");
         let (stop, stopped) = mpsc::channel();
         let (sent, to_check) = mpsc::channel();
@@ -130,7 +132,7 @@ impl Reader {
         Self { stop, sender, receiver, values }
     }
 
-    /// Waits until it has seen some more values.
+    /// Waits until the reader has received more than 20 further values.
     fn wait_for_values(&self) {
         let first = self.values.load(Ordering::Relaxed);
         eventually("values", START, || match self.values.load(Ordering::Relaxed) - first {
@@ -154,7 +156,7 @@ fn wait_for_writes(log: &Acknowledged, count: u64) {
     });
 }
 
-/// Waits for a while in which `log` grows.
+/// Waits for `time`, and then for one more acknowledged write.
 fn wait_while_written(log: &Acknowledged, time: Duration) {
     let end = now() + time;
     eventually(
@@ -165,7 +167,7 @@ fn wait_while_written(log: &Acknowledged, time: Duration) {
     wait_for_writes(log, 1);
 }
 
-/// A replica of the key's partition that does not lead it.
+/// Returns a node that follows the partition of `key`.
 fn follower_of(cluster: &Cluster, key: &str) -> usize {
     (cluster.leader_of(key) + 1) % 3
 }
@@ -191,7 +193,7 @@ fn a_leader_that_was_stopped_answers_nothing_stale() {
         let readers = readers.map(|(name, to, age)| (name, Reader::start(name, to, age, &log)));
         wait_for_writes(&log, 50);
         cluster.node(leader).signal(Signal::STOP);
-        // Another one leads and acknowledges newer values, while reads wait in the sockets of the old one.
+        // A new leader acknowledges newer values, while reads queue up in the sockets of the old one.
         wait_for_writes(&log, 50);
         wait_while_written(&log, pause_s());
         cluster.node(leader).signal(Signal::CONT);
@@ -250,7 +252,7 @@ fn a_connection_says_readonly_and_readwrite_as_in_redis_cluster() {
     assert_eq!(client.call("READWRITE"), "+OK\r\n");
     let moved = format!("-MOVED 7629 {}\r\n", cluster.addresses[leader].client);
     let value = "$1\r\nv\r\n";
-    // What two servers of Redis 7 in cluster mode answer to the same.
+    // These are the replies of a replica in a Redis 7 cluster.
     let expected = [
         ("GET k", moved.as_str()),
         ("READONLY", "+OK\r\n"),

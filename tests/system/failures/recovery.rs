@@ -1,4 +1,4 @@
-//! Lost data folders: a node that comes back with an empty one is seeded from the others.
+//! Recovery from lost or damaged data folders, and from machines that stopped unplanned.
 
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
@@ -25,7 +25,7 @@ fn a_lost_data_folder_is_seeded_from_the_others_under_load() {
     assert_clean(&report);
     cluster.wait_until_equal();
 
-    // Another one goes: now every majority needs the new replicas.
+    // Lose a second folder. Every majority now depends on the replicas that were just seeded.
     assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
     lose_folder(&mut cluster, 0);
     eventually("the others serve", START, || match cluster.client().call("GET k").as_str() {
@@ -36,7 +36,7 @@ fn a_lost_data_folder_is_seeded_from_the_others_under_load() {
     cluster.wait_until_whole();
     cluster.wait_until_equal();
 
-    // The same folders once more.
+    // The seeded folders also work after a restart.
     cluster.stop_all();
     cluster.start_all();
     cluster.wait_until_whole();
@@ -58,7 +58,7 @@ fn a_folder_without_which_there_is_no_majority_is_not_given_up() {
     );
 }
 
-/// As if the machine had stopped unplanned and had booted again; the process is dead.
+/// Makes the stopped node `n` believe that its machine has crashed and rebooted.
 fn boot_again(cluster: &Cluster, n: usize) {
     fs::write(cluster.node_folder(n).join("boot"), "another boot").expect("written");
 }
@@ -81,14 +81,15 @@ fn assert_filled(cluster: &Cluster, value: &str) {
     }
 }
 
-/// The incarnations of all partitions, as the map tells them.
+/// Returns the incarnation of each partition, from the proxy's map.
 fn incarnations(cluster: &Cluster) -> Vec<u64> {
     let map = cluster.map_json();
     let groups = map["groups"].as_array().expect("the groups").iter();
     groups.map(|group| group["incarnation"].as_u64().expect("a number")).collect()
 }
 
-/// A proxy may hear of a partition's leader before it gets the map.
+/// Waits until all partitions have the incarnation `wanted`. A proxy may learn of a partition's leader before it gets
+/// the new map.
 #[track_caller]
 fn wait_for_incarnation(cluster: &Cluster, wanted: u64) {
     eventually("the incarnations", START, || {
@@ -113,7 +114,7 @@ fn a_node_whose_machine_stopped_is_seeded_from_the_others_under_load() {
     assert_filled(&cluster, "before");
     assert!(incarnations(&cluster).iter().all(|&i| i == 1), "nothing started anew");
 
-    // It is trusted again: the others may go.
+    // The node's new replicas are trusted, so they can form a majority with one other node.
     cluster.kill(0);
     eventually("the others serve", START, || match cluster.client().call("GET key-0").as_str() {
         "$6\r\nbefore\r\n" => Ok(()),
@@ -138,14 +139,14 @@ fn nodes_whose_machines_all_stopped_start_anew_from_the_longest_logs() {
     cluster.wait_until_equal();
     wait_for_incarnation(&cluster, 2);
 
-    // Only once: the next start is an ordinary one.
+    // The recovery happens only once: the next start keeps the incarnation.
     cluster.kill_all();
     cluster.start_all();
     cluster.wait_until_whole();
     assert_filled(&cluster, "after");
     wait_for_incarnation(&cluster, 2);
 
-    // Two of three are too many as well, and the third holds everything.
+    // Two crashed machines of three also need a new incarnation. The third node still has all the data.
     cluster.kill_all();
     (1..3).for_each(|n| boot_again(&cluster, n));
     cluster.start_all();
@@ -193,7 +194,7 @@ fn a_damaged_folder_is_set_aside_and_seeded_from_the_others() {
     assert_eq!(aside.count(), 1);
 }
 
-/// `ringfort recover` with further arguments: what it says.
+/// Runs `ringfort recover` with the arguments `more`, and returns its output.
 #[track_caller]
 fn recover(cluster: &Cluster, more: &[&str]) -> String {
     let output = std::process::Command::new(env!("CARGO_BIN_EXE_ringfort"))
@@ -219,7 +220,7 @@ fn an_operator_lets_partitions_begin_again_whose_only_copy_is_lost() {
     assert!(said.contains("restarts with nothing"), "{said}");
     cluster.start_node(2);
     cluster.wait_until_serving();
-    // The sessions of the proxy went with the partitions, and its first writes are in doubt.
+    // The proxy's sessions were lost with the partitions, so its first writes may have an unknown outcome.
     eventually("writes", START, || {
         let mut client = cluster.client();
         let mut replies = (0..200).map(|n| client.call(&format!("SET key-{n} after")));

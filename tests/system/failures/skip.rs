@@ -16,7 +16,8 @@ fn recover(cluster: &Cluster, n: usize, more: &str) -> Output {
     command.args(more.split(' ')).output().expect("the binary runs")
 }
 
-/// Waits for the end of a node, and returns it with the flags that its last words give behind its files.
+/// Waits until a node exits. Returns its index and the flags for `ringfort recover` that its error message suggests,
+/// after `--config` and `--data-dir`.
 fn next_to_stop(cluster: &mut Cluster) -> (usize, String) {
     let n = eventually("a node that stops", START, || {
         (0..3).find(|n| !cluster.node(*n).is_running()).ok_or_else(String::new)
@@ -53,7 +54,7 @@ fn an_operation_that_stops_every_replica_is_skipped_and_nothing_else_is_lost() {
     client.send(&["APPEND a 2", "DECR a", "APPEND a 3"].map(encode_line).concat()).expect("sent");
     let (_, flags) = next_to_stop(&mut cluster);
     assert!(flags.starts_with("--partition 15 --skip ") && flags.ends_with(":1"), "{flags}");
-    // Each new leader stops at it, and so does a replay.
+    // Each new leader stops at the same operation, and so does a node that replays its log.
     for _ in 0..2 {
         let (n, again) = next_to_stop(&mut cluster);
         assert_eq!(again, flags);
@@ -70,7 +71,7 @@ fn an_operation_that_stops_every_replica_is_skipped_and_nothing_else_is_lost() {
     cluster.wait_until_whole();
     cluster.wait_until_digests_are_equal();
 
-    // The notes are still there, and mean nothing any more.
+    // The records of the skip are still in the data folders, but have no effect on a later start.
     cluster.stop_all();
     cluster.start_all();
     assert_eq!(cluster.client().call("MGET a b"), "*2\r\n$3\r\n124\r\n$1\r\n1\r\n");

@@ -8,9 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 const VALUE_BYTES: usize = 64 << 10;
-/// More than the 64 MiB at which a partition's log is compacted, twice over.
+/// Enough writes for twice the 64 MiB at which a partition's log is compacted.
 const WRITES: usize = 2400;
-/// Different keys: the data stay far below the log.
+/// Number of distinct keys. It is small, so that the data stays much smaller than the log.
 const KEYS: usize = 100;
 
 fn value(i: usize) -> Vec<u8> {
@@ -55,13 +55,13 @@ fn a_node_catches_up_by_snapshot() {
         (0..BATCH).for_each(|_| assert_eq!(client.reply(), "+OK\r\n"));
     }
     assert!(!has_snapshot(&cluster.node_folder(away)));
-    // Whoever of the two leads now, or will.
+    // Both remaining nodes must have compacted, because either may lead when the third returns.
     for n in (0..3).filter(|n| *n != away) {
         eventually("compaction", Duration::from_secs(20), || {
             if has_snapshot(&cluster.node_folder(n)) { Ok(()) } else { Err(format!("none on n{}", n + 1)) }
         });
     }
-    // The log is cut a moment after its snapshot has its name.
+    // Let some time pass: the log is truncated a moment after the snapshot file appears.
     for i in 0..100 {
         assert_eq!(client.call(&format!("SET {{t}}more {i}")), "+OK\r\n");
     }
@@ -73,7 +73,7 @@ fn a_node_catches_up_by_snapshot() {
     cluster.start_all();
     cluster.wait_until_equal();
     assert_all_there(&cluster);
-    // What the node that was away holds is good for a quorum.
+    // The node that caught up must be able to form a quorum.
     let other = (away + 1) % 3;
     cluster.kill(other);
     cluster.wait_until_serving();

@@ -1,4 +1,4 @@
-//! Data folders as they are on real volumes: with entries of others, and with files that cannot be opened.
+//! Data folders on real volumes, which may contain other programs' files, or files that cannot be opened.
 
 use crate::support::cluster::{Cluster, Options};
 use std::ffi::OsStr;
@@ -70,7 +70,7 @@ fn a_file_that_cannot_be_opened_is_named_with_its_path() {
         "logs-1/worker-0",
         "logs-1/worker-0/log-0000000001.seg",
     ] {
-        // Permissions would not stop root, but a link to itself stops everybody.
+        // Permissions would not stop root, but nobody can open a symbolic link that points to itself.
         let path = folder.join(name);
         fs::rename(&path, &kept).expect("it is moved away");
         symlink(&path, &path).expect("a link is made");

@@ -1,4 +1,5 @@
-//! Addresses as containers and clouds have them, and the readiness by which those restart nodes.
+//! Addresses that change or are names, as in containers and clouds, and the readiness probe that paces rolling
+//! restarts.
 
 use crate::operations::metrics::ask;
 use crate::support::client::Client;
@@ -8,7 +9,8 @@ use ringfort_loadgen::routes::Routes;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
-/// A free port below those of outgoing connections: tests share 127.0.0.1 and ::1.
+/// Returns a free port among the 50 that start at `from`. Callers pass ranges below the ephemeral ports, and each its
+/// own, because all tests share 127.0.0.1 and ::1.
 fn free(ip: impl Into<IpAddr>, from: u16) -> Option<SocketAddr> {
     let ip = ip.into();
     (from..from + 50).find_map(|port| TcpListener::bind((ip, port)).ok()?.local_addr().ok())
@@ -40,7 +42,7 @@ fn nodes_come_back_at_other_addresses_without_a_command() {
     let mut cluster = Cluster::start(Options::default());
     assert_eq!(cluster.client().call("SET k before"), "+OK\r\n");
     cluster.wait_until_equal();
-    // Each gets the addresses of another one.
+    // Restart each node with the addresses of another one.
     cluster.kill_all();
     cluster.addresses.rotate_left(1);
     write_config(&cluster, &cluster.config_text());
@@ -48,7 +50,7 @@ fn nodes_come_back_at_other_addresses_without_a_command() {
     wait_for_reply(cluster.proxy_address, "GET k", "before");
     cluster.wait_until_whole();
 
-    // The one that runs has an old file, and no majority without the one that moves.
+    // The node that keeps running has the old config file, and has no majority without the node that moves.
     cluster.kill(1);
     cluster.kill(2);
     let node = &mut cluster.addresses[1];
@@ -94,7 +96,7 @@ fn a_proxy_shows_itself_alone_at_each_of_its_addresses() {
         let both = format!("['{first}', '{second}']\n{line}");
         write_config(cluster, &cluster.config_text().replace(&format!("\"{first}\""), &both));
         cluster.restart_proxy();
-        // The load generator's --cluster finds the nodes all the same.
+        // The load generator's --cluster mode must still find the nodes through the proxy.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let routes = runtime.block_on(Routes::fetch(&[first.to_string()])).expect("routes");
         assert_eq!(routes.addresses(), [cluster.addresses[0].client.to_string()]);

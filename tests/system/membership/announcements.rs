@@ -1,4 +1,4 @@
-//! What a process tells of the rest of the cluster: who leads, and the figures of INFO.
+//! What a process reports about the rest of the cluster: the partitions' leaders, and the statistics in INFO.
 
 use crate::support::client::{Client, moved_to};
 use crate::support::cluster::{Cluster, Options, START};

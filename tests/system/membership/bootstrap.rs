@@ -1,4 +1,4 @@
-//! How a cluster forms, and what is refused: one clear line, exit code 1.
+//! How a cluster forms, and which starts are refused with a single error line and exit code 1.
 
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
@@ -16,13 +16,13 @@ fn nothing_forms_until_all_nodes_agree() {
         let said = cluster.node(0).output();
         if said.contains("node n3 does not answer yet") { Ok(()) } else { Err(said) }
     });
-    // A client of a node that waits is told so.
+    // While the node waits for the others, it answers LOADING to its clients.
     let mut client = cluster.node_client(0);
     assert_eq!(client.call("PING"), "+PONG\r\n");
     assert_eq!(client.call("GET k"), "-LOADING Ringfort is starting: no cluster map yet\r\n");
     assert!(client.call("RINGFORT MAP").contains("has not formed yet"));
 
-    // The third has another number of partitions: still nothing forms.
+    // The third node has a different number of partitions in its file, so the cluster still does not form.
     let other = cluster.folder.0.join("other.toml");
     fs::write(&other, cluster.config_text().replace("partitions = 16", "partitions = 32")).expect("written");
     let mut third = cluster.node_with(2, &other, &cluster.node_folder(2));
@@ -33,12 +33,12 @@ fn nothing_forms_until_all_nodes_agree() {
     assert!(!cluster.node_folder(0).join("cluster.json").exists(), "n1 has formed a cluster");
     third.kill();
 
-    // With the right file it forms, on the same folders.
+    // With the right file the cluster forms, on the same data folders.
     cluster.start_all();
     assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
     drop(client);
 
-    // Who knows the cluster does not form another one.
+    // After a restart the nodes keep their cluster and do not form a new one.
     cluster.stop_all();
     cluster.start_all();
     assert_eq!(cluster.client().call("GET k"), "$1\r\nv\r\n");
@@ -54,14 +54,14 @@ fn what_cannot_be_right_is_one_clear_line() {
     assert_eq!(lines.len(), 1, "{lines:?}");
     assert!(lines[0].contains("is in use by another process"), "{lines:?}");
 
-    // A taken port.
+    // A node's port is in use.
     let free = cluster.folder.0.join("free");
     let lines = cluster.node_with(0, &config, &free).refusal();
     let expected = format!("error: cannot listen on {} (the node's 'client')", cluster.addresses[0].client);
     assert_eq!(lines.len(), 1, "{lines:?}");
     assert!(lines[0].starts_with(&expected) && lines[0].contains("in use"), "{lines:?}");
 
-    // The proxy's port, too.
+    // The proxy's port is in use.
     let log = cluster.folder.0.join("second-proxy.log");
     let args = ["proxy", "--parent-pipe", "--config", config.to_str().expect("UTF-8")];
     let lines = crate::support::process::Process::start(&args, &log).refusal();
@@ -81,12 +81,12 @@ fn what_cannot_be_right_is_one_clear_line() {
     let lines = cluster.node_with(0, &renamed, &folder).refusal();
     assert_eq!(lines, ["error: the data folder is of cluster 'test', the config file of cluster 'other'"]);
 
-    // A folder that cannot be made.
+    // A data folder that cannot be created.
     let lines = cluster.node_with(0, &config, "/dev/null/data".as_ref()).refusal();
     assert_eq!(lines.len(), 1, "{lines:?}");
     assert!(lines[0].starts_with("error: cannot make the data folder /dev/null/data"), "{lines:?}");
 
-    // Nobody was harmed.
+    // None of the refused starts has damaged the data folders.
     cluster.start_all();
     assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
 }

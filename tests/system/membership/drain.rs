@@ -1,4 +1,4 @@
-//! Nodes that are restarted by an operator: drained first, one after the other, or at other addresses.
+//! Planned restarts by an operator: after a drain, one node after the other, or at new addresses.
 
 use crate::membership::moves::{apply, command, healthy_cluster, shares};
 use crate::support::cluster::{Addresses, Cluster, HAND_OVER, START, assert_clean};
@@ -16,7 +16,7 @@ fn done(cluster: &Cluster, args: &[&str]) -> String {
     said
 }
 
-/// Partitions that each node leads.
+/// Returns the number of partitions that each node leads.
 fn leads(cluster: &Cluster) -> Vec<u64> {
     shares(cluster).iter().map(|(_, leaders)| *leaders).collect()
 }
@@ -37,7 +37,7 @@ fn wait_until_healthy(cluster: &Cluster) {
     });
 }
 
-/// Load, while an operator works.
+/// Starts the consistency checker in a thread, and returns once its load has reached the nodes.
 fn load(cluster: &Cluster, seconds: u64) -> JoinHandle<Report> {
     let options = cluster.check_options(Duration::from_secs(seconds));
     let checking = std::thread::spawn(move || check::run(&options).expect("the check can run"));
@@ -45,7 +45,7 @@ fn load(cluster: &Cluster, seconds: u64) -> JoinHandle<Report> {
     checking
 }
 
-/// Asserts that every request was answered, and right.
+/// Waits for the checker, and asserts that it found no violation and that no request failed.
 #[track_caller]
 fn assert_no_failure(checking: JoinHandle<Report>) {
     let report = checking.join().expect("the check ends");
@@ -70,7 +70,7 @@ fn a_drained_node_leads_nothing_until_it_is_undrained() {
     assert!(shares(&cluster).iter().all(|(replicas, _)| *replicas == 16), "its replicas stay");
     assert_no_failure(checking);
 
-    // Also after a restart, and when another node dies.
+    // The node stays drained after a restart, and when another node dies.
     cluster.node(1).stop();
     cluster.start_node(1);
     wait_until_healthy(&cluster);
@@ -90,7 +90,7 @@ fn a_drained_node_leads_nothing_until_it_is_undrained() {
     let (code, said) = command(&cluster, &["drain", "n3", "--config", "FILE"]);
     assert!(code == Some(1) && said.contains("has no replica on another node that is not drained"), "{said}");
 
-    // One is better than none.
+    // If only drained nodes are left, they lead rather than leave partitions without a leader.
     cluster.kill(2);
     eventually("leaders on drained nodes", HAND_OVER, || match leads(&cluster) {
         leads if leads[0] + leads[1] == 16 => Ok(()),
@@ -115,7 +115,7 @@ fn every_node_is_restarted_without_a_failed_request() {
         wait_until_healthy(&cluster);
         done(&cluster, &["undrain", &id]);
     }
-    // SIGTERM alone hands over as well.
+    // SIGTERM without a drain also transfers the leaderships.
     for n in 0..3 {
         cluster.node(n).stop();
         cluster.start_node(n);
@@ -145,7 +145,7 @@ fn a_node_moves_to_other_addresses() {
     assert_no_failure(checking);
     cluster.wait_until_equal();
     assert_eq!(cluster.status()["nodes"][1]["client"], cluster.addresses[1].client.to_string());
-    // It leads there, and is found by clients.
+    // The node leads partitions again, and clients are given its new address.
     eventually("its share of the leaders", HAND_OVER, || match leads(&cluster)[1] {
         5..7 => Ok(()),
         led => Err(format!("it leads {led}")),

@@ -1,4 +1,4 @@
-//! `ringfort up` follows its file: nodes come and go by an edit.
+//! `ringfort up` follows its config file: editing the file adds, removes and moves nodes.
 
 use crate::operations::operator::ringfort;
 use crate::support::client::Client;
@@ -12,10 +12,10 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Longest that a change of the members may take.
+/// Deadline for a membership change.
 const CHANGE: Duration = Duration::from_secs(90);
 
-/// With so many replicas to move that a change lasts longer than an edit takes to count.
+/// Returns options with so many replicas that a membership change takes longer than `up` needs to notice the next edit.
 fn slow() -> Options {
     Options { partitions: 256, ..Options::default() }
 }
@@ -24,7 +24,7 @@ fn slow() -> Options {
 struct Up {
     cluster: Cluster,
     process: Process,
-    /// How often it was started.
+    /// Number of times that `up` has been started.
     starts: usize,
 }
 
@@ -44,7 +44,7 @@ impl Up {
         Process::start(&["up", "--config", &text(&config), "--data-dir", &text(&data)], &log)
     }
 
-    /// Ends the process, if it runs, by SIGKILL, and waits until its children have ended.
+    /// Kills `up` with SIGKILL, if it is running, and waits until its children have released their ports.
     fn end(&mut self) {
         self.process.kill();
         let Cluster { addresses, proxy_address, .. } = &self.cluster;
@@ -58,7 +58,7 @@ impl Up {
         });
     }
 
-    /// Ends it, and starts another one.
+    /// Kills `up`, starts it again and waits until it is ready.
     fn start_again(&mut self) {
         self.end();
         self.process = Self::run(&self.cluster, self.starts);
@@ -66,13 +66,13 @@ impl Up {
         self.says("is ready on");
     }
 
-    /// Waits until it has said something.
+    /// Waits until the output contains `what`.
     #[track_caller]
     fn says(&self, what: &str) {
         self.says_times(what, 1);
     }
 
-    /// Waits until it has said something so often.
+    /// Waits until the output contains `what` at least `times` times.
     #[track_caller]
     fn says_times(&self, what: &str, times: usize) {
         eventually(what, CHANGE, || match self.said() {
@@ -84,13 +84,13 @@ impl Up {
         });
     }
 
-    /// What it has said, with the config file as FILE.
+    /// Returns the output of `up`, with the path of the config file replaced by `FILE`.
     fn said(&self) -> String {
         let file = self.cluster.config_path();
         self.process.output().replace(file.to_str().expect("a UTF-8 path"), "FILE")
     }
 
-    /// Puts a file in place of the config file, as editors do.
+    /// Replaces the config file by a rename, as editors do.
     fn save(&self, text: &str) {
         let aside = self.cluster.folder.0.join("cluster.toml.edited");
         fs::write(&aside, text).expect("the file is written");
@@ -101,7 +101,7 @@ impl Up {
         fs::read_to_string(self.cluster.config_path()).expect("the config file is there")
     }
 
-    /// The file without some of its nodes.
+    /// Returns the text of the config file without the nodes `ids`.
     fn without(&self, ids: &[&str]) -> String {
         let text = self.text();
         let mut parts = text.split("[[node]]");
@@ -118,14 +118,14 @@ impl Up {
         serde_json::from_slice(&output.stdout).expect("JSON")
     }
 
-    /// Ids of the members.
+    /// Returns the ids of the cluster's nodes.
     fn members(&self) -> Vec<String> {
         let status = self.status();
         let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
         nodes.iter().filter_map(|node| node["id"].as_str().map(str::to_owned)).collect()
     }
 
-    /// Waits until all is whole.
+    /// Waits until `ringfort status` reports the cluster as healthy.
     #[track_caller]
     fn is_healthy(&self) {
         eventually("a healthy cluster", START, || match self.status() {
@@ -134,7 +134,7 @@ impl Up {
         });
     }
 
-    /// Whether node `n` (from 0) listens.
+    /// Whether the client port of node `n` (counted from 0) accepts connections.
     fn listens(&self, n: usize) -> bool {
         Client::try_connect(self.cluster.addresses[n].client).is_ok()
     }
@@ -162,7 +162,8 @@ fn a_node_comes_and_goes_by_an_edit_under_load() {
     assert_clean(&checking.join().expect("the check ends").expect("the check can run"));
     assert!(up.cluster.folder.0.join("up/n4").is_dir());
 
-    // `apply` cannot know that its folder is gone; `up` sees to that.
+    // `plan` and `apply` refuse the id of a node that has left, because its old folder may still exist. `up` deletes
+    // that folder itself.
     let other = up.cluster.folder.0.join("four.toml");
     fs::write(&other, &four).expect("the file is written");
     let plan = || ringfort(&["plan", other.to_str().expect("a UTF-8 path")]);
@@ -194,7 +195,7 @@ fn another_edit_replaces_a_change_that_is_under_way() {
     up.says("[up] done in ");
     let all = ["n1", "n2", "n3", "n4", "n5"];
     assert_eq!(up.members(), all);
-    // One that is about to leave stays after all.
+    // A node that is about to leave stays if it is put back into the file.
     let five = up.text();
     up.save(&up.without(&["n5"]));
     up.says("- n5  ");
@@ -258,7 +259,7 @@ fn nodes_move_to_other_addresses_by_an_edit() {
         assert_eq!(is_same, [(true, true), (false, false), (true, false)][n], "{status}");
     }
     assert_clean(&checking.join().expect("the check ends").expect("the check can run"));
-    // What was edited while it was down is found as well.
+    // An edit made while `up` is not running is applied at its next start.
     up.process.stop();
     let text = text.replace(&format!("\"{}\"", old[0].client), &format!("\"{}\"", old[1].client));
     up.save(&text);
@@ -275,7 +276,7 @@ fn files_that_are_wrong_change_nothing() {
     let mut up = Up::start(Options::default());
     up.is_healthy();
     let (right, epoch) = (up.text(), up.status()["epoch"].clone());
-    // Half of it, then a wrong key; the same mistake is told once.
+    // Save a truncated file, then one with a misspelt key. Saving the same file twice reports the error only once.
     let half = right.len() - 20;
     fs::write(up.cluster.config_path(), &right[..half]).expect("the file is written");
     up.says("FILE cannot be used as it is: nothing is changed");
@@ -289,7 +290,7 @@ fn files_that_are_wrong_change_nothing() {
     assert_eq!(up.said().matches("unknown key 'wieght'").count(), 2, "{}", up.said());
     assert_eq!(up.status()["epoch"], epoch);
 
-    // Whose port is taken is not started.
+    // A new node whose port is in use is not started.
     fs::write(up.cluster.config_path(), &right).expect("the file is written");
     let n4 = up.cluster.add_node();
     let four = up.text();
@@ -302,7 +303,7 @@ fn files_that_are_wrong_change_nothing() {
     up.save(&four);
     up.says("[up] done in ");
 
-    // What cannot change is named, the rest counts.
+    // Keys that cannot change are reported, and the rest of the edit is applied.
     let text = four.replace("partitions = 16", "partitions = 32").replace("\"test\"", "\"other\"");
     let listen = up.cluster.proxy_address.to_string();
     let text = text.replace(&format!("listen = \"{listen}\""), "listen = \"127.0.0.1:1\"");
@@ -329,7 +330,7 @@ fn several_nodes_leave_only_by_apply() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     up.says("[up] n3 stopped");
     up.says("[up] n4 stopped");
-    // Each node hears of it by itself.
+    // Each node learns of the change at its own pace.
     eventually("two members", CHANGE, || match up.members() {
         members if members == ["n1", "n2"] => Ok(()),
         members => Err(format!("{members:?}")),

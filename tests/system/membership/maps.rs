@@ -1,10 +1,10 @@
-//! The cluster map reaches a node even if those that it would ask first are cut off.
+//! The cluster map reaches a node even if the nodes that it would ask first are unreachable or out of date.
 
 use crate::failures::faults::{cut_between, prepared};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 
-/// The nodes of the meta group, among five.
+/// The three of the five nodes that hold the meta group.
 const META: [usize; 3] = [0, 1, 2];
 const LAST: usize = 4;
 

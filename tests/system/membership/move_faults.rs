@@ -1,4 +1,4 @@
-//! A node is killed in the middle of a move: the move ends by itself, and nothing is lost.
+//! A node is killed while replicas move. The change still completes by itself, and no write is lost.
 
 use crate::membership::moves::{apply, command, healthy_cluster_of, shares, without_last};
 use crate::support::cluster::{Cluster, Options, assert_clean};
@@ -7,9 +7,9 @@ use ringfort_loadgen::check;
 use std::fs;
 use std::time::Duration;
 
-/// Longest that a change may take, the return of the killed node included.
+/// Deadline for a membership change, including the restart of the killed node.
 const CHANGE: Duration = Duration::from_secs(90);
-/// Values that make a move last some seconds at the lowest rate.
+/// Number of large values, chosen so that the change takes several seconds at the lowest `move_rate`.
 const VALUES: usize = 96;
 const VALUE_BYTES: usize = 64 << 10;
 
@@ -38,8 +38,8 @@ fn busiest_leader(cluster: &Cluster) -> usize {
     leaders.enumerate().max_by_key(|(_, leaders)| *leaders).expect("a node").0
 }
 
-/// Begins the change that the config file holds now, kills `victim` while replicas move, starts it again from `config`
-/// when it is missed, and waits for the end.
+/// Applies the current config file and kills `victim` while replicas move. Once the cluster reports it as down,
+/// restarts it with `config` and waits for the change to complete.
 fn kill_in_the_middle(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usize, config: &std::path::Path) {
     let options = cluster.check_options(Duration::from_secs(12));
     let checking = std::thread::spawn(move || check::run(&options));
@@ -71,7 +71,7 @@ fn kill_in_the_middle(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usize,
     assert_eq!(command(cluster, &["plan", "FILE"]).0, Some(0), "it is what the file says");
 }
 
-/// A fourth node comes.
+/// Adds a fourth node to a cluster of three, and kills `victim` during the change.
 fn killed_while_one_joins(victim: impl Fn(&Cluster) -> usize) {
     let mut cluster = healthy_cluster_of(options(3));
     fill(&cluster);

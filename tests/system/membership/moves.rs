@@ -1,4 +1,4 @@
-//! Nodes that come and go: `ringfort apply` and `ringfort abort` on real processes, under load.
+//! Adding and removing nodes with `ringfort apply` and `ringfort abort`, under load.
 
 use crate::operations::operator::ringfort;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
@@ -7,7 +7,8 @@ use ringfort_loadgen::check;
 use std::fs;
 use std::time::Duration;
 
-/// The exit code of a command about the cluster's file, and all that it says.
+/// Runs `ringfort`, and returns its exit code and its stdout and stderr. In the arguments and in the output, `FILE`
+/// stands for the path of the cluster's config file.
 pub(crate) fn command(cluster: &Cluster, args: &[&str]) -> (Option<i32>, String) {
     let file = cluster.config_path();
     let file = file.to_str().expect("a UTF-8 path");
@@ -24,7 +25,7 @@ pub(crate) fn apply(cluster: &Cluster, more: &[&str]) -> String {
     said
 }
 
-/// Replicas and leaders of each node.
+/// Returns the number of replicas and of leaderships on each node.
 pub(crate) fn shares(cluster: &Cluster) -> Vec<(u64, u64)> {
     let status = cluster.status();
     let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
@@ -32,7 +33,7 @@ pub(crate) fn shares(cluster: &Cluster) -> Vec<(u64, u64)> {
     nodes.iter().map(|node| (number(node, "replicas"), number(node, "leaders"))).collect()
 }
 
-/// Three nodes, of which all is known that a plan asks for.
+/// Starts three nodes and waits until `ringfort status` reports no problems, so that a change can be planned.
 pub(crate) fn healthy_cluster() -> Cluster {
     healthy_cluster_of(Options::default())
 }
@@ -84,7 +85,7 @@ fn a_node_comes_and_goes_under_load() {
     assert_eq!(command(&cluster, &["plan", "FILE"]).0, Some(0));
     cluster.wait_until_equal();
 
-    // Who left says where to go, until it is stopped; it is not taken for a member again.
+    // The node that left redirects clients until it is stopped, and cannot rejoin with its old data folder.
     eventually("a node that left", START, || match cluster.node_client(n4).call("GET k") {
         reply if reply.starts_with("-MOVED ") => Ok(()),
         reply => Err(reply),
@@ -111,7 +112,7 @@ fn a_change_is_given_up_or_replaced() {
     assert!(code == Some(0) && said.contains("the change is aborted"), "{said}");
     assert_eq!(shares(&cluster).len(), 3);
 
-    // The same change once more, and another one in its place.
+    // Start the same change again, and replace it with another one.
     apply(&cluster, &["--no-wait"]);
     let n5 = cluster.add_node();
     apply(&cluster, &["--no-wait"]);
@@ -123,7 +124,7 @@ fn a_change_is_given_up_or_replaced() {
     assert!(shares.iter().all(|(replicas, _)| (9..=10).contains(replicas)), "{shares:?}");
     assert_eq!(cluster.client().call("GET k"), "$1\r\nv\r\n");
 
-    // Two at once leave only when that is meant.
+    // Removing two nodes at once requires --yes.
     let text = cluster.config_text();
     let kept = text.split("[[node]]\nid = \"n4\"").next().expect("a part");
     fs::write(cluster.config_path(), kept).expect("the config file is written");
@@ -134,7 +135,7 @@ fn a_change_is_given_up_or_replaced() {
     assert_eq!(cluster.status()["nodes"].as_array().map(Vec::len), Some(3));
 }
 
-/// A fourth node joins, and is gone for good, with its folder, while it takes replicas.
+/// Starts adding a fourth node, then kills it and deletes its folder while it receives replicas.
 fn lose_receiver(cluster: &mut Cluster, n4: usize) {
     fs::write(cluster.config_path(), cluster.config_text()).expect("the config file is written");
     cluster.start_node(n4);
@@ -182,7 +183,7 @@ fn a_receiver_that_is_lost_for_good_holds_nothing_up() {
     assert_eq!(client.call("STRLEN big:7"), format!(":{}\r\n", value.len()));
 }
 
-/// Replicas of every partition that its leader hears and that lack next to nothing.
+/// Returns the number of in-sync replicas of each partition.
 fn in_sync(cluster: &Cluster) -> Vec<u64> {
     let status = cluster.status();
     let partitions = status["partitions"].as_array().cloned().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Nodes with host names, while the name server is silent, fails or gives dead addresses.
+//! Nodes with host names, while the name server is silent, fails or returns dead addresses.
 
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
@@ -37,7 +37,8 @@ impl Named {
         Self { ip: *proxy.ip(), cluster }
     }
 
-    /// Gives every node's name the same answer: addresses, or `silent`. With `None` the lookups fail.
+    /// Sets the result of the lookup of every node's name: a list of addresses, or `silent`. With `None`, the lookups
+    /// fail.
     fn answer(&self, answer: Option<&str>) {
         let lines = answer.iter().flat_map(|answer| (1..=3).map(move |n| format!("n{n}.test {answer}\n")));
         let (new, path) = (self.cluster.folder.0.join("hosts.new"), self.cluster.folder.0.join("hosts"));
@@ -61,7 +62,7 @@ impl Named {
         )
     }
 
-    /// Waits until `status` prints `part`, with or without success.
+    /// Waits until the output of `ringfort status` contains `part`, whatever its exit code.
     #[track_caller]
     fn wait_for_status(&self, args: &str, part: &str) {
         eventually(part, START, || {
@@ -111,7 +112,7 @@ fn a_silent_or_failing_name_server_is_named_and_outlasted() {
     }
     wait_for_log(&n1, "its last address is used");
 
-    // One answer is enough, however late it comes.
+    // One successful lookup is enough, however late it comes. Later failures fall back to its address.
     named.answer(Some(&ip));
     named.wait_until_it_serves(named.cluster.proxy_address);
     named.wait_until_it_serves(named.cluster.addresses[2].proxy);
@@ -133,7 +134,7 @@ fn a_silent_or_failing_name_server_is_named_and_outlasted() {
 fn a_changed_address_is_followed_past_one_that_never_answers() {
     let named = Named::prepare();
     let [_, b, c, d] = named.ip.octets();
-    // Another loopback address of this test's own, where the nodes' ports accept connections and say nothing.
+    // A second loopback address, at which the nodes' ports accept connections but never answer.
     let mute = Ipv4Addr::new(127, b, c, d ^ 0x80);
     let ports = named.cluster.addresses.iter().flat_map(|node| [node.client.port(), node.peer.port()]);
     let _listeners: Vec<_> =

@@ -1,4 +1,4 @@
-//! `ringfort plan` beside a live cluster.
+//! `ringfort plan` against a running cluster.
 
 use crate::operations::operator::ringfort;
 use crate::support::cluster::{Cluster, Options, START};
@@ -6,7 +6,7 @@ use crate::support::wait::eventually;
 use serde_json::Value as Json;
 use std::process::Output;
 
-/// What a plan says of a file: its exit code, stdout and stderr.
+/// Runs `ringfort plan` on a file with the content `text`, and returns its exit code, stdout and stderr.
 fn plan(cluster: &Cluster, text: &str, more: &[&str]) -> (Option<i32>, String, String) {
     let path = cluster.folder.0.join("wanted.toml");
     std::fs::write(&path, text).expect("the file is written");
@@ -16,7 +16,7 @@ fn plan(cluster: &Cluster, text: &str, more: &[&str]) -> (Option<i32>, String, S
     (status.code(), text(stdout), text(stderr))
 }
 
-/// The file of the cluster with a further node, which nobody starts.
+/// Returns the cluster's config file with a fourth node, which is never started.
 fn with_n4(cluster: &Cluster) -> String {
     let host = cluster.addresses[0].client.ip();
     format!("{}[[node]]\nid = \"n4\"\nclient = \"{host}:1\"\npeer = \"{host}:2\"\n", cluster.config_text())
@@ -64,7 +64,7 @@ fn a_plan_says_what_a_file_would_change_and_changes_nothing() {
         moves.iter().all(|m| m["to"] == "n4" && m["from"].is_string() && m["partition"].is_u64()),
         "{said}"
     );
-    // A key is sent as 7 bytes, its name and its value.
+    // Each key counts as 7 bytes plus its name and its value.
     let keys = number(&json, "keys");
     assert!((100..=200).contains(&keys), "{said}");
     assert!(keys * 16 <= number(&json, "bytes") && number(&json, "bytes") <= keys * 18, "{said}");
@@ -88,7 +88,7 @@ error: wanted.toml:3: partitions is 32, the cluster has 16: the number never cha
     assert_eq!(plan(&cluster, &other, &[]), (Some(1), String::new(), expected.to_owned()));
     assert_eq!(cluster.status()["epoch"], epoch, "a plan changes nothing");
 
-    // A dead node can be replaced by a new one; without a majority nothing can.
+    // A plan may replace a dead node. Without a majority, every change is refused.
     cluster.kill(2);
     eventually("a lost node is known", START, || match cluster.status() {
         status if status["problems"][0] == "2 of 3 replicas: partitions 0-15" => Ok(()),

@@ -1,4 +1,4 @@
-//! Planned stops, other numbers of workers, one node alone.
+//! Restarts: after planned stops and kills, with a different number of workers, and with slow or damaged logs.
 
 use crate::commands::scripts::wait_for;
 use crate::operations::metrics::ask;
@@ -53,7 +53,7 @@ fn a_stop_and_another_number_of_workers_keep_everything() {
         assert_eq!(cluster.node_json(2).expect("it answers")["workers"], workers);
         assert_filled(&cluster);
     }
-    // The re-homed node must be good for more than reading: without another one it is half of every quorum.
+    // The node whose data moved between workers must also accept writes. With n1 dead, every quorum needs it.
     cluster.kill(0);
     eventually("writes without n1", Duration::from_secs(20), || {
         match cluster.client().call("SET key:0 value:0").as_str() {
@@ -119,7 +119,8 @@ fn three_nodes_with_fsync_keep_what_they_acknowledged() {
     cluster.wait_until_equal();
 }
 
-/// Commits a script that runs for minutes in the partition of the key `a`, and an entry behind it, which stores the commit index.
+/// Commits a script that runs for minutes in the partition of the key `a`. A second entry follows it, so that the
+/// commit index is stored in the log.
 #[track_caller]
 fn commit_a_slow_entry(cluster: &Cluster) {
     let mut client = cluster.client();
@@ -173,7 +174,7 @@ fn a_slow_entry_in_one_log_keeps_no_other_partition_from_serving_after_a_restart
     }
 }
 
-/// The longest log file of a node.
+/// Returns the largest file in a node's log folders.
 fn log_file(folder: &Path) -> PathBuf {
     let mut files = Vec::new();
     let mut folders = vec![folder.to_owned()];
@@ -194,14 +195,14 @@ fn a_damaged_log_is_noticed_and_a_torn_tail_is_cut() {
     cluster.wait_until_equal();
     cluster.kill(1);
     cluster.kill(2);
-    // What a crash in the middle of a write leaves behind.
+    // Append garbage, as a crash in the middle of a write would.
     let torn = log_file(&cluster.node_folder(1));
     let mut file = fs::File::options().append(true).open(&torn).expect("the log");
     file.write_all(&[0x5a; 37]).expect("written");
     cluster.start_node(1);
     cluster.wait_until_serving();
     assert_filled(&cluster);
-    // What a bad disk leaves behind.
+    // Flip a bit in the middle of the log, as a bad disk would.
     let damaged = log_file(&cluster.node_folder(2));
     let mut bytes = fs::read(&damaged).expect("the log");
     let middle = bytes.len() / 2;
@@ -211,7 +212,7 @@ fn a_damaged_log_is_noticed_and_a_torn_tail_is_cut() {
     assert_eq!(lines.len(), 1, "{lines:?}");
     let name = damaged.file_name().expect("a name").to_string_lossy().into_owned();
     assert!(lines[0].contains(&name), "{lines:?}");
-    // The bytes as they were: it comes back.
+    // With the original bytes restored, the node starts again.
     bytes[middle] ^= 0x10;
     fs::write(&damaged, &bytes).expect("written");
     cluster.start_node(2);
@@ -223,7 +224,7 @@ fn a_damaged_log_is_noticed_and_a_torn_tail_is_cut() {
 fn a_planned_stop_keeps_the_newest_map() {
     let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
     let mut client = cluster.node_client(0);
-    // The first ones are kept on the way, the last one comes before another may be.
+    // The node stores the map at a limited rate, so the last change is still unsaved when the stop arrives.
     for timeout in 1001..=1004 {
         assert_eq!(client.call(&format!("CONFIG SET timeout {timeout}")), "+OK\r\n");
     }

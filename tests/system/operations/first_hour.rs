@@ -13,7 +13,8 @@ use std::process::Command;
 const BINARY: &str = env!("CARGO_BIN_EXE_ringfort");
 const FILE: &str = "data/demo/local.toml";
 
-/// A folder with the built-in file where `up` puts it, on a loopback address of its own: the proxy on 26379, nodes from 27001.
+/// A working directory with the built-in config file where `up` expects it. The cluster has a loopback address of its
+/// own, with the proxy on port 26379 and the nodes from 27001.
 struct Home {
     cluster: Cluster,
     host: IpAddr,
@@ -48,7 +49,7 @@ impl Home {
         command
     }
 
-    /// Starts an `up` and waits for its banner.
+    /// Starts a command that runs `ringfort up`, and waits for its banner.
     fn start(&self, command: &mut Command) -> Process {
         let _ = fs::remove_file(self.path("out"));
         let up = Process::spawn(command.current_dir(self.path("")), &self.path("out"));
@@ -61,7 +62,7 @@ impl Home {
     }
 }
 
-/// Runs a command that is to end with `code`; returns all that it said.
+/// Runs a command, asserts that it exits with `code`, and returns its stdout and stderr.
 #[track_caller]
 fn ends(command: &mut Command, code: i32) -> String {
     let output = command.output().expect("it runs");
@@ -70,7 +71,7 @@ fn ends(command: &mut Command, code: i32) -> String {
     said
 }
 
-/// Waits until `what` is said; returns what follows it.
+/// Waits until the output contains `what`, and returns the text after it.
 #[track_caller]
 fn says(up: &Process, what: &str) -> String {
     eventually(what, HAND_OVER, || {
@@ -112,7 +113,8 @@ fn a_terminal_shows_few_short_lines_and_files_have_the_rest() {
 #[test]
 fn a_node_comes_back_when_the_binary_is_gone() {
     let home = Home::new();
-    // By another process: a file that this one has open for writing while another test forks cannot be run.
+    // Copy with `cp`. If this process had the file open for writing while another test forks, running it would fail
+    // with ETXTBSY.
     ends(Command::new("cp").arg(BINARY).arg(home.path("ringfort")), 0);
     let mut up =
         home.start(Command::new(home.path("ringfort")).args(["up", "--log-to", "files", "--faults"]));

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The page that lists all metrics.
 pub(crate) const PAGE: &str = include_str!("../../../docs/metrics.md");
 
-/// Status and body of the answer to `METHOD path`.
+/// Sends the HTTP request `METHOD path`, and returns the status code and body of the response.
 pub(crate) fn ask(address: SocketAddr, request: &str) -> Result<(u16, String), String> {
     let exchange = || {
         let mut stream = TcpStream::connect(address)?;
@@ -34,7 +34,8 @@ pub(crate) struct Family {
     pub(crate) samples: Vec<(String, f64)>,
 }
 
-/// Reads the text format strictly: each family is announced once, by HELP and TYPE, and followed by its samples.
+/// Parses Prometheus's text format strictly: each family must be declared once, by HELP and TYPE, and be followed by
+/// its samples.
 pub(crate) fn parse(text: &str) -> BTreeMap<String, Family> {
     let mut families: BTreeMap<String, Family> = BTreeMap::new();
     let mut current = String::new();
@@ -65,7 +66,7 @@ pub(crate) fn parse(text: &str) -> BTreeMap<String, Family> {
     families
 }
 
-/// The rules for names and values.
+/// Asserts that the metrics follow Prometheus's conventions for names, units and histograms.
 fn lint(families: &BTreeMap<String, Family>) {
     for (name, family) in families {
         let is_word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_';
@@ -199,7 +200,7 @@ fn health_is_what_the_node_can_do() {
         assert_eq!(ask(metrics, request).expect("an answer").0, expected, "{request}");
     }
 
-    // Without a majority it is alive but serves nobody.
+    // Without a majority, the node is alive but not ready.
     cluster.kill(1);
     cluster.kill(2);
     let body = eventually("a node without leaders", START, || match ask(metrics, "GET /health")? {

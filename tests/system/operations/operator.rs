@@ -1,4 +1,4 @@
-//! What an operator runs against a live cluster: `status`, `log-level`, `up`.
+//! Commands that an operator runs against a running cluster: `status`, `log-level`, `transfer` and `up`.
 
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
@@ -7,7 +7,7 @@ use ringfort_resp::reply::Value;
 use serde_json::Value as Json;
 use std::process::{Command, Output};
 
-/// Runs `ringfort` to its end.
+/// Runs `ringfort` and waits for it to exit.
 pub(crate) fn ringfort(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_ringfort")).args(args).output().expect("the binary runs")
 }
@@ -78,7 +78,7 @@ fn log_levels_change_while_all_runs() {
     assert_eq!(levels(&[]), [wanted; 4]);
     let at = cluster.addresses[0].proxy.to_string();
     assert!(stdout(&ringfort(&["log-level", "off", "--at", &at])).ends_with(" off\n"));
-    // The proxy within a node is part of its process.
+    // A node's embedded proxy shares the log levels of the node's process.
     assert_eq!(levels(&[]), ["off", wanted, wanted, wanted]);
     let reply = cluster.node_client(1).value("RINGFORT LOG loud");
     assert!(matches!(&reply, Value::Error(text) if text.starts_with("ERR 'loud' is no level")), "{reply:?}");
@@ -146,7 +146,7 @@ fn a_transfer_lasts() {
     let target = replicas.iter().find(|id| *id != leader).expect("another replica");
     let said = stdout(&transfer("5", target));
     assert!(said.starts_with(&format!("partition 5: {leader} -> {target} in ")), "{said}");
-    // The new leader is the preferred one, so nobody takes the leadership back.
+    // The transfer also changes the preferred leader, so the old leader does not take the partition back.
     let after = cluster.status();
     assert_eq!(
         (&after["partitions"][5]["leader"], &after["partitions"][5]["preferred"]),

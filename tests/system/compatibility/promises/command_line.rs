@@ -1,4 +1,4 @@
-//! What a program's command line takes, from clap; and the environment variables that it reads.
+//! Collects the arguments that a program accepts, from clap, and the environment variables that it reads.
 
 use super::list::{List, needs};
 use clap::builder::ValueRange;
@@ -6,7 +6,7 @@ use clap::{Arg, ArgAction, Command, Id};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Adds subcommands, arguments and their values of a program. Hidden arguments are its own business.
+/// Adds a program's subcommands, arguments and their values. Hidden arguments are not promised.
 pub(super) fn add(program: &Command, list: &mut List) {
     let mut program = program.clone();
     program.build();
@@ -18,13 +18,14 @@ pub(super) fn add(program: &Command, list: &mut List) {
     add_command(program.get_name(), &program, &help, list);
 }
 
-/// What all subcommands say of an argument of one name: one of them may name the words that it takes for the others.
+/// The help texts of each argument, from all subcommands. One subcommand's help may list the values that the others
+/// accept too.
 type Help = BTreeMap<Id, Vec<String>>;
 
 fn add_command(path: &str, command: &Command, help: &Help, list: &mut List) {
     list.add(path);
     let has_subcommands = command.has_subcommands();
-    // Every subcommand has --help; to say it once is enough.
+    // Every subcommand has --help, so it is listed only for commands that have subcommands.
     let is_own = |arg: &&Arg| has_subcommands || arg.get_id() != "help";
     let arguments: Vec<_> = command.get_arguments().filter(|arg| !arg.is_hide_set()).filter(is_own).collect();
     for arg in &arguments {
@@ -43,7 +44,7 @@ fn add_command(path: &str, command: &Command, help: &Help, list: &mut List) {
     }
 }
 
-/// What stands for an argument on the command line: `--config`, `-c`, or `ARG1` for the first that is named by its position.
+/// Returns the spellings of an argument: `--config`, `-c`, or `ARG1` for the first positional one.
 fn names(arg: &Arg) -> Vec<String> {
     let longs = arg.get_long_and_visible_aliases().unwrap_or_default();
     let shorts = arg.get_short_and_visible_aliases().unwrap_or_default();
@@ -52,7 +53,7 @@ fn names(arg: &Arg) -> Vec<String> {
     longs.chain(shorts.into_iter().map(|name| format!("-{name}"))).chain(positions).collect()
 }
 
-/// What may follow the name: nothing, a value, more of them, one of certain words.
+/// Returns what may follow an argument's name: nothing, a value, several values, or one of a fixed set of words.
 fn forms(arg: &Arg, help: &Help) -> Vec<String> {
     let takes = arg.get_num_args().unwrap_or(ValueRange::EMPTY);
     let value = if arg.is_positional() { "" } else { " VALUE" };
@@ -73,8 +74,8 @@ fn forms(arg: &Arg, help: &Help) -> Vec<String> {
     forms
 }
 
-/// The words that an argument takes, of those that it names: its possible values, and what its help speaks of and its parser
-/// accepts. None of an argument that takes any text.
+/// Returns the keywords that an argument accepts: those of its possible values and of the words in its help that its
+/// parser accepts. The set is empty for an argument that accepts any text.
 fn words(arg: &Arg, help: &Help) -> BTreeSet<String> {
     let accepts = |word: &str| {
         let same = Arg::new("word").value_parser(arg.get_value_parser().clone());
@@ -91,7 +92,7 @@ fn words(arg: &Arg, help: &Help) -> BTreeSet<String> {
     told.chain(possible).filter(|word| accepts(word)).collect()
 }
 
-/// Adds the environment variables whose names stand in the code of these folders.
+/// Adds the environment variables whose names occur as string literals in the code below `folders`.
 pub(super) fn add_variables(program: &str, folders: &[&str], list: &mut List) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut paths: Vec<_> = folders.iter().map(|folder| root.join(folder)).collect();
@@ -102,7 +103,7 @@ pub(super) fn add_variables(program: &str, folders: &[&str], list: &mut List) {
         // The released program has no failpoints.
         } else if !path.ends_with("src/failpoint.rs") {
             let text = std::fs::read_to_string(&path).unwrap_or_default();
-            // Every second piece of a line stands between quotes.
+            // When a line is split at quotes, every second piece is a string literal.
             let quoted = text.lines().flat_map(|line| line.split('"').skip(1).step_by(2));
             let is_ours = |name: &&str| name.starts_with("RINGFORT_") || *name == "NO_COLOR";
             list.extend(quoted.filter(is_ours).map(|name| format!("{program} reads {name}")));

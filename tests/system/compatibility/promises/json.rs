@@ -1,13 +1,13 @@
-//! The fields of JSON, from examples.
+//! Derives the fields and types of a JSON output from examples.
 
 use super::list::List;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Objects whose keys are names or texts of the user's cluster, not fields.
+/// Objects whose keys are data, such as node ids or error texts, and not field names.
 const MAPS: [&str; 2] = ["cuts", "errors"];
 
-/// What was seen of the fields of one output. A field's path is that of `jq`: `groups[].followers[].in_sync`.
+/// The fields seen in the examples of one output. A field's path is written as in `jq`: `groups[].followers[].in_sync`.
 #[derive(Debug, Default)]
 pub(super) struct Fields(BTreeMap<String, Field>);
 
@@ -19,7 +19,8 @@ struct Field {
 }
 
 impl Fields {
-    /// The fields of these examples. Each field must have a value in one, and each array an element.
+    /// Collects the fields of these examples. Each field needs a value, and each array an element, in at least one
+    /// example.
     pub(super) fn of(examples: impl IntoIterator<Item = Json>) -> Self {
         let mut fields = Self::default();
         examples.into_iter().for_each(|example| fields.see("", &example));
@@ -53,7 +54,7 @@ impl Fields {
         }
     }
 
-    /// Adds a line for each field: `OUTPUT PATH TYPE`, with `?` behind the type if it may be null or missing.
+    /// Adds a line for each field: `OUTPUT PATH TYPE`, with `?` after the type if the field may be null or missing.
     pub(super) fn add_to(&self, list: &mut List, output: &str) {
         for (path, field) in self.0.iter().filter(|(path, _)| !path.is_empty()) {
             let types: Vec<_> = field.types.iter().copied().collect();
@@ -66,7 +67,7 @@ impl Fields {
                 kind != "array" || self.0.contains_key(&format!("{path}[]")),
                 "{output}: {path} is empty in all examples: give it an element in one"
             );
-            // Of elements that are objects the fields say enough.
+            // Array elements that are objects need no line, because their fields have lines.
             if path.ends_with("[]") && kind == "object" {
                 continue;
             }

@@ -1,10 +1,11 @@
-//! A list of promises: a file of `tests/promises/`, one a line, sorted. The code adds to it, only people take away.
+//! A list of promises is a sorted file in `tests/promises/`, with one promise per line. An update only adds lines;
+//! removing one takes a manual edit.
 
 use core::fmt::{Display, Write as _};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// Environment variable that has new promises written down.
+/// Environment variable that makes the tests add new promises to the files.
 const UPDATE: &str = "UPDATE_PROMISES";
 
 /// The first lines of each file.
@@ -13,7 +14,7 @@ const HEAD: &str = "\
 # New ones are written by `UPDATE_PROMISES=1 cargo test -p ringfort --test system promises`.
 ";
 
-/// What the code offers now of one kind.
+/// The promises of one kind that the code offers now.
 #[derive(Debug)]
 pub(super) struct List {
     name: &'static str,
@@ -21,7 +22,7 @@ pub(super) struct List {
 }
 
 impl List {
-    /// The list `tests/promises/NAME.txt`, as far as the code is concerned.
+    /// Creates an empty list, to be compared with `tests/promises/NAME.txt`.
     pub(super) fn new(name: &'static str) -> Self {
         Self { name, offered: BTreeSet::new() }
     }
@@ -33,13 +34,14 @@ impl List {
         self.offered.insert(line.trim_end().to_owned());
     }
 
-    /// Adds several.
+    /// Adds several promises.
     pub(super) fn extend(&mut self, lines: impl IntoIterator<Item = String>) {
         lines.into_iter().for_each(|line| self.add(line));
     }
 }
 
-/// The line that says all that must be given: one more would stop programs that do not give it.
+/// Returns the line that lists all required arguments or keys of `what`. Requiring another one would break programs
+/// that omit it.
 pub(super) fn needs(what: impl Display, names: impl IntoIterator<Item = impl Display>) -> String {
     let names: BTreeSet<_> = names.into_iter().map(|name| format!(" {name}")).collect();
     if names.is_empty() {
@@ -48,7 +50,7 @@ pub(super) fn needs(what: impl Display, names: impl IntoIterator<Item = impl Dis
     format!("{what} needs only{}", names.into_iter().collect::<String>())
 }
 
-/// Asserts that every promise is kept and every offer written down.
+/// Asserts that the code offers every promise in the files, and that the files list everything that it offers.
 #[track_caller]
 pub(super) fn check(lists: impl IntoIterator<Item = List>) {
     let is_update = std::env::var_os(UPDATE).is_some();
@@ -74,7 +76,8 @@ fn write(promised: &BTreeSet<String>) -> String {
     promised.iter().fold(HEAD.to_owned(), |text, line| text + line + "\n")
 }
 
-/// What is wrong, for whoever changed the code; nothing when all is well.
+/// Describes the differences between a file and the code, and what to do about them. Returns an empty string if there
+/// are none.
 fn judge(file: &str, promised: &BTreeSet<String>, offered: &BTreeSet<String>) -> String {
     let mut text = String::new();
     let mut tell = |sign: char, lines: Vec<&String>, before: &str, after: &str| {

@@ -11,7 +11,7 @@ use ringfort_loadgen::nemesis::{self, Done, Kind};
 use serde::Serialize;
 use serde_json::Value as Json;
 
-/// Adds its reports: full ones, and such in which what may lack does.
+/// Adds the fields of the load generator's reports, from examples with and without their optional fields.
 pub(super) fn add(list: &mut List) {
     let full = Summary {
         first_error: Some("ERR".to_owned()),
@@ -19,7 +19,7 @@ pub(super) fn add(list: &mut List) {
         timeline: vec![Row::default()],
         ..Summary::default()
     };
-    // `fill` writes the same.
+    // `fill` writes the same report as `run`.
     Fields::of([json(&full), json(&Summary::default())]).add_to(list, "ringfort-loadgen run --json");
     Fields::of([json(&comparison(full))]).add_to(list, "ringfort-loadgen compare --json");
     Fields::of([json(&checked()), json(&check::Report::default())])
@@ -65,7 +65,7 @@ fn checked() -> check::Report {
     }
 }
 
-/// Rows of a timeline are lines of JSON, or of CSV below one with the names.
+/// Adds the fields of a timeline, which is written as JSON lines or as CSV with a header line.
 fn add_timeline(list: &mut List) {
     let (row, origin) = (Row::default(), Some(Origin { target: "a", round: 1 }));
     let text = |is_csv, origins: &[Option<Origin<'_>>]| {

@@ -1,4 +1,5 @@
-//! What the processes of a running cluster tell: INFO, metrics, logs, faults, and the exit codes of the tools beside it.
+//! Collects what a running cluster reports: INFO, metrics, log fields, faults, and the exit codes of the command-line
+//! tools.
 
 use super::json::Fields;
 use super::list::List;
@@ -12,12 +13,13 @@ use ringfort_resp::reply::Value;
 use serde_json::Value as Json;
 use std::net::SocketAddr;
 
-/// Labels whose values are not ours alone to choose.
+/// Metric labels whose values are an open set, and so are not promised.
 const OPEN_LABELS: [&str; 2] = ["command", "version"];
-/// Fields of INFO with names behind them.
+/// Prefixes of INFO fields that end in the name of a command or an error.
 const OPEN_FIELDS: [&str; 3] = ["cmdstat_", "errorstat_", "latency_percentiles_usec_"];
 
-/// Starts a cluster of one node and a proxy, and asks them. Their JSON goes to the list of all JSON.
+/// Starts one node and a proxy, and returns the lists for INFO, HTTP and exit codes. Their JSON fields are added to
+/// `json`.
 pub(super) fn lists(json: &mut List) -> [List; 3] {
     let cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
     let path = |name: &str| cluster.folder.0.join(name).to_str().expect("a UTF-8 path").to_owned();
@@ -48,7 +50,8 @@ pub(super) fn lists(json: &mut List) -> [List; 3] {
     [info, http, exits]
 }
 
-/// `ROLE SECTION`, `ROLE SECTION FIELD`, and of a field with several values one line each.
+/// Adds the lines `ROLE SECTION` and `ROLE SECTION FIELD`, and one more for each part of a field that has several
+/// values.
 fn add_info(role: &str, address: SocketAddr, list: &mut List) {
     let mut client = Client::connect(address);
     client.call("GET");
@@ -72,7 +75,7 @@ fn add_info(role: &str, address: SocketAddr, list: &mut List) {
     }
 }
 
-/// `ROLE PATH`, and of each metric `ROLE NAME{LABELS} TYPE`.
+/// Adds a line `ROLE PATH` for each HTTP path, and `ROLE NAME{LABELS} TYPE` for each metric.
 fn add_http(role: &str, address: SocketAddr, list: &mut List) {
     let paths = PAGE.lines().filter_map(|line| line.strip_prefix("| `/")?.split_once('`'));
     for (path, _) in paths {
@@ -98,7 +101,7 @@ fn add_http(role: &str, address: SocketAddr, list: &mut List) {
     }
 }
 
-/// What `ringfort` ends with: see the head of `src/cli/mod.rs`.
+/// Adds the exit codes of `ringfort`, which the head of `src/cli/mod.rs` describes.
 fn add_exit_codes(cluster: &Cluster, list: &mut List) {
     let path = |name: &str, text: &str| {
         let path = cluster.folder.0.join(name);
@@ -132,7 +135,7 @@ fn add_faults(address: SocketAddr, list: &mut List) {
     Fields::of(answers).add_to(list, "RINGFORT FAULT");
 }
 
-/// Every line has these fields; the others are the event's own.
+/// Adds the fields that every JSON log line has. Other fields belong to single events and are not promised.
 fn add_logs(output: &str, list: &mut List) {
     let lines = output.lines().filter(|line| line.starts_with('{'));
     let lines: Vec<Json> = lines.map(|line| serde_json::from_str(line).expect("JSON")).collect();

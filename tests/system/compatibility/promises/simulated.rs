@@ -1,4 +1,5 @@
-//! JSON of nodes that hold what seldom is, all at once: built from the node's own parts, and asked by the built binary.
+//! Collects the JSON fields that a real cluster shows only in rare states. The nodes here are mocks, built from the
+//! node's own types with every optional field set, and the real binary queries them.
 
 use super::json::Fields;
 use super::list::List;
@@ -29,7 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Adds what nodes tell, and what the tools make of it.
+/// Adds the fields of the nodes' JSON replies, and of the tools' output that is derived from them.
 pub(super) fn add(list: &mut List) {
     let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     let addresses = listeners.each_ref().map(|listener| listener.local_addr().expect("its address"));
@@ -47,7 +48,7 @@ pub(super) fn add(list: &mut List) {
     let [first, others @ ..] = listeners;
     serve(first, Vec::from(nodes()));
     for other in others {
-        // It is down: whoever connects is cut.
+        // This node counts as down, because it closes every connection at once.
         std::thread::spawn(move || other.incoming().for_each(drop));
     }
     let at = addresses[0].to_string();
@@ -68,7 +69,7 @@ fn stores(config: &Config) -> Vec<(NodeId, u128)> {
     config.nodes.iter().map(|node| node.id.clone()).zip(1..).collect()
 }
 
-/// A map in the midst of everything, each of whose fields holds something somewhere.
+/// Returns a map in the middle of every kind of change, in which each field has a value in at least one place.
 fn full_map(config: &Config) -> ClusterMap {
     let mut map = first_map(config, 1, &stores(config)).expect("a placement");
     map.epoch = 2;
@@ -92,7 +93,7 @@ fn full_map(config: &Config) -> ClusterMap {
     let [first, second, ..] = &mut map.groups[..] else { panic!("there are 16") };
     let placed = first.placed();
     let old = first.seats.clone();
-    // The last seat gets a new replica, the one before it is back.
+    // The last seat gets a new replica, and the replica of the second seat has returned.
     first.reseat(&old[2].node, 100);
     first.returned.push(old[1].replica);
     first.turned_epoch = 1;
@@ -120,7 +121,7 @@ fn full_map(config: &Config) -> ClusterMap {
     map
 }
 
-/// The fields that hold nothing anywhere in a value, of its text by `{:#?}`: JSON may leave such out.
+/// Returns the fields that are empty everywhere in `text`, a value printed with `{:#?}`. JSON may omit such fields.
 fn empty_fields(text: &str) -> Vec<&str> {
     let fields = || text.lines().filter_map(|line| line.trim().split_once(": "));
     let is_empty = |value: &str| ["None,", "[],", "{},", "false,", "0,", "\"\","].contains(&value);
@@ -129,7 +130,7 @@ fn empty_fields(text: &str) -> Vec<&str> {
     names
 }
 
-/// A node that leads one partition, whose members change, and follows nobody it knows of in another.
+/// Returns a node that leads one partition, whose membership is changing, and knows no leader for another.
 fn full_node(map: &ClusterMap) -> View {
     let groups = vec![
         group(GroupId::META, Some(&map.nodes[0].id), &map.nodes[1].id),
@@ -187,7 +188,7 @@ fn parse(json: &[u8]) -> Json {
     serde_json::from_slice(json).unwrap_or_else(|e| panic!("{e}: {}", String::from_utf8_lossy(json)))
 }
 
-/// Has nodes answer the questions of one `ringfort status` each, one node after the other.
+/// Answers the queries of successive `ringfort status` runs, each with the next of `nodes`.
 fn serve(listener: TcpListener, nodes: Vec<View>) {
     std::thread::spawn(move || {
         for node in nodes {
@@ -201,7 +202,7 @@ fn serve(listener: TcpListener, nodes: Vec<View>) {
     });
 }
 
-/// What `ringfort status --watch --json` says of a cluster that does not answer.
+/// Returns the output of `ringfort status --watch --json` for a cluster that does not answer.
 fn watched(nobody: SocketAddr) -> Json {
     let folder = TempFolder::new();
     let args = ["status", "--watch", "--json", "--at", &nobody.to_string()];
@@ -212,7 +213,8 @@ fn watched(nobody: SocketAddr) -> Json {
     parse(line.as_bytes())
 }
 
-/// Plans of a node in place of another, of fewer nodes and replicas, and of more: what `ringfort plan --json` prints.
+/// Returns the output of `ringfort plan --json` for three changes: replacing a node, shrinking to one node, and growing
+/// from one.
 fn plans(map: &ClusterMap, addresses: &[SocketAddr]) -> [Json; 3] {
     let plan = |map: &ClusterMap, wanted: &Wanted| {
         let live = map.nodes.iter().map(|node| node.id.clone()).collect();
