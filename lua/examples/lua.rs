@@ -1,4 +1,5 @@
-//! Runs a file as `lua5.1` does, for `scripts/lua-check`: `lua FILE [UNITS OF A SLICE]`. Its counts go to stderr.
+//! Runs a file as `lua5.1` does, for `scripts/lua-check`: `lua FILE [UNITS PER SLICE]`. Prints the units and bytes used
+//! to stderr.
 
 use std::{
     io::{self, Write},

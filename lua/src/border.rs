@@ -1,10 +1,12 @@
-//! Where panics of the engine end. One that ended the process would end all replicas, and again when they replay the log.
+//! Contains panics of the engine. Scripts are deterministic, so a panic that ended the process would end every replica,
+//! and would end it again on each replay of the log.
 
 use core::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::OnceLock;
 
-/// What the script gets. It tells nothing of the panic, whose text may differ from build to build.
+/// The script's reply after a panic. It omits the panic message, which may differ between builds and so between
+/// replicas.
 pub(crate) const FAULT: &str = "ERR internal error in the script engine; please report it";
 
 thread_local! {
@@ -13,15 +15,16 @@ thread_local! {
 
 static LAST_WORDS: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
 
-/// Has `say` called on the thread whose panic [aborts the process](abort_on_other_panics). Only the first call counts.
+/// Registers a hook that runs on the panicking thread just before a panic [aborts the process](abort_on_other_panics).
+/// Only the first registration counts.
 pub fn before_abort(say: impl Fn() + Send + Sync + 'static) {
     LAST_WORDS.get_or_init(|| Box::new(say));
 }
 
-/// From now on a panic on any thread aborts the process before anything unwinds, unless an engine catches it.
+/// Installs a panic hook that aborts the process, without unwinding, on every panic that an engine does not catch.
 ///
-/// Programs call this first. They must be built with unwinding for the engine's sake, and nothing else in them may live
-/// on with a thread missing or a change half done.
+/// Call this at the start of `main`. The program must be built with unwinding so that the engine can catch its own
+/// panics, but no other code may carry on with a thread missing or a change half done.
 pub fn abort_on_other_panics() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
@@ -33,7 +36,8 @@ pub fn abort_on_other_panics() {
     }));
 }
 
-/// Does work of the engine; `None` if it panicked. The caller then drops all that the work could change.
+/// Runs engine code, and returns `None` if it panicked. The caller must then discard all state that `work` could
+/// change.
 #[inline]
 pub(crate) fn guard<T>(work: impl FnOnce() -> T) -> Option<T> {
     let was_inside = IS_INSIDE.replace(true);

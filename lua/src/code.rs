@@ -1,14 +1,14 @@
-//! What the machine executes: operations of 8 bytes on up to 250 registers.
+//! The bytecode: operations of 8 bytes for a machine with up to 250 registers per function.
 
 use crate::value::Value;
 
-/// Names a register of the running function.
+/// The index of a register of the running function.
 pub(crate) type Reg = u8;
 
-/// Registers that a function can use.
+/// Maximum number of registers that a function can use.
 pub(crate) const REGISTERS_MAX: u8 = 250;
 
-/// In place of a count: as many as there are, up to the machine's `top`.
+/// A count that means "all values up to the thread's `top`", like `LUA_MULTRET`.
 pub(crate) const ALL: u8 = u8::MAX;
 
 /// One operation. Names that end with `K` take their right operand from the constants.
@@ -17,11 +17,12 @@ pub(crate) enum Op {
     Move { to: Reg, from: Reg },
     Constant { to: Reg, index: u32 },
     Nil { first: Reg, count: u8 },
-    // With `skip` the next operation is passed over.
+    // With `skip`, the next operation is skipped.
     Bool { to: Reg, value: bool, skip: bool },
 
-    // An outer variable that never changes, copied when the closure was made.
+    // Loads an upvalue that is never assigned, and so was copied when the closure was created.
     Outer { to: Reg, index: u8 },
+    // These two read and write an upvalue that is assigned somewhere, and so lives in a cell.
     OuterCell { to: Reg, index: u8 },
     SetOuterCell { index: u8, from: Reg },
     // Moves a variable into a cell that closures can share.
@@ -33,14 +34,14 @@ pub(crate) enum Op {
     SetGlobal { from: Reg, key: u32 },
     Field { to: Reg, table: Reg, key: u32 },
     SetField { table: Reg, from: Reg, key: u32 },
-    // `table[index]` for a small whole number.
+    // `table[index]` for a small constant integer.
     Item { to: Reg, table: Reg, index: u32 },
     Index { to: Reg, table: Reg, key: Reg },
     SetIndex { table: Reg, key: Reg, from: Reg },
-    // `to` becomes the method, the register behind it the object.
+    // Prepares `object:key(...)`: loads the method into `to` and the object into the next register.
     Method { to: Reg, object: Reg, key: u32 },
     NewTable { to: Reg, items: u16, pairs: u16 },
-    // Puts registers from `first` on into the table, behind `offset` items.
+    // Stores `count` registers from `first` on in the table, at the indexes after `offset`.
     Items { table: Reg, first: Reg, count: u8, offset: u32 },
 
     Add { to: Reg, left: Reg, right: Reg },
@@ -61,9 +62,10 @@ pub(crate) enum Op {
     Concat { to: Reg, first: Reg, count: u8 },
 
     Jump { to: u32 },
-    // A jump that costs a unit: back in a loop, or to the next operation in a long row of them.
+    // A jump that charges a loop iteration and may pause. It leads back to the start of a loop, or simply to the next
+    // operation in a long straight run of code.
     Again { to: u32 },
-    // The following jump if their outcome is `wanted`.
+    // Conditional jumps, taken if the outcome of the test equals `wanted`.
     Test { at: Reg, wanted: bool, to: u32 },
     Equal { left: Reg, right: Reg, wanted: bool, to: u32 },
     Less { left: Reg, right: Reg, wanted: bool, to: u32 },
@@ -74,54 +76,55 @@ pub(crate) enum Op {
     GreaterK { left: Reg, right: u8, wanted: bool, to: u32 },
     GreaterEqualK { left: Reg, right: u8, wanted: bool, to: u32 },
 
-    // Registers from `at`: next value, limit, step, the script's variable.
+    // Numeric `for`. The registers from `at` on hold the index, the limit, the step and the script's variable.
     ForStart { at: Reg, end: u32 },
     ForNext { at: Reg, body: u32 },
-    // The same for a step above zero.
+    // `ForNext` for a constant positive step.
     ForUp { at: Reg, body: u32 },
-    // Registers from `at`: iterator, its state, the last key, the script's variables. A table's or list's next pair is found
-    // here: then this jumps to `body`, or over the next operation at the end. Any other iterator is called.
+    // Generic `for`. The registers from `at` on hold the iterator, its state, the last key and the script's variables.
+    // `pairs` and `ipairs` are stepped inline: the operation jumps to `body`, or skips the next operation at the end.
+    // Any other iterator is called.
     ForIn { at: Reg, count: u8, body: u32 },
-    // After that call: jumps to `body` if there was a value.
+    // Follows the call of an iterator: jumps to `body` unless the first result is nil.
     ForInTest { at: Reg, body: u32 },
 
-    // The function is at `at`, its arguments behind it; the results begin at `at`.
+    // The function is in `at`, with its arguments above it. The results are stored from `at` on.
     Call { at: Reg, arguments: u8, results: u8 },
-    // A `Return` of all results follows, for callees that cannot take the place of the running function.
+    // Always followed by a `Return` of all results, for callees that cannot replace the running frame.
     TailCall { at: Reg, arguments: u8 },
     Return { first: Reg, count: u8 },
     Dots { to: Reg, count: u8 },
-    // A table of the variable arguments and their number `n`.
+    // Creates Lua 5.0's `arg` table: the variable arguments, and their count in the field `n`.
     DotsTable { to: Reg },
     Closure { to: Reg, proto: u32 },
 }
 
-/// A constant; as a key of a table it brings its hash along.
+/// A constant, with its hash precomputed for use as a table key.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Constant {
     pub(crate) value: Value,
     pub(crate) hash: u32,
 }
 
-/// Where a new closure finds an outer variable.
+/// Where a new closure gets an upvalue from: a register or an upvalue of the enclosing function.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Capture {
     Register(Reg),
     Outer(u8),
 }
 
-/// How the script calls what an operation found in a register, for error texts.
+/// Debug information: the source name of the value that operation `at` finds in `register`, for error messages.
 #[derive(Debug, Clone, Copy)]
 struct Name {
     at: u32,
-    /// Where its text begins among the function's, and how long it is.
+    /// Offset of the name in `Proto::name_texts`.
     start: u32,
     len: u32,
     register: Reg,
     kind: NameKind,
 }
 
-/// What a name stands for.
+/// The kind of variable that a name refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NameKind {
     Local,
@@ -132,7 +135,7 @@ pub(crate) enum NameKind {
 }
 
 impl NameKind {
-    /// As error texts say it.
+    /// Returns the word that error messages use for this kind.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Local => "local",
@@ -144,28 +147,28 @@ impl NameKind {
     }
 }
 
-/// A compiled function.
+/// A function prototype: the compiled code that all closures of a function share.
 #[derive(Debug, Default)]
 pub(crate) struct Proto {
-    /// Never empty, and its last operation is a `Return`. Jumps lead to operations of it.
+    /// Never empty. The last operation is a `Return`, and all jump targets are in range.
     pub(crate) code: Vec<Op>,
     pub(crate) constants: Vec<Constant>,
     pub(crate) params: u8,
     pub(crate) is_vararg: bool,
     pub(crate) captures: Vec<Capture>,
-    /// Where a line's operations begin, and the line.
+    /// Pairs of an operation's index and its source line, one for each change of line.
     lines: Vec<(u32, u32)>,
-    /// In the order of their operations.
+    /// Sorted by operation index.
     names: Vec<Name>,
     name_texts: Vec<u8>,
-    /// What its error texts begin with.
+    /// The chunk's name as error messages show it.
     pub(crate) chunk: std::sync::Arc<[u8]>,
-    /// The chunk's name as it was given.
+    /// The chunk's name as it was given, with any leading `@` or `=`.
     pub(crate) source: std::sync::Arc<[u8]>,
 }
 
 impl Proto {
-    /// Adds an operation; its number.
+    /// Appends an operation and returns its index.
     pub(crate) fn add(&mut self, op: Op, line: u32) -> usize {
         let at = self.code.len();
         if self.lines.last().is_none_or(|(_, last)| *last != line) {
@@ -175,7 +178,7 @@ impl Proto {
         at
     }
 
-    /// Gives back memory that was reserved for more.
+    /// Frees the spare capacity once the function is compiled.
     pub(crate) fn finish(&mut self) {
         self.code.shrink_to_fit();
         self.constants.shrink_to_fit();
@@ -184,7 +187,7 @@ impl Proto {
         self.name_texts.shrink_to_fit();
     }
 
-    /// What it takes to keep it.
+    /// Returns the approximate memory use in bytes.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
             + size_of_val(&self.code[..])
@@ -200,7 +203,7 @@ impl Proto {
         self.name_texts.extend_from_slice(text);
     }
 
-    /// How the script calls what the operation `at` found in `register`.
+    /// Returns the source name of the value that operation `at` finds in `register`, if it has one.
     pub(crate) fn name(&self, at: usize, register: Reg) -> Option<(NameKind, &[u8])> {
         let from = &self.names[self.names.partition_point(|name| (name.at as usize) < at)..];
         let name =

@@ -1,4 +1,4 @@
-//! The engine: scripts go in, replies come out.
+//! The crate's entry point: compiles scripts, runs them in slices, and turns their results into RESP replies.
 
 mod functions;
 mod load;
@@ -21,7 +21,7 @@ use crate::{
     value::{Function, TableId, Value},
 };
 
-/// Most units of any run, so that no count overflows.
+/// Upper bound on the budget of any run, so that the counters cannot overflow.
 const UNITS_MAX: u64 = 1 << 56;
 
 /// A compiled script. Any engine can run it.
@@ -29,7 +29,7 @@ const UNITS_MAX: u64 = 1 << 56;
 pub struct Script {
     protos: Arc<Vec<Arc<Proto>>>,
     texts: Arc<[u8]>,
-    /// How errors call it: its SHA1, or the function's name.
+    /// The name that error messages use: the script's SHA1. Empty for a library.
     name: Arc<str>,
     flags: Option<Flags>,
 }
@@ -40,27 +40,27 @@ impl Script {
         self.flags
     }
 
-    /// The function that is the whole text.
+    /// Returns the chunk's top-level function.
     fn main(&self) -> Function {
         Function { proto: self.protos.len() as u32 - 1, captured: 0 }
     }
 
-    /// What it takes to keep it, roughly.
+    /// Returns the approximate memory use of the compiled script, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.texts.len() + self.protos.iter().map(|proto| proto.bytes()).sum::<usize>()
     }
 }
 
-/// What a run may take.
+/// The resource limits of one run.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Calls, turns of loops and the like.
+    /// The budget of work. A function call or a loop iteration costs about one unit.
     pub units: u64,
-    /// Bytes of all that it makes, the garbage too. More than 2 GiB count as that.
+    /// The limit on all bytes that the run allocates, garbage included. Values above 2 GiB act as 2 GiB.
     pub bytes: usize,
 }
 
-/// What a run gets.
+/// The input of one run.
 #[derive(Debug, Clone, Copy)]
 pub struct Input<'a> {
     /// `KEYS`.
@@ -69,22 +69,22 @@ pub struct Input<'a> {
     pub arguments: &'a [&'a [u8]],
     /// Seeds `math.random`.
     pub seed: u64,
-    /// The reply is of RESP version 3.
+    /// Whether the client gets the script's reply in RESP3.
     pub is_resp3: bool,
 }
 
-/// Where a run stands.
+/// The state of a run after a call of [`Engine::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The reply was written.
+    /// The run has finished and its reply has been written.
     Done,
     /// The slice is used up: call [`Engine::step`] again.
     Paused,
-    /// A command's reply is missing: call [`Engine::answer`], then [`Engine::step`].
+    /// The run waits for a command's reply: call [`Engine::answer`], then [`Engine::step`].
     Waiting,
 }
 
-/// What is global: for scripts, for functions, and while a library of functions is loaded.
+/// The three tables of globals: for scripts, for functions, and for a function library while it loads.
 #[derive(Debug, Clone, Copy)]
 struct Globals {
     scripts: TableId,
@@ -92,10 +92,10 @@ struct Globals {
     loading: TableId,
 }
 
-/// What an engine does next.
+/// The state of an engine's current run.
 ///
 /// ```text
-/// Idle -start-> Running -> Writing -> Ending -> Ended -forget-> Idle      an error leads to Ending from anywhere
+/// Idle -start-> Running -> Writing -> Ending -> Ended -reset-> Idle      an error leads to Ending from anywhere
 ///                |   ^
 ///          Waiting -> Reading
 /// ```
@@ -103,61 +103,63 @@ struct Globals {
 enum Phase {
     Idle,
     Running,
-    /// The host has a command.
+    /// Waiting for the host to reply to a command.
     Waiting,
-    /// Its reply becomes a value.
+    /// Converting the command's reply to a Lua value.
     Reading,
-    /// The result becomes a reply.
+    /// Converting the script's result to a reply.
     Writing,
-    /// That reply is whole, and the run's tables are being freed.
+    /// The script's reply is complete, and the run's tables are being freed.
     Ending,
     Ended,
 }
 
-/// Runs one script after the other; none sees anything of those before it.
+/// A Lua interpreter that runs one script at a time. No run can observe anything of an earlier one.
 #[derive(Debug)]
 pub struct Engine {
     machine: Machine,
-    /// Where the libraries end and a run begins.
+    /// The heap's size with only the standard libraries in it. Each run starts from there.
     mark: Mark,
     globals: Globals,
-    /// The code of an idle engine.
+    /// An empty list of prototypes, so that an idle engine does not keep its last script alive.
     no_code: Arc<Vec<Arc<Proto>>>,
     phase: Phase,
-    /// How errors call the script.
+    /// The name that error messages use: the script's SHA1, or the function's name.
     name: Option<Arc<str>>,
     budget: u64,
-    /// Units of the run beyond those that the machine has for its slice.
+    /// Units of the budget that have not yet been granted to the machine as a slice.
     reserve: i64,
     has_exhausted_budget: bool,
-    /// The client's.
+    /// The RESP version of the client that gets the script's reply.
     protocol: Protocol,
-    /// The reply of a command, and at the end that of the script.
+    /// Buffers the reply to the current command, and finally the script's own reply.
     reply: Vec<u8>,
     reader: Reader,
     writer: Writer,
+    /// Whether this is a test engine for standalone Lua, with writable globals and `print`.
     is_open: bool,
 }
 
 impl Engine {
-    /// Begins a run; one that was under way is forgotten.
+    /// Starts a run of `script`, discarding any unfinished run. Call [`Engine::step`] to execute it.
     pub fn start(&mut self, script: &Script, input: &Input<'_>, limits: Limits) {
         self.guarded(|engine| {
             engine.begin(script, engine.globals.scripts, limits);
-            // The first two tables of a run are those that `KEYS` and `ARGV` stand for.
+            // The globals `KEYS` and `ARGV` refer to the run's first two tables, so create no other table before this.
             if let Err(failure) = engine.take_input(input) {
                 engine.fail(&failure);
             }
         });
     }
 
-    /// Sets what each further turn of a loop costs this run; at its start that is one unit. The charge also covers up to 16 simple
-    /// operations, so a turn can take several times as long as anything else that costs one unit.
+    /// Sets the units that each further loop iteration costs in this run. Every run starts with one unit. The charge
+    /// also covers up to 16 simple operations, so an iteration can take several times as long as other work that costs
+    /// one unit.
     pub fn set_turn_units(&mut self, units: u8) {
         self.machine.core.heap.texts.set_turn_units(units.max(1).into());
     }
 
-    /// Gives the run the reply that it waits for.
+    /// Supplies the reply to the command that the run waits for. Does nothing if the run is not waiting.
     pub fn answer(&mut self, reply: &[u8]) {
         if self.phase == Phase::Waiting {
             reply.clone_into(&mut self.reply);
@@ -165,25 +167,25 @@ impl Engine {
         }
     }
 
-    /// Takes units for a command that is answered later, in addition to those of [`Host::take_units`](crate::Host::take_units).
-    /// The run behaves as if the host had reported them there.
+    /// Charges units for a command that is answered later, in addition to those of
+    /// [`Host::take_units`](crate::Host::take_units). The run behaves as if the host had reported them there.
     pub fn charge(&mut self, units: u32) {
         self.machine.core.heap.texts.spend(i64::from(units));
     }
 
-    /// Ends the run with an error, to which the script's name and line are added.
+    /// Ends the run and writes `error` to `out` as its reply, followed by the script's name and current line.
     pub fn kill(&mut self, error: &str, out: &mut Vec<u8>) {
         self.guarded(|engine| engine.end_here(error.as_bytes()));
         out.extend_from_slice(&self.reply);
         self.phase = Phase::Ended;
     }
 
-    /// Returns the units that are left to the run.
+    /// Returns the units that remain of the run's budget.
     pub fn units_left(&self) -> u64 {
         u64::try_from(self.balance()).unwrap_or(0)
     }
 
-    /// Returns the units that the run has taken, at most its budget.
+    /// Returns the units that the run has used, at most its budget.
     pub fn units_used(&self) -> u64 {
         self.budget - self.units_left()
     }
@@ -193,12 +195,12 @@ impl Engine {
         self.has_exhausted_budget
     }
 
-    /// Returns the bytes that the run has taken.
+    /// Returns the bytes charged to the run.
     pub fn bytes_used(&self) -> usize {
         self.machine.core.heap.texts.used()
     }
 
-    /// Drops all of the last run but its counts.
+    /// Frees the state of the last run. Its counts of units and bytes stay readable.
     pub(crate) fn forget(&mut self) {
         if self.phase != Phase::Idle {
             self.machine.core.reset(self.mark);
@@ -208,8 +210,8 @@ impl Engine {
         }
     }
 
-    /// Does something within the border. After a panic this is a new engine whose run ends with an error, and has taken
-    /// all its units and no bytes.
+    /// Runs `work` and catches a panic. After a panic it returns `None`, and `self` is a rebuilt engine whose run has
+    /// failed, having used all its units and no bytes.
     #[inline]
     fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Option<T> {
         let done = border::guard(|| work(self));
@@ -225,7 +227,7 @@ impl Engine {
         self.end(border::FAULT.as_bytes());
     }
 
-    /// Forgets the last run and calls a script's text.
+    /// Discards the last run, sets the limits, and sets up the call of the script's top-level function.
     fn begin(&mut self, script: &Script, globals: TableId, limits: Limits) {
         self.budget = limits.units.min(UNITS_MAX);
         self.reserve = self.budget as i64;
@@ -241,14 +243,14 @@ impl Engine {
         (self.phase, self.name) = (Phase::Running, Some(script.name.clone()));
     }
 
-    /// Returns the tables of keys and of arguments.
+    /// Applies the seed and the protocol of `input`. Returns new tables of its keys and its arguments.
     fn take_input(&mut self, input: &Input<'_>) -> Result<[Value; 2], Failure> {
         self.machine.core.random = library::math::seeded(input.seed as i64);
         self.protocol = if input.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
         Ok([self.give(input.keys)?, self.give(input.arguments)?])
     }
 
-    /// A table of texts.
+    /// Creates a Lua list of strings.
     fn give(&mut self, texts: &[&[u8]]) -> Result<Value, Failure> {
         let heap = &mut self.machine.core.heap;
         let table = heap.new_table(texts.len(), 0)?;
@@ -261,13 +263,13 @@ impl Engine {
         Ok(Value::Table(table))
     }
 
-    /// Units that are left; below 0 the budget is exceeded.
+    /// Returns the units left in the whole budget. Negative if the budget is exceeded.
     fn balance(&self) -> i64 {
         self.reserve + self.machine.core.heap.texts.units()
     }
 
-    /// Gives the machine a slice. It never reaches beyond the budget, so the machine pauses at the first point behind that,
-    /// wherever it paused before.
+    /// Grants the machine a slice of up to `units`. A slice never extends past the budget, so the machine stops at the
+    /// first pause point past the budget, no matter how the run was sliced before.
     fn allow(&mut self, units: u32) {
         let balance = self.balance();
         let slice = balance.min(i64::from(units));
@@ -276,9 +278,9 @@ impl Engine {
     }
 }
 
-/// Errors.
+/// Error replies.
 impl Engine {
-    /// The text of an error, with its code.
+    /// Returns the message of an error reply, including its error code.
     fn error_text(&self, failure: &Failure) -> Vec<u8> {
         let core = &self.machine.core;
         let text = match failure {
@@ -298,7 +300,7 @@ impl Engine {
         self.end_here(&self.error_text(failure));
     }
 
-    /// Ends the run with an error that tells what the script is called and where it stands.
+    /// Ends the run with an error, followed by the script's name and current line.
     fn end_here(&mut self, error: &[u8]) {
         let name = self.name.as_deref().unwrap_or_default().as_bytes();
         self.end(&[reply::line(error), b" script: ", name, &self.machine.source_place()].concat());
@@ -311,7 +313,7 @@ impl Engine {
     }
 }
 
-/// `KEYS` and `ARGV`: the first tables of each run.
+/// Returns the names and ids of `KEYS` and `ARGV`, which are the first two tables of each run.
 fn inputs(mark: Mark) -> [(&'static str, TableId); 2] {
     [("KEYS", mark.next_table(0)), ("ARGV", mark.next_table(1))]
 }

@@ -1,15 +1,15 @@
-//! Who answers a script's commands.
+//! The interface through which a script's `redis.call` reaches the store.
 
-/// Whether a command was answered.
+/// Whether the host replied to a command at once or will reply later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answered {
-    /// The reply was written.
+    /// The host has written the reply.
     Now,
-    /// The script waits: its engine gets the reply by [`crate::Engine::answer`].
+    /// The script waits until the host passes the reply to [`crate::Engine::answer`].
     Later,
 }
 
-/// How much a message of `redis.log` matters.
+/// The severity of a `redis.log` message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogLevel {
     /// `LOG_DEBUG`.
@@ -22,13 +22,14 @@ pub enum LogLevel {
     Warning,
 }
 
-/// The store, or a way to it.
+/// Executes the commands of a script, either on the store itself or by forwarding them.
 pub trait Host {
-    /// Executes a command: its name and arguments. Writes one RESP reply, of version 3 if `is_resp3`.
+    /// Executes `command`, which is the name followed by the arguments. Unless it returns [`Answered::Later`], it
+    /// writes one reply: in RESP3 if `is_resp3`, otherwise in RESP2.
     fn call(&mut self, command: &[&[u8]], is_resp3: bool, reply: &mut Vec<u8>) -> Answered;
 
-    /// Returns the units that the last [`Host::call`] took beyond what its arguments and its reply tell. Every replica must
-    /// count the same.
+    /// Returns the units that the last [`Host::call`] cost in addition to those that the engine charges for its
+    /// arguments and its reply. Every replica must return the same number.
     fn take_units(&mut self) -> u32 {
         0
     }
@@ -38,6 +39,6 @@ pub trait Host {
         Some(true)
     }
 
-    /// `redis.log`.
+    /// Receives a message of `redis.log`. By default it is discarded.
     fn log(&mut self, _level: LogLevel, _text: &[u8]) {}
 }

@@ -1,19 +1,22 @@
-//! Lua 5.1 as Redis scripts see it: deterministic, bounded, and suspended anywhere.
+//! A Lua 5.1 interpreter for Redis scripts and functions that is deterministic, bounded, and can pause anywhere.
 //!
-//! Every replica runs a script itself, so its reply, its units and its bytes must follow from its input alone. They do
-//! not depend on addresses, the processor, earlier runs, the size of slices, or whether the [`Host`] answers now or later.
-//! What a script can observe, and what anything costs, changes only with a feature level.
+//! Every replica runs a script itself, so the reply, the work counted and the memory counted must follow from the input
+//! alone. They do not depend on addresses, the processor, earlier runs, the size of slices, or whether the [`Host`]
+//! replies at once or later. Anything that a script can observe, including the cost of an operation, changes only with
+//! a feature level.
 //!
-//! - **Code.** Text -> tokens -> tree -> operations on registers. A [`Script`] is immutable, and any [`Engine`] runs it.
-//!   A [`Pool`] keeps both for all partitions of a thread.
-//! - **Objects** are numbers in vectors, and texts are places in buffers that only grow. There is no collector: all of it
-//!   goes with the run. The libraries are read-only.
-//! - **State is data.** No Lua call is a Rust call, and library functions that call back or take long are small state
-//!   machines. Only the compiler recurses, to Lua's limit of 200 levels.
-//! - **Units.** All work takes units. A run pauses at fixed points once its slice is used up, and fails at the first such
-//!   point behind its budget. Work that cannot pause has a bound of its own (`text/budget.rs`).
-//! - **Panics** of the engine end at its border: the script gets an error and the engine is built anew. The host is
-//!   called from outside that border. See [`abort_on_other_panics`].
+//! - **Code.** The source is lexed, parsed into a tree and compiled for a register machine. A [`Script`] is immutable,
+//!   and any [`Engine`] can run it. A [`Pool`] caches both for all partitions of a thread.
+//! - **Objects** are indexes into vectors, and strings are ranges of append-only buffers. There is no garbage
+//!   collector: everything is freed when the *run*, one execution of a script, ends. The standard libraries are
+//!   read-only.
+//! - **State is data.** A Lua call never recurses in Rust, and library functions that call back into Lua or take long
+//!   are small state machines. Only the compiler recurses, up to Lua's limit of 200 levels.
+//! - **Units** measure work in place of time; a function call costs about one. A run has a *budget* of units, which it
+//!   gets in *slices*. It pauses at the next pause point once its slice is used up, and fails at the first pause point
+//!   past its budget. Work that cannot pause has a separate limit (`strings/budget.rs`).
+//! - **Panics** in the engine are caught: the script gets an error and the engine is rebuilt. Panics in the host are
+//!   not caught. See [`abort_on_other_panics`].
 #![forbid(unsafe_code)]
 
 mod ast;

@@ -1,4 +1,5 @@
-//! Tables inside each other <-> a row of values, one at a time: for replies and MessagePack, which announce their lengths.
+//! Converts between nested tables and a flat sequence of values, one value at a time and without recursion. Used for
+//! RESP and MessagePack, which both prefix a collection with its length.
 
 use crate::{
     error::Failure,
@@ -6,27 +7,27 @@ use crate::{
     value::{TableId, Value},
 };
 
-/// What of a table is in the row.
+/// Which parts of a table appear in the flat sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// Items from 1 on.
+    /// The values at the indexes from 1 on.
     List,
-    /// Keys and values in turn.
+    /// Keys and values, alternating.
     Map,
-    /// Keys.
+    /// Only the keys.
     Set,
 }
 
-/// A table that is being read out or filled.
+/// One level of nesting: a table that is being traversed or filled.
 #[derive(Debug)]
 pub(crate) struct Level {
     pub(crate) table: TableId,
     pub(crate) shape: Shape,
-    /// Items or pairs to come.
+    /// Number of items or pairs that remain.
     left: usize,
-    /// The last item, or the position in the order of pairs.
+    /// The index of the last item handled, or the traversal position in a map or set.
     at: usize,
-    /// Half a pair.
+    /// The pending half of a pair: the value while traversing, the key while filling.
     half: Option<Value>,
 }
 
@@ -35,7 +36,7 @@ impl Level {
         Self { table, shape, left: len, at: 0, half: None }
     }
 
-    /// Reads the next value out.
+    /// Returns the table's next value in the flat sequence, or `None` at its end.
     fn next(&mut self, heap: &Heap) -> Option<Value> {
         if self.half.is_some() {
             return self.half.take();
@@ -50,7 +51,7 @@ impl Level {
         Some(key)
     }
 
-    /// Fills the next value in.
+    /// Adds the next value of the flat sequence to the table.
     pub(crate) fn put(&mut self, value: Value, heap: &mut Heap) -> Result<(), Failure> {
         let (key, value) = match (self.shape, self.half.take()) {
             (Shape::List, _) => (Value::Number((self.at + 1) as f64), value),
@@ -70,7 +71,7 @@ impl Level {
     }
 }
 
-/// The next value of the innermost table that has one; those that have none are closed.
+/// Returns the next value of the innermost unfinished table, and pops the finished ones. `None` once all are finished.
 pub(crate) fn next(levels: &mut Vec<Level>, heap: &Heap) -> Option<Value> {
     loop {
         if let Some(value) = levels.last_mut()?.next(heap) {

@@ -1,53 +1,55 @@
-//! What the partitions of a thread share: idle engines and compiled scripts. No run can tell what is kept here.
+//! A per-thread cache of idle engines and compiled scripts, shared by the thread's partitions. A script cannot observe
+//! whether it was cached.
 
 use core::cell::RefCell;
 use std::collections::BTreeMap;
 
 use crate::{Engine, Script, Sha};
 
-/// Most idle engines. More than one is in use only while runs are suspended.
+/// Maximum number of idle engines. More than one engine is in use only while runs are suspended.
 const IDLE_MAX: usize = 4;
 
-/// Most bytes of compiled scripts in one of the two generations. All scripts of a large job queue take less than 1 MiB.
+/// Maximum bytes of compiled scripts in each of the two generations. All the scripts of a large job queue take under 1
+/// MiB.
 const GENERATION_BYTES_MAX: usize = 8 << 20;
 
 thread_local! {
     static POOL: RefCell<Pool> = RefCell::default();
 }
 
-/// The same text is other code as a library than as a script.
+/// Part of the cache key, because the same source compiles differently as a script and as a library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Script,
     Library,
 }
 
-/// Idle engines and compiled scripts. An empty pool holds no memory.
+/// A cache of idle engines and compiled scripts. An empty pool allocates nothing.
 #[derive(Debug, Default)]
 pub struct Pool {
     #[expect(clippy::vec_box, reason = "engines are handed out and back without being copied")]
     idle: Vec<Box<Engine>>,
-    /// Scripts that were used lately. When they are too many they become `old`, and those are dropped.
+    /// Recently used scripts. When this generation is full it replaces `old`, whose scripts are dropped.
     young: BTreeMap<(Sha, Kind), Script>,
     young_bytes: usize,
     old: BTreeMap<(Sha, Kind), Script>,
 }
 
 impl Pool {
-    /// Does something with the pool of this thread.
+    /// Calls `work` with this thread's pool.
     ///
     /// # Panics
-    /// If `work` calls this again.
+    /// If `work` calls this function again.
     pub fn local<T>(work: impl FnOnce(&mut Self) -> T) -> T {
         POOL.with_borrow_mut(work)
     }
 
-    /// Returns an engine for one run, which keeps it for as long as it is suspended.
+    /// Takes an engine out of the pool, or builds one. A run keeps its engine for as long as it is suspended.
     pub fn take(&mut self) -> Box<Engine> {
         self.idle.pop().unwrap_or_default()
     }
 
-    /// Takes an engine back. Its run is forgotten, whether it has ended or not.
+    /// Returns an engine to the pool and discards its run, finished or not.
     pub fn give_back(&mut self, mut engine: Box<Engine>) {
         if self.idle.len() < IDLE_MAX {
             engine.forget();
@@ -55,23 +57,23 @@ impl Pool {
         }
     }
 
-    /// Returns the script `source`, whose name is `sha`; it is compiled unless it is still known.
+    /// Returns the compiled script for `source`, whose SHA1 is `sha`. Compiles it unless it is cached.
     ///
     /// # Errors
-    /// As [`Engine::compile`].
+    /// The script does not compile; see [`Engine::compile`].
     pub fn script(&mut self, sha: &Sha, source: &[u8]) -> Result<Script, Vec<u8>> {
         self.compiled((*sha, Kind::Script), |engine| engine.compile(source, &sha.to_string()))
     }
 
-    /// As [`Pool::script`], for a library of functions.
+    /// Returns the compiled function library for `source`, whose SHA1 is `sha`. Compiles it unless it is cached.
     ///
     /// # Errors
-    /// As [`Engine::compile_library`].
+    /// The library does not compile; see [`Engine::compile_library`].
     pub fn library(&mut self, sha: &Sha, source: &[u8]) -> Result<Script, Vec<u8>> {
         self.compiled((*sha, Kind::Library), |engine| engine.compile_library(source))
     }
 
-    /// Returns the bytes of the compiled scripts that are kept, in `O(scripts)`.
+    /// Returns the approximate size in bytes of the cached scripts. Takes `O(scripts)`.
     pub fn compiled_bytes(&self) -> usize {
         self.young_bytes + self.old.values().map(Script::bytes).sum::<usize>()
     }

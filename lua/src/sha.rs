@@ -1,18 +1,18 @@
-//! The name of a script.
+//! The SHA1 digest that identifies a script.
 
 use core::fmt;
 
-/// The SHA1 of a script's text. It shows as 40 small hexadecimal digits.
+/// The SHA1 of a script's source. It is displayed as 40 lower-case hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sha(pub [u8; 20]);
 
 impl Sha {
-    /// Returns the name of a text.
+    /// Computes the SHA1 of `source`.
     pub fn of(source: &[u8]) -> Self {
         Self(sha1_smol::Sha1::from(source).digest().bytes())
     }
 
-    /// Reads 40 hexadecimal digits of either case.
+    /// Parses 40 hexadecimal digits of either case. Returns `None` for anything else.
     pub fn from_hex(text: &[u8]) -> Option<Self> {
         let text: &[u8; 40] = text.try_into().ok()?;
         let digit = |at: usize| char::from(text[at]).to_digit(16);
@@ -23,7 +23,7 @@ impl Sha {
         Some(Self(bytes))
     }
 
-    /// Returns the digits.
+    /// Returns the digest as 40 lower-case hexadecimal digits.
     pub fn hex(&self) -> [u8; 40] {
         core::array::from_fn(|i| b"0123456789abcdef"[usize::from(self.0[i / 2] >> (4 - i % 2 * 4) & 15)])
     }

@@ -1,35 +1,35 @@
 //! The first line of a script (`#!lua flags=...`) or of a library of functions (`#!lua name=...`).
 
-/// What a script or function declares of itself. The host enforces it.
+/// The flags that a script or function declares. The engine only parses them; the host enforces them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Flags(u8);
 
-/// By bit.
+/// The names of the flags, indexed by bit number.
 const NAMES: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// For names of libraries and of functions alike, as in Redis.
+/// The error for an invalid name. As in Redis, it speaks of libraries even if the name is a function's.
 pub(crate) const WRONG_NAME: &str = "ERR Library names can only contain letters, numbers, or underscores(_) and must be \
     at least one character long";
 
-/// Most bytes of a wrong word that an error repeats.
+/// Maximum bytes of an invalid word that an error message quotes.
 const SHOWN_BYTES_MAX: usize = 128;
 
 impl Flags {
-    /// It only reads.
+    /// `no-writes`: the script only reads.
     pub const NO_WRITES: Self = Self(1);
-    /// It may write when memory is full.
+    /// `allow-oom`: the script may write when memory is full.
     pub const ALLOW_OOM: Self = Self(2);
-    /// It may run on a replica that has lost its primary.
+    /// `allow-stale`: the script may run on a replica that has lost its primary.
     pub const ALLOW_STALE: Self = Self(4);
-    /// It does not run in a cluster.
+    /// `no-cluster`: the script must not run in a cluster.
     pub const NO_CLUSTER: Self = Self(8);
-    /// It may touch keys of several slots.
+    /// `allow-cross-slot-keys`: the script may access keys of several slots.
     pub const ALLOW_CROSS_SLOT_KEYS: Self = Self(16);
 
     /// Reads the flags of a script without compiling it; `None` if it has no shebang.
     ///
     /// # Errors
-    /// The line is wrong: the error for the client.
+    /// The shebang is invalid. The error is the message for the client.
     pub fn of(source: &[u8]) -> Result<Option<Self>, Vec<u8>> {
         if !source.starts_with(b"#!") {
             return Ok(None);
@@ -52,27 +52,27 @@ impl Flags {
         Ok(Some(flags))
     }
 
-    /// Reads what [`Flags::bits`] gave.
+    /// Restores flags from the result of [`Flags::bits`].
     pub fn from_bits(bits: u8) -> Self {
         Self(bits)
     }
 
-    /// Returns them as logs and snapshots keep them.
+    /// Returns the flags as they are stored in logs and snapshots.
     pub fn bits(self) -> u8 {
         self.0
     }
 
-    /// Whether a flag is among them.
+    /// Whether `flag` is set.
     pub fn has(self, flag: Self) -> bool {
         self.0 & flag.0 != 0
     }
 
-    /// Returns their names, in the order of FUNCTION LIST.
+    /// Returns the names of the flags that are set, in the order of FUNCTION LIST.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         NAMES.into_iter().enumerate().filter(move |(bit, _)| self.0 >> bit & 1 == 1).map(|(_, name)| name)
     }
 
-    /// These and one more; `None` if there is none of that name.
+    /// Returns these flags plus the one called `name`, or `None` if the name is unknown.
     pub(crate) fn with(self, name: &[u8]) -> Option<Self> {
         NAMES.iter().position(|known| known.as_bytes() == name).map(|bit| Self(self.0 | 1 << bit))
     }
@@ -81,7 +81,7 @@ impl Flags {
 /// Reads the name of a library of functions without compiling it.
 ///
 /// # Errors
-/// Its first line is wrong: the error for the client.
+/// The shebang is missing or invalid. The error is the message for the client.
 pub fn library_name(source: &[u8]) -> Result<&[u8], Vec<u8>> {
     if !source.starts_with(b"#!") {
         return Err("ERR Missing library metadata".into());
@@ -110,17 +110,17 @@ pub fn library_name(source: &[u8]) -> Result<&[u8], Vec<u8>> {
     Ok(name)
 }
 
-/// The text behind a shebang, with the same numbers of lines.
+/// Returns the source without its shebang. The newline stays, so that line numbers do not change.
 pub(crate) fn body(source: &[u8]) -> &[u8] {
     if source.starts_with(b"#!") { &source[memchr::memchr(b'\n', source).unwrap_or(0)..] } else { source }
 }
 
-/// Whether a library or function may be called so.
+/// Whether `name` is a valid name for a library or function.
 pub(crate) fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
 }
 
-/// The first word of the first line, and the others; `None` if the line has no end.
+/// Splits the first line into its first word and the remaining words. Returns `None` if there is no newline.
 fn words(source: &[u8]) -> Option<(&[u8], impl Iterator<Item = &[u8]>)> {
     let line = &source[..memchr::memchr(b'\n', source)?];
     let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());

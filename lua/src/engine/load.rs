@@ -1,4 +1,4 @@
-//! Making engines and scripts.
+//! Builds engines with their standard libraries, and compiles scripts.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ impl Default for Engine {
 }
 
 impl Engine {
-    /// An engine for Redis scripts.
+    /// Creates an engine with the libraries that Redis offers to scripts.
     pub fn new() -> Self {
         Self::build(false)
     }
@@ -55,6 +55,7 @@ impl Engine {
     fn install(&mut self) -> Result<(), Failure> {
         let core = &mut self.machine.core;
         let globals = core.heap.globals;
+        // The base library must come first: `NEXT` and `IPAIRS_STEP` are indexes into its list.
         core.install(globals, library::base::FUNCTIONS)?;
         core.heap.set(globals, Value::short("_G"), Value::Table(globals))?;
         core.heap.set(globals, Value::short("_VERSION"), Value::short("Lua 5.1"))?;
@@ -86,7 +87,8 @@ impl Engine {
             self.machine.core.install(globals, plain::FUNCTIONS)?;
         }
         let heap = &mut self.machine.core.heap;
-        // The names of inputs take places of their own; those are the same ones whatever the mark is.
+        // Reserve the keys `KEYS` and `ARGV` now. Their values are table ids that depend on the baseline, which can be
+        // taken only after the last library table is created.
         for (name, _) in inputs(Mark::default()) {
             heap.set(globals, Value::short(name), Value::Bool(true))?;
         }
@@ -98,6 +100,7 @@ impl Engine {
         }
         self.machine.core.unwraps_errors = !self.is_open;
         let heap = &mut self.machine.core.heap;
+        // The libraries outlive each run, so no script may change them.
         if !self.is_open {
             heap.tables.iter_mut().for_each(|table| table.is_readonly = true);
         }
@@ -118,7 +121,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Makes the globals of functions: those of scripts without `KEYS` and `ARGV`, and few while a library is loaded.
+    /// Creates the globals of functions, which are those of scripts without `KEYS` and `ARGV`, and the reduced globals
+    /// that a library sees while it loads.
     fn install_globals(&mut self) -> Result<(), Failure> {
         let core = &mut self.machine.core;
         let scripts = core.heap.globals;
@@ -151,10 +155,11 @@ impl Engine {
         heap.set(redis, Value::short("REDIS_VERSION"), Value::short(library::redis::VERSION))
     }
 
-    /// Compiles a script, with its shebang if it has one. `name` is how errors call it: its SHA1.
+    /// Compiles a script, which may start with a shebang. `name` is its SHA1, for error messages.
     ///
     /// # Errors
-    /// The shebang is wrong, or the text is no Lua or longer than 1 MiB: the error for the client.
+    /// The shebang is invalid, or the source is not valid Lua or is longer than 1 MiB. The error is the message for the
+    /// client.
     pub fn compile(&self, source: &[u8], name: &str) -> Result<Script, Vec<u8>> {
         const ERROR: &str = "ERR Error compiling script (new function): ";
         let flags = Flags::of(source)?;
@@ -162,13 +167,14 @@ impl Engine {
         Ok(Script { flags, ..script })
     }
 
-    /// Compiles a library of functions, with its shebang.
+    /// Compiles a function library, which must start with a shebang.
     ///
     /// # Errors
-    /// As [`Engine::compile`].
+    /// The shebang is invalid, or the source is not valid Lua or is longer than 1 MiB. The error is the message for the
+    /// client.
     pub fn compile_library(&self, source: &[u8]) -> Result<Script, Vec<u8>> {
         shebang::library_name(source)?;
-        // No global is known: the same function sees others while the library is loaded than later.
+        // Resolve no global at compile time: the same code sees different globals during loading and during a call.
         self.compile_chunk(source, "", b"@user_function", None, "ERR Error compiling function: ")
     }
 
@@ -182,7 +188,8 @@ impl Engine {
     ) -> Result<Script, Vec<u8>> {
         let heap = &self.machine.core.heap;
         let base = Base { protos: 0, texts: self.mark.texts() as u32 };
-        // Looking into the libraries takes units, which a suspended run must not pay.
+        // Looking up globals charges units. Save and restore the counter, so that a suspended run does not pay for
+        // them.
         let units = heap.texts.units();
         heap.texts.set_units(0);
         let compiled = border::guard(|| {
@@ -202,7 +209,7 @@ impl Engine {
 }
 
 impl Machine {
-    /// Compiles a chunk while a script runs; leaves the function in `results`, or nil and what is wrong.
+    /// Compiles a chunk for `load` or `loadstring`. Leaves the function in `results`, or nil and the syntax error.
     pub(crate) fn load(&mut self, text: &[u8], name: &[u8]) -> Result<(), Failure> {
         let heap = &self.core.heap;
         heap.texts.afford(64 + 2 * text.len() + name.len() / 16)?;

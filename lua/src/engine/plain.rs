@@ -1,4 +1,5 @@
-//! Plain Lua, with globals that can be written and with `print`: to compare the language with the real interpreter.
+//! Standalone Lua, with writable globals and `print`, so that tests can compare the language with the reference
+//! interpreter.
 
 use super::{Engine, Input, Limits, Step};
 use crate::{
@@ -6,7 +7,7 @@ use crate::{
     library::{Answer, Functions},
 };
 
-/// What only an open engine has.
+/// The functions that only a standalone engine has.
 pub(super) const FUNCTIONS: Functions = &[
     ("\0write", |core, arguments| {
         let text = arguments.text(core, 1)?;
@@ -30,13 +31,14 @@ impl Host for NoStore {
 }
 
 impl Engine {
-    /// An engine for tests. What a run writes to globals stays, so it is good for one such run.
+    /// Creates a standalone engine for tests. Writes to globals outlive the run, so use a new engine after a run that
+    /// writes any.
     #[doc(hidden)]
     pub fn open() -> Self {
         Self::build(true)
     }
 
-    /// Runs a program to its end, some units at a time: what it printed, and its error if it failed.
+    /// Runs a program to its end in slices of `slice` units. Returns what it printed, and its error if it failed.
     #[doc(hidden)]
     pub fn run_open(&mut self, source: &[u8], name: &str, slice: u32) -> (Vec<u8>, Result<(), Vec<u8>>) {
         let source = [PRELUDE.as_bytes(), source].concat();

@@ -1,4 +1,4 @@
-//! One slice of a run: the machine within the border, and the host outside it.
+//! Executes one slice of a run. The machine runs inside the panic guard, and the host is called outside it.
 
 use ringfort_resp::ReplyWriter;
 
@@ -11,11 +11,12 @@ use crate::{
     value::Value,
 };
 
-/// Commands of up to so many words need no memory of their own.
+/// Commands with up to this many arguments, including the name, are passed to the host without allocating.
 const FEW_WORDS: usize = 8;
 
 impl Engine {
-    /// Goes on for about so many units. The last step of a run writes one reply to `out`; no other step touches it.
+    /// Resumes the run for about `units` units. The last step of a run writes one reply to `out`; no other step touches
+    /// it.
     pub fn step(&mut self, host: &mut dyn Host, units: u32, out: &mut Vec<u8>) -> Step {
         match self.phase {
             Phase::Idle | Phase::Ended => return Step::Done,
@@ -24,6 +25,7 @@ impl Engine {
         }
         loop {
             self.guarded(Self::advance);
+            // Call the host outside the guard: a panic there may leave the store half changed, and must not be caught.
             let core = &mut self.machine.core;
             if !core.logged.is_empty() {
                 core.logged.drain(..).for_each(|(level, text)| host.log(level, &text));
@@ -43,7 +45,7 @@ impl Engine {
         }
     }
 
-    /// Goes on until the slice is used up, the host is needed, or the reply is whole.
+    /// Runs until the slice is used up, the host is needed, or the script's reply is complete.
     fn advance(&mut self) {
         loop {
             let phase = self.phase;
@@ -58,11 +60,14 @@ impl Engine {
             };
             match done {
                 Err(failure) => self.fail(&failure),
+                // Check the limits after every phase, so that a run over its budget never sends a pending command to
+                // the host.
                 Ok(()) if self.machine.core.heap.texts.is_overdrawn() => self.fail(&Failure::Limit),
                 Ok(()) if self.balance() < 0 => {
                     self.has_exhausted_budget = true;
                     self.end_here(b"ERR script exceeded its budget");
                 }
+                // A phase that returned without finishing has used up the slice.
                 Ok(()) if self.phase == phase => return,
                 Ok(()) => {}
             }
@@ -86,6 +91,7 @@ impl Engine {
         Ok(())
     }
 
+    /// Converts the reply to a command into a Lua value, and returns it to the script or throws it.
     fn read(&mut self) -> Result<(), Failure> {
         let core = &mut self.machine.core;
         let Some(value) = self.reader.go_on(&self.reply, &mut core.heap).transpose() else { return Ok(()) };
@@ -112,7 +118,7 @@ impl Engine {
         }
     }
 
-    /// Hands the command in `results` to the host.
+    /// Passes the command in `results` to the host.
     fn ask(&mut self, host: &mut dyn Host) -> Answered {
         let core = &self.machine.core;
         let words = core.results.iter().map(|word| core.heap.texts.bytes(word));

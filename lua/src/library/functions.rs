@@ -1,4 +1,4 @@
-//! `redis.register_function`: what a library of functions offers.
+//! `redis.register_function`, with which a function library declares its functions.
 
 use super::{Answer, Arguments, Functions, redis};
 use crate::{
@@ -8,18 +8,18 @@ use crate::{
     value::{TableId, Value},
 };
 
-/// What a library has while it is loaded, beside constants.
+/// The functions in the `redis` table while a library loads.
 pub(crate) const FUNCTIONS: Functions =
     &[("register_function", register), ("log", redis::log), ("setresp", redis::set_protocol)];
 
 /// A function that a library registered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registered {
-    /// How FCALL calls it.
+    /// The name by which FCALL calls the function.
     pub name: Vec<u8>,
-    /// Such as `no-writes`.
+    /// The function's flags, such as `no-writes`.
     pub flags: Flags,
-    /// For people.
+    /// The description that FUNCTION LIST shows, if the library gave one.
     pub description: Option<Vec<u8>>,
 }
 
@@ -59,6 +59,7 @@ fn register(core: &mut Core, arguments: Arguments) -> Result<Answer, Failure> {
     core.heap
         .texts
         .take(128 + registered.name.len() + registered.description.as_ref().map_or(0, Vec::len))?;
+    // Charge for the linear search for a duplicate name below.
     core.heap.texts.afford(8 + core.registered.len() * (8 + registered.name.len()) / 256)?;
     if !shebang::is_name(&registered.name) {
         return Err(redis::failure(core, shebang::WRONG_NAME));

@@ -1,4 +1,4 @@
-//! The reply of a command -> a value.
+//! Converts the RESP reply of a command to a Lua value.
 
 use ringfort_resp::reply::{self, Item, Scalar};
 
@@ -9,7 +9,7 @@ use crate::{
     value::Value,
 };
 
-/// A reply that is being read.
+/// The state of a partly converted reply.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     at: usize,
@@ -24,7 +24,8 @@ impl Reader {
         self.levels.clear();
     }
 
-    /// The value of the whole reply, or `None` when the units are used up. An error is a table with `err`.
+    /// Continues the conversion. Returns the value of the whole reply, or `None` if the slice is used up first. An
+    /// error reply becomes a table with the field `err`.
     pub(crate) fn go_on(&mut self, reply: &[u8], heap: &mut Heap) -> Result<Option<Value>, Failure> {
         loop {
             let value = match self.levels.pop_if(|level| level.is_full()) {
@@ -45,13 +46,13 @@ impl Reader {
         }
     }
 
-    /// Reads a value, or opens a table.
+    /// Reads one element. Returns a scalar's value, or `None` after opening a table for an aggregate.
     fn item(&mut self, reply: &[u8], heap: &mut Heap) -> Result<Option<Value>, Failure> {
         let Ok(Some((item, next))) = reply::item(reply, self.at) else { return Err(MALFORMED) };
         let start = core::mem::replace(&mut self.at, next);
         let (shape, len) = match item {
             Item::Integer(number) => return Ok(Some(Value::Number(number as f64))),
-            // Only the null of RESP3 is nil.
+            // Only the RESP3 null becomes nil. The RESP2 nulls become false.
             Item::Scalar(Scalar::Null) if reply[start] == b'_' => return Ok(Some(Value::Nil)),
             Item::Scalar(scalar) => return value(scalar, heap).map(Some),
             Item::Array(len) | Item::Push(len) => (Shape::List, len),
@@ -59,10 +60,11 @@ impl Reader {
             Item::Set(len) => (Shape::Set, len),
             Item::Attribute(_) => return Err(MALFORMED),
         };
+        // Each element takes at least a byte, so this bounds the allocation below by the size of the reply.
         if len > reply.len() - next || self.levels.len() > reply::DEPTH_MAX {
             return Err(MALFORMED);
         }
-        // Pairs get no room beforehand, so that they come in the order that they have in Redis.
+        // Do not preallocate the hash part: `pairs` would then visit it in a different order than in Redis.
         let table = heap.new_table(if shape == Shape::List { len } else { 0 }, 0)?;
         self.levels.push(Level::new(table, shape, len));
         Ok(None)

@@ -1,4 +1,5 @@
-//! A script's result -> a reply that `ringfort_resp::reply` takes, whatever the script returns.
+//! Converts a script's result to a RESP reply. Whatever the script returns, `ringfort_resp::reply` can decode the
+//! reply.
 
 use ringfort_resp::{ReplyWriter, reply};
 
@@ -10,26 +11,26 @@ use crate::{
     value::{TableId, Value},
 };
 
-/// Most tables inside each other. The reply may become part of others, such as that of EXEC.
+/// Maximum nesting of tables. It leaves two levels for enclosing replies, such as that of EXEC.
 const DEPTH_MAX: usize = reply::DEPTH_MAX - 2;
 
-/// Longest reply. A few tables that hold each other twice make one of any length.
+/// Maximum size of a reply. A few tables that each contain the next one twice would expand to any size.
 const REPLY_BYTES_MAX: usize = 48 << 20;
 
-/// A result that is being written.
+/// The state of a partly converted result.
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
     result: Option<Value>,
     levels: Vec<Level>,
 }
 
-/// What of a text fits into a status or an error. As in Redis it ends at a zero.
+/// Truncates a string to what fits into a status or error line. As in Redis, it also ends at a zero byte.
 pub(crate) fn line(text: &[u8]) -> &[u8] {
     let text = &text[..text.len().min(reply::LINE_BYTES_MAX)];
     &text[..memchr::memchr(0, text).unwrap_or(text.len())]
 }
 
-/// A text without the line ends at its end.
+/// Strips trailing CR and LF bytes.
 pub(crate) fn without_line_ends(mut text: &[u8]) -> &[u8] {
     while let [rest @ .., b'\r' | b'\n'] = text {
         text = rest;
@@ -43,7 +44,8 @@ impl Writer {
         self.levels.clear();
     }
 
-    /// Writes until the units are used up; whether that was all. An error takes the place of the whole reply.
+    /// Continues the conversion. Returns `true` when the reply is complete, and `false` if the slice is used up first.
+    /// After an error the caller must replace the partial reply with that error.
     pub(crate) fn go_on(&mut self, core: &Core, out: &mut ReplyWriter<'_>) -> Result<bool, &'static str> {
         let heap = &core.heap;
         while let Some(value) = self.result.take().or_else(|| nest::next(&mut self.levels, heap)) {
@@ -71,7 +73,8 @@ impl Writer {
     }
 }
 
-/// Writes what a table stands for, or the head of its elements.
+/// Writes a table that represents a scalar, or the header of an aggregate. Returns the level whose elements follow, if
+/// any.
 fn head(table: TableId, heap: &Heap, out: &mut ReplyWriter<'_>) -> Option<Level> {
     if !heap.table(table).is_array() {
         heap.texts.spend(4);
@@ -95,7 +98,7 @@ fn head(table: TableId, heap: &Heap, out: &mut ReplyWriter<'_>) -> Option<Level>
     Some(Level::new(table, Shape::List, len))
 }
 
-/// Writes a table that stands for a single value; whether it is one.
+/// Writes a table that represents a scalar, such as `{ok = ...}` or `{err = ...}`. Returns `false` for any other table.
 fn scalar(table: TableId, heap: &Heap, out: &mut ReplyWriter<'_>) -> bool {
     let texts = &heap.texts;
     let text = |table, name| Some(heap.field(table, name)).filter(Value::is_text);
@@ -121,7 +124,7 @@ fn scalar(table: TableId, heap: &Heap, out: &mut ReplyWriter<'_>) -> bool {
     true
 }
 
-/// What is no number goes as a bulk string: no decoder would take it as one.
+/// Writes a big number. Invalid digits are sent as a bulk string, because a decoder would reject them as a number.
 fn big_number(text: &[u8], out: &mut ReplyWriter<'_>) {
     let ([b'-' | b'+', digits @ ..] | digits) = text;
     if text.len() <= reply::LINE_BYTES_MAX && !digits.is_empty() && digits.iter().all(u8::is_ascii_digit) {

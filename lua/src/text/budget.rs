@@ -1,34 +1,36 @@
-//! The count of a run's units and bytes.
+//! Deterministic accounting of a run's work (units) and memory (bytes).
 //!
-//! A unit is about the time of a call. Sizes are numbers written down here and never `size_of`, which another compiler may
-//! choose otherwise.
+//! A unit is about the time of a function call. Object sizes are fixed constants, never `size_of`: another compiler may
+//! choose another layout, and replicas would then disagree on when a script runs out of memory.
 
 use super::{TEXT_BYTES_MAX, Texts};
 use crate::{error::Failure, number};
 
-/// What a value counts, wherever it is kept.
+/// Bytes charged for a value, wherever it is stored.
 pub(crate) const VALUE_BYTES: usize = 16;
 
-/// Most units of work that cannot pause: enough to read the longest text byte by byte, and about a tenth of a
-/// second. A run that wants more is *overdrawn*: it fails where it would pause next, and sends no command before.
+/// Maximum units of one operation that cannot pause: enough to read the longest string byte by byte, and about a tenth
+/// of a second. A run that needs more is marked as *overrun*: it sends no further command and fails at the next pause
+/// point.
 const STRIDE_UNITS_MAX: usize = 2_500_000;
 
-/// Most arguments or results of one call.
+/// Maximum number of arguments or results of one call.
 const VALUES_MAX: usize = 32_768;
 
-/// Most keys in one chain of a table. Only keys that were chosen to collide come near it.
+/// Maximum length of a collision chain in a table. Only keys that were chosen to collide come near it.
 const CHAIN_KEYS_MAX: u32 = 4096;
 
-/// The units of an overdrawn run.
+/// The value of the unit counter that marks a run as overrun. It is far from `i64::MIN`, so later charges cannot
+/// overflow.
 const OVERDRAWN: i64 = i64::MIN / 2;
 
-/// The beginning of a loop that cannot pause.
+/// The unit counter at the start of a loop that cannot pause. [`Strings::charge_loop`] uses it to bound the loop.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stride(i64);
 
-/// Units.
+/// Accounting of units.
 impl Texts {
-    /// Units until the machine pauses.
+    /// Returns the units left in the current slice. Negative means that the machine should pause.
     #[inline]
     pub(crate) fn units(&self) -> i64 {
         self.units.get()
@@ -38,7 +40,7 @@ impl Texts {
         self.units.set(units);
     }
 
-    /// Takes units; whether there were so many.
+    /// Charges `units`. Returns `false` if the slice is now used up.
     #[inline]
     pub(crate) fn spend(&self, units: i64) -> bool {
         let left = self.units.get() - units;
@@ -46,7 +48,8 @@ impl Texts {
         left >= 0
     }
 
-    /// Takes the units for a turn of a loop, or for as many operations in a row; whether there were so many.
+    /// Charges one iteration of a Lua loop, or a straight run of operations that counts as one. Returns `false` if the
+    /// slice is now used up.
     #[inline]
     pub(crate) fn spend_turn(&self) -> bool {
         self.spend(self.turn_units)
@@ -56,19 +59,19 @@ impl Texts {
         self.turn_units = units;
     }
 
-    /// Takes units for copying or comparing so many bytes.
+    /// Charges for copying or comparing `bytes` bytes: one unit per 64.
     #[inline]
     pub(crate) fn work(&self, bytes: usize) {
         self.spend((bytes / 64) as i64);
     }
 
-    /// Takes units for looking at each of so many bytes or places.
+    /// Charges for examining `count` bytes or table slots one by one: one unit per 16.
     #[inline]
     pub(crate) fn scan(&self, count: usize) {
         self.spend((count / 16) as i64);
     }
 
-    /// Takes units for handing arguments or results on.
+    /// Charges for passing arguments or results. More than [`VALUES_MAX`] of them overrun the run.
     #[inline]
     pub(crate) fn pass(&self, values: usize) {
         self.spend((values / 4) as i64);
@@ -77,7 +80,8 @@ impl Texts {
         }
     }
 
-    /// Takes units for one more link of a table's chain; whether the search may go on.
+    /// Counts one more link of a collision chain, charging a unit for every fourth. Returns `false` if the run is
+    /// overrun and the search must stop.
     #[inline]
     pub(crate) fn follow(&self, links: &mut u32) -> bool {
         *links += 1;
@@ -93,7 +97,7 @@ impl Texts {
         !self.is_overdrawn()
     }
 
-    /// Takes units before work that cannot pause.
+    /// Charges in advance for work that cannot pause. Fails if it exceeds [`OPERATION_UNITS_MAX`].
     #[inline]
     pub(crate) fn afford(&self, units: usize) -> Result<(), Failure> {
         if units > STRIDE_UNITS_MAX {
@@ -104,13 +108,15 @@ impl Texts {
         Ok(())
     }
 
-    /// Begins a loop that cannot pause, and whose cost is not known beforehand.
+    /// Marks the start of a loop that cannot pause and whose cost is not known in advance.
     #[inline]
     pub(crate) fn stride(&self) -> Stride {
+        // Clamp the start, so that the first `charge_loop` fails if the run is already overrun.
         Stride(self.units().max(OVERDRAWN / 2))
     }
 
-    /// Takes units for a turn of such a loop, and fails once all its turns have taken too many.
+    /// Charges one iteration of a loop that cannot pause. Fails once everything charged since `guard` was taken exceeds
+    /// [`OPERATION_UNITS_MAX`].
     #[inline]
     pub(crate) fn turn(&self, stride: Stride, units: i64) -> Result<(), Failure> {
         self.spend(units);
@@ -129,30 +135,31 @@ impl Texts {
         self.units() < OVERDRAWN / 2
     }
 
-    /// Writes a number as `tostring` does, and takes units for it.
+    /// Writes a number as `tostring` does, and charges for it.
     pub(crate) fn write_number(&self, number: f64, out: &mut Vec<u8>) {
         self.spend(if number::is_plain(number) { 1 } else { number::FRACTION_UNITS });
         number::write(number, out);
     }
 }
 
-/// Bytes.
+/// Accounting of bytes.
 impl Texts {
-    /// Counts bytes of any kind, and the units for filling them.
+    /// Charges an allocation of any kind, and the units for filling it. Fails if the run is now over its memory limit.
     #[inline]
     pub(crate) fn take(&mut self, bytes: usize) -> Result<(), Failure> {
         self.owe(bytes);
         if self.is_full() { Err(Failure::Limit) } else { Ok(()) }
     }
 
-    /// The same right before the machine's loop, which asks [`Texts::is_full`].
+    /// Charges an allocation without checking the limit. For use just before the machine's main loop, which checks
+    /// [`Strings::is_out_of_memory`].
     #[inline]
     pub(crate) fn owe(&mut self, bytes: usize) {
         self.work(bytes);
         self.used = self.used.saturating_add(bytes);
     }
 
-    /// Counts no more what a library function took only for its work.
+    /// Refunds the bytes that a library function charged for temporary storage.
     pub(crate) fn release(&mut self, bytes: usize) {
         self.used -= bytes;
     }
@@ -166,7 +173,7 @@ impl Texts {
         self.used
     }
 
-    /// Fails if there is no room for a text of this length.
+    /// Fails if a string of `len` bytes would exceed the memory limit or [`STRING_BYTES_MAX`]. Charges nothing.
     #[inline]
     pub(crate) fn fit(&self, len: usize) -> Result<(), Failure> {
         if len > self.limit.saturating_sub(self.used).min(TEXT_BYTES_MAX) {

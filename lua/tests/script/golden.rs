@@ -1,4 +1,4 @@
-//! Programs whose output, and scripts whose reply, the real ones gave: `lua5.1` and redis-server.
+//! Compares the engine with output recorded from `lua5.1` and replies recorded from `redis-server`.
 
 use std::{fs, path::Path};
 
@@ -6,12 +6,12 @@ use ringfort_script::{Engine, Input, Limits, Sha};
 
 use crate::{INPUT, LIMITS, finish, map::Map, target};
 
-/// A file of the golden ones.
+/// Reads a file from `tests/golden`.
 fn golden(name: &str) -> Vec<u8> {
     fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)).expect("a golden file")
 }
 
-/// What a program prints when it stops after so many units, again and again.
+/// Runs a golden program in slices of `slice` units, and returns what it printed.
 fn printed(name: &str, slice: u32) -> String {
     let (printed, done) =
         Engine::open().run_open(&golden(&format!("lua/{name}.lua")), &format!("{name}.lua"), slice);
@@ -29,7 +29,7 @@ fn programs_print_what_lua_prints_wherever_they_stop() {
             continue;
         }
         let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-        // The sign of a NaN is the processor's there, and always the same here.
+        // Ignore the sign of NaN. In `lua5.1` it depends on the processor, while ours is fixed.
         let expected = String::from_utf8_lossy(&golden(&format!("lua/{name}.out"))).replace("-nan", "nan");
         for slice in [u32::MAX, 0, 17] {
             let printed = printed(&name, slice).replace("-nan", "nan");
@@ -52,7 +52,7 @@ fn reply(engine: &mut Engine, map: &mut Map, source: &str, is_resp3: bool) -> St
     }
 }
 
-/// Scripts and replies.
+/// Returns the recorded scripts, each with the reply of Redis.
 fn scripts() -> Vec<(String, String)> {
     let text = String::from_utf8(golden("redis.txt")).expect("text");
     let lines: Vec<_> = text.lines().collect();
@@ -75,7 +75,7 @@ fn scripts_reply_what_redis_replies() {
     }
 }
 
-/// Each script is followed by the replies of Redis 7.2 in RESP2 and RESP3.
+/// In `protocols.txt`, each script is followed by the replies of Redis 7.2 in RESP2 and RESP3.
 #[test]
 fn replies_are_those_of_redis_in_both_protocols() {
     let (mut engine, mut map) = (Engine::new(), Map::default());
@@ -98,7 +98,7 @@ fn every_replica_ends_at_the_same_place_whatever_the_budget() {
     }
 }
 
-/// Replicas of two releases, or on two kinds of processors, must count alike.
+/// Replicas that run different releases, or on different processors, must charge the same units and bytes.
 #[test]
 fn units_and_bytes_change_only_with_a_feature_level() {
     let (mut engine, mut map, mut counts) = (Engine::new(), Map::default(), String::new());

@@ -1,4 +1,4 @@
-//! What a host relies on.
+//! Tests of the API that a host relies on: the pool, killing and charging a run, logging, shebangs and libraries.
 
 use ringfort_script::{Answered, Engine, Flags, Host, LogLevel, Pool, Script, Sha, Step, library_name};
 

@@ -1,4 +1,4 @@
-//! Programs that want too much: each ends with an error, and takes little stack.
+//! Scripts that exceed a limit must end with an error and use little native stack.
 
 use ringfort_resp::reply::frame_len;
 use ringfort_script::{Engine, Input, Limits, Step};
@@ -9,10 +9,10 @@ fn reply(source: &str) -> String {
     eval(&mut Engine::new(), source, Limits { units: 1_000_000, bytes: 8 << 20 })
 }
 
-/// Numbers whose two halves have the same sum, which is their hash.
+/// Defines `key(i)`: numbers that collide in a table, because the hash is the sum of a number's two 32-bit halves.
 const COLLIDING: &str = "local function key(i) return 1 + i * 2^-20 + (9000 - i) * 2^-52 end local t = {}";
 
-/// The units of each step behind the preparation.
+/// Runs `preparation`, then `work` in slices of 100 units. Returns the units that each step of `work` used.
 fn steps(preparation: &str, work: &str) -> Vec<u64> {
     struct Halt;
     impl ringfort_script::Host for Halt {
@@ -213,7 +213,7 @@ fn greedy_programs_end() {
     }
 }
 
-/// Whatever the text, compiling it fits the stack of a worker, even without optimisation. A release needs a quarter.
+/// Compiling any source must fit on a worker's stack, even in a debug build. A release build needs a quarter of it.
 #[test]
 fn deep_programs_need_little_stack() {
     const STACK_BYTES: usize = 2 << 20;
@@ -232,7 +232,7 @@ fn deep_programs_need_little_stack() {
                 assert!(engine.compile(source.as_bytes(), "SHA").is_ok() || count > 50, "{open}");
             }
         }
-        // Each level is a chain of all ranks of operators, whose first operand is the next level.
+        // Each level is a chain of operators of falling precedence, whose first operand is the next level.
         for count in [20, 50, 100, 150, 190] {
             let source =
                 format!("return {}x{}", "(".repeat(count), ") * a + a .. a == a and a or a".repeat(count));

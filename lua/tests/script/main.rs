@@ -1,4 +1,4 @@
-//! The engine through its public interface.
+//! Tests of the engine through its public interface.
 
 #[path = "../../../tests/fuzz/change.rs"]
 mod change;
@@ -16,7 +16,7 @@ use ringfort_script::{Engine, Host, Input, Limits, Step};
 const LIMITS: Limits = Limits { units: 50_000_000, bytes: 256 << 20 };
 const INPUT: Input<'_> = Input { keys: &[b"k1"], arguments: &[b"a1", b"a2"], seed: 0, is_resp3: false };
 
-/// Takes a run to its end; the reply.
+/// Steps a run to its end and returns its reply.
 fn finish(engine: &mut Engine, host: &mut dyn Host) -> Vec<u8> {
     let mut reply = Vec::new();
     while engine.step(host, 1000, &mut reply) != Step::Done {

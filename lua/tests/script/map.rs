@@ -1,10 +1,10 @@
-//! A host for  tests: a map that knows a few commands.
+//! A host for tests, backed by an in-memory map.
 
 use std::collections::BTreeMap;
 
 use ringfort_script::{Answered, Host};
 
-/// A few commands on texts.
+/// A host that implements a few string commands.
 #[derive(Debug, Default)]
 pub(crate) struct Map(BTreeMap<Vec<u8>, Vec<u8>>);
 

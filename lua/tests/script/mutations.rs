@@ -1,4 +1,4 @@
-//! Broken programs: whatever the text, compiling and running it ends without a panic, and twice in the same way.
+//! Randomly mutated scripts must compile or be rejected without a panic, and must behave the same in repeated runs.
 //!
 //! `MUTATIONS=1000000 SEED=5 cargo test --release -p ringfort-script mutations` for a long run.
 
@@ -13,7 +13,7 @@ use crate::{INPUT, change::Change, map::Map, target};
 
 const LIMITS: Limits = Limits { units: 20_000, bytes: 4 << 20 };
 
-/// A small generator of random numbers.
+/// A xorshift random number generator.
 struct Random(u64);
 
 impl Random {
@@ -25,7 +25,7 @@ impl Random {
     }
 }
 
-/// Words, numbers, texts and signs of a program, blanks among them.
+/// Splits source roughly into tokens: runs of word characters, and single other characters, including whitespace.
 fn tokens(source: &str) -> Vec<&str> {
     let mut tokens = Vec::new();
     let mut rest = source;
@@ -40,7 +40,7 @@ fn tokens(source: &str) -> Vec<&str> {
     tokens
 }
 
-/// Single statements, functions and scripts to break.
+/// Returns the statements, functions and scripts of the golden files, as material for mutation.
 fn corpus() -> Vec<String> {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let mut corpus = Vec::new();

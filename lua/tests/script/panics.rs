@@ -1,4 +1,4 @@
-//! A panic of the engine is an error of the script. Any other one ends the process.
+//! A panic in the engine becomes an error reply of the script. Any other panic aborts the process.
 
 use std::{os::unix::process::ExitStatusExt, process::Command};
 
@@ -36,7 +36,7 @@ fn only_panics_of_the_engine_are_survived() {
         return survive_the_engine_then_panic(&place);
     }
     for place in ["host", "thread"] {
-        // This test again, in a process that leaves no core file.
+        // Run this test again in a child process that writes no core file.
         let output = Command::new("sh")
             .args(["-c", "ulimit -c 0; exec \"$0\" --nocapture panics::"])
             .arg(std::env::current_exe().unwrap())
