@@ -2,7 +2,7 @@
 
 mod functions;
 mod load;
-mod plain;
+mod standalone;
 mod step;
 
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use std::sync::Arc;
 use ringfort_resp::{Protocol, ReplyWriter};
 
 use crate::{
-    border,
     code::Proto,
     error::Failure,
     heap::{Mark, cut},
     library,
     machine::Machine,
+    panic_guard,
     reply::{self, Reader, Writer},
     shebang::Flags,
     value::{Function, TableId, Value},
@@ -214,7 +214,7 @@ impl Engine {
     /// failed, having used all its units and no bytes.
     #[inline]
     fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Option<T> {
-        let done = border::guard(|| work(self));
+        let done = panic_guard::guard(|| work(self));
         if done.is_none() {
             self.replace();
         }
@@ -224,7 +224,7 @@ impl Engine {
     #[cold]
     fn replace(&mut self) {
         *self = Self { budget: self.budget, ..Self::build(self.is_open) };
-        self.end(border::FAULT.as_bytes());
+        self.end(panic_guard::FAULT.as_bytes());
     }
 
     /// Discards the last run, sets the limits, and sets up the call of the script's top-level function.

@@ -20,7 +20,6 @@
 #![forbid(unsafe_code)]
 
 mod ast;
-mod border;
 mod code;
 mod compiler;
 mod engine;
@@ -32,19 +31,20 @@ mod library;
 mod machine;
 mod nest;
 mod number;
+mod panic_guard;
 mod parser;
 mod pool;
 mod reply;
 mod sha;
 mod shebang;
+mod strings;
 mod table;
-mod text;
 mod value;
 
-pub use border::{abort_on_other_panics, before_abort};
 pub use engine::{Engine, Input, Limits, Script, Step};
 pub use host::{Answered, Host, LogLevel};
 pub use library::functions::Registered;
+pub use panic_guard::{abort_on_other_panics, before_abort};
 pub use pool::Pool;
 pub use sha::Sha;
 pub use shebang::{Flags, library_name};

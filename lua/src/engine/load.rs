@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use ringfort_resp::Protocol;
 
-use super::{Engine, Globals, Phase, Script, inputs, plain};
+use super::{Engine, Globals, Phase, Script, inputs, standalone};
 use crate::{
-    border,
     compiler::{self, Base, Chunk, Known},
     error::Failure,
     heap::Mark,
     library,
     machine::Machine,
+    panic_guard,
     reply::{self, Reader, Writer},
     shebang::{self, Flags},
     value::{TableId, Value},
@@ -84,7 +84,7 @@ impl Engine {
         core.heap.set(json, Value::short("_VERSION"), Value::short("2.1.0"))?;
         self.install_redis()?;
         if self.is_open {
-            self.machine.core.install(globals, plain::FUNCTIONS)?;
+            self.machine.core.install(globals, standalone::FUNCTIONS)?;
         }
         let heap = &mut self.machine.core.heap;
         // Reserve the keys `KEYS` and `ARGV` now. Their values are table ids that depend on the baseline, which can be
@@ -192,11 +192,11 @@ impl Engine {
         // them.
         let units = heap.texts.units();
         heap.texts.set_units(0);
-        let compiled = border::guard(|| {
+        let compiled = panic_guard::guard(|| {
             compiler::compile(shebang::body(source), chunk_name, base, Known { heap, globals })
         });
         heap.texts.set_units(units);
-        match compiled.ok_or(border::FAULT)? {
+        match compiled.ok_or(panic_guard::FAULT)? {
             Ok(Chunk { protos, texts }) => {
                 Ok(Script { protos: Arc::new(protos), texts: texts.into(), name: name.into(), flags: None })
             }
