@@ -1,9 +1,9 @@
 //! CRC-64/REDIS: the checksum of payloads and files.
 
-/// The polynomial 0xad93d23594c935a9 with its bits mirrored, as the checksum takes the lowest bit first.
+/// The polynomial 0xad93d23594c935a9, bit-reversed because this CRC processes the lowest bit first.
 const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
-/// `TABLES[n][byte]`: what `byte` adds to a checksum when `n` more bytes follow it.
+/// `TABLES[n][byte]` is the CRC of `byte` followed by `n` zero bytes.
 static TABLES: [[u64; 256]; 8] = tables();
 
 const fn tables() -> [[u64; 256]; 8] {
@@ -31,11 +31,11 @@ const fn tables() -> [[u64; 256]; 8] {
     tables
 }
 
-/// The checksum of bytes behind those whose checksum is `crc`; that of none is 0.
+/// Extends the checksum `crc` with `bytes`. A new checksum starts at 0.
 pub(crate) fn crc64(mut crc: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
     for word in words {
-        // Eight lookups that do not wait for each other.
+        // Slicing by 8: the eight lookups are independent, so the processor can overlap them.
         let word = (crc ^ u64::from_le_bytes(*word)).to_le_bytes();
         crc = word
             .iter()

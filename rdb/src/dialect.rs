@@ -1,6 +1,6 @@
-//! Redis and Valkey, where their formats differ.
+//! The difference between the RDB formats of Redis and Valkey.
 
-/// Whose numbers of types and versions are meant. Both agree on all but what is newer than Redis 7.2.
+/// Which server's type codes and version numbers apply. The two agree on everything up to Redis 7.2.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Dialect {
     /// Redis of any version, and Valkey before 9.0.
@@ -11,12 +11,12 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// Newest version that is read: Redis 8.8. As in Redis, what a newer server wrote is refused.
+    /// The newest RDB version that can be read, that of Redis 8.8. As in Redis, newer data is rejected.
     const REDIS_VERSION_MAX: u16 = 14;
-    /// The version of Valkey 9.0 and 9.1, far from Redis's so that nobody takes one for the other.
+    /// The RDB version of Valkey 9.0 and 9.1. It is far above Redis's, so the two cannot be confused.
     const VALKEY_VERSION: u16 = 80;
 
-    /// Who writes that version; `None` when it is not read here.
+    /// Returns the dialect that uses an RDB version, or `None` if the version is not supported.
     pub(crate) fn of_version(version: u16) -> Option<Self> {
         match version {
             0..=Self::REDIS_VERSION_MAX => Some(Self::Redis),

@@ -1,35 +1,35 @@
-//! Why bytes were refused.
+//! Errors of decoding values and DUMP payloads.
 
-/// The bytes are no value, or none that is read here.
+/// The input is not a valid value, or is of an unsupported type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The value is longer than the bytes.
+    /// The input ends in the middle of the value.
     #[error("the value ends early")]
     Truncated,
-    /// A type of value, or an entry of a file, that is not read here: modules, and what newer servers brought.
+    /// An unsupported value type or file opcode, such as a module's value or a type from a newer server.
     #[error("type {0} is not supported")]
     Unsupported(u8),
-    /// A collection without elements, which no server keeps.
+    /// A collection without elements, which no server stores.
     #[error("the collection is empty")]
     Empty,
-    /// An element, field or ID that is there twice.
+    /// A member, field or name occurs twice.
     #[error("an element is there twice")]
     Duplicate,
-    /// What is compressed would take more than the caller allows.
+    /// The value or record exceeds a size limit, such as the caller's limit on decompressed bytes.
     #[error("the value is too large")]
     TooLarge,
-    /// Something in it breaks a rule of the format; the text says what.
+    /// The value violates the format. The string names the faulty part.
     #[error("the value is damaged: {0}")]
     Damaged(&'static str),
 }
 
-/// A payload that RESTORE refuses. The texts are Redis's.
+/// Why RESTORE rejects a payload. The messages are the same as in Redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PayloadError {
-    /// Too short, written by a newer server, or damaged on its way.
+    /// The payload is too short, has an unsupported version, or fails its checksum.
     #[error("DUMP payload version or checksum are wrong")]
     VersionOrChecksum,
-    /// The checksum is right, the value is not.
+    /// The checksum is correct, but the value cannot be decoded.
     #[error("Bad data format")]
     Value(#[from] ReadError),
 }

@@ -1,13 +1,13 @@
-//! RDB files, as SAVE writes them, from bytes that come in pieces.
+//! An incremental reader for RDB files, as SAVE writes them.
 //!
 //! ```text
 //! "REDIS" and 4 digits, or "VALKEY" and 3: the version
-//! records: a byte that says what it is, then its parts
-//!     250 name, value                 about the file
-//!     254 number                      the database of what follows
+//! records: an opcode or value type of one byte, then the record's parts
+//!     250 name, value                 an auxiliary field
+//!     254 number                      the database of the following keys
 //!     252 or 253, 248, 249            expiry, idle time, frequency of the next key
 //!     0 to 27 key, value              a key
-//!     255                             the end, then CRC-64/REDIS of all before, or 0
+//!     255                             the end, then CRC-64/REDIS of all preceding bytes, or 0
 //! ```
 
 mod extent;
@@ -18,71 +18,72 @@ pub use reader::FileReader;
 
 use crate::{ReadError, Value};
 
-/// Bounds of what a file may ask for.
+/// Limits on the memory that reading a file may take.
 #[derive(Debug, Clone, Copy)]
 pub struct FileLimits {
-    /// Longest record, bytes: a key with its value as it is in the file. So much is kept until it is there whole.
+    /// Maximum size in bytes of one encoded record, such as a key with its value. A record is buffered until it is
+    /// complete.
     pub record_bytes_max: usize,
-    /// What the compressed texts of a value may take in all, bytes.
+    /// Maximum total size in bytes of one value's compressed strings after decompression.
     pub expanded_bytes_max: usize,
 }
 
-/// Why a file is refused.
+/// Why a file, or one key in it, was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FileError {
-    /// It begins as no RDB file does.
+    /// The file does not start with an RDB header.
     #[error("this is no RDB file")]
     NoRdbFile,
-    /// A newer server wrote it.
+    /// The file's RDB version is too new or too old.
     #[error("RDB version {0} is not supported")]
     Version(u16),
-    /// A key whose value is refused. The reader stands behind it and can go on; after any other error it has ended.
+    /// The value of one key was rejected. The reader can continue with the next record, unlike after any other error.
     #[error("key '{}': {error}", .key.escape_ascii())]
     Key {
         /// The key.
         key: Vec<u8>,
-        /// Why.
+        /// What is wrong with the value.
         error: ReadError,
     },
-    /// A record whose end cannot be found, or a damaged one.
+    /// A record is corrupt or too large, or its end cannot be determined.
     #[error("at byte {at}: {error}")]
     Record {
-        /// Where it begins in the file.
+        /// The record's offset in the file.
         at: u64,
-        /// Why.
+        /// What is wrong with the record.
         error: ReadError,
     },
-    /// The file was damaged.
+    /// The checksum at the end does not match the file's contents.
     #[error("the checksum is wrong")]
     Checksum,
 }
 
-/// What is in a file.
+/// A record of an RDB file.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Record {
-    /// Something about the file: who wrote it, and when.
+    /// An auxiliary field as a name and a value, such as the server's version or the time of saving.
     Aux(Vec<u8>, Vec<u8>),
-    /// The source of a library of functions.
+    /// The source code of a function library.
     Function(Vec<u8>),
-    /// A key.
+    /// A key with its value.
     Key(Box<KeyRecord>),
-    /// The end; the checksum is right, or there is none.
+    /// The end of the file. Its checksum was correct or absent.
     End,
 }
 
-/// A key with its value and what goes with it.
+/// A key with its value and metadata.
 #[derive(Debug, Clone, PartialEq)]
 pub struct KeyRecord {
-    /// The number of its database.
+    /// The number of the key's database.
     pub database: u64,
     /// The key.
     pub key: Vec<u8>,
     /// The value.
     pub value: Value,
-    /// When it expires, Unix time in milliseconds. That may have passed.
+    /// The expiry as Unix time in milliseconds, which may be in the past. `None` if the key does not expire.
     pub expires_ms: Option<u64>,
-    /// For how many seconds it had not been used, when the server went by that.
+    /// The key's idle time in seconds. Present only if the server had an LRU eviction policy.
     pub idle_s: Option<u64>,
-    /// How often it was used, on Redis's logarithmic scale, when the server went by that.
+    /// The key's logarithmic access counter. Present only if the server had an LFU eviction policy.
     pub frequency: Option<u8>,
 }

@@ -1,15 +1,15 @@
-//! What FUNCTION DUMP replies and FUNCTION RESTORE takes: for each library a byte 245 and its code as a text, then version and
-//! checksum as in any [payload](crate::payload).
+//! The payload of FUNCTION DUMP and FUNCTION RESTORE. Each library is the byte 245 followed by its source as a string.
+//! The version and checksum follow, as in any [payload](crate::payload).
 
 use crate::payload::{Checksum, Parts};
 use crate::{PayloadError, ReadError, input::Input, write};
 
 const LIBRARY: u8 = 245;
 
-/// That of Redis 7.0, the first with functions.
+/// The RDB version of Redis 7.0, the first release with functions.
 const VERSION: u16 = 10;
 
-/// The payload of libraries.
+/// Encodes the sources of function libraries as a FUNCTION DUMP payload.
 pub fn dump<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
     for code in codes {
@@ -20,10 +20,10 @@ pub fn dump<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     out
 }
 
-/// Reads the codes of up to `len_max` libraries. The compressed ones may take `expanded_bytes_max` together.
+/// Decodes the sources of up to `len_max` libraries. The compressed ones may expand to `expanded_bytes_max` in total.
 ///
 /// # Errors
-/// The payload is to blame.
+/// The payload is invalid or exceeds one of the limits.
 pub fn restore(
     payload: &[u8],
     len_max: usize,

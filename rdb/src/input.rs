@@ -1,22 +1,23 @@
-//! Reading the parts that all values are made of: lengths, texts, numbers.
+//! Decodes the primitives that all values are built from: lengths, strings and numbers.
 //!
 //! ```text
 //! 00LLLLLL                       length L of up to 63
 //! 01LLLLLL LLLLLLLL              up to 16383
 //! 10000000 and 4 bytes           32 bits, big-endian
 //! 10000001 and 8 bytes           64 bits, big-endian
-//! 110000TT                       in place of a text's length: TT 0 to 2 an integer of 1, 2 or 4 bytes, 3 a compressed text
+//! 110000TT                       a special string: TT 0 to 2 an integer of 1, 2 or 4 bytes, 3 LZF data
 //! ```
 
 use crate::{ReadError, lzf, texts::Text};
 
-/// The bytes that are left.
+/// A cursor over the unread input, with the limits for decoding it.
 #[derive(Debug, Clone)]
 pub(crate) struct Input<'a> {
     rest: &'a [u8],
-    /// What compressed texts, and texts that stand for several, may still take. All others are bounded by the bytes.
+    /// How many more bytes decompression, and repeating a stream's shared field names, may produce. All other output is
+    /// bounded by the size of the input.
     expanded_bytes_left: usize,
-    /// Longest packed form of a collection.
+    /// Maximum size of a collection in a packed encoding, such as a listpack.
     pub(crate) packed_bytes_max: usize,
 }
 
@@ -30,7 +31,7 @@ impl<'a> Input<'a> {
         Self { rest: bytes, expanded_bytes_left: expanded_bytes_max, packed_bytes_max: usize::MAX }
     }
 
-    /// How many bytes are left.
+    /// Returns the number of unread bytes.
     pub(crate) fn left(&self) -> usize {
         self.rest.len()
     }
@@ -51,12 +52,12 @@ impl<'a> Input<'a> {
         self.array().map(|[byte]| byte)
     }
 
-    /// Eight bytes, little-endian: times, and scores.
+    /// Reads a little-endian 64-bit integer, as used for times and scores.
     pub(crate) fn u64(&mut self) -> Result<u64, ReadError> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// Takes `bytes` off what texts may grow by.
+    /// Charges `bytes` against the limit on expansion, and fails if that is exceeded.
     pub(crate) fn expand(&mut self, bytes: usize) -> Result<(), ReadError> {
         self.expanded_bytes_left = self.expanded_bytes_left.checked_sub(bytes).ok_or(ReadError::TooLarge)?;
         Ok(())
@@ -74,7 +75,7 @@ impl<'a> Input<'a> {
         }))
     }
 
-    /// A number in the form of a length.
+    /// Reads an integer in the length encoding.
     pub(crate) fn len(&mut self) -> Result<u64, ReadError> {
         match self.any_len()? {
             Len::Plain(len) => Ok(len),
@@ -82,7 +83,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// The length of a collection, which no server keeps without elements.
+    /// Reads the length of a collection. Rejects 0, because no server stores an empty collection.
     pub(crate) fn collection_len(&mut self) -> Result<u64, ReadError> {
         match self.len()? {
             0 => Err(ReadError::Empty),
@@ -94,7 +95,7 @@ impl<'a> Input<'a> {
         self.len().map(|len| usize::try_from(len).unwrap_or(usize::MAX))
     }
 
-    /// How many bytes a text takes behind those that are read here.
+    /// Reads only the header of a string, and returns the number of encoded bytes that follow it.
     pub(crate) fn text_bytes(&mut self) -> Result<u64, ReadError> {
         match self.any_len()? {
             Len::Plain(len) => Ok(len),
@@ -107,10 +108,10 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// A text in any of its forms.
+    /// Reads a string in any encoding.
     pub(crate) fn text(&mut self) -> Result<Text<'a>, ReadError> {
         Ok(match self.any_len()? {
-            // What does not fit is longer than all bytes there are.
+            // A length that overflows `usize` exceeds any input, so saturating it yields `Truncated`.
             Len::Plain(len) => Text::Bytes(self.take(usize::try_from(len).unwrap_or(usize::MAX))?),
             Len::Special(0) => Text::Int(i8::from_le_bytes(self.array()?).into()),
             Len::Special(1) => Text::Int(i16::from_le_bytes(self.array()?).into()),
@@ -118,6 +119,7 @@ impl<'a> Input<'a> {
             Len::Special(3) => {
                 let (compressed_len, len) = (self.usize()?, self.usize()?);
                 let compressed = self.take(compressed_len)?;
+                // Check the limit before `inflate` allocates the declared length.
                 self.expand(len)?;
                 Text::Inflated(lzf::inflate(compressed, len)?)
             }

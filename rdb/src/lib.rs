@@ -1,15 +1,15 @@
-//! Redis's serialisation of values: what DUMP replies, RESTORE takes, and RDB files hold.
+//! Redis's RDB serialisation of values, as used by DUMP, RESTORE and RDB files.
 //!
-//! No I/O happens here, and nothing here knows the store: bytes come in as slices and go out into a `Vec<u8>`.
+//! This crate does no I/O and knows nothing of the store: it reads from slices and writes to a `Vec<u8>`.
 //!
-//! - [`value`]: the values.
+//! - [`value`]: the decoded values.
 //! - [`payload`]: the payloads of DUMP and RESTORE.
-//! - [`functions`]: those of FUNCTION DUMP and FUNCTION RESTORE.
-//! - [`mod@file`]: RDB files, from bytes that come in pieces.
-//! - [`mod@write`]: the parts of values, for those who have none in one piece.
+//! - [`functions`]: the payloads of FUNCTION DUMP and FUNCTION RESTORE.
+//! - [`mod@file`]: an incremental reader of RDB files.
+//! - [`mod@write`]: primitives for callers that encode a value piece by piece.
 //!
-//! Read is what Redis 2.6 to 8.8 and Valkey up to 9.1 write, in all their encodings. Modules' values and the arrays of Redis
-//! 8.8 are refused.
+//! It reads what Redis 2.6 to 8.8 and Valkey up to 9.1 write, in all their encodings. Module values and the arrays of
+//! Redis 8.8 are rejected.
 
 mod crc;
 mod dialect;

@@ -1,19 +1,19 @@
-//! LZF: how servers compress texts of more than 20 bytes.
+//! Decompresses LZF, with which servers compress strings of more than 20 bytes.
 //!
 //! ```text
-//! 000LLLLL                     L + 1 bytes as they are follow
-//! LLLooooo oooooooo            L + 2 bytes (L < 7) that stand o + 1 bytes before the end of what is there
-//! 111ooooo LLLLLLLL oooooooo   the same of L + 9 bytes
+//! 000LLLLL                     a literal run: the next L + 1 bytes
+//! LLLooooo oooooooo            a copy of L + 2 bytes (L < 7) from o + 1 bytes before the end of the output
+//! 111ooooo LLLLLLLL oooooooo   a copy of L + 9 bytes from o + 1 bytes before the end of the output
 //! ```
 
 use crate::ReadError;
 
-/// Most bytes that one compressed byte can become: three give a run of up to 255 + 9.
+/// Maximum expansion per compressed byte: three bytes encode a copy of up to 255 + 9.
 const GROWTH_MAX: usize = 88;
 
-/// What `compressed` was, which had `len` bytes.
+/// Decompresses data whose original length was `len`.
 ///
-/// `len` is believed only as far as the compressed bytes could justify it.
+/// `len` is untrusted. It is rejected before any allocation if the compressed bytes could not expand that far.
 pub(crate) fn inflate(compressed: &[u8], len: usize) -> Result<Vec<u8>, ReadError> {
     const DAMAGED: ReadError = ReadError::Damaged("a compressed text");
     if compressed.len().saturating_mul(GROWTH_MAX) < len {
@@ -38,7 +38,7 @@ pub(crate) fn inflate(compressed: &[u8], len: usize) -> Result<Vec<u8>, ReadErro
             if len < out.len() + run_len {
                 return Err(DAMAGED);
             }
-            // The run may reach into itself: then it repeats what stands between.
+            // The copy may overlap its own output, which repeats the bytes in between. So copy in several parts.
             let end = out.len() + run_len;
             while out.len() < end {
                 let part_len = (end - out.len()).min(out.len() - from);

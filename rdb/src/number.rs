@@ -1,6 +1,6 @@
-//! Numbers as texts.
+//! Parses integers and scores from strings.
 
-/// Reads an integer in the one form that Redis writes: no `+`, no leading zeros, no `-0`, no blanks.
+/// Parses an integer in Redis's canonical form: no `+`, no leading zeros, no `-0` and no whitespace.
 pub(crate) fn parse_i64(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let is_canonical = match digits {
@@ -11,7 +11,7 @@ pub(crate) fn parse_i64(text: &[u8]) -> Option<i64> {
     if is_canonical { str::from_utf8(text).ok()?.parse().ok() } else { None }
 }
 
-/// Reads a score; none is no number.
+/// Parses a sorted set score. Returns `None` for NaN and for anything that is not a number.
 pub(crate) fn parse_score(text: &[u8]) -> Option<f64> {
     str::from_utf8(text).ok()?.parse().ok().filter(|score: &f64| !score.is_nan())
 }

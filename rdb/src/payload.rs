@@ -1,11 +1,11 @@
-//! What DUMP replies and RESTORE takes.
+//! The payload that DUMP returns and RESTORE accepts.
 //!
 //! | size | field, little-endian |
 //! | --- | --- |
 //! | 1 | type |
 //! | | value |
-//! | 2 | version of the server that wrote it |
-//! | 8 | CRC-64/REDIS of all before |
+//! | 2 | RDB version |
+//! | 8 | CRC-64/REDIS of all preceding bytes |
 
 mod stream;
 
@@ -19,12 +19,12 @@ use crate::{
     write,
 };
 
-/// Longest collection in a packed form that [`Parts`] reads; with their usual settings servers write 70 KiB at most.
+/// Maximum size of a packed collection that [`Parts`] reads. With their usual settings, servers write at most 70 KiB.
 pub const PACKED_BYTES_MAX: usize = 2 << 20;
 
-/// The payload of a value. An empty collection has none that a server would take.
+/// Encodes a value as a DUMP payload. No server accepts the payload of an empty collection.
 ///
-/// `dialect` says who is to read it; that matters only for a hash whose fields expire.
+/// `dialect` is that of the server that will read it. It matters only for a hash with expiring fields.
 pub fn dump(value: &Value, dialect: Dialect) -> Vec<u8> {
     let (code, version) = write::type_of(value, dialect);
     let mut out = vec![code];
@@ -33,14 +33,14 @@ pub fn dump(value: &Value, dialect: Dialect) -> Vec<u8> {
     out
 }
 
-/// Reads a payload.
+/// Decodes a DUMP payload.
 ///
-/// Texts may be compressed, to a hundredth of their length: together they may take `expanded_bytes_max`. Reading takes at most
-/// about six times that and thirty times the payload's own bytes: so much do groups of a stream take that hold nothing, short
-/// elements of collections a third of it.
+/// Strings may be compressed to about a hundredth of their size, so `expanded_bytes_max` limits their total size after
+/// decompression. Decoding allocates at most about six times that limit plus thirty times the payload's size. The worst
+/// case is a stream with many empty groups; collections of short elements need a third as much.
 ///
 /// # Errors
-/// What RESTORE replies; the payload is to blame.
+/// The payload is invalid, unsupported or over the limit. The message is RESTORE's error reply.
 pub fn restore(payload: &[u8], expanded_bytes_max: usize) -> Result<Value, PayloadError> {
     let parts = Parts::new(payload, expanded_bytes_max)?;
     parts.verify(Checksum(crc64(0, parts.summed())))?;
@@ -49,33 +49,35 @@ pub fn restore(payload: &[u8], expanded_bytes_max: usize) -> Result<Value, Paylo
     Ok(read_value(code, parts.dialect, &mut input)?)
 }
 
-/// The checksum of a payload, made piece by piece.
+/// The checksum of a payload, computed incrementally.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Checksum(u64);
 
 impl Checksum {
-    /// Takes the next bytes.
+    /// Adds the next bytes to the checksum.
     pub fn write(&mut self, bytes: &[u8]) {
         self.0 = crc64(self.0, bytes);
     }
 
-    /// As it stands at the end of a payload.
+    /// Returns the checksum as it is stored at the end of a payload.
     pub fn to_bytes(self) -> [u8; 8] {
         self.0.to_le_bytes()
     }
 }
 
-/// A payload that is read little by little, by one who must not be held up: each item is a value of the same type, with the next
-/// entry of a large collection or the next node of a list. Other values are one item. Nothing follows an error.
+/// Decodes a payload incrementally, for callers that must not block for long.
 ///
-/// It is up to the caller to [verify](Parts::verify) the checksum, and to refuse an element that is in two parts, and a payload
-/// without any.
+/// For a large collection, each item is a value of the collection's type that holds its next entry, or the next node of
+/// a list. Any other value is a single item. The iterator ends after an error.
+///
+/// The caller must [verify](Parts::verify) the checksum, and must reject an element that occurs in two parts, as well
+/// as a payload that yields no element.
 #[derive(Debug)]
 pub struct Parts<'a> {
     summed: &'a [u8],
     checksum: Checksum,
     dialect: Dialect,
-    /// What is not read yet of type and value.
+    /// The unread bytes of the type and the value.
     rest: &'a [u8],
     expanded_bytes_max: usize,
     next: Next,
@@ -89,10 +91,10 @@ enum Next {
 }
 
 impl<'a> Parts<'a> {
-    /// Begins to read a payload. The compressed texts of each part may take `expanded_bytes_max`.
+    /// Starts reading a payload. The compressed strings of each part may expand to `expanded_bytes_max`.
     ///
     /// # Errors
-    /// It is too short, or of a version that is not read here.
+    /// The payload is too short, or its version is not supported.
     pub fn new(payload: &'a [u8], expanded_bytes_max: usize) -> Result<Self, PayloadError> {
         let open = || {
             let (summed, checksum) = payload.split_last_chunk()?;
@@ -104,20 +106,21 @@ impl<'a> Parts<'a> {
         open().ok_or(PayloadError::VersionOrChecksum)
     }
 
-    /// The bytes that the checksum is of.
+    /// Returns the bytes that the checksum covers.
     pub fn summed(&self) -> &'a [u8] {
         self.summed
     }
 
-    /// Compares the checksum of [`Parts::summed`] with that which the payload states.
+    /// Compares `checksum`, computed over [`Parts::summed`], with the one stored in the payload.
     ///
     /// # Errors
-    /// They differ.
+    /// The checksums differ.
     pub fn verify(&self, checksum: Checksum) -> Result<(), PayloadError> {
         if checksum == self.checksum { Ok(()) } else { Err(PayloadError::VersionOrChecksum) }
     }
 
-    /// What it holds, if that is one part however large it is.
+    /// Returns the plural name of the value's type if the iterator yields it as one part however large it is, and
+    /// otherwise `None`.
     pub fn indivisible(&self) -> Option<&'static str> {
         match self.summed.first()? {
             15 | 19 | 21 | 26 | 27 => Some("streams"),
@@ -125,12 +128,12 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Whether its type is that of a large hash with fields that expire.
+    /// Whether the value is a hash with expiring fields in the large (hash table) encoding.
     pub fn is_expiring_table(&self) -> bool {
         matches!(self.summed.first(), Some(22 | 24))
     }
 
-    /// How many bytes of the value are not read yet.
+    /// Returns the number of bytes of the value that have not been read.
     pub fn bytes_left(&self) -> usize {
         self.rest.len()
     }
@@ -148,7 +151,7 @@ impl<'a> Parts<'a> {
                 Next::Entries(_, 0) | Next::End => return Ok(None),
                 Next::Entries(form, left) => {
                     let part = match form.read(input, 1) {
-                        // Servers pass over a node of a list that has no element.
+                        // Skip an empty list node, as servers do.
                         Err(ReadError::Empty) => None,
                         part => Some(part?),
                     };

@@ -1,4 +1,4 @@
-//! Reading one value of any type.
+//! Decodes one value of any type.
 
 mod collections;
 pub(crate) mod pieces;
@@ -10,19 +10,19 @@ use crate::{
     packed::{read_intset, read_listpack, read_ziplist, read_zipmap},
 };
 
-/// Reads so many entries of a collection, or nodes of a list.
+/// A decoder for the given number of a collection's entries, or of a list's nodes.
 type ReadCounted = fn(&mut Input<'_>, u64) -> Result<Value, ReadError>;
 
-/// How a type is read that is a number and so many entries: the forms of large collections.
+/// The decoder for a type that is stored as a count followed by that many entries, as large collections are.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Counted {
     Plain(ReadCounted),
-    /// Fields whose expiries count from this time.
+    /// A hash with expiring fields, whose expiries are relative to this Unix time in milliseconds.
     Since(u64),
 }
 
 impl Counted {
-    /// Reads what stands before the number, if it is such a type.
+    /// Selects the decoder for a type code, and reads any header before the count. Returns `None` for other types.
     pub(crate) fn begin(
         code: u8,
         dialect: Dialect,
@@ -32,14 +32,14 @@ impl Counted {
             (22, Dialect::Valkey) => {
                 Some(Self::Plain(|input, len| collections::valkey_hash(input, len).map(Value::Hash)))
             }
-            // Release candidates of Redis 7.4 had no earliest expiry in front.
+            // Release candidates of Redis 7.4 stored absolute expiries, with no earliest expiry in front.
             (22, Dialect::Redis) => Some(Self::Since(1)),
             (24, Dialect::Redis) => Some(Self::Since(input.u64()?)),
             _ => counted(code).map(Self::Plain),
         })
     }
 
-    /// Reads so many entries.
+    /// Decodes the next `len` entries.
     pub(crate) fn read(self, input: &mut Input<'_>, len: u64) -> Result<Value, ReadError> {
         match self {
             Self::Plain(read) => read(input, len),
@@ -64,7 +64,7 @@ fn counted(code: u8) -> Option<ReadCounted> {
     })
 }
 
-/// Reads the value of a type as servers number them.
+/// Decodes a value whose RDB type code is `code`.
 pub(crate) fn read_value(code: u8, dialect: Dialect, input: &mut Input<'_>) -> Result<Value, ReadError> {
     use collections::{expiring_listpack, packed_hash, packed_list, packed_set, packed_sorted_set};
     if let Some(form) = Counted::begin(code, dialect, input)? {

@@ -1,4 +1,4 @@
-//! Streams: entries, and the groups that read them.
+//! Decoded streams: their entries and consumer groups.
 
 use core::fmt;
 
@@ -7,35 +7,35 @@ use crate::texts::{Texts, TextsIter};
 /// The ID of an entry, `ms-seq`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId {
-    /// Milliseconds, as a rule of Unix time.
+    /// The millisecond part, usually a Unix time.
     pub ms: u64,
-    /// Distinguishes the entries of a millisecond.
+    /// The sequence number, which distinguishes entries of the same millisecond.
     pub seq: u64,
 }
 
 impl StreamId {
     /// 0-0, which no entry has.
     pub const MIN: Self = Self { ms: 0, seq: 0 };
-    /// The greatest one.
+    /// The greatest possible ID.
     pub const MAX: Self = Self { ms: u64::MAX, seq: u64::MAX };
 
-    /// The ID of what [`StreamId::to_be_bytes`] returns.
+    /// Decodes the result of [`StreamId::to_be_bytes`].
     pub fn from_be_bytes(bytes: [u8; 16]) -> Self {
         Self::from_number(u128::from_be_bytes(bytes))
     }
 
-    /// Bytes that have the order of the IDs.
+    /// Encodes the ID as bytes that sort in the same order as IDs.
     pub fn to_be_bytes(self) -> [u8; 16] {
         self.to_number().to_be_bytes()
     }
 
-    /// The least ID that is greater.
+    /// Returns the next greater ID, or `None` for [`StreamId::MAX`].
     #[inline]
     pub fn successor(self) -> Option<Self> {
         self.to_number().checked_add(1).map(Self::from_number)
     }
 
-    /// The greatest ID that is less.
+    /// Returns the next smaller ID, or `None` for [`StreamId::MIN`].
     pub fn predecessor(self) -> Option<Self> {
         self.to_number().checked_sub(1).map(Self::from_number)
     }
@@ -55,12 +55,14 @@ impl fmt::Display for StreamId {
     }
 }
 
-/// What a stream is read in, in this order. Entries are checked; whether the pieces of groups fit together is not.
+/// A piece of a stream that is decoded incrementally. Entries come first, then the counters, then each group with its
+/// pending entries and consumers. Entries are validated, but the caller must check that a group's pieces are
+/// consistent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
     /// The next entries.
     Entries(StreamEntries),
-    /// What stands behind the last entry.
+    /// The stream's counters, which follow its last entry.
     Counters {
         /// [`Stream::last_id`].
         last_id: StreamId,
@@ -69,47 +71,47 @@ pub enum Piece {
         /// [`Stream::entries_added`].
         entries_added: u64,
     },
-    /// A group, still without pending entries and consumers.
+    /// The start of a group. Its pending entries and consumers follow as separate pieces.
     Group(StreamGroup),
-    /// A pending entry of the last group, whose consumer is `usize::MAX` until one names it.
+    /// A pending entry of the latest group. Its `consumer` is `usize::MAX`; a later [`Piece::Owned`] gives the owner.
     Pending(StreamPending),
-    /// A consumer of the last group.
+    /// A consumer of the latest group.
     Consumer(StreamConsumer),
-    /// A pending entry is the last consumer's.
+    /// The ID of a pending entry that the latest consumer owns.
     Owned(StreamId),
 }
 
-/// A stream. It may be without entries.
+/// A stream, which may have no entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stream {
-    /// The entries by rising ID.
+    /// The entries, in ascending order of ID.
     pub entries: StreamEntries,
-    /// The greatest ID that was ever given: new ones are greater.
+    /// The greatest ID ever assigned. New entries must have greater IDs.
     pub last_id: StreamId,
     /// The greatest ID of an entry that was deleted.
     pub max_deleted_id: StreamId,
     /// How many entries were ever added.
     pub entries_added: u64,
-    /// Consumer groups; no name is there twice.
+    /// The consumer groups, whose names are unique.
     pub groups: Vec<StreamGroup>,
 }
 
-/// Entries one behind the other, by rising ID.
+/// Stream entries in ascending order of ID, stored contiguously.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StreamEntries {
-    /// Fields and values of all entries in turns.
+    /// The fields and values of all entries, alternating.
     texts: Texts,
-    /// ID of each entry, and how many texts and bytes there are up to its end.
+    /// Each entry's ID, and the position in `texts` at which it ends, as counts of strings and of bytes.
     ends: Vec<(StreamId, (usize, usize))>,
 }
 
 impl StreamEntries {
-    /// How many entries there are.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no entries.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
@@ -119,13 +121,14 @@ impl StreamEntries {
         self.ends.last().map(|(id, _)| *id)
     }
 
-    /// Adds an entry behind the others, whose IDs are smaller. `texts` are its fields and values in turns; there is a field.
+    /// Appends an entry, whose ID must be greater than all others. `texts` alternates fields and values, and must hold
+    /// at least one field.
     pub fn push<T: AsRef<[u8]>>(&mut self, id: StreamId, texts: impl IntoIterator<Item = T>) {
         self.texts.extend(texts);
         self.ends.push((id, self.texts.end()));
     }
 
-    /// Each entry with its fields and values in turns.
+    /// Iterates over the entries. Each has its ID and its fields and values, alternating.
     pub fn iter(&self) -> impl Iterator<Item = (StreamId, TextsIter<'_>)> {
         let mut start = (0, 0);
         self.ends
@@ -137,38 +140,38 @@ impl StreamEntries {
 /// A consumer group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StreamGroup {
-    /// Its name.
+    /// The group's name.
     pub name: Vec<u8>,
     /// The greatest ID that was delivered.
     pub last_delivered_id: StreamId,
-    /// How many entries the group has read, if that is known.
+    /// The number of entries that the group has read, or `None` if it is unknown.
     pub entries_read: Option<u64>,
-    /// Entries that were delivered and not acknowledged yet, by rising ID.
+    /// The pending entries list: entries that were delivered but not yet acknowledged, in ascending order of ID.
     pub pending: Vec<StreamPending>,
-    /// Consumers; no name is there twice.
+    /// The group's consumers, whose names are unique.
     pub consumers: Vec<StreamConsumer>,
 }
 
 /// A consumer of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StreamConsumer {
-    /// Its name.
+    /// The consumer's name.
     pub name: Vec<u8>,
-    /// When it last asked for entries, Unix time in milliseconds.
+    /// When the consumer last tried to read entries, as Unix time in milliseconds.
     pub seen_ms: u64,
-    /// When it last got any; `None` when it never did.
+    /// When the consumer last received entries, as Unix time in milliseconds. `None` if it never has.
     pub active_ms: Option<u64>,
 }
 
 /// An entry that was delivered and not acknowledged yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StreamPending {
-    /// The entry, which may have been deleted since.
+    /// The entry's ID. The entry itself may have been deleted since.
     pub id: StreamId,
-    /// To whom it was delivered: a place in the group's consumers.
+    /// The owner, as an index into the group's `consumers`.
     pub consumer: usize,
-    /// When it was last delivered, Unix time in milliseconds.
+    /// When the entry was last delivered, as Unix time in milliseconds.
     pub delivered_ms: u64,
-    /// How often it was delivered.
+    /// How many times the entry has been delivered.
     pub deliveries: u64,
 }

@@ -1,4 +1,4 @@
-//! Texts one behind the other in one allocation.
+//! A compact list of byte strings in a single allocation.
 
 use core::fmt;
 use std::io::Write as _;
@@ -6,17 +6,17 @@ use std::io::Write as _;
 /// Longest decimal form of an `i64`, its sign included.
 const INT_BYTES_MAX: usize = 20;
 
-/// A sequence of texts.
+/// A list of byte strings.
 ///
-/// Each stands behind its length, which takes a byte up to 127. So however short they are, they take about as much memory as
-/// in the bytes that they were read from; a vector for each would take thirty times that.
+/// Each string is stored after its length as a varint, which is one byte for lengths up to 127. So even very short
+/// strings take about as much memory as in the input, where a vector for each would take thirty times as much.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Texts {
     bytes: Vec<u8>,
     len: usize,
 }
 
-/// A text, or a number that stands for its decimal digits.
+/// A decoded RDB string: borrowed from the input, decompressed, or an integer that stands for its decimal digits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Text<'a> {
     Bytes(&'a [u8]),
@@ -25,7 +25,7 @@ pub(crate) enum Text<'a> {
 }
 
 impl Text<'_> {
-    /// Calls `take` with the bytes.
+    /// Calls `take` with the string's bytes.
     pub(crate) fn with<T>(&self, take: impl FnOnce(&[u8]) -> T) -> T {
         match self {
             Text::Bytes(bytes) => take(bytes),
@@ -33,7 +33,7 @@ impl Text<'_> {
             Text::Int(n) => {
                 let mut digits = [0; INT_BYTES_MAX];
                 let mut rest = &mut digits[..];
-                // There is room for every number.
+                // This cannot fail: the buffer fits any `i64`.
                 let _ = write!(rest, "{n}");
                 let unused = rest.len();
                 take(&digits[..INT_BYTES_MAX - unused])
@@ -50,17 +50,17 @@ impl Text<'_> {
 }
 
 impl Texts {
-    /// How many there are.
+    /// Returns the number of strings.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is none.
+    /// Whether there are no strings.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Adds one at the end.
+    /// Appends a string.
     pub fn push(&mut self, text: &[u8]) {
         let mut len = text.len();
         while 0x80 <= len {
@@ -76,17 +76,17 @@ impl Texts {
         text.with(|text| self.push(text));
     }
 
-    /// All in their order.
+    /// Iterates over the strings in order.
     pub fn iter(&self) -> TextsIter<'_> {
         TextsIter { rest: &self.bytes, len: self.len }
     }
 
-    /// Where the next text will begin, for [`Self::between`].
+    /// Returns the current end as counts of strings and of bytes, for [`Self::between`].
     pub(crate) fn end(&self) -> (usize, usize) {
         (self.len, self.bytes.len())
     }
 
-    /// The texts from one [`Self::end`] to a later one.
+    /// Iterates over the strings between two positions that [`Self::end`] returned.
     pub(crate) fn between(&self, start: (usize, usize), end: (usize, usize)) -> TextsIter<'_> {
         TextsIter { rest: &self.bytes[start.1..end.1], len: end.0 - start.0 }
     }
@@ -121,7 +121,7 @@ impl<'a> IntoIterator for &'a Texts {
     }
 }
 
-/// Goes through [`Texts`].
+/// An iterator over the strings of a [`Texts`].
 #[derive(Debug, Clone)]
 pub struct TextsIter<'a> {
     rest: &'a [u8],

@@ -1,17 +1,17 @@
-//! The values that are read and written.
+//! Decoded values, independent of their encoding.
 
 use crate::{Stream, Texts, texts::TextsIter};
 
 /// A value of any type, without its key and expiry.
 ///
-/// Elements stand in the order of the bytes they were read from; only that of a list and of a stream means something.
+/// Elements keep the order of the input. That order is meaningful only for lists and streams.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// A text.
+    /// A string.
     String(Vec<u8>),
     /// A list, first element first.
     List(Texts),
-    /// A set; no member is there twice.
+    /// A set, without duplicate members.
     Set(Texts),
     /// A hash.
     Hash(Hash),
@@ -21,22 +21,22 @@ pub enum Value {
     Stream(Box<Stream>),
 }
 
-/// Fields with their values; no field is there twice in what was read.
+/// A hash whose fields may expire. A decoded hash has no duplicate fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hash {
-    /// Fields and values in turns.
+    /// Fields and values, alternating.
     texts: Texts,
-    /// When each field expires, 0 for never. Empty as long as none does.
+    /// Each field's expiry as Unix time in milliseconds, or 0 for none. Empty as long as no field expires.
     expiries: Vec<u64>,
 }
 
 impl Hash {
-    /// How many fields there are.
+    /// Returns the number of fields.
     pub fn len(&self) -> usize {
         self.texts.len() / 2
     }
 
-    /// Whether there is none.
+    /// Whether the hash has no fields.
     pub fn is_empty(&self) -> bool {
         self.texts.is_empty()
     }
@@ -46,11 +46,11 @@ impl Hash {
         !self.expiries.is_empty()
     }
 
-    /// Adds a field that is not there yet, with the Unix time in milliseconds at which it expires.
+    /// Appends a field, which must not be present yet. `expires_ms` is its expiry as Unix time in milliseconds, if any.
     pub fn push(&mut self, field: &[u8], value: &[u8], expires_ms: Option<u64>) {
         if let Some(at) = expires_ms {
             self.expiries.resize(self.len(), 0);
-            // A time of 0 is as long ago as one of 1.
+            // 0 means no expiry here, so store an expiry of 0 as 1. Both are long past.
             self.expiries.push(at.max(1));
         } else if self.has_expiries() {
             self.expiries.push(0);
@@ -59,7 +59,7 @@ impl Hash {
         self.texts.push(value);
     }
 
-    /// Fields, values, and when they expire.
+    /// Iterates over the fields, each with its value and its expiry.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8], Option<u64>)> {
         let mut texts = self.texts.iter();
         let mut expiries = self.expiries.iter();
@@ -69,7 +69,7 @@ impl Hash {
         })
     }
 
-    /// Fields and values in turns, none of which expires. Their number is even.
+    /// Creates a hash without expiries from alternating fields and values. The number of strings must be even.
     pub(crate) fn from_pairs(texts: Texts) -> Self {
         Self { texts, expiries: Vec::new() }
     }
@@ -79,7 +79,7 @@ impl Hash {
     }
 }
 
-/// Members with their scores; no member is there twice in what was read, and no score is NaN.
+/// A sorted set. A decoded one has no duplicate members and no NaN scores.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SortedSet {
     members: Texts,
@@ -87,23 +87,23 @@ pub struct SortedSet {
 }
 
 impl SortedSet {
-    /// How many members there are.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.scores.len()
     }
 
-    /// Whether there is none.
+    /// Whether the set has no members.
     pub fn is_empty(&self) -> bool {
         self.scores.is_empty()
     }
 
-    /// Adds a member that is not there yet.
+    /// Appends a member, which must not be present yet.
     pub fn push(&mut self, member: &[u8], score: f64) {
         self.members.push(member);
         self.scores.push(score);
     }
 
-    /// Members and scores.
+    /// Iterates over the members and their scores.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], f64)> {
         self.members.iter().zip(self.scores.iter().copied())
     }

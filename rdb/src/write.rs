@@ -1,36 +1,37 @@
-//! Writing values, whole or piece by piece.
+//! Encodes values, whole or piece by piece.
 //!
-//! A caller whose collection is not a [`Value`] writes the number of its type, [`len`], then [`text`] for each element (a
-//! hash: field and value; a sorted set: member and [`score`]), and [`seal`] behind a payload.
-//! These plain forms are read by every Redis since 4.0 and every Valkey, which choose their own encodings when they do.
+//! A caller that has no [`Value`] writes the type code, the [`len`], and each element with [`text`]: a field and its
+//! value for a hash, a member and its [`score`] for a sorted set. It finishes a payload with [`seal`]. Every Redis
+//! since 4.0 and every Valkey reads these plain encodings, and chooses its own encoding when it loads them.
 
 use crate::{Dialect, Hash, Value, crc::crc64, number::parse_i64};
 
 pub mod stream;
 
-/// The numbers of the types that are written.
+/// The RDB type codes that this crate writes.
 pub mod code {
-    /// A text.
+    /// A string.
     pub const STRING: u8 = 0;
     /// A length, then the elements.
     pub const LIST: u8 = 1;
     /// A length, then the members.
     pub const SET: u8 = 2;
-    /// A length, then fields and values in turns.
+    /// A length, then alternating fields and values.
     pub const HASH: u8 = 4;
-    /// A length, then members and scores in turns.
+    /// A length, then alternating members and scores.
     pub const SORTED_SET: u8 = 5;
     pub(crate) const STREAM_OF_7_0: u8 = 19;
     pub(crate) const STREAM: u8 = 21;
     pub(crate) const EXPIRING_HASH_VALKEY: u8 = 22;
-    /// The earliest expiry (8 bytes), a length, then before each field and value a length: 0, or 1 + the time since.
+    /// The earliest expiry (8 bytes) and a length. Each field and value is then preceded by its expiry, encoded as a
+    /// length: 0 for none, or 1 plus the milliseconds since the earliest.
     pub const EXPIRING_HASH_REDIS: u8 = 24;
 }
 
-/// The version of plain values: that of Redis 5.0 and 6.
+/// The RDB version for the plain types, which is that of Redis 5.0 and 6.
 pub const VERSION: u16 = 9;
 
-/// The version since which servers read a type that is written here.
+/// Returns the RDB version to declare in a payload of type `code`.
 pub fn version_of(code: u8) -> u16 {
     match code {
         code::STREAM_OF_7_0 => 10,
@@ -57,9 +58,9 @@ pub fn len(len: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes a text; one that is an integer of up to 32 bits as such.
+/// Writes a string. A canonical integer of up to 32 bits is written in the integer encoding.
 pub fn text(text: &[u8], out: &mut Vec<u8>) {
-    // No longer text is one: "-2147483648".
+    // The longest 32-bit integer, "-2147483648", has 11 bytes.
     let int = if text.len() <= 11 { parse_i64(text) } else { None };
     if let Some(n) = int.and_then(|n| i8::try_from(n).ok()) {
         out.extend_from_slice(&[0xc0, n as u8]);
@@ -80,14 +81,14 @@ pub fn score(score: f64, out: &mut Vec<u8>) {
     out.extend_from_slice(&score.to_le_bytes());
 }
 
-/// Ends a payload that takes up all of `out`, with its version and checksum.
+/// Finishes a payload by appending its version and checksum. `out` must hold this payload and nothing else.
 pub fn seal(version: u16, out: &mut Vec<u8>) {
     out.extend_from_slice(&version.to_le_bytes());
     let crc = crc64(0, out);
     out.extend_from_slice(&crc.to_le_bytes());
 }
 
-/// The number of a value's type, and the version since which servers read it.
+/// Returns a value's type code and the RDB version to declare for it.
 pub(crate) fn type_of(value: &Value, dialect: Dialect) -> (u8, u16) {
     match value {
         Value::String(_) => (code::STRING, VERSION),

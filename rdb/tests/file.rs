@@ -1,10 +1,10 @@
-//! Files made by hand: records that servers rarely write, and bounds.
+//! Tests of the file reader on constructed files: records that servers rarely write, and limits.
 
 use ringfort_rdb::{FileError, FileLimits, FileReader, KeyRecord, ReadError, Record, Value};
 
 const LIMITS: FileLimits = FileLimits { record_bytes_max: 100, expanded_bytes_max: 1000 };
 
-/// What a file holds that is read in pieces of `len` bytes, up to the first error that ends the reader.
+/// Feeds a file to a reader in pieces of `len` bytes, and returns all records and errors.
 fn read(file: &[u8], len: usize) -> Vec<Result<Record, FileError>> {
     let mut reader = FileReader::new(LIMITS);
     let mut found = Vec::new();
@@ -17,7 +17,7 @@ fn read(file: &[u8], len: usize) -> Vec<Result<Record, FileError>> {
     found
 }
 
-/// The same however it is cut.
+/// Reads a file whole and in small pieces, and checks that the results are the same.
 fn read_all(file: &[u8]) -> Vec<Result<Record, FileError>> {
     let whole = read(file, file.len());
     for len in 1..10 {
@@ -43,7 +43,7 @@ fn what_belongs_to_no_key_is_skipped() {
         &b"REDIS0012"[..],
         b"\xfb\x05\x01",
         b"\xf4\x07\x01\x01",
-        // What a module keeps: a signed and an unsigned number, a float, a double, a text.
+        // A module's auxiliary data: a signed and an unsigned integer, a float, a double and a string.
         b"\xf7\x81\0\0\0\0\0\0\0\x07\x02\x01\x01\x07\x02\x40\x80\x03abcd\x04abcdefgh\x05\x03xyz\0",
         b"\0\x01a\x01b",
         b"\xfe\x02\xfd\x01\0\0\0\0\x01c\x01d",
@@ -60,7 +60,7 @@ fn what_belongs_to_no_key_is_skipped() {
 fn a_key_that_is_refused_hides_no_other() {
     let file = [
         &b"REDIS0009"[..],
-        // A module's value, a set with a member that is there twice, and one without members.
+        // A module's value, a set with a duplicate member, and an empty set.
         b"\xfc\x01\0\0\0\0\0\0\0\x07\x01m\x05\x05\x02ab\0",
         b"\x02\x01s\x02\x01a\x01a",
         b"\x02\x01t\0",
@@ -94,7 +94,7 @@ fn what_cannot_be_read_ends_the_file() {
     }
 }
 
-/// A length is believed only as far as the bound, and no more than that is kept.
+/// A declared length above the limit is rejected at once, so the reader never buffers such a record.
 #[test]
 fn a_record_that_is_too_long_is_refused_before_it_is_there() {
     let mut reader = FileReader::new(LIMITS);
@@ -107,7 +107,7 @@ fn a_record_that_is_too_long_is_refused_before_it_is_there() {
 #[test]
 fn a_record_that_is_too_long_is_so_whatever_follows() {
     let text = [&[50][..], &[b'x'; 50]].concat();
-    // A list whose fourth element is damaged, far beyond the bound.
+    // A list whose fourth element is corrupt, far past the size limit.
     let file = [&b"REDIS0009\x01\x01k\x04"[..], &text, &text, &text, &[0xff]].concat();
     assert_eq!(read_all(&file), [Err(FileError::Record { at: 9, error: ReadError::TooLarge })]);
 }

@@ -1,6 +1,7 @@
-//! The fuzz target `rdb` without a fuzzer: its seeds and corpus, and some thousand changed copies of them.
+//! Runs the fuzz target `rdb` without a fuzzer, on its seeds, its corpus and thousands of mutated copies of them.
 //!
-//! `FUZZ_INPUTS=n` sets how many, `FUZZ_SEED=n` chooses others. The seeds are what servers dumped and saved.
+//! `FUZZ_INPUTS=n` sets the number of copies, and `FUZZ_SEED=n` selects different ones. The seeds are payloads and
+//! files that real servers wrote.
 
 #[path = "../../tests/fuzz/change.rs"]
 mod change;

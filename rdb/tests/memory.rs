@@ -1,4 +1,4 @@
-//! Reading takes a small multiple of the payload's bytes, and of what the caller lets compressed texts take.
+//! Decoding allocates at most a small multiple of the payload's size and of the caller's limit on expansion.
 
 use allocation_counter::measure;
 use ringfort_rdb::{restore, write};
@@ -25,7 +25,7 @@ fn listpack(elements: &[u8], elements_len: usize) -> Vec<u8> {
     out
 }
 
-/// A text of about `bytes`, compressed: `head`, whose last two bytes are repeated, and `end`.
+/// Builds an LZF string that expands to about `bytes`: `head`, repetitions of its last two bytes, and `end`.
 fn compressed(head: &[u8], bytes: usize, end: &[u8]) -> Vec<u8> {
     let runs = bytes / 264;
     let body =

@@ -1,4 +1,4 @@
-//! Payloads that servers of several versions dumped: encodings that the server of the other tests does not write.
+//! Payloads recorded from several server versions, for encodings that the server of the other tests does not write.
 
 use ringfort_rdb::{
     Hash, PayloadError, ReadError, SortedSet, Stream, StreamConsumer, StreamEntries, StreamGroup, StreamId,
@@ -44,7 +44,7 @@ fn ziplists_of_redis_6() {
     assert_eq!(sorted_set, Ok(Value::SortedSet(scores)));
 }
 
-/// `5-2` was deleted, two of the other three were delivered.
+/// The expected stream. Entry `5-2` was deleted, and two of the other three were delivered.
 fn stream(at_ms: u64) -> Stream {
     let id = |ms, seq| StreamId { ms, seq };
     let mut entries = StreamEntries::default();
@@ -97,7 +97,7 @@ fn streams_of_redis_8() {
     let expected = Stream { max_deleted_id: at, entries_added: 4, ..stream(0x01a2_a44a_71b5) };
     assert_eq!(read, Ok(Value::Stream(Box::new(expected))));
 
-    // It remembers what a producer sent: that is skipped.
+    // This stream carries the state of idempotent producers, which is skipped.
     let remembers = restore(
         b"\x1b\x01\x10\0\0\x01\xa2\xa4Jq\xb6\0\0\0\0\0\0\0\0\x1c\x1c\0\0\0\x0a\0\x01\x01\0\x01\x01\x01\x81a\x02\0\x01\x02\
           \x01\0\x01\0\x01\x01\x01\x04\x01\xff\x01\x81\0\0\x01\xa2\xa4Jq\xb6\0\x81\0\0\x01\xa2\xa4Jq\xb6\0\0\0\x01\0@d@d\
@@ -106,7 +106,7 @@ fn streams_of_redis_8() {
     );
     assert!(matches!(remembers, Ok(Value::Stream(stream)) if stream.entries.len() == 1));
 
-    // An entry that was given back is nobody's, which no other format can say.
+    // This stream has a pending entry without an owner, which no other format can represent.
     let given_back = restore(
         b"\x1b\x01\x10\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x01\xc3 &\x10&\0\0\0\x0f\0\x02\x01\0\x01\x01\x01\x81a\x02\0\x01@\
           \x0a@\x0c\0\x04`\x09@\0\x02\x04\x01\xff\x02\x05\x02\x05\x01\0\0\x02\x01\x01g\x05\x02\x02\x02\0\0\0\0\0\0\0\x05\0\

@@ -1,11 +1,11 @@
-//! What is written is read again, and damage is noticed.
+//! Encoded values decode to the same values, and corruption is detected.
 
 mod values;
 
 use proptest::prelude::*;
 use ringfort_rdb::{Dialect, PayloadError, ReadError, dump, restore};
 
-/// More than any value here has.
+/// A limit on expansion that no value in these tests reaches.
 const BYTES_MAX: usize = 32 << 20;
 
 proptest! {
@@ -29,7 +29,7 @@ proptest! {
     }
 }
 
-/// A payload with any body and the right checksum.
+/// Builds a payload with an arbitrary body and a correct checksum.
 fn sealed(version: u16, body: &[u8]) -> Vec<u8> {
     let mut payload = body.to_vec();
     ringfort_rdb::write::seal(version, &mut payload);
@@ -69,7 +69,7 @@ fn no_collection_is_empty_and_no_element_is_there_twice() {
 
 #[test]
 fn what_is_compressed_is_bounded_by_the_caller() {
-    // 7 bytes that become 268.
+    // 7 compressed bytes that expand to 268.
     let payload = sealed(9, b"\0\xc3\x07\x41\x0c\x00a\xe0\xff\x00\x20\x00");
     let len = match restore(&payload, 268) {
         Ok(ringfort_rdb::Value::String(text)) => text.len(),

@@ -1,14 +1,15 @@
-//! Finding the end of a record whose bytes come in pieces, without reading any of them twice.
+//! Finds the end of a record that arrives in pieces. RDB records have no length prefix, so their structure must be
+//! walked; the walk is resumable, so that a large record is not scanned again for each piece.
 
 use super::layout::{Part, module_layout};
 use crate::{ReadError, input::Input};
 
-/// How far the parts of a record were gone through.
+/// The progress of the walk through one record.
 #[derive(Debug)]
 pub(super) struct Extent {
-    /// Bytes of the current part that are not there yet, or were not gone past.
+    /// Bytes of the current part that remain to be skipped.
     skip: u64,
-    /// Parts within parts, the innermost last.
+    /// The stack of nested part lists, innermost last.
     open: Vec<Open>,
 }
 
@@ -16,7 +17,7 @@ pub(super) struct Extent {
 struct Open {
     parts: &'static [Part],
     at: usize,
-    /// How often the parts come, this time included.
+    /// How many repetitions of `parts` remain, including the current one.
     times: u64,
 }
 
@@ -25,12 +26,13 @@ impl Extent {
         Self { skip: 0, open: vec![Open { parts, at: 0, times: 1 }] }
     }
 
-    /// Bytes that are known to follow those that were gone through.
+    /// Returns how many more bytes the record is known to have past the current position.
     pub(super) fn missing_bytes(&self) -> u64 {
         self.skip
     }
 
-    /// Goes on from `bytes[*at..]`, and returns whether the record ends at `*at`.
+    /// Continues the walk from offset `*at`, and advances `*at`. Returns `true` if the record ends there, and `false`
+    /// if more bytes are needed.
     pub(super) fn advance(&mut self, bytes: &[u8], at: &mut usize) -> Result<bool, ReadError> {
         loop {
             let step = self.skip.min((bytes.len() - *at) as u64);
@@ -50,14 +52,14 @@ impl Extent {
             let mut input = Input::new(&bytes[*at..], 0);
             match self.enter(part, &mut input) {
                 Ok(()) => *at = bytes.len() - input.left(),
-                // Nothing has changed: the same part is tried again when there are more bytes.
+                // `enter` has changed nothing, so the same part is retried when more bytes have arrived.
                 Err(ReadError::Truncated) => return Ok(false),
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Reads what says how long a part is. When that is not there whole, nothing changes.
+    /// Reads the prefix that gives a part's size or count. If the prefix is incomplete, fails without changing `self`.
     fn enter(&mut self, part: &'static Part, input: &mut Input<'_>) -> Result<(), ReadError> {
         let (mut skip, mut inner) = (0, None);
         match part {
@@ -72,7 +74,7 @@ impl Extent {
                 code => {
                     let parts = module_layout(code).ok_or(ReadError::Damaged("what a module wrote"))?;
                     self.open.push(Open { parts, at: 0, times: 1 });
-                    // The next number is the same part again.
+                    // Stay on this part: after the field comes another module opcode.
                     return Ok(());
                 }
             },

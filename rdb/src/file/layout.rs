@@ -1,27 +1,27 @@
-//! What the records of a file are made of: enough to find their ends.
+//! The structure of each kind of record, in just enough detail to find its end.
 
 use crate::Dialect;
 
 /// A part of a record.
 #[derive(Debug)]
 pub(super) enum Part {
-    /// So many bytes.
+    /// A fixed number of bytes.
     Bytes(u64),
-    /// So many numbers in the form of lengths.
+    /// This many integers in RDB's length encoding.
     Lens(u64),
-    /// A text in any of its forms.
+    /// A string in any encoding.
     Text,
     /// A score in decimal digits.
     Score,
-    /// A length, and as many times these parts.
+    /// A count, followed by that many repetitions of these parts.
     Many(&'static [Self]),
-    /// Numbers, each of which says what follows it, up to a 0: what modules write.
+    /// A module's data: fields that each start with a module opcode, terminated by opcode 0.
     Module,
 }
 
 use Part::{Bytes, Lens, Many, Module, Score, Text};
 
-/// Records that are no values.
+/// The first bytes of records that do not hold a key.
 pub(super) mod opcode {
     pub(in crate::file) const SLOT_INFO: u8 = 244;
     pub(in crate::file) const FUNCTION: u8 = 245;
@@ -36,13 +36,13 @@ pub(super) mod opcode {
     pub(in crate::file) const END: u8 = 255;
 }
 
-/// The parts behind the first byte of a record, which is an opcode or the type of a value; `None` when that is not known.
-/// The first part of a value's record is the key.
+/// Returns the parts that follow a record's first byte, which is an opcode or a value type. `None` if that byte is
+/// unknown. For a value type, the first part is the key.
 pub(super) fn layout(code: u8, dialect: Dialect) -> Option<&'static [Part]> {
     Some(match (code, dialect) {
         (opcode::SLOT_INFO, _) => &[Lens(3)],
         (opcode::FUNCTION, _) => &[Text],
-        // The module, when it was written, and what.
+        // The module's id, the opcode and value that say when it was saved, and its data.
         (opcode::MODULE_AUX, _) => &[Lens(3), Module],
         (opcode::IDLE | opcode::DATABASE, _) => &[Lens(1)],
         (opcode::FREQUENCY, _) => &[Bytes(1)],
@@ -86,7 +86,8 @@ const PENDING: Part = Many(&[Bytes(16 + 8), Lens(1)]);
 const CONSUMERS: Part = Many(&[Text, Bytes(8 + 8), IDS]);
 const PRODUCERS: Part = Many(&[Text, Many(&[Text, Lens(2)])]);
 
-/// What follows a number within [`Part::Module`]: signed and unsigned numbers, floats, doubles, texts.
+/// Returns the layout of the field that follows a module opcode: a signed or unsigned integer, a float, a double or a
+/// string.
 pub(super) fn module_layout(code: u64) -> Option<&'static [Part]> {
     Some(match code {
         1 | 2 => &[Lens(1)],

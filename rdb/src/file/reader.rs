@@ -1,4 +1,4 @@
-//! The reader: finds one record after the other, and reads it when it is there whole.
+//! Buffers the input until a record is complete, then decodes that record.
 
 use super::{
     FileError, FileLimits, KeyRecord, Record,
@@ -8,33 +8,33 @@ use super::{
 use crate::{Dialect, ReadError, Value, crc::crc64, input::Input, read::read_value};
 
 const HEADER_BYTES: usize = 9;
-/// Files of older versions, from before Redis 2.6, have no checksum.
+/// The oldest supported RDB version, that of Redis 2.6. Older files have no checksum.
 const VERSION_MIN: u16 = 5;
 
-/// Reads a file.
+/// An incremental reader of an RDB file.
 ///
-/// [`push`](Self::push) takes its bytes, [`next_record`](Self::next_record) gives what they hold.
-/// A file is whole when [`Record::End`] came; bytes behind that are ignored.
+/// Feed it with [`push`](Self::push), and take the records with [`next_record`](Self::next_record). The file is
+/// complete only once [`Record::End`] has been returned. Any bytes after that are ignored.
 #[derive(Debug)]
 pub struct FileReader {
     limits: FileLimits,
-    /// The record under way begins at `start`; what stands before it was read.
+    /// The buffered input. The current record starts at `start`; the bytes before it have been consumed.
     bytes: Vec<u8>,
     start: usize,
-    /// Where `bytes` begins in the file.
+    /// The offset of `bytes[0]` in the file.
     offset: u64,
-    /// Of all that was read.
+    /// The checksum of all consumed bytes.
     crc: u64,
-    /// Who wrote the file; known from its header on.
+    /// The file's dialect, or `None` until the header has been read.
     dialect: Option<Dialect>,
-    /// The record under way: its extent, and how far it was gone through.
+    /// The walk through the current, incomplete record, and the offset in `bytes` that it has reached.
     record: Option<(Extent, usize)>,
     has_ended: bool,
     database: u64,
     about_next: AboutNext,
 }
 
-/// What was said of the next key.
+/// Metadata from the records that precede a key and apply to it.
 #[derive(Debug, Default)]
 struct AboutNext {
     expires_ms: Option<u64>,
@@ -43,7 +43,7 @@ struct AboutNext {
 }
 
 impl FileReader {
-    /// A reader at the beginning of a file.
+    /// Creates a reader that expects the start of a file.
     pub fn new(limits: FileLimits) -> Self {
         Self {
             limits,
@@ -59,7 +59,7 @@ impl FileReader {
         }
     }
 
-    /// Takes the next bytes of the file.
+    /// Appends the next bytes of the file. Does nothing once the reader has ended.
     pub fn push(&mut self, bytes: &[u8]) {
         if self.has_ended {
             return;
@@ -73,10 +73,11 @@ impl FileReader {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The next record; `None` when it is not there whole yet, and after the end.
+    /// Returns the next record. `None` means that more bytes are needed, or that the reader has ended.
     ///
     /// # Errors
-    /// The file is to blame. After [`FileError::Key`] the rest can be read, after any other nothing more comes.
+    /// The file is invalid, unsupported or over a limit. After [`FileError::Key`] reading can continue; after any other
+    /// error the reader has ended.
     pub fn next_record(&mut self) -> Result<Option<Record>, FileError> {
         while !self.has_ended {
             let Some(dialect) = self.dialect else {
@@ -92,10 +93,11 @@ impl FileReader {
             let found = found.map_err(|error| self.end_with(error))?;
             if let Found::End(stated) = found {
                 self.has_ended = true;
-                // The byte that says so counts, the checksum itself does not; 0 stands for none.
+                // The checksum covers the end opcode but not itself. A stored 0 means that the file has no checksum.
                 let is_right = stated == 0 || stated == crc64(self.crc, &[opcode::END]);
                 return if is_right { Ok(Some(Record::End)) } else { Err(FileError::Checksum) };
             }
+            // Consume the record before reporting a bad value, so that the caller can continue with the next key.
             self.crc = crc64(self.crc, &self.bytes[self.start..end]);
             self.start = end;
             if let Some(record) = self.tell(found)? {
@@ -105,11 +107,12 @@ impl FileReader {
         Ok(None)
     }
 
-    /// Remembers what belongs to later records, and gives the others out.
+    /// Returns a record for the caller, or stores state that applies to later keys and returns `None`.
     fn tell(&mut self, found: Found) -> Result<Option<Record>, FileError> {
         match found {
             Found::Record(record) => return Ok(Some(record)),
             Found::Key(key, value) => {
+                // Take the metadata even if the value is rejected, or it would apply to the next key.
                 let about = core::mem::take(&mut self.about_next);
                 let value = match value {
                     Ok(value) => value,
@@ -138,11 +141,12 @@ impl FileReader {
         FileError::Record { at: self.offset + self.start as u64, error }
     }
 
-    /// Reads the header, if it is there.
+    /// Parses the header. Returns `false` if it has not fully arrived.
     fn header(&mut self) -> Result<bool, FileError> {
         let Some(header) = self.bytes.first_chunk::<HEADER_BYTES>() else { return Ok(false) };
         let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"));
         let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+        // End the reader in case one of the checks below fails.
         self.has_ended = true;
         let version: u16 = version.ok_or(FileError::NoRdbFile)?;
         let dialect = Dialect::of_version(version).filter(|_| VERSION_MIN <= version);
@@ -153,7 +157,7 @@ impl FileReader {
         Ok(true)
     }
 
-    /// Where the record under way ends, if that is there.
+    /// Returns the offset in `bytes` at which the current record ends, or `None` if it is incomplete.
     fn find_end(&mut self, dialect: Dialect) -> Result<Option<usize>, ReadError> {
         let Some(code) = self.bytes.get(self.start) else { return Ok(None) };
         let (extent, at) = match &mut self.record {
@@ -164,7 +168,8 @@ impl FileReader {
                 (extent, at)
             }
         };
-        // Nobody looks beyond the bound, so what is found does not depend on how much came at once.
+        // Walk at most one byte past the limit, so that the error does not depend on how the input was split into
+        // pieces.
         let bytes_max = self.limits.record_bytes_max;
         let seen = self.bytes.len().min(self.start.saturating_add(bytes_max).saturating_add(1));
         let is_whole = extent.advance(&self.bytes[..seen], at)?;
@@ -181,7 +186,7 @@ impl FileReader {
     }
 }
 
-/// What a record holds.
+/// A decoded record, including the kinds that the caller never sees.
 enum Found {
     Record(Record),
     Key(Vec<u8>, Result<Value, ReadError>),
@@ -189,9 +194,9 @@ enum Found {
     Expiry(u64),
     Idle(u64),
     Frequency(u8),
-    /// Sizes of tables, and what modules keep beside the keys.
+    /// A record that is ignored: table sizes, slot information or a module's auxiliary data.
     Nothing,
-    /// The checksum.
+    /// The end of the file, with the stored checksum.
     End(u64),
 }
 

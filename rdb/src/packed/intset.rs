@@ -1,9 +1,9 @@
-//! Intset: integers of one width in their order.
+//! Intset: a sorted array of integers of equal width.
 //!
 //! | offset | size | field, little-endian |
 //! | --- | --- | --- |
 //! | 0 | 4 | width of an integer: 2, 4 or 8 |
-//! | 4 | 4 | how many there are |
+//! | 4 | 4 | number of integers |
 //! | 8 | | the integers |
 
 use super::int;

@@ -1,22 +1,22 @@
-//! Listpack: the packed form since Redis 7.0, in streams since 5.0.
+//! Listpack: the packed encoding since Redis 7.0, and of streams since 5.0.
 //!
 //! | offset | size | field, little-endian |
 //! | --- | --- | --- |
-//! | 0 | 4 | bytes in all |
-//! | 4 | 2 | elements, 0xffff when there are more |
+//! | 0 | 4 | total size in bytes |
+//! | 4 | 2 | number of elements, or 0xffff if it does not fit |
 //! | 6 | | elements, then 0xff |
 //!
 //! ```text
 //! 0nnnnnnn                       integer n of up to 127
-//! 10LLLLLL                       text of L bytes, which follow
+//! 10LLLLLL                       string of L bytes, which follow
 //! 110nnnnn nnnnnnnn              integer of 13 bits with its sign
-//! 1110LLLL LLLLLLLL              text of up to 4095 bytes
-//! 11110000 and 4 bytes           text of that length
+//! 1110LLLL LLLLLLLL              string of up to 4095 bytes
+//! 11110000 and 4 bytes           string of that length
 //! 11110001 to 11110100           integer of 2, 3, 4 or 8 bytes
 //! ```
 //!
-//! Behind each element stands its own length, for walks backwards: 7 bits in each byte, the highest first; all but the first
-//! have their highest bit set.
+//! Each element is followed by its own length (Redis's *backlen*), for traversing backwards. It has 7 bits per byte,
+//! the most significant first, and every byte but the first has its top bit set.
 
 use super::{check_len, int};
 use crate::{ReadError, Texts, number::parse_i64, texts::Text};
@@ -40,7 +40,7 @@ pub(crate) fn read_listpack(bytes: &[u8], out: &mut Texts) -> Result<(), ReadErr
     check_len(u16::from_le_bytes(stated), out.len() - len_before, DAMAGED)
 }
 
-/// The first element, and how many bytes it takes without its length for walks backwards.
+/// Decodes the first element of `bytes`. Also returns its encoded size, without the backlen.
 fn element(bytes: &[u8]) -> Option<(Text<'_>, usize)> {
     let (first, rest) = bytes.split_first()?;
     let wide = |len: usize| rest.get(..len).map(|bytes| (int(bytes), 1 + len));
@@ -49,7 +49,7 @@ fn element(bytes: &[u8]) -> Option<(Text<'_>, usize)> {
         0..0x80 => Some((Text::Int(i64::from(*first)), 1)),
         0x80..0xc0 => text(0, usize::from(first & 0x3f)),
         0xc0..0xe0 => {
-            // The sign moves to the highest bit and back.
+            // Shift left and back to sign-extend the 13 bits.
             let bits = i16::from_be_bytes([*first, *rest.first()?]) << 3;
             Some((Text::Int((bits >> 3).into()), 2))
         }
@@ -63,9 +63,9 @@ fn element(bytes: &[u8]) -> Option<(Text<'_>, usize)> {
     }
 }
 
-/// The length of an element as it stands behind it, and how many of these bytes count.
+/// Encodes an element's backlen. Returns a buffer and the number of its bytes that are used.
 fn backwards_len(element_len: usize) -> ([u8; 5], usize) {
-    // One more byte from 2^14 - 1, 2^21 - 1, ... on: a byte earlier than needed, but so it is written everywhere.
+    // Redis adds a byte at 2^14 - 1, 2^21 - 1, ..., one value earlier than necessary. We must match it.
     let groups = match element_len {
         0..=0x7f => 1,
         0x80..0x3fff => 2,
@@ -81,7 +81,7 @@ fn backwards_len(element_len: usize) -> ([u8; 5], usize) {
     (bytes, groups)
 }
 
-/// The listpack of texts. Those that are integers in the only form that Redis writes become integers.
+/// Encodes strings as a listpack. A string that is a canonical integer is stored as an integer.
 pub(crate) fn write_listpack(texts: &Texts) -> Vec<u8> {
     let mut out = vec![0; HEAD_BYTES];
     for text in texts {
@@ -136,7 +136,7 @@ mod tests {
             [0_i64, 127, 128, -1, 4095, 4096, -4096, -4097, 32_767, 32_768, 8_388_607, 8_388_608, -8_388_609];
         let wide = [i64::from(i32::MAX), i64::from(i32::MIN) - 1, i64::MAX, i64::MIN];
         let mut texts: Texts = ints.iter().chain(&wide).map(i64::to_string).collect();
-        // Around each change of form, and of the length behind an element.
+        // Lengths on both sides of each change in the encoding and in the size of the backlen.
         for len in
             [0, 1, 63, 64, 125, 126, 127, 4095, 4096, 16_377, 16_378, 16_379, 2_097_145, 2_097_146, 2_097_147]
         {

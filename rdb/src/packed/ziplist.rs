@@ -1,18 +1,18 @@
-//! Ziplist: the packed form before Redis 7.0.
+//! Ziplist: the packed encoding before Redis 7.0.
 //!
 //! | offset | size | field, little-endian |
 //! | --- | --- | --- |
-//! | 0 | 4 | bytes in all |
+//! | 0 | 4 | total size in bytes |
 //! | 4 | 4 | offset of the last element |
-//! | 8 | 2 | elements, 0xffff when there are more |
+//! | 8 | 2 | number of elements, or 0xffff if it does not fit |
 //! | 10 | | elements, then 0xff |
 //!
-//! Each element begins with the length of the one before it, in one byte or, from 254 on, in 0xfe and 4 bytes. Then:
+//! Each element starts with the size of the previous one: one byte, or from 254 on, 0xfe and 4 bytes. Then follows:
 //!
 //! ```text
-//! 00LLLLLL                       text of L bytes, which follow
-//! 01LLLLLL LLLLLLLL              text of up to 16383 bytes
-//! 10000000 and 4 bytes           text of that length, big-endian
+//! 00LLLLLL                       string of L bytes, which follow
+//! 01LLLLLL LLLLLLLL              string of up to 16383 bytes
+//! 10000000 and 4 bytes           string of that length, big-endian
 //! 11000000 11010000 11100000     integer of 2, 4 or 8 bytes
 //! 11110000 11111110              integer of 3 bytes or 1
 //! 1111nnnn                       integer n - 1, of 0 to 12
@@ -57,7 +57,7 @@ fn previous_len(bytes: &[u8]) -> Option<(usize, &[u8])> {
     }
 }
 
-/// The element without the length before it, and what stands behind it.
+/// Decodes an element whose previous-size prefix has been removed. Also returns the bytes after it.
 fn element(bytes: &[u8]) -> Option<(Text<'_>, &[u8])> {
     fn text(rest: &[u8], len: usize) -> Option<(Text<'_>, &[u8])> {
         rest.split_at_checked(len).map(|(text, rest)| (Text::Bytes(text), rest))

@@ -1,8 +1,8 @@
-//! Zipmap: small hashes of Redis before 2.6, which all later ones still read.
+//! Zipmap: the encoding of small hashes before Redis 2.6, which all later versions still read.
 //!
-//! A byte with the number of fields (254 and more: unknown), then fields and values, then 0xff.
-//! A length is a byte, or 254 and 4 bytes, little-endian. Between the length of a value and the value stands a byte: how many
-//! unused bytes follow the value.
+//! It starts with the number of fields in one byte (254 and above mean unknown). Fields and values follow, then 0xff. A
+//! length is one byte, or 254 followed by 4 little-endian bytes. Between a value's length and the value is a byte that
+//! gives the number of unused bytes after the value.
 
 use crate::{ReadError, Texts};
 

@@ -1,9 +1,9 @@
-//! The payload of a stream, read little by little.
+//! Decodes the payload of a stream incrementally.
 
 use super::Parts;
 use crate::{Dialect, PayloadError, input::Input, read::pieces::Cursor, stream::Piece};
 
-/// The pieces of a stream. Nothing follows an error.
+/// An iterator over the pieces of a stream. It ends after an error.
 #[derive(Debug)]
 pub struct StreamPieces<'a> {
     cursor: Cursor,
@@ -12,7 +12,8 @@ pub struct StreamPieces<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// The pieces of its value, if that is a stream. Each may expand as far as a part.
+    /// Returns an iterator over the stream's pieces, or `None` if the value is not a stream. The limit on expansion
+    /// applies to each piece separately.
     pub fn stream(&self) -> Option<StreamPieces<'a>> {
         let [code, rest @ .., _, _] = self.summed else { return None };
         let format = match (code, self.dialect) {
@@ -28,7 +29,7 @@ impl<'a> Parts<'a> {
 }
 
 impl StreamPieces<'_> {
-    /// How many bytes of the value are not read yet.
+    /// Returns the number of bytes of the value that have not been read.
     pub fn bytes_left(&self) -> usize {
         self.rest.len()
     }

@@ -1,4 +1,4 @@
-//! Lists, sets, hashes and sorted sets in all their forms.
+//! Decodes lists, sets, hashes and sorted sets in all their encodings.
 
 use std::{
     collections::HashSet,
@@ -15,17 +15,18 @@ use crate::{
 const SCORE: ReadError = ReadError::Damaged("a score");
 const EXPIRY: ReadError = ReadError::Damaged("the expiry of a field");
 
-/// So many texts.
+/// Reads `len` strings.
 fn texts(input: &mut Input<'_>, len: u64) -> Result<Texts, ReadError> {
     let mut texts = Texts::default();
-    // Every text takes a byte at least, so the bytes bound this, whatever the length says.
+    // `len` is untrusted, so do not preallocate. Each string takes at least a byte, so the input's size bounds the
+    // loop.
     for _ in 0..len {
         texts.push_text(&input.text()?);
     }
     Ok(texts)
 }
 
-/// What is in a text of a packed form.
+/// Reads a string that holds a packed collection, and returns its elements.
 fn unpacked(input: &mut Input<'_>, unpack: Unpack) -> Result<Texts, ReadError> {
     let mut texts = Texts::default();
     let bytes_max = input.packed_bytes_max;
@@ -35,12 +36,13 @@ fn unpacked(input: &mut Input<'_>, unpack: Unpack) -> Result<Texts, ReadError> {
     if texts.is_empty() { Err(ReadError::Empty) } else { Ok(texts) }
 }
 
-/// Refuses elements that are there twice.
+/// Fails if an element occurs twice.
 pub(super) fn check_distinct<'a>(elements: impl Iterator<Item = &'a [u8]> + Clone) -> Result<(), ReadError> {
     if elements.clone().nth(1).is_none() {
         return Ok(());
     }
-    // Sorted hashes take 8 bytes an element, a third of what a table takes. Only when two are equal it is built as well.
+    // Sorted hashes take 8 bytes per element, a third of what a hash set takes. Build the set only if two hashes are
+    // equal.
     let random = RandomState::new();
     let mut hashes: Vec<u64> = elements.clone().map(|element| random.hash_one(element)).collect();
     hashes.sort_unstable();
@@ -59,7 +61,7 @@ pub(super) fn packed_list(input: &mut Input<'_>, unpack: Unpack) -> Result<Texts
     unpacked(input, unpack)
 }
 
-/// Several packed forms; where nodes have a kind, an element that is large stands there as it is.
+/// Decodes `len` quicklist nodes. With `has_kinds`, each node says whether it is packed or one large plain element.
 pub(super) fn quicklist(
     input: &mut Input<'_>,
     len: u64,
@@ -73,7 +75,8 @@ pub(super) fn quicklist(
         let kind = if has_kinds { input.len()? } else { PACKED };
         match kind {
             PLAIN => list.push_text(&input.text()?),
-            // Of any length: before Redis 7.2 a large element stands in a packed node, and nothing of a list is hashed.
+            // Apply no limit on packed size: before Redis 7.2 even a large element is stored in a packed node, and list
+            // elements are not hashed.
             PACKED => input.text()?.with(|bytes| unpack(bytes, &mut list))?,
             _ => return Err(ReadError::Damaged("a node of a list")),
         }
@@ -110,12 +113,13 @@ pub(super) fn packed_hash(input: &mut Input<'_>, unpack: Unpack) -> Result<Hash,
     checked_hash(Hash::from_pairs(texts))
 }
 
-/// When a field expires; a time that is no signed integer is none that a server would write.
+/// Validates a field's expiry. No server writes one that does not fit into an `i64`.
 fn expiry(at: u64) -> Result<Option<u64>, ReadError> {
     if i64::try_from(at).is_ok() { Ok(Some(at)) } else { Err(EXPIRY) }
 }
 
-/// Redis: before each field stands when it expires, 0 for never, else 1 + the time since `earliest`.
+/// Decodes a Redis hash table with expiring fields. Each field is preceded by its expiry: 0 for none, or else 1 plus
+/// the milliseconds since `earliest`.
 pub(super) fn expiring_hash(input: &mut Input<'_>, len: u64, earliest: u64) -> Result<Hash, ReadError> {
     let mut hash = Hash::default();
     for _ in 0..len {
@@ -129,7 +133,7 @@ pub(super) fn expiring_hash(input: &mut Input<'_>, len: u64, earliest: u64) -> R
     checked_hash(hash)
 }
 
-/// Redis: field, value and the time of expiry, 0 for never, take turns.
+/// Decodes a Redis listpack of triples: field, value and expiry, which is 0 for none.
 pub(super) fn expiring_listpack(input: &mut Input<'_>) -> Result<Hash, ReadError> {
     let texts = unpacked(input, read_listpack)?;
     let (mut texts, mut hash) = (texts.iter(), Hash::default());
@@ -142,7 +146,7 @@ pub(super) fn expiring_listpack(input: &mut Input<'_>) -> Result<Hash, ReadError
     checked_hash(hash)
 }
 
-/// Valkey: behind each value stands when the field expires, -1 for never.
+/// Decodes a Valkey hash with expiring fields. Each value is followed by its expiry, which is -1 for none.
 pub(super) fn valkey_hash(input: &mut Input<'_>, len: u64) -> Result<Hash, ReadError> {
     let mut hash = Hash::default();
     for _ in 0..len {
@@ -161,7 +165,7 @@ fn checked_sorted_set(set: SortedSet) -> Result<SortedSet, ReadError> {
     Ok(set)
 }
 
-/// A member and its score, so many times.
+/// Decodes `len` pairs of a member and its score.
 pub(super) fn sorted_set(
     input: &mut Input<'_>,
     len: u64,
@@ -178,7 +182,8 @@ pub(super) fn sorted_set(
     checked_sorted_set(set)
 }
 
-/// A score of Redis before 4.0: decimal digits behind their number, or one of three special lengths.
+/// Reads a score in the format before Redis 4.0: a length byte and decimal digits. Three special lengths mean NaN and
+/// the infinities.
 pub(super) fn text_score(input: &mut Input<'_>) -> Result<f64, ReadError> {
     match input.u8()? {
         253 => Err(SCORE),

@@ -1,21 +1,22 @@
-//! A stream read [piece](Piece) by piece.
+//! Decodes a stream one [piece](Piece) at a time.
 
 use super::stream::{read_block, skip_idempotence};
 use crate::{ReadError, StreamConsumer, StreamGroup, StreamId, StreamPending, input::Input, stream::Piece};
 
-/// How far a stream has been read.
+/// The state of a partly decoded stream.
 #[derive(Debug)]
 pub(crate) struct Cursor {
     format: u8,
     next: Next,
-    /// Number and last ID of the entries so far.
+    /// The number of entries read so far.
     len: u64,
+    /// The ID of the last entry read so far.
     last_id: StreamId,
     groups_left: u64,
     consumers_left: u64,
 }
 
-/// What comes next, and how many of them.
+/// The section that comes next, with the number of its items that remain.
 #[derive(Debug, Clone, Copy)]
 enum Next {
     Start,
@@ -31,7 +32,7 @@ impl Cursor {
         Self { format, next: Next::Start, len: 0, last_id: StreamId::MIN, groups_left: 0, consumers_left: 0 }
     }
 
-    /// The next piece. Nothing follows an error.
+    /// Returns the next piece, or `None` at the end and after an error.
     pub(crate) fn read(&mut self, input: &mut Input<'_>) -> Result<Option<Piece>, ReadError> {
         loop {
             let (piece, next) = match core::mem::replace(&mut self.next, Next::End) {
@@ -51,7 +52,8 @@ impl Cursor {
                 Next::Owned(0) if self.consumers_left != 0 => {
                     (Some(self.consumer(input)?), Next::Owned(input.len()?))
                 }
-                // Entries that were given back and are nobody's: no other format has them, and dropping them would lose them.
+                // Format 5 lists pending entries that no consumer owns. No other format can represent them, so reject
+                // the stream instead of losing them.
                 Next::Owned(0) if self.format == 5 && input.len()? != 0 => {
                     return Err(ReadError::Unsupported(27));
                 }
@@ -118,7 +120,7 @@ pub(super) fn stream_id(input: &mut Input<'_>) -> Result<StreamId, ReadError> {
     Ok(StreamId { ms: input.len()?, seq: input.len()? })
 }
 
-/// A time that may be unknown or never have been: -1.
+/// Reads a time in milliseconds, where -1 means unknown or never.
 fn time(input: &mut Input<'_>) -> Result<Option<u64>, ReadError> {
     input.u64().map(|at| (at != u64::MAX).then_some(at))
 }

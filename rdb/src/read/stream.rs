@@ -1,11 +1,12 @@
-//! Streams of every format: 1 since Redis 5.0, 2 since 7.0, 3 since 7.2, 4 since 8.6, 5 since 8.8.
+//! Decodes streams of every format: 1 since Redis 5.0, 2 since 7.0, 3 since 7.2, 4 since 8.6 and 5 since 8.8.
 //!
-//! The entries come in blocks, each a listpack behind the ID from which its own IDs count:
+//! The entries are stored in blocks. Each block is a base ID followed by a listpack with these elements:
 //!
-//! | elements | of the |
+//! | part | elements |
 //! | --- | --- |
-//! | entries, deleted entries, number of fields, fields, 0 | block |
-//! | flags, ms and seq less those of the block, then values, when the fields are the block's; else their number, fields and values in turns; then how many elements these were | each entry |
+//! | header | number of live entries, number of deleted entries, number of fields, the field names, 0 |
+//! | entry with the header's fields | flags, ms and seq relative to the base ID, the values, element count |
+//! | any other entry | flags, ms and seq relative to the base ID, number of fields, each field and value, element count |
 
 use super::{
     collections::check_distinct,
@@ -32,6 +33,7 @@ pub(super) fn read(input: &mut Input<'_>, format: u8) -> Result<Box<Stream>, Rea
     }
     for group in &stream.groups {
         check_distinct(group.consumers.iter().map(|consumer| &consumer.name[..]))?;
+        // Every pending entry must have been claimed by a consumer.
         if group.pending.iter().any(|pending| pending.consumer == usize::MAX) {
             return Err(PENDING);
         }
@@ -40,7 +42,7 @@ pub(super) fn read(input: &mut Input<'_>, format: u8) -> Result<Box<Stream>, Rea
     Ok(stream)
 }
 
-/// `None`: a pending entry is out of order, unknown, or of two consumers.
+/// Adds a piece to the stream. Returns `None` if a pending entry is out of order, unknown, or owned by two consumers.
 fn add(stream: &mut Stream, piece: Piece) -> Option<()> {
     match piece {
         Piece::Entries(entries) if stream.entries.is_empty() => stream.entries = entries,
@@ -65,7 +67,7 @@ fn add(stream: &mut Stream, piece: Piece) -> Option<()> {
     Some(())
 }
 
-/// The entries of the next block, whose IDs must be above `after`.
+/// Decodes the next block's entries, whose IDs must be greater than `after`.
 pub(super) fn read_block(input: &mut Input<'_>, after: StreamId) -> Result<StreamEntries, ReadError> {
     fn int(texts: &mut TextsIter<'_>) -> Result<i64, ReadError> {
         texts.next().and_then(parse_i64).ok_or(BLOCK)
@@ -89,7 +91,7 @@ pub(super) fn read_block(input: &mut Input<'_>, after: StreamId) -> Result<Strea
     let (mut valid_seen, mut deleted_seen) = (0, 0);
     while texts.len() != 0 {
         let flags = int(texts)?;
-        // Both count from the block's, and around the end: 7-0 is 1 ms and -5 behind 6-5.
+        // Both parts are wrapping differences from the base ID: relative to 6-5, the ID 7-0 is stored as 1 and -5.
         let ms = base.ms.wrapping_add_signed(int(texts)?);
         let id = StreamId { ms, seq: base.seq.wrapping_add_signed(int(texts)?) };
         let has_same_fields = flags & SAME_FIELDS != 0;
@@ -115,7 +117,7 @@ pub(super) fn read_block(input: &mut Input<'_>, after: StreamId) -> Result<Strea
             return Err(ReadError::Damaged("the order of a stream"));
         }
         if has_same_fields {
-            // The block has the fields once, a stream here has them in each entry.
+            // The block stores the field names once, but we copy them into each entry. Count that as expansion.
             input.expand(fields_bytes)?;
             entries.push(id, fields.clone().zip(pairs).flat_map(|(field, value)| [field, value]));
         } else {
@@ -125,7 +127,7 @@ pub(super) fn read_block(input: &mut Input<'_>, after: StreamId) -> Result<Strea
     if (valid, deleted) == (valid_seen, deleted_seen) { Ok(entries) } else { Err(BLOCK) }
 }
 
-/// Skips what Redis remembers for a while, so that an entry which a producer sends again is not added again.
+/// Skips the state with which Redis recognises entries that a producer sends twice (idempotent XADD).
 pub(super) fn skip_idempotence(input: &mut Input<'_>) -> Result<(), ReadError> {
     let (_duration, _ids_max) = (input.len()?, input.len()?);
     for _ in 0..input.len()? {

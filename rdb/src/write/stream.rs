@@ -1,4 +1,4 @@
-//! Streams as Redis 7.2 writes them. Each list stands behind its [`len`]:
+//! Encodes streams as Redis 7.2 does. Each list below is preceded by its [`len`]:
 //!
 //! - a stream is a list of [`blocks`], its [`counters`], and a list of groups;
 //! - a [`group`] is followed by a list of [`pending`] entries and a list of consumers;
@@ -7,17 +7,18 @@
 use super::{len, text};
 use crate::{Stream, StreamEntries, StreamGroup, StreamId, Texts, packed::write_listpack, texts::TextsIter};
 
-/// Entries of a block, as many as servers put into one.
+/// Maximum number of entries in a block, the same as the servers' default.
 const BLOCK_LEN: usize = 100;
-/// Bytes of texts that end a block before that.
+/// Maximum bytes of fields and values in a block, unless it holds a single entry.
 const BLOCK_BYTES: usize = 4096;
 
-/// The number of the oldest type that has this form: that of Redis 7.0 differs in consumers alone.
+/// Returns the oldest type code that fits what this module writes. The format of Redis 7.0 differs only in its
+/// consumers.
 pub fn code(has_consumers: bool) -> u8 {
     if has_consumers { super::code::STREAM } else { super::code::STREAM_OF_7_0 }
 }
 
-/// Writes some entries; returns how many blocks they are.
+/// Writes entries as blocks, and returns the number of blocks.
 pub fn blocks(entries: &StreamEntries, out: &mut Vec<u8>) -> u64 {
     let blocks = divide(entries);
     for (id, entries) in &blocks {
@@ -34,7 +35,7 @@ pub fn counters(entries: u64, ids: [StreamId; 3], entries_added: u64, out: &mut 
     len(entries_added, out);
 }
 
-/// Begins a group.
+/// Writes the header of a group.
 pub fn group(name: &[u8], last_delivered_id: StreamId, entries_read: Option<u64>, out: &mut Vec<u8>) {
     text(name, out);
     stream_id(last_delivered_id, out);
@@ -48,7 +49,7 @@ pub fn pending(id: StreamId, delivered_ms: u64, deliveries: u64, out: &mut Vec<u
     len(deliveries, out);
 }
 
-/// Begins a consumer.
+/// Writes the header of a consumer.
 pub fn consumer(name: &[u8], seen_ms: u64, active_ms: Option<u64>, out: &mut Vec<u8>) {
     text(name, out);
     out.extend_from_slice(&seen_ms.to_le_bytes());
@@ -76,7 +77,7 @@ fn stream_id(id: StreamId, out: &mut Vec<u8>) {
 
 type Entry<'a> = (StreamId, TextsIter<'a>);
 
-/// The entries in blocks, each with its first ID.
+/// Splits entries into blocks, each with the ID of its first entry.
 fn divide(all: &StreamEntries) -> Vec<(StreamId, Vec<Entry<'_>>)> {
     let mut blocks: Vec<(StreamId, Vec<Entry<'_>>)> = Vec::new();
     let mut bytes = 0;
@@ -101,7 +102,7 @@ fn block(base: StreamId, entries: &[Entry<'_>]) -> Texts {
         texts.push_text(&crate::texts::Text::Int(n));
     }
     let mut out = Texts::default();
-    // A stream has no entry without fields, and a block none without entries.
+    // Indexing is safe because no block is empty. The first entry's field names become the block's.
     let fields = entries[0].1.clone().step_by(2);
     for n in [entries.len(), 0, fields.len()] {
         push(n as i64, &mut out);

@@ -1,4 +1,4 @@
-//! A connection to a `redis-server` of the test's own.
+//! A connection to a `redis-server` that the test starts.
 
 use std::{
     io::{Read as _, Write as _},
@@ -18,7 +18,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// `None`, with a note, when there is no `redis-server`.
+    /// Starts a server and connects to it. Prints a note and returns `None` if `redis-server` is not installed.
     #[expect(clippy::print_stdout, reason = "a skipped test says so")]
     pub(crate) fn start() -> Option<Self> {
         let Some(server) = Redis::start(&["--databases", "16"]) else {
@@ -36,17 +36,17 @@ impl Client {
         Some(client)
     }
 
-    /// Whether fields of hashes may expire.
+    /// Whether the server supports expiring hash fields.
     pub(crate) fn has_field_expiry(&mut self) -> bool {
         self.try_ask(&["HPTTL", "k", "FIELDS", "1", "f"]).is_ok()
     }
 
-    /// Whether streams are kept as Redis 7.2 keeps them.
+    /// Whether the server stores the active time of stream consumers, as Redis 7.2 does.
     pub(crate) fn has_active_times(&self) -> bool {
         self.is_valkey || 7.2 <= self.version[..3].parse().expect("versions have dots")
     }
 
-    /// The reply to a command, or the text of its error.
+    /// Sends a command, and returns its reply or its error message.
     pub(crate) fn try_ask(&mut self, words: &[impl AsRef<[u8]>]) -> Result<reply::Value, String> {
         let mut out = Vec::new();
         write_command(words, &mut out);
@@ -82,7 +82,7 @@ impl Client {
         elements.map(|element| element.as_bytes().expect("a text").to_vec()).collect()
     }
 
-    /// When a field of the hash `k` expires.
+    /// Returns the expiry of a field of the hash `k`, or `None` if it has none.
     pub(crate) fn field_expiry(&mut self, field: &[u8]) -> Option<u64> {
         let reply = self.ask(&[&b"HPEXPIRETIME"[..], b"k", b"FIELDS", b"1", field]);
         reply.elements().and_then(|reply| reply[0].as_integer()).and_then(|at| u64::try_from(at).ok())

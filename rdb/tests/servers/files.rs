@@ -1,4 +1,4 @@
-//! Whole files that a server saved.
+//! Reads whole RDB files that a real server saved.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -18,7 +18,7 @@ fn saved(client: &mut Client) -> Vec<u8> {
     std::fs::read(path).expect("the file was saved")
 }
 
-/// All records, with the file cut into pieces of `len` bytes.
+/// Reads all records of a file, feeding it in pieces of `len` bytes.
 fn records(file: &[u8], len: usize) -> Result<Vec<Record>, FileError> {
     let mut reader = FileReader::new(LIMITS);
     let mut records = Vec::new();

@@ -1,7 +1,6 @@
-//! Payloads exchanged with a real `redis-server`: what it dumps is read as what was written, and it restores what is written
-//! here.
+//! Exchanges payloads with a real `redis-server`: we decode what it dumps, and it restores what we encode.
 //!
-//! Any `redis-server` that stands first in the path will do, Valkey's as well. Without one the tests pass with a note.
+//! The tests use the first `redis-server` in `PATH`, which may be Valkey's. Without one they pass with a note.
 
 mod client;
 mod files;
@@ -21,18 +20,18 @@ use proptest::{
 use ringfort_rdb::{Dialect, Hash, SortedSet, Texts, Value, dump, restore};
 use values::value;
 
-/// More than any value here has.
+/// A limit on expansion that no value in these tests reaches.
 const BYTES_MAX: usize = 32 << 20;
-/// Values of each test and configuration.
+/// Number of values for each test and configuration.
 const VALUES_LEN: usize = 60;
 
-/// The same values in every run.
+/// Generates `len` values, the same ones in every run.
 fn drawn(strategy: &impl Strategy<Value = Value>, len: usize) -> Vec<Value> {
     let mut runner = TestRunner::deterministic();
     (0..len).map(|_| strategy.new_tree(&mut runner).expect("a value is drawn").current()).collect()
 }
 
-/// The same value, elements that have no order sorted.
+/// Returns the value with its unordered elements sorted, for comparing.
 fn sorted(value: &Value) -> Value {
     match value {
         Value::Set(members) => {
@@ -58,7 +57,7 @@ fn sorted(value: &Value) -> Value {
     }
 }
 
-/// Settings that move the thresholds between encodings, under the names of all versions.
+/// Sets of settings that move the thresholds between encodings. Each lists the names used by all server versions.
 const SETTINGS: &[&[(&str, &str)]] = &[
     &[],
     &[
@@ -89,7 +88,7 @@ const SETTINGS: &[&[(&str, &str)]] = &[
     ],
 ];
 
-/// Makes the value of `k` with usual commands.
+/// Stores `value` under the key `k` with ordinary commands.
 fn write(client: &mut Client, value: &Value) {
     client.ask(&["DEL", "k"]);
     let mut command: Vec<Vec<u8>> = vec![Vec::new(), b"k".to_vec()];
@@ -127,7 +126,7 @@ fn write(client: &mut Client, value: &Value) {
     }
 }
 
-/// Reads the value of `k` with usual commands, for the type that it should have.
+/// Reads the key `k` with ordinary commands, expecting the same type as `like`.
 fn read(client: &mut Client, like: &Value) -> Value {
     let pairs =
         |texts: Vec<Vec<u8>>| texts.chunks_exact(2).map(|pair| [pair[0].clone(), pair[1].clone()]).collect();
@@ -165,7 +164,7 @@ fn what_a_server_dumps_is_what_was_written() {
         client.ask(&["CONFIG", "SET", "rdbcompression", compression]);
         for settings in SETTINGS {
             for (name, setting) in *settings {
-                // A server refuses the names of others.
+                // Ignore errors: a server rejects the setting names of other versions.
                 let _ = client.try_ask(&["CONFIG", "SET", name, setting]);
             }
             for value in &values {
@@ -192,8 +191,8 @@ fn a_server_restores_what_is_written_here() {
     }
 }
 
-/// Payloads that are no values, with the right checksum. What ends early is far too short, as servers read on into the version
-/// and the checksum.
+/// Sends invalid payloads with correct checksums. The truncated ones are far too short, because a server reads on into
+/// the version and the checksum.
 #[test]
 fn a_server_refuses_what_is_refused_here() {
     let Some(mut client) = Client::start() else { return };
@@ -201,7 +200,7 @@ fn a_server_refuses_what_is_refused_here() {
         println!("skipped: Redis 6.2 ends itself over some of these");
         return;
     }
-    // Else it takes a small hash that has a field twice.
+    // Without this, the server accepts a small hash with a duplicate field.
     client.ask(&["CONFIG", "SET", "sanitize-dump-payload", "yes"]);
     for body in [
         &b""[..],
@@ -218,7 +217,7 @@ fn a_server_refuses_what_is_refused_here() {
         b"\x0b\x08\x02\0\0\0\x01\0\0\0",
         b"\x09\x02\x01\xff",
         b"\xc8\x01",
-        // Right ones, to see that the others are refused for what is in them; bytes behind a value are nobody's business.
+        // Valid payloads, to show that the others are rejected for their content. Bytes after a value are ignored.
         b"\0\x01a",
         b"\0\x01abc",
         b"\x03\x02\x01a\xfe\x01b\x031.5",

@@ -1,4 +1,4 @@
-//! Streams: entries, groups, consumers and what they have not acknowledged.
+//! Exchanges streams with a real server: entries, groups, consumers and pending entries.
 
 use ringfort_rdb::{Dialect, Stream, StreamId, Value, dump, restore};
 use ringfort_resp::reply;
@@ -23,7 +23,7 @@ fn id(text: &reply::Value) -> StreamId {
     StreamId { ms: ms.parse().expect("a number"), seq: seq.parse().expect("a number") }
 }
 
-/// Some hundred entries with changing fields and leaping IDs, every seventh deleted.
+/// Adds about 400 entries with varying fields and large gaps between IDs, and deletes every seventh.
 fn fill(client: &mut Client) {
     for n in 1..400_u64 {
         let at = format!("{}-{}", n / 3 * 1_000_003, (n % 3) * 70_000 + 1);
@@ -94,7 +94,7 @@ fn a_server_restores_streams_that_are_written_here() {
         client.ask(&[&b"RESTORE"[..], b"k", b"0", &dump(&value, Dialect::Redis), b"REPLACE"]);
         let Value::Stream(ours) = value else { unreachable!("only streams are drawn") };
         let mut theirs = dumped(&mut client);
-        // Servers keep them by name.
+        // Compare the groups in order of their names, which is how servers store them.
         theirs.groups.sort_by(|a, b| a.name.cmp(&b.name));
         assert_eq!(theirs, *ours);
     }

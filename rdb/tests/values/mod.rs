@@ -1,4 +1,4 @@
-//! Values for tests: of every type, around the sizes at which servers change their encoding.
+//! Generators of values of every type, with sizes around the thresholds at which servers change the encoding.
 
 use proptest::{
     collection::{btree_map, vec},
@@ -8,12 +8,12 @@ use ringfort_rdb::{
     Hash, SortedSet, Stream, StreamConsumer, StreamEntries, StreamGroup, StreamId, StreamPending, Value,
 };
 
-/// Latest expiry of a field that every server takes.
+/// The latest field expiry that every server accepts.
 const EXPIRY_MAX: u64 = (1 << 46) - 1;
 const FAR: u64 = 4_102_444_800_000;
 
 fn int() -> impl Strategy<Value = i64> {
-    // Every width is as likely as any other.
+    // Make every bit width equally likely.
     (any::<i64>(), 0_u32..64).prop_map(|(n, shift)| n >> shift)
 }
 
@@ -22,7 +22,7 @@ fn text() -> BoxedStrategy<Vec<u8>> {
         4 => int().prop_map(|n| n.to_string().into_bytes()),
         4 => vec(any::<u8>(), 0..8),
         2 => vec(any::<u8>(), 60..68),
-        // What LZF shortens.
+        // Repetitive strings, which LZF compresses.
         1 => (vec(any::<u8>(), 1..20), 1_usize..900).prop_map(|(part, times)| part.repeat(times)),
         1 => prop::sample::select(&["-0", "+1", "01", "1.0", " 1", "9223372036854775808"][..])
             .prop_map(|text| text.as_bytes().to_vec()),
@@ -30,7 +30,7 @@ fn text() -> BoxedStrategy<Vec<u8>> {
     .boxed()
 }
 
-/// Different texts, each with something.
+/// Generates distinct strings, each paired with a value from `with`.
 fn elements<T: core::fmt::Debug + Clone + 'static>(
     with: impl Strategy<Value = T> + Clone + 'static,
 ) -> BoxedStrategy<Vec<(Vec<u8>, T)>> {
@@ -54,7 +54,7 @@ fn score() -> BoxedStrategy<f64> {
     .boxed()
 }
 
-/// A value of any type but streams. Fields expire only when `with_expiries`.
+/// Generates a value of any type but stream. Hash fields expire only if `with_expiries` is set.
 pub(crate) fn value(with_expiries: bool) -> BoxedStrategy<Value> {
     let expiry = if with_expiries { prop::option::of(FAR..EXPIRY_MAX).boxed() } else { Just(None).boxed() };
     let fields = prop_oneof![elements((text(), Just(None))), elements((text(), expiry))];
@@ -80,7 +80,7 @@ fn stream_id() -> impl Strategy<Value = StreamId> {
     (int(), int()).prop_map(|(ms, seq)| StreamId { ms: ms.unsigned_abs(), seq: 1 + seq.unsigned_abs() })
 }
 
-/// A stream with its groups.
+/// Generates a stream with consumer groups.
 pub(crate) fn stream() -> impl Strategy<Value = Value> {
     let pairs = prop_oneof![
         vec((text(), text()), 1..5),
