@@ -1,36 +1,39 @@
-//! Seats for partitions at the least cost: a minimum-cost flow, solved by shortest augmenting paths.
+//! Assigns partitions to nodes at the least cost, as a minimum-cost flow solved by shortest augmenting paths.
+//!
+//! A *seat* is one node's place in one partition: a replica, or the leadership.
 //!
 //! ```text
 //! source --R--> partition --(zone: k seats cost 0+1+..+k-1)--> zone of the partition --1, seat cost--> node --load cost--> sink
 //! ```
-//! Every unit of flow is one seat. All costs are convex, so adding the seats one by one, each along the cheapest
-//! path of the residual network, ends at the cheapest assignment of all (successive shortest paths: Ahuja, Magnanti, Orlin,
-//! "Network Flows", 1993, sections 9.7 and 14.5). The start is the empty assignment, whose residual network has no
-//! negative cost; from then on costs may be negative but no cycle is, which is why Bellman-Ford serves.
+//! Each unit of flow is one seat. All costs are convex, so adding seats one at a time, each along the cheapest path of
+//! the residual network, yields the cheapest assignment overall (successive shortest paths: Ahuja, Magnanti, Orlin,
+//! "Network Flows", 1993, sections 9.7 and 14.5). The search starts from the empty assignment, whose residual network
+//! has no negative cost. Later, edges may be negative but cycles never are, so Bellman-Ford applies.
 //!
-//! Difference to the textbook: the network is contracted onto the nodes. For each pair (a, b) only the cheapest
-//! partition in which b can take over a's seat matters ([`Solver::handover`]), so a path is a chain of nodes and costs
-//! O(nodes^2) instead of O(partitions x nodes). [`Cost::hops`] breaks ties for the shorter chain; a chain that would use one
-//! partition's seats twice in a conflicting way always has a shorter one that costs no more, so it is never taken.
+//! Unlike in the textbook, the network is contracted onto the nodes. For each pair (a, b), only the cheapest partition
+//! in which b can take over a's seat matters ([`Solver::handover`]). A path is then a chain of nodes, and finding one
+//! costs O(nodes^2) instead of O(partitions x nodes). [`Cost::hops`] breaks ties in favour of the shorter chain. A
+//! chain that would use one partition's seats twice in a conflicting way is never chosen, because a shorter one always
+//! costs no more.
 
 use std::ops::{Add, Sub};
 
-/// What an assignment costs, compared field by field: an earlier field outweighs all later ones, whatever their size.
+/// The cost of an assignment. Costs compare lexicographically: an earlier field outweighs all later ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
-    /// Seats above the rounded-up share; the k-th one costs k.
+    /// Penalty for seats above a node's rounded-up share. The k-th seat above the rounded-down share costs k.
     above: i32,
-    /// Seats above the rounded-down share.
+    /// Number of *extra* seats: those that round a node's fractional share up.
     odd: i32,
-    /// Pairs of seats of one partition in one zone.
+    /// Number of pairs of a partition's seats that are in the same zone.
     zone_pairs: i32,
-    /// Seats that were not there before.
+    /// Number of seats that their node did not hold before.
     moved: i32,
-    /// Odd seats away from the nodes with the largest remainders.
+    /// Sum of the remainder ranks of the nodes with an extra seat. It is lowest if the largest remainders get them.
     remainder: i32,
-    /// Ranks of the nodes in the preference of their partitions.
+    /// Sum of the nodes' ranks in their partitions' orders of preference.
     rank: i32,
-    /// Length of the chain; of paths only.
+    /// Length of a chain of hand-overs. Only paths have this cost.
     hops: i32,
 }
 
@@ -71,40 +74,41 @@ const HOP: Cost = Cost { above: 0, odd: 0, zone_pairs: 0, moved: 0, remainder: 0
 /// How many seats a node should hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Share {
-    /// Its exact share, rounded down.
+    /// The node's exact share, rounded down.
     pub(crate) floor: usize,
-    /// Its place in the order of remainders, largest first; `None` when the share is a whole number.
+    /// The rank of the share's fractional part among all nodes, where 0 is the largest. `None` if the share is a whole
+    /// number.
     pub(crate) odd: Option<usize>,
 }
 
 /// One seat that a node could have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Candidate {
-    /// It has this seat now.
+    /// Whether the node holds this seat now.
     pub(crate) held: bool,
-    /// Its rank in the preference of the partition, 0 = first.
+    /// The node's rank in the partition's order of preference, where 0 is the most preferred.
     pub(crate) rank: usize,
 }
 
-/// What is to be assigned. Nodes and partitions are indices.
+/// An assignment problem. Nodes and partitions are identified by index.
 #[derive(Debug)]
 pub(crate) struct Problem {
-    /// Seats of each partition; each partition has at least as many candidates.
+    /// Number of seats per partition. Every partition has at least this many candidates.
     pub(crate) seats_each: usize,
     /// Zone of each node.
     pub(crate) zones: Vec<usize>,
     /// Share of each node.
     pub(crate) shares: Vec<Share>,
-    /// `[partition][node]`: `None` when the node cannot have a seat there.
+    /// Indexed by `[partition][node]`. `None` if the node may not have a seat in that partition.
     pub(crate) candidates: Vec<Vec<Option<Candidate>>>,
 }
 
 impl Problem {
-    /// The nodes of each partition, ascending.
+    /// Returns the nodes assigned to each partition, in ascending order.
     ///
-    /// Least cost in this order: nodes within floor and ceiling of their shares; fewest pairs of seats of a partition in one
-    /// zone; fewest seats that are not held now; odd seats to the largest remainders; best ranks. Deterministic.
-    /// Takes O(partitions x seats x nodes^2) in practice.
+    /// The goals, by priority: every node is between the floor and the ceiling of its share; the fewest pairs of a
+    /// partition's seats share a zone; the fewest seats move; extra seats go to the largest remainders; the ranks are
+    /// best. The result is deterministic. Takes O(partitions x seats x nodes^2) in practice.
     pub(crate) fn solve(&self) -> Vec<Vec<usize>> {
         let mut solver = Solver::new(self);
         for partition in 0..self.candidates.len() {
@@ -116,28 +120,30 @@ impl Problem {
     }
 }
 
-/// The cheapest hand-over of a seat between two nodes: its cost and its partition.
+/// The cost and the partition of the cheapest hand-over of a seat between two nodes, or `None` if none is possible.
 type Handover = Option<(Cost, usize)>;
 
-/// How a chain reaches a node: from which node (`None`: it starts here), by a seat of which partition.
+/// One link of a chain: a node gets a seat of `partition` from the node `from`, or a new seat if `from` is `None`.
 #[derive(Debug, Clone, Copy)]
 struct Step {
     from: Option<usize>,
     partition: usize,
 }
 
+/// The partial assignment while seats are being added.
+///
 /// # Invariants
-/// `zone_seats` and `loads` count what `taken` says; `handovers[a][b]` is the least of `handover(p, a, b)` over all p.
+/// `zone_seats` and `loads` agree with `taken`, and `handovers[a][b]` is the minimum of `handover(p, a, b)` over all p.
 struct Solver<'a> {
     problem: &'a Problem,
     nodes: usize,
-    /// `[node][partition]`: has the seat.
+    /// Whether a node has a seat in a partition, indexed by `[node][partition]`.
     taken: Vec<Vec<bool>>,
-    /// `[partition][zone]`: seats.
+    /// Number of seats, indexed by `[partition][zone]`.
     zone_seats: Vec<Vec<i32>>,
-    /// Seats of each node.
+    /// Number of seats of each node.
     loads: Vec<usize>,
-    /// `[a][b]`: the cheapest way in which b takes over one of a's seats.
+    /// `handovers[a][b]` is the cheapest way for node b to take over one of a's seats.
     handovers: Vec<Vec<Handover>>,
 }
 
@@ -159,6 +165,7 @@ impl<'a> Solver<'a> {
     fn add_seat(&mut self, partition: usize) {
         let chain = self.cheapest_chain(partition);
         let Some(last) = chain.last() else { return };
+        // Every other node of the chain gains one seat and loses one.
         self.loads[last.0] += 1;
         for (node, step) in &chain {
             if let Some(from) = step.from {
@@ -169,7 +176,8 @@ impl<'a> Solver<'a> {
         self.refresh(&chain);
     }
 
-    /// The nodes of the chain, each with the step to it; the last one ends up with a seat more. Empty: no candidate is left.
+    /// Returns the nodes of the cheapest chain, each with the step that leads to it. The last node gains a seat. Empty
+    /// if the partition has no candidate left.
     fn cheapest_chain(&self, partition: usize) -> Vec<(usize, Step)> {
         let mut best: Vec<Option<(Cost, Step)>> = vec![None; self.nodes];
         let mut queue = Vec::new();
@@ -179,7 +187,8 @@ impl<'a> Solver<'a> {
                 queue.push(node);
             }
         }
-        // Bellman-Ford, a round a length of chain. No cycle is negative, so as many rounds as nodes are enough.
+        // Bellman-Ford: each round extends the chains by one hop. No cycle is negative, so one round per node is
+        // enough.
         for _ in 0..self.nodes {
             let mut improved = vec![false; self.nodes];
             for from in std::mem::take(&mut queue) {
@@ -198,6 +207,7 @@ impl<'a> Solver<'a> {
                 break;
             }
         }
+        // End the chain where its cost plus the cost of the added load is lowest, and follow it back to its start.
         let end = (0..self.nodes)
             .filter_map(|node| best[node].map(|(cost, _)| (cost + self.next_seat(node), node)))
             .min()
@@ -216,7 +226,7 @@ impl<'a> Solver<'a> {
         chain
     }
 
-    /// What one more seat on `node` costs, wherever it is.
+    /// Returns the load cost of one more seat on `node`, in any partition.
     fn next_seat(&self, node: usize) -> Cost {
         let Share { floor, odd } = self.problem.shares[node];
         let load = self.loads[node];
@@ -227,7 +237,8 @@ impl<'a> Solver<'a> {
         }
     }
 
-    /// What a new seat of `partition` on `node` costs, the node's load left aside; `None` when it can have none.
+    /// Returns the cost of a new seat of `partition` on `node`, excluding the load cost. `None` if the node is not a
+    /// candidate or already has a seat there.
     fn entry(&self, partition: usize, node: usize) -> Option<Cost> {
         let candidate = self.problem.candidates[partition][node]?;
         if self.taken[node][partition] {
@@ -237,7 +248,8 @@ impl<'a> Solver<'a> {
         Some(Cost { zone_pairs, ..seat(candidate) })
     }
 
-    /// What it costs that node `to` takes over the seat of node `from` in `partition`; `None` when it cannot.
+    /// Returns the cost of moving the seat in `partition` from node `from` to node `to`, or `None` if that is
+    /// impossible.
     fn handover(&self, partition: usize, from: usize, to: usize) -> Option<Cost> {
         if !self.taken[from][partition] {
             return None;
@@ -255,11 +267,13 @@ impl<'a> Solver<'a> {
         self.zone_seats[partition][self.problem.zones[node]] += if taken { 1 } else { -1 };
     }
 
-    /// Brings the hand-overs up to date after the seats of the chain's partitions changed.
+    /// Updates `handovers` after the seats of the chain's partitions have changed.
     fn refresh(&mut self, chain: &[(usize, Step)]) {
         for from in 0..self.nodes {
             for to in 0..self.nodes {
                 let known = self.handovers[from][to];
+                // If the cached best hand-over is in a changed partition, search all partitions again. Otherwise only a
+                // changed partition can beat it.
                 let stale = known.is_some_and(|(_, p)| chain.iter().any(|(_, step)| step.partition == p));
                 self.handovers[from][to] = if stale {
                     self.cheapest(0..self.problem.candidates.len(), from, to)
@@ -285,7 +299,7 @@ fn seat(candidate: Candidate) -> Cost {
     Cost { moved: i32::from(!candidate.held), rank: small(candidate.rank), ..Cost::default() }
 }
 
-/// Counts here are of nodes and partitions, some thousands at most.
+/// Converts a count to a cost. Counts here are of nodes and partitions, so they are a few thousand at most.
 fn small(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX / 2)
 }
@@ -296,7 +310,7 @@ mod tests {
     use proptest::prelude::*;
 
     impl Problem {
-        /// The cost of a whole assignment, summed straight from the definition.
+        /// Computes the cost of a whole assignment directly from the definition.
         fn cost(&self, assignment: &[Vec<usize>]) -> Cost {
             let mut total = Cost::default();
             for (row, nodes) in self.candidates.iter().zip(assignment) {
@@ -317,7 +331,7 @@ mod tests {
             total
         }
 
-        /// The least cost over all assignments, by trying each.
+        /// Finds the least cost by brute force over all assignments that start with `fixed`.
         fn least(&self, fixed: &mut Vec<Vec<usize>>) -> Cost {
             if fixed.len() == self.candidates.len() {
                 return self.cost(fixed);
@@ -359,7 +373,8 @@ mod tests {
             })
     }
 
-    /// About one node in eight cannot have a seat, except the first few, so that there are enough.
+    /// Builds a row of candidates. About one node in eight is excluded, but never the first `seats_each`, so that
+    /// enough remain.
     fn row_of(row: Vec<(u8, bool, usize)>, seats_each: usize) -> Vec<Option<Candidate>> {
         let candidate = |(node, (forbid, held, rank)): (usize, (u8, bool, usize))| {
             (node < seats_each || forbid > 0).then_some(Candidate { held, rank })

@@ -1,7 +1,8 @@
-//! Slots, the hash ring, exact placement and the plan of moves: pure functions, no I/O.
+//! Maps keys to partitions and partitions to nodes. Everything here is a pure function without I/O.
 //!
-//! Reading order: [`slot`], [`ring`], [`placement`] and its solver `flow`, [`mod@plan`].
-//! key -> [`slot`] -> [`PartitionId`] never changes; only partition -> nodes does ([`placement`]).
+//! A key's [`slot`] and [`PartitionId`] never change. Only the nodes of a partition do ([`placement`]).
+//!
+//! Read in this order: [`slot`], [`ring`], [`placement`] with its solver `flow`, and [`mod@plan`].
 
 mod flow;
 pub mod placement;
@@ -14,7 +15,7 @@ pub use plan::{Move, Plan, plan};
 pub use ring::{HashRing, WEIGHT_MAX};
 pub use slot::{PartitionCount, PartitionCountError, PartitionId, SLOTS, Slot, slot_of};
 
-/// Name of a node as the config file gives it; never reused.
+/// A node's name from the config file. Names are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub String);

@@ -1,26 +1,28 @@
-//! Exact, stateful placement with the fewest moves.
+//! Chooses the nodes of each partition, so that load is exactly balanced and a change moves as few replicas as
+//! possible.
 //!
-//! What [`place`] promises, an earlier rule before a later one:
-//! 1. The replicas of a partition are on distinct nodes; R = min(replicas, nodes with a weight).
-//! 2. Every node holds the floor or the ceiling of its share of the P x R replicas by weight. No share exceeds P, for a node
-//!    holds at most one replica of a partition: what is above goes to the others, by weight again (water-filling).
-//! 3. As few pairs of replicas of a partition as possible share a zone. None does where R zones or more exist and no
+//! With P partitions, [`place`] follows these rules. An earlier rule takes priority over a later one.
+//! 1. The R replicas of a partition are on distinct nodes, where R = min(replicas, nodes with a weight above zero).
+//! 2. Every node holds the floor or the ceiling of its weighted share of the P x R replicas. A node holds at most one
+//!    replica of a partition, so shares are capped at P, and the excess is divided among the other nodes by weight
+//!    (water-filling).
+//! 3. As few pairs of a partition's replicas as possible share a zone. None do if there are at least R zones and no
 //!    zone's shares add up to more than P.
-//! 4. As few replicas move as possible. That is more than the bound of [`minimum_moves`] only when zones force it (after a
-//!    change of zones, or of what they hold), or a node whose share is nearly P: it must come into partitions in which no seat
-//!    is free.
-//! 5. The seats left over when shares are rounded down go to the largest remainders.
+//! 4. As few replicas as possible move. This exceeds the bound of [`minimum_moves`] only if zones force it, after a
+//!    change of the zones or their shares, or if a node's share is nearly P, so that it must join partitions that have
+//!    no free seat.
+//! 5. The seats that are left after rounding all shares down go to the nodes with the largest remainders.
 //! 6. Partitions get the nodes that come first clockwise on the ring.
 //!
-//! Leaders then: every node leads the floor or the ceiling of its share of the P partitions by weight; among
-//! such, the fewest leaders change. (Where rule 2 had to cap a share, rounding may make an exact split of leaders impossible;
-//! then the nearest one is taken.)
+//! Leaders are chosen afterwards. Every node leads the floor or the ceiling of its weighted share of the P partitions,
+//! and subject to that, the fewest leaders change. If rule 2 capped a share, an exact split of leaders may be
+//! impossible, and the nearest one is taken.
 //!
-//! Why it must know the previous placement: a function of the set of nodes alone that never moves a partition between
-//! two survivors chooses by one fixed order of all nodes for each partition, so it is a rendezvous hash in disguise, and its
-//! balance is that of random throws. Exact balance with the fewest moves needs memory.
+//! The previous placement is an input because exact balance with minimal moves needs state. A stateless function of the
+//! node set that never moves a partition between two surviving nodes must rank all nodes in a fixed order for each
+//! partition. That is rendezvous hashing, which balances only as well as a random assignment.
 //!
-//! One change may move several replicas of one partition; whoever carries it out does them one after the other.
+//! One change may move several replicas of the same partition. The caller must carry those moves out one at a time.
 
 use std::collections::BTreeMap;
 
@@ -28,43 +30,44 @@ use crate::flow::{Candidate, Problem, Share};
 use crate::ring::WEIGHT_MAX;
 use crate::{HashRing, NodeId, PartitionCount};
 
-/// Most nodes of a cluster: the placement costs O(P x R x nodes^2), and fewer than 4 partitions a node balance nothing.
+/// Maximum number of nodes in a cluster. Placement costs O(P x R x nodes^2), and fewer than 4 partitions per node
+/// cannot be balanced well.
 pub const NODES_MAX: usize = 256;
 
-/// A node as the placement sees it.
+/// The properties of a node that placement depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeSpec {
-    /// Its id.
+    /// The node's name.
     pub id: NodeId,
-    /// Its share of replicas and leaders, relative to the others; 0 = drained, holds nothing.
+    /// The node's share of replicas and leaders, relative to the other nodes. A node of weight 0 holds nothing.
     pub weight: u32,
-    /// Its failure domain.
+    /// The node's failure domain.
     pub zone: String,
 }
 
 /// The nodes of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Seats {
-    /// The nodes that hold a replica, distinct, ordered by id.
+    /// The nodes that hold a replica, without duplicates and ordered by id.
     pub replicas: Vec<NodeId>,
-    /// The one of them that leads when it can.
+    /// The preferred leader, which is one of `replicas`.
     pub leader: NodeId,
 }
 
-/// Partition -> its nodes; index = partition id.
+/// The nodes of every partition.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Placement {
-    /// One entry a partition.
+    /// One entry per partition, indexed by partition id.
     pub partitions: Vec<Seats>,
 }
 
 impl Placement {
-    /// Replicas of each node that holds any.
+    /// Counts the replicas on each node. Nodes without any are omitted.
     pub fn replicas_per_node(&self) -> BTreeMap<&NodeId, usize> {
         count(self.partitions.iter().flat_map(|seats| &seats.replicas))
     }
 
-    /// Partitions that each node leads, of those that lead any.
+    /// Counts the partitions whose preferred leader each node is. Nodes without any are omitted.
     pub fn leaders_per_node(&self) -> BTreeMap<&NodeId, usize> {
         count(self.partitions.iter().map(|seats| &seats.leader))
     }
@@ -78,7 +81,7 @@ fn count<'a>(ids: impl Iterator<Item = &'a NodeId>) -> BTreeMap<&'a NodeId, usiz
     counts
 }
 
-/// Why no placement exists.
+/// Why the input of a placement is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlaceError {
     /// No node has a weight above zero.
@@ -97,26 +100,26 @@ pub enum PlaceError {
     WeightTooLarge {
         /// The node.
         node: NodeId,
-        /// Its weight.
+        /// The node's weight.
         weight: u32,
     },
-    /// The previous placement is of another number of partitions.
+    /// The previous placement has a different number of partitions.
     #[error("the previous placement has {previous} partitions, not {partitions}: the number never changes")]
     PartitionsDiffer {
-        /// Partitions of the previous placement.
+        /// Number of partitions in the previous placement.
         previous: usize,
-        /// Partitions asked for.
+        /// Number of partitions requested.
         partitions: u16,
     },
 }
 
-/// Computes the placement of `partitions` on `nodes` with `replicas` replicas each (fewer when there are fewer nodes; 0
-/// counts as 1).
+/// Places `partitions` on `nodes` with `replicas` replicas each, following the rules in the module's documentation.
 ///
-/// Deterministic: the order of `nodes` does not matter. What it promises is at the head of this module.
+/// There are fewer replicas if there are fewer nodes, and 0 counts as 1. The result is deterministic and does not
+/// depend on the order of `nodes`.
 ///
 /// # Errors
-/// Any [`PlaceError`]: the nodes or the previous placement are not valid input; nothing else can fail.
+/// The nodes or the previous placement are invalid; see [`PlaceError`]. Nothing else can fail.
 pub fn place(
     previous: Option<&Placement>,
     nodes: &[NodeSpec],
@@ -135,13 +138,14 @@ pub fn place(
     Ok(Placement { partitions: seats.iter().zip(&leaders).map(partition).collect() })
 }
 
-/// Replicas that each node should hold: its share by weight, largest remainders rounded up, nodes that already hold more
-/// than the rounded-down share first, since that saves a move. Drained nodes have 0.
+/// Returns the number of replicas that each node should hold: its weighted share, or 0 for a node of weight 0.
 ///
-/// [`place`] may round up another node where zones or moves ask for it; floor and ceiling are the same.
+/// Shares are rounded up first for nodes that already hold more than their rounded-down share, since that saves a move,
+/// and then by largest remainder. [`place`] may round up other nodes if zones or moves require it, but uses the same
+/// floors and ceilings.
 ///
 /// # Errors
-/// As [`place`].
+/// The nodes or the previous placement are invalid; see [`PlaceError`].
 pub fn shares(
     previous: Option<&Placement>,
     nodes: &[NodeSpec],
@@ -156,13 +160,13 @@ pub fn shares(
     Ok(shares)
 }
 
-/// The fewest replicas that any placement with fair shares can move: the seats above the shares plus the orphaned seats,
-/// that is, what the nodes have to receive to reach their shares.
+/// Returns a lower bound on the replicas that any balanced placement must move: the number that nodes must receive to
+/// reach their shares.
 ///
-/// A bound by counting; [`place`] meets it unless zones, or a node whose share is nearly all partitions, force more.
+/// [`place`] meets this bound unless zones, or a node whose share is nearly all partitions, force more moves.
 ///
 /// # Errors
-/// As [`place`].
+/// The nodes or the previous placement are invalid; see [`PlaceError`].
 pub fn minimum_moves(
     previous: &Placement,
     nodes: &[NodeSpec],
@@ -173,13 +177,13 @@ pub fn minimum_moves(
     Ok(input.rounded_shares().iter().zip(input.held()).map(|(share, held)| share.saturating_sub(held)).sum())
 }
 
-/// Checked input.
+/// The validated input of a placement.
 struct Input<'a> {
-    /// The nodes with a weight, ordered by id.
+    /// The nodes with a weight above zero, ordered by id.
     nodes: Vec<&'a NodeSpec>,
     partitions: PartitionCount,
     replicas: usize,
-    /// What is left of the previous placement, one entry a partition.
+    /// The previous placement of each partition, reduced to the nodes in `nodes`.
     previous: Vec<Living>,
 }
 
@@ -193,6 +197,7 @@ impl<'a> Input<'a> {
         if nodes.len() > NODES_MAX {
             return Err(PlaceError::TooManyNodes(nodes.len()));
         }
+        // Sort the nodes, so that the result does not depend on the order in which they were given.
         let mut sorted: Vec<&NodeSpec> = nodes.iter().collect();
         sorted.sort_by_key(|node| &node.id);
         if let Some(pair) = sorted.windows(2).find(|pair| pair[0].id == pair[1].id) {
@@ -218,7 +223,7 @@ impl<'a> Input<'a> {
         Ok(Self { nodes: sorted, partitions, replicas, previous })
     }
 
-    /// `[partition][node]`: rank of the node in the preference of the partition.
+    /// Returns each node's rank in each partition's order of preference, indexed by `[partition][node]`.
     fn ranks(&self) -> Vec<Vec<usize>> {
         let nodes: Vec<NodeSpec> = self.nodes.iter().map(|node| (*node).clone()).collect();
         let ring = HashRing::new(&nodes);
@@ -260,7 +265,7 @@ impl<'a> Input<'a> {
         self.nodes.iter().map(|node| node.weight).collect()
     }
 
-    /// Zone of each node, as its index among the zones in order of their names.
+    /// Returns each node's zone, as an index into the sorted zone names.
     fn zones(&self) -> Vec<usize> {
         let mut names: Vec<&str> = self.nodes.iter().map(|node| node.zone.as_str()).collect();
         names.sort_unstable();
@@ -273,7 +278,7 @@ impl<'a> Input<'a> {
         split(count * self.replicas, &self.weights(), count)
     }
 
-    /// Replicas that each node holds now.
+    /// Returns the number of replicas that each node holds now.
     fn held(&self) -> Vec<usize> {
         let mut held = vec![0; self.nodes.len()];
         for node in self.previous.iter().flat_map(|now| &now.replicas) {
@@ -301,10 +306,10 @@ impl<'a> Input<'a> {
     }
 }
 
-/// The nodes of a partition that are still there, as indices.
+/// A partition's previous nodes that still exist and have a weight, as indices.
 #[derive(Debug, Clone, Default)]
 struct Living {
-    /// Distinct, ascending.
+    /// Without duplicates, in ascending order.
     replicas: Vec<usize>,
     leader: Option<usize>,
 }
@@ -320,7 +325,8 @@ fn living(previous: &Placement, nodes: &[&NodeSpec]) -> Vec<Living> {
     previous.partitions.iter().map(living).collect()
 }
 
-/// One row of a [`Problem`]: the nodes of `allowed` may have a seat of the partition, those of `held` have one now.
+/// Builds one row of a [`Problem`]. The nodes in `allowed` may have a seat in the partition, and those in `held` have
+/// one now.
 fn candidates(ranks: &[usize], allowed: &[usize], held: &[usize]) -> Vec<Option<Candidate>> {
     let mut row = vec![None; ranks.len()];
     for node in allowed {
@@ -329,11 +335,12 @@ fn candidates(ranks: &[usize], allowed: &[usize], held: &[usize]) -> Vec<Option<
     row
 }
 
-/// Splits `total` seats by weight, none to get more than `cap`: what is above the cap goes to the others, by weight.
+/// Splits `total` seats by weight. No node gets more than `cap`; the excess is divided among the others by weight.
 ///
-/// Needs `total <= cap x weights.len()` and no zero weight.
+/// Requires `total <= cap x weights.len()` and that no weight is zero.
 fn split(total: usize, weights: &[u32], cap: usize) -> Vec<Share> {
     let mut full = vec![false; weights.len()];
+    // Capping a node raises the shares of the others, so repeat until no further node reaches the cap.
     let (seats, sum) = loop {
         let open = || (0..weights.len()).filter(|node| !full[*node]);
         let sum: usize = open().map(|node| weights[node] as usize).sum();

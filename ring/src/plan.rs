@@ -1,19 +1,19 @@
-//! Old placement + new placement -> moves.
+//! Computes the moves that turn one placement into another.
 
 use crate::{NodeId, PartitionId, Placement};
 
-/// One replica that changes node.
+/// One replica that moves to another node, or is added or dropped.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Move {
-    /// Its partition.
+    /// The replica's partition.
     pub partition: PartitionId,
-    /// The node that gives it up; `None` when a replica is added.
+    /// The node that loses the replica, or `None` if a replica is added.
     pub from: Option<NodeId>,
-    /// The node that takes it; `None` when a replica is dropped.
+    /// The node that receives the replica, or `None` if a replica is dropped.
     pub to: Option<NodeId>,
 }
 
-/// What changes between two placements.
+/// The differences between two placements.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Plan {
     /// Replica moves, ordered by partition.
@@ -28,7 +28,7 @@ impl Plan {
         self.moves.is_empty() && self.leader_changes.is_empty()
     }
 
-    /// Replicas that some node has to receive: what travels over the network.
+    /// Returns the number of replicas that must be copied to a node over the network.
     pub fn received(&self) -> usize {
         self.moves.iter().filter(|change| change.to.is_some()).count()
     }
@@ -36,9 +36,9 @@ impl Plan {
 
 /// Computes what changes from `old` to `new`.
 ///
-/// Within a partition the leaving and the arriving nodes are paired in order of their ids, so each pair keeps the number of
-/// replicas; what is left over is added or dropped. Both placements are of one cluster and so have the same number of
-/// partitions; partitions that only one of them has are left out.
+/// Within a partition, leaving and arriving nodes are paired in order of their ids, so that each such move keeps the
+/// number of replicas. Unpaired nodes become additions or drops. Placements of one cluster have the same number of
+/// partitions; a partition that only one of them has is ignored.
 pub fn plan(old: &Placement, new: &Placement) -> Plan {
     let mut plan = Plan { moves: Vec::new(), leader_changes: Vec::new() };
     for ((before, after), id) in old.partitions.iter().zip(&new.partitions).zip(0..) {

@@ -1,8 +1,8 @@
-//! The virtual-node hash ring: partition -> order of preference over the nodes.
+//! The virtual-node hash ring, which gives each partition an order of preference over the nodes.
 //!
-//! The ring does not own anything: the stored placement is the authority. It answers one question only, which node a
-//! partition would rather be on, and answers it the same everywhere, whatever else has changed: a node's tokens depend on
-//! its id and weight alone (consistent hashing, Karger et al. 1997).
+//! The ring does not decide where a partition lives: the stored placement does. The ring only ranks the nodes. Adding
+//! or removing a node does not change the relative order of the others, because a node's tokens depend only on its id
+//! and weight (consistent hashing, Karger et al. 1997).
 
 use twox_hash::XxHash3_64;
 
@@ -11,10 +11,12 @@ use crate::{NodeSpec, PartitionCount, PartitionId};
 /// Tokens of a node per unit of weight.
 pub const TOKENS_PER_WEIGHT: u32 = 64;
 
-/// Largest weight of a node: 256 x 64 tokens, as many as there are slots. More would cost memory, not balance.
+/// Maximum weight of a node. It gives 256 x 64 tokens, as many as there are slots. More would cost memory without
+/// improving the balance.
 pub const WEIGHT_MAX: u32 = 256;
 
-/// Seed of the token hash: the ASCII letters `ringfort`, big endian. Part of the format: another seed is another ring.
+/// Seed of the token hash: the ASCII letters `ringfort`, big-endian. It is part of the format, since another seed gives
+/// another ring.
 const TOKEN_SEED: u64 = u64::from_be_bytes(*b"ringfort");
 
 /// The 64-bit circle with `weight x 64` preference tokens (xxh3) of each node.
@@ -23,14 +25,14 @@ const TOKEN_SEED: u64 = u64::from_be_bytes(*b"ringfort");
 /// endian)`. Two tokens at one position are ordered by node id.
 ///
 /// # Invariants
-/// Tokens ascend; a node of weight 0 has none.
+/// Tokens are sorted by position. A node of weight 0 has no tokens.
 #[derive(Debug, Clone)]
 pub struct HashRing {
-    /// Position on the circle and index into the nodes given to [`HashRing::new`].
+    /// Each token's position on the circle, and its node's index in the slice given to [`HashRing::new`].
     tokens: Vec<(u64, usize)>,
-    /// Nodes that have a token.
+    /// Number of nodes that have tokens.
     members: usize,
-    /// All nodes, with or without tokens.
+    /// Number of all nodes, with or without tokens.
     nodes: usize,
 }
 
@@ -47,7 +49,8 @@ impl HashRing {
         Self { tokens, members, nodes: nodes.len() }
     }
 
-    /// Indices into `nodes`, most preferred first: clockwise from the partition's position (p x 2^64 / P), each node once.
+    /// Returns node indices, most preferred first: each node once, clockwise from the partition's position (p x 2^64 /
+    /// P).
     ///
     /// A token exactly at the position counts as the first one clockwise. Nodes of weight 0 do not appear.
     pub fn preference(&self, partitions: PartitionCount, partition: PartitionId) -> Vec<usize> {
@@ -68,7 +71,8 @@ impl HashRing {
     }
 }
 
-/// 2^64 / P: exact, because P is a power of two from 16 on.
+/// Returns the distance between partitions on the circle, 2^64 / P. It is exact because P is a power of two of at least
+/// 16.
 fn arc(partitions: PartitionCount) -> u64 {
     1 << (u64::BITS - partitions.get().trailing_zeros())
 }

@@ -1,4 +1,4 @@
-//! Key -> slot -> partition.
+//! Maps a key to its hash slot, and a slot to its partition.
 
 /// Number of slots, as in Redis Cluster.
 pub const SLOTS: u16 = 16384;
@@ -7,7 +7,7 @@ pub const SLOTS: u16 = 16384;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Slot(pub u16);
 
-/// A partition: one of P equal, contiguous ranges of slots; one virtual node of the ring.
+/// Identifies a partition, which is one of P equal, contiguous ranges of slots and one virtual node of the ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[serde(transparent)]
 pub struct PartitionId(pub u16);
@@ -37,12 +37,12 @@ impl From<PartitionCount> for u16 {
 }
 
 impl PartitionCount {
-    /// Checks `count`; `None` when it is not a power of two from 16 to 1024.
+    /// Validates `count`. Returns `None` unless it is a power of two from 16 to 1024.
     pub const fn new(count: u16) -> Option<Self> {
         if count.is_power_of_two() && count >= 16 && count <= 1024 { Some(Self(count)) } else { None }
     }
 
-    /// The number itself.
+    /// Returns the number of partitions.
     pub const fn get(self) -> u16 {
         self.0
     }
@@ -67,7 +67,7 @@ impl PartitionCount {
 /// Polynomial of CRC16/XMODEM: x^16 + x^12 + x^5 + 1, most significant bit first, initial value 0, no final xor.
 const POLYNOMIAL: u16 = 0x1021;
 
-/// Bytes that [`crc16`] takes at a time.
+/// Number of bytes that [`crc16`] processes per iteration.
 const SLICE: usize = 8;
 
 /// `TABLES[k][b]`: CRC of byte `b` followed by `k` zero bytes.
@@ -101,9 +101,9 @@ const fn tables() -> [[u16; 256]; SLICE] {
 
 /// CRC16/XMODEM of `bytes`.
 ///
-/// Eight bytes at a time ("slicing by 8", Kounavis and Berry 2005): the eight table reads do not wait for one
-/// another, so a 32-byte key costs about a third of the bytewise loop that Redis uses. CRC is linear, so the running value
-/// is simply xored onto the first two bytes of the slice.
+/// Processes eight bytes at a time ("slicing by 8", Kounavis and Berry 2005). The eight table lookups are independent,
+/// so a 32-byte key costs about a third of the bytewise loop that Redis uses. CRC is linear, so the running value is
+/// simply xored onto the first two bytes of each slice.
 pub fn crc16(bytes: &[u8]) -> u16 {
     let (slices, rest) = bytes.as_chunks::<SLICE>();
     let mut crc = 0_u16;
@@ -131,14 +131,15 @@ pub fn slot_of(key: &[u8]) -> Slot {
     Slot(crc16(hash_tag(key).unwrap_or(key)) % SLOTS)
 }
 
-/// Length up to which [`hash_tag`] looks for `{` by itself: a search that is made for long texts takes longer to begin.
+/// Maximum length of a key that [`hash_tag`] first checks with [`has_byte`], because `memchr` takes longer to start up.
 const SHORT_KEY_BYTES: usize = 64;
 
-/// Whether the byte occurs, eight at a time.
+/// Whether `byte` occurs in `bytes`. Checks eight bytes at a time.
 fn has_byte(bytes: &[u8], byte: u8) -> bool {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
     let (words, rest) = bytes.as_chunks::<8>();
-    // A byte that differs from none is 0, and only below one the subtraction borrows.
+    // After the xor, a matching byte is zero. Subtracting 1 from each byte sets a top bit that was clear only if some
+    // byte was zero.
     let is_in = |word: &[u8; 8]| {
         let differing = u64::from_ne_bytes(*word) ^ (ONES * u64::from(byte));
         differing.wrapping_sub(ONES) & !differing & (ONES << 7) != 0
@@ -162,7 +163,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The loop of Redis' `crc16.c`, bit by bit: the outside witness of the sliced tables.
+    /// CRC16/XMODEM computed bit by bit, as an independent reference for the sliced tables.
     fn crc16_bitwise(bytes: &[u8]) -> u16 {
         bytes.iter().fold(0, |crc, byte| {
             (0..8).fold(crc ^ (u16::from(*byte) << 8), |crc, _| {
@@ -194,7 +195,7 @@ mod tests {
         }
     }
 
-    /// `CLUSTER KEYSLOT` of redis-server 7.0.15.
+    /// Keys and their slots, recorded with `CLUSTER KEYSLOT` from redis-server 7.0.15.
     const KEYSLOTS: &[(&[u8], u16)] = &[
         (b"", 0),
         (b"a", 15495),

@@ -1,4 +1,4 @@
-//! Promises of the placement, over long seeded series of random changes. A failure names its seed and step.
+//! Checks the placement's rules over long, seeded series of random changes. A failure reports its seed and step.
 
 use std::collections::BTreeMap;
 
@@ -35,8 +35,8 @@ fn node(number: usize, weight: u32, zone: &str) -> NodeSpec {
     NodeSpec { id: NodeId(format!("n{number}")), weight, zone: zone.to_owned() }
 }
 
-/// Exact shares as fractions (numerator, denominator), written differently from the code under test: the heaviest node is
-/// capped first, one at a time.
+/// Computes exact shares as (numerator, denominator). Deliberately unlike the code under test, it caps one node at a
+/// time, heaviest first.
 fn exact_shares(nodes: &[NodeSpec], total: usize, cap: usize) -> BTreeMap<NodeId, (usize, usize)> {
     let mut open: Vec<&NodeSpec> = nodes.iter().collect();
     open.sort_by_key(|node| node.weight);
@@ -81,7 +81,7 @@ fn live(nodes: &[NodeSpec]) -> usize {
     nodes.iter().filter(|node| node.weight > 0).count()
 }
 
-/// Everything that holds after every change.
+/// Checks the rules that must hold after every change.
 fn check(placement: &Placement, nodes: &[NodeSpec], partitions: PartitionCount, replicas: u16) {
     let count = usize::from(partitions.get());
     let replicas = usize::from(replicas).min(live(nodes));
@@ -107,7 +107,7 @@ fn moved(old: &Placement, new: &Placement) -> usize {
     plan(old, new).received()
 }
 
-/// Adds, removes or re-weighs one node; never below two nodes nor above 20.
+/// Adds a node, removes one or changes a weight, keeping between 2 and 20 nodes.
 fn change(nodes: &mut Vec<NodeSpec>, next: &mut usize, is_weighted: bool, random: &mut Random) {
     let weight = |random: &mut Random| if is_weighted { 1 + random.below(5) as u32 } else { 1 };
     match random.below(if is_weighted { 3 } else { 2 }) {
@@ -125,7 +125,8 @@ fn change(nodes: &mut Vec<NodeSpec>, next: &mut usize, is_weighted: bool, random
     }
 }
 
-/// A series of random changes, each checked; returns replicas moved and the bound, summed over the series.
+/// Applies and checks a series of random changes. Returns the total of moved replicas and the total of their lower
+/// bounds.
 fn series(seed: u64, count: u16, replicas: u16, is_weighted: bool, steps: usize) -> (usize, usize) {
     let mut random = Random(seed);
     let partitions = partitions(count);
@@ -224,7 +225,7 @@ fn nothing_moves_when_nothing_changes() {
     }
 }
 
-/// Zones of one size: R zones or more, none with more than P shares, so rule 3 leaves no pair in one zone.
+/// There are at least R zones of equal size, and none has a share above P, so by rule 3 no two replicas share a zone.
 #[test]
 fn replicas_lie_in_distinct_zones_where_the_zones_can_hold_them() {
     for (zones, each) in [(3, 1), (3, 2), (3, 3), (4, 2), (5, 3)] {

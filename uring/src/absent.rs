@@ -1,4 +1,4 @@
-//! The queue on systems without io_uring: none can be made.
+//! A stub of the queue for systems without io_uring. Creating it always fails.
 
 use crate::{Operation, Outcomes};
 use std::io;

@@ -1,10 +1,10 @@
-//! Reads or writes many sockets with one system call, by io_uring.
+//! Reads from or writes to many sockets with one system call, using io_uring.
 //!
-//! No operation waits in the kernel: each does what a call on a non-blocking socket would do, and all are over when the batch
-//! returns. The caller learns from epoll which sockets are ready.
+//! No operation waits in the kernel. Each behaves like a call on a non-blocking socket, and all are complete when the
+//! batch returns. The caller still uses epoll to learn which sockets are ready.
 //!
-//! Multishot receives would replace epoll too, but they take as much processor time. They also keep the connections of a killed
-//! process open for milliseconds, and read on from a client that should wait.
+//! Multishot receives could replace epoll too, but they use as much CPU time. They also keep the connections of a
+//! killed process open for milliseconds, and keep reading from a client that should get back-pressure.
 
 #[cfg_attr(
     not(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64"))),
@@ -16,40 +16,40 @@ use queue::Queue;
 use std::io;
 use std::os::fd::BorrowedFd;
 
-/// Most operations of one batch. The system call's share of each is small by then.
+/// Maximum number of operations in a batch. At this size the cost of the system call per operation is already small.
 pub const SLOTS: usize = 32;
-/// Most bytes of one operation.
+/// Size of a slot's buffer, and so the most bytes that one operation transfers.
 pub const SLOT_BYTES: usize = 64 << 10;
 
-/// What a batch does with a socket and its slot.
+/// One operation of a batch. It uses the buffer (*slot*) whose index is its position in the batch.
 #[derive(Debug, Clone, Copy)]
 pub enum Operation<'a> {
     /// Reads into the slot.
     Receive(BorrowedFd<'a>),
-    /// Sends so many bytes from the start of the slot, [`SLOT_BYTES`] at most.
+    /// Sends this many bytes from the start of the slot, at most [`SLOT_BYTES`].
     Send(BorrowedFd<'a>, usize),
 }
 
-/// An io_uring and [`SLOTS`] buffers. It stays on the thread that made it.
+/// An io_uring with [`SLOTS`] buffers. It must stay on the thread that created it.
 #[derive(Debug)]
 pub struct Uring {
     queue: Queue,
     outcomes: Outcomes,
 }
 
-/// For each slot a count of bytes or a negated error number; `None`: nothing was done.
+/// The result of each slot's operation: a byte count, a negated error number, or `None` if it was not executed.
 type Outcomes = [Option<i32>; SLOTS];
 
 impl Uring {
-    /// Makes one. Its slots take memory only as far as they are used.
+    /// Creates a ring. Its slots take physical memory only as they are used.
     ///
     /// # Errors
-    /// The system is not Linux 6.1 or newer, or forbids io_uring: use a system call for each socket.
+    /// The system is not Linux 6.1 or newer, or forbids io_uring. Fall back to one system call per socket.
     pub fn new() -> io::Result<Self> {
         Ok(Self { queue: Queue::new()?, outcomes: [None; SLOTS] })
     }
 
-    /// The [`SLOT_BYTES`] of a slot.
+    /// Returns the buffer of a slot, which is [`SLOT_BYTES`] long.
     ///
     /// # Panics
     /// `slot` is not below [`SLOTS`].
@@ -58,20 +58,22 @@ impl Uring {
         self.queue.slot(slot)
     }
 
-    /// Does the first [`SLOTS`] operations, the first with slot 0 and so on.
+    /// Executes up to [`SLOTS`] operations as one batch: the first with slot 0, and so on. Further operations are
+    /// ignored.
     ///
     /// # Errors
-    /// The kernel has refused the batch or a part of it. The outcomes hold all the same, but every later batch fails: use a
-    /// system call for each socket from now on.
+    /// The kernel refused all or part of the batch. [`Uring::outcome`] is still valid for this batch, but every later
+    /// batch fails, so fall back to one system call per socket.
     pub fn run<'a>(&mut self, operations: impl IntoIterator<Item = Operation<'a>>) -> io::Result<()> {
         self.outcomes = [None; SLOTS];
         self.queue.run(operations.into_iter(), &mut self.outcomes)
     }
 
-    /// How many bytes the last batch has moved with a slot.
+    /// Returns the number of bytes that the last batch transferred through `slot`.
     ///
     /// # Errors
-    /// Those of `recv` and `send` on a non-blocking socket. `Interrupted`: nothing was done, try again.
+    /// Any error of `recv` or `send` on a non-blocking socket. `Interrupted` means that the operation was not executed
+    /// and can be retried.
     #[inline]
     pub fn outcome(&self, slot: usize) -> io::Result<usize> {
         let outcome = self.outcomes.get(slot).copied().flatten().ok_or(io::ErrorKind::Interrupted)?;

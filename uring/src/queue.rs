@@ -1,4 +1,4 @@
-//! The kernel's queues, and the memory that their operations use.
+//! The io_uring submission and completion queues, and the buffers that their operations use.
 
 #![expect(unsafe_code, reason = "an operation gives the kernel a pointer and a descriptor")]
 
@@ -11,28 +11,31 @@ use std::marker::PhantomData;
 use std::os::fd::AsRawFd as _;
 use std::{fmt, io, mem};
 
-/// From one slot to the next. At a power of two the starts of all slots would compete for one set of the processor's cache.
+/// Distance in bytes between slots. With a power of two, the starts of all slots would compete for one set of the CPU
+/// cache.
 const STRIDE: usize = SLOT_BYTES + 128;
 
+/// An io_uring and the memory of its slots.
+///
 /// # Invariants
-/// - Outside [`Queue::run`], `ring` has no operation, neither queued nor under way. A run that fails or unwinds drops the ring.
+/// - Outside [`Queue::run`], `ring` has no operation queued or in flight. A run that fails or unwinds drops the ring.
 /// - Outside [`Queue::run`], the kernel has no pointer into `memory`, which is `SLOTS * STRIDE` bytes long.
 pub(crate) struct Queue {
     ring: Option<Box<IoUring>>,
     memory: Vec<u8>,
-    /// The kernel takes operations only from the thread that made the ring.
+    /// Makes the type `!Send`: the kernel accepts operations only from the thread that created the ring.
     not_send: PhantomData<*const ()>,
 }
 
 impl Queue {
     pub(crate) fn new() -> io::Result<Self> {
-        // These flags spare the kernel locks. They also rule out kernels so old that they wait in spite of MSG_DONTWAIT.
+        // These flags let the kernel skip locks. They also rule out kernels so old that they wait despite MSG_DONTWAIT.
         let ring = IoUring::builder()
             .setup_single_issuer()
             .setup_defer_taskrun()
             .setup_submit_all()
             .build(SLOTS as u32)?;
-        // A filter of system calls may allow the one and forbid the other.
+        // A seccomp filter may allow `io_uring_setup` but forbid `io_uring_enter`, so try that now.
         ring.submit()?;
         Ok(Self { ring: Some(Box::new(ring)), memory: vec![0; SLOTS * STRIDE], not_send: PhantomData })
     }
@@ -47,6 +50,7 @@ impl Queue {
         operations: impl Iterator<Item = Operation<'a>>,
         outcomes: &mut Outcomes,
     ) -> io::Result<()> {
+        // Take the ring out of `self`, so that an error or a panic drops it along with any queued entries.
         let mut ring = self.ring.take().ok_or_else(|| io::Error::other("an earlier batch has failed"))?;
         let mut queue = ring.submission();
         for (slot, (bytes, operation)) in self.memory.chunks_exact_mut(STRIDE).zip(operations).enumerate() {
@@ -67,7 +71,8 @@ impl Queue {
         Ok(())
     }
 
-    /// If the kernel still has one of these operations, leaves the memory to it for ever, and has them all fail.
+    /// Handles a failed batch. If a submitted operation is still in flight, leaks the memory, which the kernel may
+    /// still use, and marks all submitted operations as failed.
     #[cold]
     fn give_up(&mut self, submitted: &mut [Option<i32>]) {
         if submitted.contains(&None) {
@@ -83,7 +88,7 @@ impl fmt::Debug for Queue {
     }
 }
 
-/// An entry that stays within `bytes` and does not wait.
+/// Builds a non-blocking submission entry that accesses only `bytes`.
 #[inline]
 fn entry(operation: Operation<'_>, bytes: &mut [u8]) -> squeue::Entry {
     match operation {
@@ -100,7 +105,8 @@ fn entry(operation: Operation<'_>, bytes: &mut [u8]) -> squeue::Entry {
     }
 }
 
-/// Submits what is queued and collects `missing` outcomes. It never panics, which would free memory that the kernel uses.
+/// Submits the queued entries and collects `missing` outcomes. It must not panic: unwinding would free memory that the
+/// kernel is using.
 fn complete(ring: &mut IoUring, mut missing: usize, outcomes: &mut Outcomes) -> io::Result<()> {
     while missing > 0 {
         let entered = ring.submit_and_wait(missing);

@@ -6,7 +6,7 @@ use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// `None` where the system has none to give.
+/// Creates a ring, or returns `None` if the system does not provide io_uring.
 pub(crate) fn uring() -> Option<Uring> {
     Uring::new().inspect_err(|error| eprintln!("no io_uring here: {error}")).ok()
 }
@@ -20,16 +20,16 @@ impl Random {
     }
 }
 
-/// One end of a pair. The sockets block, so an operation that waited would hang the test.
+/// One end of a socket pair. The sockets are blocking, so an operation that waited would hang the test.
 struct End {
     socket: Option<UnixStream>,
-    /// Positions in an endless text.
+    /// `sent` and `received` are offsets into an endlessly repeating test pattern.
     sent: usize,
     received: usize,
     is_shut: bool,
 }
 
-/// After so many bytes the text repeats.
+/// Length in bytes after which the test pattern repeats.
 const PERIOD: usize = 10_007;
 
 fn pair(random: &mut Random) -> [End; 2] {
@@ -54,7 +54,7 @@ fn random_batches_move_every_byte_once_and_in_order() {
     let mut pairs: Vec<_> = (0..SLOTS + 16).map(|_| pair(random)).collect();
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..1000 {
-        // Pair, side, and bytes to send.
+        // Each element is a pair's index, a side, and the number of bytes to send (`None` to receive).
         let mut batch = Vec::new();
         for (number, ends) in pairs.iter_mut().enumerate().skip(random.below(SLOTS + 17)) {
             let side = random.below(2);
