@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn does_not_depend_on_how_the_bytes_are_cut() {
+    fn does_not_depend_on_how_the_input_is_split() {
         let bytes: Vec<u8> = (0..=255).collect();
         let whole = crc64(0, &bytes);
         for at in 0..bytes.len() {

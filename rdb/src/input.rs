@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_texts_of_every_form() {
+    fn reads_strings_of_every_encoding() {
         for (bytes, text) in [
             (&[2, b'a', b'b', b'c'][..], Ok(Text::Bytes(b"ab"))),
             (&[0xc0, 0xff], Ok(Text::Int(-1))),

@@ -57,14 +57,14 @@ mod tests {
     use super::inflate;
 
     #[test]
-    fn repeats_what_stands_before() {
+    fn copies_earlier_output() {
         // "ab", then 9 + 4 bytes from two bytes back.
         assert_eq!(inflate(&[1, b'a', b'b', 0xe0, 4, 1], 15).unwrap(), b"abababababababa");
         assert_eq!(inflate(&[2, b'a', b'b', b'c', 0x20, 2], 6).unwrap(), b"abcabc");
     }
 
     #[test]
-    fn refuses_what_is_cut_reaches_too_far_back_or_has_another_length() {
+    fn refuses_truncation_bad_offsets_and_wrong_lengths() {
         for (bytes, len) in [
             (&[1, b'a'][..], 2),
             (&[0, b'a', 0x20], 4),

@@ -160,7 +160,7 @@ mod tests {
     use super::Texts;
 
     #[test]
-    fn texts_of_every_length_come_back() {
+    fn strings_of_every_length_round_trip() {
         let texts: Vec<Vec<u8>> =
             [0, 1, 127, 128, 16_383, 16_384, 70_000].iter().map(|len| vec![b'x'; *len]).collect();
         let packed: Texts = texts.iter().collect();

@@ -38,7 +38,7 @@ fn key(database: u64, key: &str, value: &str, expires_ms: Option<u64>) -> Result
 }
 
 #[test]
-fn what_belongs_to_no_key_is_skipped() {
+fn records_without_keys_are_skipped() {
     let file = [
         &b"REDIS0012"[..],
         b"\xfb\x05\x01",
@@ -57,7 +57,7 @@ fn what_belongs_to_no_key_is_skipped() {
 }
 
 #[test]
-fn a_key_that_is_refused_hides_no_other() {
+fn reading_continues_after_a_refused_key() {
     let file = [
         &b"REDIS0009"[..],
         // A module's value, a set with a duplicate member, and an empty set.
@@ -78,7 +78,7 @@ fn a_key_that_is_refused_hides_no_other() {
 }
 
 #[test]
-fn what_cannot_be_read_ends_the_file() {
+fn an_unreadable_record_ends_the_file() {
     let ended = |at, error| [Err(FileError::Record { at, error })];
     for (file, found) in [
         (&b"REDIS0015\0\x01a\x01b"[..], [Err(FileError::Version(15))]),
@@ -96,7 +96,7 @@ fn what_cannot_be_read_ends_the_file() {
 
 /// A declared length above the limit is rejected at once, so the reader never buffers such a record.
 #[test]
-fn a_record_that_is_too_long_is_refused_before_it_is_there() {
+fn an_oversized_record_is_refused_before_it_arrives() {
     let mut reader = FileReader::new(LIMITS);
     reader.push(b"REDIS0009\0\x01a\x81\0\0\0\xff\0\0\0\0");
     let error = ReadError::TooLarge;
@@ -105,7 +105,7 @@ fn a_record_that_is_too_long_is_refused_before_it_is_there() {
 }
 
 #[test]
-fn a_record_that_is_too_long_is_so_whatever_follows() {
+fn an_oversized_record_is_refused_whatever_follows() {
     let text = [&[50][..], &[b'x'; 50]].concat();
     // A list whose fourth element is corrupt, far past the size limit.
     let file = [&b"REDIS0009\x01\x01k\x04"[..], &text, &text, &text, &[0xff]].concat();

@@ -98,16 +98,16 @@ fn streams_of_redis_8() {
     assert_eq!(read, Ok(Value::Stream(Box::new(expected))));
 
     // This stream carries the state of idempotent producers, which is skipped.
-    let remembers = restore(
+    let idempotent = restore(
         b"\x1b\x01\x10\0\0\x01\xa2\xa4Jq\xb6\0\0\0\0\0\0\0\0\x1c\x1c\0\0\0\x0a\0\x01\x01\0\x01\x01\x01\x81a\x02\0\x01\x02\
           \x01\0\x01\0\x01\x01\x01\x04\x01\xff\x01\x81\0\0\x01\xa2\xa4Jq\xb6\0\x81\0\0\x01\xa2\xa4Jq\xb6\0\0\0\x01\0@d@d\
           \x01\x08producer\x01\x03two\x81\0\0\x01\xa2\xa4Jq\xb6\0\x01\0\x0e\0\x19d~k\xd6\xb6\xa7\xa9",
         BYTES_MAX,
     );
-    assert!(matches!(remembers, Ok(Value::Stream(stream)) if stream.entries.len() == 1));
+    assert!(matches!(idempotent, Ok(Value::Stream(stream)) if stream.entries.len() == 1));
 
     // This stream has a pending entry without an owner, which no other format can represent.
-    let given_back = restore(
+    let unowned = restore(
         b"\x1b\x01\x10\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x01\xc3 &\x10&\0\0\0\x0f\0\x02\x01\0\x01\x01\x01\x81a\x02\0\x01@\
           \x0a@\x0c\0\x04`\x09@\0\x02\x04\x01\xff\x02\x05\x02\x05\x01\0\0\x02\x01\x01g\x05\x02\x02\x02\0\0\0\0\0\0\0\x05\0\
           \0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x02\xb6qJ\xa4\xa2\x01\0\0\x01\x01\x01c\xb6\
@@ -115,7 +115,7 @@ fn streams_of_redis_8() {
           \0\0\x01@d@d\0\0\0\x0e\0+\xee_`B!\xcb\xfd",
         BYTES_MAX,
     );
-    assert_eq!(given_back, Err(PayloadError::Value(ReadError::Unsupported(27))));
+    assert_eq!(unowned, Err(PayloadError::Value(ReadError::Unsupported(27))));
 }
 
 #[test]

@@ -12,7 +12,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn values_come_back(value in prop_oneof![4 => values::value(true), 1 => values::stream()]) {
+    fn values_round_trip(value in prop_oneof![4 => values::value(true), 1 => values::stream()]) {
         for dialect in [Dialect::Redis, Dialect::Valkey] {
             let payload = dump(&value, dialect);
             let again = restore(&payload, BYTES_MAX);
@@ -46,7 +46,7 @@ fn versions_of_servers_that_are_not_known_are_refused() {
 }
 
 #[test]
-fn no_collection_is_empty_and_no_element_is_there_twice() {
+fn empty_collections_and_duplicates_are_refused() {
     for code in [1, 2, 3, 4, 5, 14, 18, 22] {
         assert_eq!(
             restore(&sealed(9, &[code, 0]), 0),
@@ -68,7 +68,7 @@ fn no_collection_is_empty_and_no_element_is_there_twice() {
 }
 
 #[test]
-fn what_is_compressed_is_bounded_by_the_caller() {
+fn decompression_is_bounded_by_the_caller() {
     // 7 compressed bytes that expand to 268.
     let payload = sealed(9, b"\0\xc3\x07\x41\x0c\x00a\xe0\xff\x00\x20\x00");
     let len = match restore(&payload, 268) {

@@ -24,7 +24,7 @@ struct Cost {
     /// Penalty for seats above a node's rounded-up share. The k-th seat above the rounded-down share costs k.
     above: i32,
     /// Number of *extra* seats: those that round a node's fractional share up.
-    odd: i32,
+    extra: i32,
     /// Number of pairs of a partition's seats that are in the same zone.
     zone_pairs: i32,
     /// Number of seats that their node did not hold before.
@@ -43,7 +43,7 @@ impl Add for Cost {
     fn add(self, other: Self) -> Self {
         Self {
             above: self.above + other.above,
-            odd: self.odd + other.odd,
+            extra: self.extra + other.extra,
             zone_pairs: self.zone_pairs + other.zone_pairs,
             moved: self.moved + other.moved,
             remainder: self.remainder + other.remainder,
@@ -59,7 +59,7 @@ impl Sub for Cost {
     fn sub(self, other: Self) -> Self {
         Self {
             above: self.above - other.above,
-            odd: self.odd - other.odd,
+            extra: self.extra - other.extra,
             zone_pairs: self.zone_pairs - other.zone_pairs,
             moved: self.moved - other.moved,
             remainder: self.remainder - other.remainder,
@@ -69,7 +69,7 @@ impl Sub for Cost {
     }
 }
 
-const HOP: Cost = Cost { above: 0, odd: 0, zone_pairs: 0, moved: 0, remainder: 0, rank: 0, hops: 1 };
+const HOP: Cost = Cost { above: 0, extra: 0, zone_pairs: 0, moved: 0, remainder: 0, rank: 0, hops: 1 };
 
 /// How many seats a node should hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +78,7 @@ pub(crate) struct Share {
     pub(crate) floor: usize,
     /// The rank of the share's fractional part among all nodes, where 0 is the largest. `None` if the share is a whole
     /// number.
-    pub(crate) odd: Option<usize>,
+    pub(crate) extra: Option<usize>,
 }
 
 /// One seat that a node could have.
@@ -228,12 +228,12 @@ impl<'a> Solver<'a> {
 
     /// Returns the load cost of one more seat on `node`, in any partition.
     fn next_seat(&self, node: usize) -> Cost {
-        let Share { floor, odd } = self.problem.shares[node];
+        let Share { floor, extra } = self.problem.shares[node];
         let load = self.loads[node];
-        match odd {
+        match extra {
             _ if load < floor => Cost::default(),
-            Some(order) if load == floor => Cost { odd: 1, remainder: small(order), ..Cost::default() },
-            _ => Cost { above: small(load - floor) + 1, ..Cost::default() },
+            Some(order) if load == floor => Cost { extra: 1, remainder: to_cost(order), ..Cost::default() },
+            _ => Cost { above: to_cost(load - floor) + 1, ..Cost::default() },
         }
     }
 
@@ -296,11 +296,11 @@ impl<'a> Solver<'a> {
 }
 
 fn seat(candidate: Candidate) -> Cost {
-    Cost { moved: i32::from(!candidate.held), rank: small(candidate.rank), ..Cost::default() }
+    Cost { moved: i32::from(!candidate.held), rank: to_cost(candidate.rank), ..Cost::default() }
 }
 
 /// Converts a count to a cost. Counts here are of nodes and partitions, so they are a few thousand at most.
-fn small(count: usize) -> i32 {
+fn to_cost(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX / 2)
 }
 
@@ -317,15 +317,16 @@ mod tests {
                 for (index, node) in nodes.iter().enumerate() {
                     total = total + row[*node].map(seat).expect("only candidates have seats");
                     let same_zone = |other: &&usize| self.zones[**other] == self.zones[*node];
-                    total.zone_pairs += small(nodes[..index].iter().filter(same_zone).count());
+                    total.zone_pairs += to_cost(nodes[..index].iter().filter(same_zone).count());
                 }
             }
             for (node, share) in self.shares.iter().enumerate() {
                 let load = assignment.iter().filter(|nodes| nodes.contains(&node)).count();
-                let ceiling = share.floor + usize::from(share.odd.is_some());
-                total.above += (1..=load.saturating_sub(share.floor)).map(small).sum::<i32>();
-                if let Some(order) = share.odd.filter(|_| load >= ceiling) {
-                    total = total + Cost { above: -1, odd: 1, remainder: small(order), ..Cost::default() };
+                let ceiling = share.floor + usize::from(share.extra.is_some());
+                total.above += (1..=load.saturating_sub(share.floor)).map(to_cost).sum::<i32>();
+                if let Some(order) = share.extra.filter(|_| load >= ceiling) {
+                    total =
+                        total + Cost { above: -1, extra: 1, remainder: to_cost(order), ..Cost::default() };
                 }
             }
             total
@@ -367,7 +368,7 @@ mod tests {
                 zones,
                 shares: (0..)
                     .zip(shares)
-                    .map(|(order, (floor, is_odd))| Share { floor, odd: is_odd.then_some(order) })
+                    .map(|(order, (floor, has_extra))| Share { floor, extra: has_extra.then_some(order) })
                     .collect(),
                 candidates: rows.into_iter().map(|row| row_of(row, seats_each)).collect(),
             })

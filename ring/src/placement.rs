@@ -184,7 +184,7 @@ struct Input<'a> {
     partitions: PartitionCount,
     replicas: usize,
     /// The previous placement of each partition, reduced to the nodes in `nodes`.
-    previous: Vec<Living>,
+    previous: Vec<Surviving>,
 }
 
 impl<'a> Input<'a> {
@@ -212,8 +212,8 @@ impl<'a> Input<'a> {
         }
         let count = usize::from(partitions.get());
         let previous = match previous {
-            None => vec![Living::default(); count],
-            Some(previous) if previous.partitions.len() == count => living(previous, &sorted),
+            None => vec![Surviving::default(); count],
+            Some(previous) if previous.partitions.len() == count => surviving(previous, &sorted),
             Some(previous) => {
                 let previous = previous.partitions.len();
                 return Err(PlaceError::PartitionsDiffer { previous, partitions: partitions.get() });
@@ -295,7 +295,7 @@ impl<'a> Input<'a> {
             .iter()
             .zip(self.held())
             .enumerate()
-            .filter_map(|(node, (share, held))| Some((held <= share.floor, share.odd?, node)))
+            .filter_map(|(node, (share, held))| Some((held <= share.floor, share.extra?, node)))
             .collect();
         claims.sort_unstable();
         let mut rounded: Vec<usize> = shares.iter().map(|share| share.floor).collect();
@@ -308,21 +308,21 @@ impl<'a> Input<'a> {
 
 /// A partition's previous nodes that still exist and have a weight, as indices.
 #[derive(Debug, Clone, Default)]
-struct Living {
+struct Surviving {
     /// Without duplicates, in ascending order.
     replicas: Vec<usize>,
     leader: Option<usize>,
 }
 
-fn living(previous: &Placement, nodes: &[&NodeSpec]) -> Vec<Living> {
+fn surviving(previous: &Placement, nodes: &[&NodeSpec]) -> Vec<Surviving> {
     let index = |id: &NodeId| nodes.binary_search_by_key(&id, |node| &node.id).ok();
-    let living = |seats: &Seats| {
+    let surviving = |seats: &Seats| {
         let mut replicas: Vec<usize> = seats.replicas.iter().filter_map(index).collect();
         replicas.sort_unstable();
         replicas.dedup();
-        Living { replicas, leader: index(&seats.leader) }
+        Surviving { replicas, leader: index(&seats.leader) }
     };
-    previous.partitions.iter().map(living).collect()
+    previous.partitions.iter().map(surviving).collect()
 }
 
 /// Builds one row of a [`Problem`]. The nodes in `allowed` may have a seat in the partition, and those in `held` have
@@ -353,7 +353,7 @@ fn split(total: usize, weights: &[u32], cap: usize) -> Vec<Share> {
             full[node] = true;
         }
     };
-    let mut shares = vec![Share { floor: cap, odd: None }; weights.len()];
+    let mut shares = vec![Share { floor: cap, extra: None }; weights.len()];
     let mut remainders = Vec::new();
     for (node, share) in shares.iter_mut().enumerate().filter(|(node, _)| !full[*node]) {
         let exact = seats * weights[node] as usize;
@@ -364,7 +364,7 @@ fn split(total: usize, weights: &[u32], cap: usize) -> Vec<Share> {
     }
     remainders.sort_unstable();
     for (order, (_, node)) in remainders.into_iter().enumerate() {
-        shares[node].odd = Some(order);
+        shares[node].extra = Some(order);
     }
     shares
 }

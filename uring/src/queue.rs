@@ -64,7 +64,7 @@ impl Queue {
         drop(queue);
         if let Err(error) = complete(&mut ring, count, outcomes) {
             let submitted = count - ring.submission().len();
-            self.give_up(&mut outcomes[..submitted]);
+            self.abandon_in_flight(&mut outcomes[..submitted]);
             return Err(error);
         }
         self.ring = Some(ring);
@@ -74,7 +74,7 @@ impl Queue {
     /// Handles a failed batch. If a submitted operation is still in flight, leaks the memory, which the kernel may
     /// still use, and marks all submitted operations as failed.
     #[cold]
-    fn give_up(&mut self, submitted: &mut [Option<i32>]) {
+    fn abandon_in_flight(&mut self, submitted: &mut [Option<i32>]) {
         if submitted.contains(&None) {
             mem::forget(mem::replace(&mut self.memory, vec![0; SLOTS * STRIDE]));
             submitted.fill(Some(-Errno::IO.raw_os_error()));

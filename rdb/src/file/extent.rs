@@ -10,11 +10,11 @@ pub(super) struct Extent {
     /// Bytes of the current part that remain to be skipped.
     skip: u64,
     /// The stack of nested part lists, innermost last.
-    open: Vec<Open>,
+    open: Vec<Level>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct Level {
     parts: &'static [Part],
     at: usize,
     /// How many repetitions of `parts` remain, including the current one.
@@ -23,7 +23,7 @@ struct Open {
 
 impl Extent {
     pub(super) fn new(parts: &'static [Part]) -> Self {
-        Self { skip: 0, open: vec![Open { parts, at: 0, times: 1 }] }
+        Self { skip: 0, open: vec![Level { parts, at: 0, times: 1 }] }
     }
 
     /// Returns how many more bytes the record is known to have past the current position.
@@ -73,7 +73,7 @@ impl Extent {
                 0 => {}
                 code => {
                     let parts = module_layout(code).ok_or(ReadError::Damaged("what a module wrote"))?;
-                    self.open.push(Open { parts, at: 0, times: 1 });
+                    self.open.push(Level { parts, at: 0, times: 1 });
                     // Stay on this part: after the field comes another module opcode.
                     return Ok(());
                 }
@@ -84,7 +84,7 @@ impl Extent {
             open.at += 1;
         }
         if let Some((parts, times)) = inner.filter(|(_, times)| *times != 0) {
-            self.open.push(Open { parts, at: 0, times });
+            self.open.push(Level { parts, at: 0, times });
         }
         Ok(())
     }

@@ -31,12 +31,12 @@ pub struct FileReader {
     record: Option<(Extent, usize)>,
     has_ended: bool,
     database: u64,
-    about_next: AboutNext,
+    next_key: KeyMetadata,
 }
 
 /// Metadata from the records that precede a key and apply to it.
 #[derive(Debug, Default)]
-struct AboutNext {
+struct KeyMetadata {
     expires_ms: Option<u64>,
     idle_s: Option<u64>,
     frequency: Option<u8>,
@@ -55,7 +55,7 @@ impl FileReader {
             record: None,
             has_ended: false,
             database: 0,
-            about_next: AboutNext::default(),
+            next_key: KeyMetadata::default(),
         }
     }
 
@@ -89,9 +89,9 @@ impl FileReader {
             let Some(end) = self.find_end(dialect).map_err(|error| self.end_with(error))? else {
                 return Ok(None);
             };
-            let found = read(&self.bytes[self.start..end], dialect, self.limits.expanded_bytes_max);
-            let found = found.map_err(|error| self.end_with(error))?;
-            if let Found::End(stated) = found {
+            let decoded = read(&self.bytes[self.start..end], dialect, self.limits.expanded_bytes_max);
+            let decoded = decoded.map_err(|error| self.end_with(error))?;
+            if let Decoded::End(stated) = decoded {
                 self.has_ended = true;
                 // The checksum covers the end opcode but not itself. A stored 0 means that the file has no checksum.
                 let is_right = stated == 0 || stated == crc64(self.crc, &[opcode::END]);
@@ -100,7 +100,7 @@ impl FileReader {
             // Consume the record before reporting a bad value, so that the caller can continue with the next key.
             self.crc = crc64(self.crc, &self.bytes[self.start..end]);
             self.start = end;
-            if let Some(record) = self.tell(found)? {
+            if let Some(record) = self.handle_record(decoded)? {
                 return Ok(Some(record));
             }
         }
@@ -108,12 +108,12 @@ impl FileReader {
     }
 
     /// Returns a record for the caller, or stores state that applies to later keys and returns `None`.
-    fn tell(&mut self, found: Found) -> Result<Option<Record>, FileError> {
-        match found {
-            Found::Record(record) => return Ok(Some(record)),
-            Found::Key(key, value) => {
+    fn handle_record(&mut self, decoded: Decoded) -> Result<Option<Record>, FileError> {
+        match decoded {
+            Decoded::Record(record) => return Ok(Some(record)),
+            Decoded::Key(key, value) => {
                 // Take the metadata even if the value is rejected, or it would apply to the next key.
-                let about = core::mem::take(&mut self.about_next);
+                let metadata = core::mem::take(&mut self.next_key);
                 let value = match value {
                     Ok(value) => value,
                     Err(error) => return Err(FileError::Key { key, error }),
@@ -122,16 +122,16 @@ impl FileReader {
                     database: self.database,
                     key,
                     value,
-                    expires_ms: about.expires_ms,
-                    idle_s: about.idle_s,
-                    frequency: about.frequency,
+                    expires_ms: metadata.expires_ms,
+                    idle_s: metadata.idle_s,
+                    frequency: metadata.frequency,
                 }))));
             }
-            Found::Database(database) => self.database = database,
-            Found::Expiry(at) => self.about_next.expires_ms = Some(at),
-            Found::Idle(seconds) => self.about_next.idle_s = Some(seconds),
-            Found::Frequency(frequency) => self.about_next.frequency = Some(frequency),
-            Found::Nothing | Found::End(_) => {}
+            Decoded::Database(database) => self.database = database,
+            Decoded::Expiry(at) => self.next_key.expires_ms = Some(at),
+            Decoded::Idle(seconds) => self.next_key.idle_s = Some(seconds),
+            Decoded::Frequency(frequency) => self.next_key.frequency = Some(frequency),
+            Decoded::Nothing | Decoded::End(_) => {}
         }
         Ok(None)
     }
@@ -187,7 +187,7 @@ impl FileReader {
 }
 
 /// A decoded record, including the kinds that the caller never sees.
-enum Found {
+enum Decoded {
     Record(Record),
     Key(Vec<u8>, Result<Value, ReadError>),
     Database(u64),
@@ -200,18 +200,18 @@ enum Found {
     End(u64),
 }
 
-fn read(record: &[u8], dialect: Dialect, expanded_bytes_max: usize) -> Result<Found, ReadError> {
+fn read(record: &[u8], dialect: Dialect, expanded_bytes_max: usize) -> Result<Decoded, ReadError> {
     let mut input = Input::new(record, expanded_bytes_max);
     Ok(match input.u8()? {
-        opcode::AUX => Found::Record(Record::Aux(input.text()?.into_vec(), input.text()?.into_vec())),
-        opcode::FUNCTION => Found::Record(Record::Function(input.text()?.into_vec())),
-        opcode::DATABASE => Found::Database(input.len()?),
-        opcode::EXPIRY_MS => Found::Expiry(input.u64()?),
-        opcode::EXPIRY_S => Found::Expiry(u64::from(u32::from_le_bytes(input.array()?)) * 1000),
-        opcode::IDLE => Found::Idle(input.len()?),
-        opcode::FREQUENCY => Found::Frequency(input.u8()?),
-        opcode::SIZES | opcode::SLOT_INFO | opcode::MODULE_AUX => Found::Nothing,
-        opcode::END => Found::End(input.u64()?),
+        opcode::AUX => Decoded::Record(Record::Aux(input.text()?.into_vec(), input.text()?.into_vec())),
+        opcode::FUNCTION => Decoded::Record(Record::Function(input.text()?.into_vec())),
+        opcode::DATABASE => Decoded::Database(input.len()?),
+        opcode::EXPIRY_MS => Decoded::Expiry(input.u64()?),
+        opcode::EXPIRY_S => Decoded::Expiry(u64::from(u32::from_le_bytes(input.array()?)) * 1000),
+        opcode::IDLE => Decoded::Idle(input.len()?),
+        opcode::FREQUENCY => Decoded::Frequency(input.u8()?),
+        opcode::SIZES | opcode::SLOT_INFO | opcode::MODULE_AUX => Decoded::Nothing,
+        opcode::END => Decoded::End(input.u64()?),
         code => {
             let key = input.text()?.into_vec();
             let value = read_value(code, dialect, &mut input);
@@ -219,7 +219,7 @@ fn read(record: &[u8], dialect: Dialect, expanded_bytes_max: usize) -> Result<Fo
                 value.is_err() || input.left() == 0,
                 "type {code} is read up to the end that was found"
             );
-            Found::Key(key, value)
+            Decoded::Key(key, value)
         }
     })
 }

@@ -33,7 +33,7 @@ pub(crate) fn read_listpack(bytes: &[u8], out: &mut Texts) -> Result<(), ReadErr
     let len_before = out.len();
     while rest != [0xff] {
         let (text, element_len) = element(rest).ok_or(DAMAGED)?;
-        let (len_bytes, len_len) = backwards_len(element_len);
+        let (len_bytes, len_len) = backlen(element_len);
         rest = rest[element_len..].strip_prefix(&len_bytes[..len_len]).ok_or(DAMAGED)?;
         out.push_text(&text);
     }
@@ -64,7 +64,7 @@ fn element(bytes: &[u8]) -> Option<(Text<'_>, usize)> {
 }
 
 /// Encodes an element's backlen. Returns a buffer and the number of its bytes that are used.
-fn backwards_len(element_len: usize) -> ([u8; 5], usize) {
+fn backlen(element_len: usize) -> ([u8; 5], usize) {
     // Redis adds a byte at 2^14 - 1, 2^21 - 1, ..., one value earlier than necessary. We must match it.
     let groups = match element_len {
         0..=0x7f => 1,
@@ -100,7 +100,7 @@ pub(crate) fn write_listpack(texts: &Texts) -> Vec<u8> {
                 out.extend_from_slice(text);
             }
         }
-        let (bytes, len) = backwards_len(out.len() - start);
+        let (bytes, len) = backlen(out.len() - start);
         out.extend_from_slice(&bytes[..len]);
     }
     out.push(0xff);
@@ -131,7 +131,7 @@ mod tests {
     use crate::Texts;
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn round_trips() {
         let ints =
             [0_i64, 127, 128, -1, 4095, 4096, -4096, -4097, 32_767, 32_768, 8_388_607, 8_388_608, -8_388_609];
         let wide = [i64::from(i32::MAX), i64::from(i32::MIN) - 1, i64::MAX, i64::MIN];

@@ -20,7 +20,7 @@ pub fn code(has_consumers: bool) -> u8 {
 
 /// Writes entries as blocks, and returns the number of blocks.
 pub fn blocks(entries: &StreamEntries, out: &mut Vec<u8>) -> u64 {
-    let blocks = divide(entries);
+    let blocks = split_into_blocks(entries);
     for (id, entries) in &blocks {
         text(&id.to_be_bytes(), out);
         text(&write_listpack(&block(*id, entries)), out);
@@ -57,7 +57,7 @@ pub fn consumer(name: &[u8], seen_ms: u64, active_ms: Option<u64>, out: &mut Vec
 }
 
 pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
-    len(divide(&stream.entries).len() as u64, out);
+    len(split_into_blocks(&stream.entries).len() as u64, out);
     blocks(&stream.entries, out);
     let first_id = stream.entries.iter().next().map_or(StreamId::MIN, |(id, _)| id);
     counters(
@@ -78,7 +78,7 @@ fn stream_id(id: StreamId, out: &mut Vec<u8>) {
 type Entry<'a> = (StreamId, TextsIter<'a>);
 
 /// Splits entries into blocks, each with the ID of its first entry.
-fn divide(all: &StreamEntries) -> Vec<(StreamId, Vec<Entry<'_>>)> {
+fn split_into_blocks(all: &StreamEntries) -> Vec<(StreamId, Vec<Entry<'_>>)> {
     let mut blocks: Vec<(StreamId, Vec<Entry<'_>>)> = Vec::new();
     let mut bytes = 0;
     for (id, texts) in all.iter() {

@@ -38,7 +38,7 @@ impl Client {
 
     /// Whether the server supports expiring hash fields.
     pub(crate) fn has_field_expiry(&mut self) -> bool {
-        self.try_ask(&["HPTTL", "k", "FIELDS", "1", "f"]).is_ok()
+        self.try_call(&["HPTTL", "k", "FIELDS", "1", "f"]).is_ok()
     }
 
     /// Whether the server stores the active time of stream consumers, as Redis 7.2 does.
@@ -47,7 +47,7 @@ impl Client {
     }
 
     /// Sends a command, and returns its reply or its error message.
-    pub(crate) fn try_ask(&mut self, words: &[impl AsRef<[u8]>]) -> Result<reply::Value, String> {
+    pub(crate) fn try_call(&mut self, words: &[impl AsRef<[u8]>]) -> Result<reply::Value, String> {
         let mut out = Vec::new();
         write_command(words, &mut out);
         self.stream.write_all(&out).expect("the server reads");
@@ -65,26 +65,26 @@ impl Client {
         }
     }
 
-    pub(crate) fn ask(&mut self, words: &[impl AsRef<[u8]>]) -> reply::Value {
-        self.try_ask(words).unwrap_or_else(|error| {
+    pub(crate) fn call(&mut self, words: &[impl AsRef<[u8]>]) -> reply::Value {
+        self.try_call(words).unwrap_or_else(|error| {
             let name = words[0].as_ref().escape_ascii();
             panic!("{name} is refused: {error}")
         })
     }
 
     pub(crate) fn text(&mut self, words: &[impl AsRef<[u8]>]) -> Vec<u8> {
-        self.ask(words).as_bytes().expect("a text").to_vec()
+        self.call(words).as_bytes().expect("a text").to_vec()
     }
 
     pub(crate) fn texts(&mut self, words: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
-        let reply = self.ask(words);
+        let reply = self.call(words);
         let elements = reply.elements().expect("an array").iter();
         elements.map(|element| element.as_bytes().expect("a text").to_vec()).collect()
     }
 
     /// Returns the expiry of a field of the hash `k`, or `None` if it has none.
     pub(crate) fn field_expiry(&mut self, field: &[u8]) -> Option<u64> {
-        let reply = self.ask(&[&b"HPEXPIRETIME"[..], b"k", b"FIELDS", b"1", field]);
+        let reply = self.call(&[&b"HPEXPIRETIME"[..], b"k", b"FIELDS", b"1", field]);
         reply.elements().and_then(|reply| reply[0].as_integer()).and_then(|at| u64::try_from(at).ok())
     }
 }

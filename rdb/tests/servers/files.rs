@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, path::Path};
 
 use ringfort_rdb::{FileError, FileLimits, FileReader, KeyRecord, Record, Value};
 
-use crate::{BYTES_MAX, client::Client, drawn, sorted, values, write};
+use crate::{BYTES_MAX, client::Client, generate, sorted, values, write};
 
 const LIMITS: FileLimits = FileLimits { record_bytes_max: BYTES_MAX, expanded_bytes_max: BYTES_MAX };
 const EXPIRY: u64 = 4_102_444_800_123;
 const KEYS_LEN: usize = 150;
 
 fn saved(client: &mut Client) -> Vec<u8> {
-    client.ask(&["SAVE"]);
+    client.call(&["SAVE"]);
     let mut setting =
         |name| String::from_utf8(client.texts(&["CONFIG", "GET", name]).remove(1)).expect("a path is text");
     let path = Path::new(&setting("dir")).join(setting("dbfilename"));
@@ -42,24 +42,24 @@ fn keys(records: &[Record]) -> BTreeMap<(u64, &[u8]), &KeyRecord> {
 #[test]
 fn what_a_server_saves_is_read() {
     let Some(mut client) = Client::start() else { return };
-    let values = drawn(&values::value(client.has_field_expiry()), KEYS_LEN);
+    let values = generate(&values::value(client.has_field_expiry()), KEYS_LEN);
     for (n, value) in values.iter().enumerate() {
         write(&mut client, value);
         if n % 3 == 0 {
-            client.ask(&["PEXPIREAT", "k", &EXPIRY.to_string()]);
+            client.call(&["PEXPIREAT", "k", &EXPIRY.to_string()]);
         }
-        client.ask(&["RENAME", "k", &format!("key:{n}")]);
+        client.call(&["RENAME", "k", &format!("key:{n}")]);
         if n % 5 == 0 {
-            client.ask(&["MOVE", &format!("key:{n}"), "3"]);
+            client.call(&["MOVE", &format!("key:{n}"), "3"]);
         }
     }
-    client.ask(&["XADD", "stream", "7-1", "a", "b"]);
-    client.ask(&["XGROUP", "CREATE", "stream", "readers", "0"]);
+    client.call(&["XADD", "stream", "7-1", "a", "b"]);
+    client.call(&["XGROUP", "CREATE", "stream", "readers", "0"]);
     let library = "#!lua name=mine\nredis.register_function('one', function() return 1 end)";
-    let has_functions = client.try_ask(&["FUNCTION", "LOAD", library]).is_ok();
+    let has_functions = client.try_call(&["FUNCTION", "LOAD", library]).is_ok();
     for (policy, compression) in [("noeviction", "yes"), ("allkeys-lru", "no"), ("allkeys-lfu", "yes")] {
-        client.ask(&["CONFIG", "SET", "maxmemory-policy", policy]);
-        client.ask(&["CONFIG", "SET", "rdbcompression", compression]);
+        client.call(&["CONFIG", "SET", "maxmemory-policy", policy]);
+        client.call(&["CONFIG", "SET", "rdbcompression", compression]);
         let file = saved(&mut client);
         let read = records(&file, file.len()).expect("it is whole");
         assert_eq!(read.last(), Some(&Record::End));
@@ -88,8 +88,8 @@ fn what_a_server_saves_is_read() {
 #[test]
 fn a_damaged_file_is_refused() {
     let Some(mut client) = Client::start() else { return };
-    client.ask(&["SET", "k", "some text"]);
-    client.ask(&["RPUSH", "l", "a", "b"]);
+    client.call(&["SET", "k", "some text"]);
+    client.call(&["RPUSH", "l", "a", "b"]);
     let file = saved(&mut client);
     for at in 0..file.len() - 8 {
         let mut damaged = file.clone();

@@ -26,7 +26,7 @@ const BYTES_MAX: usize = 32 << 20;
 const VALUES_LEN: usize = 60;
 
 /// Generates `len` values, the same ones in every run.
-fn drawn(strategy: &impl Strategy<Value = Value>, len: usize) -> Vec<Value> {
+fn generate(strategy: &impl Strategy<Value = Value>, len: usize) -> Vec<Value> {
     let mut runner = TestRunner::deterministic();
     (0..len).map(|_| strategy.new_tree(&mut runner).expect("a value is drawn").current()).collect()
 }
@@ -90,7 +90,7 @@ const SETTINGS: &[&[(&str, &str)]] = &[
 
 /// Stores `value` under the key `k` with ordinary commands.
 fn write(client: &mut Client, value: &Value) {
-    client.ask(&["DEL", "k"]);
+    client.call(&["DEL", "k"]);
     let mut command: Vec<Vec<u8>> = vec![Vec::new(), b"k".to_vec()];
     let name = match value {
         Value::String(text) => {
@@ -117,11 +117,11 @@ fn write(client: &mut Client, value: &Value) {
         Value::Stream(_) => unreachable!("streams have tests of their own"),
     };
     command[0] = name.into();
-    client.ask(&command);
+    client.call(&command);
     if let Value::Hash(hash) = value {
         for (field, _, expiry) in hash.iter().filter(|(.., expiry)| expiry.is_some()) {
             let at = expiry.expect("it has one").to_string();
-            client.ask(&[&b"HPEXPIREAT"[..], b"k", at.as_bytes(), b"FIELDS", b"1", field]);
+            client.call(&[&b"HPEXPIREAT"[..], b"k", at.as_bytes(), b"FIELDS", b"1", field]);
         }
     }
 }
@@ -158,14 +158,14 @@ fn read(client: &mut Client, like: &Value) -> Value {
 #[test]
 fn what_a_server_dumps_is_what_was_written() {
     let Some(mut client) = Client::start() else { return };
-    let values = drawn(&value(client.has_field_expiry()), VALUES_LEN);
+    let values = generate(&value(client.has_field_expiry()), VALUES_LEN);
     let mut codes = BTreeSet::new();
     for compression in ["yes", "no"] {
-        client.ask(&["CONFIG", "SET", "rdbcompression", compression]);
+        client.call(&["CONFIG", "SET", "rdbcompression", compression]);
         for settings in SETTINGS {
             for (name, setting) in *settings {
                 // Ignore errors: a server rejects the setting names of other versions.
-                let _ = client.try_ask(&["CONFIG", "SET", name, setting]);
+                let _ = client.try_call(&["CONFIG", "SET", name, setting]);
             }
             for value in &values {
                 write(&mut client, value);
@@ -184,8 +184,8 @@ fn what_a_server_dumps_is_what_was_written() {
 fn a_server_restores_what_is_written_here() {
     let Some(mut client) = Client::start() else { return };
     let dialect = if client.is_valkey { Dialect::Valkey } else { Dialect::Redis };
-    for value in drawn(&value(client.has_field_expiry()), 3 * VALUES_LEN) {
-        client.ask(&[&b"RESTORE"[..], b"k", b"0", &dump(&value, dialect), b"REPLACE"]);
+    for value in generate(&value(client.has_field_expiry()), 3 * VALUES_LEN) {
+        client.call(&[&b"RESTORE"[..], b"k", b"0", &dump(&value, dialect), b"REPLACE"]);
         let read = read(&mut client, &value);
         assert!(sorted(&read) == sorted(&value), "{read:?}\nof {value:?}");
     }
@@ -201,7 +201,7 @@ fn a_server_refuses_what_is_refused_here() {
         return;
     }
     // Without this, the server accepts a small hash with a duplicate field.
-    client.ask(&["CONFIG", "SET", "sanitize-dump-payload", "yes"]);
+    client.call(&["CONFIG", "SET", "sanitize-dump-payload", "yes"]);
     for body in [
         &b""[..],
         b"\0\x20abc",
@@ -226,7 +226,7 @@ fn a_server_refuses_what_is_refused_here() {
     ] {
         let mut payload = body.to_vec();
         ringfort_rdb::write::seal(9, &mut payload);
-        let theirs = client.try_ask(&[&b"RESTORE"[..], b"k", b"0", &payload, b"REPLACE"]);
+        let theirs = client.try_call(&[&b"RESTORE"[..], b"k", b"0", &payload, b"REPLACE"]);
         let ours = restore(&payload, BYTES_MAX);
         let ours = ours.map(|_| "OK".to_owned()).map_err(|error| format!("ERR {error}"));
         assert_eq!(ours, theirs.map(|_| "OK".to_owned()), "{}", body.escape_ascii());

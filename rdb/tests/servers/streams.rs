@@ -6,7 +6,7 @@ use ringfort_resp::reply;
 use crate::{
     BYTES_MAX,
     client::Client,
-    drawn,
+    generate,
     values::{self},
 };
 
@@ -30,9 +30,9 @@ fn fill(client: &mut Client) {
         let (a, b) = (format!("value {n}"), (n * n).to_string());
         let fields: &[&str] =
             if n % 10 == 0 { &["other", &a, "x", "", "a", &b] } else { &["a", &a, "b", &b] };
-        client.ask(&[&["XADD", "k", &at], fields].concat());
+        client.call(&[&["XADD", "k", &at], fields].concat());
         if n % 7 == 0 {
-            client.ask(&["XDEL", "k", &at]);
+            client.call(&["XDEL", "k", &at]);
         }
     }
 }
@@ -42,7 +42,7 @@ fn entries_are_read_as_they_are() {
     let Some(mut client) = Client::start() else { return };
     fill(&mut client);
     let stream = dumped(&mut client);
-    let range = client.ask(&["XRANGE", "k", "-", "+"]);
+    let range = client.call(&["XRANGE", "k", "-", "+"]);
     let range = range.elements().expect("an array");
     assert_eq!(stream.entries.len(), range.len());
     for ((at, texts), entry) in stream.entries.iter().zip(range) {
@@ -58,12 +58,12 @@ fn entries_are_read_as_they_are() {
 fn groups_are_read_as_they_are() {
     let Some(mut client) = Client::start() else { return };
     fill(&mut client);
-    client.ask(&["XGROUP", "CREATE", "k", "first", "0"]);
-    client.ask(&["XGROUP", "CREATE", "k", "idle", "$"]);
+    client.call(&["XGROUP", "CREATE", "k", "first", "0"]);
+    client.call(&["XGROUP", "CREATE", "k", "idle", "$"]);
     for (consumer, count) in [("a", "10"), ("b", "150"), ("a", "20")] {
-        client.ask(&["XREADGROUP", "GROUP", "first", consumer, "COUNT", count, "STREAMS", "k", ">"]);
+        client.call(&["XREADGROUP", "GROUP", "first", consumer, "COUNT", count, "STREAMS", "k", ">"]);
     }
-    client.ask(&["XACK", "k", "first", "1000003-1"]);
+    client.call(&["XACK", "k", "first", "1000003-1"]);
     let stream = dumped(&mut client);
     let names: Vec<_> = stream.groups.iter().map(|group| &group.name[..]).collect();
     assert_eq!(names, [&b"first"[..], b"idle"]);
@@ -72,7 +72,7 @@ fn groups_are_read_as_they_are() {
     assert_eq!(group.pending.len(), 179);
     for (at, consumer) in group.consumers.iter().enumerate() {
         let name = String::from_utf8_lossy(&consumer.name).into_owned();
-        let pending = client.ask(&["XPENDING", "k", "first", "-", "+", "1000", &name]);
+        let pending = client.call(&["XPENDING", "k", "first", "-", "+", "1000", &name]);
         let pending = pending.elements().expect("an array");
         let ours: Vec<_> = group.pending.iter().filter(|pending| pending.consumer == at).collect();
         assert_eq!(ours.len(), pending.len());
@@ -90,8 +90,8 @@ fn a_server_restores_streams_that_are_written_here() {
         println!("skipped: streams are written as Redis 7.2 does, this is {}", client.version);
         return;
     }
-    for value in drawn(&values::stream(), 100) {
-        client.ask(&[&b"RESTORE"[..], b"k", b"0", &dump(&value, Dialect::Redis), b"REPLACE"]);
+    for value in generate(&values::stream(), 100) {
+        client.call(&[&b"RESTORE"[..], b"k", b"0", &dump(&value, Dialect::Redis), b"REPLACE"]);
         let Value::Stream(ours) = value else { unreachable!("only streams are drawn") };
         let mut theirs = dumped(&mut client);
         // Compare the groups in order of their names, which is how servers store them.
