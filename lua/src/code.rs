@@ -21,10 +21,10 @@ pub(crate) enum Op {
     Bool { to: Reg, value: bool, skip: bool },
 
     // Loads an upvalue that is never assigned, and so was copied when the closure was created.
-    Outer { to: Reg, index: u8 },
+    Upvalue { to: Reg, index: u8 },
     // These two read and write an upvalue that is assigned somewhere, and so lives in a cell.
-    OuterCell { to: Reg, index: u8 },
-    SetOuterCell { index: u8, from: Reg },
+    UpvalueCell { to: Reg, index: u8 },
+    SetUpvalueCell { index: u8, from: Reg },
     // Moves a variable into a cell that closures can share.
     NewCell { at: Reg },
     Cell { to: Reg, at: Reg },
@@ -42,7 +42,7 @@ pub(crate) enum Op {
     Method { to: Reg, object: Reg, key: u32 },
     NewTable { to: Reg, items: u16, pairs: u16 },
     // Stores `count` registers from `first` on in the table, at the indexes after `offset`.
-    Items { table: Reg, first: Reg, count: u8, offset: u32 },
+    SetList { table: Reg, first: Reg, count: u8, offset: u32 },
 
     Add { to: Reg, left: Reg, right: Reg },
     Sub { to: Reg, left: Reg, right: Reg },
@@ -64,7 +64,7 @@ pub(crate) enum Op {
     Jump { to: u32 },
     // A jump that charges a loop iteration and may pause. It leads back to the start of a loop, or simply to the next
     // operation in a long straight run of code.
-    Again { to: u32 },
+    Loop { to: u32 },
     // Conditional jumps, taken if the outcome of the test equals `wanted`.
     Test { at: Reg, wanted: bool, to: u32 },
     Equal { left: Reg, right: Reg, wanted: bool, to: u32 },
@@ -93,9 +93,9 @@ pub(crate) enum Op {
     // Always followed by a `Return` of all results, for callees that cannot replace the running frame.
     TailCall { at: Reg, arguments: u8 },
     Return { first: Reg, count: u8 },
-    Dots { to: Reg, count: u8 },
+    Vararg { to: Reg, count: u8 },
     // Creates Lua 5.0's `arg` table: the variable arguments, and their count in the field `n`.
-    DotsTable { to: Reg },
+    VarargTable { to: Reg },
     Closure { to: Reg, proto: u32 },
 }
 
@@ -110,7 +110,7 @@ pub(crate) struct Constant {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Capture {
     Register(Reg),
-    Outer(u8),
+    Upvalue(u8),
 }
 
 /// Debug information: the source name of the value that operation `at` finds in `register`, for error messages.

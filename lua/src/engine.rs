@@ -12,7 +12,7 @@ use ringfort_resp::{Protocol, ReplyWriter};
 use crate::{
     code::Proto,
     error::Failure,
-    heap::{Mark, cut},
+    heap::{Baseline, truncate_and_shrink},
     library,
     machine::Machine,
     panic_guard,
@@ -28,7 +28,7 @@ const UNITS_MAX: u64 = 1 << 56;
 #[derive(Debug, Clone)]
 pub struct Script {
     protos: Arc<Vec<Arc<Proto>>>,
-    texts: Arc<[u8]>,
+    strings: Arc<[u8]>,
     /// The name that error messages use: the script's SHA1. Empty for a library.
     name: Arc<str>,
     flags: Option<Flags>,
@@ -42,12 +42,12 @@ impl Script {
 
     /// Returns the chunk's top-level function.
     fn main(&self) -> Function {
-        Function { proto: self.protos.len() as u32 - 1, captured: 0 }
+        Function { proto: self.protos.len() as u32 - 1, upvalues: 0 }
     }
 
     /// Returns the approximate memory use of the compiled script, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.texts.len() + self.protos.iter().map(|proto| proto.bytes()).sum::<usize>()
+        self.strings.len() + self.protos.iter().map(|proto| proto.bytes()).sum::<usize>()
     }
 }
 
@@ -119,7 +119,7 @@ enum Phase {
 pub struct Engine {
     machine: Machine,
     /// The heap's size with only the standard libraries in it. Each run starts from there.
-    mark: Mark,
+    baseline: Baseline,
     globals: Globals,
     /// An empty list of prototypes, so that an idle engine does not keep its last script alive.
     no_code: Arc<Vec<Arc<Proto>>>,
@@ -137,14 +137,14 @@ pub struct Engine {
     reader: Reader,
     writer: Writer,
     /// Whether this is a test engine for standalone Lua, with writable globals and `print`.
-    is_open: bool,
+    is_standalone: bool,
 }
 
 impl Engine {
     /// Starts a run of `script`, discarding any unfinished run. Call [`Engine::step`] to execute it.
     pub fn start(&mut self, script: &Script, input: &Input<'_>, limits: Limits) {
         self.guarded(|engine| {
-            engine.begin(script, engine.globals.scripts, limits);
+            engine.prepare_run(script, engine.globals.scripts, limits);
             // The globals `KEYS` and `ARGV` refer to the run's first two tables, so create no other table before this.
             if let Err(failure) = engine.take_input(input) {
                 engine.fail(&failure);
@@ -156,7 +156,7 @@ impl Engine {
     /// also covers up to 16 simple operations, so an iteration can take several times as long as other work that costs
     /// one unit.
     pub fn set_turn_units(&mut self, units: u8) {
-        self.machine.core.heap.texts.set_turn_units(units.max(1).into());
+        self.machine.core.heap.strings.set_iteration_units(units.max(1).into());
     }
 
     /// Supplies the reply to the command that the run waits for. Does nothing if the run is not waiting.
@@ -170,12 +170,12 @@ impl Engine {
     /// Charges units for a command that is answered later, in addition to those of
     /// [`Host::take_units`](crate::Host::take_units). The run behaves as if the host had reported them there.
     pub fn charge(&mut self, units: u32) {
-        self.machine.core.heap.texts.spend(i64::from(units));
+        self.machine.core.heap.strings.spend(i64::from(units));
     }
 
     /// Ends the run and writes `error` to `out` as its reply, followed by the script's name and current line.
     pub fn kill(&mut self, error: &str, out: &mut Vec<u8>) {
-        self.guarded(|engine| engine.end_here(error.as_bytes()));
+        self.guarded(|engine| engine.end_with_location(error.as_bytes()));
         out.extend_from_slice(&self.reply);
         self.phase = Phase::Ended;
     }
@@ -197,15 +197,15 @@ impl Engine {
 
     /// Returns the bytes charged to the run.
     pub fn bytes_used(&self) -> usize {
-        self.machine.core.heap.texts.used()
+        self.machine.core.heap.strings.used()
     }
 
     /// Frees the state of the last run. Its counts of units and bytes stay readable.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn reset(&mut self) {
         if self.phase != Phase::Idle {
-            self.machine.core.reset(self.mark);
+            self.machine.core.reset(self.baseline);
             self.machine.protos.clone_from(&self.no_code);
-            cut(&mut self.reply, 0);
+            truncate_and_shrink(&mut self.reply, 0);
             (self.phase, self.name) = (Phase::Idle, None);
         }
     }
@@ -223,21 +223,21 @@ impl Engine {
 
     #[cold]
     fn replace(&mut self) {
-        *self = Self { budget: self.budget, ..Self::build(self.is_open) };
-        self.end(panic_guard::FAULT.as_bytes());
+        *self = Self { budget: self.budget, ..Self::build(self.is_standalone) };
+        self.end(panic_guard::INTERNAL_ERROR.as_bytes());
     }
 
     /// Discards the last run, sets the limits, and sets up the call of the script's top-level function.
-    fn begin(&mut self, script: &Script, globals: TableId, limits: Limits) {
+    fn prepare_run(&mut self, script: &Script, globals: TableId, limits: Limits) {
         self.budget = limits.units.min(UNITS_MAX);
         self.reserve = self.budget as i64;
         self.has_exhausted_budget = false;
-        self.forget();
+        self.reset();
         let heap = &mut self.machine.core.heap;
         heap.globals = globals;
-        heap.texts.limit(limits.bytes);
-        heap.texts.set_turn_units(1);
-        heap.texts.load(&script.texts);
+        heap.strings.reset_limit(limits.bytes);
+        heap.strings.set_iteration_units(1);
+        heap.strings.load(&script.strings);
         self.machine.protos.clone_from(&script.protos);
         self.machine.start(script.main(), &[]);
         (self.phase, self.name) = (Phase::Running, Some(script.name.clone()));
@@ -247,15 +247,15 @@ impl Engine {
     fn take_input(&mut self, input: &Input<'_>) -> Result<[Value; 2], Failure> {
         self.machine.core.random = library::math::seeded(input.seed as i64);
         self.protocol = if input.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-        Ok([self.give(input.keys)?, self.give(input.arguments)?])
+        Ok([self.string_list(input.keys)?, self.string_list(input.arguments)?])
     }
 
     /// Creates a Lua list of strings.
-    fn give(&mut self, texts: &[&[u8]]) -> Result<Value, Failure> {
+    fn string_list(&mut self, strings: &[&[u8]]) -> Result<Value, Failure> {
         let heap = &mut self.machine.core.heap;
-        let table = heap.new_table(texts.len(), 0)?;
-        for (i, text) in texts.iter().enumerate() {
-            let text = heap.texts.add(text)?;
+        let table = heap.new_table(strings.len(), 0)?;
+        for (i, text) in strings.iter().enumerate() {
+            let text = heap.strings.add(text)?;
             if let Some(item) = heap.table_mut(table).item_mut(i + 1) {
                 *item = text;
             }
@@ -265,15 +265,15 @@ impl Engine {
 
     /// Returns the units left in the whole budget. Negative if the budget is exceeded.
     fn balance(&self) -> i64 {
-        self.reserve + self.machine.core.heap.texts.units()
+        self.reserve + self.machine.core.heap.strings.units()
     }
 
     /// Grants the machine a slice of up to `units`. A slice never extends past the budget, so the machine stops at the
     /// first pause point past the budget, no matter how the run was sliced before.
-    fn allow(&mut self, units: u32) {
+    fn grant_slice(&mut self, units: u32) {
         let balance = self.balance();
         let slice = balance.min(i64::from(units));
-        self.machine.core.heap.texts.set_units(slice);
+        self.machine.core.heap.strings.set_units(slice);
         self.reserve = balance - slice;
     }
 }
@@ -284,26 +284,28 @@ impl Engine {
     fn error_text(&self, failure: &Failure) -> Vec<u8> {
         let core = &self.machine.core;
         let text = match failure {
-            _ if core.heap.texts.is_overdrawn() => {
+            _ if core.heap.strings.is_overrun() => {
                 Some("ERR script exceeded its budget for one operation".into())
             }
-            Failure::Thrown(Value::Table(table)) => core.text_of(&core.heap.field(*table, "err")),
+            Failure::Thrown(Value::Table(table)) => core.string_bytes(&core.heap.field(*table, "err")),
             Failure::Thrown(Value::Nil) => Some("ERR nil".into()),
             Failure::Thrown(Value::Bool(value)) => Some(format!("ERR {value}").into()),
-            Failure::Thrown(error) => core.text_of(error).map(|text| [b"ERR ", reply::line(&text)].concat()),
+            Failure::Thrown(error) => {
+                core.string_bytes(error).map(|text| [b"ERR ", reply::line(&text)].concat())
+            }
             _ => Some("ERR script exceeded its memory".into()),
         };
         text.unwrap_or_else(|| "ERR unknown error".into())
     }
 
     fn fail(&mut self, failure: &Failure) {
-        self.end_here(&self.error_text(failure));
+        self.end_with_location(&self.error_text(failure));
     }
 
     /// Ends the run with an error, followed by the script's name and current line.
-    fn end_here(&mut self, error: &[u8]) {
+    fn end_with_location(&mut self, error: &[u8]) {
         let name = self.name.as_deref().unwrap_or_default().as_bytes();
-        self.end(&[reply::line(error), b" script: ", name, &self.machine.source_place()].concat());
+        self.end(&[reply::line(error), b" script: ", name, &self.machine.source_location()].concat());
     }
 
     fn end(&mut self, error: &[u8]) {
@@ -314,6 +316,6 @@ impl Engine {
 }
 
 /// Returns the names and ids of `KEYS` and `ARGV`, which are the first two tables of each run.
-fn inputs(mark: Mark) -> [(&'static str, TableId); 2] {
-    [("KEYS", mark.next_table(0)), ("ARGV", mark.next_table(1))]
+fn inputs(baseline: Baseline) -> [(&'static str, TableId); 2] {
+    [("KEYS", baseline.next_table(0)), ("ARGV", baseline.next_table(1))]
 }

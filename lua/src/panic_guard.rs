@@ -7,18 +7,18 @@ use std::sync::OnceLock;
 
 /// The script's reply after a panic. It omits the panic message, which may differ between builds and so between
 /// replicas.
-pub(crate) const FAULT: &str = "ERR internal error in the script engine; please report it";
+pub(crate) const INTERNAL_ERROR: &str = "ERR internal error in the script engine; please report it";
 
 thread_local! {
-    static IS_INSIDE: Cell<bool> = const { Cell::new(false) };
+    static IS_IN_ENGINE: Cell<bool> = const { Cell::new(false) };
 }
 
-static LAST_WORDS: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
+static ABORT_HOOK: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
 
 /// Registers a hook that runs on the panicking thread just before a panic [aborts the process](abort_on_other_panics).
 /// Only the first registration counts.
-pub fn before_abort(say: impl Fn() + Send + Sync + 'static) {
-    LAST_WORDS.get_or_init(|| Box::new(say));
+pub fn before_abort(hook: impl Fn() + Send + Sync + 'static) {
+    ABORT_HOOK.get_or_init(|| Box::new(hook));
 }
 
 /// Installs a panic hook that aborts the process, without unwinding, on every panic that an engine does not catch.
@@ -29,8 +29,8 @@ pub fn abort_on_other_panics() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         report(panic);
-        if !IS_INSIDE.get() {
-            LAST_WORDS.get().into_iter().for_each(|say| say());
+        if !IS_IN_ENGINE.get() {
+            ABORT_HOOK.get().into_iter().for_each(|hook| hook());
             std::process::abort();
         }
     }));
@@ -40,8 +40,8 @@ pub fn abort_on_other_panics() {
 /// change.
 #[inline]
 pub(crate) fn guard<T>(work: impl FnOnce() -> T) -> Option<T> {
-    let was_inside = IS_INSIDE.replace(true);
+    let was_inside = IS_IN_ENGINE.replace(true);
     let done = panic::catch_unwind(AssertUnwindSafe(work));
-    IS_INSIDE.set(was_inside);
+    IS_IN_ENGINE.set(was_inside);
     done.ok()
 }

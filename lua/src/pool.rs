@@ -52,7 +52,7 @@ impl Pool {
     /// Returns an engine to the pool and discards its run, finished or not.
     pub fn give_back(&mut self, mut engine: Box<Engine>) {
         if self.idle.len() < IDLE_MAX {
-            engine.forget();
+            engine.reset();
             self.idle.push(engine);
         }
     }

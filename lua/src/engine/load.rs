@@ -8,7 +8,7 @@ use super::{Engine, Globals, Phase, Script, inputs, standalone};
 use crate::{
     compiler::{self, Base, Chunk, Known},
     error::Failure,
-    heap::Mark,
+    heap::Baseline,
     library,
     machine::Machine,
     panic_guard,
@@ -29,10 +29,10 @@ impl Engine {
         Self::build(false)
     }
 
-    pub(super) fn build(is_open: bool) -> Self {
+    pub(super) fn build(is_standalone: bool) -> Self {
         let mut engine = Self {
             machine: Machine::new(1 << 30),
-            mark: Mark::default(),
+            baseline: Baseline::default(),
             globals: Globals { scripts: TableId(0), functions: TableId(0), loading: TableId(0) },
             no_code: Arc::default(),
             phase: Phase::Idle,
@@ -44,11 +44,11 @@ impl Engine {
             reader: Reader::default(),
             writer: Writer::default(),
             reply: Vec::new(),
-            is_open,
+            is_standalone,
         };
         let installed = engine.install();
         debug_assert!(installed.is_ok(), "the libraries fit");
-        engine.machine.core.heap.texts.limit(0);
+        engine.machine.core.heap.strings.reset_limit(0);
         engine
     }
 
@@ -64,7 +64,7 @@ impl Engine {
         core.heap.set(string, Value::short("gfind"), search)?;
         let meta = core.heap.new_table(0, 1)?;
         core.heap.set(meta, Value::short("__index"), Value::Table(string))?;
-        core.heap.text_meta = Some(meta);
+        core.heap.string_meta = Some(meta);
         core.new_library("table", library::table::FUNCTIONS)?;
         let math = core.new_library("math", library::math::FUNCTIONS)?;
         for (name, value) in library::math::constants() {
@@ -75,7 +75,7 @@ impl Engine {
         core.new_library("struct", library::structs::FUNCTIONS)?;
         let msgpack = core.new_library("cmsgpack", library::msgpack::FUNCTIONS)?;
         for (name, text) in library::msgpack::CONSTANTS {
-            let text = core.heap.texts.add(text.as_bytes())?;
+            let text = core.heap.strings.add(text.as_bytes())?;
             core.heap.set(msgpack, Value::short(name), text)?;
         }
         let json = core.new_library("cjson", library::json::FUNCTIONS)?;
@@ -83,25 +83,25 @@ impl Engine {
         core.heap.set(json, Value::short("_NAME"), Value::short("cjson"))?;
         core.heap.set(json, Value::short("_VERSION"), Value::short("2.1.0"))?;
         self.install_redis()?;
-        if self.is_open {
+        if self.is_standalone {
             self.machine.core.install(globals, standalone::FUNCTIONS)?;
         }
         let heap = &mut self.machine.core.heap;
         // Reserve the keys `KEYS` and `ARGV` now. Their values are table ids that depend on the baseline, which can be
         // taken only after the last library table is created.
-        for (name, _) in inputs(Mark::default()) {
+        for (name, _) in inputs(Baseline::default()) {
             heap.set(globals, Value::short(name), Value::Bool(true))?;
         }
         self.install_globals()?;
         let heap = &mut self.machine.core.heap;
-        self.mark = heap.mark();
-        for (name, table) in inputs(self.mark) {
+        self.baseline = heap.baseline();
+        for (name, table) in inputs(self.baseline) {
             heap.set(globals, Value::short(name), Value::Table(table))?;
         }
-        self.machine.core.unwraps_errors = !self.is_open;
+        self.machine.core.unwraps_errors = !self.is_standalone;
         let heap = &mut self.machine.core.heap;
         // The libraries outlive each run, so no script may change them.
-        if !self.is_open {
+        if !self.is_standalone {
             heap.tables.iter_mut().for_each(|table| table.is_readonly = true);
         }
         Ok(())
@@ -112,7 +112,7 @@ impl Engine {
         let redis = core.new_library("redis", library::redis::FUNCTIONS)?;
         self.install_constants(redis)?;
         let core = &mut self.machine.core;
-        if !self.is_open {
+        if !self.is_standalone {
             let meta = core.heap.new_table(0, 1)?;
             core.install(meta, &[("__index", library::base::unknown_global)])?;
             let globals = core.heap.globals;
@@ -127,7 +127,7 @@ impl Engine {
         let core = &mut self.machine.core;
         let scripts = core.heap.globals;
         let (functions, loading) = (core.heap.new_table(0, 0)?, core.heap.new_table(0, 1)?);
-        let names = inputs(Mark::default()).map(|(name, _)| Value::short(name));
+        let names = inputs(Baseline::default()).map(|(name, _)| Value::short(name));
         let pairs: Vec<_> = core.heap.pairs(scripts).collect();
         for (key, value) in pairs.into_iter().filter(|(key, _)| !names.iter().any(|name| name.is_same(key))) {
             core.heap.set(functions, key, value)?;
@@ -149,7 +149,7 @@ impl Engine {
     fn install_constants(&mut self, redis: TableId) -> Result<(), Failure> {
         let heap = &mut self.machine.core.heap;
         for (name, number) in library::redis::CONSTANTS {
-            let name = heap.texts.add(name.as_bytes())?;
+            let name = heap.strings.add(name.as_bytes())?;
             heap.set(redis, name, Value::Number(number))?;
         }
         heap.set(redis, Value::short("REDIS_VERSION"), Value::short(library::redis::VERSION))
@@ -187,19 +187,22 @@ impl Engine {
         error_prefix: &str,
     ) -> Result<Script, Vec<u8>> {
         let heap = &self.machine.core.heap;
-        let base = Base { protos: 0, texts: self.mark.texts() as u32 };
+        let base = Base { protos: 0, strings: self.baseline.strings() as u32 };
         // Looking up globals charges units. Save and restore the counter, so that a suspended run does not pay for
         // them.
-        let units = heap.texts.units();
-        heap.texts.set_units(0);
+        let units = heap.strings.units();
+        heap.strings.set_units(0);
         let compiled = panic_guard::guard(|| {
             compiler::compile(shebang::body(source), chunk_name, base, Known { heap, globals })
         });
-        heap.texts.set_units(units);
-        match compiled.ok_or(panic_guard::FAULT)? {
-            Ok(Chunk { protos, texts }) => {
-                Ok(Script { protos: Arc::new(protos), texts: texts.into(), name: name.into(), flags: None })
-            }
+        heap.strings.set_units(units);
+        match compiled.ok_or(panic_guard::INTERNAL_ERROR)? {
+            Ok(Chunk { protos, strings }) => Ok(Script {
+                protos: Arc::new(protos),
+                strings: strings.into(),
+                name: name.into(),
+                flags: None,
+            }),
             Err(error) => {
                 let error = error.text(&compiler::shown_name(chunk_name));
                 Err(reply::line(&[error_prefix.as_bytes(), &error].concat()).to_vec())
@@ -212,21 +215,21 @@ impl Machine {
     /// Compiles a chunk for `load` or `loadstring`. Leaves the function in `results`, or nil and the syntax error.
     pub(crate) fn load(&mut self, text: &[u8], name: &[u8]) -> Result<(), Failure> {
         let heap = &self.core.heap;
-        heap.texts.afford(64 + 2 * text.len() + name.len() / 16)?;
-        let base = Base { protos: self.protos.len() as u32, texts: heap.texts.shared_len() as u32 };
+        heap.strings.charge_upfront(64 + 2 * text.len() + name.len() / 16)?;
+        let base = Base { protos: self.protos.len() as u32, strings: heap.strings.shared_len() as u32 };
         let compiled = compiler::compile(text, name, base, Known { heap, globals: Some(heap.globals) });
         self.core.results.clear();
         match compiled {
             Ok(chunk) => {
-                self.core.heap.texts.take(256 + text.len() * 16 + name.len())?;
-                self.core.heap.texts.load(&chunk.texts);
+                self.core.heap.strings.charge_bytes(256 + text.len() * 16 + name.len())?;
+                self.core.heap.strings.load(&chunk.strings);
                 Arc::make_mut(&mut self.protos).extend(chunk.protos);
                 let function = self.core.heap.new_function(self.protos.len() as u32 - 1, 0)?;
-                self.core.heap.captured.push(Value::Nil);
+                self.core.heap.upvalues.push(Value::Nil);
                 self.core.results.push(Value::Function(function));
             }
             Err(error) => {
-                let text = self.core.heap.texts.adopt(error.text(&compiler::shown_name(name)))?;
+                let text = self.core.heap.strings.adopt(error.text(&compiler::shown_name(name)))?;
                 self.core.results.extend([Value::Nil, text]);
             }
         }

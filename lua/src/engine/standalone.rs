@@ -4,15 +4,15 @@
 use super::{Engine, Input, Limits, Step};
 use crate::{
     host::{Answered, Host},
-    library::{Answer, Functions},
+    library::{Functions, LibraryResult},
 };
 
 /// The functions that only a standalone engine has.
 pub(super) const FUNCTIONS: Functions = &[
     ("\0write", |core, arguments| {
-        let text = arguments.text(core, 1)?;
-        core.printed.extend_from_slice(core.heap.texts.bytes(&text));
-        Answer::none(core)
+        let text = arguments.string(core, 1)?;
+        core.printed.extend_from_slice(core.heap.strings.bytes(&text));
+        LibraryResult::none(core)
     }),
     ("\0panic", |_, _| panic!("the script asked for a panic")),
 ];

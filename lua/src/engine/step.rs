@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Commands with up to this many arguments, including the name, are passed to the host without allocating.
-const FEW_WORDS: usize = 8;
+const INLINE_ARGUMENTS_MAX: usize = 8;
 
 impl Engine {
     /// Resumes the run for about `units` units. The last step of a run writes one reply to `out`; no other step touches
@@ -21,7 +21,7 @@ impl Engine {
         match self.phase {
             Phase::Idle | Phase::Ended => return Step::Done,
             Phase::Waiting => return Step::Waiting,
-            _ => self.allow(units),
+            _ => self.grant_slice(units),
         }
         loop {
             self.guarded(Self::advance);
@@ -31,11 +31,11 @@ impl Engine {
                 core.logged.drain(..).for_each(|(level, text)| host.log(level, &text));
             }
             match self.phase {
-                Phase::Waiting => match self.ask(host) {
+                Phase::Waiting => match self.call_host(host) {
                     Answered::Now => self.phase = Phase::Reading,
                     Answered::Later => return Step::Waiting,
                 },
-                Phase::Ending if core.heap.shed(self.mark) => {
+                Phase::Ending if core.heap.free_some_tables(self.baseline) => {
                     out.extend_from_slice(&self.reply);
                     self.phase = Phase::Ended;
                     return Step::Done;
@@ -62,10 +62,10 @@ impl Engine {
                 Err(failure) => self.fail(&failure),
                 // Check the limits after every phase, so that a run over its budget never sends a pending command to
                 // the host.
-                Ok(()) if self.machine.core.heap.texts.is_overdrawn() => self.fail(&Failure::Limit),
+                Ok(()) if self.machine.core.heap.strings.is_overrun() => self.fail(&Failure::Limit),
                 Ok(()) if self.balance() < 0 => {
                     self.has_exhausted_budget = true;
-                    self.end_here(b"ERR script exceeded its budget");
+                    self.end_with_location(b"ERR script exceeded its budget");
                 }
                 // A phase that returned without finishing has used up the slice.
                 Ok(()) if self.phase == phase => return,
@@ -80,11 +80,11 @@ impl Engine {
             Stop::Paused => {}
             Stop::Failed(failure) => return Err(failure),
             Stop::Command => {
-                self.reader.begin();
+                self.reader.start();
                 self.phase = Phase::Waiting;
             }
             Stop::Done => {
-                self.writer.begin(self.machine.core.results.first().copied().unwrap_or(Value::Nil));
+                self.writer.start(self.machine.core.results.first().copied().unwrap_or(Value::Nil));
                 self.phase = Phase::Writing;
             }
         }
@@ -94,9 +94,9 @@ impl Engine {
     /// Converts the reply to a command into a Lua value, and returns it to the script or throws it.
     fn read(&mut self) -> Result<(), Failure> {
         let core = &mut self.machine.core;
-        let Some(value) = self.reader.go_on(&self.reply, &mut core.heap).transpose() else { return Ok(()) };
+        let Some(value) = self.reader.resume(&self.reply, &mut core.heap).transpose() else { return Ok(()) };
         self.phase = Phase::Running;
-        let Some((back, request)) = core.waiting.take() else { return Ok(()) };
+        let Some((return_to, request)) = core.waiting.take() else { return Ok(()) };
         let is_thrown = self.reply.first() == Some(&b'-') && request != Request::ProtectedCall;
         match value {
             Err(failure) => self.machine.catch(failure),
@@ -104,14 +104,14 @@ impl Engine {
             Ok(value) => {
                 core.results.clear();
                 core.results.push(value);
-                core.deliver(back);
+                core.deliver(return_to);
                 Ok(())
             }
         }
     }
 
     fn write(&mut self) {
-        match self.writer.go_on(&self.machine.core, &mut ReplyWriter::new(&mut self.reply, self.protocol)) {
+        match self.writer.resume(&self.machine.core, &mut ReplyWriter::new(&mut self.reply, self.protocol)) {
             Ok(false) => {}
             Ok(true) => self.phase = Phase::Ending,
             Err(error) => self.end(error.as_bytes()),
@@ -119,12 +119,12 @@ impl Engine {
     }
 
     /// Passes the command in `results` to the host.
-    fn ask(&mut self, host: &mut dyn Host) -> Answered {
+    fn call_host(&mut self, host: &mut dyn Host) -> Answered {
         let core = &self.machine.core;
-        let words = core.results.iter().map(|word| core.heap.texts.bytes(word));
-        let (mut few, many): ([&[u8]; FEW_WORDS], Vec<_>);
-        let command = if words.len() <= FEW_WORDS {
-            few = [&[]; FEW_WORDS];
+        let words = core.results.iter().map(|word| core.heap.strings.bytes(word));
+        let (mut few, many): ([&[u8]; INLINE_ARGUMENTS_MAX], Vec<_>);
+        let command = if words.len() <= INLINE_ARGUMENTS_MAX {
+            few = [&[]; INLINE_ARGUMENTS_MAX];
             few.iter_mut().zip(words).for_each(|(place, word)| *place = word);
             &few[..core.results.len()]
         } else {
@@ -140,7 +140,7 @@ impl Engine {
             return Answered::Now;
         }
         let answered = host.call(command, core.is_resp3, &mut self.reply);
-        core.heap.texts.spend(i64::from(host.take_units()));
+        core.heap.strings.spend(i64::from(host.take_units()));
         answered
     }
 }

@@ -1,6 +1,6 @@
 //! `redis.register_function`, with which a function library declares its functions.
 
-use super::{Answer, Arguments, Functions, redis};
+use super::{Arguments, Functions, LibraryResult, redis};
 use crate::{
     error::Failure,
     machine::Core,
@@ -23,7 +23,7 @@ pub struct Registered {
     pub description: Option<Vec<u8>>,
 }
 
-fn register(core: &mut Core, arguments: Arguments) -> Result<Answer, Failure> {
+fn register(core: &mut Core, arguments: Arguments) -> Result<LibraryResult, Failure> {
     if !core.is_loading {
         return Err(redis::failure(
             core,
@@ -37,7 +37,7 @@ fn register(core: &mut Core, arguments: Arguments) -> Result<Answer, Failure> {
                 table (representing named arguments).";
             return Err(redis::failure(core, SINGLE));
         }
-        (2, name) => match (core.text_of(&name), arguments.get(core, 2)) {
+        (2, name) => match (core.string_bytes(&name), arguments.get(core, 2)) {
             (None, _) => {
                 return Err(redis::failure(
                     core,
@@ -57,10 +57,10 @@ fn register(core: &mut Core, arguments: Arguments) -> Result<Answer, Failure> {
         _ => return Err(redis::failure(core, "ERR wrong number of arguments to redis.register_function")),
     };
     core.heap
-        .texts
-        .take(128 + registered.name.len() + registered.description.as_ref().map_or(0, Vec::len))?;
+        .strings
+        .charge_bytes(128 + registered.name.len() + registered.description.as_ref().map_or(0, Vec::len))?;
     // Charge for the linear search for a duplicate name below.
-    core.heap.texts.afford(8 + core.registered.len() * (8 + registered.name.len()) / 256)?;
+    core.heap.strings.charge_upfront(8 + core.registered.len() * (8 + registered.name.len()) / 256)?;
     if !shebang::is_name(&registered.name) {
         return Err(redis::failure(core, shebang::WRONG_NAME));
     }
@@ -68,23 +68,23 @@ fn register(core: &mut Core, arguments: Arguments) -> Result<Answer, Failure> {
         return Err(redis::failure(core, "ERR Function already exists in the library"));
     }
     core.registered.push((registered, callback));
-    Answer::none(core)
+    LibraryResult::none(core)
 }
 
 /// Reads `{function_name = ..., callback = ..., flags = ..., description = ...}`.
 fn named(core: &Core, table: TableId) -> Result<(Registered, Value), &'static str> {
     let (mut name, mut callback, mut flags, mut description) = (None, None, Flags::default(), None);
     for (key, value) in core.heap.pairs(table) {
-        match core.heap.texts.bytes(&key) {
+        match core.heap.strings.bytes(&key) {
             b"function_name" => {
                 name =
-                    Some(core.text_of(&value).ok_or(
+                    Some(core.string_bytes(&value).ok_or(
                         "ERR function_name argument given to redis.register_function must be a string",
                     )?);
             }
             b"description" => {
                 description =
-                    Some(core.text_of(&value).ok_or(
+                    Some(core.string_bytes(&value).ok_or(
                         "ERR description argument given to redis.register_function must be a string",
                     )?);
             }
@@ -108,9 +108,9 @@ fn read_flags(core: &Core, value: &Value) -> Result<Flags, &'static str> {
         );
     };
     let len = core.heap.list_len(flags);
-    core.heap.texts.spend(len as i64);
+    core.heap.strings.spend(len as i64);
     let mut items = (1..=len).map(|index| core.heap.item(flags, index));
     items.try_fold(Flags::default(), |flags, flag| {
-        flags.with(core.heap.texts.bytes(&flag)).ok_or("ERR unknown flag given")
+        flags.with(core.heap.strings.bytes(&flag)).ok_or("ERR unknown flag given")
     })
 }

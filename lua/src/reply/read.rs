@@ -19,14 +19,14 @@ pub(crate) struct Reader {
 const MALFORMED: Failure = Failure::Inner("malformed reply of a command");
 
 impl Reader {
-    pub(crate) fn begin(&mut self) {
+    pub(crate) fn start(&mut self) {
         self.at = 0;
         self.levels.clear();
     }
 
     /// Continues the conversion. Returns the value of the whole reply, or `None` if the slice is used up first. An
     /// error reply becomes a table with the field `err`.
-    pub(crate) fn go_on(&mut self, reply: &[u8], heap: &mut Heap) -> Result<Option<Value>, Failure> {
+    pub(crate) fn resume(&mut self, reply: &[u8], heap: &mut Heap) -> Result<Option<Value>, Failure> {
         loop {
             let value = match self.levels.pop_if(|level| level.is_full()) {
                 Some(Level { table, shape, .. }) => Some(Value::Table(match shape {
@@ -40,7 +40,7 @@ impl Reader {
                 let Some(level) = self.levels.last_mut() else { return Ok(Some(value)) };
                 level.put(value, heap)?;
             }
-            if !heap.texts.spend(2) {
+            if !heap.strings.spend(2) {
                 return Ok(None);
             }
         }
@@ -72,11 +72,11 @@ impl Reader {
 }
 
 fn value(scalar: Scalar<'_>, heap: &mut Heap) -> Result<Value, Failure> {
-    let mut wrap_text = |name, text| heap.texts.add(text).and_then(|text| heap.wrap(name, text));
+    let mut wrap_text = |name, text| heap.strings.add(text).and_then(|text| heap.wrap(name, text));
     Ok(Value::Table(match scalar {
         Scalar::Null => return Ok(Value::Bool(false)),
         Scalar::Boolean(value) => return Ok(Value::Bool(value)),
-        Scalar::Bulk(text) => return heap.texts.add(text),
+        Scalar::Bulk(text) => return heap.strings.add(text),
         Scalar::Simple(text) => wrap_text("ok", text)?,
         Scalar::BigNumber(digits) => wrap_text("big_number", digits)?,
         Scalar::Double(number) => heap.wrap("double", Value::Number(number))?,
@@ -87,7 +87,7 @@ fn value(scalar: Scalar<'_>, heap: &mut Heap) -> Result<Value, Failure> {
         }
         Scalar::Verbatim(format, text) => {
             let parts = wrap_text("string", text)?;
-            let format = heap.texts.add(&format)?;
+            let format = heap.strings.add(&format)?;
             heap.set_field(parts, "format", format)?;
             heap.wrap("verbatim_string", Value::Table(parts))?
         }

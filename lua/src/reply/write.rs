@@ -39,19 +39,19 @@ pub(crate) fn without_line_ends(mut text: &[u8]) -> &[u8] {
 }
 
 impl Writer {
-    pub(crate) fn begin(&mut self, result: Value) {
+    pub(crate) fn start(&mut self, result: Value) {
         self.result = Some(result);
         self.levels.clear();
     }
 
     /// Continues the conversion. Returns `true` when the reply is complete, and `false` if the slice is used up first.
     /// After an error the caller must replace the partial reply with that error.
-    pub(crate) fn go_on(&mut self, core: &Core, out: &mut ReplyWriter<'_>) -> Result<bool, &'static str> {
+    pub(crate) fn resume(&mut self, core: &Core, out: &mut ReplyWriter<'_>) -> Result<bool, &'static str> {
         let heap = &core.heap;
         while let Some(value) = self.result.take().or_else(|| nest::next(&mut self.levels, heap)) {
             let start = out.len();
             match value {
-                Value::Short(_) | Value::Long(_) => out.bulk(heap.texts.bytes(&value)),
+                Value::Short(_) | Value::Long(_) => out.bulk(heap.strings.bytes(&value)),
                 Value::Number(number) => out.integer(number::to_integer(number)),
                 Value::Bool(value) if core.is_resp3 => out.boolean(value),
                 Value::Bool(true) => out.integer(1),
@@ -64,8 +64,8 @@ impl Writer {
             if out.len() > REPLY_BYTES_MAX {
                 return Err("ERR reply of the script is longer than 48 MiB");
             }
-            heap.texts.work(out.len() - start);
-            if !heap.texts.spend(1) {
+            heap.strings.charge_copy(out.len() - start);
+            if !heap.strings.spend(1) {
                 return Ok(false);
             }
         }
@@ -77,7 +77,7 @@ impl Writer {
 /// any.
 fn head(table: TableId, heap: &Heap, out: &mut ReplyWriter<'_>) -> Option<Level> {
     if !heap.table(table).is_array() {
-        heap.texts.spend(4);
+        heap.strings.spend(4);
         if scalar(table, heap, out) {
             return None;
         }
@@ -100,24 +100,24 @@ fn head(table: TableId, heap: &Heap, out: &mut ReplyWriter<'_>) -> Option<Level>
 
 /// Writes a table that represents a scalar, such as `{ok = ...}` or `{err = ...}`. Returns `false` for any other table.
 fn scalar(table: TableId, heap: &Heap, out: &mut ReplyWriter<'_>) -> bool {
-    let texts = &heap.texts;
-    let text = |table, name| Some(heap.field(table, name)).filter(Value::is_text);
+    let strings = &heap.strings;
+    let text = |table, name| Some(heap.field(table, name)).filter(Value::is_string);
     if let Some(error) = text(table, "err") {
-        let error = line(texts.bytes(&error));
-        texts.scan(error.len());
+        let error = line(strings.bytes(&error));
+        strings.charge_scan(error.len());
         out.error_bytes(without_line_ends(error));
     } else if let Some(status) = text(table, "ok") {
-        out.simple_bytes(line(texts.bytes(&status)));
+        out.simple_bytes(line(strings.bytes(&status)));
     } else if let Value::Number(number) = heap.field(table, "double") {
-        texts.spend(number::FRACTION_UNITS);
+        strings.spend(number::FRACTION_UNITS);
         out.double(number);
     } else if let Some(number) = text(table, "big_number") {
-        big_number(texts.bytes(&number), out);
+        big_number(strings.bytes(&number), out);
     } else if let Value::Table(parts) = heap.field(table, "verbatim_string")
         && let (Some(format), Some(text)) = (text(parts, "format"), text(parts, "string"))
     {
-        let format = [0, 1, 2].map(|i| texts.bytes(&format).get(i).copied().unwrap_or(b' '));
-        out.verbatim(&format, texts.bytes(&text));
+        let format = [0, 1, 2].map(|i| strings.bytes(&format).get(i).copied().unwrap_or(b' '));
+        out.verbatim(&format, strings.bytes(&text));
     } else {
         return false;
     }

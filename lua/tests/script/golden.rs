@@ -87,7 +87,7 @@ fn replies_are_those_of_redis_in_both_protocols() {
 }
 
 #[test]
-fn every_replica_ends_at_the_same_place_whatever_the_budget() {
+fn every_replica_stops_at_the_same_point_whatever_the_budget() {
     for (source, _) in scripts() {
         let run = |units, bytes| target::agreed::<Map>(source.as_bytes(), &INPUT, Limits { units, bytes });
         let Some((_, units, bytes)) = run(20_000, 1 << 20) else { continue };

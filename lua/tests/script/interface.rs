@@ -34,7 +34,7 @@ fn the_pool_is_bounded_and_keeps_what_is_used() {
 }
 
 #[test]
-fn memory_goes_back_after_a_large_run() {
+fn memory_is_freed_after_a_large_run() {
     let source = "local t = {} for i = 1, 4e4 do t[i] = {function() i = i + 1 end, i .. 'some text to keep'} end \
     local function f(n) if n > 0 then pcall(f, n - 1) end end f(5000) \
     loadstring(('a = 1 '):rep(3e4)) string.find('', ('.'):rep(6e4)) return 'x' .. ('x'):rep(2e6)";

@@ -14,19 +14,19 @@ const COLLIDING: &str = "local function key(i) return 1 + i * 2^-20 + (9000 - i)
 
 /// Runs `preparation`, then `work` in slices of 100 units. Returns the units that each step of `work` used.
 fn steps(preparation: &str, work: &str) -> Vec<u64> {
-    struct Halt;
-    impl ringfort_script::Host for Halt {
+    struct DeferringHost;
+    impl ringfort_script::Host for DeferringHost {
         fn call(&mut self, _: &[&[u8]], _: bool, _: &mut Vec<u8>) -> ringfort_script::Answered {
             ringfort_script::Answered::Later
         }
     }
     let (mut engine, mut out, mut steps) = (Engine::new(), Vec::new(), Vec::new());
     start(&mut engine, &format!("{preparation} redis.call('ping') {work}"), LIMITS);
-    assert_eq!(engine.step(&mut Halt, u32::MAX, &mut out), Step::Waiting, "{preparation}");
+    assert_eq!(engine.step(&mut DeferringHost, u32::MAX, &mut out), Step::Waiting, "{preparation}");
     engine.answer(b":1\r\n");
     while out.is_empty() {
         let before = engine.units_used();
-        if engine.step(&mut Halt, 100, &mut out) == Step::Waiting {
+        if engine.step(&mut DeferringHost, 100, &mut out) == Step::Waiting {
             engine.answer(format!("*9000\r\n{}", "+OK\r\n".repeat(9000)).as_bytes());
         }
         steps.push(engine.units_used() - before);
@@ -133,7 +133,7 @@ fn library_functions_that_call_each_other_need_no_stack() {
 }
 
 #[test]
-fn loops_go_on_from_any_key() {
+fn loops_resume_from_any_key() {
     assert_eq!(reply("for k in next, {[('x'):rep(20)] = 1}, ('x'):rep(20) do end return 1"), ":1\r\n");
     assert_eq!(reply("for k in ipairs({}), {}, 1e300 do end return 1"), ":1\r\n");
 }
@@ -190,7 +190,7 @@ fn endless_programs_end() {
 }
 
 #[test]
-fn greedy_programs_end() {
+fn programs_over_the_memory_limit_end() {
     let memory = [
         "local s = ('x'):rep(3e6) return s .. s .. s .. s .. s .. s .. s .. s .. s .. s .. s .. s .. s .. s",
         "return ('x'):rep(1e5):gsub('.+', ('%0'):rep(1e4))",

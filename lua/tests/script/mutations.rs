@@ -56,7 +56,7 @@ fn corpus() -> Vec<String> {
     corpus
 }
 
-const SPICE: [&str; 40] = [
+const EDGE_CASE_TOKENS: [&str; 40] = [
     "0",
     "-1",
     "1e308",
@@ -110,14 +110,14 @@ fn mutated(corpus: &[String], random: &mut Random) -> String {
             0 if !tokens.is_empty() => drop(tokens.remove(a)),
             1 if !tokens.is_empty() => tokens.swap(a, b),
             2 if !tokens.is_empty() => tokens.insert(a, tokens[b]),
-            3 if !tokens.is_empty() => tokens[a] = SPICE[random.below(SPICE.len())],
+            3 if !tokens.is_empty() => tokens[a] = EDGE_CASE_TOKENS[random.below(EDGE_CASE_TOKENS.len())],
             4 if !others.is_empty() && !tokens.is_empty() => tokens[a] = others[random.below(others.len())],
             5 if !others.is_empty() => {
                 let start = random.below(others.len());
                 let end = (start + random.below(12)).min(others.len());
                 tokens.splice(a..a, others[start..end].iter().copied());
             }
-            _ => tokens.insert(a, SPICE[random.below(SPICE.len())]),
+            _ => tokens.insert(a, EDGE_CASE_TOKENS[random.below(EDGE_CASE_TOKENS.len())]),
         }
     }
     tokens.concat()
@@ -135,7 +135,7 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 #[test]
-fn no_text_is_too_odd() {
+fn mutated_scripts_run_deterministically() {
     let corpus = corpus();
     let mut random = Random(number("SEED", 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let mut ran = 0;
