@@ -1,6 +1,6 @@
 #![no_main]
 
-// `cargo test -p ringfort-rdb --test fuzz` runs this target without a fuzzer.
+// `cargo test -p ringfort-rdb --test rdb fuzz::` runs this target without a fuzzer.
 #[expect(dead_code, reason = "the other targets use the rest")]
 #[path = "../src/input.rs"]
 mod input;

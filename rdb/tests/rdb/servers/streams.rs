@@ -3,12 +3,8 @@
 use ringfort_rdb::{Dialect, Stream, StreamId, Value, dump, restore};
 use ringfort_resp::reply;
 
-use crate::{
-    BYTES_MAX,
-    client::Client,
-    generate,
-    values::{self},
-};
+use super::{BYTES_MAX, client::Client, generate};
+use crate::values;
 
 fn dumped(client: &mut Client) -> Stream {
     match restore(&client.text(&["DUMP", "k"]), BYTES_MAX) {

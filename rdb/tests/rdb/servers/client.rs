@@ -8,7 +8,7 @@ use std::{
 
 use ringfort_resp::{reply, write_command};
 
-use crate::redis::Redis;
+use super::redis::Redis;
 
 pub(crate) struct Client {
     stream: TcpStream,

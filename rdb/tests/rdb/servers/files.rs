@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, path::Path};
 
 use ringfort_rdb::{FileError, FileLimits, FileReader, KeyRecord, Record, Value};
 
-use crate::{BYTES_MAX, client::Client, generate, sorted, values, write};
+use super::{BYTES_MAX, client::Client, generate, sorted, write};
+use crate::values;
 
 const LIMITS: FileLimits = FileLimits { record_bytes_max: BYTES_MAX, expanded_bytes_max: BYTES_MAX };
 const EXPIRY: u64 = 4_102_444_800_123;

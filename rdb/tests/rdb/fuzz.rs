@@ -3,13 +3,13 @@
 //! `FUZZ_INPUTS=n` sets the number of copies, and `FUZZ_SEED=n` selects different ones. The seeds are payloads and
 //! files that real servers wrote.
 
-#[path = "../../tests/fuzz/change.rs"]
+#[path = "../../../tests/fuzz/change.rs"]
 mod change;
 #[expect(dead_code, unreachable_pub, reason = "other targets use the rest, from a crate of its own")]
-#[path = "../../fuzz/src/input.rs"]
+#[path = "../../../fuzz/src/input.rs"]
 mod input;
 #[expect(unreachable_pub, reason = "the fuzzer uses it from another crate")]
-#[path = "../../fuzz/src/rdb.rs"]
+#[path = "../../../fuzz/src/rdb.rs"]
 mod rdb;
 
 use std::{

@@ -1,9 +1,9 @@
 //! Encoded values decode to the same values, and corruption is detected.
 
-mod values;
-
 use proptest::prelude::*;
 use ringfort_rdb::{Dialect, PayloadError, ReadError, dump, restore};
+
+use crate::values;
 
 /// A limit on expansion that no value in these tests reaches.
 const BYTES_MAX: usize = 32 << 20;

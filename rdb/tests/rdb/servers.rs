@@ -7,8 +7,6 @@ mod files;
 #[path = "../../../store/tests/differential/redis.rs"]
 mod redis;
 mod streams;
-#[path = "../values/mod.rs"]
-mod values;
 
 use std::collections::BTreeSet;
 
@@ -18,7 +16,8 @@ use proptest::{
     test_runner::TestRunner,
 };
 use ringfort_rdb::{Dialect, Hash, SortedSet, Texts, Value, dump, restore};
-use values::value;
+
+use crate::values::value;
 
 /// A limit on expansion that no value in these tests reaches.
 const BYTES_MAX: usize = 32 << 20;
