@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Shared;
+use super::bank_client::Teller;
 use super::history::{Kind, ObjectId, Operation, Outcome, Sender};
 use super::plan::Place;
-use super::teller::Teller;
 use crate::conn::Conn;
 use crate::reply::Reply;
 use crate::rng::Rng;

@@ -48,6 +48,7 @@ pub mod history;
 pub mod outage;
 
 mod bank;
+mod bank_client;
 mod client;
 mod counter;
 mod delivery;
@@ -58,7 +59,6 @@ mod plan;
 mod probe;
 mod queue;
 mod register;
-mod teller;
 mod verify;
 
 #[cfg(test)]
@@ -501,7 +501,7 @@ async fn drive(
         shared.borrow_mut().report.nemesis = Some(report);
     }
     // The final reads come last, when no client is writing and the faults are healed.
-    teller::close_banks(&shared).await;
+    bank_client::close_banks(&shared).await;
     verify::run(&shared).await;
     let mut shared = shared.borrow_mut();
     shared.report.seconds = seconds;

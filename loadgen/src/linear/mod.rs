@@ -18,11 +18,11 @@
 //!   other.
 //! - Of two identical unknown calls, the earlier one is used first.
 
-mod cell;
+mod model;
 #[cfg(test)]
 mod tests;
 
-pub use cell::{Answer, Op, Value};
+pub use model::{Answer, Op, Value};
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -8,8 +8,8 @@ use ringfort_ring::slot::slot_of;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::flight::Flight;
-use super::seat::Seat;
+use super::in_flight::Flight;
+use super::node_binding::Seat;
 use super::stats::SharedCounts;
 use super::workload::{Generator, Op, first_key};
 use crate::conn;

@@ -10,10 +10,10 @@ pub mod workload;
 pub mod ycsb;
 
 mod closed;
-mod flight;
+mod in_flight;
 mod keys;
+mod node_binding;
 mod open;
-mod seat;
 mod template;
 
 use std::io::Write as _;
@@ -25,7 +25,7 @@ use serde::Serialize;
 use tokio::task::LocalSet;
 
 use keys::Records;
-use seat::Seat;
+use node_binding::Seat;
 use stats::{Counts, Latency, Point, SharedCounts};
 use timeline::{Cutter, Row};
 use workload::{Generator, KEYS_MAX, Workload};

@@ -23,8 +23,8 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::TcpStream;
 
-use super::flight::Flight;
-use super::seat::Seat;
+use super::in_flight::Flight;
+use super::node_binding::Seat;
 use super::stats::SharedCounts;
 use super::workload::Generator;
 use crate::conn;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Way;
-use super::ledger::{Span, Subscription};
+use super::history::{Span, Subscription};
 use super::link::Link;
 use super::round::{FOREIGN, Round, Topic, text};
 use crate::rng::Rng;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep};
 
-use super::ledger::{Fate, Span};
+use super::history::{Fate, Span};
 use crate::check::Shared;
 use crate::check::client::{CONNECT_MAX, Failure, classify};
 use crate::conn::Conn;

@@ -5,7 +5,7 @@
 //! which is checked when the round ends. Rounds keep each history short, and spread the topics over the partitions.
 
 mod channels;
-mod ledger;
+mod history;
 mod link;
 mod queues;
 mod round;

@@ -7,7 +7,7 @@ use ringfort_resp::reply::Value;
 use tokio::time::sleep;
 
 use super::Way;
-use super::ledger::{Remains, Silence, Span};
+use super::history::{Remains, Silence, Span};
 use super::link::{Answer, Link, Miss};
 use super::round::{FOREIGN, Round, Topic, draw_timeout, text};
 use crate::rng::Rng;

@@ -8,7 +8,7 @@ use ringfort_resp::reply::Value;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
-use super::ledger::{Fate, Ledger, Remains, Span, Verdict};
+use super::history::{Fate, Ledger, Remains, Span, Verdict};
 use super::link::{Link, fate};
 use super::{Way, channels, queues, streams};
 use crate::check::history::Time;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ringfort_resp::reply::Value;
 
-use super::ledger::{Remains, Silence};
+use super::history::{Remains, Silence};
 use super::link::{Link, Miss, fate};
 use super::round::{FOREIGN, Round, Topic, draw_timeout, text};
 use crate::rng::Rng;

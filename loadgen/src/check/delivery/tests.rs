@@ -1,6 +1,6 @@
 //! Histories that the delivery checker must accept or reject.
 
-use super::ledger::{Fate, Ledger, PASSED_MAX, Remains, Silence, Span, Subscription};
+use super::history::{Fate, Ledger, PASSED_MAX, Remains, Silence, Span, Subscription};
 use crate::check::history::{Tally, Time};
 
 const PATIENCE: Time = 1000;
