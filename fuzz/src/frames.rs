@@ -36,9 +36,9 @@ pub fn run(data: &[u8]) {
 }
 
 /// The kind and body of each frame in a stream, and the error that ended the stream, if any.
-type Cut = (Vec<(Kind, Vec<u8>)>, Option<WireError>);
+type Frames = (Vec<(Kind, Vec<u8>)>, Option<WireError>);
 
-fn cut<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Cut {
+fn split_frames<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Frames {
     let (mut buf, mut frames) = (Vec::new(), Vec::new());
     for piece in pieces {
         buf.extend_from_slice(piece);
@@ -59,13 +59,13 @@ fn cut<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Cut {
 }
 
 fn stream(bytes: &[u8], seed: u8) {
-    let whole = cut([bytes]);
-    assert_eq!(cut(pieces(bytes, seed)), whole, "cut into pieces");
-    assert_eq!(cut(bytes.chunks(1)), whole, "byte by byte");
+    let whole = split_frames([bytes]);
+    assert_eq!(split_frames(pieces(bytes, seed)), whole, "cut into pieces");
+    assert_eq!(split_frames(bytes.chunks(1)), whole, "byte by byte");
     for (kind, body) in whole.0 {
         let mut again = Vec::new();
         frame::put(&mut again, kind, |out| out.extend_from_slice(&body));
-        assert_eq!(cut([again.as_slice()]), (vec![(kind, body.clone())], None));
+        assert_eq!(split_frames([again.as_slice()]), (vec![(kind, body.clone())], None));
         self::body(kind as u8, &body);
     }
 }
@@ -99,7 +99,7 @@ pub fn body(kind: u8, bytes: &[u8]) {
             if let (Ok(epoch), Ok(wait_ms)) = (r.u64(), r.u32()) {
                 let mut out = Vec::new();
                 frame::put_map_get(&mut out, epoch, wait_ms);
-                assert_eq!(cut([out.as_slice()]).0, [(Kind::MapGet, bytes[..12].to_vec())]);
+                assert_eq!(split_frames([out.as_slice()]).0, [(Kind::MapGet, bytes[..12].to_vec())]);
             }
         }
         21 => {
@@ -331,9 +331,9 @@ pub fn recorded_handshake() -> [Vec<u8>; 2] {
     let (mut caller_out, mut node_out) = (Vec::new(), Vec::new());
     let mut caller = Initiator::new(sample_hello(), Some(&secret), NONCE_CALLER, &mut caller_out);
     let mut node = Responder::new(Some(&secret), NONCE_NODE);
-    let (hello, _) = cut([caller_out.as_slice()]);
+    let (hello, _) = split_frames([caller_out.as_slice()]);
     node.take(hello[0].0, &hello[0].1, &mut node_out).expect("a hello is taken");
-    let (challenge, _) = cut([node_out.as_slice()]);
+    let (challenge, _) = split_frames([node_out.as_slice()]);
     caller.take(challenge[0].0, &challenge[0].1, &mut caller_out).expect("a challenge is taken");
     node.accept(&sample_ack(), &mut node_out);
     [caller_out, node_out]
@@ -341,9 +341,9 @@ pub fn recorded_handshake() -> [Vec<u8>; 2] {
 
 /// Feeds frames to a responder and to an initiator, each with and without a peer secret.
 fn handshake(bytes: &[u8]) {
-    let (frames, _) = cut([bytes]);
+    let (frames, _) = split_frames([bytes]);
     let secret = PeerSecret::new(SECRET).expect("it is long enough");
-    let recorded = recorded_handshake().map(|bytes| cut([bytes.as_slice()]).0);
+    let recorded = recorded_handshake().map(|bytes| split_frames([bytes.as_slice()]).0);
     for secret in [None, Some(&secret)] {
         let mut node = Responder::new(secret, NONCE_NODE);
         let mut seen = Vec::new();
@@ -353,9 +353,9 @@ fn handshake(bytes: &[u8]) {
             match node.take(*kind, body, &mut out) {
                 // A proof requires the secret, so only a replay of the recorded handshake may be accepted.
                 Ok(Some(_)) if secret.is_some() => assert_eq!(seen, recorded[0], "who proved this?"),
-                Ok(_) => assert!(cut([out.as_slice()]).1.is_none(), "it answers with frames"),
+                Ok(_) => assert!(split_frames([out.as_slice()]).1.is_none(), "it answers with frames"),
                 Err(_) => {
-                    assert_eq!(cut([out.as_slice()]).0.last().map(|f| f.0), Some(Kind::HelloRefuse));
+                    assert_eq!(split_frames([out.as_slice()]).0.last().map(|f| f.0), Some(Kind::HelloRefuse));
                     break;
                 }
             }

@@ -26,9 +26,9 @@ type Outcome = (Vec<u8>, u64, usize);
 
 /// A host that replies with the command's name, so that the fuzzer controls the reply bytes.
 #[derive(Default)]
-struct Mirror;
+struct EchoHost;
 
-impl Host for Mirror {
+impl Host for EchoHost {
     fn call(&mut self, command: &[&[u8]], _: bool, reply: &mut Vec<u8>) -> Answered {
         reply.extend_from_slice(command[0]);
         Answered::Now
@@ -37,9 +37,9 @@ impl Host for Mirror {
 
 /// Wraps a host, and holds back its reply until the engine waits for it.
 #[derive(Default)]
-struct Late<H>(H, Vec<u8>);
+struct DeferredHost<H>(H, Vec<u8>);
 
-impl<H: Host> Host for Late<H> {
+impl<H: Host> Host for DeferredHost<H> {
     fn call(&mut self, command: &[&[u8]], is_resp3: bool, _: &mut Vec<u8>) -> Answered {
         self.1.clear();
         self.0.call(command, is_resp3, &mut self.1);
@@ -56,7 +56,7 @@ pub(crate) fn run(data: &[u8]) {
     let arguments: Vec<_> = text.splitn(3, |byte| *byte == b'\n').collect();
     let input = Input { keys: &[b"key"], arguments: &arguments, seed: 1, is_resp3: budget % 2 == 0 };
     let source = DRIVERS.get(usize::from(kind % 8)).map_or(text, |driver| driver.as_bytes());
-    agreed::<Mirror>(source, &input, Limits { units: u64::from(*budget).pow(2), bytes: 1 << 20 });
+    agreed::<EchoHost>(source, &input, Limits { units: u64::from(*budget).pow(2), bytes: 1 << 20 });
 }
 
 /// Checks the properties for a script, or for the function `f` of a library. Returns `None` if it fails to start.
@@ -70,15 +70,16 @@ pub(crate) fn agreed<H: Host + Default>(source: &[u8], input: &Input<'_>, limits
             engine.compile(source, "SHA").map(|script| engine.start(&script, input, limits))
         }
     };
-    let (mut aged, mut late, mut reply) = (Pool::local(Pool::take), Late::<H>::default(), Vec::new());
-    let begun = start(&mut aged).inspect_err(|error| check(error));
+    let (mut reused, mut late, mut reply) =
+        (Pool::local(Pool::take), DeferredHost::<H>::default(), Vec::new());
+    let begun = start(&mut reused).inspect_err(|error| check(error));
     while begun.is_ok() && reply.is_empty() {
-        if aged.step(&mut late, 0, &mut reply) == Step::Waiting {
-            aged.answer(&late.1);
+        if reused.step(&mut late, 0, &mut reply) == Step::Waiting {
+            reused.answer(&late.1);
         }
     }
-    let outcome = (reply, aged.units_used(), aged.bytes_used());
-    Pool::local(|pool| pool.give_back(aged));
+    let outcome = (reply, reused.units_used(), reused.bytes_used());
+    Pool::local(|pool| pool.give_back(reused));
     begun.ok()?;
 
     let (mut fresh, mut host, mut reply) = (Engine::new(), H::default(), Vec::new());

@@ -123,12 +123,12 @@ pub fn run(options: &Options) -> Result<Comparison, LoadError> {
     }
     let mut rounds = vec![Vec::new(); loads.len()];
     for round in 1..=options.rounds {
-        for ((target, load), taken) in options.targets.iter().zip(&loads).zip(&mut rounds) {
+        for ((target, load), result) in options.targets.iter().zip(&loads).zip(&mut rounds) {
             if load.progress {
                 // Keep running even if standard error is closed.
                 let _ = writeln!(io::stderr(), "round {round} of {}: {}", options.rounds, target.name);
             }
-            taken.push(Taken::run(target, load)?);
+            result.push(RoundResult::run(target, load)?);
         }
     }
     let ratios = ratios(options, &rounds);
@@ -137,12 +137,12 @@ pub fn run(options: &Options) -> Result<Comparison, LoadError> {
 }
 
 /// Divides the metrics of every other target by those of the second one, round by round.
-fn ratios(options: &Options, rounds: &[Vec<Taken>]) -> Vec<Ratio> {
+fn ratios(options: &Options, rounds: &[Vec<RoundResult>]) -> Vec<Ratio> {
     let mut ratios = Vec::new();
-    for (target, taken) in options.targets.iter().zip(rounds) {
+    for (target, result) in options.targets.iter().zip(rounds) {
         let base = &options.targets[1];
         if target.name != base.name {
-            let divided = taken.iter().zip(&rounds[1]).map(|(a, b)| a.figures.zip(b.figures, |a, b| a / b));
+            let divided = result.iter().zip(&rounds[1]).map(|(a, b)| a.figures.zip(b.figures, |a, b| a / b));
             let figures = Figures::spread(&divided.collect::<Vec<_>>());
             ratios.push(Ratio { of: target.name.clone(), to: base.name.clone(), figures });
         }
@@ -159,12 +159,12 @@ fn is_cluster(address: &str) -> Result<bool, LoadError> {
 
 /// The results of one target in one round.
 #[derive(Debug, Clone)]
-struct Taken {
+struct RoundResult {
     figures: Figures<f64>,
     summary: Summary,
 }
 
-impl Taken {
+impl RoundResult {
     fn run(target: &Target, load: &load::Options) -> Result<Self, LoadError> {
         let before = cpu_time(&target.pids)?;
         let summary = load::run(load)?;
@@ -183,19 +183,19 @@ impl Taken {
 }
 
 impl Outcome {
-    fn new(target: &Target, rounds: Vec<Taken>) -> Self {
+    fn new(target: &Target, rounds: Vec<RoundResult>) -> Self {
         let mut counts = Counts::default();
-        for taken in &rounds {
-            counts.add(&taken.summary.counts);
+        for result in &rounds {
+            counts.add(&result.summary.counts);
         }
         Self {
             name: target.name.clone(),
             address: target.address.clone(),
-            figures: Figures::spread(&rounds.iter().map(|taken| taken.figures).collect::<Vec<_>>()),
+            figures: Figures::spread(&rounds.iter().map(|result| result.figures).collect::<Vec<_>>()),
             errors: counts.failed(),
             latency: counts.latency(),
             latency_curve: counts.curve(),
-            rounds: rounds.into_iter().map(|taken| taken.summary).collect(),
+            rounds: rounds.into_iter().map(|result| result.summary).collect(),
         }
     }
 }

@@ -153,8 +153,8 @@ mod tests {
             server.write_all(reply).await?;
             server.shutdown().await
         };
-        let (told, served) = tokio::join!(authenticate(&mut client, "secret word"), serve);
-        served.and(told)
+        let (result, served) = tokio::join!(authenticate(&mut client, "secret word"), serve);
+        served.and(result)
     }
 
     #[tokio::test]

@@ -22,17 +22,17 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use cluster::{Cluster, ask, process_id};
-use schedule::{Action, End, Fault, Schedule};
+use cluster::{Cluster, call, process_id};
+use schedule::{Action, Endpoint, Fault, Schedule};
 
 pub use schedule::Kind;
 
 /// Extra time that each fsync takes on a slow disk, in milliseconds.
 const SYNC_LONGER_MS: &str = "2000";
 /// How long the cluster may take to become healthy after a fault.
-const WHOLE_MAX: Duration = Duration::from_secs(60);
+const RECOVERY_MAX: Duration = Duration::from_secs(60);
 /// Time between two health checks.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A fault expires this long after its planned end, in case the nemesis is no longer there to heal it.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -137,17 +137,17 @@ impl Nemesis {
         options: &Options,
         seed: u64,
         start: Instant,
-        is_loud: bool,
+        is_verbose: bool,
     ) -> Result<Self, String> {
         let cluster = Cluster::find(target)
             .await
             .map_err(|error| format!("no cluster to break at {target}: {error}"))?;
         // Fail now, rather than at the first fault, if a process was started without `--faults`.
         if options.kinds.iter().any(|kind| kind.needs_faults()) {
-            let ends = (0..cluster.nodes.len()).map(End::Node).chain([End::Proxy]);
-            for address in ends.filter_map(|end| cluster.address(end)) {
-                let asked = ask(address, &["RINGFORT", "FAULT"]).await;
-                asked.map_err(|error| {
+            let endpoints = (0..cluster.nodes.len()).map(Endpoint::Node).chain([Endpoint::Proxy]);
+            for address in endpoints.filter_map(|endpoint| cluster.address(endpoint)) {
+                let result = call(address, &["RINGFORT", "FAULT"]).await;
+                result.map_err(|error| {
                     format!(
                         "{address}: {error} (partition, disk-full and disk-slow need 'ringfort up --faults')"
                     )
@@ -158,7 +158,8 @@ impl Nemesis {
         let schedule = Schedule::new(seed, &options.kinds, names, cluster.proxy.is_some(), options.every);
         let (stop, stopped) = oneshot::channel();
         let (report_out, report) = oneshot::channel();
-        let run = Run { cluster, schedule, every: options.every, start, is_loud, report: Report::default() };
+        let run =
+            Run { cluster, schedule, every: options.every, start, is_verbose, report: Report::default() };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
         let thread = std::thread::Builder::new().name("nemesis".to_owned()).spawn(move || {
@@ -183,7 +184,7 @@ struct Run {
     schedule: Schedule,
     every: Duration,
     start: Instant,
-    is_loud: bool,
+    is_verbose: bool,
     report: Report,
 }
 
@@ -197,25 +198,25 @@ impl Run {
             }
             due = tokio::time::Instant::now().max(due) + self.every;
             // Wait for recovery first: a fault on top of the previous one could take out a majority.
-            let whole = self.whole();
+            let healthy = self.wait_until_healthy();
             tokio::select! {
-                result = whole => if let Err(why) = result {
-                    self.complain(format!("not whole after {} s: {why}", WHOLE_MAX.as_secs()));
+                result = healthy => if let Err(why) = result {
+                    self.report_problem(format!("not whole after {} s: {why}", RECOVERY_MAX.as_secs()));
                     continue;
                 },
                 _ = &mut stopped => break,
             }
             let fault = self.schedule.next();
             let at_s = self.start.elapsed().as_secs_f64();
-            self.say(&fault.text);
+            self.log(&fault.text);
             self.report.faults.push(Done {
                 kind: fault.kind,
                 text: fault.text.clone(),
                 at_s,
                 outage_ms: 0.0,
             });
-            let is_over = self.carry_out(&fault, &mut stopped).await.unwrap_or_else(|error| {
-                self.complain(format!("{}: {error}", fault.text));
+            let is_over = self.inject(&fault, &mut stopped).await.unwrap_or_else(|error| {
+                self.report_problem(format!("{}: {error}", fault.text));
                 false
             });
             if is_over {
@@ -227,7 +228,7 @@ impl Run {
     }
 
     /// Injects a fault, and heals it when its time is up. Returns whether the check ended in the meantime.
-    async fn carry_out(&self, fault: &Fault, stopped: &mut oneshot::Receiver<()>) -> io::Result<bool> {
+    async fn inject(&self, fault: &Fault, stopped: &mut oneshot::Receiver<()>) -> io::Result<bool> {
         let limit = millis(fault.length + GRACE);
         match &fault.action {
             Action::Kill(nodes) => {
@@ -243,7 +244,7 @@ impl Run {
             Action::Transfer(moves) => {
                 for &(number, replica) in moves {
                     let Some((partition, node)) = self.cluster.replica(number, replica) else { continue };
-                    ask(&node.client, &["RINGFORT", "TRANSFER", &partition.to_string(), &node.id]).await?;
+                    call(&node.client, &["RINGFORT", "TRANSFER", &partition.to_string(), &node.id]).await?;
                 }
             }
             Action::Pause(nodes) => {
@@ -257,7 +258,7 @@ impl Run {
             Action::Cut(cuts) => {
                 for &(at, from) in cuts {
                     let Some(address) = self.cluster.address(at) else { continue };
-                    ask(address, &["RINGFORT", "FAULT", "CUT", self.cluster.name(from), &limit]).await?;
+                    call(address, &["RINGFORT", "FAULT", "CUT", self.cluster.name(from), &limit]).await?;
                 }
                 let is_over = timeout(fault.length, stopped).await.is_ok();
                 self.heal().await?;
@@ -265,7 +266,7 @@ impl Run {
             }
             Action::DiskFull(nodes) => {
                 for node in nodes.iter().filter_map(|n| self.cluster.nodes.get(*n)) {
-                    ask(&node.client, &["RINGFORT", "FAULT", "DISK-FULL", &limit]).await?;
+                    call(&node.client, &["RINGFORT", "FAULT", "DISK-FULL", &limit]).await?;
                 }
                 let is_over = timeout(fault.length, stopped).await.is_ok();
                 self.heal().await?;
@@ -273,7 +274,7 @@ impl Run {
             }
             Action::DiskSlow(node) => {
                 if let Some(node) = self.cluster.nodes.get(*node) {
-                    ask(&node.client, &["RINGFORT", "FAULT", "DISK-SLOW", SYNC_LONGER_MS, &limit]).await?;
+                    call(&node.client, &["RINGFORT", "FAULT", "DISK-SLOW", SYNC_LONGER_MS, &limit]).await?;
                 }
                 let is_over = timeout(fault.length, stopped).await.is_ok();
                 self.heal().await?;
@@ -284,9 +285,9 @@ impl Run {
     }
 
     async fn heal(&self) -> io::Result<()> {
-        let ends = (0..self.cluster.nodes.len()).map(End::Node).chain([End::Proxy]);
-        for address in ends.filter_map(|end| self.cluster.address(end)) {
-            ask(address, &["RINGFORT", "FAULT", "HEAL"]).await?;
+        let endpoints = (0..self.cluster.nodes.len()).map(Endpoint::Node).chain([Endpoint::Proxy]);
+        for address in endpoints.filter_map(|endpoint| self.cluster.address(endpoint)) {
+            call(address, &["RINGFORT", "FAULT", "HEAL"]).await?;
         }
         Ok(())
     }
@@ -301,34 +302,39 @@ impl Run {
     }
 
     /// Waits until the cluster is healthy. On timeout, returns the reason that the last health check gave.
-    async fn whole(&self) -> Result<(), String> {
-        let deadline = Instant::now() + WHOLE_MAX;
+    async fn wait_until_healthy(&self) -> Result<(), String> {
+        let deadline = Instant::now() + RECOVERY_MAX;
         let mut seen = BTreeSet::new();
         loop {
-            match self.cluster.is_whole(&mut seen).await {
+            match self.cluster.check_health(&mut seen).await {
                 Err(why) if deadline <= Instant::now() => return Err(why),
-                Err(_) => sleep(LOOK).await,
+                Err(_) => sleep(POLL_INTERVAL).await,
                 Ok(()) => return Ok(()),
             }
         }
     }
 
     async fn conclude(&mut self) {
-        if let Err(why) = self.whole().await {
-            self.complain(format!("not whole {} s after the last fault: {why}", WHOLE_MAX.as_secs()));
+        if let Err(why) = self.wait_until_healthy().await {
+            self.report_problem(format!(
+                "not whole {} s after the last fault: {why}",
+                RECOVERY_MAX.as_secs()
+            ));
         }
-        let deadline = Instant::now() + WHOLE_MAX;
+        let deadline = Instant::now() + RECOVERY_MAX;
         loop {
             // A node returns the digests that the previous request started computing, so ask twice.
             let _ = self.cluster.compare_digests().await;
-            sleep(3 * LOOK).await;
+            sleep(3 * POLL_INTERVAL).await;
             match self.cluster.compare_digests().await {
                 Ok(differ) => {
-                    differ.into_iter().for_each(|text| self.complain(format!("replicas differ: {text}")));
+                    differ
+                        .into_iter()
+                        .for_each(|text| self.report_problem(format!("replicas differ: {text}")));
                     return;
                 }
                 Err(why) if deadline <= Instant::now() => {
-                    self.complain(format!("replicas cannot be compared: {why}"));
+                    self.report_problem(format!("replicas cannot be compared: {why}"));
                     return;
                 }
                 Err(_) => {}
@@ -336,13 +342,13 @@ impl Run {
         }
     }
 
-    fn complain(&mut self, text: String) {
-        self.say(&text);
+    fn report_problem(&mut self, text: String) {
+        self.log(&text);
         self.report.problems.push(text);
     }
 
-    fn say(&self, text: &str) {
-        if self.is_loud {
+    fn log(&self, text: &str) {
+        if self.is_verbose {
             // Keep running even if standard error is closed.
             let _ = writeln!(io::stderr(), "{:6.1} s  nemesis: {text}", self.start.elapsed().as_secs_f64());
         }
@@ -417,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_process_goes_on_when_nobody_is_left_to_wake_it() {
+    fn a_paused_process_resumes_if_the_nemesis_dies() {
         let mut child = Command::new("sleep").arg("60").spawn().expect("sleep runs");
         let pid = Pid::from_child(&child);
         let state = || {

@@ -52,7 +52,7 @@ impl Routes {
 
     async fn fetch_from(address: &str) -> io::Result<Self> {
         let mut conn = Conn::connect(address, FETCH_MAX).await?;
-        let mut routes = Self::ask(&mut conn, address).await?;
+        let mut routes = Self::query_slots(&mut conn, address).await?;
         // A proxy presents itself as a cluster of one node, so check whether there are nodes behind it.
         if routes.as_ref().is_none_or(|routes| routes.addresses.len() == 1)
             && let Some(nodes) = nodes_behind(&mut conn).await
@@ -61,7 +61,7 @@ impl Routes {
             nodes.iter().for_each(|node| resolver().prefetch(node));
             for node in nodes {
                 let Ok(mut conn) = Conn::connect(&node, FETCH_MAX).await else { continue };
-                if let Ok(Some(routes)) = Self::ask(&mut conn, &node).await {
+                if let Ok(Some(routes)) = Self::query_slots(&mut conn, &node).await {
                     return Ok(routes);
                 }
             }
@@ -69,7 +69,7 @@ impl Routes {
         routes.ok_or_else(|| io::Error::other(format!("{address} is no cluster node")))
     }
 
-    async fn ask(conn: &mut Conn, address: &str) -> io::Result<Option<Self>> {
+    async fn query_slots(conn: &mut Conn, address: &str) -> io::Result<Option<Self>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         Ok(call(conn, &[b"CLUSTER", b"SLOTS"]).await?.and_then(|value| Self::from_slots(&value, host)))
     }

@@ -21,9 +21,9 @@ const TICKS_MAX: usize = 1000;
 /// The deadline of a command, as in `ringfort proxy`.
 const DEADLINE_US: u64 = 5_000_000;
 
-struct Still;
+struct FrozenClock;
 
-impl Clock for Still {
+impl Clock for FrozenClock {
     fn now(&self) -> Now {
         NOW
     }
@@ -73,8 +73,8 @@ impl Cluster {
     pub fn run(&mut self) {
         loop {
             for from in 0..self.nodes.len() {
-                self.nodes[from].turn(&Still).expect("a disk in memory does not fail");
-                self.carry(from);
+                self.nodes[from].turn(&FrozenClock).expect("a disk in memory does not fail");
+                self.deliver_output(from);
             }
             if !self.nodes.iter().any(WorkerCore::wants_turn) {
                 return;
@@ -82,7 +82,7 @@ impl Cluster {
         }
     }
 
-    fn carry(&mut self, from: usize) {
+    fn deliver_output(&mut self, from: usize) {
         for job in self.nodes[from].take_jobs() {
             self.nodes[from].job_done(job.run()).expect("a disk in memory does not fail");
         }
@@ -142,8 +142,8 @@ impl Direct {
         let mut cluster = Cluster::new(replicas);
         let node = &mut cluster.nodes[0];
         let open = |_| {
-            let place = node.shared().clients.accept(100_000).expect("there is room for a client");
-            node.client_open(place, &Address::default())
+            let admission = node.shared().clients.accept(100_000).expect("there is room for a client");
+            node.client_open(admission, &Address::default())
         };
         let clients = (0..count).map(open).collect();
         Self { cluster, clients }
@@ -199,8 +199,8 @@ impl Proxied {
         assert!(proxy.link_up_at(link, 1, FEATURE_LEVEL, NOW.boot_us), "the proxy wanted the link");
         let node_link = cluster.nodes[0].link_open_at(FEATURE_LEVEL);
         let open = |_| {
-            let place = clients.accept(100_000).expect("there is room for a client");
-            proxy.client_open(place, &Address::default())
+            let admission = clients.accept(100_000).expect("there is room for a client");
+            proxy.client_open(admission, &Address::default())
         };
         let clients = (0..count).map(open).collect();
         Self { cluster, node_link, proxy, link, clients, to_node: Vec::new(), to_proxy: Vec::new() }
@@ -226,7 +226,7 @@ impl Proxied {
         self.proxy_turn();
         while !self.to_node.is_empty() {
             in_node(&mut || self.node_answers());
-            self.proxy_hears();
+            self.proxy_receives();
             self.proxy_turn();
         }
         assert_eq!(self.proxy.take_touched().len(), pipelines.len());
@@ -259,7 +259,7 @@ impl Proxied {
         }
     }
 
-    fn proxy_hears(&mut self) {
+    fn proxy_receives(&mut self) {
         let mut rest = &self.to_proxy[..];
         while let Some(frame) = frame::next(rest).expect("a node sends whole frames") {
             if frame.kind == frame::Kind::Reply {

@@ -22,7 +22,7 @@ fn check(path: &str, spread: Spread, mut ask: impl FnMut(&[u8], usize), most: [f
 }
 
 #[test]
-fn of_a_node() {
+fn allocations_on_a_node() {
     for (spread, most) in [(Spread::One, [0.95, 0.07]), (Spread::Many, [2.5, 0.07])] {
         let mut client = Direct::new(1);
         check("on a node", spread, |p, n| client.ask(p, n), most);
@@ -30,7 +30,7 @@ fn of_a_node() {
 }
 
 #[test]
-fn of_a_node_behind_a_proxy() {
+fn allocations_on_a_proxy_and_its_node() {
     for (spread, most) in [(Spread::One, [1.14, 0.52]), (Spread::Many, [3.0, 0.46])] {
         let mut client = Proxied::new(1);
         check(
@@ -43,7 +43,7 @@ fn of_a_node_behind_a_proxy() {
 }
 
 #[test]
-fn of_a_proxy() {
+fn allocations_on_a_proxy() {
     for (spread, most) in [(Spread::One, [0.14, 0.14]), (Spread::Many, [0.14, 0.14])] {
         let mut client = Proxied::new(1);
         check("on a proxy", spread, |p, n| client.ask(p, n, |node| opt_out(node)), most);
@@ -51,7 +51,7 @@ fn of_a_proxy() {
 }
 
 #[test]
-fn of_an_evalsha_at_its_partition() {
+fn allocations_of_evalsha() {
     use ringfort_measure::scripts::{self, Partition};
     let text = "return #redis.call('GET', KEYS[1]) + ARGV[1]";
     let (mut partition, runs) = (Partition::with(text), scripts::runs(text));

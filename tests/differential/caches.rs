@@ -97,7 +97,7 @@ fn next(client: &mut Client, about: &str) -> String {
     client.try_reply().unwrap_or_else(|error| panic!("{about}: {error}")).escape_ascii().to_string()
 }
 
-fn say(client: &mut Client, commands: &str) -> Vec<String> {
+fn send_commands(client: &mut Client, commands: &str) -> Vec<String> {
     let lines = commands.split_terminator("; ").filter_map(|command| {
         let line = command
             .strip_prefix("T ")
@@ -110,23 +110,23 @@ fn say(client: &mut Client, commands: &str) -> Vec<String> {
 }
 
 fn events(target: Target, [writer, subscriber, _]: &mut [Client; 3]) -> Vec<String> {
-    let mut seen = say(subscriber, "PSUBSCRIBE __key*; SUBSCRIBE __keyevent@0__:del");
+    let mut seen = send_commands(subscriber, "PSUBSCRIBE __key*; SUBSCRIBE __keyevent@0__:del");
     for letters in LETTERS {
-        seen.extend(say(
+        seen.extend(send_commands(
             writer,
             &format!("CONFIG SET notify-keyspace-events {letters}; CONFIG GET notify-keyspace-events"),
         ));
     }
-    seen.extend(say(writer, WRITES));
+    seen.extend(send_commands(writer, WRITES));
     if target == Target::Proxy {
-        seen.extend(say(writer, WRITES_OF_PROXY));
+        seen.extend(send_commands(writer, WRITES_OF_PROXY));
     }
-    say(writer, "SET #last 1 PX 20");
+    send_commands(writer, "SET #last 1 PX 20");
     while seen.last().is_none_or(|last| !last.contains("__:expired")) {
         seen.push(next(subscriber, "events"));
     }
-    say(writer, "CONFIG SET notify-keyspace-events ''; FLUSHALL");
-    seen.extend(say(subscriber, "RESET"));
+    send_commands(writer, "CONFIG SET notify-keyspace-events ''; FLUSHALL");
+    seen.extend(send_commands(subscriber, "RESET"));
     seen
 }
 
@@ -135,12 +135,12 @@ fn tracking(clients: &mut [Client; 3]) -> Vec<String> {
         (clients[2].value("CLIENT ID").as_integer().expect("it has one").to_string(), Vec::new());
     for &(who, commands, pushes) in STEPS {
         seen.push(commands.to_owned());
-        seen.extend(say(&mut clients[who], &commands.replace('@', &id)));
+        seen.extend(send_commands(&mut clients[who], &commands.replace('@', &id)));
         seen.extend((0..pushes).map(|_| next(&mut clients[who], commands)));
     }
-    say(&mut clients[2], "QUIT");
+    send_commands(&mut clients[2], "QUIT");
     seen.push(clients[2].rest());
-    say(&mut clients[1], "DEL #a");
+    send_commands(&mut clients[1], "DEL #a");
     seen.extend(
         [clients[0].reply(), clients[0].call("CLIENT TRACKINGINFO")]
             .map(|text| text.replace(&format!(":{id}\r"), "@")),

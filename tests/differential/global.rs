@@ -99,8 +99,8 @@ fn scan(link: &mut Link) -> Result<Option<&'static str>, Disturbed> {
             options.extend([link.generator.cased(option), value]);
         }
     }
-    let all = link.doors().map(|door| scan_all(door, &options)).collect::<Result<Vec<_>, _>>()?;
-    let (theirs, ours) = all.split_last().expect("the last door is Redis");
+    let all = link.endpoints().map(|endpoint| scan_all(endpoint, &options)).collect::<Result<Vec<_>, _>>()?;
+    let (theirs, ours) = all.split_last().expect("the last connection is to Redis");
     let command: Words = words("SCAN 0").into_iter().chain(options).collect();
     // While no key changes, Ringfort returns each key once. Redis may return one twice.
     let mut theirs = theirs.clone();
@@ -110,11 +110,11 @@ fn scan(link: &mut Link) -> Result<Option<&'static str>, Disturbed> {
     Ok(Some("scan"))
 }
 
-fn scan_all(door: &mut Client, options: &Words) -> Result<Vec<Vec<u8>>, Disturbed> {
+fn scan_all(endpoint: &mut Client, options: &Words) -> Result<Vec<Vec<u8>>, Disturbed> {
     let (mut cursor, mut keys) = (b"0".to_vec(), Vec::new());
     loop {
         let command = [vec![b"SCAN".to_vec(), cursor], options.clone()].concat();
-        let reply = ask(door, &command);
+        let reply = ask(endpoint, &command);
         let parts = elements(&reply)?;
         let [next, batch] = &parts[..] else { return Err(disturbed(&reply)) };
         keys.extend(elements(batch)?);

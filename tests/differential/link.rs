@@ -99,10 +99,10 @@ impl Link {
         self.compare(&all, None)
     }
 
-    /// Sends a pipeline to both servers and compares the replies. If `door` is given, the whole pipeline goes to that
+    /// Sends a pipeline to both servers and compares the replies. If `endpoint` is given, the whole pipeline goes to that
     /// endpoint; otherwise commands are routed by slot.
-    pub(crate) fn compare(&mut self, all: &[Words], door: Option<usize>) -> Result<Counted, Disturbed> {
-        let (ours, theirs) = self.run(all, door)?;
+    pub(crate) fn compare(&mut self, all: &[Words], endpoint: Option<usize>) -> Result<Counted, Disturbed> {
+        let (ours, theirs) = self.run(all, endpoint)?;
         let mut counted = Counted::default();
         for ((words, a), b) in all.iter().zip(&ours).zip(&theirs) {
             self.compare_reply(words, a, b);
@@ -142,7 +142,7 @@ impl Link {
     }
 
     /// Returns the index of the endpoint that serves `key`.
-    pub(crate) fn door_of(&mut self, key: &str) -> Result<usize, Disturbed> {
+    pub(crate) fn endpoint_of(&mut self, key: &str) -> Result<usize, Disturbed> {
         self.run(&[words(&format!("EXISTS {key}"))], None)?;
         Ok(self.ours.leaders.get(&slot_of(key.as_bytes()).0).copied().unwrap_or(0))
     }
@@ -157,11 +157,11 @@ impl Link {
     pub(crate) fn run(
         &mut self,
         all: &[Words],
-        door: Option<usize>,
+        endpoint: Option<usize>,
     ) -> Result<(Replies, Replies), Disturbed> {
         let refs: Vec<&Words> = all.iter().collect();
         send(&mut self.reference, &refs);
-        let ours = match door.map(|door| &mut self.ours.clients[door]) {
+        let ours = match endpoint.map(|endpoint| &mut self.ours.clients[endpoint]) {
             None => self.ours.run(all),
             Some(client) => {
                 send(client, &refs);
@@ -186,7 +186,7 @@ impl Link {
     }
 
     /// Iterates over the connections to Ringfort's endpoints, followed by the one to Redis.
-    pub(crate) fn doors(&mut self) -> impl Iterator<Item = &mut Client> {
+    pub(crate) fn endpoints(&mut self) -> impl Iterator<Item = &mut Client> {
         self.ours.clients.iter_mut().chain([&mut self.reference])
     }
 
@@ -257,15 +257,16 @@ impl Ours {
         let mut replies = vec![Vec::new(); all.len()];
         let mut open: Vec<usize> = (0..all.len()).collect();
         for _ in 0..MOVES_MAX {
-            let door = |i: &usize| slots[*i].and_then(|slot| self.leaders.get(&slot)).copied().unwrap_or(0);
-            let doors: Vec<usize> = open.iter().map(door).collect();
+            let endpoint =
+                |i: &usize| slots[*i].and_then(|slot| self.leaders.get(&slot)).copied().unwrap_or(0);
+            let endpoints: Vec<usize> = open.iter().map(endpoint).collect();
             for (n, client) in self.clients.iter_mut().enumerate() {
-                let own = open.iter().zip(&doors).filter(|(_, door)| **door == n);
+                let own = open.iter().zip(&endpoints).filter(|(_, endpoint)| **endpoint == n);
                 let words: Vec<_> = own.map(|(i, _)| &all[*i]).collect();
                 send(client, &words);
             }
-            for (i, door) in open.iter().zip(doors) {
-                replies[*i] = reply(&mut self.clients[door], &all[*i]);
+            for (i, endpoint) in open.iter().zip(endpoints) {
+                replies[*i] = reply(&mut self.clients[endpoint], &all[*i]);
             }
             open.retain(|i| replies[*i].starts_with(b"-MOVED"));
             for i in &open {

@@ -74,14 +74,14 @@ const MISTAKES: &[&str] = &[
 pub(crate) fn compare(link: &mut Link) -> Result<Vec<Counted>, Disturbed> {
     let tag = link.generator.random(link.tags().len() as u64) as usize;
     let tag = link.tags().swap_remove(tag);
-    let door = Some(link.door_of(&tag)?);
+    let endpoint = Some(link.endpoint_of(&tag)?);
     let mut counted = Vec::new();
     for _ in 0..2 {
         let steps = (0..=link.generator.random(8))
             .flat_map(|_| step_of_slot(&mut link.generator, &tag, is_comparable));
         let commands: Vec<Words> = steps.collect();
         let script = around(&mut link.generator, &commands, &tag);
-        let (ours, theirs) = link.run(core::slice::from_ref(&script), door)?;
+        let (ours, theirs) = link.run(core::slice::from_ref(&script), endpoint)?;
         let [a, b] = [&ours[0], &theirs[0]].map(|reply| array_elements(reply).unwrap_or_default());
         link.assert_equal(&script, [a.len(), b.len()] == [commands.len(); 2], &ours[0], &theirs[0]);
         for ((command, a), b) in commands.iter().zip(a).zip(b) {
@@ -89,12 +89,12 @@ pub(crate) fn compare(link: &mut Link) -> Result<Vec<Counted>, Disturbed> {
         }
         counted.push(Counted { replies: commands.len() as u64, ..Counted::default() });
     }
-    let all = life_of_a_script(&mut link.generator, &tag);
-    counted.push(link.compare(&all, door)?);
+    let all = script_lifecycle(&mut link.generator, &tag);
+    counted.push(link.compare(&all, endpoint)?);
     // Test functions rarely: loading one changes the cluster map, which waits for fsync.
     if link.generator.random(8) == 0 {
-        let all = life_of_a_function(&mut link.generator, &tag);
-        counted.push(link.compare(&all, door)?);
+        let all = function_lifecycle(&mut link.generator, &tag);
+        counted.push(link.compare(&all, endpoint)?);
     }
     Ok(counted)
 }
@@ -125,7 +125,7 @@ fn around(generator: &mut Generator, commands: &[Words], key: &str) -> Words {
 }
 
 /// Builds calls of one random script by its source and by its SHA, loaded or not, and sometimes inside a transaction.
-fn life_of_a_script(generator: &mut Generator, tag: &str) -> Vec<Words> {
+fn script_lifecycle(generator: &mut Generator, tag: &str) -> Vec<Words> {
     let shebang = generator.one_of(SHEBANGS);
     let body =
         format!("{shebang}local v = {} return v -- {}", value(generator, 4), generator.random(u64::MAX));
@@ -149,7 +149,7 @@ fn life_of_a_script(generator: &mut Generator, tag: &str) -> Vec<Words> {
 }
 
 /// Builds the commands that replace the test library with a random function, and call it.
-fn life_of_a_function(generator: &mut Generator, tag: &str) -> Vec<Words> {
+fn function_lifecycle(generator: &mut Generator, tag: &str) -> Vec<Words> {
     let (flags, key) = (generator.one_of(&["", "'no-writes'"]), format!("{tag}watched-key:0"));
     let callback = format!("function(KEYS, ARGV) local v = {} return v end", value(generator, 4));
     let code = format!(

@@ -91,7 +91,7 @@ const ENDS: &[&str] = &["DISCARD", "DISCARD", "EXEC x", "RESET"];
 pub(crate) fn compare(link: &mut Link, other: &mut Link, target: Target) -> Result<Vec<Counted>, Disturbed> {
     let tag = link.generator.random(link.tags().len() as u64) as usize;
     let tag = link.tags().swap_remove(tag);
-    let door = link.door_of(&tag)?;
+    let endpoint = link.endpoint_of(&tag)?;
     link.reset();
     let mut counted = Vec::new();
     for _ in 0..3 {
@@ -104,9 +104,9 @@ pub(crate) fn compare(link: &mut Link, other: &mut Link, target: Target) -> Resu
         }
         // Split the transaction at a random point, and let the other connection write in between.
         let second = first.split_off(link.generator.random(first.len() as u64) as usize);
-        counted.push(link.compare(&first, Some(door))?);
+        counted.push(link.compare(&first, Some(endpoint))?);
         counted.push(other.compare(&interference, None)?);
-        counted.push(link.compare(&second, Some(door))?);
+        counted.push(link.compare(&second, Some(endpoint))?);
     }
     link.reset();
     Ok(counted)

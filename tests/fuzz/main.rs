@@ -39,7 +39,7 @@ fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
     files
 }
 
-fn hold(target: &str) {
+fn check_target(target: &str) {
     let (_, run) = targets::TARGETS.into_iter().find(|(name, _)| *name == target).expect("a target");
     let inputs: Vec<Vec<u8>> = ["seeds", "corpus"]
         .into_iter()
@@ -62,10 +62,10 @@ fn hold(target: &str) {
     }
 }
 
-macro_rules! hold {
-    ($($target:ident)*) => { mod holds { $(#[test] fn $target() { super::hold(stringify!($target)); })* } };
+macro_rules! check_target {
+    ($($target:ident)*) => { mod target { $(#[test] fn $target() { super::check_target(stringify!($target)); })* } };
 }
-hold!(resp reply log snapshot frames machine text);
+check_target!(resp reply log snapshot frames machine text);
 
 /// The seeds are real encodings, so they change with the formats. `FUZZ_WRITE_SEEDS=1` regenerates them.
 #[test]

@@ -31,7 +31,7 @@ pub(super) async fn close_banks(shared: &RefCell<Shared>) {
             }
             let address = shared.borrow().address(bank, target);
             if let Ok(conn) = &mut Conn::connect(&address, CONNECT_MAX).await
-                && (Teller { shared, conn, client: u16::MAX, bank }).close().await
+                && (BankClient { shared, conn, client: u16::MAX, bank }).close().await
             {
                 break;
             }
@@ -43,14 +43,14 @@ pub(super) async fn close_banks(shared: &RefCell<Shared>) {
 }
 
 /// A client that runs transactions on one bank.
-pub(super) struct Teller<'a> {
+pub(super) struct BankClient<'a> {
     pub(super) shared: &'a RefCell<Shared>,
     pub(super) conn: &'a mut Conn,
     pub(super) client: u16,
     pub(super) bank: ObjectId,
 }
 
-impl Teller<'_> {
+impl BankClient<'_> {
     /// Runs one random transaction. After `false` the connection must be closed: it is broken, or may still watch keys.
     pub(super) async fn transact(&mut self, rng: &mut Rng) -> bool {
         // Send only audits until one has succeeded: a server without MULTI would execute a transfer's commands one by

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Shared;
-use super::bank_client::Teller;
+use super::bank_client::BankClient;
 use super::history::{Kind, ObjectId, Operation, Outcome, Sender};
-use super::plan::Place;
+use super::plan::EntryId;
 use crate::conn::Conn;
 use crate::reply::Reply;
 use crate::rng::Rng;
@@ -64,12 +64,19 @@ pub(super) async fn run(shared: Rc<RefCell<Shared>>, id: u16) {
         let shared = shared.borrow();
         (Rng::new(shared.options.seed, u64::from(id)), Instant::from_std(shared.start))
     };
-    let mut client =
-        Client { target: usize::from(id), conns: BTreeMap::new(), held: Vec::new(), shared, id, rng, due };
-    while client.turn().await {}
-    for place in client.held {
+    let mut client = Client {
+        target: usize::from(id),
+        conns: BTreeMap::new(),
+        retrying: Vec::new(),
+        shared,
+        id,
+        rng,
+        due,
+    };
+    while client.run_batch().await {}
+    for entry in client.retrying {
         let mut shared = client.shared.borrow_mut();
-        let bucket = shared.plan.bucket(place);
+        let bucket = shared.plan.bucket(entry);
         shared.outages.release(bucket);
     }
 }
@@ -83,51 +90,51 @@ struct Client {
     /// Index of the target to connect to, modulo the number of targets.
     target: usize,
     /// Plan entries whose last write failed. This client retries them to detect the end of the outage.
-    held: Vec<Place>,
+    retrying: Vec<EntryId>,
     /// When the next batch is due at the target rate.
     due: Instant,
 }
 
 /// An operation to send.
 #[derive(Debug, Clone, Copy)]
-enum Wish {
-    Write(Place),
+enum PlannedOp {
+    Write(EntryId),
     Read(ObjectId),
 }
 
 impl Client {
     /// Sends one batch and receives its replies. Returns `false` when the run is over.
-    async fn turn(&mut self) -> bool {
+    async fn run_batch(&mut self) -> bool {
         if self.shared.borrow().is_over() {
             return false;
         }
         let has_banks = !self.shared.borrow().banks.counters.is_empty();
         // A client that is timing an outage must keep retrying its write, so it sends no transaction.
-        if has_banks && self.held.is_empty() && self.rng.below(TRANSACTION_ONE_IN) == 0 {
+        if has_banks && self.retrying.is_empty() && self.rng.below(TRANSACTION_ONE_IN) == 0 {
             self.transact().await;
             return true;
         }
-        let (address, wishes) = self.choose();
-        self.pace(wishes.len()).await;
+        let (address, batch) = self.choose();
+        self.pace(batch.len()).await;
         // Start the outage clock before connecting: time without a connection counts as outage too.
-        let begun = self.want(&wishes);
-        let is_all_well = match self.connected(&address).await {
+        let begun = self.start_outage_clock(&batch);
+        let all_succeeded = match self.connected(&address).await {
             Some(mut conn) => {
-                let (is_alive, is_all_well) = self.exchange(&mut conn, &wishes, begun).await;
+                let (is_alive, all_succeeded) = self.exchange(&mut conn, &batch, begun).await;
                 if is_alive {
                     self.conns.insert(address, conn);
                 } else {
                     super::refresh_routes(&self.shared).await;
                 }
-                is_all_well
+                all_succeeded
             }
             None => {
-                self.fail_all(&wishes);
+                self.fail_all(&batch);
                 super::refresh_routes(&self.shared).await;
                 false
             }
         };
-        if !is_all_well {
+        if !all_succeeded {
             sleep(BACK_OFF).await;
         }
         true
@@ -138,8 +145,8 @@ impl Client {
         let bank = self.shared.borrow_mut().banks.pick(&mut self.rng);
         let address = self.shared.borrow().address(bank, self.target);
         if let Some(mut conn) = self.connected(&address).await {
-            let mut teller = Teller { shared: &self.shared, conn: &mut conn, client: self.id, bank };
-            if teller.transact(&mut self.rng).await {
+            let mut bank_client = BankClient { shared: &self.shared, conn: &mut conn, client: self.id, bank };
+            if bank_client.transact(&mut self.rng).await {
                 self.conns.insert(address, conn);
                 return;
             }
@@ -150,34 +157,34 @@ impl Client {
     }
 
     /// Chooses the next batch and its address: the writes to retry, plus random operations up to a random length.
-    fn choose(&mut self) -> (String, Vec<Wish>) {
+    fn choose(&mut self) -> (String, Vec<PlannedOp>) {
         let shared = self.shared.borrow();
         // In a cluster the batch goes to the node of its first operation. Rotate, so that every write is retried.
-        if !self.held.is_empty() {
-            self.held.rotate_left(1);
+        if !self.retrying.is_empty() {
+            self.retrying.rotate_left(1);
         }
         let len = 1 + self.rng.index(usize::from(shared.options.pipeline));
-        let mut wishes: Vec<_> = self.held.iter().copied().map(Wish::Write).collect();
-        while wishes.len() < len {
+        let mut batch: Vec<_> = self.retrying.iter().copied().map(PlannedOp::Write).collect();
+        while batch.len() < len {
             let is_read = self.rng.below(100) < u64::from(shared.options.reads_percent);
-            wishes.push(if is_read {
-                Wish::Read(shared.plan.pick_read(&shared.history, &mut self.rng))
+            batch.push(if is_read {
+                PlannedOp::Read(shared.plan.pick_read(&shared.history, &mut self.rng))
             } else {
-                Wish::Write(shared.plan.pick_write(self.id, &mut self.rng))
+                PlannedOp::Write(shared.plan.pick_write(self.id, &mut self.rng))
             });
         }
-        let address = |wish: &Wish| {
-            let object = match *wish {
-                Wish::Write(place) => shared.plan.current(place),
-                Wish::Read(object) => object,
+        let address = |op: &PlannedOp| {
+            let object = match *op {
+                PlannedOp::Write(entry) => shared.plan.current(entry),
+                PlannedOp::Read(object) => object,
             };
             shared.address(object, self.target)
         };
-        let first = address(&wishes[0]);
+        let first = address(&batch[0]);
         if shared.routes.is_some() {
-            wishes.retain(|wish| address(wish) == first);
+            batch.retain(|op| address(op) == first);
         }
-        (first, wishes)
+        (first, batch)
     }
 
     /// Waits until the next batch is due, and advances the schedule by `n` operations.
@@ -196,12 +203,12 @@ impl Client {
     }
 
     /// Starts the outage clock for the writes in a batch, and returns the current time.
-    fn want(&self, wishes: &[Wish]) -> u64 {
+    fn start_outage_clock(&self, batch: &[PlannedOp]) -> u64 {
         let mut shared = self.shared.borrow_mut();
         let now = shared.now();
-        for wish in wishes {
-            if let Wish::Write(place) = *wish {
-                let bucket = shared.plan.bucket(place);
+        for op in batch {
+            if let PlannedOp::Write(entry) = *op {
+                let bucket = shared.plan.bucket(entry);
                 shared.outages.begin(bucket, now);
             }
         }
@@ -226,23 +233,23 @@ impl Client {
     }
 
     /// Handles a batch that could not be sent. Nothing enters the history, but the outage clocks keep running.
-    fn fail_all(&mut self, wishes: &[Wish]) {
-        for wish in wishes {
-            if let Wish::Write(place) = *wish {
-                self.fail(place);
+    fn fail_all(&mut self, batch: &[PlannedOp]) {
+        for op in batch {
+            if let PlannedOp::Write(entry) = *op {
+                self.fail(entry);
             }
         }
     }
 
     /// Sends a batch and records its replies. Returns whether the connection is still usable, and whether every
     /// operation succeeded.
-    async fn exchange(&mut self, conn: &mut Conn, wishes: &[Wish], begun: u64) -> (bool, bool) {
+    async fn exchange(&mut self, conn: &mut Conn, batch: &[PlannedOp], begun: u64) -> (bool, bool) {
         let mut out = Vec::new();
-        let operations = self.begin(wishes, &mut out);
+        let operations = self.begin(batch, &mut out);
         let deadline = Instant::now() + self.shared.borrow().options.timeout;
         let mut broken = conn.send(&out, deadline).await.err();
-        let mut is_all_well = true;
-        for (wish, operation) in wishes.iter().zip(&operations) {
+        let mut all_succeeded = true;
+        for (op, operation) in batch.iter().zip(&operations) {
             // Once the connection has broken, the remaining operations of the batch have an unknown outcome.
             let reply = match broken {
                 Some(_) => None,
@@ -254,7 +261,7 @@ impl Client {
                     }
                 },
             };
-            is_all_well &= self.end(*wish, operation, reply, begun);
+            all_succeeded &= self.end(*op, operation, reply, begun);
         }
         if let Some(error) = &broken {
             self.target += 1;
@@ -262,65 +269,65 @@ impl Client {
             shared.report.connections_broken += 1;
             shared.count_error(&format!("connection: {error}"));
         }
-        (broken.is_none(), is_all_well)
+        (broken.is_none(), all_succeeded)
     }
 
-    fn begin(&self, wishes: &[Wish], out: &mut Vec<u8>) -> Vec<Operation> {
+    fn begin(&self, batch: &[PlannedOp], out: &mut Vec<u8>) -> Vec<Operation> {
         let shared = &mut *self.shared.borrow_mut();
         let by = Sender { client: self.id, batch: shared.next_batch() };
         let now = shared.now();
         let (history, plan) = (&mut shared.history, &mut shared.plan);
-        let mut begin = |wish: &Wish| match *wish {
-            Wish::Write(place) => {
-                let object = plan.object(place, history);
+        let mut begin = |op: &PlannedOp| match *op {
+            PlannedOp::Write(entry) => {
+                let object = plan.object(entry, history);
                 history.begin_write(object, by, now, out)
             }
-            Wish::Read(object) => history.begin_read(object, by, now, out),
+            PlannedOp::Read(object) => history.begin_read(object, by, now, out),
         };
-        wishes.iter().map(&mut begin).collect()
+        batch.iter().map(&mut begin).collect()
     }
 
     /// Records the outcome of an operation, and returns whether it succeeded. `reply` is `None` if none arrived.
-    fn end(&mut self, wish: Wish, operation: &Operation, reply: Option<Reply<'_>>, begun: u64) -> bool {
+    fn end(&mut self, op: PlannedOp, operation: &Operation, reply: Option<Reply<'_>>, begun: u64) -> bool {
         let is_done = {
             let shared = &mut *self.shared.borrow_mut();
-            let outcome = judge_reply(shared, operation, reply);
+            let outcome = outcome_of(shared, operation, reply);
             let now = shared.now();
             shared.end(operation, &outcome, now);
             let is_done = matches!(outcome, Outcome::Done(_));
-            if let (true, Wish::Write(place)) = (is_done, wish) {
-                shared.outages.succeed(shared.plan.bucket(place), begun, now);
+            if let (true, PlannedOp::Write(entry)) = (is_done, op) {
+                shared.outages.succeed(shared.plan.bucket(entry), begun, now);
             }
             is_done
         };
-        if let Wish::Write(place) = wish {
-            if is_done { self.let_go(place) } else { self.fail(place) }
+        if let PlannedOp::Write(entry) = op {
+            if is_done { self.stop_retrying(entry) } else { self.fail(entry) }
         }
         is_done
     }
 
     /// Handles a failed write. This client keeps retrying it, unless another one already retries in the same bucket.
-    fn fail(&mut self, place: Place) {
+    fn fail(&mut self, entry: EntryId) {
         let shared = &mut *self.shared.borrow_mut();
-        let bucket = shared.plan.bucket(place);
+        let bucket = shared.plan.bucket(entry);
         shared.outages.fail(bucket);
-        if !self.held.contains(&place) && shared.outages.hold(bucket) {
-            self.held.push(place);
+        if !self.retrying.contains(&entry) && shared.outages.hold(bucket) {
+            self.retrying.push(entry);
         }
     }
 
-    fn let_go(&mut self, place: Place) {
-        if let Some(at) = self.held.iter().position(|&held| held == place) {
-            self.held.swap_remove(at);
+    fn stop_retrying(&mut self, entry: EntryId) {
+        if let Some(at) = self.retrying.iter().position(|&other| other == entry) {
+            self.retrying.swap_remove(at);
             let shared = &mut *self.shared.borrow_mut();
-            let bucket = shared.plan.bucket(place);
+            let bucket = shared.plan.bucket(entry);
             shared.outages.release(bucket);
         }
     }
 }
 
 /// Derives the outcome of an operation from its reply, which is `None` if none arrived.
-fn judge_reply<'a>(shared: &mut Shared, operation: &Operation, reply: Option<Reply<'a>>) -> Outcome<'a> {
+fn outcome_of<'a>(shared: &mut Shared, operation: &Operation, reply: Option<Reply<'a>>) -> Outcome<'a> {
     let Some(reply) = reply else { return Outcome::Unknown };
     if let Reply::Error(text) = reply {
         shared.take_error(text);

@@ -1,6 +1,6 @@
 //! The checker for a counter key, which is written with INCR and read with GET.
 
-use super::history::{Outcome, Phase, Tally};
+use super::history::{Outcome, Phase, Violations};
 
 /// The history of one counter that starts at 0 and is only ever incremented by 1.
 ///
@@ -58,7 +58,7 @@ impl Counter {
     ) -> Option<String> {
         let floor = self.read_floor(floor, batch);
         let read = value.unwrap_or(0);
-        if let Some(complaint) = self.judge_excess(read) {
+        if let Some(complaint) = self.check_excess(read) {
             return Some(complaint);
         }
         if read >= floor && value.is_some() {
@@ -75,11 +75,15 @@ impl Counter {
     }
 
     pub(super) fn finish(&mut self) -> Option<String> {
-        self.judge_excess(self.largest)
+        self.check_excess(self.largest)
     }
 
-    pub(super) fn tally(&self) -> Tally {
-        Tally { lost: self.repeated.max(self.missing_at_end), stale: self.stale, duplicated: self.excess }
+    pub(super) fn violations(&self) -> Violations {
+        Violations {
+            lost: self.repeated.max(self.missing_at_end),
+            stale: self.stale,
+            duplicated: self.excess,
+        }
     }
 
     fn acknowledge(&mut self, reply: Option<u64>, floor: u64, batch: u64) -> Option<String> {
@@ -88,7 +92,7 @@ impl Counter {
             self.repeated += 1;
             return Some("an INCR was answered with no positive number".to_owned());
         };
-        if let Some(complaint) = self.judge_excess(value) {
+        if let Some(complaint) = self.check_excess(value) {
             return Some(complaint);
         }
         let floor = self.read_floor(floor, batch);
@@ -114,7 +118,7 @@ impl Counter {
 
     /// Checks that `value` does not exceed the number of increments sent. Callers discard a value that is reported, so
     /// that one surplus is counted once and `seen` stays small.
-    fn judge_excess(&mut self, value: u64) -> Option<String> {
+    fn check_excess(&mut self, value: u64) -> Option<String> {
         let possible = self.sent - self.failed;
         if value <= possible {
             return None;

@@ -4,7 +4,7 @@
 
 use ringfort_resp::reply::array_elements;
 
-use super::history::{Kind, Outcome, Phase, Tally, Time};
+use super::history::{Kind, Outcome, Phase, Time, Violations};
 use crate::reply::{self, Reply};
 use crate::rng::Rng;
 
@@ -52,7 +52,7 @@ pub(super) struct Elements {
     writes: u64,
     rng: Rng,
     missing_at_end: u64,
-    tally: Tally,
+    violations: Violations,
 }
 
 /// The state of an element: a hash field's value, a score, or 0 for a set member. `None` means that it is absent.
@@ -65,17 +65,17 @@ struct Element {
     steps: Vec<Step>,
     /// The write in flight.
     sent: Option<Change>,
-    life: Life,
+    status: Status,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Life {
+enum Status {
     /// The element is still being written.
     Written,
     /// The last write has an unknown outcome, so no further write is sent.
     Retired,
     /// A violation was counted that leaves the state unknown, so the element is no longer checked.
-    Spoilt,
+    Unchecked,
 }
 
 #[derive(Debug)]
@@ -150,7 +150,7 @@ impl Elements {
             writes: 0,
             rng: Rng::new(u64::from(object), 3),
             missing_at_end: 0,
-            tally: Tally::default(),
+            violations: Violations::default(),
         }
     }
 
@@ -200,14 +200,15 @@ impl Elements {
 
     /// Picks one of the client's elements with no write in flight, or adds one if the client has too few.
     fn choose(&mut self, client: u16) -> usize {
-        let own = |&n: &usize| self.elements[n].client == client && self.elements[n].life == Life::Written;
+        let own =
+            |&n: &usize| self.elements[n].client == client && self.elements[n].status == Status::Written;
         let own: Vec<usize> = (0..self.elements.len()).filter(own).collect();
         let idle: Vec<usize> = own.iter().copied().filter(|&n| self.elements[n].sent.is_none()).collect();
         if own.len() >= OWN_ELEMENTS && !idle.is_empty() {
             return idle[self.rng.index(idle.len())];
         }
         let missing = Step { state: None, done: 0, batch: None };
-        self.elements.push(Element { client, steps: vec![missing], sent: None, life: Life::Written });
+        self.elements.push(Element { client, steps: vec![missing], sent: None, status: Status::Written });
         self.elements.len() - 1
     }
 
@@ -222,7 +223,7 @@ impl Elements {
         let change = element.sent.take()?;
         let reply = match outcome {
             Outcome::Unknown => {
-                element.life = element.life.max(Life::Retired);
+                element.status = element.status.max(Status::Retired);
                 return None;
             }
             Outcome::Failed => {
@@ -237,12 +238,12 @@ impl Elements {
         step.batch = Some(batch);
         let before = element.steps.iter().rev().nth(1).and_then(|step| step.state);
         let (_, due) = change.apply(before);
-        if element.life == Life::Spoilt || reply == Some(due) {
+        if element.status == Status::Unchecked || reply == Some(due) {
             return None;
         }
-        element.life = Life::Spoilt;
+        element.status = Status::Unchecked;
         let is_less = reply.is_none_or(|reply| reply < due) && !matches!(change, Change::Put(_));
-        *if is_less { &mut self.tally.lost } else { &mut self.tally.duplicated } += 1;
+        *if is_less { &mut self.violations.lost } else { &mut self.violations.duplicated } += 1;
         let shown = reply.map_or_else(|| "no number".to_owned(), |reply| reply.to_string());
         let (verb, name) = (change.name(self.kind), encode_name(self.object, number as usize));
         let held = describe(self.kind, before);
@@ -250,11 +251,11 @@ impl Elements {
     }
 
     /// Whether this reply to a read lacks an acknowledged write.
-    pub(super) fn lacks_something(&self, reply: Reply<'_>, batch: u64, invoked: Time) -> bool {
+    pub(super) fn has_lost_write(&self, reply: Reply<'_>, batch: u64, invoked: Time) -> bool {
         let Ok(View { states, .. }) = self.decode(reply) else { return true };
         let mut pairs = self.elements.iter().zip(states);
         pairs.any(|(element, seen)| {
-            element.life != Life::Spoilt && element.explain(seen, batch, invoked) == Err(true)
+            element.status != Status::Unchecked && element.explain(seen, batch, invoked) == Err(true)
         })
     }
 
@@ -266,23 +267,23 @@ impl Elements {
     ) -> Option<String> {
         let View { states, misplaced } = match self.decode(reply) {
             Ok(view) => view,
-            Err(Garbled::Repeated(text)) => {
-                self.tally.duplicated += 1;
+            Err(BadReply::Repeated(text)) => {
+                self.violations.duplicated += 1;
                 return Some(format!("{text} is there more than once"));
             }
-            Err(Garbled::Foreign(text)) => {
-                self.tally.lost += 1;
+            Err(BadReply::Foreign(text)) => {
+                self.violations.lost += 1;
                 return Some(format!("holds {text:?}, which nobody sent"));
             }
         };
-        self.tally.stale += u64::from(misplaced.is_some());
+        self.violations.stale += u64::from(misplaced.is_some());
         let mut complaint = misplaced.map(|number| {
             format!("{} is ranked behind a member that it should precede", encode_name(self.object, number))
         });
         let mut outdated = 0;
         for (number, seen) in states.into_iter().enumerate() {
             let element = &mut self.elements[number];
-            if element.life == Life::Spoilt {
+            if element.status == Status::Unchecked {
                 continue;
             }
             let was_ever = match element.explain(seen, batch, invoked) {
@@ -297,8 +298,8 @@ impl Elements {
             if was_ever {
                 outdated += 1;
             } else {
-                element.life = Life::Spoilt;
-                self.tally.duplicated += 1;
+                element.status = Status::Unchecked;
+                self.violations.duplicated += 1;
             }
             let due = element.state();
             complaint.get_or_insert_with(|| {
@@ -313,19 +314,19 @@ impl Elements {
             });
         }
         match phase {
-            Phase::Run => self.tally.stale += u64::from(outdated > 0),
+            Phase::Run => self.violations.stale += u64::from(outdated > 0),
             Phase::Final => self.missing_at_end = outdated,
         }
         complaint
     }
 
-    pub(super) fn tally(&self) -> Tally {
-        Tally { lost: self.tally.lost + self.missing_at_end, ..self.tally }
+    pub(super) fn violations(&self) -> Violations {
+        Violations { lost: self.violations.lost + self.missing_at_end, ..self.violations }
     }
 
     /// Parses the reply to SMEMBERS, HGETALL or ZRANGE.
-    fn decode(&self, reply: Reply<'_>) -> Result<View, Garbled> {
-        let Reply::Array(frame) = reply else { return Err(Garbled::Foreign(format!("{reply:?}"))) };
+    fn decode(&self, reply: Reply<'_>) -> Result<View, BadReply> {
+        let Reply::Array(frame) = reply else { return Err(BadReply::Foreign(format!("{reply:?}"))) };
         let mut states = vec![None; self.elements.len()];
         let words = array_elements(frame).unwrap_or_default();
         let width = if self.kind == Kind::Set { 1 } else { 2 };
@@ -344,9 +345,9 @@ impl Elements {
             ahead = (value, name);
             let state = number.and_then(|number| states.get_mut(number));
             match (state, value) {
-                (Some(Some(_)), _) => return Err(Garbled::Repeated(name.to_owned())),
+                (Some(Some(_)), _) => return Err(BadReply::Repeated(name.to_owned())),
                 (Some(state), Some(_)) => *state = value,
-                _ => return Err(Garbled::Foreign(name.to_owned())),
+                _ => return Err(BadReply::Foreign(name.to_owned())),
             }
         }
         Ok(View { states, misplaced })
@@ -378,7 +379,7 @@ pub(super) fn text(frame: &[u8]) -> Option<&str> {
 
 /// Why a reply cannot be mapped to the elements: it repeats one, or contains data that no client wrote.
 #[derive(Debug)]
-enum Garbled {
+enum BadReply {
     Repeated(String),
     Foreign(String),
 }
@@ -406,10 +407,10 @@ mod tests {
     use super::*;
 
     const PUT: Change = Change::Put(7);
-    const CLEAN: Tally = Tally { lost: 0, stale: 0, duplicated: 0 };
-    const LOST: Tally = Tally { lost: 1, ..CLEAN };
-    const STALE: Tally = Tally { stale: 1, ..CLEAN };
-    const DUPLICATED: Tally = Tally { duplicated: 1, ..CLEAN };
+    const CLEAN: Violations = Violations { lost: 0, stale: 0, duplicated: 0 };
+    const LOST: Violations = Violations { lost: 1, ..CLEAN };
+    const STALE: Violations = Violations { stale: 1, ..CLEAN };
+    const DUPLICATED: Violations = Violations { duplicated: 1, ..CLEAN };
 
     /// Runs sequential writes and reads on one field of a hash.
     struct Script {
@@ -441,13 +442,14 @@ mod tests {
             self.now += 10;
             let frame = frame(state);
             let reply = Reply::Array(&frame);
-            let is_loss = self.elements.lacks_something(reply, self.now, self.now);
-            let before = self.elements.tally();
+            let is_loss = self.elements.has_lost_write(reply, self.now, self.now);
+            let before = self.elements.violations();
             let complaint = self.elements.end_read(reply, (self.now, self.now, self.now), phase);
-            assert_eq!(complaint.is_some(), self.elements.tally() != before, "{complaint:?}");
+            assert_eq!(complaint.is_some(), self.elements.violations() != before, "{complaint:?}");
             assert_eq!(
                 is_loss,
-                self.elements.tally().lost + self.elements.tally().stale > before.lost + before.stale
+                self.elements.violations().lost + self.elements.violations().stale
+                    > before.lost + before.stale
             );
             self
         }
@@ -456,8 +458,8 @@ mod tests {
             self.read(state, Phase::Run)
         }
 
-        fn ends(self, state: State) -> Tally {
-            self.read(state, Phase::Final).elements.tally()
+        fn ends(self, state: State) -> Violations {
+            self.read(state, Phase::Final).elements.violations()
         }
     }
 
@@ -467,9 +469,9 @@ mod tests {
     }
 
     #[test]
-    fn replies_that_the_writes_before_exclude_are_counted() {
+    fn replies_that_contradict_earlier_writes_are_counted() {
         use Change::{Increment, Remove};
-        for (writes, tally) in [
+        for (writes, violations) in [
             (&[(Remove, 0), (PUT, 1), (PUT, 0), (Increment, 8), (Remove, 1), (Increment, 1)][..], CLEAN),
             (&[(PUT, 1), (PUT, 1)], DUPLICATED),
             (&[(PUT, 0)], DUPLICATED),
@@ -483,12 +485,12 @@ mod tests {
         ] {
             let script =
                 writes.iter().fold(Script::new(), |script, &(change, reply)| script.answered(change, reply));
-            assert_eq!(script.elements.tally(), tally, "{writes:?}");
+            assert_eq!(script.elements.violations(), violations, "{writes:?}");
         }
     }
 
     #[test]
-    fn what_was_acknowledged_must_be_there() {
+    fn acknowledged_writes_must_be_visible() {
         let put = || Script::new().answered(PUT, 1);
         assert_eq!(put().seen(Some(7)).ends(Some(7)), CLEAN);
         assert_eq!(put().ends(None), LOST);
@@ -534,26 +536,26 @@ mod tests {
     }
 
     #[test]
-    fn a_read_may_see_what_is_under_way_but_must_see_what_its_own_batch_did() {
+    fn a_read_may_see_writes_in_flight_and_must_see_its_own_batch() {
         let mut script = Script::new();
         script.elements.begin(0, PUT);
         script = script.seen(None).seen(Some(7));
-        assert_eq!(script.elements.tally(), CLEAN);
+        assert_eq!(script.elements.violations(), CLEAN);
         script = script.seen(None);
-        assert_eq!(script.elements.tally(), STALE);
+        assert_eq!(script.elements.violations(), STALE);
 
         let mut elements = Script::new().elements;
         elements.begin(0, PUT);
         elements.end_write(0, 5, &Outcome::Done(Reply::Integer(1)), 100);
         for (batch, stale) in [(4, 0), (5, 1)] {
             elements.end_read(Reply::Array(b"*0\r\n"), (batch, 50, 101), Phase::Run);
-            assert_eq!(elements.tally().stale, stale);
+            assert_eq!(elements.violations().stale, stale);
         }
     }
 
     #[test]
     fn a_leaderboard_must_be_in_the_order_of_scores_then_names() {
-        for (reply, tally) in [
+        for (reply, violations) in [
             ("00001:1 9 00001:2 9 00001:0 10", CLEAN),
             ("00001:1 9 00001:2 9 00001:0 1e+1", CLEAN),
             ("00001:0 10 00001:1 9 00001:2 9", STALE),
@@ -569,7 +571,11 @@ mod tests {
             let mut frame = Vec::new();
             crate::encode::command(&mut frame, &reply.split(' ').map(str::as_bytes).collect::<Vec<_>>());
             let complaint = elements.end_read(Reply::Array(&frame), (2, 2, 2), Phase::Final);
-            assert_eq!((elements.tally(), complaint.is_none()), (tally, tally == CLEAN), "{reply}");
+            assert_eq!(
+                (elements.violations(), complaint.is_none()),
+                (violations, violations == CLEAN),
+                "{reply}"
+            );
         }
     }
 
@@ -577,18 +583,18 @@ mod tests {
     fn elements_that_are_doubled_or_foreign_are_counted() {
         let mut elements = Elements::new(0, Kind::Set);
         elements.choose(0);
-        for (members, tally) in [
+        for (members, violations) in [
             (&["00000:0", "00000:0"][..], DUPLICATED),
             (&["00001:0"], LOST),
             (&["00000:1"], LOST),
             (&["rubbish"], LOST),
         ] {
-            elements.tally = CLEAN;
+            elements.violations = CLEAN;
             let mut frame = Vec::new();
             let members: Vec<&[u8]> = members.iter().map(|member| member.as_bytes()).collect();
             crate::encode::command(&mut frame, &members);
             assert!(elements.end_read(Reply::Array(&frame), (1, 1, 1), Phase::Final).is_some());
-            assert_eq!(elements.tally(), tally, "{members:?}");
+            assert_eq!(elements.violations(), violations, "{members:?}");
         }
         assert!(elements.end_read(Reply::Null, (1, 1, 1), Phase::Final).is_some());
     }

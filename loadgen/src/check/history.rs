@@ -75,7 +75,7 @@ pub enum Outcome<'a> {
 
 /// Counts of violations, by kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct Violations {
     /// Acknowledged operations whose effect is gone.
     pub lost: u64,
     /// Operations that saw an older state than one acknowledged before they began.
@@ -84,7 +84,7 @@ pub struct Tally {
     pub duplicated: u64,
 }
 
-impl Tally {
+impl Violations {
     pub(super) fn missing(&mut self, phase: Phase, n: u64) {
         match phase {
             Phase::Run => self.stale += n,
@@ -142,12 +142,12 @@ pub struct Sender {
 #[derive(Debug)]
 struct Object {
     key: String,
-    judge: Judge,
+    checker: Checker,
     is_unread: bool,
 }
 
 #[derive(Debug)]
-enum Judge {
+enum Checker {
     Register(Register),
     Counter(Counter),
     List(List),
@@ -166,22 +166,22 @@ pub struct History {
     /// The server has rejected IFEQ or DELIFEQ as unknown.
     lacks_compare: bool,
     /// Violations that were found outside the per-key checkers.
-    extra: Tally,
+    extra: Violations,
 }
 
 impl History {
     /// Adds a key that does not exist on the server yet.
     pub fn add(&mut self, key: String, kind: Kind) -> ObjectId {
         let id = self.objects.len() as u32;
-        let judge = match kind {
-            Kind::Register => Judge::Register(Register::new()),
-            Kind::Counter => Judge::Counter(Counter::default()),
-            Kind::List => Judge::List(List::new(id)),
-            Kind::Mixed => Judge::Mixed(Mixed::new(id)),
-            Kind::Queue => Judge::Queue(Queue::new(id)),
-            Kind::Set | Kind::Hash | Kind::Leaderboard => Judge::Elements(Elements::new(id, kind)),
+        let checker = match kind {
+            Kind::Register => Checker::Register(Register::new()),
+            Kind::Counter => Checker::Counter(Counter::default()),
+            Kind::List => Checker::List(List::new(id)),
+            Kind::Mixed => Checker::Mixed(Mixed::new(id)),
+            Kind::Queue => Checker::Queue(Queue::new(id)),
+            Kind::Set | Kind::Hash | Kind::Leaderboard => Checker::Elements(Elements::new(id, kind)),
         };
-        self.objects.push(Object { key, judge, is_unread: false });
+        self.objects.push(Object { key, checker, is_unread: false });
         ObjectId(id)
     }
 
@@ -192,13 +192,13 @@ impl History {
 
     /// The workload that runs on the key.
     pub fn kind(&self, object: ObjectId) -> Kind {
-        match &self.objects[object.0 as usize].judge {
-            Judge::Register(_) => Kind::Register,
-            Judge::Counter(_) => Kind::Counter,
-            Judge::List(_) => Kind::List,
-            Judge::Mixed(_) => Kind::Mixed,
-            Judge::Elements(elements) => elements.kind(),
-            Judge::Queue(_) => Kind::Queue,
+        match &self.objects[object.0 as usize].checker {
+            Checker::Register(_) => Kind::Register,
+            Checker::Counter(_) => Kind::Counter,
+            Checker::List(_) => Kind::List,
+            Checker::Mixed(_) => Kind::Mixed,
+            Checker::Elements(elements) => elements.kind(),
+            Checker::Queue(_) => Kind::Queue,
         }
     }
 
@@ -209,12 +209,12 @@ impl History {
 
     /// Whether the key has reached its limit of writes and must be replaced by a new one.
     pub fn is_full(&self, object: ObjectId) -> bool {
-        match &self.objects[object.0 as usize].judge {
-            Judge::List(list) => list.is_full(),
-            Judge::Mixed(mixed) => mixed.is_full(),
-            Judge::Elements(elements) => elements.is_full(),
-            Judge::Queue(queue) => queue.is_full(),
-            Judge::Register(_) | Judge::Counter(_) => false,
+        match &self.objects[object.0 as usize].checker {
+            Checker::List(list) => list.is_full(),
+            Checker::Mixed(mixed) => mixed.is_full(),
+            Checker::Elements(elements) => elements.is_full(),
+            Checker::Queue(queue) => queue.is_full(),
+            Checker::Register(_) | Checker::Counter(_) => false,
         }
     }
 
@@ -236,27 +236,27 @@ impl History {
     /// Starts a write that suits the kind of `object`, and appends its command to `out`.
     pub fn begin_write(&mut self, object: ObjectId, by: Sender, now: Time, out: &mut Vec<u8>) -> Operation {
         self.recorded += 1;
-        let Object { key, judge, .. } = &mut self.objects[object.0 as usize];
-        let (number, floor) = match judge {
-            Judge::Register(register) => {
+        let Object { key, checker, .. } = &mut self.objects[object.0 as usize];
+        let (number, floor) = match checker {
+            Checker::Register(register) => {
                 let number = register.begin_write(now);
                 let value = format!("{:05x}:{number}", object.0);
                 crate::encode::command(out, &[b"SET", key.as_bytes(), value.as_bytes()]);
                 (number, 0)
             }
-            Judge::Counter(counter) => {
+            Checker::Counter(counter) => {
                 counter.begin_write();
                 crate::encode::command(out, &[b"INCR", key.as_bytes()]);
                 (0, counter.floor())
             }
-            Judge::List(list) => {
+            Checker::List(list) => {
                 let floor = list.write_floor();
                 let number = list.begin_write(by.client, by.batch, now);
                 let token = list::encode_token(object.0, number);
                 crate::encode::command(out, &[b"APPEND", key.as_bytes(), token.as_bytes()]);
                 (number, floor)
             }
-            Judge::Mixed(mixed) => {
+            Checker::Mixed(mixed) => {
                 let (number, op) = mixed.begin_write(now, !self.lacks_compare);
                 let (name, words) = op.words();
                 let mut parts = vec![name.as_bytes(), key.as_bytes()];
@@ -264,8 +264,8 @@ impl History {
                 crate::encode::command(out, &parts);
                 (number, 0)
             }
-            Judge::Elements(elements) => (elements.begin_write(key, by.client, out), 0),
-            Judge::Queue(queue) => (queue.begin_write(key, by.batch, out), 0),
+            Checker::Elements(elements) => (elements.begin_write(key, by.client, out), 0),
+            Checker::Queue(queue) => (queue.begin_write(key, by.batch, out), 0),
         };
         Operation { object, is_write: true, batch: by.batch, number, floor, invoked: now }
     }
@@ -273,12 +273,12 @@ impl History {
     /// Starts a read of the whole value of `object`, and appends its command to `out`.
     pub fn begin_read(&mut self, object: ObjectId, by: Sender, now: Time, out: &mut Vec<u8>) -> Operation {
         self.kind(object).encode_read(self.key(object).as_bytes(), out);
-        let floor = match &mut self.objects[object.0 as usize].judge {
-            Judge::Register(register) => register.floor(),
-            Judge::Counter(counter) => counter.floor(),
-            Judge::List(list) => list.read_floor(),
-            Judge::Queue(queue) => queue.tick(),
-            Judge::Mixed(_) | Judge::Elements(_) => 0,
+        let floor = match &mut self.objects[object.0 as usize].checker {
+            Checker::Register(register) => register.floor(),
+            Checker::Counter(counter) => counter.floor(),
+            Checker::List(list) => list.read_floor(),
+            Checker::Queue(queue) => queue.tick(),
+            Checker::Mixed(_) | Checker::Elements(_) => 0,
         };
         Operation { object, is_write: false, batch: by.batch, number: 0, floor, invoked: now }
     }
@@ -286,41 +286,41 @@ impl History {
     /// Records the outcome of an operation, and checks its reply if there is one.
     pub fn end(&mut self, operation: &Operation, outcome: &Outcome<'_>, now: Time, phase: Phase) {
         let Operation { object, batch, number, floor, invoked, .. } = *operation;
-        let Object { key, judge, .. } = &mut self.objects[object.0 as usize];
+        let Object { key, checker, .. } = &mut self.objects[object.0 as usize];
         let complaint = match (operation.is_write, outcome) {
             (true, _) => {
                 if self.recent.len() == RECENT_MAX {
                     self.recent.pop_front();
                 }
                 self.recent.push_back(object);
-                match judge {
-                    Judge::Register(register) => {
+                match checker {
+                    Checker::Register(register) => {
                         register.end_write(number, batch, outcome, now);
                         None
                     }
-                    Judge::Counter(counter) => counter.end_write(floor, batch, outcome),
-                    Judge::List(list) => list.end_write(number, floor, outcome, now),
-                    Judge::Mixed(mixed) => {
+                    Checker::Counter(counter) => counter.end_write(floor, batch, outcome),
+                    Checker::List(list) => list.end_write(number, floor, outcome, now),
+                    Checker::Mixed(mixed) => {
                         mixed.end_write(number, outcome, now);
                         None
                     }
-                    Judge::Elements(elements) => elements.end_write(number, batch, outcome, now),
-                    Judge::Queue(queue) => queue.end_write(number, outcome),
+                    Checker::Elements(elements) => elements.end_write(number, batch, outcome, now),
+                    Checker::Queue(queue) => queue.end_write(number, outcome),
                 }
             }
-            (false, Outcome::Done(reply)) => match judge {
-                Judge::Register(register) => {
+            (false, Outcome::Done(reply)) => match checker {
+                Checker::Register(register) => {
                     let value = register_value(*reply, object);
                     register.end_read(value, (floor, batch, invoked, now), phase)
                 }
-                Judge::Counter(counter) => counter.end_read(counter_value(*reply), floor, batch, phase),
-                Judge::List(list) => list.end_read(list_value(*reply), (floor, batch, invoked), phase),
-                Judge::Mixed(mixed) => {
+                Checker::Counter(counter) => counter.end_read(counter_value(*reply), floor, batch, phase),
+                Checker::List(list) => list.end_read(list_value(*reply), (floor, batch, invoked), phase),
+                Checker::Mixed(mixed) => {
                     mixed.end_read(*reply, invoked, now, phase);
                     None
                 }
-                Judge::Elements(elements) => elements.end_read(*reply, (batch, invoked, now), phase),
-                Judge::Queue(queue) => queue.end_read(*reply, Call { invoked: floor, batch }, phase),
+                Checker::Elements(elements) => elements.end_read(*reply, (batch, invoked, now), phase),
+                Checker::Queue(queue) => queue.end_read(*reply, Call { invoked: floor, batch }, phase),
             },
             (false, Outcome::Failed | Outcome::Unknown) => None,
         };
@@ -334,14 +334,14 @@ impl History {
     /// read once: if the second reply is correct, the first was only stale.
     pub fn would_lose(&self, operation: &Operation, reply: Reply<'_>) -> bool {
         let Operation { object, batch, floor, invoked, .. } = *operation;
-        match &self.objects[object.0 as usize].judge {
-            Judge::Register(register) => register.is_older(register_value(reply, object), floor, batch),
-            Judge::Counter(counter) => counter.is_below(counter_value(reply), floor, batch),
-            Judge::List(list) => list.lacks_something(list_value(reply), floor, batch, invoked),
+        match &self.objects[object.0 as usize].checker {
+            Checker::Register(register) => register.is_older(register_value(reply, object), floor, batch),
+            Checker::Counter(counter) => counter.is_below(counter_value(reply), floor, batch),
+            Checker::List(list) => list.has_lost_write(list_value(reply), floor, batch, invoked),
             // A mixed key is checked only at the end, as a whole history.
-            Judge::Mixed(_) => false,
-            Judge::Elements(elements) => elements.lacks_something(reply, batch, invoked),
-            Judge::Queue(queue) => queue.lacks_something(reply, Call { invoked: floor, batch }),
+            Checker::Mixed(_) => false,
+            Checker::Elements(elements) => elements.has_lost_write(reply, batch, invoked),
+            Checker::Queue(queue) => queue.has_lost_write(reply, Call { invoked: floor, batch }),
         }
     }
 
@@ -359,8 +359,8 @@ impl History {
     }
 
     /// Adds the violations of a key or channel whose history was checked elsewhere.
-    pub(super) fn add_verdict(&mut self, name: &str, tally: Tally, complaints: &[String]) {
-        self.extra.add(tally);
+    pub(super) fn add_violations(&mut self, name: &str, violations: Violations, complaints: &[String]) {
+        self.extra.add(violations);
         for complaint in complaints {
             self.complain(format!("{name}: {complaint}"));
         }
@@ -379,12 +379,12 @@ impl History {
     /// Runs the checks that need the whole history. Call it once, after the final reads.
     pub fn finish(&mut self) {
         let mut complaints = Vec::new();
-        for Object { key, judge, is_unread } in &mut self.objects {
-            let complaint = match judge {
-                Judge::Register(register) => register.finish(),
-                Judge::Counter(counter) => counter.finish(),
-                Judge::List(_) | Judge::Elements(_) | Judge::Queue(_) => None,
-                Judge::Mixed(mixed) => mixed.finish().unwrap_or_else(|undecided| {
+        for Object { key, checker, is_unread } in &mut self.objects {
+            let complaint = match checker {
+                Checker::Register(register) => register.finish(),
+                Checker::Counter(counter) => counter.finish(),
+                Checker::List(_) | Checker::Elements(_) | Checker::Queue(_) => None,
+                Checker::Mixed(mixed) => mixed.finish().unwrap_or_else(|undecided| {
                     *is_unread = true;
                     Some(undecided)
                 }),
@@ -397,16 +397,16 @@ impl History {
     }
 
     /// The violations found so far, over all keys.
-    pub fn tally(&self) -> Tally {
+    pub fn violations(&self) -> Violations {
         let mut sum = self.extra;
         for object in &self.objects {
-            sum.add(match &object.judge {
-                Judge::Register(register) => register.tally(),
-                Judge::Counter(counter) => counter.tally(),
-                Judge::List(list) => list.tally(),
-                Judge::Mixed(mixed) => mixed.tally(),
-                Judge::Elements(elements) => elements.tally(),
-                Judge::Queue(queue) => queue.tally(),
+            sum.add(match &object.checker {
+                Checker::Register(register) => register.violations(),
+                Checker::Counter(counter) => counter.violations(),
+                Checker::List(list) => list.violations(),
+                Checker::Mixed(mixed) => mixed.violations(),
+                Checker::Elements(elements) => elements.violations(),
+                Checker::Queue(queue) => queue.violations(),
             });
         }
         sum
@@ -452,3 +452,5 @@ fn list_value(reply: Reply<'_>) -> &[u8] {
         _ => b"no string",
     }
 }
+
+pub use crate::compat::history::*;

@@ -1,6 +1,6 @@
 //! The checker for an append-only list, which is a string written with APPEND of unique tokens and read with GET.
 
-use super::history::{Outcome, Phase, Tally, Time};
+use super::history::{Outcome, Phase, Time, Violations};
 
 /// Length of a token: five hexadecimal digits for the key, three for the token's number, and `;`.
 pub(super) const TOKEN_BYTES: usize = 9;
@@ -126,7 +126,7 @@ impl List {
     }
 
     /// Whether a read that returned `bytes` lacks a token that was acknowledged or read before.
-    pub(super) fn lacks_something(&self, bytes: &[u8], floor: u64, batch: u64, invoked: Time) -> bool {
+    pub(super) fn has_lost_write(&self, bytes: &[u8], floor: u64, batch: u64, invoked: Time) -> bool {
         match self.decode(bytes) {
             Ok(order) => {
                 (order.len() as u64) < floor
@@ -150,7 +150,7 @@ impl List {
                 return Some(text);
             }
         };
-        if let Some(complaint) = self.judge_repeats(&order) {
+        if let Some(complaint) = self.check_repeats(&order) {
             return Some(complaint);
         }
         let missing = self.missing(&order, batch, invoked);
@@ -177,11 +177,11 @@ impl List {
             self.stale += 1;
             return Some(format!("{} tokens were read after {floor} had been shown", order.len()));
         }
-        self.judge_order(&order)
+        self.check_order(&order)
     }
 
-    pub(super) fn tally(&self) -> Tally {
-        Tally {
+    pub(super) fn violations(&self) -> Violations {
+        Violations {
             lost: self.missing_at_end.max(self.forked),
             stale: self.stale,
             duplicated: self.repeated.max(self.excess),
@@ -204,7 +204,7 @@ impl List {
         Ok(order)
     }
 
-    fn judge_repeats(&mut self, order: &[u16]) -> Option<String> {
+    fn check_repeats(&mut self, order: &[u16]) -> Option<String> {
         let mut times = vec![0_u32; self.tokens.len()];
         let (mut repeated, mut refused) = (0, 0);
         for &n in order {
@@ -233,7 +233,7 @@ impl List {
         self.tokens.iter().zip(is_there).filter(|(token, there)| !there && is_due(token)).count() as u64
     }
 
-    fn judge_order(&mut self, order: &[u16]) -> Option<String> {
+    fn check_order(&mut self, order: &[u16]) -> Option<String> {
         let mut latest_invoked = 0;
         let mut last_of_client = std::collections::BTreeMap::new();
         for (position, &n) in order.iter().enumerate() {

@@ -1,7 +1,7 @@
 //! The checker for a compare-and-set register: SET, SETNX, SET IFEQ, GETSET, GETDEL, DEL, DELIFEQ, INCR and GET on one
 //! key.
 
-use super::history::{Outcome, Phase, Tally, Time};
+use super::history::{Outcome, Phase, Time, Violations};
 use crate::linear::{self, Answer, Call, Fault, Op};
 use crate::reply::Reply;
 use crate::rng::Rng;
@@ -23,7 +23,7 @@ pub(super) struct Mixed {
     rng: Rng,
     /// The value sent last, from which a compare-and-set derives its expected value.
     last: u64,
-    tally: Tally,
+    violations: Violations,
 }
 
 impl Mixed {
@@ -34,7 +34,7 @@ impl Mixed {
             rng: Rng::new(u64::from(object), 2),
             // Give each key its own range of values, so that a value from another key is detected.
             last: u64::from(object) * STEP * (2 * WRITES_MAX as u64),
-            tally: Tally::default(),
+            violations: Violations::default(),
         }
     }
 
@@ -95,14 +95,14 @@ impl Mixed {
             Ok(()) => Ok(None),
             Err(fault @ Fault::TooHard { .. }) => Err(fault.to_string()),
             Err(fault @ Fault::NotLinearizable { .. }) => {
-                self.tally.stale += 1;
+                self.violations.stale += 1;
                 Ok(Some(fault.to_string()))
             }
         }
     }
 
-    pub(super) fn tally(&self) -> Tally {
-        self.tally
+    pub(super) fn violations(&self) -> Violations {
+        self.violations
     }
 }
 

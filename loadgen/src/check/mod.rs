@@ -80,7 +80,7 @@ use crate::conn::Conn;
 use crate::nemesis::{self, Nemesis};
 use crate::routes::Routes;
 use bank::Banks;
-use history::{History, Kind, ObjectId, Operation, Outcome, Phase, Tally};
+use history::{History, Kind, ObjectId, Operation, Outcome, Phase, Violations};
 use outage::{BUCKETS, Outages};
 use plan::Plan;
 
@@ -254,8 +254,8 @@ impl Report {
     /// Whether the check passed: nothing was lost, stale or duplicated, every key was verified, and after any faults
     /// the cluster recovered with identical replicas.
     pub fn is_clean(&self) -> bool {
-        let is_whole = self.nemesis.as_ref().is_none_or(|nemesis| nemesis.problems.is_empty());
-        is_whole && self.is_exact()
+        let is_healthy = self.nemesis.as_ref().is_none_or(|nemesis| nemesis.problems.is_empty());
+        is_healthy && self.is_exact()
     }
 
     fn is_exact(&self) -> bool {
@@ -444,11 +444,11 @@ async fn drive(
     let connected = connect_once(options).await;
     // Check for a missing password before reporting a connection error: a node that requires one also refuses to send
     // its slot map.
-    probe::admission(&options.targets).await?;
+    probe::check_auth(&options.targets).await?;
     let routes = connected?;
     let run = format!("{:016x}", run_id(options.seed));
-    let newer = probe::known_kinds(options, &run).await;
-    let left_out = probe::NEWER_KINDS.iter().filter(|(kind, ..)| !newer.contains(kind));
+    let newer = probe::supported_kinds(options, &run).await;
+    let left_out = probe::OPTIONAL_KINDS.iter().filter(|(kind, ..)| !newer.contains(kind));
     let left_out = left_out.map(|&(_, name, _)| name.to_owned()).collect();
     let mut history = History::default();
     let plan = Plan::new(&run, options, &[&KINDS, newer.as_slice()].concat(), &mut history);
@@ -530,7 +530,7 @@ fn conclude(shared: &mut Shared) -> Report {
     if let Some(nemesis) = &mut shared.report.nemesis {
         nemesis.attribute(shared.outages.noted());
     }
-    let Tally { lost, stale, duplicated } = shared.history.tally();
+    let Violations { lost, stale, duplicated } = shared.history.violations();
     let width = ringfort_ring::slot::SLOTS / BUCKETS as u16;
     let first = longest.bucket as u16 * width;
     Report {
@@ -600,7 +600,7 @@ async fn show_progress(shared: Rc<RefCell<Shared>>) {
     loop {
         ticks.tick().await;
         let shared = shared.borrow();
-        let Tally { lost, stale, duplicated } = shared.history.tally();
+        let Violations { lost, stale, duplicated } = shared.history.violations();
         let report = &shared.report;
         let operations = report.acknowledged + report.reads;
         // Keep checking even if standard error is closed.

@@ -10,10 +10,10 @@ const SHARED_PERCENT: u64 = 25;
 
 /// Index of an entry in the plan. The entry's key is replaced when it is full, but its kind, bucket and writers stay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place(usize);
+pub(super) struct EntryId(usize);
 
 #[derive(Debug)]
-struct Seat {
+struct Entry {
     object: ObjectId,
     kind: Kind,
     bucket: usize,
@@ -24,9 +24,9 @@ struct Seat {
 #[derive(Debug)]
 pub(super) struct Plan {
     prefix: String,
-    seats: Vec<Seat>,
+    entries: Vec<Entry>,
     /// The entries that each client may write, indexed by client.
-    writable: Vec<Vec<Place>>,
+    writable: Vec<Vec<EntryId>>,
 }
 
 impl Plan {
@@ -38,7 +38,7 @@ impl Plan {
         let mut rng = Rng::new(options.seed, u64::MAX);
         let mut plan = Self {
             prefix: format!("rfcheck:{run}"),
-            seats: Vec::with_capacity(options.keys as usize),
+            entries: Vec::with_capacity(options.keys as usize),
             writable: vec![Vec::new(); clients],
         };
         for i in 0..options.keys as usize {
@@ -52,19 +52,19 @@ impl Plan {
             let kind = kinds[if is_first_shared { i - clients } else { rng.index(kinds.len()) }];
             let bucket = i % BUCKETS;
             let object = history.add(plan.key(i, bucket, 0), kind);
-            plan.seats.push(Seat { object, kind, bucket, generation: 0 });
+            plan.entries.push(Entry { object, kind, bucket, generation: 0 });
             let writers = if is_shared { 0..clients } else { owner..owner + 1 };
             for writer in writers {
-                plan.writable[writer].push(Place(i));
+                plan.writable[writer].push(EntryId(i));
             }
         }
         plan
     }
 
     /// Picks a random entry that `client` may write.
-    pub(super) fn pick_write(&self, client: u16, rng: &mut Rng) -> Place {
-        let places = &self.writable[usize::from(client)];
-        places[rng.index(places.len())]
+    pub(super) fn pick_write(&self, client: u16, rng: &mut Rng) -> EntryId {
+        let writable = &self.writable[usize::from(client)];
+        writable[rng.index(writable.len())]
     }
 
     /// Picks a key to read. Half of the time it is a recently written one.
@@ -72,30 +72,30 @@ impl Plan {
         let coin = rng.next_u64();
         match history.recent((coin >> 32) as usize) {
             Some(object) if coin & 1 == 0 => object,
-            _ => self.seats[rng.index(self.seats.len())].object,
+            _ => self.entries[rng.index(self.entries.len())].object,
         }
     }
 
     /// Returns the key to write for an entry, replacing it first if it is full.
-    pub(super) fn object(&mut self, place: Place, history: &mut History) -> ObjectId {
-        let Seat { object, kind, bucket, generation } = self.seats[place.0];
+    pub(super) fn object(&mut self, entry: EntryId, history: &mut History) -> ObjectId {
+        let Entry { object, kind, bucket, generation } = self.entries[entry.0];
         if !history.is_full(object) {
             return object;
         }
-        let object = history.add(self.key(place.0, bucket, generation + 1), kind);
-        self.seats[place.0] = Seat { object, kind, bucket, generation: generation + 1 };
+        let object = history.add(self.key(entry.0, bucket, generation + 1), kind);
+        self.entries[entry.0] = Entry { object, kind, bucket, generation: generation + 1 };
         object
     }
 
     /// Returns an entry's current key, even if it is full. Its replacement will be in the same bucket, but possibly on
     /// another node.
-    pub(super) fn current(&self, place: Place) -> ObjectId {
-        self.seats[place.0].object
+    pub(super) fn current(&self, entry: EntryId) -> ObjectId {
+        self.entries[entry.0].object
     }
 
     /// The bucket of slots that an entry's keys belong to.
-    pub(super) fn bucket(&self, place: Place) -> usize {
-        self.seats[place.0].bucket
+    pub(super) fn bucket(&self, entry: EntryId) -> usize {
+        self.entries[entry.0].bucket
     }
 
     /// Finds a key name whose slot is in `bucket` by trying salts. Each succeeds with probability 1/64.
@@ -134,6 +134,6 @@ mod tests {
             seen[bucket_of(history.key(object).as_bytes())] = true;
         }
         assert!(seen.iter().all(|&seen| seen));
-        assert!(plan.writable.iter().all(|places| places.len() > 20));
+        assert!(plan.writable.iter().all(|writable| writable.len() > 20));
     }
 }

@@ -15,7 +15,7 @@ use crate::reply::Reply;
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// The optional kinds of keys. Each has its name in the report, and a probe: a write that changes nothing, given as the
 /// command and the arguments after the key.
-pub(super) const NEWER_KINDS: [(Kind, &str, &[&[u8]]); 4] = [
+pub(super) const OPTIONAL_KINDS: [(Kind, &str, &[&[u8]]); 4] = [
     (Kind::Set, "sets", &[b"SREM", b"none"]),
     (Kind::Hash, "hashes", &[b"HDEL", b"none"]),
     (Kind::Queue, "lists", &[b"LPOP"]),
@@ -23,10 +23,10 @@ pub(super) const NEWER_KINDS: [(Kind, &str, &[&[u8]]); 4] = [
 ];
 
 /// Fails if a target requires a password. An unreachable target is no error, because the clients fail over.
-pub(super) async fn admission(targets: &[String]) -> Result<(), CheckError> {
+pub(super) async fn check_auth(targets: &[String]) -> Result<(), CheckError> {
     let deadline = Instant::now() + FIRST_CONNECT_MAX;
     for target in targets {
-        if let Ok(Some(text)) = refusal(target, &[b"ECHO", b"rfcheck"], deadline).await
+        if let Ok(Some(text)) = error_reply(target, &[b"ECHO", b"rfcheck"], deadline).await
             && text.starts_with("NOAUTH")
         {
             let advice = format!("{}: set {PASSWORD}", text.trim_end_matches('.'));
@@ -38,10 +38,10 @@ pub(super) async fn admission(targets: &[String]) -> Result<(), CheckError> {
 }
 
 /// Returns the optional kinds of keys that the server supports; none if it does not answer in time.
-pub(super) async fn known_kinds(options: &Options, run: &str) -> Vec<Kind> {
+pub(super) async fn supported_kinds(options: &Options, run: &str) -> Vec<Kind> {
     let deadline = Instant::now() + FIRST_CONNECT_MAX;
     for target in options.targets.iter().cycle() {
-        match ask_for_kinds(options, target, run, deadline).await {
+        match probe_kinds(options, target, run, deadline).await {
             Ok(kinds) => return kinds,
             Err(_) if Instant::now() >= deadline => break,
             Err(_) => sleep(BACK_OFF).await,
@@ -50,21 +50,16 @@ pub(super) async fn known_kinds(options: &Options, run: &str) -> Vec<Kind> {
     Vec::new()
 }
 
-async fn ask_for_kinds(
-    options: &Options,
-    target: &str,
-    run: &str,
-    deadline: Instant,
-) -> io::Result<Vec<Kind>> {
+async fn probe_kinds(options: &Options, target: &str, run: &str, deadline: Instant) -> io::Result<Vec<Kind>> {
     let key = format!("rfcheck:{run}");
     let mut kinds = Vec::new();
-    for (kind, _, command) in NEWER_KINDS {
+    for (kind, _, command) in OPTIONAL_KINDS {
         let command = [&[command[0], key.as_bytes()], &command[1..]].concat();
-        let mut refused = refusal(target, &command, deadline).await?;
+        let mut refused = error_reply(target, &command, deadline).await?;
         // Follow a redirection, because only the key's leader checks a write against the feature level.
         let moved = refused.as_deref().and_then(|text| text.strip_prefix("MOVED ")?.split_once(' '));
         if let Some((_, leader)) = moved.filter(|_| options.is_cluster) {
-            refused = refusal(leader, &command, deadline).await?;
+            refused = error_reply(leader, &command, deadline).await?;
         }
         // `ERR` means that the command is unknown, or disabled until the cluster's upgrade is finished.
         if !refused.is_some_and(|text| text.starts_with("ERR ")) {
@@ -75,7 +70,7 @@ async fn ask_for_kinds(
 }
 
 /// Sends one command; returns the text of its reply if that is an error.
-async fn refusal(address: &str, command: &[&[u8]], deadline: Instant) -> io::Result<Option<String>> {
+async fn error_reply(address: &str, command: &[&[u8]], deadline: Instant) -> io::Result<Option<String>> {
     let mut conn = Conn::connect(address, CONNECT_MAX).await?;
     let mut out = Vec::new();
     crate::encode::command(&mut out, command);

@@ -3,7 +3,7 @@
 use ringfort_resp::reply::array_elements;
 
 use super::elements::{decode_name, encode_name, text};
-use super::history::{Outcome, Phase, Tally};
+use super::history::{Outcome, Phase, Violations};
 use crate::reply::Reply;
 use crate::rng::Rng;
 
@@ -46,7 +46,7 @@ pub(super) struct Queue {
     writes: Vec<Write>,
     jobs: Vec<Job>,
     unknown_pops: u64,
-    tally: Tally,
+    violations: Violations,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -65,7 +65,7 @@ pub(super) struct Call {
 
 /// An operation whose reply proves something about a job, and the logical time of that reply.
 #[derive(Debug, Clone, Copy)]
-struct Proof {
+struct Observation {
     call: Call,
     at: u64,
 }
@@ -73,23 +73,23 @@ struct Proof {
 #[derive(Debug)]
 struct Job {
     push: Call,
-    pushed: Option<Proof>,
-    gone: Option<Proof>,
+    pushed: Option<Observation>,
+    gone: Option<Observation>,
     /// The job that a read showed directly behind this one.
     next: Option<usize>,
-    fate: Fate,
+    state: JobState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum JobState {
     Open,
     Refused,
     Popped,
     /// Already counted as duplicated, and no longer checked.
-    Spoilt,
+    Unchecked,
 }
 
-impl Proof {
+impl Observation {
     /// Whether `later` must see this observation's effect: it was invoked after the reply, or later in the same batch.
     fn precedes(self, later: Call) -> bool {
         self.at < later.invoked || (self.call.batch == later.batch && self.call.invoked < later.invoked)
@@ -98,11 +98,11 @@ impl Proof {
 
 impl Job {
     fn is_pushed_before(&self, call: Call) -> bool {
-        self.pushed.is_some_and(|proof| proof.precedes(call))
+        self.pushed.is_some_and(|observation| observation.precedes(call))
     }
 
     fn is_gone_before(&self, call: Call) -> bool {
-        self.fate != Fate::Spoilt && self.gone.is_some_and(|proof| proof.precedes(call))
+        self.state != JobState::Unchecked && self.gone.is_some_and(|observation| observation.precedes(call))
     }
 }
 
@@ -120,7 +120,7 @@ impl Queue {
             writes: Vec::new(),
             jobs: Vec::new(),
             unknown_pops: 0,
-            tally: Tally::default(),
+            violations: Violations::default(),
         }
     }
 
@@ -128,8 +128,8 @@ impl Queue {
         self.writes.len() >= WRITES_MAX
     }
 
-    pub(super) fn tally(&self) -> Tally {
-        self.tally
+    pub(super) fn violations(&self) -> Violations {
+        self.violations
     }
 
     /// Advances the logical clock, and returns the time for an operation that starts or ends now.
@@ -153,7 +153,7 @@ impl Queue {
         let push = Call { invoked: self.tick(), batch };
         self.len += 1;
         self.writes.push(Write::Push { job: self.jobs.len() });
-        self.jobs.push(Job { push, pushed: None, gone: None, next: None, fate: Fate::Open });
+        self.jobs.push(Job { push, pushed: None, gone: None, next: None, state: JobState::Open });
         self.writes.len() as u32 - 1
     }
 
@@ -169,78 +169,83 @@ impl Queue {
         match (self.writes[number as usize], outcome) {
             (Write::Push { job }, Outcome::Done(_)) => {
                 let job = &mut self.jobs[job];
-                job.pushed = Some(Proof { call: job.push, at: job.pushed.map_or(at, |proof| proof.at) });
+                job.pushed = Some(Observation {
+                    call: job.push,
+                    at: job.pushed.map_or(at, |observation| observation.at),
+                });
             }
             (Write::Push { job }, Outcome::Failed) if self.jobs[job].pushed.is_some() => {
                 return self.duplicated(job, "was there before its push was refused");
             }
-            (Write::Push { job }, Outcome::Failed) => self.jobs[job].fate = Fate::Refused,
-            (Write::Pop(call), Outcome::Done(reply)) => return self.end_pop(*reply, Proof { call, at }),
+            (Write::Push { job }, Outcome::Failed) => self.jobs[job].state = JobState::Refused,
+            (Write::Pop(call), Outcome::Done(reply)) => {
+                return self.end_pop(*reply, Observation { call, at });
+            }
             (Write::Pop(_), Outcome::Unknown) => self.unknown_pops += 1,
             (Write::Push { .. }, Outcome::Unknown) | (Write::Pop(_), Outcome::Failed) => {}
         }
         None
     }
 
-    fn end_pop(&mut self, reply: Reply<'_>, pop: Proof) -> Option<String> {
+    fn end_pop(&mut self, reply: Reply<'_>, pop: Observation) -> Option<String> {
         let number = match reply {
             Reply::Null => {
                 // The queue was empty, so every job pushed before this pop is gone.
-                self.note_gone(pop.call, &[], pop);
+                self.mark_gone(pop.call, &[], pop);
                 return None;
             }
             Reply::Bulk(bytes) => std::str::from_utf8(bytes).ok().and_then(|text| self.decode_job(text)),
             _ => None,
         };
         let Some(number) = number else {
-            self.tally.lost += 1;
+            self.violations.lost += 1;
             return Some("LPOP returned what nobody pushed".to_owned());
         };
         let job = &mut self.jobs[number];
-        match job.fate {
-            Fate::Open => job.fate = Fate::Popped,
-            Fate::Refused => return self.duplicated(number, "was popped although its push was refused"),
-            Fate::Popped | Fate::Spoilt => return self.duplicated(number, "was popped twice"),
+        match job.state {
+            JobState::Open => job.state = JobState::Popped,
+            JobState::Refused => return self.duplicated(number, "was popped although its push was refused"),
+            JobState::Popped | JobState::Unchecked => return self.duplicated(number, "was popped twice"),
         }
         let (push, is_back) = (job.push, job.is_gone_before(pop.call));
         job.pushed.get_or_insert(pop);
         job.gone.get_or_insert(pop);
         // The queue is FIFO, so every job pushed before the popped one is gone too.
-        self.note_gone(push, &[], pop);
-        self.tally.stale += u64::from(is_back);
+        self.mark_gone(push, &[], pop);
+        self.violations.stale += u64::from(is_back);
         is_back.then(|| format!("job {number} was popped after a later one, or after a reply that lacked it"))
     }
 
     /// Whether this reply, as the final read, shows that an acknowledged push or pop was lost.
-    pub(super) fn lacks_something(&self, reply: Reply<'_>, read: Call) -> bool {
+    pub(super) fn has_lost_write(&self, reply: Reply<'_>, read: Call) -> bool {
         self.decode(reply).is_none_or(|shown| self.lost(&shown, read) > 0)
     }
 
     pub(super) fn end_read(&mut self, reply: Reply<'_>, call: Call, phase: Phase) -> Option<String> {
-        let read = Proof { call, at: self.tick() };
+        let read = Observation { call, at: self.tick() };
         let Some(shown) = self.decode(reply) else {
-            self.tally.lost += 1;
+            self.violations.lost += 1;
             return Some("holds what nobody pushed".to_owned());
         };
-        let surplus = self.judge_surplus(&shown, read);
+        let surplus = self.check_surplus(&shown, read);
         let lost = if phase == Phase::Final { self.lost(&shown, call) } else { 0 };
         if lost > 0 {
-            self.tally.lost += lost;
+            self.violations.lost += lost;
             return Some(format!("{lost} jobs are neither there nor popped, or both: it holds {shown:?}"));
         }
-        self.note_gone(call, &shown, read);
-        let disorder = self.judge_order(&shown, call);
-        self.tally.stale += u64::from(disorder.is_some());
+        self.mark_gone(call, &shown, read);
+        let disorder = self.check_order(&shown, call);
+        self.violations.stale += u64::from(disorder.is_some());
         surplus.or(disorder)
     }
 
-    fn judge_surplus(&mut self, shown: &[usize], read: Proof) -> Option<String> {
+    fn check_surplus(&mut self, shown: &[usize], read: Observation) -> Option<String> {
         let mut complaint = None;
-        for (place, &number) in shown.iter().enumerate() {
+        for (position, &number) in shown.iter().enumerate() {
             self.jobs[number].pushed.get_or_insert(read);
-            let what = if self.jobs[number].fate == Fate::Refused {
+            let what = if self.jobs[number].state == JobState::Refused {
                 "is there although its push was refused"
-            } else if shown[..place].contains(&number) {
+            } else if shown[..position].contains(&number) {
                 "is there more than once"
             } else {
                 continue;
@@ -250,21 +255,21 @@ impl Queue {
         complaint
     }
 
-    fn judge_order(&mut self, shown: &[usize], read: Call) -> Option<String> {
+    fn check_order(&mut self, shown: &[usize], read: Call) -> Option<String> {
         if let Some(number) = shown.iter().find(|&&number| self.jobs[number].is_gone_before(read)) {
             return Some(format!(
                 "job {number} is there after it was popped, overtaken or missed by a reply"
             ));
         }
-        if shown.iter().any(|&number| self.jobs[number].fate == Fate::Spoilt) {
+        if shown.iter().any(|&number| self.jobs[number].state == JobState::Unchecked) {
             return None;
         }
-        for (place, &number) in shown.iter().enumerate().skip(1) {
+        for (position, &number) in shown.iter().enumerate().skip(1) {
             let is_later = |&&ahead: &&usize| self.jobs[number].is_pushed_before(self.jobs[ahead].push);
-            if let Some(ahead) = shown[..place].iter().find(is_later) {
+            if let Some(ahead) = shown[..position].iter().find(is_later) {
                 return Some(format!("job {number} stands behind job {ahead}, which was pushed after it"));
             }
-            let ahead = shown[place - 1];
+            let ahead = shown[position - 1];
             let former = self.jobs[ahead].next.replace(number);
             if former.is_some_and(|former| former != number) || self.jobs[number].next == Some(ahead) {
                 return Some(format!("job {number} stands behind job {ahead}, unlike in an earlier read"));
@@ -278,13 +283,13 @@ impl Queue {
         let front = shown.first().map(|&number| &self.jobs[number]);
         let (mut certain, mut maybe_popped) = (0, 0_u64);
         for (number, job) in self.jobs.iter().enumerate().filter(|(_, job)| job.is_pushed_before(read)) {
-            match (job.fate, shown.contains(&number)) {
-                (Fate::Popped, true) => certain += 1,
+            match (job.state, shown.contains(&number)) {
+                (JobState::Popped, true) => certain += 1,
                 // A job that belongs behind the front of the queue cannot have been taken by an unknown pop.
-                (Fate::Open, false) if front.is_some_and(|front| front.is_pushed_before(job.push)) => {
+                (JobState::Open, false) if front.is_some_and(|front| front.is_pushed_before(job.push)) => {
                     certain += 1
                 }
-                (Fate::Open, false) => maybe_popped += 1,
+                (JobState::Open, false) => maybe_popped += 1,
                 _ => {}
             }
         }
@@ -292,18 +297,19 @@ impl Queue {
     }
 
     /// Records that all jobs pushed before `call` are gone, except those in `shown`.
-    fn note_gone(&mut self, call: Call, shown: &[usize], proof: Proof) {
+    fn mark_gone(&mut self, call: Call, shown: &[usize], observation: Observation) {
         for (number, job) in self.jobs.iter_mut().enumerate() {
             if job.gone.is_none() && job.is_pushed_before(call) && !shown.contains(&number) {
-                job.gone = Some(proof);
+                job.gone = Some(observation);
             }
         }
     }
 
     /// Counts a job as duplicated, at most once, and describes the violation.
     fn duplicated(&mut self, number: usize, what: &str) -> Option<String> {
-        let is_new = std::mem::replace(&mut self.jobs[number].fate, Fate::Spoilt) != Fate::Spoilt;
-        self.tally.duplicated += u64::from(is_new);
+        let is_new =
+            std::mem::replace(&mut self.jobs[number].state, JobState::Unchecked) != JobState::Unchecked;
+        self.violations.duplicated += u64::from(is_new);
         is_new.then(|| format!("job {number} {what}"))
     }
 
@@ -328,7 +334,7 @@ mod tests {
     /// `;` separates sequential batches, `|` concurrent batches, and `,` the operations of one batch. Jobs are numbered
     /// in the order they are pushed; `pop`, `read` and `last` list the jobs they return. `?` is an unknown outcome and
     /// `!` a rejection.
-    fn judge(history: &str) -> [u64; 3] {
+    fn check(history: &str) -> [u64; 3] {
         let (mut queue, mut batch, mut has_complained) = (Queue::new(1), 0, false);
         for together in history.split(';') {
             let mut begun = Vec::new();
@@ -348,8 +354,8 @@ mod tests {
                 has_complained |= end(&mut queue, &words, number, call).is_some();
             }
         }
-        assert_eq!(has_complained, queue.tally() != Tally::default(), "{history}");
-        let Tally { lost, stale, duplicated } = queue.tally();
+        assert_eq!(has_complained, queue.violations() != Violations::default(), "{history}");
+        let Violations { lost, stale, duplicated } = queue.violations();
         [lost, stale, duplicated]
     }
 
@@ -365,9 +371,9 @@ mod tests {
             ["pop", _] => Outcome::Done(Reply::Bulk(jobs[0].as_bytes())),
             ["read", ..] => return queue.end_read(Reply::Array(&frame), call, Phase::Run),
             _ => {
-                let is_loss = queue.lacks_something(Reply::Array(&frame), call);
+                let is_loss = queue.has_lost_write(Reply::Array(&frame), call);
                 let complaint = queue.end_read(Reply::Array(&frame), call, Phase::Final);
-                assert_eq!(is_loss, queue.tally().lost > 0);
+                assert_eq!(is_loss, queue.violations().lost > 0);
                 return complaint;
             }
         };
@@ -375,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn what_some_order_explains_is_clean() {
+    fn linearizable_histories_are_clean() {
         for history in [
             "pop; push; push; read 0 1; pop 0; last 1",
             "push | push; read 1 0; pop 1; pop 0; last",
@@ -386,7 +392,7 @@ mod tests {
             "push ?; push !; last",
             "push; push; pop ?; read 0 1; last 1",
         ] {
-            assert_eq!(judge(history), [0, 0, 0], "{history}");
+            assert_eq!(check(history), [0, 0, 0], "{history}");
         }
     }
 
@@ -403,7 +409,7 @@ mod tests {
             "push; last 0 7",
             "pop 0",
         ] {
-            assert_eq!(judge(history), [1, 0, 0], "{history}");
+            assert_eq!(check(history), [1, 0, 0], "{history}");
         }
     }
 
@@ -421,7 +427,7 @@ mod tests {
             "push, read; last 0",
             "push; pop 0; read 0; last",
         ] {
-            assert_eq!(judge(history), [0, 1, 0], "{history}");
+            assert_eq!(check(history), [0, 1, 0], "{history}");
         }
     }
 
@@ -435,7 +441,7 @@ mod tests {
             "push !; pop 0; last",
             "pop 0 | push !; last",
         ] {
-            assert_eq!(judge(history), [0, 0, 1], "{history}");
+            assert_eq!(check(history), [0, 0, 1], "{history}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The checker for a register, which is a string written with SET of unique values and read with GET.
 
-use super::history::{Outcome, Phase, Tally, Time};
+use super::history::{Outcome, Phase, Time, Violations};
 
 /// The completion time of a write that is not yet known to have taken effect.
 const NEVER: Time = Time::MAX;
@@ -23,7 +23,7 @@ pub(super) struct Register {
     floor: Time,
     /// Batch and invocation of the last acknowledged write: a later read on the same connection must see it.
     last_ack: (u64, Time),
-    tally: Tally,
+    violations: Violations,
 }
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ struct Value {
 impl Register {
     pub(super) fn new() -> Self {
         let missing = Value { invoked: 0, first_finish: 0, last_start: 0, is_failed: false };
-        Self { values: vec![missing], floor: 0, last_ack: (u64::MAX, 0), tally: Tally::default() }
+        Self { values: vec![missing], floor: 0, last_ack: (u64::MAX, 0), violations: Violations::default() }
     }
 
     /// Starts a SET and returns its number.
@@ -85,7 +85,7 @@ impl Register {
     ) -> Option<String> {
         let is_older = self.is_older(number, floor, batch);
         let Some((number, value)) = number.and_then(|n| Some((n, self.values.get_mut(n as usize)?))) else {
-            self.tally.lost += 1;
+            self.violations.lost += 1;
             return Some("holds a value that nobody wrote".to_owned());
         };
         // Reading a value proves that its write is complete, even if it was never acknowledged.
@@ -93,11 +93,11 @@ impl Register {
         value.last_start = value.last_start.max(invoked);
         self.floor = self.floor.max(value.invoked);
         if value.is_failed {
-            self.tally.duplicated += 1;
+            self.violations.duplicated += 1;
             return Some(format!("write {number} took effect although it was answered as not done"));
         }
         if is_older {
-            self.tally.missing(phase, 1);
+            self.violations.missing(phase, 1);
             let word = if phase == Phase::Final { "ends" } else { "was read" };
             let last = self.values.len() - 1;
             return Some(format!(
@@ -110,15 +110,15 @@ impl Register {
     /// The exact check over the whole history (rule 2).
     pub(super) fn finish(&mut self) -> Option<String> {
         // Skip the check if a violation was already counted, so that it is not counted twice.
-        if self.tally != Tally::default() || self.is_linearizable() {
+        if self.violations != Violations::default() || self.is_linearizable() {
             return None;
         }
-        self.tally.stale += 1;
+        self.violations.stale += 1;
         Some("no order of its writes explains the values that were read".to_owned())
     }
 
-    pub(super) fn tally(&self) -> Tally {
-        self.tally
+    pub(super) fn violations(&self) -> Violations {
+        self.violations
     }
 
     fn is_linearizable(&self) -> bool {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::history::{History, Kind, ObjectId, Operation, Outcome, Phase, Sender, Tally};
+use super::history::{History, Kind, ObjectId, Operation, Outcome, Phase, Sender, Violations};
 use crate::linear::{self, Op};
 use crate::reply::Reply;
 use crate::rng::Rng;
@@ -46,7 +46,7 @@ struct Simulation {
     /// The batch in flight for each client.
     sent: Vec<VecDeque<Sent>>,
     /// Commands whose connection broke. Each may still be executed once, in any order.
-    adrift: Vec<Vec<String>>,
+    orphaned: Vec<Vec<String>>,
     acknowledged: u64,
     refuses: bool,
 }
@@ -71,7 +71,7 @@ impl Simulation {
             elements: Elements::new(),
             jobs: VecDeque::new(),
             sent: (0..CLIENTS).map(|_| VecDeque::new()).collect(),
-            adrift: Vec::new(),
+            orphaned: Vec::new(),
             acknowledged: 0,
             refuses: true,
         }
@@ -82,10 +82,10 @@ impl Simulation {
             self.step();
         }
         for client in 0..CLIENTS {
-            self.cut(client);
+            self.disconnect(client);
         }
-        while !self.adrift.is_empty() && self.rng.below(4) > 0 {
-            self.land();
+        while !self.orphaned.is_empty() && self.rng.below(4) > 0 {
+            self.execute_orphan();
         }
     }
 
@@ -97,8 +97,8 @@ impl Simulation {
             return self.send(client);
         }
         match self.rng.below(40) {
-            0 => self.cut(client),
-            1..=2 => self.land(),
+            0 => self.disconnect(client),
+            1..=2 => self.execute_orphan(),
             3..=20 => self.execute(client),
             _ => self.deliver(client),
         }
@@ -145,20 +145,20 @@ impl Simulation {
     }
 
     /// Breaks the client's connection, which leaves its operations with an unknown outcome.
-    fn cut(&mut self, client: usize) {
+    fn disconnect(&mut self, client: usize) {
         for Sent { operation, command, answer } in std::mem::take(&mut self.sent[client]) {
             self.history.end(&operation, &Outcome::Unknown, self.now, Phase::Run);
             if answer.is_none() {
-                self.adrift.push(command);
+                self.orphaned.push(command);
             }
         }
     }
 
     /// Executes one of the commands whose connection broke.
-    fn land(&mut self) {
-        if !self.adrift.is_empty() {
-            let at = self.rng.index(self.adrift.len());
-            let command = self.adrift.swap_remove(at);
+    fn execute_orphan(&mut self) {
+        if !self.orphaned.is_empty() {
+            let at = self.rng.index(self.orphaned.len());
+            let command = self.orphaned.swap_remove(at);
             self.apply(&command);
         }
     }
@@ -185,12 +185,12 @@ impl Simulation {
         self.history.end(&read, &Outcome::Done(reply), self.now + 1, phase);
     }
 
-    fn judge(mut self) -> (Tally, Vec<String>) {
+    fn check(mut self) -> (Violations, Vec<String>) {
         self.now += 1;
         let by = Sender { client: u16::MAX, batch: u64::MAX - 1 };
         self.read_all(by, Phase::Final);
         self.history.finish();
-        (self.history.tally(), self.history.complaints().to_vec())
+        (self.history.violations(), self.history.complaints().to_vec())
     }
 }
 
@@ -315,8 +315,8 @@ fn correct_histories_are_clean() {
             let mut simulation = Simulation::new(kind, seed);
             simulation.run();
             assert!(simulation.acknowledged > 10, "{kind:?} seed {seed}");
-            let (tally, complaints) = simulation.judge();
-            assert_eq!(tally, Tally::default(), "{kind:?} seed {seed}: {complaints:?}");
+            let (violations, complaints) = simulation.check();
+            assert_eq!(violations, Violations::default(), "{kind:?} seed {seed}: {complaints:?}");
         }
     }
 }
@@ -327,7 +327,7 @@ fn a_dropped_acknowledged_write_is_lost() {
         for seed in 0..SEEDS {
             let mut simulation = Simulation::new(kind, seed);
             simulation.run();
-            simulation.adrift.clear();
+            simulation.orphaned.clear();
             // Read once while idle. Otherwise an unobserved unknown write could explain the loss, by having overwritten
             // the dropped write.
             let by = Sender { client: 0, batch: u64::MAX - 2 };
@@ -343,8 +343,8 @@ fn a_dropped_acknowledged_write_is_lost() {
                 simulation.send(0);
                 let is_write = |sent: &mut Sent| sent.operation.is_write();
                 let first = simulation.sent[0].pop_front_if(is_write);
-                simulation.cut(0);
-                simulation.adrift.clear();
+                simulation.disconnect(0);
+                simulation.orphaned.clear();
                 let Some(mut sent) = first else { continue };
                 sent.answer = Some(apply(&mut simulation.value, &sent.command));
                 simulation.sent[0].push_back(sent);
@@ -352,21 +352,21 @@ fn a_dropped_acknowledged_write_is_lost() {
                 simulation.deliver(0);
             }
             simulation.value = before;
-            let (tally, _) = simulation.judge();
-            assert!(tally.lost > 0, "{kind:?} seed {seed}: {tally:?}");
+            let (violations, _) = simulation.check();
+            assert!(violations.lost > 0, "{kind:?} seed {seed}: {violations:?}");
         }
     }
 }
 
 #[test]
-fn a_mixed_key_that_ends_with_what_nobody_wrote_is_seen() {
+fn a_foreign_final_value_of_a_mixed_key_is_detected() {
     for seed in 0..SEEDS {
         let mut simulation = Simulation::new(Kind::Mixed, seed);
         simulation.run();
         // Written values are so far apart that no sequence of INCRs reaches this one.
         simulation.value = Some("500000".to_owned());
-        let (tally, _) = simulation.judge();
-        assert_eq!((tally.lost, tally.stale), (0, 1), "seed {seed}: {tally:?}");
+        let (violations, _) = simulation.check();
+        assert_eq!((violations.lost, violations.stale), (0, 1), "seed {seed}: {violations:?}");
     }
 }
 
@@ -376,8 +376,8 @@ fn an_increment_of_a_mixed_key_done_twice_is_seen() {
         let mut simulation = Simulation::new(Kind::Mixed, seed);
         simulation.refuses = false;
         simulation.run();
-        while !simulation.adrift.is_empty() {
-            simulation.land();
+        while !simulation.orphaned.is_empty() {
+            simulation.execute_orphan();
         }
         simulation.now += 1;
         let by = Sender { client: 0, batch: u64::MAX - 2 };
@@ -388,8 +388,8 @@ fn an_increment_of_a_mixed_key_done_twice_is_seen() {
         for _ in 0..STEPS {
             apply(&mut simulation.value, &["INCR".to_owned()]);
         }
-        let (tally, _) = simulation.judge();
-        assert_eq!((tally.lost, tally.stale), (0, 1), "seed {seed}: {tally:?}");
+        let (violations, _) = simulation.check();
+        assert_eq!((violations.lost, violations.stale), (0, 1), "seed {seed}: {violations:?}");
     }
 }
 
@@ -401,8 +401,8 @@ fn a_write_done_twice_is_duplicated() {
         let text = simulation.value.clone().expect("something was appended");
         let token = &text[..super::list::TOKEN_BYTES];
         simulation.value = Some(format!("{text}{token}"));
-        let (tally, _) = simulation.judge();
-        assert_eq!((tally.lost, tally.duplicated), (0, 1), "seed {seed}: {tally:?}");
+        let (violations, _) = simulation.check();
+        assert_eq!((violations.lost, violations.duplicated), (0, 1), "seed {seed}: {violations:?}");
     }
     for seed in 0..SEEDS {
         let mut simulation = Simulation::new(Kind::Counter, seed);
@@ -410,12 +410,12 @@ fn a_write_done_twice_is_duplicated() {
         simulation.refuses = false;
         simulation.run();
         // Execute every unknown increment, and then one too many.
-        while !simulation.adrift.is_empty() {
-            simulation.land();
+        while !simulation.orphaned.is_empty() {
+            simulation.execute_orphan();
         }
         apply(&mut simulation.value, &["INCR".to_owned()]);
-        let (tally, _) = simulation.judge();
-        assert_eq!((tally.lost, tally.duplicated), (0, 1), "seed {seed}: {tally:?}");
+        let (violations, _) = simulation.check();
+        assert_eq!((violations.lost, violations.duplicated), (0, 1), "seed {seed}: {violations:?}");
     }
 }
 
@@ -424,8 +424,8 @@ fn quiet(kind: Kind, seed: u64) -> Simulation {
     let mut simulation = Simulation::new(kind, seed);
     simulation.refuses = false;
     simulation.run();
-    while !simulation.adrift.is_empty() {
-        simulation.land();
+    while !simulation.orphaned.is_empty() {
+        simulation.execute_orphan();
     }
     simulation.now += 1;
     simulation.read_all(Sender { client: 0, batch: u64::MAX - 2 }, Phase::Run);
@@ -484,8 +484,12 @@ fn an_acknowledged_write_of_an_element_that_was_dropped_is_lost() {
         for seed in 0..SEEDS {
             let mut simulation = quiet(kind, seed);
             write(&mut simulation, name, 0);
-            let (tally, complaints) = simulation.judge();
-            assert_eq!(tally, Tally { lost: 1, ..Tally::default() }, "{name} seed {seed}: {complaints:?}");
+            let (violations, complaints) = simulation.check();
+            assert_eq!(
+                violations,
+                Violations { lost: 1, ..Violations::default() },
+                "{name} seed {seed}: {complaints:?}"
+            );
         }
     }
 }
@@ -496,11 +500,12 @@ fn a_write_of_an_element_done_twice_is_seen() {
         for seed in 0..SEEDS {
             let mut simulation = quiet(kind, seed);
             write(&mut simulation, name, 2);
-            let (tally, complaints) = simulation.judge();
+            let (violations, complaints) = simulation.check();
             // A removal that finds nothing looks the same as a lost element.
             let is_removal = ["SREM", "HDEL", "ZREM"].contains(&name);
-            let due = Tally { lost: u64::from(is_removal), stale: 0, duplicated: u64::from(!is_removal) };
-            assert_eq!(tally, due, "{name} seed {seed}: {complaints:?}");
+            let due =
+                Violations { lost: u64::from(is_removal), stale: 0, duplicated: u64::from(!is_removal) };
+            assert_eq!(violations, due, "{name} seed {seed}: {complaints:?}");
         }
     }
 }
@@ -514,8 +519,12 @@ fn a_read_from_before_the_last_write_of_an_element_is_stale() {
             let after = std::mem::replace(&mut simulation.elements, before);
             simulation.read_all(Sender { client: 1, batch: u64::MAX - 3 }, Phase::Run);
             simulation.elements = after;
-            let (tally, complaints) = simulation.judge();
-            assert_eq!(tally, Tally { stale: 1, ..Tally::default() }, "{name} seed {seed}: {complaints:?}");
+            let (violations, complaints) = simulation.check();
+            assert_eq!(
+                violations,
+                Violations { stale: 1, ..Violations::default() },
+                "{name} seed {seed}: {complaints:?}"
+            );
         }
     }
 }

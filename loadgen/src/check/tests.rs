@@ -1,6 +1,6 @@
 //! Tests that the checker classifies known-bad histories correctly, and accepts good ones that use every allowance.
 
-use super::history::{History, Kind, ObjectId, Operation, Outcome, Phase, Sender, Tally, Time};
+use super::history::{History, Kind, ObjectId, Operation, Outcome, Phase, Sender, Time, Violations};
 use super::list::encode_token;
 use super::{Failure, classify};
 use crate::reply::Reply;
@@ -12,18 +12,18 @@ struct Script {
     batch: u64,
 }
 
-const CLEAN: Tally = Tally { lost: 0, stale: 0, duplicated: 0 };
+const CLEAN: Violations = Violations { lost: 0, stale: 0, duplicated: 0 };
 
-fn lost(n: u64) -> Tally {
-    Tally { lost: n, ..CLEAN }
+fn lost(n: u64) -> Violations {
+    Violations { lost: n, ..CLEAN }
 }
 
-fn stale(n: u64) -> Tally {
-    Tally { stale: n, ..CLEAN }
+fn stale(n: u64) -> Violations {
+    Violations { stale: n, ..CLEAN }
 }
 
-fn duplicated(n: u64) -> Tally {
-    Tally { duplicated: n, ..CLEAN }
+fn duplicated(n: u64) -> Violations {
+    Violations { duplicated: n, ..CLEAN }
 }
 
 impl Script {
@@ -62,17 +62,22 @@ impl Script {
         self.end(&operation, Outcome::Done(bulk(value)), times.1);
     }
 
-    fn finish(mut self, now: Time, value: &str) -> Tally {
+    fn finish(mut self, now: Time, value: &str) -> Violations {
         let operation = self.begin_read(now);
         self.history.end(&operation, &Outcome::Done(bulk(value)), now + 1, Phase::Final);
-        self.judge()
+        self.check()
     }
 
-    fn judge(mut self) -> Tally {
+    fn check(mut self) -> Violations {
         self.history.finish();
-        let tally = self.history.tally();
-        assert_eq!(tally == CLEAN, self.history.complaints().is_empty(), "{:?}", self.history.complaints());
-        tally
+        let violations = self.history.violations();
+        assert_eq!(
+            violations == CLEAN,
+            self.history.complaints().is_empty(),
+            "{:?}",
+            self.history.complaints()
+        );
+        violations
     }
 }
 
@@ -119,7 +124,7 @@ fn register_missing_after_an_acknowledged_write_is_stale_then_lost() {
     let mut script = Script::new(Kind::Register);
     script.write((1, 2), ok());
     script.read((3, 4), "");
-    assert_eq!(script.finish(10, ""), Tally { lost: 1, stale: 1, duplicated: 0 });
+    assert_eq!(script.finish(10, ""), Violations { lost: 1, stale: 1, duplicated: 0 });
 }
 
 #[test]
@@ -316,10 +321,10 @@ fn list_with_an_append_twice_is_duplicated() {
 fn list_reply_that_is_too_long_or_too_short_is_caught_at_once() {
     let mut script = Script::new(Kind::List);
     script.write((1, 2), int(18));
-    assert_eq!(script.judge(), duplicated(1));
+    assert_eq!(script.check(), duplicated(1));
     let mut script = list_of_three();
     script.write((50, 51), int(27));
-    assert_eq!(script.judge(), lost(1));
+    assert_eq!(script.check(), lost(1));
 }
 
 #[test]
@@ -374,7 +379,7 @@ fn list_torn_or_foreign_is_lost() {
 }
 
 #[test]
-fn would_lose_agrees_with_the_final_judgement() {
+fn would_lose_agrees_with_the_final_check() {
     for (value, is_loss) in [(tokens(&[0, 1]), true), (tokens(&[0, 1, 2]), false), (String::new(), true)] {
         let mut script = list_of_three();
         let read = script.begin_read(50);

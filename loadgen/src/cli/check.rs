@@ -100,7 +100,7 @@ pub(super) fn main(args: Args) -> ExitCode {
     let options = args.into_options();
     let mut out = std::io::stdout();
     let _ = writeln!(out, "checking {} with seed {}", options.targets.join(", "), options.seed);
-    let findings = match check::run_with(&options, &extras, asked_to_end()) {
+    let findings = match check::run_with(&options, &extras, shutdown_signal()) {
         Ok(found) => found,
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "ringfort-loadgen: {error}");
@@ -133,7 +133,7 @@ pub(super) fn main(args: Args) -> ExitCode {
 }
 
 /// Completes on Ctrl-C or SIGTERM. A second signal exits the process, because the final reads can take long.
-async fn asked_to_end() {
+async fn shutdown_signal() {
     let (Ok(mut interrupt), Ok(mut terminate)) =
         (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
     else {

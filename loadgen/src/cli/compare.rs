@@ -8,7 +8,7 @@ use crate::compare::{self, Comparison, Figures, Options, Spread, Target};
 use crate::load::timeline::Origin;
 use crate::report;
 
-use super::load::{Load, exit, refuse, say, title, write_timeline};
+use super::load::{Load, exit, exit_with_error, print_summary, title, write_timeline};
 
 /// Send the same load to two or more targets in turn, and compare the results.
 ///
@@ -61,9 +61,9 @@ pub(super) fn main(args: Args) -> ExitCode {
     };
     let comparison = match compare::run(&options) {
         Ok(comparison) => comparison,
-        Err(error) => return refuse(&error),
+        Err(error) => return exit_with_error(&error),
     };
-    say(&format!("compare {}", heading(&options)), &describe(&comparison));
+    print_summary(&format!("compare {}", heading(&options)), &describe(&comparison));
     let is_json_written = json.is_none_or(|path| super::write_json(&path, &comparison));
     let is_timeline_written = timeline.is_none_or(|path| {
         let rows = comparison.targets.iter().flat_map(|target| {
@@ -76,7 +76,7 @@ pub(super) fn main(args: Args) -> ExitCode {
     });
     let is_html_written = html.is_none_or(|path| {
         let page = report::of_comparison(&heading(&options), &comparison);
-        super::written(&path, |out| out.write_all(page.as_bytes()))
+        super::write_file(&path, |out| out.write_all(page.as_bytes()))
     });
     let answers =
         |target: &compare::Outcome| target.rounds.iter().all(|round| round.operations > round.errors);

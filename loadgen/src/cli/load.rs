@@ -172,10 +172,10 @@ pub(super) fn fill(args: FillArgs) -> ExitCode {
     };
     match load::fill(&options) {
         Ok(summary) => {
-            say(&format!("fill -> {}", options.target), &describe(&summary));
+            print_summary(&format!("fill -> {}", options.target), &describe(&summary));
             exit(args.json.is_none_or(|path| super::write_json(&path, &summary)))
         }
-        Err(error) => refuse(&error),
+        Err(error) => exit_with_error(&error),
     }
 }
 
@@ -184,15 +184,15 @@ pub(super) fn run(args: RunArgs) -> ExitCode {
     let options = args.load.into_options(args.target);
     let summary = match load::run(&options) {
         Ok(summary) => summary,
-        Err(error) => return refuse(&error),
+        Err(error) => return exit_with_error(&error),
     };
-    say(&format!("run {} -> {}", title(&options), options.target), &describe(&summary));
+    print_summary(&format!("run {} -> {}", title(&options), options.target), &describe(&summary));
     let is_json_written = args.json.is_none_or(|path| super::write_json(&path, &summary));
     let is_timeline_written =
         timeline.is_none_or(|path| write_timeline(&path, summary.timeline.iter().map(|row| (None, row))));
     let is_html_written = html.is_none_or(|path| {
         let page = report::of_run(&title(&options), &options.target, &summary);
-        super::written(&path, |out| out.write_all(page.as_bytes()))
+        super::write_file(&path, |out| out.write_all(page.as_bytes()))
     });
     // Error replies are part of the measurement. The run fails only if no operation succeeded.
     exit(summary.operations > summary.errors && is_json_written && is_timeline_written && is_html_written)
@@ -263,11 +263,11 @@ pub(super) fn title(options: &Options) -> String {
 }
 
 /// Prints a title and a text. Write errors are ignored, so that a closed standard output does not change the exit code.
-pub(super) fn say(title: &str, text: &str) {
+pub(super) fn print_summary(title: &str, text: &str) {
     let _ = writeln!(std::io::stdout(), "{title}\n{text}");
 }
 
-pub(super) fn refuse(error: &LoadError) -> ExitCode {
+pub(super) fn exit_with_error(error: &LoadError) -> ExitCode {
     let _ = writeln!(std::io::stderr(), "ringfort-loadgen: {error}");
     ExitCode::from(if matches!(error, LoadError::Fill(_)) { 1 } else { 2 })
 }
@@ -286,7 +286,7 @@ pub(super) fn write_timeline<'a>(
         return timeline::write(&mut std::io::stdout().lock(), true, rows).is_ok();
     }
     let is_csv = path.extension().is_some_and(|extension| extension == "csv");
-    super::written(path, |out| timeline::write(out, is_csv, rows))
+    super::write_file(path, |out| timeline::write(out, is_csv, rows))
 }
 
 fn describe(summary: &Summary) -> String {

@@ -42,10 +42,10 @@ pub(super) fn completions(args: CompletionsArgs) -> ExitCode {
 }
 
 pub(super) fn man(ManArgs { folder }: ManArgs) -> ExitCode {
-    let written =
+    let write_file =
         std::fs::create_dir_all(&folder).and_then(|()| clap_mangen::generate_to(Cli::command(), &folder));
     let folder = folder.display();
-    if let Err(error) = written {
+    if let Err(error) = write_file {
         let _ = writeln!(io::stderr(), "ringfort-loadgen: cannot write to {folder}: {error}");
         return ExitCode::FAILURE;
     }

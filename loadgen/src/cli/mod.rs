@@ -83,14 +83,14 @@ fn address(text: &str) -> Result<String, String> {
 
 /// Writes `report` to a file as JSON. On failure, prints the error and returns `false`.
 fn write_json(path: &Path, report: &impl serde::Serialize) -> bool {
-    written(path, |out| {
+    write_file(path, |out| {
         serde_json::to_writer_pretty(&mut *out, report)?;
         out.flush()
     })
 }
 
 /// Creates a file and fills it with `write`. On failure, prints the error and returns `false`.
-fn written(path: &Path, write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) -> bool {
+fn write_file(path: &Path, write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) -> bool {
     let result = File::create(path).and_then(|file| write(&mut BufWriter::new(file)));
     if let Err(error) = &result {
         let _ = writeln!(io::stderr(), "ringfort-loadgen: cannot write {}: {error}", path.display());

@@ -150,25 +150,25 @@ struct Open<'a> {
 impl Open<'_> {
     /// Applies every open call that changes nothing and whose reply matches the current value. That costs nothing now,
     /// and might be impossible later.
-    fn settle(&self, c: &mut Configuration) {
-        for (place, call) in self.known.iter().enumerate() {
+    fn apply_no_ops(&self, c: &mut Configuration) {
+        for (index, call) in self.known.iter().enumerate() {
             if let Some(Call { op, end: Some((_, answer)), .. }) = call
-                && c.done & 1 << place == 0
-                && op.is_idle(answer)
+                && c.done & 1 << index == 0
+                && op.changed_nothing(answer)
                 && op.apply(&c.value).1 == *answer
             {
-                c.done |= 1 << place;
+                c.done |= 1 << index;
             }
         }
     }
 
     /// Iterates over the configurations that are reachable from `c` by applying one more call.
     fn next<'a>(&'a self, c: &'a Configuration) -> impl Iterator<Item = Configuration> + 'a {
-        let known = self.known.iter().enumerate().filter_map(move |(place, call)| {
+        let known = self.known.iter().enumerate().filter_map(move |(index, call)| {
             let Call { op, end: Some((_, answer)), .. } = (*call)? else { return None };
-            let (value, told) = op.apply(&c.value);
-            let is_right = c.done & 1 << place == 0 && told == *answer;
-            is_right.then(|| Configuration { value, done: c.done | 1 << place, used: c.used.clone() })
+            let (value, actual) = op.apply(&c.value);
+            let is_right = c.done & 1 << index == 0 && actual == *answer;
+            is_right.then(|| Configuration { value, done: c.done | 1 << index, used: c.used.clone() })
         });
         let is_free = |n: usize| c.used.binary_search(&(n as u32)).is_err();
         let unknown = self.unknown.iter().enumerate().filter_map(move |(n, op)| {
@@ -204,7 +204,7 @@ pub fn check(calls: &[Call]) -> Result<(), Fault> {
     // At equal times, invocations sort before completions, so that the two calls count as concurrent.
     events.sort_unstable();
     let mut open = Open { known: Vec::new(), unknown: Vec::new() };
-    let mut places = vec![0; calls.len()];
+    let mut indexes = vec![0; calls.len()];
     let mut configurations = Configurations::default();
     configurations.insert(&Configuration { value: None, done: 0, used: Vec::new() });
     for (at, is_end, i) in events {
@@ -213,37 +213,37 @@ pub fn check(calls: &[Call]) -> Result<(), Fault> {
             None => open.unknown.push(&call.op),
             Some(_) if !is_end => {
                 let free = open.known.iter().position(Option::is_none);
-                places[i] = free.unwrap_or(open.known.len());
-                if places[i] == OPEN_MAX {
+                indexes[i] = free.unwrap_or(open.known.len());
+                if indexes[i] == OPEN_MAX {
                     return Err(Fault::TooHard { at });
                 }
-                open.known.resize(open.known.len().max(places[i] + 1), None);
-                open.known[places[i]] = Some(call);
+                open.known.resize(open.known.len().max(indexes[i] + 1), None);
+                open.known[indexes[i]] = Some(call);
             }
             Some(_) => {
                 let before = configurations.by_state.keys().map(|(v, _)| v.clone()).take(VALUES_NAMED);
                 let before: Vec<Value> = before.collect();
-                configurations = end(configurations, &open, places[i]).ok_or(Fault::TooHard { at })?;
+                configurations = end(configurations, &open, indexes[i]).ok_or(Fault::TooHard { at })?;
                 if configurations.len == 0 {
                     return Err(Fault::NotLinearizable { call: call.clone(), before });
                 }
-                open.known[places[i]] = None;
+                open.known[indexes[i]] = None;
             }
         }
     }
     Ok(())
 }
 
-/// Extends the configurations until the open call with index `place` has taken effect, and then clears its bit. Returns
+/// Extends the configurations until the open call with index `index` has taken effect, and then clears its bit. Returns
 /// `None` if there are too many configurations.
-fn end(configurations: Configurations, open: &Open<'_>, place: usize) -> Option<Configurations> {
+fn end(configurations: Configurations, open: &Open<'_>, index: usize) -> Option<Configurations> {
     let mut seen = Configurations::default();
     let mut next = Configurations::default();
     let mut queue: VecDeque<Configuration> = VecDeque::new();
     let mut take = |mut c: Configuration, queue: &mut VecDeque<Configuration>| {
-        open.settle(&mut c);
-        if c.done & 1 << place != 0 {
-            c.done &= !(1 << place);
+        open.apply_no_ops(&mut c);
+        if c.done & 1 << index != 0 {
+            c.done &= !(1 << index);
             next.insert(&c);
         } else if seen.insert(&c) {
             queue.push_back(c);

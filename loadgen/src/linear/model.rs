@@ -53,7 +53,7 @@ impl Op {
     }
 
     /// Whether `answer` proves that this command changed nothing, no matter when it took effect.
-    pub(super) fn is_idle(&self, answer: &Answer) -> bool {
+    pub(super) fn changed_nothing(&self, answer: &Answer) -> bool {
         match self {
             Self::Get => true,
             Self::SetIfEq { .. } | Self::GetDel => *answer == Answer::Value(None),
@@ -150,8 +150,8 @@ mod tests {
             (Op::Incr, Answer::Integer(1)),
             (Op::Del, Answer::Integer(1)),
         ] {
-            let (after, told) = op.apply(&value);
-            assert_eq!(told, answer, "{op:?} of {value:?}");
+            let (after, actual) = op.apply(&value);
+            assert_eq!(actual, answer, "{op:?} of {value:?}");
             value = after;
         }
     }

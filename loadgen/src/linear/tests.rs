@@ -179,9 +179,9 @@ fn try_all_orders(calls: &[Call]) -> bool {
         }
         (0..calls.len()).filter(is_left).any(|i| {
             let ends_before = |j: usize| calls[j].end.as_ref().is_some_and(|(end, _)| *end < calls[i].begin);
-            let (after, told) = calls[i].op.apply(value);
+            let (after, actual) = calls[i].op.apply(value);
             !(0..calls.len()).filter(is_left).any(ends_before)
-                && calls[i].end.as_ref().is_none_or(|(_, answer)| *answer == told)
+                && calls[i].end.as_ref().is_none_or(|(_, answer)| *answer == actual)
                 && go(calls, done | 1 << i, &after)
         })
     }

@@ -8,8 +8,8 @@ use ringfort_ring::slot::slot_of;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::in_flight::Flight;
-use super::node_binding::Seat;
+use super::in_flight::InFlight;
+use super::node_binding::NodeBinding;
 use super::stats::SharedCounts;
 use super::workload::{Generator, Op, first_key};
 use crate::conn;
@@ -28,7 +28,7 @@ pub(super) struct Client<'a> {
     generator: Generator,
     pipeline: usize,
     counts: &'a SharedCounts,
-    flight: Flight,
+    in_flight: InFlight,
     /// Encoded commands that have not been written yet.
     out: Vec<u8>,
     /// Received bytes that have not been processed yet.
@@ -47,38 +47,38 @@ impl<'a> Client<'a> {
             generator,
             pipeline,
             counts,
-            flight: Flight::default(),
+            in_flight: InFlight::default(),
             out: Vec::new(),
             buf: Vec::new(),
         }
     }
 
     /// Sends the workload until `deadline`. Operations lost to a broken connection are counted, and not retried.
-    pub(super) async fn run(&mut self, mut seat: Option<Seat>, deadline: Instant) {
+    pub(super) async fn run(&mut self, mut binding: Option<NodeBinding>, deadline: Instant) {
         let mut stream = None;
         while Instant::now() < deadline {
             // In a cluster, fetch the slot map again before each new connection.
             if stream.is_none()
-                && let Some(seat) = &mut seat
+                && let Some(binding) = &mut binding
             {
-                let Ok(renewed) = seat.renewed(self.target).await else {
+                let Ok(renewed) = binding.renewed(self.target).await else {
                     tokio::time::sleep(BACK_OFF).await;
                     continue;
                 };
-                *seat = renewed;
+                *binding = renewed;
             }
-            let address = seat.as_ref().map_or(self.target, Seat::address);
+            let address = binding.as_ref().map_or(self.target, NodeBinding::address);
             let Ok(connected) = connected(&mut stream, address).await else {
                 tokio::time::sleep(BACK_OFF).await;
                 continue;
             };
-            self.generate(seat.as_ref());
-            let is_idle = self.flight.is_empty();
+            self.generate(binding.as_ref());
+            let is_idle = self.in_flight.is_empty();
             match self.exchange(connected).await {
                 // The batch was empty, because this node serves no slots. Reconnect to pick another node.
                 Ok(_) if is_idle => stream = None,
                 // The slot map is outdated. Other error replies are only counted.
-                Ok(Some(error)) if seat.is_some() && error.starts_with("MOVED") => stream = None,
+                Ok(Some(error)) if binding.is_some() && error.starts_with("MOVED") => stream = None,
                 Ok(_) => {}
                 Err(_) => {
                     self.give_up();
@@ -91,7 +91,7 @@ impl<'a> Client<'a> {
 
     /// Counts the operations in flight as unanswered.
     pub(super) fn give_up(&mut self) {
-        self.counts.lock().broken += self.flight.clear(&self.generator);
+        self.counts.lock().broken += self.in_flight.clear(&self.generator);
     }
 
     /// Writes the keys in the range `keys`. A batch is retried until all of its writes succeed.
@@ -115,7 +115,7 @@ impl<'a> Client<'a> {
                     error
                 }
             };
-            self.flight.clear(&self.generator);
+            self.in_flight.clear(&self.generator);
             if progress.elapsed() > STALLED_MAX {
                 return Err(problem);
             }
@@ -153,7 +153,7 @@ impl<'a> Client<'a> {
             let Some(stream) = nodes.streams.get_mut(address) else { continue };
             self.out = out;
             for op in ops {
-                self.flight.add(op, 0);
+                self.in_flight.add(op, 0);
             }
             let refusal = tokio::time::timeout(STALLED_MAX, self.exchange(stream)).await??;
             if refusal.is_some() {
@@ -164,15 +164,15 @@ impl<'a> Client<'a> {
     }
 
     /// Generates a batch. In a cluster, it uses only keys of the client's node.
-    fn generate(&mut self, seat: Option<&Seat>) {
+    fn generate(&mut self, binding: Option<&NodeBinding>) {
         self.out.clear();
         for _ in 0..self.pipeline {
-            let op = match seat {
+            let op = match binding {
                 None => Some(self.generator.next(&mut self.out)),
-                Some(seat) => self.generator.next_in(&mut self.out, |slot| seat.has(slot)),
+                Some(binding) => self.generator.next_in(&mut self.out, |slot| binding.has(slot)),
             };
             let Some(op) = op else { return };
-            self.flight.add(op, 0);
+            self.in_flight.add(op, 0);
         }
     }
 
@@ -189,7 +189,7 @@ impl<'a> Client<'a> {
                 stream.write_all(&self.out).await?;
                 self.out.clear();
             }
-            if self.flight.is_empty() {
+            if self.in_flight.is_empty() {
                 break;
             }
             self.buf.reserve(READ_BYTES);
@@ -197,11 +197,11 @@ impl<'a> Client<'a> {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             let now_ns = sent.elapsed().as_nanos() as u64;
-            let Self { flight, buf, generator, out, counts, .. } = self;
-            let taken = flight.take(buf, now_ns, generator, out, &mut counts.lock())?;
+            let Self { in_flight, buf, generator, out, counts, .. } = self;
+            let taken = in_flight.take(buf, now_ns, generator, out, &mut counts.lock())?;
             buf.drain(..taken);
         }
-        let error = self.flight.take_error();
+        let error = self.in_flight.take_error();
         if let Some(error) = &error {
             self.counts.lock().note_error(error);
         }

@@ -10,7 +10,7 @@ use super::workload::{Generator, Op, Step};
 
 /// The replies that one connection is waiting for, in order.
 #[derive(Debug, Default)]
-pub(super) struct Flight {
+pub(super) struct InFlight {
     waiting: VecDeque<Waiting>,
     /// Whether an earlier reply of the oldest operation was an error. An operation can have several commands.
     has_failed: bool,
@@ -26,7 +26,7 @@ struct Waiting {
     step: Step,
 }
 
-impl Flight {
+impl InFlight {
     /// Adds an operation whose first commands have been queued for sending.
     pub(super) fn add(&mut self, op: Op, due_ns: u64) {
         for _ in 0..op.more {
@@ -88,7 +88,7 @@ impl Flight {
                         continue;
                     }
                 }
-                Step::Inserted(number) => generator.settle(number),
+                Step::Inserted(number) => generator.finish_insert(number),
                 Step::Last | Step::Update(_) | Step::ReadAll => {}
             }
             if due_ns != began_ns {
@@ -114,7 +114,7 @@ impl Flight {
         for Waiting { step, .. } in self.waiting.drain(..) {
             operations += u64::from(step != Step::More);
             if let Step::Inserted(number) = step {
-                generator.settle(number);
+                generator.finish_insert(number);
             }
         }
         operations
@@ -139,7 +139,7 @@ mod tests {
     struct Client {
         generator: Generator,
         records: Arc<Records>,
-        flight: Flight,
+        in_flight: InFlight,
         out: Vec<u8>,
         counts: Counts,
     }
@@ -158,7 +158,7 @@ mod tests {
             Self {
                 generator: Generator::new(&workload, 0, 1, &records),
                 records,
-                flight: Flight::default(),
+                in_flight: InFlight::default(),
                 out: Vec::new(),
                 counts: Counts::default(),
             }
@@ -167,7 +167,8 @@ mod tests {
         /// Processes `replies`, and returns the names of the follow-up commands.
         fn take(&mut self, replies: &[u8]) -> Vec<String> {
             self.out.clear();
-            let taken = self.flight.take(replies, 100, &mut self.generator, &mut self.out, &mut self.counts);
+            let taken =
+                self.in_flight.take(replies, 100, &mut self.generator, &mut self.out, &mut self.counts);
             assert_eq!(taken.expect("replies"), replies.len());
             let text = String::from_utf8(self.out.clone()).expect("ASCII");
             let is_name = |line: &&str| ["HGETALL", "HSET"].contains(line);
@@ -182,7 +183,7 @@ mod tests {
     #[test]
     fn a_read_modify_write_is_done_with_its_write() {
         let mut client = Client::new(Letter::F);
-        client.flight.add(Op { more: 0, last: Step::Update(3) }, 10);
+        client.in_flight.add(Op { more: 0, last: Step::Update(3) }, 10);
         assert_eq!(client.take(b"*0\r\n"), ["HSET"]);
         assert_eq!(client.done(), (0, 0));
         assert!(client.take(b":0\r\n").is_empty());
@@ -194,29 +195,29 @@ mod tests {
     #[test]
     fn a_scan_is_done_with_the_last_of_its_records() {
         let mut client = Client::new(Letter::E);
-        client.flight.add(Op { more: 0, last: Step::ReadAll }, 0);
-        client.flight.add(Op { more: 0, last: Step::ReadAll }, 0);
+        client.in_flight.add(Op { more: 0, last: Step::ReadAll }, 0);
+        client.in_flight.add(Op { more: 0, last: Step::ReadAll }, 0);
         assert_eq!(client.take(b"*2\r\n$1\r\na\r\n$1\r\nb\r\n*0\r\n"), ["HGETALL", "HGETALL"]);
         assert_eq!(client.done(), (1, 0), "the second one found nothing");
         client.take(b"*0\r\n");
         assert_eq!(client.done(), (1, 0));
         client.take(b"*0\r\n");
         assert_eq!(client.done(), (2, 0));
-        assert!(client.flight.is_empty());
+        assert!(client.in_flight.is_empty());
     }
 
     #[test]
     fn an_operation_fails_once_and_has_no_second_part_then() {
         let mut client = Client::new(Letter::F);
-        client.flight.add(Op { more: 0, last: Step::Update(3) }, 0);
+        client.in_flight.add(Op { more: 0, last: Step::Update(3) }, 0);
         assert!(client.take(b"-ERR no\r\n").is_empty());
         assert_eq!(client.done(), (1, 1));
-        client.flight.add(Op { more: 2, last: Step::Last }, 0);
+        client.in_flight.add(Op { more: 2, last: Step::Last }, 0);
         client.take(b"-ERR a\r\n-ERR b\r\n-ERR c\r\n");
         assert_eq!(client.done(), (2, 2));
-        assert_eq!(client.flight.take_error().as_deref(), Some("ERR no"));
-        assert_eq!(client.flight.take_error(), None);
-        client.flight.add(Op::ONE_COMMAND, 0);
+        assert_eq!(client.in_flight.take_error().as_deref(), Some("ERR no"));
+        assert_eq!(client.in_flight.take_error(), None);
+        client.in_flight.add(Op::ONE_COMMAND, 0);
         client.take(b"+OK\r\n");
         assert_eq!(client.done(), (3, 2));
     }
@@ -224,26 +225,26 @@ mod tests {
     #[test]
     fn takes_whole_replies_that_are_waited_for_only() {
         let mut client = Client::new(Letter::C);
-        let Client { generator, flight, out, counts, .. } = &mut client;
+        let Client { generator, in_flight, out, counts, .. } = &mut client;
         for due_ns in [10, 10, 20] {
-            flight.add(Op::ONE_COMMAND, due_ns);
+            in_flight.add(Op::ONE_COMMAND, due_ns);
         }
-        let taken = flight.take(b"+OK\r\n$1\r\nx\r\n$5\r\nab", 100, generator, out, counts);
-        assert_eq!((taken.expect("replies"), counts.operations, flight.len()), (12, 2, 1));
-        assert!(flight.take(b"HTTP/1.1", 100, generator, out, counts).is_err());
-        assert!(flight.take(b":1\r\n:2\r\n", 100, generator, out, counts).is_err());
+        let taken = in_flight.take(b"+OK\r\n$1\r\nx\r\n$5\r\nab", 100, generator, out, counts);
+        assert_eq!((taken.expect("replies"), counts.operations, in_flight.len()), (12, 2, 1));
+        assert!(in_flight.take(b"HTTP/1.1", 100, generator, out, counts).is_err());
+        assert!(in_flight.take(b":1\r\n:2\r\n", 100, generator, out, counts).is_err());
     }
 
     #[test]
-    fn inserts_that_failed_or_broke_are_settled_too() {
+    fn inserts_that_failed_or_broke_count_as_finished() {
         let mut client = Client::new(Letter::D);
         for _ in 0..3 {
             let number = client.records.take();
-            client.flight.add(Op { more: 1, last: Step::Inserted(number) }, 0);
+            client.in_flight.add(Op { more: 1, last: Step::Inserted(number) }, 0);
         }
         client.take(b":1\r\n:1\r\n:1\r\n-ERR no\r\n");
         assert_eq!(client.records.end(), 12);
-        assert_eq!(client.flight.clear(&client.generator), 1);
+        assert_eq!(client.in_flight.clear(&client.generator), 1);
         assert_eq!(client.records.end(), 13);
     }
 }

@@ -101,7 +101,7 @@ impl Records {
     }
 
     /// Marks insert `number` as finished. Call it for a failed insert too, or `end` would never advance past it.
-    pub(super) fn settle(&self, number: u64) {
+    pub(super) fn finish_insert(&self, number: u64) {
         let mut ahead = self.ahead.lock();
         ahead.insert(number);
         let mut end = self.end.load(Ordering::Relaxed);
@@ -280,10 +280,10 @@ mod tests {
         let mut chooser = Chooser::new(Distribution::Latest(0.99), 1000, (0, 1), &records);
         let mut rng = Rng::new(1, 0);
         assert_eq!([records.take(), records.take(), records.take()], [1000, 1001, 1002]);
-        records.settle(1002);
-        records.settle(1001);
+        records.finish_insert(1002);
+        records.finish_insert(1001);
         assert!((0..10_000).all(|_| chooser.choose(&mut rng) < 1000), "1000 is still on its way");
-        records.settle(1000);
+        records.finish_insert(1000);
         assert!((0..100).any(|_| chooser.choose(&mut rng) == 1002));
     }
 

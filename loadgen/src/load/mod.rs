@@ -25,9 +25,9 @@ use serde::Serialize;
 use tokio::task::LocalSet;
 
 use keys::Records;
-use node_binding::Seat;
+use node_binding::NodeBinding;
 use stats::{Counts, Latency, Point, SharedCounts};
-use timeline::{Cutter, Row};
+use timeline::{Row, RowBuilder};
 use workload::{Generator, KEYS_MAX, Workload};
 
 /// Shortest interval of a timeline.
@@ -169,7 +169,7 @@ impl Options {
 }
 
 /// The part of the load that one thread generates.
-struct Part {
+struct ThreadLoad {
     options: Options,
     /// The numbers of this thread's clients.
     clients: std::ops::Range<usize>,
@@ -179,12 +179,12 @@ struct Part {
 
 type Work = std::pin::Pin<Box<dyn Future<Output = Result<(), LoadError>>>>;
 
-impl Part {
+impl ThreadLoad {
     /// Connects the clients of an open loop before the clock starts, so that connecting does not count as latency.
     /// Returns `None` for a closed loop.
     async fn prepare(&self) -> Option<open::Clients> {
         self.options.rate?;
-        let clients = self.clients.clone().map(|client| (self.generator(client), self.seat(client)));
+        let clients = self.clients.clone().map(|client| (self.generator(client), self.binding(client)));
         Some(open::Clients::connect(self.options.target.clone(), clients.collect()).await)
     }
 
@@ -201,12 +201,12 @@ impl Part {
             .clients
             .clone()
             .map(|client| {
-                let (generator, seat) = (self.generator(client), self.seat(client));
+                let (generator, binding) = (self.generator(client), self.binding(client));
                 let (options, counts) = (self.options.clone(), Arc::clone(&self.counts));
                 tokio::task::spawn_local(async move {
                     let mut client =
                         closed::Client::new(&options.target, generator, options.pipeline, &counts);
-                    let run = client.run(seat, deadline);
+                    let run = client.run(binding, deadline);
                     // A hung server must not keep the run from ending.
                     if tokio::time::timeout_at((deadline + open::DRAIN_MAX).into(), run).await.is_err() {
                         client.give_up();
@@ -240,8 +240,8 @@ impl Part {
         results.map_err(LoadError::Fill)
     }
 
-    fn seat(&self, client: usize) -> Option<Seat> {
-        self.options.is_cluster.then(|| Seat::new(client))
+    fn binding(&self, client: usize) -> Option<NodeBinding> {
+        self.options.is_cluster.then(|| NodeBinding::new(client))
     }
 
     fn generator(&self, client: usize) -> Generator {
@@ -275,7 +275,7 @@ fn try_connect(options: &Options) -> std::io::Result<()> {
 /// Runs `work` on each thread, and collects the threads' counts while they run.
 fn drive(
     options: &Options,
-    work: fn(Part, Option<open::Clients>, Instant) -> Work,
+    work: fn(ThreadLoad, Option<open::Clients>, Instant) -> Work,
 ) -> Result<Summary, LoadError> {
     try_connect(options).map_err(|source| LoadError::Connect { target: options.target.clone(), source })?;
     let threads = options.threads.min(options.clients);
@@ -294,7 +294,7 @@ fn drive(
         let handles: Vec<_> = (0..threads)
             .map(|n| {
                 let clients = options.clients * n / threads..options.clients * (n + 1) / threads;
-                let part = Part {
+                let part = ThreadLoad {
                     options: options.clone(),
                     clients,
                     counts: Arc::clone(&shared[n]),
@@ -345,7 +345,7 @@ fn collect<T>(
     handles: &[std::thread::ScopedJoinHandle<'_, T>],
 ) -> Summary {
     let (mut total, mut fresh) = (Counts::default(), Counts::default());
-    let (mut rows, mut progress) = (Cutter::new(options.interval), Cutter::new(PROGRESS));
+    let (mut rows, mut progress) = (RowBuilder::new(options.interval), RowBuilder::new(PROGRESS));
     let mut timeline = Vec::new();
     let (mut is_over, mut is_late) = (false, false);
     while !is_over {
@@ -366,10 +366,10 @@ fn collect<T>(
         // Replies that arrive after the end of the run go into the last row.
         is_late = !options.duration.is_zero() && now >= options.duration;
         if is_over || (now >= rows.next() && !is_late) {
-            timeline.extend(rows.cut(now));
+            timeline.extend(rows.finish_row(now));
         }
         if is_over || now >= progress.next() {
-            let row = progress.cut(now);
+            let row = progress.finish_row(now);
             if let Some(row) = row.filter(|_| options.progress) {
                 show(options, &row, &total);
             }

@@ -8,13 +8,13 @@ use crate::routes::Routes;
 
 /// The cluster node that a client uses: number `client`, modulo the number of nodes that serve slots.
 #[derive(Debug, Clone)]
-pub(super) struct Seat {
+pub(super) struct NodeBinding {
     client: usize,
     routes: Routes,
     address: String,
 }
 
-impl Seat {
+impl NodeBinding {
     /// Creates the assignment for client number `client`. It has no node until [`Self::renewed`] is called.
     pub(super) fn new(client: usize) -> Self {
         Self { client, routes: Routes::default(), address: String::new() }

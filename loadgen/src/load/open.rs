@@ -23,8 +23,8 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::TcpStream;
 
-use super::in_flight::Flight;
-use super::node_binding::Seat;
+use super::in_flight::InFlight;
+use super::node_binding::NodeBinding;
 use super::stats::SharedCounts;
 use super::workload::Generator;
 use crate::conn;
@@ -54,22 +54,22 @@ pub(super) struct Clients {
 struct Client {
     generator: Generator,
     /// The node that this client uses, in cluster mode.
-    seat: Option<Seat>,
+    binding: Option<NodeBinding>,
     stream: Option<Rc<TcpStream>>,
     /// Encoded requests that have not been written to the socket yet.
     out: Vec<u8>,
     /// All unanswered requests, including those still in `out`.
-    flight: Flight,
+    in_flight: InFlight,
 }
 
 impl Clients {
     /// Connects the clients in advance, so that the first requests do not wait. A client that fails is retried later.
-    pub(super) async fn connect(target: String, generators: Vec<(Generator, Option<Seat>)>) -> Self {
-        let connect = generators.into_iter().map(|(generator, seat)| {
+    pub(super) async fn connect(target: String, generators: Vec<(Generator, Option<NodeBinding>)>) -> Self {
+        let connect = generators.into_iter().map(|(generator, binding)| {
             let target = target.clone();
             tokio::task::spawn_local(async move {
-                let (stream, out, flight) = (None, Vec::new(), Flight::default());
-                let client = RefCell::new(Client { generator, seat, stream, out, flight });
+                let (stream, out, in_flight) = (None, Vec::new(), InFlight::default());
+                let client = RefCell::new(Client { generator, binding, stream, out, in_flight });
                 // Ignore a failure: the client's reader task connects again.
                 let _ = tokio::time::timeout(CONNECT_MAX, connect(&client, &target)).await;
                 Rc::new(client)
@@ -100,7 +100,7 @@ impl Clients {
             .collect();
         send(&clients, pace, counts, start, deadline).await?;
         let end = Instant::now() + DRAIN_MAX;
-        while Instant::now() < end && clients.iter().any(|client| !client.borrow().flight.is_empty()) {
+        while Instant::now() < end && clients.iter().any(|client| !client.borrow().in_flight.is_empty()) {
             for client in &clients {
                 client.borrow_mut().flush();
             }
@@ -162,16 +162,16 @@ async fn send(
 impl Client {
     /// Queues the next request. Returns `false` if the backlog is full, or no key of this client's node was found.
     fn add(&mut self, due_ns: u64) -> bool {
-        if self.out.len() > WAITING_BYTES_MAX || self.flight.len() >= UNANSWERED_MAX {
+        if self.out.len() > WAITING_BYTES_MAX || self.in_flight.len() >= UNANSWERED_MAX {
             return false;
         }
-        let op = match &self.seat {
+        let op = match &self.binding {
             None => Some(self.generator.next(&mut self.out)),
-            Some(seat) if seat.address().is_empty() => None,
-            Some(seat) => self.generator.next_in(&mut self.out, |slot| seat.has(slot)),
+            Some(binding) if binding.address().is_empty() => None,
+            Some(binding) => self.generator.next_in(&mut self.out, |slot| binding.has(slot)),
         };
         let Some(op) = op else { return false };
-        self.flight.add(op, due_ns);
+        self.in_flight.add(op, due_ns);
         true
     }
 
@@ -179,7 +179,7 @@ impl Client {
     fn give_up(&mut self) -> u64 {
         self.stream = None;
         self.out.clear();
-        self.flight.clear(&self.generator)
+        self.in_flight.clear(&self.generator)
     }
 
     /// Writes as much as the socket accepts. Errors are left for the reader task to detect.
@@ -216,14 +216,14 @@ async fn read(client: Rc<RefCell<Client>>, target: String, start: Instant, count
 
 /// Connects to the target or, in cluster mode, to the client's node.
 async fn connect(client: &RefCell<Client>, target: &str) -> io::Result<Rc<TcpStream>> {
-    let seat = client.borrow().seat.clone();
-    let seat = match seat {
-        Some(seat) => Some(seat.renewed(target).await?),
+    let binding = client.borrow().binding.clone();
+    let binding = match binding {
+        Some(binding) => Some(binding.renewed(target).await?),
         None => None,
     };
-    let stream = Rc::new(conn::open(seat.as_ref().map_or(target, Seat::address)).await?);
+    let stream = Rc::new(conn::open(binding.as_ref().map_or(target, NodeBinding::address)).await?);
     let mut client = client.borrow_mut();
-    client.seat = seat;
+    client.binding = binding;
     client.stream = Some(Rc::clone(&stream));
     Ok(stream)
 }
@@ -246,12 +246,12 @@ async fn take_replies(
         }
         let now_ns = start.elapsed().as_nanos() as u64;
         let mut client = client.borrow_mut();
-        let Client { generator, seat, out, flight, .. } = &mut *client;
+        let Client { generator, binding, out, in_flight, .. } = &mut *client;
         let mut counts = counts.lock();
-        let taken = flight.take(&buf, now_ns, generator, out, &mut counts)?;
-        if let Some(error) = flight.take_error() {
+        let taken = in_flight.take(&buf, now_ns, generator, out, &mut counts)?;
+        if let Some(error) = in_flight.take_error() {
             counts.note_error(&error);
-            if seat.as_mut().is_some_and(|seat| seat.is_lost_by(&error)) {
+            if binding.as_mut().is_some_and(|binding| binding.is_lost_by(&error)) {
                 return Err(io::Error::other("the node serves nothing any more"));
             }
         }

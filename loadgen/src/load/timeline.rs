@@ -57,7 +57,7 @@ impl Row {
 
 /// Accumulates counts and splits them into rows.
 #[derive(Debug)]
-pub(super) struct Cutter {
+pub(super) struct RowBuilder {
     interval: Duration,
     /// Start of the current row, relative to the start of the run.
     began: Duration,
@@ -65,7 +65,7 @@ pub(super) struct Cutter {
     waiting: u64,
 }
 
-impl Cutter {
+impl RowBuilder {
     pub(super) fn new(interval: Duration) -> Self {
         Self { interval, began: Duration::ZERO, counts: Counts::default(), waiting: 0 }
     }
@@ -86,7 +86,7 @@ impl Cutter {
 
     /// Ends the current row at `now`. Returns `None` for an empty row shorter than half an interval, as at the end of a
     /// run.
-    pub(super) fn cut(&mut self, now: Duration) -> Option<Row> {
+    pub(super) fn finish_row(&mut self, now: Duration) -> Option<Row> {
         let length = now.saturating_sub(self.began);
         let is_empty = self.counts.operations + self.counts.failed() == 0 && length < self.interval / 2;
         let row = (!is_empty).then(|| Row::new(now, length, &self.counts, self.waiting));
@@ -159,24 +159,24 @@ mod tests {
     const MS: fn(u64) -> Duration = Duration::from_millis;
 
     #[test]
-    fn rows_keep_step_and_tell_who_waits() {
-        let mut cutter = Cutter::new(MS(100));
-        assert_eq!(cutter.next(), MS(100));
-        cutter.add(&counts(3, 5));
-        let row = cutter.cut(MS(130)).expect("a row");
+    fn rows_stay_aligned_and_count_waiting_operations() {
+        let mut builder = RowBuilder::new(MS(100));
+        assert_eq!(builder.next(), MS(100));
+        builder.add(&counts(3, 5));
+        let row = builder.finish_row(MS(130)).expect("a row");
         assert_eq!((row.operations, row.waiting, row.is_outage()), (3, 2, false), "{row:?}");
-        assert_eq!(cutter.next(), MS(200));
-        cutter.add(&counts(0, 5));
-        let row = cutter.cut(MS(200)).expect("a row");
+        assert_eq!(builder.next(), MS(200));
+        builder.add(&counts(0, 5));
+        let row = builder.finish_row(MS(200)).expect("a row");
         assert_eq!((row.operations, row.waiting, row.is_outage()), (0, 7, true), "{row:?}");
         let mut late = counts(6, 0);
         late.broken = 1;
-        cutter.add(&late);
-        let row = cutter.cut(MS(300)).expect("a row");
+        builder.add(&late);
+        let row = builder.finish_row(MS(300)).expect("a row");
         assert_eq!((row.operations, row.succeeded, row.errors, row.waiting), (6, 6, 1, 0), "{row:?}");
         assert!((row.seconds - 0.1).abs() < 1e-9);
-        assert!(cutter.cut(MS(310)).is_none(), "a rest with nothing in it");
-        assert!(cutter.cut(MS(400)).is_some(), "an interval with nothing in it");
+        assert!(builder.finish_row(MS(310)).is_none(), "a rest with nothing in it");
+        assert!(builder.finish_row(MS(400)).is_some(), "an interval with nothing in it");
     }
 
     #[test]

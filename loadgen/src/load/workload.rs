@@ -322,8 +322,8 @@ impl Generator {
     }
 
     /// Marks an insert as finished, whether or not it succeeded.
-    pub(super) fn settle(&self, number: u64) {
-        self.records.settle(number);
+    pub(super) fn finish_insert(&self, number: u64) {
+        self.records.finish_insert(number);
     }
 }
 

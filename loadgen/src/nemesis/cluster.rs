@@ -8,12 +8,12 @@ use ringfort_resp::reply::{self, Value};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::schedule::End;
+use super::schedule::Endpoint;
 use crate::conn::Conn;
 use crate::encode;
 
 /// Timeout of one request to a node or proxy.
-const ASK_MAX: Duration = Duration::from_secs(2);
+const CALL_MAX: Duration = Duration::from_secs(2);
 /// The name of a Ringfort process in `/proc/PID/comm`.
 const PROGRAM: &str = "ringfort";
 
@@ -106,18 +106,18 @@ impl Cluster {
     }
 
     /// The client address of an endpoint, to which fault commands are sent.
-    pub(super) fn address(&self, end: End) -> Option<&str> {
-        match end {
-            End::Node(n) => self.nodes.get(n).map(|node| node.client.as_str()),
-            End::Proxy => self.proxy.as_deref(),
+    pub(super) fn address(&self, endpoint: Endpoint) -> Option<&str> {
+        match endpoint {
+            Endpoint::Node(n) => self.nodes.get(n).map(|node| node.client.as_str()),
+            Endpoint::Proxy => self.proxy.as_deref(),
         }
     }
 
     /// The name by which `RINGFORT FAULT CUT` refers to an endpoint.
-    pub(super) fn name(&self, end: End) -> &str {
-        match end {
-            End::Node(n) => self.nodes.get(n).map_or("", |node| &node.id),
-            End::Proxy => "proxy",
+    pub(super) fn name(&self, endpoint: Endpoint) -> &str {
+        match endpoint {
+            Endpoint::Node(n) => self.nodes.get(n).map_or("", |node| &node.id),
+            Endpoint::Proxy => "proxy",
         }
     }
 
@@ -126,9 +126,12 @@ impl Cluster {
     ///
     /// `seen` accumulates the replicas found in sync over several calls, because a leader receives its followers'
     /// progress only at intervals.
-    pub(super) async fn is_whole(&self, seen: &mut BTreeSet<(Option<u16>, String)>) -> Result<(), String> {
-        let look = self.look(seen).await;
-        match look {
+    pub(super) async fn check_health(
+        &self,
+        seen: &mut BTreeSet<(Option<u16>, String)>,
+    ) -> Result<(), String> {
+        let result = self.poll(seen).await;
+        match result {
             Ok(None) => Ok(()),
             Ok(Some(why)) => Err(why),
             Err(why) => {
@@ -140,12 +143,12 @@ impl Cluster {
 
     /// Polls every node once. Returns a description of a replica that has not been seen in sync yet, if there is one.
     /// `Err` means that a node is down or the number of leaders is wrong.
-    async fn look(&self, seen: &mut BTreeSet<(Option<u16>, String)>) -> Result<Option<String>, String> {
+    async fn poll(&self, seen: &mut BTreeSet<(Option<u16>, String)>) -> Result<Option<String>, String> {
         let mut leaders = 0;
         let mut missing = None;
         for node in &self.nodes {
-            let asked = json::<NodeReply>(&node.client, &["RINGFORT", "NODE"]).await;
-            let reply = asked.map_err(|error| format!("{}: {error}", node.id))?;
+            let result = json::<NodeReply>(&node.client, &["RINGFORT", "NODE"]).await;
+            let reply = result.map_err(|error| format!("{}: {error}", node.id))?;
             if reply.state != "up" {
                 return Err(format!("{} is {}", node.id, reply.state));
             }
@@ -182,8 +185,8 @@ impl Cluster {
         let mut seen: BTreeMap<Option<u16>, (u64, String, String)> = BTreeMap::new();
         let mut differ = Vec::new();
         for node in &self.nodes {
-            let asked = json::<DigestReply>(&node.client, &["RINGFORT", "DIGEST"]).await;
-            let reply = asked.map_err(|error| format!("{}: {error}", node.id))?;
+            let result = json::<DigestReply>(&node.client, &["RINGFORT", "DIGEST"]).await;
+            let reply = result.map_err(|error| format!("{}: {error}", node.id))?;
             if reply.groups.is_empty() {
                 return Err(format!("{} has no digests yet", node.id));
             }
@@ -217,7 +220,7 @@ fn group_name(partition: Option<u16>) -> String {
 
 /// Returns the ID of the process at `address`. Fails unless that ID belongs to a Ringfort process on this machine.
 pub(super) async fn process_id(address: &str) -> io::Result<i32> {
-    let text = match ask(address, &["INFO", "server"]).await? {
+    let text = match call(address, &["INFO", "server"]).await? {
         Value::Bulk(text) => String::from_utf8_lossy(&text).into_owned(),
         other => return Err(io::Error::other(format!("{address} answered INFO with {other:?}"))),
     };
@@ -233,9 +236,9 @@ pub(super) async fn process_id(address: &str) -> io::Result<i32> {
 }
 
 /// Sends one command on a new connection. An error reply is returned as `Err`.
-pub(super) async fn ask(address: &str, words: &[&str]) -> io::Result<Value> {
-    let deadline = Instant::now() + ASK_MAX;
-    let mut conn = Conn::connect(address, ASK_MAX).await?;
+pub(super) async fn call(address: &str, words: &[&str]) -> io::Result<Value> {
+    let deadline = Instant::now() + CALL_MAX;
+    let mut conn = Conn::connect(address, CALL_MAX).await?;
     let mut out = Vec::new();
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
     encode::command(&mut out, &words);
@@ -249,7 +252,7 @@ pub(super) async fn ask(address: &str, words: &[&str]) -> io::Result<Value> {
 }
 
 async fn json<T: for<'a> Deserialize<'a>>(address: &str, words: &[&str]) -> io::Result<T> {
-    match ask(address, words).await? {
+    match call(address, words).await? {
         Value::Bulk(text) => serde_json::from_slice(&text).map_err(io::Error::other),
         other => Err(io::Error::other(format!("{address} answered {} with {other:?}", words.join(" ")))),
     }

@@ -96,7 +96,7 @@ impl FromStr for Kind {
 
 /// One end of a network link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum End {
+pub(super) enum Endpoint {
     /// A node, by its index in the cluster map.
     Node(usize),
     /// The proxy under test.
@@ -109,7 +109,7 @@ pub(super) enum Action {
     Kill(Vec<usize>),
     Pause(Vec<usize>),
     /// One-way cuts: in each pair, the first endpoint receives nothing from the second.
-    Cut(Vec<(End, End)>),
+    Cut(Vec<(Endpoint, Endpoint)>),
     DiskFull(Vec<usize>),
     DiskSlow(usize),
     Stop(usize),
@@ -186,7 +186,8 @@ impl Schedule {
     /// each other), or a cut from the proxy.
     fn partition(&mut self, node: usize) -> (Action, String) {
         let name = &self.names[node];
-        let (me, others) = (End::Node(node), (0..self.names.len()).filter(|n| *n != node).map(End::Node));
+        let (me, others) =
+            (Endpoint::Node(node), (0..self.names.len()).filter(|n| *n != node).map(Endpoint::Node));
         let shapes = if self.has_proxy { 6 } else { 4 };
         let (cuts, text): (Vec<_>, _) = match self.rng.index(shapes) {
             0 => (
@@ -198,9 +199,9 @@ impl Schedule {
             3 => {
                 let others: Vec<_> = others.collect();
                 match others.get(self.rng.index(others.len())) {
-                    Some(&End::Node(other)) => {
+                    Some(&Endpoint::Node(other)) => {
                         let other_name = &self.names[other];
-                        let other = End::Node(other);
+                        let other = Endpoint::Node(other);
                         (
                             vec![(me, other), (other, me)],
                             format!("cut {name} and {other_name} off from each other"),
@@ -210,12 +211,12 @@ impl Schedule {
                 }
             }
             4 => (
-                vec![(me, End::Proxy), (End::Proxy, me)],
+                vec![(me, Endpoint::Proxy), (Endpoint::Proxy, me)],
                 format!("cut the proxy and {name} off from each other"),
             ),
             _ => {
                 let mut cuts: Vec<_> = others.flat_map(|other| [(me, other), (other, me)]).collect();
-                cuts.extend([(me, End::Proxy), (End::Proxy, me)]);
+                cuts.extend([(me, Endpoint::Proxy), (Endpoint::Proxy, me)]);
                 (cuts, format!("cut {name} off from everybody"))
             }
         };
@@ -252,7 +253,9 @@ mod tests {
                 }
                 Action::Cut(cuts) => {
                     // All cuts between nodes must involve the same node, so that the others stay connected.
-                    let is_between = |end: End, spared| end != End::Proxy && end != End::Node(spared);
+                    let is_between = |endpoint: Endpoint, spared| {
+                        endpoint != Endpoint::Proxy && endpoint != Endpoint::Node(spared)
+                    };
                     let spares =
                         |n| cuts.iter().all(|&(at, from)| !is_between(at, n) || !is_between(from, n));
                     assert!(!cuts.is_empty() && (0..3).any(spares), "{cuts:?}");

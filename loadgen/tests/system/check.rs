@@ -201,7 +201,7 @@ fn stale_reads_are_flagged() {
 
 #[test]
 fn writes_that_were_refused_and_done_are_flagged() {
-    let report = check(Fault::DoesWhatItRefuses);
+    let report = check(Fault::ExecutesRefusedWrites);
     assert!(report.duplicated > 0, "{report:?}");
 }
 
@@ -227,7 +227,7 @@ fn an_outage_is_timed() {
 }
 
 #[test]
-fn a_run_that_is_ended_early_has_its_verdict() {
+fn a_run_that_is_ended_early_has_a_report() {
     let data = Arc::new(Mutex::new(Data::default()));
     let address = serve_data(Arc::clone(&data), Fault::None);
     let options = Options { duration: Duration::from_secs(3600), ..options(address) };

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use crate::server::{Answer, Data, Fault, array, bulk, talk};
+use crate::server::{Answer, Data, Fault, array, bulk, serve_connection};
 
 /// Runs a check, and returns its exit code and output. The server does not support streams.
 fn check(flags: &str) -> (Option<i32>, String) {
@@ -14,7 +14,7 @@ fn check(flags: &str) -> (Option<i32>, String) {
         let data = Arc::new(Mutex::new(Data::default()));
         for stream in listener.incoming().flatten() {
             let data = Arc::clone(&data);
-            std::thread::spawn(move || talk(stream, |args| answer(&data, args)));
+            std::thread::spawn(move || serve_connection(stream, |args| answer(&data, args)));
         }
     });
     let line = format!("check --target {target} --clients 1 --keys 8 --rate 100 --quiet {flags}");

@@ -99,7 +99,7 @@ fn closed_loop_counts_every_operation() {
 }
 
 #[test]
-fn in_a_cluster_every_key_is_asked_of_its_node() {
+fn in_a_cluster_every_key_goes_to_its_node() {
     let data = Arc::new(Mutex::new(Data::default()));
     let [first, second] = serve_cluster(&data);
     let filled = load::fill(&Options { is_cluster: true, ..fill_options(first) }).expect("the nodes run");
@@ -118,7 +118,7 @@ fn in_a_cluster_every_key_is_asked_of_its_node() {
 }
 
 #[test]
-fn hashes_and_sets_are_filled_and_asked_also_in_a_cluster() {
+fn hashes_and_sets_work_in_a_cluster() {
     for (fill, run) in [("hset", "hset=1,hget=1,hgetall=1"), ("sadd", "sadd=1,srem=1,sismember=1,smembers=1")]
     {
         let [target, _] = serve_cluster(&Arc::default());

@@ -50,7 +50,7 @@ pub(crate) enum Fault {
     /// Answers a read with the value from before the key's last write.
     StaleReads,
     /// Executes a write, but replies with an error that means "not executed".
-    DoesWhatItRefuses,
+    ExecutesRefusedWrites,
     /// Closes the connection instead of replying to a write, which it may have executed. This is not a bug.
     CutsConnections,
     /// Rejects writes without executing them. This is not a bug.
@@ -95,7 +95,7 @@ pub(crate) fn serve_data(data: Arc<Mutex<Data>>, fault: Fault) -> String {
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let data = Arc::clone(&data);
-            std::thread::spawn(move || talk(stream, |args| execute(&data, args, fault)));
+            std::thread::spawn(move || serve_connection(stream, |args| execute(&data, args, fault)));
         }
     });
     address
@@ -111,7 +111,7 @@ pub(crate) fn serve_cluster(data: &Arc<Mutex<Data>>) -> [String; 2] {
             for stream in listener.incoming().flatten() {
                 let (data, addresses) = (Arc::clone(&data), addresses.clone());
                 std::thread::spawn(move || {
-                    talk(stream, |args| {
+                    serve_connection(stream, |args| {
                         route(args, own, &addresses).unwrap_or_else(|| execute(&data, args, Fault::None))
                     });
                 });
@@ -128,7 +128,9 @@ pub(crate) fn serve_follower(leader: &str) -> String {
     let leaders = [leader; 2].map(str::to_owned);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            talk(stream, |args| route(args, leaders.len(), &leaders).expect("no slot is its own"));
+            serve_connection(stream, |args| {
+                route(args, leaders.len(), &leaders).expect("no slot is its own")
+            });
         }
     });
     address
@@ -153,7 +155,7 @@ fn execute(data: &Mutex<Data>, args: &[Vec<u8>], fault: Fault) -> Answer {
     data.lock().expect("no thread panicked").execute(args, fault)
 }
 
-pub(crate) fn talk(stream: TcpStream, mut answer: impl FnMut(&[Vec<u8>]) -> Answer) {
+pub(crate) fn serve_connection(stream: TcpStream, mut answer: impl FnMut(&[Vec<u8>]) -> Answer) {
     stream.set_nodelay(true).expect("a socket takes options");
     let mut writer = stream.try_clone().expect("a socket can be cloned");
     let mut reader = BufReader::new(stream);
@@ -281,7 +283,7 @@ impl Data {
             None => self.values.remove(key),
         };
         match fault {
-            Fault::DoesWhatItRefuses if is_hit => Answer::Reply(b"-READONLY no\r\n".to_vec()),
+            Fault::ExecutesRefusedWrites if is_hit => Answer::Reply(b"-READONLY no\r\n".to_vec()),
             Fault::CutsConnections if is_hit => Answer::Cut,
             _ => Answer::Reply(reply.into_bytes()),
         }
@@ -305,7 +307,9 @@ impl Data {
             (Fault::IncrementsFieldTwice, b"HINCRBY") if is_hit => {
                 write(elements, args);
             }
-            (Fault::DoesWhatItRefuses, _) if is_hit => return Answer::Reply(b"-READONLY no\r\n".to_vec()),
+            (Fault::ExecutesRefusedWrites, _) if is_hit => {
+                return Answer::Reply(b"-READONLY no\r\n".to_vec());
+            }
             (Fault::CutsConnections, _) if is_hit => return Answer::Cut,
             _ => {}
         }

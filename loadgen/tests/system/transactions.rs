@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringfort_loadgen::check::{self, Options, Report, Transactions};
 
-use crate::server::{Answer, Data, Fault, array, bulk, talk};
+use crate::server::{Answer, Data, Fault, array, bulk, serve_connection};
 
 /// The flaw affects one EXEC in this many.
 const ONE_OF: u64 = 3;
@@ -30,7 +30,7 @@ enum Flaw {
     Loses,
     Repeats,
     /// Executes a watched transaction, but replies nil as if it had aborted.
-    DeniesWhatItDoes,
+    CommitsButRepliesNil,
 }
 
 type Words = Vec<Vec<u8>>;
@@ -101,7 +101,7 @@ impl Server {
         }
         match flaw {
             Flaw::Cuts => Answer::Cut,
-            Flaw::DeniesWhatItDoes if !watched.is_empty() => nil,
+            Flaw::CommitsButRepliesNil if !watched.is_empty() => nil,
             _ => Answer::Reply(reply),
         }
     }
@@ -128,7 +128,7 @@ fn serve(server: Arc<Mutex<Server>>, flaw: Flaw) -> String {
         for stream in listener.incoming().flatten() {
             let (server, mut session) = (Arc::clone(&server), Session::default());
             std::thread::spawn(move || {
-                talk(stream, |args| {
+                serve_connection(stream, |args| {
                     server.lock().expect("no thread panicked").answer(&mut session, args, flaw)
                 });
             });
@@ -183,7 +183,7 @@ fn lost_transfers_are_flagged() {
 
 #[test]
 fn surplus_transfers_are_flagged() {
-    for flaw in [Flaw::Repeats, Flaw::DeniesWhatItDoes] {
+    for flaw in [Flaw::Repeats, Flaw::CommitsButRepliesNil] {
         let (report, _) = check(flaw);
         assert!(report.duplicated > 0 && report.lost == 0, "{flaw:?}: {report:?}");
     }

@@ -83,10 +83,10 @@ pub fn check(filter: &str, out: &mut impl Write) -> io::Result<usize> {
                 || time > ALLOWANCE && ratio < ratio_min
                 || longest_slice > SLICE_MAX;
             misses += usize::from(is_miss);
-            let (verdict, us, slice_us) = (verdict(is_miss), time.as_micros(), longest_slice.as_micros());
+            let (label, us, slice_us) = (label(is_miss), time.as_micros(), longest_slice.as_micros());
             writeln!(
                 out,
-                "{verdict:<5} {charge:>10} {us:>10} {ratio:>7.2} {slice_us:>9}  {shape:?}: {}",
+                "{label:<5} {charge:>10} {us:>10} {ratio:>7.2} {slice_us:>9}  {shape:?}: {}",
                 case.line
             )?;
         }
@@ -120,7 +120,7 @@ fn check_loops(filter: &str, data: &mut Data, out: &mut impl Write) -> io::Resul
         writeln!(
             out,
             "{:<5} {:>5.1} s  while true do {body} end",
-            verdict(time > LOOP_MAX),
+            label(time > LOOP_MAX),
             time.as_secs_f64()
         )?;
     }
@@ -156,6 +156,6 @@ fn step_ns(outcome: &Outcome) -> f64 {
     outcome.time.as_nanos() as f64 / outcome.charge as f64
 }
 
-fn verdict(is_miss: bool) -> &'static str {
+fn label(is_miss: bool) -> &'static str {
     if is_miss { "MISS" } else { "ok" }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Way;
+use super::Mechanism;
 use super::history::{Span, Subscription};
 use super::link::Link;
 use super::round::{FOREIGN, Round, Topic, text};
@@ -14,12 +14,12 @@ use crate::rng::Rng;
 /// A subscriber disconnects after at most this many messages, so that subscriptions also start during faults.
 const MESSAGES_MAX: usize = 2000;
 /// How often an idle subscriber checks whether more messages can still arrive.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Subscribes on a new connection, and records messages until the subscription or the topic ends.
 pub(super) async fn listen(round: &Round, topic: &Topic, link: &mut Link<'_>, rng: &mut Rng) {
-    let line = match (round.way, rng.below(2)) {
-        (Way::ShardChannels, _) => format!("SSUBSCRIBE {}", topic.name),
+    let line = match (round.mechanism, rng.below(2)) {
+        (Mechanism::ShardChannels, _) => format!("SSUBSCRIBE {}", topic.name),
         (_, 0) => format!("PSUBSCRIBE {}*", topic.name),
         _ => format!("SUBSCRIBE {}", topic.name),
     };
@@ -32,7 +32,7 @@ pub(super) async fn listen(round: &Round, topic: &Topic, link: &mut Link<'_>, rn
         && is_more_due(topic, &items, Span { begun, ended: round.now() })
         && let Some(conn) = &mut link.conn
     {
-        let read = conn.value(Instant::now() + LOOK).await;
+        let read = conn.value(Instant::now() + POLL_INTERVAL).await;
         if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
             continue;
         }
@@ -45,14 +45,14 @@ pub(super) async fn listen(round: &Round, topic: &Topic, link: &mut Link<'_>, rn
         });
     }
     let span = Span { begun, ended: round.now() };
-    topic.ledger.borrow_mut().subscriptions.push(Subscription { span, items });
+    topic.history.borrow_mut().subscriptions.push(Subscription { span, items });
 }
 
 /// Whether the publisher is still running, or its last message may still arrive.
 fn is_more_due(topic: &Topic, items: &[usize], so_far: Span) -> bool {
-    let ledger = topic.ledger.borrow();
+    let history = topic.history.borrow();
     let is_owed = |(item, sent): (usize, Span)| so_far.begun < sent.begun && !items.contains(&item);
     topic.closed.get().is_none_or(|closed| {
-        so_far.ended < closed + ledger.patience && ledger.acknowledged().next_back().is_some_and(is_owed)
+        so_far.ended < closed + history.grace && history.acknowledged().next_back().is_some_and(is_owed)
     })
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep};
 
-use super::history::{Fate, Span};
+use super::history::{Span, WriteOutcome};
 use crate::check::Shared;
 use crate::check::client::{CONNECT_MAX, Failure, classify};
 use crate::conn::Conn;
@@ -17,16 +17,16 @@ const BACK_OFF: Duration = Duration::from_millis(50);
 
 /// Why a command has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Miss {
+pub(super) enum CallError {
     /// The command was not sent, or the server said that it was not executed.
     Refused,
     /// The outcome is unknown: any other error reply, or a broken connection.
     Unknown,
     /// No reply arrived in time.
-    Silence,
+    TimedOut,
 }
 
-pub(super) type Answer = Result<Value, Miss>;
+pub(super) type Answer = Result<Value, CallError>;
 
 pub(super) struct Link<'a> {
     shared: &'a RefCell<Shared>,
@@ -52,19 +52,19 @@ impl<'a> Link<'a> {
         let begun = self.shared.borrow().now();
         let answer = match self.send(&[line]).await {
             Ok(()) => self.answer(longer).await,
-            Err(miss) => Err(miss),
+            Err(error) => Err(error),
         };
         (answer, Span { begun, ended: self.shared.borrow().now() })
     }
 
     /// Sends commands in one write, connecting first if necessary.
-    pub(super) async fn send(&mut self, lines: &[impl AsRef<str>]) -> Result<(), Miss> {
+    pub(super) async fn send(&mut self, lines: &[impl AsRef<str>]) -> Result<(), CallError> {
         if std::mem::take(&mut self.has_failed) {
             sleep(BACK_OFF).await;
         }
         let conn = match self.conn.take() {
             Some(conn) => conn,
-            None => self.connect().await.ok_or(Miss::Refused)?,
+            None => self.connect().await.ok_or(CallError::Refused)?,
         };
         let mut out = Vec::new();
         for line in lines {
@@ -78,7 +78,7 @@ impl<'a> Link<'a> {
     /// Reads the next reply, extending the timeout by `longer`.
     pub(super) async fn answer(&mut self, longer: Duration) -> Answer {
         let deadline = self.deadline() + longer;
-        let read = self.conn.as_mut().ok_or(Miss::Unknown)?.value(deadline).await;
+        let read = self.conn.as_mut().ok_or(CallError::Unknown)?.value(deadline).await;
         self.take(read)
     }
 
@@ -88,7 +88,11 @@ impl<'a> Link<'a> {
         let Some(text) = value.as_error() else { return Ok(value) };
         self.has_failed = true;
         self.shared.borrow_mut().count_error(text);
-        Err(if classify(text.as_bytes()) == Failure::NotDone { Miss::Refused } else { Miss::Unknown })
+        Err(if classify(text.as_bytes()) == Failure::NotDone {
+            CallError::Refused
+        } else {
+            CallError::Unknown
+        })
     }
 
     pub(super) fn deadline(&self) -> Instant {
@@ -103,20 +107,20 @@ impl<'a> Link<'a> {
         Conn::connect(&address, CONNECT_MAX).await.map_err(|error| self.broke(&error)).ok()
     }
 
-    fn broke(&mut self, error: &io::Error) -> Miss {
+    fn broke(&mut self, error: &io::Error) -> CallError {
         *self = Self { has_failed: true, ..Self::new(self.shared, self.target + 1) };
         let mut shared = self.shared.borrow_mut();
         shared.report.connections_broken += 1;
         shared.count_error(&format!("connection: {error}"));
-        if error.kind() == io::ErrorKind::TimedOut { Miss::Silence } else { Miss::Unknown }
+        if error.kind() == io::ErrorKind::TimedOut { CallError::TimedOut } else { CallError::Unknown }
     }
 }
 
 /// Derives the outcome of a write from its reply.
-pub(super) fn fate(answer: &Answer) -> Fate {
+pub(super) fn outcome(answer: &Answer) -> WriteOutcome {
     match answer {
-        Ok(_) => Fate::Done,
-        Err(Miss::Refused) => Fate::Refused,
-        Err(Miss::Unknown | Miss::Silence) => Fate::Unknown,
+        Ok(_) => WriteOutcome::Done,
+        Err(CallError::Refused) => WriteOutcome::Refused,
+        Err(CallError::Unknown | CallError::TimedOut) => WriteOutcome::Unknown,
     }
 }

@@ -40,7 +40,7 @@ pub enum Delivery {
 
 /// The commands through which items are sent and received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Mechanism {
     Lists,
     SortedSets,
     Moves,
@@ -50,14 +50,14 @@ enum Way {
     Streams,
 }
 
-const WAYS: [(Delivery, Way, &str); 7] = [
-    (Delivery::Queues, Way::Lists, "lists"),
-    (Delivery::Queues, Way::SortedSets, "sorted_sets"),
-    (Delivery::Queues, Way::Moves, "moves"),
-    (Delivery::HangUps, Way::HangUps, "hang_ups"),
-    (Delivery::Channels, Way::Channels, "channels"),
-    (Delivery::Channels, Way::ShardChannels, "shard_channels"),
-    (Delivery::Streams, Way::Streams, "streams"),
+const MECHANISMS: [(Delivery, Mechanism, &str); 7] = [
+    (Delivery::Queues, Mechanism::Lists, "lists"),
+    (Delivery::Queues, Mechanism::SortedSets, "sorted_sets"),
+    (Delivery::Queues, Mechanism::Moves, "moves"),
+    (Delivery::HangUps, Mechanism::HangUps, "hang_ups"),
+    (Delivery::Channels, Mechanism::Channels, "channels"),
+    (Delivery::Channels, Mechanism::ShardChannels, "shard_channels"),
+    (Delivery::Streams, Mechanism::Streams, "streams"),
 ];
 
 /// Delivery counts for each mechanism. Violations are counted in the [`Report`](super::Report).
@@ -89,14 +89,16 @@ impl Deliveries {
 /// Prints one line for each mechanism.
 impl fmt::Display for Deliveries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(way, Counts { sent, delivered, excused })| {
-            writeln!(f, "{way}: sent {sent}, delivered {delivered}, excused {excused}")
+        self.0.iter().try_for_each(|(mechanism, Counts { sent, delivered, excused })| {
+            writeln!(f, "{mechanism}: sent {sent}, delivered {delivered}, excused {excused}")
         })
     }
 }
 
 /// Starts one task for each wanted mechanism. A task ends when the run is over and its last round has been checked.
 pub(super) fn spawn(shared: &Rc<RefCell<Shared>>, wanted: &[Delivery]) -> Vec<JoinHandle<()>> {
-    let ways = WAYS.into_iter().filter(|(delivery, ..)| wanted.contains(delivery));
-    ways.map(|(_, way, name)| spawn_local(round::run_all(Rc::clone(shared), way, name))).collect()
+    let mechanisms = MECHANISMS.into_iter().filter(|(delivery, ..)| wanted.contains(delivery));
+    mechanisms
+        .map(|(_, mechanism, name)| spawn_local(round::run_all(Rc::clone(shared), mechanism, name)))
+        .collect()
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use ringfort_resp::reply::Value;
 use tokio::time::sleep;
 
-use super::Way;
-use super::history::{Remains, Silence, Span};
-use super::link::{Answer, Link, Miss};
+use super::Mechanism;
+use super::history::{FinalState, HungWait, Span};
+use super::link::{Answer, CallError, Link};
 use super::round::{FOREIGN, Round, Topic, draw_timeout, text};
 use crate::rng::Rng;
 
@@ -22,42 +22,43 @@ const HANG_UP_MS_MAX: u64 = 30;
 
 /// Sends one blocking pop and records its outcome. It names `own` and, except for BLMOVE, some other topics too.
 pub(super) async fn pop(round: &Round, own: &Topic, link: &mut Link<'_>, rng: &mut Rng) {
-    let is_named = |topic: &&Topic| topic.name == own.name || (round.way != Way::Moves && rng.below(2) == 0);
+    let is_named =
+        |topic: &&Topic| topic.name == own.name || (round.mechanism != Mechanism::Moves && rng.below(2) == 0);
     let mut topics: Vec<&Topic> = round.topics.iter().filter(is_named).collect();
     let first = rng.index(topics.len());
     topics.rotate_left(first);
     let keys = topics.iter().map(|topic| topic.name.as_str()).collect::<Vec<_>>().join(" ");
     let timeout = draw_timeout(rng);
     let seconds = timeout.as_secs_f64();
-    let line = match round.way {
-        Way::Moves => format!("BLMOVE {keys} {} LEFT RIGHT {seconds}", destination(own)),
-        Way::SortedSets => format!("BZPOPMIN {keys} {seconds}"),
+    let line = match round.mechanism {
+        Mechanism::Moves => format!("BLMOVE {keys} {} LEFT RIGHT {seconds}", destination(own)),
+        Mechanism::SortedSets => format!("BZPOPMIN {keys} {seconds}"),
         _ => format!("BLPOP {keys} {seconds}"),
     };
-    let (answer, span) = if round.way == Way::HangUps && rng.below(HANG_UP_ONE_IN) == 0 {
+    let (answer, span) = if round.mechanism == Mechanism::HangUps && rng.below(HANG_UP_ONE_IN) == 0 {
         let begun = round.now();
         let answer = hang_up(round, link, &line, Duration::from_millis(rng.below(HANG_UP_MS_MAX))).await;
         (answer, Span { begun, ended: round.now() })
     } else {
         link.wait(&line, timeout).await
     };
-    let miss = match answer {
+    let error = match answer {
         Ok(Value::Null) if Duration::from_nanos(span.ended - span.begun) < timeout + NIL_LATE => return,
-        Ok(Value::Null) => Miss::Refused,
+        Ok(Value::Null) => CallError::Refused,
         Ok(reply) => {
             let (topic, item) = job(&reply, &topics).unwrap_or((own, FOREIGN));
-            return topic.ledger.borrow_mut().taken.push((item, span));
+            return topic.history.borrow_mut().taken.push((item, span));
         }
-        Err(miss) => miss,
+        Err(error) => error,
     };
-    if miss == Miss::Silence {
-        own.ledger.borrow_mut().silences.push(Silence { span, had_timeout: !timeout.is_zero() });
+    if error == CallError::TimedOut {
+        own.history.borrow_mut().hung_waits.push(HungWait { span, had_timeout: !timeout.is_zero() });
     }
     // The pop may have taken an item from any of its keys, so it is recorded in each topic.
     for topic in topics {
-        let mut ledger = topic.ledger.borrow_mut();
-        ledger.abandoned_pops.push(span);
-        ledger.unknown_pops.extend((miss != Miss::Refused).then_some(span));
+        let mut history = topic.history.borrow_mut();
+        history.abandoned_pops.push(span);
+        history.unknown_pops.extend((error != CallError::Refused).then_some(span));
     }
 }
 
@@ -65,17 +66,17 @@ pub(super) async fn pop(round: &Round, own: &Topic, link: &mut Link<'_>, rng: &m
 /// job already on the wire is not lost. An EOF without a reply means that no job was taken, provided that a PING on
 /// `link` shows that the server process survived.
 async fn hang_up(round: &Round, link: &mut Link<'_>, line: &str, after: Duration) -> Answer {
-    link.call("PING").await.map_err(|_| Miss::Refused)?;
-    let mut leaver = Link::new(&round.shared, link.target);
-    leaver.send(&[line]).await?;
+    link.call("PING").await.map_err(|_| CallError::Refused)?;
+    let mut quitter = Link::new(&round.shared, link.target);
+    quitter.send(&[line]).await?;
     sleep(after).await;
-    let conn = leaver.conn.as_mut().ok_or(Miss::Unknown)?;
-    conn.close_for_writing().await.map_err(|_| Miss::Unknown)?;
+    let conn = quitter.conn.as_mut().ok_or(CallError::Unknown)?;
+    conn.close_for_writing().await.map_err(|_| CallError::Unknown)?;
     match conn.value(link.deadline()).await {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            Err(if link.call("PING").await.is_ok() { Miss::Refused } else { Miss::Unknown })
+            Err(if link.call("PING").await.is_ok() { CallError::Refused } else { CallError::Unknown })
         }
-        read => leaver.take(read),
+        read => quitter.take(read),
     }
 }
 
@@ -93,17 +94,21 @@ pub(super) fn destination(topic: &Topic) -> String {
     format!("{}:moved", topic.name)
 }
 
-pub(super) async fn remains(way: Way, topic: &Topic, link: &mut Link<'_>) -> Option<Remains> {
-    let command = if way == Way::SortedSets { "ZRANGE" } else { "LRANGE" };
+pub(super) async fn final_state(
+    mechanism: Mechanism,
+    topic: &Topic,
+    link: &mut Link<'_>,
+) -> Option<FinalState> {
+    let command = if mechanism == Mechanism::SortedSets { "ZRANGE" } else { "LRANGE" };
     let mut read = async |key: &str| {
         let reply = link.call(&format!("{command} {key} 0 -1")).await.ok()?;
         Some(reply.elements()?.iter().map(|value| topic.item(value)).collect())
     };
-    Some(if way == Way::Moves {
+    Some(if mechanism == Mechanism::Moves {
         // Read the destination first. A late move between the two reads then makes a job look missing, which triggers
         // another read, instead of duplicated.
-        Remains::Moves { moved: read(&destination(topic)).await?, left: read(&topic.name).await? }
+        FinalState::Moves { moved: read(&destination(topic)).await?, left: read(&topic.name).await? }
     } else {
-        Remains::Queue { left: read(&topic.name).await? }
+        FinalState::Queue { left: read(&topic.name).await? }
     })
 }

@@ -8,9 +8,9 @@ use ringfort_resp::reply::Value;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
-use super::history::{Fate, Ledger, Remains, Span, Verdict};
-use super::link::{Link, fate};
-use super::{Way, channels, queues, streams};
+use super::history::{CheckResult, FinalState, Span, TopicHistory, WriteOutcome};
+use super::link::{Link, outcome};
+use super::{Mechanism, channels, queues, streams};
 use crate::check::history::Time;
 use crate::check::{Shared, VERIFY_MAX, join};
 use crate::rng::Rng;
@@ -31,7 +31,7 @@ pub(super) const FOREIGN: usize = usize::MAX;
 
 pub(super) struct Round {
     pub(super) shared: Rc<RefCell<Shared>>,
-    pub(super) way: Way,
+    pub(super) mechanism: Mechanism,
     pub(super) topics: [Topic; TOPICS],
     end: Instant,
     /// Receivers still running. Senders must outlast them, because a command without a timeout needs an item to end.
@@ -40,16 +40,16 @@ pub(super) struct Round {
 
 pub(super) struct Topic {
     pub(super) name: String,
-    pub(super) ledger: RefCell<Ledger>,
+    pub(super) history: RefCell<TopicHistory>,
     /// When the topic's sender finished; `None` while it is running.
     pub(super) closed: Cell<Option<Time>>,
 }
 
 /// Runs rounds until the check is over.
-pub(super) async fn run_all(shared: Rc<RefCell<Shared>>, way: Way, name: &'static str) {
-    let mut seeds = Rng::new(shared.borrow().options.seed, u64::from(u32::MAX) + way as u64);
+pub(super) async fn run_all(shared: Rc<RefCell<Shared>>, mechanism: Mechanism, name: &'static str) {
+    let mut seeds = Rng::new(shared.borrow().options.seed, u64::from(u32::MAX) + mechanism as u64);
     for number in 0_u64.. {
-        let round = Rc::new(Round::new(&shared, way, &format!("{name}.{number}")));
+        let round = Rc::new(Round::new(&shared, mechanism, &format!("{name}.{number}")));
         let mut rng = || Rng::new(seeds.next_u64(), 0);
         let mut tasks = Vec::new();
         tasks.extend((0..RECEIVERS).map(|id| spawn_local(Rc::clone(&round).receive(id, rng()))));
@@ -67,15 +67,15 @@ pub(super) fn draw_timeout(rng: &mut Rng) -> Duration {
 }
 
 impl Round {
-    fn new(shared: &Rc<RefCell<Shared>>, way: Way, name: &str) -> Self {
-        let patience = shared.borrow().options.timeout.as_nanos() as Time;
+    fn new(shared: &Rc<RefCell<Shared>>, mechanism: Mechanism, name: &str) -> Self {
+        let grace = shared.borrow().options.timeout.as_nanos() as Time;
         let topics = std::array::from_fn(|n| Topic {
             name: format!("rfcheck:{}:{{{n}.{name}}}", shared.borrow().report.run),
-            ledger: RefCell::new(Ledger { patience, ..Ledger::default() }),
+            history: RefCell::new(TopicHistory { grace, ..TopicHistory::default() }),
             closed: Cell::new(None),
         });
         let waiters = Cell::new(RECEIVERS);
-        Self { shared: Rc::clone(shared), way, topics, end: Instant::now() + LENGTH, waiters }
+        Self { shared: Rc::clone(shared), mechanism, topics, end: Instant::now() + LENGTH, waiters }
     }
 
     pub(super) fn now(&self) -> Time {
@@ -90,14 +90,14 @@ impl Round {
         // Receivers of the same topic start at different targets.
         let (topic, mut link) = (&self.topics[id * TOPICS / RECEIVERS], Link::new(&self.shared, id));
         while !self.is_over() {
-            match self.way {
-                Way::Lists | Way::SortedSets | Way::Moves | Way::HangUps => {
+            match self.mechanism {
+                Mechanism::Lists | Mechanism::SortedSets | Mechanism::Moves | Mechanism::HangUps => {
                     queues::pop(&self, topic, &mut link, &mut rng).await;
                 }
-                Way::Channels | Way::ShardChannels => {
+                Mechanism::Channels | Mechanism::ShardChannels => {
                     channels::listen(&self, topic, &mut link, &mut rng).await
                 }
-                Way::Streams => streams::consume(&self, topic, &mut link, &mut rng).await,
+                Mechanism::Streams => streams::consume(&self, topic, &mut link, &mut rng).await,
             }
         }
         self.waiters.set(self.waiters.get() - 1);
@@ -106,24 +106,24 @@ impl Round {
     async fn send(self: Rc<Self>, id: usize, mut rng: Rng) {
         let (topic, mut link) = (&self.topics[id], Link::new(&self.shared, id));
         // Senders outlast blocked receivers. Subscribers instead outlast the publisher, to receive its last message.
-        let ends_last = !matches!(self.way, Way::Channels | Way::ShardChannels);
+        let ends_last = !matches!(self.mechanism, Mechanism::Channels | Mechanism::ShardChannels);
         while !self.is_over() || (ends_last && self.waiters.get() > 0) {
             sleep(Duration::from_millis(rng.below(PAUSE_MS_MAX))).await;
-            let (first, begun) = (topic.ledger.borrow().sent.len(), self.now());
+            let (first, begun) = (topic.history.borrow().sent.len(), self.now());
             let items = first..=first + rng.index(BATCH_MAX);
-            let lines: Vec<_> = items.map(|item| topic.command(self.way, item)).collect();
+            let lines: Vec<_> = items.map(|item| topic.command(self.mechanism, item)).collect();
             let sent = link.send(&lines).await;
             for _ in lines {
-                let fate = fate(&match sent {
+                let outcome = outcome(&match sent {
                     Ok(()) => link.answer(Duration::ZERO).await,
-                    Err(miss) => Err(miss),
+                    Err(error) => Err(error),
                 });
-                topic.ledger.borrow_mut().sent.push((fate, Span { begun, ended: self.now() }));
+                topic.history.borrow_mut().sent.push((outcome, Span { begun, ended: self.now() }));
                 let report = &mut self.shared.borrow_mut().report;
-                *match fate {
-                    Fate::Done => &mut report.acknowledged,
-                    Fate::Refused => &mut report.failed,
-                    Fate::Unknown => &mut report.unknown,
+                *match outcome {
+                    WriteOutcome::Done => &mut report.acknowledged,
+                    WriteOutcome::Refused => &mut report.failed,
+                    WriteOutcome::Unknown => &mut report.unknown,
                 } += 1;
             }
         }
@@ -131,24 +131,27 @@ impl Round {
     }
 
     /// Checks a topic's history, and then deletes its keys unless they are to be kept.
-    async fn close(self: Rc<Self>, id: usize, way_name: &'static str) {
+    async fn close(self: Rc<Self>, id: usize, mechanism_name: &'static str) {
         let (topic, mut link) = (&self.topics[id], Link::new(&self.shared, id));
         let (sent, delivered) = {
-            let ledger = topic.ledger.borrow();
-            (ledger.acknowledged().count(), ledger.delivered())
+            let history = topic.history.borrow();
+            (history.acknowledged().count(), history.delivered())
         };
         // Skip the final reads if nothing was sent: a server that lacks the commands would fail them too.
-        let verdict =
-            if sent + delivered == 0 { Some(Verdict::default()) } else { self.judge(topic, &mut link).await };
+        let result = if sent + delivered == 0 {
+            Some(CheckResult::default())
+        } else {
+            self.check(topic, &mut link).await
+        };
         if !self.shared.borrow().options.keep {
             // Cleanup is best effort.
             let _ = link.call(&format!("DEL {} {}", topic.name, queues::destination(topic))).await;
         }
         let shared = &mut *self.shared.borrow_mut();
-        shared.report.keys_unread += u64::from(verdict.is_none());
-        let Verdict { tally, excused, complaints } = verdict.unwrap_or_default();
-        shared.history.add_verdict(&topic.name, tally, &complaints);
-        let counts = shared.deliveries.0.entry(way_name).or_default();
+        shared.report.keys_unread += u64::from(result.is_none());
+        let CheckResult { violations, excused, complaints } = result.unwrap_or_default();
+        shared.history.add_violations(&topic.name, violations, &complaints);
+        let counts = shared.deliveries.0.entry(mechanism_name).or_default();
         counts.sent += sent;
         counts.delivered += delivered;
         counts.excused += excused;
@@ -156,18 +159,18 @@ impl Round {
 
     /// Reads the topic's final state and checks the history. Retries while an item is missing, because an abandoned pop
     /// may still be putting it back. Returns `None` if no read succeeded.
-    async fn judge(&self, topic: &Topic, link: &mut Link<'_>) -> Option<Verdict> {
-        let (mut verdict, mut deadline) = (None, Instant::now() + VERIFY_MAX);
+    async fn check(&self, topic: &Topic, link: &mut Link<'_>) -> Option<CheckResult> {
+        let (mut result, mut deadline) = (None, Instant::now() + VERIFY_MAX);
         while Instant::now() < deadline {
-            let remains = match self.way {
-                Way::Channels | Way::ShardChannels => {
-                    return Some(topic.ledger.borrow().judge(&Remains::Channel));
+            let final_state = match self.mechanism {
+                Mechanism::Channels | Mechanism::ShardChannels => {
+                    return Some(topic.history.borrow().check(&FinalState::Channel));
                 }
-                Way::Streams => streams::remains(topic, link).await,
-                way => queues::remains(way, topic, link).await,
+                Mechanism::Streams => streams::final_state(topic, link).await,
+                mechanism => queues::final_state(mechanism, topic, link).await,
             };
-            if let Some(remains) = remains {
-                if verdict.insert(topic.ledger.borrow().judge(&remains)).tally.lost == 0 {
+            if let Some(final_state) = final_state {
+                if result.insert(topic.history.borrow().check(&final_state)).violations.lost == 0 {
                     break;
                 }
                 // After the first successful read, wait only one request timeout for missing items.
@@ -175,19 +178,19 @@ impl Round {
             }
             sleep(READ_AGAIN).await;
         }
-        verdict
+        result
     }
 }
 
 impl Topic {
-    fn command(&self, way: Way, item: usize) -> String {
+    fn command(&self, mechanism: Mechanism, item: usize) -> String {
         let name = &self.name;
-        match way {
-            Way::Lists | Way::Moves | Way::HangUps => format!("RPUSH {name} {name}{item}"),
-            Way::SortedSets => format!("ZADD {name} {item} {name}{item}"),
-            Way::Channels => format!("PUBLISH {name} {name}{item}"),
-            Way::ShardChannels => format!("SPUBLISH {name} {name}{item}"),
-            Way::Streams => format!("XADD {name} * item {name}{item}"),
+        match mechanism {
+            Mechanism::Lists | Mechanism::Moves | Mechanism::HangUps => format!("RPUSH {name} {name}{item}"),
+            Mechanism::SortedSets => format!("ZADD {name} {item} {name}{item}"),
+            Mechanism::Channels => format!("PUBLISH {name} {name}{item}"),
+            Mechanism::ShardChannels => format!("SPUBLISH {name} {name}{item}"),
+            Mechanism::Streams => format!("XADD {name} * item {name}{item}"),
         }
     }
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ringfort_resp::reply::Value;
 
-use super::history::{Remains, Silence};
-use super::link::{Link, Miss, fate};
+use super::history::{FinalState, HungWait};
+use super::link::{CallError, Link, outcome};
 use super::round::{FOREIGN, Round, Topic, draw_timeout, text};
 use crate::rng::Rng;
 
@@ -28,7 +28,7 @@ pub(super) async fn consume(round: &Round, topic: &Topic, link: &mut Link<'_>, r
         };
         for (id, item) in got.into_iter().filter(|_| rng.below(ONE_IN) != 0) {
             let answer = link.call(&format!("XACK {} group {id}", topic.name)).await;
-            topic.ledger.borrow_mut().acks.push((item, fate(&answer), round.now()));
+            topic.history.borrow_mut().acks.push((item, outcome(&answer), round.now()));
         }
     }
 }
@@ -47,12 +47,12 @@ async fn read(topic: &Topic, link: &mut Link<'_>, consumer: u64, timeout: Durati
     let (key, ms) = (&topic.name, timeout.as_millis());
     let line = format!("XREADGROUP GROUP group {consumer} COUNT 2 BLOCK {ms} STREAMS {key} >");
     let (answer, span) = link.wait(&line, timeout).await;
-    let mut ledger = topic.ledger.borrow_mut();
-    if answer == Err(Miss::Silence) {
-        ledger.silences.push(Silence { span, had_timeout: !timeout.is_zero() });
+    let mut history = topic.history.borrow_mut();
+    if answer == Err(CallError::TimedOut) {
+        history.hung_waits.push(HungWait { span, had_timeout: !timeout.is_zero() });
     }
     let got = answer.ok().and_then(|reply| entries(topic, at(at(&reply, 0)?, 1)?)).unwrap_or_default();
-    ledger.taken.extend(got.iter().map(|&(_, item)| (item, span)));
+    history.taken.extend(got.iter().map(|&(_, item)| (item, span)));
     got
 }
 
@@ -60,11 +60,11 @@ async fn claim(topic: &Topic, link: &mut Link<'_>, consumer: u64) -> Vec<(String
     let line = format!("XAUTOCLAIM {} group {consumer} 200 0 COUNT 10", topic.name);
     let (answer, span) = link.wait(&line, Duration::ZERO).await;
     let got = answer.ok().and_then(|reply| entries(topic, at(&reply, 1)?)).unwrap_or_default();
-    topic.ledger.borrow_mut().claimed.extend(got.iter().map(|&(_, item)| (item, span)));
+    topic.history.borrow_mut().claimed.extend(got.iter().map(|&(_, item)| (item, span)));
     got
 }
 
-pub(super) async fn remains(topic: &Topic, link: &mut Link<'_>) -> Option<Remains> {
+pub(super) async fn final_state(topic: &Topic, link: &mut Link<'_>) -> Option<FinalState> {
     let key = &topic.name;
     let items = |list: &Value| Some(entries(topic, list)?.into_iter().map(|(_, item)| item).collect());
     // An outage may have kept the consumers from creating the group. Creating it here does not hide a lost group,
@@ -74,7 +74,7 @@ pub(super) async fn remains(topic: &Topic, link: &mut Link<'_>) -> Option<Remain
     // Consume the rest of the stream, so that every entry without an XACK is pending.
     link.call(&format!("XREADGROUP GROUP group last STREAMS {key} >")).await.ok()?;
     let claimed = link.call(&format!("XAUTOCLAIM {key} group last 0 0 COUNT {ALL}")).await.ok()?;
-    Some(Remains::Stream { entries: items(&all)?, pending: items(at(&claimed, 1)?)? })
+    Some(FinalState::Stream { entries: items(&all)?, pending: items(at(&claimed, 1)?)? })
 }
 
 /// Parses a list of stream entries into their IDs and item numbers.

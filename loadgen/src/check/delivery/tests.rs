@@ -1,13 +1,13 @@
 //! Histories that the delivery checker must accept or reject.
 
-use super::history::{Fate, Ledger, PASSED_MAX, Remains, Silence, Span, Subscription};
-use crate::check::history::{Tally, Time};
+use super::history::{FinalState, HungWait, PASSED_MAX, Span, Subscription, TopicHistory, WriteOutcome};
+use crate::check::history::{Time, Violations};
 
-const PATIENCE: Time = 1000;
-const CLEAN: Tally = Tally { lost: 0, stale: 0, duplicated: 0 };
-const LOST: Tally = Tally { lost: 1, ..CLEAN };
-const STALE: Tally = Tally { stale: 1, ..CLEAN };
-const DUPLICATED: Tally = Tally { duplicated: 1, ..CLEAN };
+const GRACE: Time = 1000;
+const CLEAN: Violations = Violations { lost: 0, stale: 0, duplicated: 0 };
+const LOST: Violations = Violations { lost: 1, ..CLEAN };
+const STALE: Violations = Violations { stale: 1, ..CLEAN };
+const DUPLICATED: Violations = Violations { duplicated: 1, ..CLEAN };
 
 /// Checks a history written as steps separated by `;`. The last step gives the final state, as two lists separated by
 /// `/`.
@@ -15,53 +15,53 @@ const DUPLICATED: Tally = Tally { duplicated: 1, ..CLEAN };
 /// Items are numbered in the order they are sent, and the items of one `take` are taken concurrently. `?` is an unknown
 /// outcome and `!` a rejection. `heard`, `silent` and `overdue` end the subscription or wait that `begin` started, and
 /// `later` lets the grace period pass.
-fn judge(history: &str) -> Tally {
-    let mut ledger = Ledger { patience: PATIENCE, ..Ledger::default() };
-    let (mut now, mut begun, mut remains) = (0, 0, Remains::Channel);
+fn check(history: &str) -> Violations {
+    let mut topic = TopicHistory { grace: GRACE, ..TopicHistory::default() };
+    let (mut now, mut begun, mut final_state) = (0, 0, FinalState::Channel);
     let numbers = |text: &str| text.split(' ').filter_map(|word| word.parse().ok()).collect::<Vec<usize>>();
     for step in history.split("; ") {
         now += 2;
         let (span, since) = (Span { begun: now, ended: now + 1 }, Span { begun, ended: now });
         let (first, second) = step.split_once('/').unwrap_or((step, ""));
         let (items, others) = (numbers(first), numbers(second));
-        let fate = match step.chars().last() {
-            Some('?') => Fate::Unknown,
-            Some('!') => Fate::Refused,
-            _ => Fate::Done,
+        let outcome = match step.chars().last() {
+            Some('?') => WriteOutcome::Unknown,
+            Some('!') => WriteOutcome::Refused,
+            _ => WriteOutcome::Done,
         };
         match step.split(' ').next().unwrap() {
-            "send" => ledger.sent.push((fate, span)),
-            "take" if fate == Fate::Unknown => ledger.unknown_pops.push(span),
-            "take" => ledger.taken.extend(items.iter().map(|&item| (item, span))),
-            "abandon" => ledger.abandoned_pops.push(span),
-            "claim" => ledger.claimed.push((items[0], span)),
-            "ack" => ledger.acks.push((items[0], fate, now)),
+            "send" => topic.sent.push((outcome, span)),
+            "take" if outcome == WriteOutcome::Unknown => topic.unknown_pops.push(span),
+            "take" => topic.taken.extend(items.iter().map(|&item| (item, span))),
+            "abandon" => topic.abandoned_pops.push(span),
+            "claim" => topic.claimed.push((items[0], span)),
+            "ack" => topic.acks.push((items[0], outcome, now)),
             "begin" => begun = now,
-            "later" => now += PATIENCE,
-            "heard" => ledger.subscriptions.push(Subscription { span: since, items }),
-            "silent" => ledger.silences.push(Silence { span: since, had_timeout: false }),
-            "overdue" => ledger.silences.push(Silence { span: since, had_timeout: true }),
-            "left" => remains = Remains::Queue { left: items },
-            "moved" => remains = Remains::Moves { moved: items, left: others },
-            "stream" => remains = Remains::Stream { entries: items, pending: others },
+            "later" => now += GRACE,
+            "heard" => topic.subscriptions.push(Subscription { span: since, items }),
+            "silent" => topic.hung_waits.push(HungWait { span: since, had_timeout: false }),
+            "overdue" => topic.hung_waits.push(HungWait { span: since, had_timeout: true }),
+            "left" => final_state = FinalState::Queue { left: items },
+            "moved" => final_state = FinalState::Moves { moved: items, left: others },
+            "stream" => final_state = FinalState::Stream { entries: items, pending: others },
             other => panic!("no step {other}"),
         }
     }
-    let verdict = ledger.judge(&remains);
-    assert_eq!(verdict.complaints.is_empty(), verdict.tally == CLEAN, "{history}");
-    verdict.tally
+    let result = topic.check(&final_state);
+    assert_eq!(result.complaints.is_empty(), result.violations == CLEAN, "{history}");
+    result.violations
 }
 
 #[track_caller]
-fn assert_verdicts(cases: &[(&str, Tally)]) {
+fn assert_violations(cases: &[(&str, Violations)]) {
     for (history, expected) in cases {
-        assert_eq!(judge(history), *expected, "{history}");
+        assert_eq!(check(history), *expected, "{history}");
     }
 }
 
 #[test]
 fn a_job_is_delivered_once_or_stays() {
-    assert_verdicts(&[
+    assert_violations(&[
         ("send; send; send ?; send !; take 0; left 1", CLEAN),
         ("send; left", LOST),
         ("send; abandon; left", LOST),
@@ -74,7 +74,7 @@ fn a_job_is_delivered_once_or_stays() {
 
 #[test]
 fn an_unknown_pop_excuses_one_job_of_its_time() {
-    assert_verdicts(&[
+    assert_violations(&[
         ("send; take ?; left", CLEAN),
         ("take ?; send; left", CLEAN),
         ("send; send; later; take ?; left 1", CLEAN),
@@ -86,7 +86,7 @@ fn an_unknown_pop_excuses_one_job_of_its_time() {
 
 #[test]
 fn jobs_keep_their_order_unless_put_back() {
-    assert_verdicts(&[
+    assert_violations(&[
         ("send; send; take 1 0; left", CLEAN),
         ("send ?; send; take 1; take 0; left", CLEAN),
         ("send; send; abandon; take 1; take 0; left", CLEAN),
@@ -99,7 +99,7 @@ fn jobs_keep_their_order_unless_put_back() {
 
 #[test]
 fn a_move_has_no_excuse() {
-    assert_verdicts(&[
+    assert_violations(&[
         ("send; send; send; take 0; take ?; moved 0 1 / 2", CLEAN),
         ("send; take ?; moved /", LOST),
         ("send; take 0; moved / 0", LOST),
@@ -110,8 +110,8 @@ fn a_move_has_no_excuse() {
 }
 
 #[test]
-fn a_subscriber_hears_everything_or_is_disconnected() {
-    assert_verdicts(&[
+fn a_subscriber_receives_everything_or_is_disconnected() {
+    assert_violations(&[
         ("send; begin; send; send ?; send !; send; later; heard 1 4", CLEAN),
         ("begin; send; send; heard 0; send; begin; send; heard 3", CLEAN),
         ("begin; send ?; send; heard 1 0", CLEAN),
@@ -126,7 +126,7 @@ fn a_subscriber_hears_everything_or_is_disconnected() {
 
 #[test]
 fn an_entry_is_pending_until_acknowledged_and_never_after() {
-    assert_verdicts(&[
+    assert_violations(&[
         ("send; send; take 0; claim 0; ack 0; stream 0 1 / 1", CLEAN),
         ("send; send; take 0 1; ack 0 ?; ack 1 ?; claim 1; stream 0 1 / 1", CLEAN),
         ("send; stream /", LOST),
@@ -143,7 +143,7 @@ fn an_entry_is_pending_until_acknowledged_and_never_after() {
 #[test]
 fn a_wait_ends_by_its_timeout_or_when_its_turn_comes() {
     let many = "send; ".repeat(PASSED_MAX);
-    assert_verdicts(&[
+    assert_violations(&[
         ("begin; send; later; silent", CLEAN),
         (&format!("{many}begin; later; silent"), CLEAN),
         (&format!("begin; later; {many}silent"), CLEAN),
