@@ -110,7 +110,7 @@ pub fn run(options: &Options) -> Result<Comparison, LoadError> {
     let names = options.targets.iter().enumerate();
     for (n, target) in names {
         if options.targets[..n].iter().any(|other| other.name == target.name) {
-            return Err(LoadError::Usage("each target needs a name of its own"));
+            return Err(LoadError::Usage("each target needs a unique name"));
         }
     }
     let mut loads = Vec::new();
@@ -250,7 +250,7 @@ fn cpu_time(pids: &[u32]) -> Result<Duration, LoadError> {
         let stat = stat.map_err(|source| LoadError::Process { pid, source })?;
         ticks += cpu_ticks(&stat).ok_or_else(|| LoadError::Process {
             pid,
-            source: io::Error::other("unknown form of its stat"),
+            source: io::Error::other("cannot parse its stat file in /proc"),
         })?;
     }
     Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))

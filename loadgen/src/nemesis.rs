@@ -141,7 +141,7 @@ impl Nemesis {
     ) -> Result<Self, String> {
         let cluster = Cluster::find(target)
             .await
-            .map_err(|error| format!("no cluster to break at {target}: {error}"))?;
+            .map_err(|error| format!("cannot inject faults into the cluster at {target}: {error}"))?;
         // Fail now, rather than at the first fault, if a process was started without `--faults`.
         if options.kinds.iter().any(|kind| kind.needs_faults()) {
             let endpoints = (0..cluster.nodes.len()).map(Endpoint::Node).chain([Endpoint::Proxy]);
@@ -174,7 +174,7 @@ impl Nemesis {
         // Sending fails only if the nemesis has already ended.
         let _ = self.stop.send(());
         let lost =
-            || Report { problems: vec!["the nemesis ended by itself".to_owned()], ..Report::default() };
+            || Report { problems: vec!["the nemesis stopped unexpectedly".to_owned()], ..Report::default() };
         self.report.await.unwrap_or_else(|_| lost())
     }
 }
@@ -201,7 +201,7 @@ impl Run {
             let healthy = self.wait_until_healthy();
             tokio::select! {
                 result = healthy => if let Err(why) = result {
-                    self.report_problem(format!("not whole after {} s: {why}", RECOVERY_MAX.as_secs()));
+                    self.report_problem(format!("the cluster is not healthy after {} s: {why}", RECOVERY_MAX.as_secs()));
                     continue;
                 },
                 _ = &mut stopped => break,
@@ -296,7 +296,10 @@ impl Run {
         let mut pids = Vec::new();
         for node in nodes.iter().filter_map(|n| self.cluster.nodes.get(*n)) {
             let id = process_id(&node.client).await?;
-            pids.push(Pid::from_raw(id).ok_or_else(|| io::Error::other("a process without a number"))?);
+            pids.push(
+                Pid::from_raw(id)
+                    .ok_or_else(|| io::Error::other("the node reported an invalid process ID"))?,
+            );
         }
         Ok(pids)
     }
@@ -317,7 +320,7 @@ impl Run {
     async fn conclude(&mut self) {
         if let Err(why) = self.wait_until_healthy().await {
             self.report_problem(format!(
-                "not whole {} s after the last fault: {why}",
+                "the cluster is not healthy {} s after the last fault: {why}",
                 RECOVERY_MAX.as_secs()
             ));
         }

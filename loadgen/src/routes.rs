@@ -66,7 +66,7 @@ impl Routes {
                 }
             }
         }
-        routes.ok_or_else(|| io::Error::other(format!("{address} is no cluster node")))
+        routes.ok_or_else(|| io::Error::other(format!("{address} is not a cluster node")))
     }
 
     async fn query_slots(conn: &mut Conn, address: &str) -> io::Result<Option<Self>> {

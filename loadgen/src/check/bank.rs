@@ -142,7 +142,7 @@ impl Transaction {
     /// Checks the replies to the commands on the accounts. Returns a description of the violation, if there is one.
     pub(super) fn complaint(&self, replies: &[Value]) -> Option<String> {
         if let Some(error) = replies.iter().find_map(Value::as_error) {
-            return Some(format!("a part of a transaction failed: {error}"));
+            return Some(format!("a command inside a transaction failed: {error}"));
         }
         let read = match self {
             Self::Transfer(_) => return None,
@@ -150,7 +150,7 @@ impl Transaction {
             Self::Audit => ACCOUNTS,
         };
         let Some(balances) = replies.iter().take(read).map(balance).collect::<Option<Vec<_>>>() else {
-            return Some("an account holds no number".to_owned());
+            return Some("an account does not hold an integer".to_owned());
         };
         if let Self::Watched(_, seen) = self {
             // The reads inside MULTI must match the reads after WATCH, or EXEC should have aborted.

@@ -354,6 +354,6 @@ fn outcome_of<'a>(shared: &mut Shared, operation: &Operation, reply: Option<Repl
     if is_expected {
         return Outcome::Done(reply);
     }
-    shared.count_error(&format!("a write was answered {reply:?}"));
+    shared.count_error(&format!("unexpected reply to a write: {reply:?}"));
     Outcome::Unknown
 }

@@ -69,7 +69,7 @@ impl Counter {
             Phase::Run => self.stale += 1,
             Phase::Final => self.missing_at_end = floor.saturating_sub(read).max(1),
         }
-        let shown = value.map_or_else(|| "no number".to_owned(), |value| value.to_string());
+        let shown = value.map_or_else(|| "a non-number".to_owned(), |value| value.to_string());
         let word = if phase == Phase::Final { "ends at" } else { "was read as" };
         Some(format!("{word} {shown} after {floor} was acknowledged"))
     }
@@ -90,7 +90,7 @@ impl Counter {
         self.acknowledged += 1;
         let Some(value) = reply.filter(|&value| value > 0) else {
             self.repeated += 1;
-            return Some("an INCR was answered with no positive number".to_owned());
+            return Some("an INCR did not return a positive integer".to_owned());
         };
         if let Some(complaint) = self.check_excess(value) {
             return Some(complaint);

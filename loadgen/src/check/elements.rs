@@ -244,10 +244,10 @@ impl Elements {
         element.status = Status::Unchecked;
         let is_less = reply.is_none_or(|reply| reply < due) && !matches!(change, Change::Put(_));
         *if is_less { &mut self.violations.lost } else { &mut self.violations.duplicated } += 1;
-        let shown = reply.map_or_else(|| "no number".to_owned(), |reply| reply.to_string());
+        let shown = reply.map_or_else(|| "a non-number".to_owned(), |reply| reply.to_string());
         let (verb, name) = (change.name(self.kind), encode_name(self.object, number as usize));
         let held = describe(self.kind, before);
-        Some(format!("{verb} {name} was answered {shown} instead of {due}: it was {held}"))
+        Some(format!("{verb} {name} returned {shown} instead of {due}: the element was {held}"))
     }
 
     /// Whether this reply to a read lacks an acknowledged write.
@@ -269,11 +269,11 @@ impl Elements {
             Ok(view) => view,
             Err(BadReply::Repeated(text)) => {
                 self.violations.duplicated += 1;
-                return Some(format!("{text} is there more than once"));
+                return Some(format!("{text} appears more than once"));
             }
             Err(BadReply::Foreign(text)) => {
                 self.violations.lost += 1;
-                return Some(format!("holds {text:?}, which nobody sent"));
+                return Some(format!("holds {text:?}, which no client sent"));
             }
         };
         self.violations.stale += u64::from(misplaced.is_some());
@@ -308,7 +308,7 @@ impl Elements {
                 let why = if was_ever {
                     "which is older than an acknowledged write"
                 } else {
-                    "which no single execution of its writes gives"
+                    "which executing each write once cannot produce"
                 };
                 format!("{name} is {seen}, {why}; last written: {due}")
             });
@@ -332,7 +332,7 @@ impl Elements {
         let width = if self.kind == Kind::Set { 1 } else { 2 };
         let (mut ahead, mut misplaced) = ((None, ""), None);
         for words in words.chunks(width) {
-            let name = text(words[0]).unwrap_or("what is no text");
+            let name = text(words[0]).unwrap_or("(not a string)");
             let value = match words {
                 [_, value] => text(value).and_then(decode_number),
                 _ => (self.kind == Kind::Set).then_some(0),

@@ -348,7 +348,8 @@ impl History {
     /// Records that the final read of a key was stale: it lacked a write that the repeated read showed.
     pub fn set_stale_at_end(&mut self, object: ObjectId) {
         self.extra.stale += 1;
-        let text = format!("at the end: {}: a read was stale, the next one in order", self.key(object));
+        let text =
+            format!("at the end: {}: a read was stale, but the next one was correct", self.key(object));
         self.complain(text);
     }
 
@@ -449,7 +450,7 @@ fn list_value(reply: Reply<'_>) -> &[u8] {
     match reply {
         Reply::Null => b"",
         Reply::Bulk(bytes) => bytes,
-        _ => b"no string",
+        _ => b"not a string",
     }
 }
 

@@ -102,7 +102,7 @@ impl List {
                 let most = ((self.tokens.len() - self.failed) * TOKEN_BYTES) as u64;
                 if end_bytes < least {
                     self.forked += 1;
-                    return Some(format!("an APPEND returned length {end_bytes}, {least} or more was due"));
+                    return Some(format!("an APPEND returned length {end_bytes}, expected at least {least}"));
                 }
                 if end_bytes > most {
                     self.excess = self.excess.max((end_bytes - most).div_ceil(TOKEN_BYTES as u64));
@@ -171,7 +171,7 @@ impl List {
         }
         if !is_extension {
             self.forked += 1;
-            return Some("no longer begins with the tokens that an earlier read showed".to_owned());
+            return Some("no longer starts with the tokens that an earlier read returned".to_owned());
         }
         if is_shorter {
             self.stale += 1;
@@ -197,7 +197,10 @@ impl List {
             match number {
                 Some((_, n)) => order.push(n),
                 None => {
-                    return Err(format!("holds {:?}, which nobody appended", String::from_utf8_lossy(chunk)));
+                    return Err(format!(
+                        "holds {:?}, which no client appended",
+                        String::from_utf8_lossy(chunk)
+                    ));
                 }
             }
         }
@@ -214,10 +217,9 @@ impl List {
         }
         self.repeated = self.repeated.max(repeated + refused);
         if repeated > 0 {
-            return Some(format!("{repeated} appends are there more than once"));
+            return Some(format!("{repeated} appends appear more than once"));
         }
-        (refused > 0)
-            .then(|| format!("{refused} appends took effect although they were answered as not done"))
+        (refused > 0).then(|| format!("{refused} appends took effect although they were rejected"))
     }
 
     /// Counts the tokens missing from `order` that were acknowledged before `invoked` or earlier in the read's batch.
@@ -252,7 +254,7 @@ impl List {
             if is_overtaken {
                 self.stale += 1;
                 return Some(format!(
-                    "append {n} stands at place {position}, which its reply or its time excludes"
+                    "append {n} is at position {position}, which contradicts its reply or its timing"
                 ));
             }
         }

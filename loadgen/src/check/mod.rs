@@ -347,7 +347,7 @@ pub fn run_with(
 ) -> Result<Findings, CheckError> {
     options.validate()?;
     if options.is_cluster && !extras.deliveries.is_empty() {
-        let advice = "deliveries wait for keys of several slots: name a proxy, and leave out --cluster";
+        let advice = "--deliveries blocks on keys in several slots: use a proxy as the target, and leave out --cluster";
         return Err(CheckError::Usage(advice.to_owned()));
     }
     std::thread::scope(|scope| {

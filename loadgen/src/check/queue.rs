@@ -175,7 +175,7 @@ impl Queue {
                 });
             }
             (Write::Push { job }, Outcome::Failed) if self.jobs[job].pushed.is_some() => {
-                return self.duplicated(job, "was there before its push was refused");
+                return self.duplicated(job, "appeared although its push was rejected");
             }
             (Write::Push { job }, Outcome::Failed) => self.jobs[job].state = JobState::Refused,
             (Write::Pop(call), Outcome::Done(reply)) => {
@@ -199,12 +199,12 @@ impl Queue {
         };
         let Some(number) = number else {
             self.violations.lost += 1;
-            return Some("LPOP returned what nobody pushed".to_owned());
+            return Some("LPOP returned a value that no client pushed".to_owned());
         };
         let job = &mut self.jobs[number];
         match job.state {
             JobState::Open => job.state = JobState::Popped,
-            JobState::Refused => return self.duplicated(number, "was popped although its push was refused"),
+            JobState::Refused => return self.duplicated(number, "was popped although its push was rejected"),
             JobState::Popped | JobState::Unchecked => return self.duplicated(number, "was popped twice"),
         }
         let (push, is_back) = (job.push, job.is_gone_before(pop.call));
@@ -225,13 +225,15 @@ impl Queue {
         let read = Observation { call, at: self.tick() };
         let Some(shown) = self.decode(reply) else {
             self.violations.lost += 1;
-            return Some("holds what nobody pushed".to_owned());
+            return Some("holds a value that no client pushed".to_owned());
         };
         let surplus = self.check_surplus(&shown, read);
         let lost = if phase == Phase::Final { self.lost(&shown, call) } else { 0 };
         if lost > 0 {
             self.violations.lost += lost;
-            return Some(format!("{lost} jobs are neither there nor popped, or both: it holds {shown:?}"));
+            return Some(format!(
+                "{lost} jobs are neither queued nor popped, or are both: the queue holds {shown:?}"
+            ));
         }
         self.mark_gone(call, &shown, read);
         let disorder = self.check_order(&shown, call);
@@ -244,9 +246,9 @@ impl Queue {
         for (position, &number) in shown.iter().enumerate() {
             self.jobs[number].pushed.get_or_insert(read);
             let what = if self.jobs[number].state == JobState::Refused {
-                "is there although its push was refused"
+                "is queued although its push was rejected"
             } else if shown[..position].contains(&number) {
-                "is there more than once"
+                "appears more than once"
             } else {
                 continue;
             };
@@ -258,7 +260,7 @@ impl Queue {
     fn check_order(&mut self, shown: &[usize], read: Call) -> Option<String> {
         if let Some(number) = shown.iter().find(|&&number| self.jobs[number].is_gone_before(read)) {
             return Some(format!(
-                "job {number} is there after it was popped, overtaken or missed by a reply"
+                "job {number} is still queued after it was popped, overtaken or missing from a reply"
             ));
         }
         if shown.iter().any(|&number| self.jobs[number].state == JobState::Unchecked) {
@@ -267,12 +269,12 @@ impl Queue {
         for (position, &number) in shown.iter().enumerate().skip(1) {
             let is_later = |&&ahead: &&usize| self.jobs[number].is_pushed_before(self.jobs[ahead].push);
             if let Some(ahead) = shown[..position].iter().find(is_later) {
-                return Some(format!("job {number} stands behind job {ahead}, which was pushed after it"));
+                return Some(format!("job {number} is behind job {ahead}, which was pushed after it"));
             }
             let ahead = shown[position - 1];
             let former = self.jobs[ahead].next.replace(number);
             if former.is_some_and(|former| former != number) || self.jobs[number].next == Some(ahead) {
-                return Some(format!("job {number} stands behind job {ahead}, unlike in an earlier read"));
+                return Some(format!("job {number} is behind job {ahead}, unlike in an earlier read"));
             }
         }
         None

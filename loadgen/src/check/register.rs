@@ -86,7 +86,7 @@ impl Register {
         let is_older = self.is_older(number, floor, batch);
         let Some((number, value)) = number.and_then(|n| Some((n, self.values.get_mut(n as usize)?))) else {
             self.violations.lost += 1;
-            return Some("holds a value that nobody wrote".to_owned());
+            return Some("holds a value that no client wrote".to_owned());
         };
         // Reading a value proves that its write is complete, even if it was never acknowledged.
         value.first_finish = value.first_finish.min(now);
@@ -94,7 +94,7 @@ impl Register {
         self.floor = self.floor.max(value.invoked);
         if value.is_failed {
             self.violations.duplicated += 1;
-            return Some(format!("write {number} took effect although it was answered as not done"));
+            return Some(format!("write {number} took effect although it was rejected"));
         }
         if is_older {
             self.violations.missing(phase, 1);

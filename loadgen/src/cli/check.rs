@@ -193,14 +193,15 @@ fn describe(report: &Report, was_cluster: bool) -> String {
         let _ = writeln!(text, "{} keys could not be read at the end: not verified", report.keys_unread);
     }
     if report.is_cut_short {
-        let _ = writeln!(text, "ended early: the history reached its bound; use --rate for a longer run");
+        let _ =
+            writeln!(text, "ended early: the history reached its size limit; use --rate for a longer run");
     }
     if !was_cluster && report.errors.keys().any(|error| error.starts_with("MOVED ")) {
         let _ = writeln!(text, "the target is a node of a cluster: use --cluster, or the address of a proxy");
     }
     if !report.left_out.is_empty() {
         let left_out = report.left_out.join(", ");
-        let _ = writeln!(text, "not checked: {left_out} (the server does not know their commands)");
+        let _ = writeln!(text, "not checked: {left_out} (the server does not support their commands)");
     }
     let [first, last] = report.longest_outage_slots;
     let _ = writeln!(

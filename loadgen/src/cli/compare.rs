@@ -158,7 +158,7 @@ fn target(text: &str) -> Result<Named, String> {
     };
     let is_sign = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if name.is_empty() || !name.chars().all(is_sign) {
-        return Err("a name is made of letters, digits, '.', '_' and '-'".to_owned());
+        return Err("a name may contain only letters, digits, '.', '_' and '-'".to_owned());
     }
     Ok(Named { name: Some(name.to_owned()), address: super::address(address)? })
 }

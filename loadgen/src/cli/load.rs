@@ -304,7 +304,7 @@ fn describe(summary: &Summary) -> String {
     let mut text = format!(
         "{operations} operations in {seconds:.2} s: {ops_per_second:.0} op/s; errors {errors}, unanswered {broken}, not sent \
          {not_sent}\nlatency ms: mean {:.3}, p50 {:.3}, p90 {:.3}, p99 {:.3}, p99.9 {:.3}, p99.99 {:.3}, max {:.3}\nthe load generator's own \
-         CPU: {generator_cpu_us:.2} us for each operation",
+         CPU: {generator_cpu_us:.2} us per operation",
         latency.mean_us / 1000.0,
         latency.p50_us / 1000.0,
         latency.p90_us / 1000.0,

@@ -23,7 +23,7 @@ use clap::{Parser, Subcommand};
     max_term_width = 110,
     after_help = "\
 Environment:
-  RINGFORT_PASSWORD   password of the server's user 'default', if it wants one"
+  RINGFORT_PASSWORD   password of the server's user 'default', if it requires one"
 )]
 pub struct Cli {
     #[command(subcommand)]

@@ -156,11 +156,11 @@ impl Options {
         } else if self.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
             "the rate must be above 0"
         } else if self.burst == 0 {
-            "a burst is one request at least"
+            "a burst must have at least one request"
         } else if self.interval < INTERVAL_MIN {
-            "an interval of the timeline is 10 ms at least"
+            "the timeline interval must be at least 10 ms"
         } else if self.is_cluster && !self.workload.commands.suits_a_cluster() {
-            "with --cluster there is no mget, mset, ycsb-d or ycsb-e: go through a proxy for those"
+            "--cluster does not support mget, mset, ycsb-d or ycsb-e: use a proxy for those"
         } else {
             return Ok(());
         };

@@ -252,7 +252,7 @@ async fn take_replies(
         if let Some(error) = in_flight.take_error() {
             counts.note_error(&error);
             if binding.as_mut().is_some_and(|binding| binding.is_lost_by(&error)) {
-                return Err(io::Error::other("the node serves nothing any more"));
+                return Err(io::Error::other("the node no longer serves any slot"));
             }
         }
         drop(counts);

@@ -122,7 +122,8 @@ impl FromStr for Mix {
                     VERBS.map(|(name, _)| name).join(", ")
                 ));
             };
-            let weight = weight.parse().map_err(|_| format!("{weight:?} is no weight: use get=90,set=10"))?;
+            let weight =
+                weight.parse().map_err(|_| format!("{weight:?} is not a weight: use get=90,set=10"))?;
             parts.push((*verb, weight));
         }
         let sum = parts.iter().fold(0_u64, |sum, (_, weight)| sum.saturating_add(*weight));

@@ -160,7 +160,7 @@ impl Cluster {
                         seen.insert(replica);
                     } else if !seen.contains(&replica) {
                         missing = Some(format!(
-                            "{} leads {}, where {} is {} entries behind or not heard of",
+                            "{} leads {}, where {} is {} entries behind or not responding",
                             node.id,
                             group_name(replica.0),
                             replica.1,
@@ -225,13 +225,15 @@ pub(super) async fn process_id(address: &str) -> io::Result<i32> {
         other => return Err(io::Error::other(format!("{address} answered INFO with {other:?}"))),
     };
     let id = text.lines().find_map(|line| line.strip_prefix("process_id:")?.trim().parse().ok());
-    let id: i32 = id.ok_or_else(|| io::Error::other(format!("{address} does not tell its process")))?;
+    let id: i32 = id.ok_or_else(|| io::Error::other(format!("{address} does not report its process ID")))?;
     // The ID will be sent signals. If the server is remote, it may belong to an unrelated local process.
     let name = std::fs::read_to_string(format!("/proc/{id}/comm")).unwrap_or_default();
     if name.trim_end() == PROGRAM {
         Ok(id)
     } else {
-        Err(io::Error::other(format!("the process {id} of {address} is no '{PROGRAM}' of this machine")))
+        Err(io::Error::other(format!(
+            "process {id} of {address} is not a '{PROGRAM}' process on this machine"
+        )))
     }
 }
 
@@ -247,7 +249,7 @@ pub(super) async fn call(address: &str, words: &[&str]) -> io::Result<Value> {
     match reply::parse(frame).map_err(io::Error::other)? {
         Some((Value::Error(text), _)) => Err(io::Error::other(text)),
         Some((value, _)) => Ok(value),
-        None => Err(io::Error::other("half a reply")),
+        None => Err(io::Error::other("incomplete reply")),
     }
 }
 

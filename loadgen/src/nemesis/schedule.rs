@@ -90,7 +90,7 @@ impl FromStr for Kind {
         Self::ALL
             .into_iter()
             .find(|kind| kind.as_str() == text)
-            .ok_or_else(|| format!("expected some of {names}"))
+            .ok_or_else(|| format!("expected one or more of {names}"))
     }
 }
 
@@ -194,8 +194,14 @@ impl Schedule {
                 others.flat_map(|other| [(me, other), (other, me)]).collect(),
                 format!("cut {name} off from the other nodes"),
             ),
-            1 => (others.map(|other| (me, other)).collect(), format!("{name} hears no other node")),
-            2 => (others.map(|other| (other, me)).collect(), format!("no other node hears {name}")),
+            1 => (
+                others.map(|other| (me, other)).collect(),
+                format!("{name} receives nothing from the other nodes"),
+            ),
+            2 => (
+                others.map(|other| (other, me)).collect(),
+                format!("the other nodes receive nothing from {name}"),
+            ),
             3 => {
                 let others: Vec<_> = others.collect();
                 match others.get(self.rng.index(others.len())) {
@@ -217,7 +223,7 @@ impl Schedule {
             _ => {
                 let mut cuts: Vec<_> = others.flat_map(|other| [(me, other), (other, me)]).collect();
                 cuts.extend([(me, Endpoint::Proxy), (Endpoint::Proxy, me)]);
-                (cuts, format!("cut {name} off from everybody"))
+                (cuts, format!("cut {name} off from the other nodes and the proxy"))
             }
         };
         (Action::Cut(cuts), text)

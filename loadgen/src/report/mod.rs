@@ -253,7 +253,7 @@ fn throughput(series: &[Series<'_>], rows: &[Vec<Row>]) -> Chart {
         Line { class: colour(n), parts: vec![points] }
     });
     Chart {
-        label: "Operations that succeeded, each second, over time".to_owned(),
+        label: "Successful operations per second over time".to_owned(),
         x: time(rows.iter().flatten()),
         y: Axis::rate(rows.iter().flatten().map(rate)),
         lines: lines.collect(),
@@ -363,17 +363,17 @@ fn notes(series: &[Series<'_>], is_comparison: bool) -> String {
     let is_open = series.iter().flat_map(|series| &series.runs).any(|run| run.counts.due > 0);
     let mut html = "<h2>How it was measured</h2>\n<p>".to_owned();
     html.push_str(if is_open {
-        "Open loop: requests leave at their scheduled time whether or not answers came, and latency counts from then, so that \
+        "Open loop: requests are sent on schedule whether or not replies have arrived. Latency counts from the scheduled time, so \
          a stall shows in full."
     } else {
-        "Closed loop: each client sends a batch, takes its replies, sends the next; latency counts from the sending of the \
-         batch. Requests that a slow server keeps from being sent are not in it."
+        "Closed loop: each client waits for the replies to a batch before it sends the next. Latency counts from the write of the \
+         batch. It omits the requests that a slow server prevented from being sent."
     });
-    html.push_str(" Over time, an operation counts when its answer comes.</p>\n");
+    html.push_str(" In the charts over time, an operation counts when its reply arrives.</p>\n");
     if is_comparison {
         html.push_str(
-            "<p>The targets had the same load in turn, round by round; thin upright lines are the ends of rounds. Percentiles \
-             are of all rounds together; op/s, CPU and ratios are medians of the rounds, with the smallest and the largest.</p>\n",
+            "<p>The targets received the same load in turn; thin vertical lines mark the ends of rounds. Percentiles \
+             cover all rounds; op/s, CPU and ratios are medians over the rounds, shown with their minimum and maximum.</p>\n",
         );
     }
     for series in series {
@@ -382,7 +382,7 @@ fn notes(series: &[Series<'_>], is_comparison: bool) -> String {
         let cpu: f64 = series.runs.iter().map(|run| run.generator_cpu_us * run.operations as f64).sum();
         let _ = writeln!(
             html,
-            "<p>{}: {operations} operations in {seconds:.1} s; the load generator itself took {:.2} µs of CPU for each.</p>",
+            "<p>{}: {operations} operations in {seconds:.1} s; the load generator itself took {:.2} µs of CPU per operation.</p>",
             escape(series.address),
             cpu / operations.max(1) as f64,
         );

@@ -238,7 +238,7 @@ fn a_run_that_is_ended_early_has_a_report() {
     };
     let report = check::run_until(&options, enough()).expect("the server runs");
     assert!(report.is_clean() && report.acknowledged > 100, "{report:?}");
-    assert_eq!(report.unknown, 0, "what was under way was awaited: {report:?}");
+    assert_eq!(report.unknown, 0, "operations in flight were awaited: {report:?}");
 }
 
 #[test]

@@ -101,7 +101,9 @@ impl TopicHistory {
         }
         for HungWait { span, .. } in self.hung_waits.iter().filter(|wait| self.was_owed_a_reply(wait)) {
             result.violations.stale += 1;
-            result.complaints.push(format!("a wait from {:.3} s had no end", span.begun as f64 / 1e9));
+            result
+                .complaints
+                .push(format!("a blocking command sent at {:.3} s never returned", span.begun as f64 / 1e9));
         }
         result
     }
@@ -120,7 +122,7 @@ impl TopicHistory {
         let seen =
             self.first_seen(self.taken.iter().copied().chain(in_sequence(left, FINAL_READ_TIME)), result);
         let missing = self.unexcused(self.missing(&seen), &self.unknown_pops, &seen, result);
-        result.violations.lost += self.complain(&missing, "neither delivered nor there", result);
+        result.violations.lost += self.complain(&missing, "neither delivered nor still queued", result);
         let late = self.unexcused(self.overtaken(&seen), &self.abandoned_pops, &seen, result);
         result.violations.stale += self.complain(&late, "overtaken", result);
     }
@@ -133,7 +135,8 @@ impl TopicHistory {
         let passed: BTreeSet<_> = passed.iter().collect();
         let mut gone = self.missing(&kept);
         gone.extend(taken.keys().filter(|item| !passed.contains(item)));
-        result.violations.lost += self.complain(&gone, "not where replies said", result);
+        result.violations.lost +=
+            self.complain(&gone, "missing from the key although acknowledged or delivered", result);
         let late = &self.overtaken(&kept) | &self.overtaken(&taken);
         result.violations.stale += self.complain(&late, "overtaken", result);
     }
@@ -198,8 +201,8 @@ impl TopicHistory {
                 Some(_) => first.insert(item, span).is_none(),
             };
         }
-        result.violations.lost += self.complain(&foreign, "seen that nobody sent", result);
-        result.violations.duplicated += self.complain(&refused, "seen although refused", result);
+        result.violations.lost += self.complain(&foreign, "seen but never sent", result);
+        result.violations.duplicated += self.complain(&refused, "seen although rejected", result);
         result.violations.duplicated += self.complain(&twice, "seen twice", result);
         first
     }
