@@ -328,7 +328,8 @@ const _: () = {
 };
 const _: () = {
     use ringfort_proxy::clients::{Address, CLIENTS_BYTES_MAX, Clients, Place, WorkerClients};
-    members! { impl Address: of }
+    // This function is generic now, so call it with the type that the release took.
+    let _ = |socket: &tokio::net::TcpStream| Address::of(socket);
     members! { struct Address: peer local fd }
     members! { impl Clients: new with_held_max worker follow max accept open totals executed counted
     reset_stats held }
