@@ -6,3 +6,8 @@ pub(crate) mod log {
     #[doc(no_inline)]
     pub use crate::log::SnapshotPoint as Mark;
 }
+
+pub(crate) mod shard {
+    #[doc(no_inline)]
+    pub use crate::shard::fast_path as plain;
+}

@@ -5,9 +5,9 @@
 mod addresses;
 mod admissions;
 mod control;
-mod door;
 mod folder;
 mod leaders;
+mod listeners;
 mod metrics;
 mod settle;
 pub(crate) mod skips;
@@ -93,16 +93,16 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         tracing::warn!("{warning}");
     }
     let workers = u16::try_from(workers.max(1)).context("too many workers")?;
-    let worker_ports = door::worker_ports(&config, &node, workers)?;
+    let worker_ports = listeners::worker_ports(&config, &node, workers)?;
     failpoint::watch().context("the control file of failpoints")?;
     if rebuild {
         folder::set_aside(&data_dir, &id)?;
     }
     let folder = Folder::open(&data_dir, &id, workers, random()?, folder::boot_id())?;
     let store_id = folder.store_id()?;
-    let listeners = door::listen(&node, worker_ports, false).await?;
+    let listeners = listeners::listen(&node, worker_ports, false).await?;
     let peer_listener = bind(node.peer, "peer").await?;
-    let tls_listeners = door::listen(&node, worker_ports, true).await?;
+    let tls_listeners = listeners::listen(&node, worker_ports, true).await?;
     let mut shared = Shared::new(id.clone(), store_id, workers, random()?, node.client.port(), CLIENTS_MAX);
     shared.skips = skips::read(&data_dir)?;
     let shared = Arc::new(shared.with_worker_ports(worker_ports));
@@ -179,9 +179,9 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     spawn_local(Rc::clone(&control).tell_addresses());
     spawn_local(Rc::clone(&control).settle());
     spawn_local(Rc::clone(&control).tell_worker_ports());
-    let door = Arc::new(door::Door::new(Arc::clone(&shared), inboxes.clone()));
+    let door = Arc::new(listeners::Door::new(Arc::clone(&shared), inboxes.clone()));
     for listener in listeners {
-        spawn_local(door::accept_clients(listener, Arc::clone(&door)));
+        spawn_local(listeners::accept_clients(listener, Arc::clone(&door)));
     }
     if let Some(tls) = &tls {
         let tls = Arc::clone(tls);
@@ -189,7 +189,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     }
     let _tls_thread = match &tls {
         Some(tls) if !tls_listeners.is_empty() => {
-            Some(door::start_tls(tls_listeners, Arc::clone(tls), door)?)
+            Some(listeners::start_tls(tls_listeners, Arc::clone(tls), door)?)
         }
         _ => None,
     };

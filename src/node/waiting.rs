@@ -1,7 +1,7 @@
 //! Clients of a node that does not serve yet. A command with keys is redirected if another node is known to lead its partition,
 //! and else answered LOADING, as Redis does while it reads its data.
 
-use super::door::Listener;
+use super::listeners::Listener;
 use crate::clock::{Clock as _, SystemClock};
 use crate::worker::shared::{Shared, View};
 use ringfort_proxy::clients::Address;

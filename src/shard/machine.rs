@@ -5,7 +5,7 @@
 //! - Log time never goes back, whatever an entry says.
 //! - A session's command is executed at most once, and in the order of its seq (RIFL, Lee et al. 2015).
 
-mod ahead;
+mod prefetch;
 mod put_back;
 pub(crate) mod script;
 mod sessions;
@@ -14,12 +14,12 @@ mod snapshot;
 mod testing;
 mod transaction;
 
-pub use ahead::fetch_records;
+pub use prefetch::fetch_records;
 pub(crate) use sessions::PARTITION_REPLY_BYTES_MAX;
 pub use sessions::SessionBytes;
 pub use snapshot::MachineRestorer;
 
-use ahead::Ahead;
+use prefetch::Ahead;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{
     ApplyContext, ExpiredKey, LargeValue, MemoryLimit, Name, ReadContext, Spot, Store, Task,

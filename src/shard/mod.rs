@@ -18,8 +18,10 @@
 //! - A read that is answered saw the state of a moment, after it came, at which nobody else could lead.
 
 mod expiry;
+pub mod fast_path;
 pub(crate) mod functions;
 mod handover;
+mod hubs;
 pub mod invariants;
 pub mod lease;
 pub mod limits;
@@ -27,8 +29,6 @@ pub mod long;
 pub mod machine;
 pub mod membership;
 pub mod memory;
-mod office;
-pub mod plain;
 pub mod raft;
 pub mod reads;
 mod replay;
@@ -753,3 +753,5 @@ impl Group {
             && log_bytes + self.long.log_weight() > bytes_min.max(data)
     }
 }
+
+pub use crate::compat::shard::*;

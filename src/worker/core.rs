@@ -13,25 +13,27 @@
 //! 5. executes the reads that waited for that, looks at the clock **again**, and answers those that the lease still covers.
 //!
 //! Reads that wait for nothing are executed together at the turn's start, before anything of it is applied; those of one
-//! key are [answered at once](crate::shard::plain). Then long commands get their slices.
+//! key are [answered at once](crate::shard::fast_path). Then long commands get their slices.
 //!
 //! The shell then sends one buffer to each peer, link and client. The cost of I/O does not depend on the number of
 //! partitions.
 
-mod asides;
+mod announcements;
 mod clients;
-mod disk_watch;
+mod disk_health;
 mod expiry;
+mod failure_detector;
+mod fast_path;
 mod groups;
-mod hub;
+mod hubs;
 mod jobs;
 mod kept_replies;
 mod links;
+mod local_hub;
 mod long;
 mod members;
 mod meta;
-mod news;
-mod plain;
+mod quarantine;
 mod reads;
 mod replay;
 mod rounds;
@@ -39,10 +41,8 @@ mod script_memory;
 mod snapshots;
 mod start;
 mod time;
-mod watch;
-mod watchers;
 
-use disk_watch::DiskWatch;
+use disk_health::DiskWatch;
 use groups::Groups;
 pub use jobs::{Job, JobDone};
 use reads::ReadBatch;
@@ -50,10 +50,10 @@ pub(crate) use replay::ReplayFailed;
 use snapshots::Received;
 pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
 
+use super::hubs::Watchers;
 use super::ports::PortTable;
 use super::shared::{Shared, View};
 use super::status::WorkerStatus;
-use super::watchers::Watchers;
 use crate::clock::{Clock, Now};
 use crate::failpoint::{self, Point};
 use crate::log::{Disk, Log, LogEntry, LogError, LogOptions, SnapshotFiles, SnapshotPoint, SyncJob};
@@ -184,13 +184,13 @@ pub struct WorkerCore<D: Disk> {
     /// The buffer of the next snapshot: fresh memory costs a turn more than what is read into it.
     spare_piece: Vec<u8>,
     /// Replicas that do not run, and why their groups wait.
-    asides: BTreeMap<u16, asides::Standby>,
-    waits: asides::Waits,
-    watch: watch::Watch,
-    news: news::News,
+    asides: BTreeMap<u16, quarantine::Standby>,
+    waits: quarantine::Waits,
+    watch: failure_detector::Watch,
+    news: announcements::News,
     /// `None` until a hub attaches.
     watchers: Option<Box<Watchers>>,
-    port: hub::PortHub,
+    port: local_hub::PortHub,
     /// Groups whose next incarnation begins with what is here.
     heirs: VecDeque<u16>,
     ending: Vec<Ending>,
@@ -224,7 +224,7 @@ pub struct WorkerCore<D: Disk> {
     is_leaving: bool,
     scratch: Vec<u8>,
     batch: ReadBatch,
-    short: plain::ShortWay,
+    short: fast_path::ShortWay,
     executed: ExecutedReads,
     errands: Errands,
     libraries_allowance: crate::shard::functions::Allowance,
@@ -643,7 +643,7 @@ impl<D: Disk> WorkerCore<D> {
         let is_waited_for = self.view.map().is_some_and(|map| map.fsync);
         match self.disk.look(self.ticks, is_waited_for) {
             Some(true) => tracing::warn!(
-                longest_ms = disk_watch::SLOW_MS,
+                longest_ms = disk_health::SLOW_MS,
                 "the disk is slow, a sync takes too long: others lead meanwhile"
             ),
             Some(false) => tracing::info!("the disk is quick again"),

@@ -2,6 +2,7 @@
 
 pub mod core;
 mod exchange;
+mod hubs;
 mod leaders;
 mod ports;
 mod replies;
@@ -9,7 +10,6 @@ pub mod shared;
 pub mod shell;
 pub mod status;
 pub(crate) mod totals;
-mod watchers;
 
 pub use core::{Job, JobDone, SnapshotReceive, SnapshotSend, WorkerCore, WorkerOptions};
 pub use exchange::Batch;

@@ -8,8 +8,8 @@ use super::WorkerCore;
 use super::links::{LEVEL_TOO_LOW, level_of};
 use crate::clock::Now;
 use crate::log::Disk;
+use crate::shard::fast_path::PlainRead;
 use crate::shard::machine::{fetch_records, parse, spot_of};
-use crate::shard::plain::PlainRead;
 use crate::shard::reads::Arrival;
 use crate::shard::{Group, Origin, Ports as _, Submission};
 use ringfort_proxy::session::Host as _;
@@ -128,7 +128,7 @@ impl<D: Disk> WorkerCore<D> {
         self.batch = batch;
     }
 
-    /// The [short way](crate::shard::plain) for a read of a proxy or of another worker; `None`: it has to go the long one.
+    /// The [short way](crate::shard::fast_path) for a read of a proxy or of another worker; `None`: it has to go the long one.
     fn answer_at_once(&mut self, read: &BatchedRead, submission: &Submission<'_>, now: Now) -> Option<()> {
         let (body, command, args) = parse(submission.body)?;
         let is_plain = command.spec().scope == Scope::Slot && !command.spec().is_write && !body.is_no_touch;

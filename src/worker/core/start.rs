@@ -1,10 +1,10 @@
 //! A worker's start: its log, its snapshots, and a replica of every group that is its own.
 
-use super::asides::Standby;
-use super::disk_watch::DiskWatch;
+use super::disk_health::DiskWatch;
+use super::fast_path::ShortWay;
 use super::groups::Groups;
 use super::members::{Found, has_left, judge};
-use super::plain::ShortWay;
+use super::quarantine::Standby;
 use super::reads::ReadBatch;
 use super::time::Time;
 use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Restore};
@@ -70,7 +70,7 @@ impl<D: Disk> WorkerCore<D> {
             watch: Default::default(),
             news: Default::default(),
             watchers: None,
-            port: super::hub::PortHub::new(&options, &shared, map),
+            port: super::local_hub::PortHub::new(&options, &shared, map),
             heirs: VecDeque::new(),
             ending: Vec::new(),
             is_log_lost,

@@ -2,9 +2,9 @@
 
 mod bounds;
 mod clients;
+mod hubs;
 mod many;
 mod replay;
-mod watchers;
 
 use super::*;
 use crate::clock::Clock;

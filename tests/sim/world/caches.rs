@@ -4,7 +4,7 @@
 //! - No subscriber hears twice that a key was set, or that it has expired or was evicted.
 //! - One that stays connected to a proxy skips none of these.
 
-use super::guests::Guest;
+use super::local_clients::Guest;
 use super::{Event, World};
 use crate::options::{SECOND, UPGRADE_SEEDS};
 use ringfort_resp::reply::Value;

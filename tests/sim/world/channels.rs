@@ -5,7 +5,7 @@
 //! - What was acknowledged before another message of the channel was published comes first.
 //! - After the last fault every subscriber hears again.
 
-use super::guests::Guest;
+use super::local_clients::Guest;
 use super::{Event, World};
 use crate::options::SECOND;
 use ringfort_resp::reply::Value;

@@ -1,6 +1,6 @@
 //! Liveness mode: a majority is healed, the rest stays broken for good, and every client must be served, soon and on and on.
 
-use super::verdict::PROBES_LEN;
+use super::final_checks::PROBES_LEN;
 use super::{Event, World};
 use crate::node::{Death, Node};
 use crate::options::SECOND;

@@ -5,12 +5,13 @@ mod channels;
 mod clients;
 mod event;
 mod faults;
+mod final_checks;
 mod folders;
 mod functions;
-mod guests;
 mod hubs;
 mod leads;
 mod liveness;
+mod local_clients;
 mod members;
 mod network;
 mod nodes;
@@ -20,7 +21,6 @@ mod report;
 mod scripts;
 mod snapshots;
 mod upgrades;
-mod verdict;
 
 pub(crate) use caches::CACHE_SEEDS;
 pub(crate) use channels::CHANNEL_SEEDS;
@@ -75,7 +75,7 @@ pub(crate) struct World {
     clients: Vec<Client>,
     queues: queues::Queues,
     caches: caches::Caches,
-    guests: guests::Guests,
+    guests: local_clients::Guests,
     channels: channels::Channels,
     workload: Workload,
     pub(crate) scripts: scripts::Scripts,

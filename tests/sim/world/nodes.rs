@@ -1,6 +1,6 @@
 //! The nodes: processes that start, take turns and end.
 
-use super::guests::Guest;
+use super::local_clients::Guest;
 use super::{Event, World, members, upgrades};
 use crate::invariants::Invariants;
 use crate::net::Use;

@@ -1,7 +1,7 @@
 //! The proxies: processes that take turns and are replaced.
 
 use super::folders::MAP_EVERY_US;
-use super::guests::Guest;
+use super::local_clients::Guest;
 use super::{Event, World};
 use crate::client::Via;
 use crate::net::Use;

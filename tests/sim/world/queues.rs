@@ -7,7 +7,7 @@
 //! - No nil comes before its time.
 //! - After the last fault, those who wait without a timeout empty every queue. When they have gone, so have the lines.
 
-use super::guests::Guest;
+use super::local_clients::Guest;
 use super::{Event, World};
 use crate::options::{SECOND, has_memory_limit};
 use ringfort_resp::reply::Value;

@@ -1,9 +1,9 @@
-//! Joins a worker's turn to those who [watch](crate::worker::watchers) it. Until the first one comes that costs a branch.
+//! Joins a worker's turn to those who [watch](crate::worker::hubs) it. Until the first one comes that costs a branch.
 
 use super::{WorkerCore, touch};
 use crate::clock::Now;
 use crate::log::Disk;
-use crate::worker::watchers::{Holder, Watchers};
+use crate::worker::hubs::{Holder, Watchers};
 use ringfort_ring::PartitionId;
 use ringfort_wire::watch::Watch;
 use ringfort_wire::{GroupId, WireError};

@@ -7,16 +7,16 @@
 //! The first answer is a read: that a key is empty, or what `$` stands for, must not come from a deposed leader.
 //! A line is looked at only when its key or its waiters have changed.
 
-mod line;
-mod marks;
-mod want;
+mod ack_waiters;
+mod condition;
+mod wait_queue;
 
 use super::Watchers;
 use crate::clock::Now;
 use crate::shard::Group;
 use crate::worker::ports::PortTable;
-use line::{Line, Spot};
-use marks::Marks;
+use ack_waiters::Marks;
+use condition::Want;
 use ringfort_store::{Change, Event, EventClass, Name, Store};
 use ringfort_wire::WireError;
 use ringfort_wire::request::DATABASES;
@@ -24,7 +24,7 @@ use ringfort_wire::watch::{Note, PLACE_BYTES, PLACES_BYTES_MAX, Watch};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::{replace, take};
 use std::rc::Rc;
-use want::Want;
+use wait_queue::{Line, Spot};
 
 /// Time after which an offer that is neither used nor passed holds no element back any more, µs.
 const OFFER_US: u64 = 100_000;

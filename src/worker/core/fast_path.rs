@@ -2,14 +2,14 @@
 //! into the output, a write into the next log entry. Whatever does not qualify goes the long way, in its order.
 //!
 //! Bytes are only stored when they come. The turn takes the commands of all clients together, so that they wait for memory
-//! together even when nobody pipelines, and so that it reads the clock [after they came](crate::shard::plain).
+//! together even when nobody pipelines, and so that it reads the clock [after they came](crate::shard::fast_path).
 
 use super::WorkerCore;
 use super::clients::{Given, Place};
 use crate::clock::Now;
 use crate::log::Disk;
+use crate::shard::fast_path::PlainRead;
 use crate::shard::machine::fetch_records;
-use crate::shard::plain::PlainRead;
 use crate::shard::{Group, Origin};
 use ringfort_proxy::session::{Host as _, OUTPUT_PAUSE_BYTES, Plain};
 use ringfort_store::{Reach, Spot, Store};

@@ -2,10 +2,10 @@
 //!
 //! Subscriptions belong to the worker, whether it leads or not. What ends with an office belongs to its [`Post`].
 
+mod blocking;
 mod caches;
 mod events;
-mod lines;
-mod posts;
+mod leader_state;
 mod publications;
 mod topics;
 
@@ -13,7 +13,7 @@ use super::exchange::Item;
 use super::ports::PortTable;
 use crate::shard::Origin;
 use crate::shard::limits::Limits;
-use posts::Post;
+use leader_state::Post;
 use ringfort_proxy::slab::Slab;
 use ringfort_wire::WireError;
 use ringfort_wire::settings::EventLetters;
@@ -140,7 +140,7 @@ pub(super) struct Watchers {
     hubs: Hubs,
     /// Hubs that went with subscriptions, and until when they count as missing all that is published.
     departed: BTreeMap<u64, u64>,
-    lines: lines::Lines,
+    lines: blocking::Lines,
     topics: topics::Topics,
     events: events::Events,
     caches: caches::Caches,

@@ -1,6 +1,6 @@
 //! What a leader tells the hubs that watch it.
 
-mod lines;
+mod blocking;
 
 use super::*;
 use ringfort_wire::frame;
