@@ -14,7 +14,7 @@ use super::output::out;
 use super::process::pause;
 use super::status::{NodeState, PartitionStatus, Status, fetch_status};
 use crate::clock::{Clock as _, SystemClock};
-use crate::shard::skip::Place;
+use crate::shard::skip::LogPosition;
 
 /// How long a partition must be leaderless to count as lost. An election takes far less, so it is not mistaken for a
 /// loss.
@@ -57,7 +57,7 @@ pub(super) struct Args {
     accept_loss: bool,
     /// Skip this log entry of the partition, or only operation N of it
     #[arg(long, value_name = "INDEX[:N]", requires_all = ["partition", "data_dir"], conflicts_with = "accept_loss")]
-    skip: Option<Place>,
+    skip: Option<LogPosition>,
     /// With --skip: the data folder of one node
     #[arg(long, value_name = "DIR", requires = "skip")]
     data_dir: Option<PathBuf>,

@@ -109,7 +109,8 @@ fn defaults_are_those_of_the_page() {
 fn constants() -> BTreeMap<String, Vec<String>> {
     let mut constants: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let crates = ["src", "session/src", "net/src", "proxy/src", "store/src", "resp/src", "wire/src", "ring/src"];
+    let crates =
+        ["src", "session/src", "net/src", "proxy/src", "store/src", "resp/src", "wire/src", "ring/src"];
     let mut folders: Vec<PathBuf> = crates.iter().map(|of| root.join(of)).collect();
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).unwrap() {

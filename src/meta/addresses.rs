@@ -7,19 +7,24 @@ use ringfort_wire::meta::Addresses;
 use ringfort_wire::{Apply, ClusterMap, MetaWrite, level};
 
 /// Whether the addresses are told by this member, from the data folder that the cluster knows.
-pub(crate) fn are_of(told: &Addresses, node: &MapNode) -> bool {
-    node.id == told.node && format!("{:032x}", node.store_id) == told.store
+pub(crate) fn is_from_member(reported: &Addresses, node: &MapNode) -> bool {
+    node.id == reported.node && format!("{:032x}", node.store_id) == reported.store
 }
 
 /// Applies [`MetaWrite::Addresses`].
-pub(super) fn set(map: &mut ClusterMap, told: Addresses) -> Result<(), &'static [u8]> {
+pub(super) fn set(map: &mut ClusterMap, reported: Addresses) -> Result<(), &'static [u8]> {
     // Below that level the answer is that of a version which cannot read the change.
     if map.feature_level < level::TRANSACTIONS {
         return Err(MALFORMED);
     }
-    let node = map.nodes.iter_mut().find(|node| are_of(&told, node));
+    let node = map.nodes.iter_mut().find(|node| is_from_member(&reported, node));
     let node = node.ok_or(&b"-ERR no such node with this data folder\r\n"[..])?;
-    let new = MapNode { client: told.client, tls_client: told.tls_client, peer: told.peer, ..node.clone() };
+    let new = MapNode {
+        client: reported.client,
+        tls_client: reported.tls_client,
+        peer: reported.peer,
+        ..node.clone()
+    };
     map.epoch += u64::from(*node != new);
     *node = new;
     Ok(())
@@ -27,7 +32,7 @@ pub(super) fn set(map: &mut ClusterMap, told: Addresses) -> Result<(), &'static 
 
 /// The next change that brings the addresses into the map; `None` if they are there, or cannot be told now.
 pub(crate) fn next_write(map: &ClusterMap, own: &Addresses) -> Option<MetaWrite> {
-    let node = map.nodes.iter().find(|node| are_of(own, node))?;
+    let node = map.nodes.iter().find(|node| is_from_member(own, node))?;
     let has_moved = node.client != own.client || node.peer != own.peer;
     if !has_moved && node.tls_client == own.tls_client {
         return None;
@@ -82,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_cluster_is_told_in_its_own_words() {
+    fn an_older_cluster_gets_the_change_in_its_own_format() {
         let mut map = ClusterMap { feature_level: level::FIRST, ..sample_map() };
         let own = moved(&map);
         assert_eq!(set(&mut map, own.clone()), Err(MALFORMED));

@@ -17,13 +17,17 @@ use ringfort_wire::{ClusterMap, Down};
 use std::collections::BTreeSet;
 
 /// Whether a node could be down, and its replicas elsewhere, or be back: only then need anybody listen.
-pub fn is_watched(map: &ClusterMap) -> bool {
+pub fn is_monitored(map: &ClusterMap) -> bool {
     let holders = map.nodes.iter().filter(|node| !node.is_leaving && node.weight > 0).count();
     holders > usize::from(map.replicas) || map.nodes.iter().any(|node| node.is_down)
 }
 
 /// The nodes with a weight of 0 for those that are down; `None` when the others are too few for the replicas of a partition.
-pub fn able(nodes: &[NodeSpec], replicas: u16, is_down: impl Fn(&NodeId) -> bool) -> Option<Vec<NodeSpec>> {
+pub fn usable_nodes(
+    nodes: &[NodeSpec],
+    replicas: u16,
+    is_down: impl Fn(&NodeId) -> bool,
+) -> Option<Vec<NodeSpec>> {
     let holders = |nodes: &[NodeSpec]| nodes.iter().filter(|node| node.weight > 0).count();
     let weight = |node: &NodeSpec| if is_down(&node.id) { 0 } else { node.weight };
     let able: Vec<_> = nodes.iter().map(|node| NodeSpec { weight: weight(node), ..node.clone() }).collect();
@@ -32,7 +36,7 @@ pub fn able(nodes: &[NodeSpec], replicas: u16, is_down: impl Fn(&NodeId) -> bool
 }
 
 /// What the meta group is to be told when these nodes are down, and no others; `None`: what the map says already.
-pub fn judged(map: &ClusterMap, down: &BTreeSet<NodeId>) -> Option<Down> {
+pub fn down_change(map: &ClusterMap, down: &BTreeSet<NodeId>) -> Option<Down> {
     let now = placement_of(map);
     let meta_now = aim_of(&map.meta);
     let is_known = map.nodes.iter().all(|node| node.is_down == down.contains(&node.id));
@@ -56,7 +60,7 @@ fn places(
     now: &Placement,
     meta_now: &Seats,
 ) -> Option<(Placement, Seats)> {
-    let nodes = able(&Wanted::of_map(map).specs(), map.replicas, |id| down.contains(id))?;
+    let nodes = usable_nodes(&Wanted::of_map(map).specs(), map.replicas, |id| down.contains(id))?;
     let mut next = place(Some(now), &nodes, map.partitions, map.replicas).ok()?;
     for (group, (was, is)) in map.groups.iter().zip(now.partitions.iter().zip(&mut next.partitions)) {
         let lost = group.seats.iter().filter(|seat| down.contains(&seat.node)).count();
@@ -70,6 +74,8 @@ fn places(
     }
     Some((next, meta_seats(Some(meta_now), &nodes)))
 }
+
+pub use crate::compat::down::*;
 
 #[cfg(test)]
 mod tests {
@@ -99,9 +105,9 @@ mod tests {
     }
 
     /// The judgement is made, and everything that it has moved has come.
-    fn judge(map: &mut ClusterMap, names: &[&str]) -> u32 {
-        let said = judged(map, &ids(names)).expect("it is news");
-        down(map, &said, 7).unwrap();
+    fn declare_down(map: &mut ClusterMap, names: &[&str]) -> u32 {
+        let change = down_change(map, &ids(names)).expect("it is news");
+        down(map, &change, 7).unwrap();
         advance(map);
         let total = map.change.as_ref().map_or(0, |change| change.total);
         while map.change.is_some() {
@@ -112,7 +118,7 @@ mod tests {
             }
             advance(map);
         }
-        assert_eq!(judged(map, &ids(names)), None, "that is all");
+        assert_eq!(down_change(map, &ids(names)), None, "that is all");
         total
     }
 
@@ -124,30 +130,30 @@ mod tests {
     fn a_node_that_is_down_has_its_replicas_elsewhere_until_it_is_back() {
         let mut map = four();
         let share = held(&map, "n4");
-        assert_eq!(judged(&map, &ids(&[])), None);
-        assert_eq!(judge(&mut map, &["n4"]) as usize, share, "each of its replicas once");
+        assert_eq!(down_change(&map, &ids(&[])), None);
+        assert_eq!(declare_down(&mut map, &["n4"]) as usize, share, "each of its replicas once");
         assert_eq!(held(&map, "n4"), 0);
         assert!(map.groups.iter().all(|group| group.seats.len() == 3));
         assert!(map.nodes[3].is_down && !map.nodes[3].is_leaving, "it stays a member");
-        assert_eq!(judge(&mut map, &[]) as usize, share);
+        assert_eq!(declare_down(&mut map, &[]) as usize, share);
         assert!(held(&map, "n4") == share && !map.nodes[3].is_down);
     }
 
     #[test]
     fn without_room_it_is_only_noted() {
         let mut map = sample_map();
-        assert!(!is_watched(&map) && is_watched(&four()));
+        assert!(!is_monitored(&map) && is_monitored(&four()));
         let before = map.groups.clone();
-        assert_eq!(judge(&mut map, &["n2"]), 0);
-        assert!(map.nodes[1].is_down && map.groups == before && is_watched(&map));
-        judge(&mut map, &[]);
+        assert_eq!(declare_down(&mut map, &["n2"]), 0);
+        assert!(map.nodes[1].is_down && map.groups == before && is_monitored(&map));
+        declare_down(&mut map, &[]);
         assert!(!map.nodes[1].is_down && map.groups == before);
         // Two of four: the first one's replicas have moved, the second one's cannot.
         let mut map = four();
-        judge(&mut map, &["n4"]);
-        assert_eq!(judge(&mut map, &["n3", "n4"]), 0);
+        declare_down(&mut map, &["n4"]);
+        assert_eq!(declare_down(&mut map, &["n3", "n4"]), 0);
         assert!(held(&map, "n3") > 0);
-        assert!(judge(&mut map, &["n3"]) > 0, "there is room again");
+        assert!(declare_down(&mut map, &["n3"]) > 0, "there is room again");
         assert_eq!(held(&map, "n3"), 0);
     }
 
@@ -161,20 +167,20 @@ mod tests {
         map.replicas = 1;
         let lost = map.groups[0].seats[0].node.0.clone();
         let before = held(&map, &lost);
-        judge(&mut map, &[&lost]);
+        declare_down(&mut map, &[&lost]);
         assert_eq!(held(&map, &lost), before);
     }
 
     #[test]
     fn nobody_gives_up_what_nobody_asked_for() {
         let mut map = four();
-        let said = judged(&map, &ids(&["n4"])).unwrap();
-        down(&mut map, &said, 7).unwrap();
+        let change = down_change(&map, &ids(&["n4"])).unwrap();
+        down(&mut map, &change, 7).unwrap();
         advance(&mut map);
         let before = map.clone();
         assert!(abort(&mut map).is_err() && map == before);
-        assert_eq!((down(&mut map, &said, 8), &map), (Ok(()), &before), "the same again is no news");
+        assert_eq!((down(&mut map, &change, 8), &map), (Ok(()), &before), "the same again is no news");
         map.planned_epoch += 1;
-        assert!(down(&mut map, &said, 7).is_err(), "judged before somebody's change");
+        assert!(down(&mut map, &change, 7).is_err(), "judged before somebody's change");
     }
 }

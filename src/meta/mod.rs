@@ -102,8 +102,8 @@ impl MetaMachine {
                     self.tls_client(&node, address.map(|a| a.to_string()))
                 }
                 Ok(Operation::Write(MetaWrite::WorkerPorts(node, ports))) => self.worker_ports(&node, ports),
-                Ok(Operation::Write(MetaWrite::Addresses(told))) => {
-                    self.map.as_mut().ok_or(NO_MAP).and_then(|map| addresses::set(map, told))
+                Ok(Operation::Write(MetaWrite::Addresses(reported))) => {
+                    self.map.as_mut().ok_or(NO_MAP).and_then(|map| addresses::set(map, reported))
                 }
                 Ok(Operation::Write(MetaWrite::Lead(partition, node))) => self.lead(partition, node),
                 Ok(Operation::Write(MetaWrite::Drain(node, is_drained))) => {
@@ -137,7 +137,7 @@ impl MetaMachine {
                 }
                 Ok(Operation::Write(MetaWrite::Aside(said))) => {
                     let map = self.map.as_mut().ok_or(NO_MAP);
-                    map.map(|map| recover::asides(map, &said, entry.log_time_ms))
+                    map.map(|map| recover::record_quarantined(map, &said, entry.log_time_ms))
                 }
                 Ok(Operation::Write(MetaWrite::Reseat(replicas))) => {
                     self.map.as_mut().ok_or(NO_MAP).map(|map| recover::reseat(map, &replicas))
@@ -390,8 +390,8 @@ mod tests {
         for (port, epoch) in [(Some(7), 2), (Some(7), 2), (None, 3)] {
             assert!(is_done(&mut machine, &write("n2", port)));
             let map = machine.map().unwrap();
-            let told = map.nodes[1].tls_client.as_deref();
-            assert_eq!((map.epoch, told.is_some()), (epoch, port.is_some()));
+            let reported = map.nodes[1].tls_client.as_deref();
+            assert_eq!((map.epoch, reported.is_some()), (epoch, port.is_some()));
         }
     }
 

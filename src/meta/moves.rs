@@ -35,7 +35,7 @@ use ringfort_wire::meta::{Apply, Down, Member};
 use std::collections::VecDeque;
 
 use super::plan::FORMER_NODES_MAX;
-use room::{Begun, Exchange, Room};
+use room::{Exchange, MoveCapacity, StartedMove};
 
 #[cfg(test)]
 pub(crate) use room::seeder;
@@ -171,7 +171,7 @@ pub fn advance(map: &mut ClusterMap) {
 
 /// `epoch`: that of the map in which groups have their next seats.
 fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
-    let mut room = Room::of(map);
+    let mut room = MoveCapacity::of(map);
     let mut is_changed = false;
     let mut exchanges = Vec::new();
     for (at, group) in groups_mut(map).enumerate() {
@@ -193,7 +193,7 @@ fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
     let begun = room.begin(exchanges);
     is_changed |= !begun.is_empty();
     let mut groups: Vec<&mut MapGroup> = groups_mut(map).collect();
-    for Begun { group, come, go } in begun {
+    for StartedMove { group, come, go } in begun {
         let Some(target) = groups[group].target.clone() else { continue };
         let stays = groups[group].seats.iter().filter(|seat| !go.contains(&seat.node));
         let seats = stays.cloned().chain(come).collect();
@@ -208,12 +208,12 @@ fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
 fn seat(group: &mut MapGroup, target: &Seats, mut seats: Vec<MapSeat>) {
     let is_seated = |node: &NodeId| seats.iter().any(|seat| seat.node == *node);
     if !is_seated(&group.leader) {
-        let heir = if is_seated(&target.leader) {
+        let next_leader = if is_seated(&target.leader) {
             Some(&target.leader)
         } else {
             seats.first().map(|seat| &seat.node)
         };
-        group.leader = heir.unwrap_or(&target.leader).clone();
+        group.leader = next_leader.unwrap_or(&target.leader).clone();
     }
     seats.sort_by(|a, b| a.node.cmp(&b.node));
     group.set_seats(seats);
@@ -221,7 +221,7 @@ fn seat(group: &mut MapGroup, target: &Seats, mut seats: Vec<MapSeat>) {
 
 /// The seats of a group that is not settled when the replicas that it waits for, or that it gives seats up for, are not
 /// wanted any more, as far as others can have them now; `None`: nothing is to be turned round.
-fn turned(group: &MapGroup, target: &Seats, room: &mut Room) -> Option<Vec<MapSeat>> {
+fn turned(group: &MapGroup, target: &Seats, room: &mut MoveCapacity) -> Option<Vec<MapSeat>> {
     let is_wanted = |seat: &MapSeat| target.replicas.contains(&seat.node);
     let (mut seats, mut strays): (Vec<MapSeat>, Vec<MapSeat>) =
         group.seats.iter().cloned().partition(is_wanted);

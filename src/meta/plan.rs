@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The plan is of one epoch: who carries it out compares that with the map's, and plans again when they differ.
-//! [`Facts`] are what was heard of the groups and nodes a moment ago. Placement and moves depend on map and wish alone; facts
+//! [`ObservedCluster`] are what was heard of the groups and nodes a moment ago. Placement and moves depend on map and wish alone; facts
 //! only price them and can refuse them.
 //!
 //! A preferred leader that an operator chose (`ringfort transfer`) stays until nodes or weights change: only then are
@@ -17,7 +17,7 @@
 mod check;
 mod cost;
 
-use super::down::able;
+use super::down::usable_nodes;
 use super::moves::aim_of;
 use crate::config::{Config, Durability, Place};
 use ringfort_ring::{
@@ -111,18 +111,18 @@ impl Wanted {
 
 /// What was heard of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct ObservedCluster {
     /// Of each partition, in order.
-    pub partitions: Vec<GroupFacts>,
+    pub partitions: Vec<ObservedGroup>,
     /// Of the meta group.
-    pub meta: GroupFacts,
+    pub meta: ObservedGroup,
     /// Of nodes; one that is not here was not asked.
-    pub nodes: BTreeMap<NodeId, NodeFacts>,
+    pub nodes: BTreeMap<NodeId, ObservedNode>,
 }
 
 /// What its leader says of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct GroupFacts {
+pub struct ObservedGroup {
     /// The node that leads; `None`: nobody is known to.
     pub leader: Option<NodeId>,
     /// Nodes whose replicas answer and hold what the leader holds, but for what is on its way.
@@ -133,7 +133,7 @@ pub struct GroupFacts {
     pub bytes: u64,
 }
 
-impl GroupFacts {
+impl ObservedGroup {
     /// Bytes that a new replica is sent.
     fn snapshot_bytes(&self) -> u64 {
         ringfort_store::snapshot_bytes(self.keys, self.bytes)
@@ -142,7 +142,7 @@ impl GroupFacts {
 
 /// What a node says of itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct NodeFacts {
+pub struct ObservedNode {
     /// Whether it answers.
     pub is_up: bool,
     /// Its workers.
@@ -269,7 +269,7 @@ impl Plan {
 ///
 /// # Errors
 /// It must not: every reason.
-pub fn plan(map: &ClusterMap, wanted: &Wanted, facts: &Facts) -> Result<Plan, Vec<Refusal>> {
+pub fn plan(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Result<Plan, Vec<Refusal>> {
     let refusals = check::identity(map, wanted);
     if !refusals.is_empty() {
         return Err(refusals);
@@ -278,7 +278,7 @@ pub fn plan(map: &ClusterMap, wanted: &Wanted, facts: &Facts) -> Result<Plan, Ve
     let (specs, partitions) = (wanted.specs(), wanted.partitions);
     // What is down gets its share when it is back.
     let is_down = |id: &NodeId| map.node(id).is_some_and(|node| node.is_down);
-    let specs = able(&specs, wanted.replicas, is_down).unwrap_or(specs);
+    let specs = usable_nodes(&specs, wanted.replicas, is_down).unwrap_or(specs);
     let refuse = |error: PlaceError| vec![Refusal::new(Place::File, error.to_string())];
     let mut next = place(Some(&now), &specs, partitions, wanted.replicas).map_err(refuse)?;
     let minimum = minimum_moves(&now, &specs, partitions, wanted.replicas).map_err(refuse)?;
@@ -290,7 +290,7 @@ pub fn plan(map: &ClusterMap, wanted: &Wanted, facts: &Facts) -> Result<Plan, Ve
     }
     let meta_now = aim_of(&map.meta);
     let meta = meta_seats(Some(&meta_now), &specs);
-    let mut refusals = check::majorities(facts, (&now, &next), (&meta_now, &meta));
+    let mut refusals = check::majorities(observed, (&now, &next), (&meta_now, &meta));
     refusals.extend(check::drained(map, &next, &meta));
     if !refusals.is_empty() {
         return Err(refusals);
@@ -304,15 +304,15 @@ pub fn plan(map: &ClusterMap, wanted: &Wanted, facts: &Facts) -> Result<Plan, Ve
         .collect();
     let of_meta = |seats: &Seats| Placement { partitions: vec![seats.clone()] };
     let meta_moves = ringfort_ring::plan(&of_meta(&meta_now), &of_meta(&meta)).moves;
-    let nodes = cost::nodes(map, wanted, facts, (&now, &next), &moved.moves);
+    let nodes = cost::nodes(map, wanted, observed, (&now, &next), &moved.moves);
     Ok(Plan {
         epoch: map.epoch,
         changes: differences(&Wanted::of_map(map), wanted),
         replicas_moved: moved.received(),
         minimum,
         leader_changes: leaders.len(),
-        cost: cost::cost(facts, wanted.moving, &next, &moved.moves, &nodes),
-        warnings: check::warnings(map, wanted, facts, &next, &nodes),
+        cost: cost::cost(observed, wanted.moving, &next, &moved.moves, &nodes),
+        warnings: check::warnings(map, wanted, observed, &next, &nodes),
         nodes,
         moves: moved.moves,
         leaders,
@@ -390,3 +390,5 @@ fn differences(now: &Wanted, wanted: &Wanted) -> Vec<Difference> {
 
 #[cfg(test)]
 pub(crate) mod tests;
+
+pub use crate::compat::plan::*;

@@ -33,20 +33,20 @@ pub const fn first_index(incarnation: u32) -> u64 {
 pub const INCARNATION_SHIFT: u32 = 40;
 
 /// Notes replicas that stand aside; groups of which all have been heard start anew.
-pub fn asides(map: &mut ClusterMap, said: &[Aside], at_ms: u64) {
-    for Aside { group: id, incarnation, aside } in said {
+pub fn record_quarantined(map: &mut ClusterMap, reports: &[Aside], at_ms: u64) {
+    for Aside { group: id, incarnation, aside } in reports {
         // The meta group syncs everything first: its replicas are never suspect.
         let Some(partition) = GroupId(*id).partition() else { continue };
         let Some(group) = map.groups.get_mut(usize::from(partition.0)) else { continue };
-        let is_news = group.counts(aside.replica) && group.aside(aside.replica).is_none();
-        if group.incarnation != *incarnation || !is_news {
+        let is_new = group.counts(aside.replica) && group.aside(aside.replica).is_none();
+        if group.incarnation != *incarnation || !is_new {
             continue;
         }
         group.asides.push(aside.clone());
         map.epoch += 1;
         let is_whole = group.counted().all(|seat| group.aside(seat.replica).is_some());
         if is_whole && group.lacks_majority() {
-            refound(group, &mut map.next_replica, at_ms);
+            start_next_incarnation(group, &mut map.next_replica, at_ms);
         }
     }
 }
@@ -68,7 +68,7 @@ pub fn reseat(map: &mut ClusterMap, replicas: &[(u16, u64)]) {
 
 /// Whether the group may start anew although some replicas were not heard in a minute: a majority was, and those that
 /// were not are none, suspects or not. (While a replica is being replaced, who votes is not known well enough.)
-pub fn is_majority_heard(group: &MapGroup) -> bool {
+pub fn has_majority_reported(group: &MapGroup) -> bool {
     let all = group.seats.len();
     let suspects = group.asides.iter().filter(|aside| aside.is_suspect).count();
     group.leaving.is_empty() && (all - suspects.min(all)) * 2 <= all && group.asides.len() * 2 > all
@@ -91,7 +91,7 @@ pub fn recover(
         return Err(b"-ERR the partition has started anew meanwhile\r\n");
     }
     if !accept_loss {
-        if !is_majority_heard(group) {
+        if !has_majority_reported(group) {
             return Err(b"-ERR too few replicas have said where their logs end\r\n");
         }
     } else if group.loss_accepted_ms.is_none_or(|since| at_ms < since.saturating_add(LOSS_ACCEPTED_MS)) {
@@ -102,12 +102,12 @@ pub fn recover(
         }
         return Ok(());
     }
-    refound(group, &mut map.next_replica, at_ms);
+    start_next_incarnation(group, &mut map.next_replica, at_ms);
     map.epoch += 1;
     Ok(())
 }
 
-fn refound(group: &mut MapGroup, next_replica: &mut u64, at_ms: u64) {
+fn start_next_incarnation(group: &mut MapGroup, next_replica: &mut u64, at_ms: u64) {
     let best = group.asides.iter().max_by_key(|aside| (aside.term, aside.index, !aside.is_suspect));
     let from = best.and_then(|best| group.counted().find(|seat| seat.replica == best.replica)).cloned();
     let suspects = group.asides.iter().filter(|aside| aside.is_suspect).count();
@@ -138,19 +138,21 @@ fn refound(group: &mut MapGroup, next_replica: &mut u64, at_ms: u64) {
 }
 
 /// The group has begun in its incarnation.
-pub fn begun(group: &mut MapGroup) -> bool {
+pub fn mark_started(group: &mut MapGroup) -> bool {
     group.recovery.as_mut().is_some_and(|recovery| core::mem::take(&mut recovery.is_awaited))
 }
 
 /// The replicas of a group that have not said yet where their logs end.
-pub fn unheard(group: &MapGroup) -> impl Iterator<Item = &MapSeat> {
+pub fn unreported(group: &MapGroup) -> impl Iterator<Item = &MapSeat> {
     group.counted().filter(|seat| group.aside(seat.replica).is_none())
 }
 
 /// Where a replica's log ends, as it is said.
-pub fn aside(replica: u64, is_suspect: bool, (term, index): (u64, u64)) -> MapAside {
+pub fn quarantine_report(replica: u64, is_suspect: bool, (term, index): (u64, u64)) -> MapAside {
     MapAside { replica, is_suspect, term, index }
 }
+
+pub use crate::compat::recover::*;
 
 #[cfg(test)]
 mod tests {
@@ -164,14 +166,14 @@ mod tests {
         &map.groups[2]
     }
 
-    fn stand_aside(map: &mut ClusterMap, seat: usize, is_suspect: bool, end: (u64, u64)) {
+    fn quarantine(map: &mut ClusterMap, seat: usize, is_suspect: bool, end: (u64, u64)) {
         let MapGroup { incarnation, seats, .. } = group(map);
-        let said = Aside {
+        let reports = Aside {
             group: GROUP,
             incarnation: *incarnation,
-            aside: aside(seats[seat].replica, is_suspect, end),
+            aside: quarantine_report(seats[seat].replica, is_suspect, end),
         };
-        asides(map, &[said], 77);
+        record_quarantined(map, &[reports], 77);
     }
 
     fn replicas(map: &ClusterMap) -> Vec<u64> {
@@ -182,11 +184,11 @@ mod tests {
     fn one_suspect_waits_for_the_leader_of_the_others() {
         let mut map = sample_map();
         let before = map.clone();
-        stand_aside(&mut map, 1, true, (3, 9));
+        quarantine(&mut map, 1, true, (3, 9));
         assert_eq!((group(&map).asides.len(), map.epoch), (1, before.epoch + 1));
         assert!(!group(&map).lacks_majority());
         let once = map.clone();
-        stand_aside(&mut map, 1, true, (3, 9));
+        quarantine(&mut map, 1, true, (3, 9));
         assert_eq!(map, once, "said again");
         let old = replicas(&map)[1];
         reseat(&mut map, &[(GROUP, replicas(&before)[0]), (0, 1), (9999, 1)]);
@@ -197,20 +199,20 @@ mod tests {
         assert!(group(&map).asides.is_empty() && group(&map).incarnation == 1);
         let done = map.clone();
         reseat(&mut map, &[(GROUP, old)]);
-        stand_aside(&mut map, 1, true, (3, 9));
+        quarantine(&mut map, 1, true, (3, 9));
         map.groups[2].asides.clear();
         map.epoch = done.epoch;
         assert_eq!(map, done, "an old replica is nobody any more");
     }
 
     #[test]
-    fn when_all_were_heard_the_log_that_ends_last_goes_on() {
+    fn when_all_have_reported_the_longest_log_is_the_recovery_source() {
         let mut map = sample_map();
         let before = map.clone();
-        stand_aside(&mut map, 0, true, (3, 9));
-        stand_aside(&mut map, 2, true, (4, 5));
+        quarantine(&mut map, 0, true, (3, 9));
+        quarantine(&mut map, 2, true, (4, 5));
         assert!(group(&map).lacks_majority() && group(&map).incarnation == 1, "one may still have more");
-        stand_aside(&mut map, 1, false, (4, 4));
+        quarantine(&mut map, 1, false, (4, 4));
         let after = group(&map);
         assert_eq!((after.incarnation, map.next_replica), (2, before.next_replica + 3));
         let recovery = after.recovery.as_ref().unwrap();
@@ -222,23 +224,27 @@ mod tests {
         assert!(after.is_heir_of(group(&before).seats[2].replica, 1));
         assert!(!after.is_heir_of(group(&before).seats[2].replica, 2) && !after.is_heir_of(1, 1));
         let done = map.clone();
-        let late = Aside { group: GROUP, incarnation: 1, aside: aside(replicas(&before)[0], true, (9, 9)) };
-        asides(&mut map, &[late], 99);
+        let late = Aside {
+            group: GROUP,
+            incarnation: 1,
+            aside: quarantine_report(replicas(&before)[0], true, (9, 9)),
+        };
+        record_quarantined(&mut map, &[late], 99);
         assert_eq!(map, done, "said too late");
     }
 
     #[test]
     fn healthy_replicas_that_are_a_majority_are_waited_for() {
         let mut map = sample_map();
-        stand_aside(&mut map, 0, true, (3, 9));
-        stand_aside(&mut map, 1, false, (3, 9));
-        assert!(!is_majority_heard(group(&map)), "the third may hold what the first forgot");
+        quarantine(&mut map, 0, true, (3, 9));
+        quarantine(&mut map, 1, false, (3, 9));
+        assert!(!has_majority_reported(group(&map)), "the third may hold what the first forgot");
         assert!(recover(&mut map, GROUP, 1, false, 5).is_err());
         let mut map = sample_map();
-        stand_aside(&mut map, 0, true, (3, 9));
-        assert!(!is_majority_heard(group(&map)));
-        stand_aside(&mut map, 1, true, (3, 8));
-        assert!(is_majority_heard(group(&map)));
+        quarantine(&mut map, 0, true, (3, 9));
+        assert!(!has_majority_reported(group(&map)));
+        quarantine(&mut map, 1, true, (3, 8));
+        assert!(has_majority_reported(group(&map)));
         assert!(recover(&mut map, GROUP, 2, false, 5).is_err(), "another incarnation");
         assert!(recover(&mut map, 0, 1, false, 5).is_err(), "the meta group");
         assert_eq!(recover(&mut map, GROUP, 1, false, 5), Ok(()));
@@ -254,24 +260,24 @@ mod tests {
         map.groups[2].reseat(&node, fresh);
         map.next_replica += 1;
         assert!(!group(&map).lacks_majority(), "nobody is suspect");
-        stand_aside(&mut map, 1, true, (3, 9));
+        quarantine(&mut map, 1, true, (3, 9));
         assert!(group(&map).lacks_majority(), "only the third is known to vote");
-        stand_aside(&mut map, 2, false, (3, 8));
+        quarantine(&mut map, 2, false, (3, 8));
         assert_eq!(
             group(&map).incarnation,
             1,
             "the fresh one has not been heard; the lost one never will be"
         );
-        stand_aside(&mut map, 0, false, (0, 0));
+        quarantine(&mut map, 0, false, (0, 0));
         assert_eq!(group(&map).incarnation, 2);
     }
 
     #[test]
-    fn a_single_replica_goes_on_from_itself() {
+    fn a_single_replica_recovers_from_its_own_log() {
         let mut map = sample_map();
         map.groups[2].seats.truncate(1);
         let old = replicas(&map)[0];
-        stand_aside(&mut map, 0, true, (3, 9));
+        quarantine(&mut map, 0, true, (3, 9));
         assert!(group(&map).is_heir_of(old, 1));
         assert_eq!(group(&map).founders(), replicas(&map));
     }
@@ -281,7 +287,7 @@ mod tests {
         let mut map = sample_map();
         assert_eq!(recover(&mut map, GROUP, 1, true, 1_000), Ok(()));
         assert!(group(&map).is_given_up() && group(&map).incarnation == 1);
-        stand_aside(&mut map, 2, false, (7, 70));
+        quarantine(&mut map, 2, false, (7, 70));
         assert_eq!(recover(&mut map, GROUP, 1, true, 15_999), Ok(()));
         assert_eq!(group(&map).incarnation, 1, "too early");
         assert_eq!(recover(&mut map, GROUP, 1, true, 16_000), Ok(()));

@@ -107,7 +107,7 @@ pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
         };
         let Some(group) = group else { continue };
         is_changed |= group.forget(replicas, &mut map.next_replica);
-        is_changed |= recover::begun(group);
+        is_changed |= recover::mark_started(group);
     }
     map.epoch += u64::from(is_changed);
 }
@@ -184,11 +184,12 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_stood_aside_and_has_left_is_not_waited_for() {
+    fn a_quarantined_replica_that_has_left_is_not_waited_for() {
         let (mut map, _) = moving();
         let leaving = map.groups[0].leaving[0].replica;
-        let said = Aside { group: 1, incarnation: 1, aside: recover::aside(leaving, true, (0, 0)) };
-        recover::asides(&mut map, &[said], 1);
+        let said =
+            Aside { group: 1, incarnation: 1, aside: recover::quarantine_report(leaving, true, (0, 0)) };
+        recover::record_quarantined(&mut map, &[said], 1);
         assert!(map.groups[0].is_recovering());
         left(&mut map, &[(1, vec![leaving])]);
         assert!(!map.groups[0].is_recovering());

@@ -1,7 +1,7 @@
 //! Keeps this node's addresses in the cluster map as its config file has them.
 
 use super::control::Control;
-use crate::meta::addresses::{are_of, next_write};
+use crate::meta::addresses::{is_from_member, next_write};
 use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_wire::meta::Addresses;
 use ringfort_wire::{ClusterMap, MetaWrite, level};
@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 impl Control {
     /// Tells the meta group whenever the map has this node elsewhere.
-    pub(super) async fn tell_addresses(self: Rc<Self>) {
+    pub(super) async fn report_addresses(self: Rc<Self>) {
         let Some(node) = self.config.node(&self.node) else { return };
         let own = Addresses {
             node: self.node.clone(),
@@ -32,10 +32,10 @@ impl Control {
                 self.shared.newer_than(map.epoch).await;
                 continue;
             };
-            if self.has_twin(&map).await {
+            if self.has_duplicate(&map).await {
                 tracing::error!(node = %self.node, "this node also runs at its old address: stop one of the two");
             } else {
-                match self.tell(&map, write, &own).await {
+                match self.report(&map, write, &own).await {
                     Ok(()) => {
                         tracing::info!(client = %own.client, peer = %own.peer, "the cluster has this node's addresses")
                     }
@@ -48,7 +48,7 @@ impl Control {
         }
     }
 
-    async fn tell(&self, map: &ClusterMap, write: MetaWrite, own: &Addresses) -> Result<(), String> {
+    async fn report(&self, map: &ClusterMap, write: MetaWrite, own: &Addresses) -> Result<(), String> {
         if !matches!(write, MetaWrite::Apply(_)) {
             return self.change_map(map, &write).await;
         }
@@ -62,9 +62,9 @@ impl Control {
     }
 
     /// A copy of a running node would vote under that one's replica ids, so it must not start.
-    pub(super) async fn refuse_twin(&self, map: &ClusterMap, own_peer: &str) -> anyhow::Result<()> {
+    pub(super) async fn refuse_duplicate(&self, map: &ClusterMap, own_peer: &str) -> anyhow::Result<()> {
         if let Some(known) = map.node(&self.node).filter(|known| known.peer != own_peer)
-            && self.has_twin(map).await
+            && self.has_duplicate(map).await
         {
             anyhow::bail!(
                 "node '{}' already runs at {} with the same data: stop it first, or start this copy where it cannot reach that cluster",
@@ -76,7 +76,7 @@ impl Control {
     }
 
     /// Whether another process, with a copy of this data folder, answers where the map has this node.
-    async fn has_twin(&self, map: &ClusterMap) -> bool {
+    async fn has_duplicate(&self, map: &ClusterMap) -> bool {
         let Some(known) = map.node(&self.node) else { return false };
         // The probe is made only once, so a slow lookup must not pass for an address at which nobody answers.
         if resolver().resolve(&known.peer, LOOKUP_WAIT_MAX).await.is_err() {
@@ -87,18 +87,21 @@ impl Control {
     }
 
     /// Notes where a member says it is before the meta group has agreed, which may take that member's vote.
-    pub(super) fn overhear(&self, write: &[u8]) {
-        if let Ok(MetaWrite::Addresses(told)) = MetaWrite::from_json(write)
-            && self.shared.map().is_some_and(|map| map.nodes.iter().any(|node| are_of(&told, node)))
-            && told.node != self.node
+    pub(super) fn record_pending_address(&self, write: &[u8]) {
+        if let Ok(MetaWrite::Addresses(reported)) = MetaWrite::from_json(write)
+            && self
+                .shared
+                .map()
+                .is_some_and(|map| map.nodes.iter().any(|node| is_from_member(&reported, node)))
+            && reported.node != self.node
         {
-            self.shared.directory.note(told.node, told.peer);
+            self.shared.directory.note(reported.node, reported.peer);
         }
     }
 }
 
 /// Where a process reaches its own listener.
-pub(super) fn from_within(bound: SocketAddr) -> SocketAddr {
+pub(super) fn local_address(bound: SocketAddr) -> SocketAddr {
     match bound.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, bound.port()).into(),
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => (Ipv6Addr::LOCALHOST, bound.port()).into(),

@@ -50,7 +50,7 @@ const META_WRITE_BYTES_MAX: usize = 3 * ringfort_wire::functions::LIBRARIES_BYTE
 /// How long another node may hold a question for a newer map; also the wait after it did not answer.
 const MAP_WAIT: Duration = Duration::from_secs(1);
 /// Questions that a member of the meta group asks of one node before it turns to another one.
-const MEMBER_ASKS: u32 = 4;
+const MEMBER_QUERIES: u32 = 4;
 const _: () = assert!(MAP_WAIT.as_millis() <= MAP_WAIT_MS_MAX as u128);
 /// Time between two maps that a node keeps on disk. A move of partitions makes dozens of them in a second, and each is
 /// synced twice; older ones do as well, for whoever has moved on says so.
@@ -86,7 +86,7 @@ struct Greeting {
 }
 
 impl Greeting {
-    fn is_under_way(&self) -> bool {
+    fn is_in_flight(&self) -> bool {
         !self.is_done.get() && !self.task.is_finished()
     }
 }
@@ -99,7 +99,7 @@ impl Control {
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => {
-                    greetings.retain(Greeting::is_under_way);
+                    greetings.retain(Greeting::is_in_flight);
                     let is_short = open_files::is_reserved(&stream);
                     let max = if is_short { GREETINGS_RESERVED_MAX } else { GREETINGS_MAX };
                     while greetings.len() >= max
@@ -135,11 +135,11 @@ impl Control {
         let mut responder = Responder::new(self.secret.as_ref(), peer::nonce()?);
         let greeted =
             tokio::time::timeout(GREETING_TIMEOUT, peer::greet(&mut stream, &mut responder)).await?;
-        let hello = greeted.inspect_err(|error| self.note_refusal(&stream, error))?;
+        let hello = greeted.inspect_err(|error| self.log_refusal(&stream, error))?;
         is_greeted.set(true);
         faults::greeted(&stream, &hello.node).await;
         let mut out = Vec::new();
-        let admitted = self.judge(&hello).and_then(|()| {
+        let admitted = self.check_hello(&hello).and_then(|()| {
             self.links.admit(LINKS_MAX).ok_or_else(|| format!("{LINKS_MAX} links are open here"))
         });
         let place = match admitted {
@@ -171,7 +171,7 @@ impl Control {
     }
 
     /// Says at times that links are refused; there may be many.
-    fn note_refusal(&self, stream: &TcpStream, error: &std::io::Error) {
+    fn log_refusal(&self, stream: &TcpStream, error: &std::io::Error) {
         let now_us = SystemClock.now().boot_us;
         if peer::is_refusal(error) && self.warned_us.get() + WARNING_US <= now_us {
             self.warned_us.set(now_us);
@@ -181,7 +181,7 @@ impl Control {
     }
 
     /// Whether a link may open; the error is what its other side is told.
-    fn judge(&self, hello: &Hello) -> Result<(), String> {
+    fn check_hello(&self, hello: &Hello) -> Result<(), String> {
         self.shared.admit("this process", hello.feature_level)?;
         if hello.channel == Channel::Control {
             return Ok(());
@@ -231,7 +231,7 @@ impl Control {
                     });
                 }
                 Kind::MetaWrite if body.len() <= META_WRITE_BYTES_MAX => {
-                    self.overhear(&body);
+                    self.record_pending_address(&body);
                     self.meta_write(&body).await?.encode(&mut out)
                 }
                 Kind::LogEnds => {
@@ -239,7 +239,7 @@ impl Control {
                     frame::put(&mut out, Kind::LogEnds, |o| o.extend_from_slice(&ends));
                 }
                 Kind::MetaReport => {
-                    let outcome = self.take_in(&body).await;
+                    let outcome = self.admit_rejoin(&body).await;
                     let text = outcome.err().unwrap_or_default();
                     frame::put(&mut out, Kind::MetaReport, |o| o.extend_from_slice(text.as_bytes()));
                 }
@@ -263,7 +263,7 @@ impl Control {
 
     /// A node asks that its empty data folder be taken in place of a lost one. Passes it on to the meta group if that is led
     /// here; whether it was done shows in the map.
-    async fn take_in(&self, body: &[u8]) -> Result<(), String> {
+    async fn admit_rejoin(&self, body: &[u8]) -> Result<(), String> {
         let write = MetaWrite::from_json(body)?;
         let MetaWrite::Replace { node, new_store, .. } = &write else {
             return Err("a data folder was expected".into());
@@ -286,7 +286,7 @@ impl Control {
     }
 
     /// Asks every other node to take this empty data folder in place of `old_store`; returns why one does not.
-    async fn ask_to_be_taken_in(&self, old_store: u128) -> Option<String> {
+    async fn request_rejoin(&self, old_store: u128) -> Option<String> {
         let write = MetaWrite::Replace {
             node: self.node.clone(),
             old_store: format!("{old_store:032x}"),
@@ -298,7 +298,7 @@ impl Control {
         for node in self.config.nodes.iter().filter(|n| n.id != self.node) {
             let mut answer = Vec::new();
             let address = node.told_peer();
-            let asked = self.ask(&node.id, &address, 2 * PROBE_TIMEOUT, &question, &mut answer).await;
+            let asked = self.query(&node.id, &address, 2 * PROBE_TIMEOUT, &question, &mut answer).await;
             if matches!(asked, Ok((Kind::MetaReport, _))) && !answer.is_empty() {
                 why = Some(format!("node {}: {}", node.id, String::from_utf8_lossy(&answer)));
             }
@@ -339,7 +339,7 @@ impl Control {
     }
 
     /// Asks a node one question on a link of its own. Each of its addresses has `time` to greet, and the answer as long again.
-    async fn ask(
+    async fn query(
         &self,
         node: &NodeId,
         address: &str,
@@ -442,7 +442,7 @@ impl Control {
                 }
                 Step::Stranger(why) => anyhow::bail!("{why}"),
                 Step::Rejoin { old_store, cluster } => {
-                    let why = self.ask_to_be_taken_in(old_store).await;
+                    let why = self.request_rejoin(old_store).await;
                     wait(why.unwrap_or_else(|| match old_store {
                         0 => format!("cluster '{cluster}' has a place for node {}: it joins", self.node),
                         _ => format!(
@@ -462,7 +462,7 @@ impl Control {
         let mut question = Vec::new();
         frame::put(&mut question, Kind::Probe, |_| {});
         let mut answer = Vec::new();
-        let (kind, ack) = self.ask(node, address, PROBE_TIMEOUT, &question, &mut answer).await?;
+        let (kind, ack) = self.query(node, address, PROBE_TIMEOUT, &question, &mut answer).await?;
         anyhow::ensure!(kind == Kind::ProbeAck, "a probe was answered by something else");
         Ok((ProbeAck::decode(&answer)?, ack.feature_level))
     }
@@ -475,14 +475,14 @@ impl Control {
             let Some(map) = self.shared.map() else { return };
             // It left the cluster, and is a member again: what it had is over, and it joins as a new one does.
             if map.node(&self.node).is_some_and(|node| node.store_id == 0) {
-                self.ask_to_be_taken_in(0).await;
+                self.request_rejoin(0).await;
             }
             let is_member = map.meta.replica_on(&self.node).is_some();
             if is_member {
                 tokio::time::sleep(MAP_WAIT).await;
             }
-            let may_ask = |id: &NodeId| *id != self.node && (!followed || map.meta.nodes().contains(&id));
-            let others: Vec<_> = map.nodes.iter().filter(|node| may_ask(&node.id)).collect();
+            let may_query = |id: &NodeId| *id != self.node && (!followed || map.meta.nodes().contains(&id));
+            let others: Vec<_> = map.nodes.iter().filter(|node| may_query(&node.id)).collect();
             let other = others.get(turn % others.len().max(1));
             turn += 1;
             followed = match other {
@@ -496,10 +496,10 @@ impl Control {
     }
 
     /// Takes the maps of a node until it has had no newer one for [`MAP_WAIT`]. A member of the meta group, who has them
-    /// anyway, only asks now and then whether it has missed one, [`MEMBER_ASKS`] times on one link.
+    /// anyway, only asks now and then whether it has missed one, [`MEMBER_QUERIES`] times on one link.
     async fn follow_from(&self, map: &ClusterMap, node: &NodeId, is_member: bool) -> anyhow::Result<()> {
         let wait = if is_member { Duration::ZERO } else { MAP_WAIT };
-        let mut asks_left = if is_member { MEMBER_ASKS } else { 1 };
+        let mut queries_left = if is_member { MEMBER_QUERIES } else { 1 };
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
         let (mut stream, _) =
             directory.connect_within(PROBE_TIMEOUT, map, node, &self.hello(), secret).await?;
@@ -512,8 +512,8 @@ impl Control {
             let kind = tokio::time::timeout(wait + PROBE_TIMEOUT, answered).await??;
             anyhow::ensure!(kind == Kind::Map, "a question for the map was answered by something else");
             if answer.is_empty() {
-                asks_left -= 1;
-                if asks_left == 0 || known.meta.replica_on(&self.node).is_some() != is_member {
+                queries_left -= 1;
+                if queries_left == 0 || known.meta.replica_on(&self.node).is_some() != is_member {
                     break;
                 }
                 tokio::time::sleep(MAP_WAIT).await;
@@ -572,15 +572,15 @@ impl Control {
 
     /// Has the cluster map name the ports that this process's workers have. It goes on watching: the map at the start may be
     /// an old one, or of a level that has no place for them.
-    pub(super) async fn tell_worker_ports(self: Rc<Self>) {
+    pub(super) async fn report_worker_ports(self: Rc<Self>) {
         let wanted = self.shared.worker_ports();
         if wanted.is_some() && self.shared.level() < level::TRANSACTIONS {
             tracing::info!("clients are told the workers' ports after `ringfort upgrade --finish`");
         }
         let write = MetaWrite::WorkerPorts(self.node.clone(), wanted);
         while let Some(map) = self.shared.map() {
-            let may_tell = level::TRANSACTIONS <= map.feature_level && map.node(&self.node).is_some();
-            if !may_tell || map.worker_ports(&self.node) == wanted {
+            let may_report = level::TRANSACTIONS <= map.feature_level && map.node(&self.node).is_some();
+            if !may_report || map.worker_ports(&self.node) == wanted {
                 self.shared.newer_than(map.epoch).await;
                 continue;
             }

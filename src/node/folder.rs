@@ -157,7 +157,8 @@ impl Folder {
         read_map(path)?;
         let mut folder = Self { path: path.to_owned(), identity, boot_id, _lock: lock };
         if folder.identity.workers != workers {
-            let divided = folder.rehome(workers).inspect_err(|error| folder.forget_boot_after(error));
+            let divided =
+                folder.redistribute_logs(workers).inspect_err(|error| folder.forget_boot_after(error));
             divided.with_context(|| {
                 format!("the logs in {shown} cannot be divided among another number of workers")
             })?;
@@ -223,7 +224,7 @@ impl Folder {
     ///
     /// # Errors
     /// The disk does not take it.
-    pub(super) fn note_run(&self) -> anyhow::Result<()> {
+    pub(super) fn record_run(&self) -> anyhow::Result<()> {
         if self.identity.has_run {
             return Ok(());
         }
@@ -248,7 +249,7 @@ impl Folder {
     ///
     /// # Errors
     /// The disk does not take it.
-    pub(super) fn note_clean_stop(&self) -> anyhow::Result<()> {
+    pub(super) fn record_clean_stop(&self) -> anyhow::Result<()> {
         let id = self.boot_id.as_deref().unwrap_or_default();
         write_durably(&self.path, BOOT_FILE, format!("{id}{CLEAN}").as_bytes())
     }
@@ -276,13 +277,13 @@ impl Folder {
     ///
     /// # Errors
     /// The disk does not take it.
-    pub(super) fn note_boot(&self) -> anyhow::Result<()> {
+    pub(super) fn record_boot(&self) -> anyhow::Result<()> {
         write_durably(&self.path, BOOT_FILE, self.boot_id.as_deref().unwrap_or_default().as_bytes())
     }
 
     /// Divides the logs among another number of workers: copies every group into the next generation's logs, then makes
     /// that generation the valid one. A crash before that leaves the old one valid.
-    fn rehome(&mut self, workers: u16) -> anyhow::Result<()> {
+    fn redistribute_logs(&mut self, workers: u16) -> anyhow::Result<()> {
         let next = Identity { workers, generation: self.next_generation()?, ..self.identity.clone() };
         let root = layout::generation_path(&self.path, next.generation);
         let options = LogOptions { last_stop: self.last_stop(), ..LogOptions::default() };

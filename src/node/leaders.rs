@@ -12,26 +12,26 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 
 /// Wait between two questions to a node.
-const ASK_INTERVAL: Duration = Duration::from_millis(250);
+const QUERY_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for its answer.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Asks each other member at once, and again for as long as this node reads its data.
-pub(super) fn ask_while_loading(control: &Rc<Control>, map: &ClusterMap) {
+pub(super) fn query_while_loading(control: &Rc<Control>, map: &ClusterMap) {
     for member in map.nodes.iter().filter(|member| member.id != control.node) {
-        tokio::task::spawn_local(keep_asking(Rc::clone(control), member.id.clone()));
+        tokio::task::spawn_local(keep_querying(Rc::clone(control), member.id.clone()));
     }
 }
 
-async fn keep_asking(control: Rc<Control>, node: NodeId) {
+async fn keep_querying(control: Rc<Control>, node: NodeId) {
     let is_loading = || control.shared.state() == NodeState::Loading;
     loop {
-        match ask(&control, &node).await {
-            Some(leads) => control.shared.leaders.hear(&leads),
+        match query(&control, &node).await {
+            Some(leads) => control.shared.leaders.receive(&leads),
             None if is_loading() => control.shared.leaders.forget(&node),
             None => {}
         }
-        tokio::time::sleep(ASK_INTERVAL).await;
+        tokio::time::sleep(QUERY_INTERVAL).await;
         if !is_loading() {
             return;
         }
@@ -39,7 +39,7 @@ async fn keep_asking(control: Rc<Control>, node: NodeId) {
 }
 
 /// `None`: it does not answer, or is of an older version.
-async fn ask(control: &Control, node: &NodeId) -> Option<Leads> {
+async fn query(control: &Control, node: &NodeId) -> Option<Leads> {
     let map = control.shared.map()?;
     let (mut stream, ack) = control.connect(&map, node).await.ok()?;
     if ack.feature_level < leads::LEVEL || ack.cluster_id != map.cluster_id {
@@ -48,6 +48,6 @@ async fn ask(control: &Control, node: &NodeId) -> Option<Leads> {
     let mut bytes = Vec::new();
     frame::put(&mut bytes, Kind::Leads, |_| {});
     stream.write_all(&bytes).await.ok()?;
-    let kind = tokio::time::timeout(ASK_TIMEOUT, read_frame(&mut stream, &mut bytes)).await.ok()?.ok()?;
+    let kind = tokio::time::timeout(QUERY_TIMEOUT, read_frame(&mut stream, &mut bytes)).await.ok()?.ok()?;
     Leads::decode(&bytes).ok().filter(|_| kind == Kind::Leads)
 }

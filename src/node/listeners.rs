@@ -68,14 +68,14 @@ pub(super) async fn listen(
 }
 
 /// Where clients enter.
-pub(super) struct Door {
+pub(super) struct ClientAcceptor {
     shared: Arc<Shared>,
     inboxes: Vec<Arc<Inbox>>,
     /// How many were dealt.
     next: AtomicUsize,
 }
 
-impl Door {
+impl ClientAcceptor {
     pub(super) fn new(shared: Arc<Shared>, inboxes: Vec<Arc<Inbox>>) -> Self {
         Self { shared, inboxes, next: AtomicUsize::new(0) }
     }
@@ -90,7 +90,7 @@ impl Door {
 }
 
 /// Takes plain clients for as long as the node runs.
-pub(super) async fn accept_clients(listener: Listener, door: Arc<Door>) {
+pub(super) async fn accept_clients(listener: Listener, acceptor: Arc<ClientAcceptor>) {
     loop {
         let stream = match listener.socket.accept().await {
             Ok((stream, _)) => stream,
@@ -102,7 +102,7 @@ pub(super) async fn accept_clients(listener: Listener, door: Arc<Door>) {
         };
         failpoint::pass(Point::ClientAccept);
         if let Ok(stream) = stream.into_std() {
-            door.admit(ClientSocket::plain(stream), listener.worker);
+            acceptor.admit(ClientSocket::plain(stream), listener.worker);
         }
     }
 }
@@ -111,7 +111,7 @@ pub(super) async fn accept_clients(listener: Listener, door: Arc<Door>) {
 pub(super) fn start_tls(
     listeners: Vec<Listener>,
     tls: Arc<Tls>,
-    door: Arc<Door>,
+    acceptor: Arc<ClientAcceptor>,
 ) -> anyhow::Result<oneshot::Sender<Infallible>> {
     let (running, stopped) = oneshot::channel();
     let sockets = listeners.into_iter().map(|listener| Ok((listener.socket.into_std()?, listener.worker)));
@@ -119,10 +119,11 @@ pub(super) fn start_tls(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serve = async move {
         for (socket, worker) in sockets {
-            let (socket, tls, door) = (TcpListener::from_std(socket)?, Arc::clone(&tls), Arc::clone(&door));
-            spawn_local(
-                async move { tls::serve(&socket, &tls, |client, _| door.admit(client, worker)).await },
-            );
+            let (socket, tls, acceptor) =
+                (TcpListener::from_std(socket)?, Arc::clone(&tls), Arc::clone(&acceptor));
+            spawn_local(async move {
+                tls::serve(&socket, &tls, |client, _| acceptor.admit(client, worker)).await
+            });
         }
         // Nothing is ever sent: the error says that the sender was dropped.
         let _ = stopped.await;

@@ -49,7 +49,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Wait between two looks at whether it has.
 const LEAVE_POLL: Duration = Duration::from_millis(10);
 /// Wait between two looks at what the process uses.
-const WATCH: Duration = Duration::from_secs(1);
+const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a failed accept (no file descriptors left), so that it does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -110,7 +110,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         shared.directory.note(node.id.clone(), node.told_peer());
     }
     // Behind NAT a node may not reach the address that others use.
-    shared.directory.note(id.clone(), addresses::from_within(node.peer).to_string());
+    shared.directory.note(id.clone(), addresses::local_address(node.peer).to_string());
     let unsettled = settle::Unsettled::new(Some(settle::LOADING.to_owned()).into());
     let metrics = Arc::new(Metrics {
         unsettled: Arc::clone(&unsettled),
@@ -136,25 +136,25 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         inboxes: RefCell::new(Vec::new()),
     });
     spawn_local(Rc::clone(&control).serve(peer_listener));
-    spawn_local(watch_process(Arc::clone(&shared)));
+    spawn_local(sample_process_usage(Arc::clone(&shared)));
     let mut stop = Stop::new()?;
     let mut waiting = Box::pin(waiting::serve(&listeners, &tls_listeners, tls.as_deref(), &shared));
     let map = tokio::select! {
         map = control.join_cluster(random()?) => map?,
         never = &mut waiting => match never {},
-        () = stop.asked() => return Ok(()),
+        () = stop.requested() => return Ok(()),
     };
     let own_peer = node.told_peer();
     tokio::select! {
-        checked = control.refuse_twin(&map, &own_peer) => checked?,
+        checked = control.refuse_duplicate(&map, &own_peer) => checked?,
         never = &mut waiting => match never {},
-        () = stop.asked() => return Ok(()),
+        () = stop.requested() => return Ok(()),
     }
     failpoint::hit(Point::NodeMapKept)?;
     let access_confirmed = control.confirm_access();
     shared.set_map(&map);
     if control.folder.has_run() {
-        leaders::ask_while_loading(&control, &map);
+        leaders::query_while_loading(&control, &map);
     }
     let kept = Arc::new(map.clone());
     let is_suspect =
@@ -170,18 +170,18 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     drop(waiting);
     failpoint::hit(Point::NodeStarted)?;
     // Which replicas are suspect is in their logs, durably.
-    control.folder.note_boot()?;
-    control.folder.note_run()?;
+    control.folder.record_boot()?;
+    control.folder.record_run()?;
     may_work.get_or_init(|| ());
     *control.inboxes.borrow_mut() = inboxes.clone();
     spawn_local(Rc::clone(&control).follow_map());
     spawn_local(Rc::clone(&control).keep_maps(kept));
-    spawn_local(Rc::clone(&control).tell_addresses());
+    spawn_local(Rc::clone(&control).report_addresses());
     spawn_local(Rc::clone(&control).settle());
-    spawn_local(Rc::clone(&control).tell_worker_ports());
-    let door = Arc::new(listeners::Door::new(Arc::clone(&shared), inboxes.clone()));
+    spawn_local(Rc::clone(&control).report_worker_ports());
+    let acceptor = Arc::new(listeners::ClientAcceptor::new(Arc::clone(&shared), inboxes.clone()));
     for listener in listeners {
-        spawn_local(listeners::accept_clients(listener, Arc::clone(&door)));
+        spawn_local(listeners::accept_clients(listener, Arc::clone(&acceptor)));
     }
     if let Some(tls) = &tls {
         let tls = Arc::clone(tls);
@@ -189,7 +189,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     }
     let _tls_thread = match &tls {
         Some(tls) if !tls_listeners.is_empty() => {
-            Some(listeners::start_tls(tls_listeners, Arc::clone(tls), door)?)
+            Some(listeners::start_tls(tls_listeners, Arc::clone(tls), acceptor)?)
         }
         _ => None,
     };
@@ -225,7 +225,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
             }
             return worker_ended(end);
         }
-        () = stop.asked() => {}
+        () = stop.requested() => {}
     }
     shared.set_state(NodeState::Leaving);
     let leave = async {
@@ -241,7 +241,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
             control.folder.forget_boot();
             return worker_ended(end);
         }
-        () = stop.asked() => {} // asked twice: do not wait
+        () = stop.requested() => {} // asked twice: do not wait
     }
     failpoint::hit(Point::StopLeft)?;
     for inbox in &inboxes {
@@ -263,7 +263,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
             "the cluster map could not be kept: an older one is there"
         );
     }
-    control.folder.note_clean_stop()?;
+    control.folder.record_clean_stop()?;
     tracing::info!(node = %id, "stopped");
     Ok(())
 }
@@ -361,14 +361,14 @@ async fn start_workers(
 }
 
 /// Keeps what INFO shows of the process up to date.
-async fn watch_process(shared: Arc<Shared>) {
+async fn sample_process_usage(shared: Arc<Shared>) {
     let started = SystemClock.now();
     shared.memory_bytes.store(ringfort_proxy::process::machine_memory().unwrap_or(0), Ordering::Relaxed);
     loop {
         let now = SystemClock.now();
         shared.uptime_s.store((now.boot_us - started.boot_us) / 1_000_000, Ordering::Relaxed);
         *shared.usage.lock() = ringfort_proxy::process::usage();
-        tokio::time::sleep(WATCH).await;
+        tokio::time::sleep(USAGE_INTERVAL).await;
     }
 }
 
@@ -400,7 +400,7 @@ impl Stop {
         Ok(Self { term: signal(SignalKind::terminate())?, int: signal(SignalKind::interrupt())? })
     }
 
-    async fn asked(&mut self) {
+    async fn requested(&mut self) {
         tokio::select! {
             _ = self.term.recv() => {}
             _ = self.int.recv() => {}

@@ -51,9 +51,9 @@ impl Control {
             ends.clear();
             for leader in statuses.iter().filter_map(|status| status.leader.as_ref()).collect::<BTreeSet<_>>()
             {
-                let Ok(told) = self.ask_log_ends(&map, leader).await else { continue };
+                let Ok(reported) = self.query_log_ends(&map, leader).await else { continue };
                 let led = statuses.iter().filter(|status| status.leader.as_ref() == Some(leader));
-                ends.extend(led.filter_map(|status| Some((status.id.0, *told.get(&status.id.0)?))));
+                ends.extend(led.filter_map(|status| Some((status.id.0, *reported.get(&status.id.0)?))));
             }
             tokio::time::sleep(ROUND).await;
         }
@@ -69,7 +69,7 @@ impl Control {
             .collect()
     }
 
-    async fn ask_log_ends(&self, map: &ClusterMap, leader: &NodeId) -> anyhow::Result<LogEnds> {
+    async fn query_log_ends(&self, map: &ClusterMap, leader: &NodeId) -> anyhow::Result<LogEnds> {
         if *leader == self.node {
             return Ok(self.log_ends());
         }

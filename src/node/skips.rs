@@ -3,7 +3,7 @@
 use super::folder::layout::{NODE_FILE, SKIPS_FILE};
 use crate::files::{self, PathContext as _};
 use crate::meta::recover::INCARNATION_SHIFT;
-use crate::shard::skip::{Place, Skip};
+use crate::shard::skip::{LogPosition, Skip};
 use anyhow::Context as _;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::MapGroup;
@@ -32,14 +32,14 @@ pub(super) fn read(folder: &Path) -> anyhow::Result<Vec<Skip>> {
 ///
 /// # Errors
 /// It has no replica with that entry, or cannot be written.
-pub(crate) fn note(folder: &Path, group: &MapGroup, place: Place) -> anyhow::Result<NodeId> {
+pub(crate) fn record(folder: &Path, group: &MapGroup, place: LogPosition) -> anyhow::Result<NodeId> {
     let node = super::folder::owner(folder)?
         .with_context(|| format!("{} is missing", folder.join(NODE_FILE).display()))?;
     // The one whose log goes on has no seat any more while it applies that.
-    let heir =
+    let recovery_source =
         group.recovery.iter().filter(|recovery| recovery.is_awaited).flat_map(|recovery| &recovery.from);
     let is_present = (place.index >> INCARNATION_SHIFT) + 1 == u64::from(group.incarnation);
-    let mut seats: Vec<_> = if is_present { group.peers().collect() } else { heir.collect() };
+    let mut seats: Vec<_> = if is_present { group.peers().collect() } else { recovery_source.collect() };
     seats.retain(|seat| seat.node == node);
     anyhow::ensure!(!seats.is_empty(), "node {node} has no replica with that entry, so it needs no --skip");
     let mut skips = read(folder)?;

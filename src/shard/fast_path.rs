@@ -9,18 +9,18 @@ use super::reads::{BYTES_PER_STEP, ExecutedReads};
 use super::{Group, Machine, Submission};
 use crate::clock::Now;
 use ringfort_resp::{Command, ReplyWriter};
-use ringfort_store::{ReadContext, Spot};
+use ringfort_store::{KeyLocation, ReadContext};
 use ringfort_wire::request::Args;
 
 /// A read of one key, its first argument.
 #[derive(Debug)]
-pub struct PlainRead<I> {
+pub struct FastRead<I> {
     /// Which one.
     pub command: Command,
     /// Its arguments, without its name.
     pub args: I,
     /// Where the key stands.
-    pub spot: Spot,
+    pub spot: KeyLocation,
     /// The largest reply for which there is room.
     pub room: usize,
 }
@@ -28,7 +28,7 @@ pub struct PlainRead<I> {
 impl Group {
     /// The partition's check: whether this replica leads at `now`, and has nothing committed that is not applied whole.
     #[inline]
-    pub fn is_plain(&mut self, now: Now) -> bool {
+    pub fn can_use_fast_path(&mut self, now: Now) -> bool {
         self.raft.is_leader() && self.is_covered(now.boot_us)
     }
 
@@ -43,15 +43,17 @@ impl Group {
     /// Answers a read that had come when the clock showed `now`, and counts its work among `executed`. `false`: nothing is
     /// written, and it has to go the way of [`Group::read`].
     #[inline]
-    pub fn read_plain<'a>(
+    pub fn read_fast_path<'a>(
         &mut self,
-        read: PlainRead<impl ExactSizeIterator<Item = &'a [u8]>>,
+        read: FastRead<impl ExactSizeIterator<Item = &'a [u8]>>,
         now: Now,
         reply: &mut ReplyWriter<'_>,
         executed: &mut ExecutedReads,
     ) -> bool {
-        let PlainRead { command, mut args, spot, room } = read;
-        let (true, Machine::Partition(machine)) = (self.is_plain(now), &self.machine) else { return false };
+        let FastRead { command, mut args, spot: location, room } = read;
+        let (true, Machine::Partition(machine)) = (self.can_use_fast_path(now), &self.machine) else {
+            return false;
+        };
         let (store, now_ms, start) =
             (machine.store(), self.floor.time_ms(machine.log_time_ms(), now), reply.len());
         let lookups = store.lookups();
@@ -59,11 +61,11 @@ impl Group {
             && args.len() == 1
             && let Some(key) = args.next()
         {
-            store.get_at(spot, key, now_ms, self.limits.large_reply_bytes, reply)
+            store.get_at(location, key, now_ms, self.limits.large_reply_bytes, reply)
         } else {
             let context =
                 ReadContext { now_ms, is_use: true, is_replica: false, steps: self.limits.turn_steps };
-            store.read_at(spot, &context, command, &args.collect::<Args<'_>>(), reply)
+            store.read_at(location, &context, command, &args.collect::<Args<'_>>(), reply)
         };
         let bytes = reply.len() - start;
         executed.count(store.take_spent() + bytes / BYTES_PER_STEP);
@@ -77,3 +79,5 @@ impl Group {
         true
     }
 }
+
+pub use crate::compat::fast_path::*;

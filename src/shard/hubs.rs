@@ -7,7 +7,7 @@ use ringfort_wire::leads::Office;
 
 impl Group {
     /// Its office, from the election on.
-    pub(crate) fn office(&self) -> Option<Office> {
+    pub(crate) fn leader_term(&self) -> Option<Office> {
         self.raft.is_leader().then(|| Office { incarnation: self.incarnation, term: self.raft.term() })
     }
 
@@ -43,14 +43,14 @@ impl Group {
     }
 
     /// Says which classes of changes its store is to keep.
-    pub(crate) fn watch_changes(&mut self, classes: u16) {
+    pub(crate) fn record_changes(&mut self, classes: u16) {
         if let Machine::Partition(machine) = &mut self.machine {
-            machine.watch_changes(classes);
+            machine.record_changes(classes);
         }
     }
 
     /// The last entry of which anything is applied.
-    pub(crate) fn begun_index(&self) -> u64 {
+    pub(crate) fn started_index(&self) -> u64 {
         self.raft.applied_index() + u64::from(self.is_busy())
     }
 

@@ -40,9 +40,9 @@ pub struct Violation {
 }
 
 /// What a law returns.
-pub type Verdict = Result<(), Violation>;
+pub type CheckResult = Result<(), Violation>;
 
-fn judge(law: &'static str, holds: bool, what: impl FnOnce() -> String) -> Verdict {
+fn require(law: &'static str, holds: bool, what: impl FnOnce() -> String) -> CheckResult {
     if holds { Ok(()) } else { Err(Violation { law, what: what() }) }
 }
 
@@ -106,21 +106,21 @@ impl View {
 ///
 /// # Errors
 /// They are not.
-pub fn ordered_indices(v: &View) -> Verdict {
+pub fn ordered_indices(v: &View) -> CheckResult {
     let holds = v.applied <= v.commit && v.commit <= v.last;
-    judge("applied <= commit <= last (Raft figure 2)", holds, || format!("{v:?}"))
+    require("applied <= commit <= last (Raft figure 2)", holds, || format!("{v:?}"))
 }
 
 /// In one life of a replica its term, commit index, applied index and incarnation only grow.
 ///
 /// # Errors
 /// One went back.
-pub fn growing_state(before: &View, now: &View) -> Verdict {
+pub fn growing_state(before: &View, now: &View) -> CheckResult {
     let holds = before.term <= now.term
         && before.commit <= now.commit
         && before.applied <= now.applied
         && before.incarnation <= now.incarnation;
-    judge("term, commit and applied index only grow (Raft figure 2)", holds, || {
+    require("term, commit and applied index only grow (Raft figure 2)", holds, || {
         format!("{before:?} -> {now:?}")
     })
 }
@@ -129,27 +129,27 @@ pub fn growing_state(before: &View, now: &View) -> Verdict {
 ///
 /// # Errors
 /// It changed its vote, or forgot it.
-pub fn one_vote(before: &View, now: &View) -> Verdict {
+pub fn one_vote(before: &View, now: &View) -> CheckResult {
     let holds = before.term != now.term || before.vote == 0 || before.vote == now.vote;
-    judge("one vote in each term (Raft figure 2, votedFor)", holds, || format!("{before:?} -> {now:?}"))
+    require("one vote in each term (Raft figure 2, votedFor)", holds, || format!("{before:?} -> {now:?}"))
 }
 
 /// The log time of a replica never goes back.
 ///
 /// # Errors
 /// It did.
-pub fn growing_log_time(before: &View, now: &View) -> Verdict {
+pub fn growing_log_time(before: &View, now: &View) -> CheckResult {
     let holds = before.log_time_ms <= now.log_time_ms;
-    judge("log time never goes back", holds, || format!("{before:?} -> {now:?}"))
+    require("log time never goes back", holds, || format!("{before:?} -> {now:?}"))
 }
 
 /// The feature level of a replica never falls, and its process knows it.
 ///
 /// # Errors
 /// It fell, or entries were executed that this version does not know.
-pub fn known_level(before: &View, now: &View) -> Verdict {
+pub fn known_level(before: &View, now: &View) -> CheckResult {
     let (level, known) = now.levels;
-    judge(
+    require(
         "a state's feature level only rises, and is known",
         before.levels.0 <= level && level <= known,
         || format!("{before:?} -> {now:?}"),
@@ -160,68 +160,70 @@ pub fn known_level(before: &View, now: &View) -> Verdict {
 ///
 /// # Errors
 /// A part of an entry was taken for a state.
-pub fn whole_entries(before: &View, now: &View) -> Verdict {
+pub fn whole_entries(before: &View, now: &View) -> CheckResult {
     let is_same_entry = before.is_busy && before.applied == now.applied;
     let has_begun = now.snapshot.is_some() && now.snapshot != before.snapshot;
     let holds = !now.is_busy || (now.applied < now.commit && !(is_same_entry && has_begun));
-    judge("a state is that of whole entries", holds, || format!("{before:?} -> {now:?}"))
+    require("a state is that of whole entries", holds, || format!("{before:?} -> {now:?}"))
 }
 
 /// A replica does not lead while it replays its log.
 ///
 /// # Errors
 /// It does.
-pub fn replay_before_leading(v: &View, is_replaying: bool) -> Verdict {
-    judge("a replica leads only after its replay", !(is_replaying && v.is_leader), || format!("{v:?}"))
+pub fn replay_before_leading(v: &View, is_replaying: bool) -> CheckResult {
+    require("a replica leads only after its replay", !(is_replaying && v.is_leader), || format!("{v:?}"))
 }
 
 /// A partition that has been without writes for a while holds no key or field that is past its expiry at the log time.
 ///
 /// # Errors
 /// It holds `expired` of them.
-pub fn expired_keys_removed(v: &View, expired: usize) -> Verdict {
-    judge("expired keys are removed", expired == 0, || format!("{expired} in {v:?}"))
+pub fn expired_keys_removed(v: &View, expired: usize) -> CheckResult {
+    require("expired keys are removed", expired == 0, || format!("{expired} in {v:?}"))
 }
 
 /// All or nothing: two counters that only transactions increment, each of them both, are equal inside every EXEC.
 ///
 /// # Errors
 /// They differ.
-pub fn whole_transactions(one: u64, other: u64) -> Verdict {
-    judge("a transaction is executed whole or not at all", one == other, || format!("{one} beside {other}"))
+pub fn whole_transactions(one: u64, other: u64) -> CheckResult {
+    require("a transaction is executed whole or not at all", one == other, || format!("{one} beside {other}"))
 }
 
 /// A script that was loaded, or evaluated in the same partition, is never answered NOSCRIPT; one just was.
 ///
 /// # Errors
 /// It had been acknowledged.
-pub fn kept_scripts(was_acknowledged: bool) -> Verdict {
-    judge("a script lasts like data", !was_acknowledged, || "NOSCRIPT".to_owned())
+pub fn kept_scripts(was_acknowledged: bool) -> CheckResult {
+    require("a script lasts like data", !was_acknowledged, || "NOSCRIPT".to_owned())
 }
 
 /// Neither a late copy of a change nor a partition that lags brings replaced code back.
 ///
 /// # Errors
 /// Older code was seen.
-pub fn current_functions(is_current: bool) -> Verdict {
-    judge("replaced functions stay replaced", is_current, || "older code".to_owned())
+pub fn current_functions(is_current: bool) -> CheckResult {
+    require("replaced functions stay replaced", is_current, || "older code".to_owned())
 }
 
 /// An EXEC that succeeds finds in the watched keys what was read there after WATCH.
 ///
 /// # Errors
 /// It found something else.
-pub fn unchanged_watch(read: &[u64], found: &[u64]) -> Verdict {
-    judge("no EXEC succeeds over a changed key", read == found, || format!("{read:?} -> {found:?}"))
+pub fn unchanged_watch(read: &[u64], found: &[u64]) -> CheckResult {
+    require("no EXEC succeeds over a changed key", read == found, || format!("{read:?} -> {found:?}"))
 }
 
 /// At most one replica leads a group in each term; `first` is the one that was seen first to lead in `v`'s term.
 ///
 /// # Errors
 /// There are two.
-pub fn election_safety(v: &View, first: u64) -> Verdict {
+pub fn election_safety(v: &View, first: u64) -> CheckResult {
     let holds = !v.is_leader || v.replica == first;
-    judge("Election Safety (Raft figure 3)", holds, || format!("replica {first} leads this term, too: {v:?}"))
+    require("Election Safety (Raft figure 3)", holds, || {
+        format!("replica {first} leads this term, too: {v:?}")
+    })
 }
 
 /// A leader only appends to its log. `before_term`: the term of the entry that was the last one before; `now_term`: the
@@ -229,10 +231,10 @@ pub fn election_safety(v: &View, first: u64) -> Verdict {
 ///
 /// # Errors
 /// It replaced or removed an entry.
-pub fn leader_append_only(before: &View, before_term: u64, now: &View, now_term: Option<u64>) -> Verdict {
+pub fn leader_append_only(before: &View, before_term: u64, now: &View, now_term: Option<u64>) -> CheckResult {
     let leads_on = before.is_leader && now.is_leader && before.term == now.term;
     let holds = !leads_on || (before.last <= now.last && now_term.is_none_or(|term| term == before_term));
-    judge("Leader Append-Only (Raft figure 3)", holds, || {
+    require("Leader Append-Only (Raft figure 3)", holds, || {
         format!("{before:?} with term {before_term} -> {now:?} with {now_term:?}")
     })
 }
@@ -242,10 +244,10 @@ pub fn leader_append_only(before: &View, before_term: u64, now: &View, now_term:
 ///
 /// # Errors
 /// They differ.
-pub fn log_matching(a: (&LogEntry, Option<u64>), b: (&LogEntry, Option<u64>)) -> Verdict {
-    let is_same_place = a.0.index == b.0.index && a.0.term == b.0.term;
+pub fn log_matching(a: (&LogEntry, Option<u64>), b: (&LogEntry, Option<u64>)) -> CheckResult {
+    let is_same_position = a.0.index == b.0.index && a.0.term == b.0.term;
     let is_same_before = a.1.is_none() || b.1.is_none() || a.1 == b.1;
-    judge("Log Matching (Raft figure 3)", !is_same_place || (a.0 == b.0 && is_same_before), || {
+    require("Log Matching (Raft figure 3)", !is_same_position || (a.0 == b.0 && is_same_before), || {
         format!("{a:?} and {b:?}")
     })
 }
@@ -268,10 +270,10 @@ pub struct Committed {
 ///
 /// # Errors
 /// It is not.
-pub fn leader_completeness(v: &View, committed: &Committed, own_term: Option<u64>) -> Verdict {
+pub fn leader_completeness(v: &View, committed: &Committed, own_term: Option<u64>) -> CheckResult {
     let must_hold = v.is_leader && committed.known_in < v.term;
     let holds = committed.index <= v.last && own_term.is_none_or(|term| term == committed.term);
-    judge("Leader Completeness (Raft figure 3)", !must_hold || holds, || {
+    require("Leader Completeness (Raft figure 3)", !must_hold || holds, || {
         format!("{committed:?} is at its place with term {own_term:?} in {v:?}")
     })
 }
@@ -280,17 +282,17 @@ pub fn leader_completeness(v: &View, committed: &Committed, own_term: Option<u64
 ///
 /// # Errors
 /// They do.
-pub fn state_machine_safety(theirs: &Committed, mine: &Committed) -> Verdict {
+pub fn state_machine_safety(theirs: &Committed, mine: &Committed) -> CheckResult {
     let holds = theirs.index != mine.index || (theirs.term, theirs.hash) == (mine.term, mine.hash);
-    judge("State Machine Safety (Raft figure 3)", holds, || format!("{theirs:?} and {mine:?}"))
+    require("State Machine Safety (Raft figure 3)", holds, || format!("{theirs:?} and {mine:?}"))
 }
 
 /// Replicas that applied the same entries are in the same state: equal digests at index `applied`.
 ///
 /// # Errors
 /// They differ.
-pub fn equal_states(applied: u64, theirs: u64, mine: u64) -> Verdict {
-    judge("State Machine Safety (Raft figure 3), equal states", theirs == mine, || {
+pub fn equal_states(applied: u64, theirs: u64, mine: u64) -> CheckResult {
+    require("State Machine Safety (Raft figure 3), equal states", theirs == mine, || {
         format!("digests {theirs:016x} and {mine:016x} at entry {applied}")
     })
 }
@@ -305,10 +307,10 @@ pub fn exclusive_lease(
     other: &View,
     is_other_covering: bool,
     has_other_committed: bool,
-) -> Verdict {
+) -> CheckResult {
     let has_committed_later = has_other_committed && other.is_leader && holder.term < other.term;
     let holds = !is_other_covering && !has_committed_later;
-    judge("a lease is exclusive (Ongaro's thesis, 6.4.1)", holds, || {
+    require("a lease is exclusive (Ongaro's thesis, 6.4.1)", holds, || {
         format!("{holder:?} covers reads beside {other:?}")
     })
 }
@@ -331,14 +333,14 @@ pub struct Promise {
 ///
 /// # Errors
 /// A crash would break the promise.
-pub fn kept_promise(promise: &Promise, disk: &Recovered) -> Verdict {
+pub fn kept_promise(promise: &Promise, disk: &Recovered) -> CheckResult {
     let hard = &disk.hard_state;
     let keeps_term = promise.term <= hard.term;
     let keeps_vote = promise.vote == 0 || hard.term > promise.term || hard.vote == promise.vote;
     let disk_term = term_in(disk, promise.index);
     let keeps_log = promise.index <= disk.last_index
         && (disk_term.is_none() || promise.index_term.is_none() || disk_term == promise.index_term);
-    judge("persisted before acknowledged (Raft figure 2)", keeps_term && keeps_vote && keeps_log, || {
+    require("persisted before acknowledged (Raft figure 2)", keeps_term && keeps_vote && keeps_log, || {
         format!(
             "{promise:?}, but a crash would leave {hard:?}, entries up to {} ({disk_term:?} there)",
             disk.last_index
@@ -360,13 +362,13 @@ fn term_in(disk: &Recovered, index: u64) -> Option<u64> {
 ///
 /// # Errors
 /// There is no such majority.
-pub fn commit_quorum(members: &Membership, held: &BTreeMap<u64, u64>, commit: u64) -> Verdict {
+pub fn commit_quorum(members: &Membership, held: &BTreeMap<u64, u64>, commit: u64) -> CheckResult {
     let has_majority = |voters: &[u64]| {
         let holds = |id: &&u64| held.get(id).is_some_and(|&index| commit <= index);
         voters.is_empty() || voters.iter().filter(holds).count() * 2 > voters.len()
     };
     let holds = has_majority(&members.voters) && has_majority(&members.outgoing);
-    judge("a majority holds what is committed (Raft §5.3; joint: thesis 4.3)", holds, || {
+    require("a majority holds what is committed (Raft §5.3; joint: thesis 4.3)", holds, || {
         format!("{commit} is committed by {held:?} of {members:?}")
     })
 }
@@ -375,7 +377,7 @@ pub fn commit_quorum(members: &Membership, held: &BTreeMap<u64, u64>, commit: u6
 ///
 /// # Errors
 /// The change is none that a group may make after `before`.
-pub fn legal_change(before: &Membership, change: &Change, epoch: u64) -> Verdict {
+pub fn legal_change(before: &Membership, change: &Change, epoch: u64) -> CheckResult {
     let fits = match change {
         Change::AddLearner(id) => !before.is_joint() && !before.contains(*id),
         Change::RemoveLearner(id) => !before.is_joint() && before.learners.contains(id),
@@ -389,7 +391,7 @@ pub fn legal_change(before: &Membership, change: &Change, epoch: u64) -> Verdict
         Change::Leave => before.is_joint(),
         Change::Fence => !before.is_joint(),
     };
-    judge("one change of the members at a time (thesis 4.3)", fits && before.epoch <= epoch, || {
+    require("one change of the members at a time (thesis 4.3)", fits && before.epoch <= epoch, || {
         format!("{change:?} of the map at {epoch} after {before:?}")
     })
 }
@@ -398,8 +400,8 @@ pub fn legal_change(before: &Membership, change: &Change, epoch: u64) -> Verdict
 ///
 /// # Errors
 /// There are two.
-pub fn stable_reply(session: u64, seq: u64, first: u64, now: u64) -> Verdict {
-    judge("a write has one reply (RIFL §3)", first == now, || {
+pub fn stable_reply(session: u64, seq: u64, first: u64, now: u64) -> CheckResult {
+    require("a write has one reply (RIFL §3)", first == now, || {
         format!("write {seq} of session {session} was answered in two ways: {first:016x} and {now:016x}")
     })
 }
@@ -408,8 +410,8 @@ pub fn stable_reply(session: u64, seq: u64, first: u64, now: u64) -> Verdict {
 ///
 /// # Errors
 /// It went back: writes would be executed again.
-pub fn growing_session(session: u64, before: u64, now: u64) -> Verdict {
-    judge("the numbers of a session only grow (RIFL §3)", before <= now, || {
+pub fn growing_session(session: u64, before: u64, now: u64) -> CheckResult {
+    require("the numbers of a session only grow (RIFL §3)", before <= now, || {
         format!("session {session}: {before} -> {now}")
     })
 }
@@ -419,11 +421,11 @@ pub fn growing_session(session: u64, before: u64, now: u64) -> Verdict {
 ///
 /// # Errors
 /// A session or the partition keeps more.
-pub fn bounded_replies(sessions: &[SessionBytes]) -> Verdict {
+pub fn bounded_replies(sessions: &[SessionBytes]) -> CheckResult {
     let held = || sessions.iter().map(|session| session.held);
     let holds = sessions.iter().all(|session| session.before_newest < session.bound)
         && held().sum::<usize>() - held().max().unwrap_or(0) <= PARTITION_REPLY_BYTES_MAX;
-    judge("kept replies are bounded in bytes", holds, || format!("{sessions:?}"))
+    require("kept replies are bounded in bytes", holds, || format!("{sessions:?}"))
 }
 
 /// The map of a later epoch follows from that of an earlier one: nothing that only grows goes back, what never changes
@@ -431,7 +433,7 @@ pub fn bounded_replies(sessions: &[SessionBytes]) -> Verdict {
 ///
 /// # Errors
 /// They contradict each other.
-pub fn growing_map(before: &ClusterMap, now: &ClusterMap) -> Verdict {
+pub fn growing_map(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
     let keeps = |g: GroupId| match (before.group(g), now.group(g)) {
         (Some(a), Some(b)) => a.incarnation <= b.incarnation,
         _ => false,
@@ -442,7 +444,7 @@ pub fn growing_map(before: &ClusterMap, now: &ClusterMap) -> Verdict {
         && before.partitions == now.partitions
         && before.cluster_id == now.cluster_id
         && before.all_groups().all(|(id, _)| keeps(id));
-    judge("the map only grows: epoch, replica ids, incarnations", holds, || {
+    require("the map only grows: epoch, replica ids, incarnations", holds, || {
         format!("epoch {} -> {}: {before:?} -> {now:?}", before.epoch, now.epoch)
     })
 }
@@ -451,7 +453,7 @@ pub fn growing_map(before: &ClusterMap, now: &ClusterMap) -> Verdict {
 ///
 /// # Errors
 /// One was given twice.
-pub fn minted_once(before: &ClusterMap, now: &ClusterMap) -> Verdict {
+pub fn minted_once(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
     let seats = |map: &ClusterMap| -> Vec<(u64, GroupId, String)> {
         let of = |(id, group): (GroupId, &ringfort_wire::map::MapGroup)| {
             group.peers().map(|s| (s.replica, id, s.node.0.clone())).collect::<Vec<_>>()
@@ -463,10 +465,12 @@ pub fn minted_once(before: &ClusterMap, now: &ClusterMap) -> Verdict {
     let twice = new.windows(2).find(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].0);
     let again = new.iter().find(|seat| seat.0 < before.next_replica && !old.contains(seat));
     let beyond = new.iter().find(|seat| seat.0 >= now.next_replica);
-    judge("a replica id is given once", twice.is_none() && again.is_none() && beyond.is_none(), || {
+    require("a replica id is given once", twice.is_none() && again.is_none() && beyond.is_none(), || {
         format!("epoch {} -> {}: {twice:?} {again:?} {beyond:?}", before.epoch, now.epoch)
     })
 }
+
+pub use crate::compat::invariants::*;
 
 #[cfg(test)]
 mod tests {
@@ -492,10 +496,10 @@ mod tests {
     };
 
     /// Each law: it holds for what is right, and its name is told for what is not.
-    fn refuses(right: Verdict, wrong: &[Verdict]) {
+    fn refuses(right: CheckResult, wrong: &[CheckResult]) {
         assert_eq!(right, Ok(()));
-        for (n, verdict) in wrong.iter().enumerate() {
-            assert!(verdict.is_err(), "case {n} passes");
+        for (n, result) in wrong.iter().enumerate() {
+            assert!(result.is_err(), "case {n} passes");
         }
     }
 

@@ -49,7 +49,7 @@ pub(super) struct LongRead {
     /// Since it began.
     pub(super) ticks: u64,
     /// Counts it among those of its worker.
-    pub(super) _place: Rc<()>,
+    pub(super) _permit: Rc<()>,
 }
 
 impl Long {
@@ -100,7 +100,7 @@ impl Group {
         self.long.turns.is_stopped()
     }
 
-    /// Whether [`Group::go_on`] has something to do.
+    /// Whether [`Group::resume`] has something to do.
     pub fn has_long_work(&self) -> bool {
         !self.long.backlog.is_empty() || self.long.read.is_some()
     }
@@ -133,21 +133,21 @@ impl Group {
     ///
     /// # Errors
     /// As of [`Group::apply_taken`].
-    pub fn go_on(&mut self, ports: &mut impl Ports) -> Result<bool, String> {
+    pub fn resume(&mut self, ports: &mut impl Ports) -> Result<bool, String> {
         let applied = self.raft.applied_index();
-        let is_read = self.go_on_reading(ports);
+        let is_read = self.resume_reading(ports);
         // A snapshot that Raft has accepted takes the place of all that waits, changes of the members too.
         if !self.long.is_keyspace_read() && !self.raft.has_accepted_snapshot() {
-            self.go_on_applying(ports)?;
+            self.resume_applying(ports)?;
         }
         Ok(is_read || applied < self.raft.applied_index())
     }
 
-    fn go_on_reading(&mut self, ports: &mut impl Ports) -> bool {
+    fn resume_reading(&mut self, ports: &mut impl Ports) -> bool {
         let (Some(read), Machine::Partition(machine)) = (&mut self.long.read, &mut self.machine) else {
             return false;
         };
-        let Some(reply) = read.is_allowed.then(|| machine.go_on(&mut read.task)).flatten() else {
+        let Some(reply) = read.is_allowed.then(|| machine.resume(&mut read.task)).flatten() else {
             return false;
         };
         ports.reply_owned(read.origin, reply);
@@ -155,7 +155,7 @@ impl Group {
         true
     }
 
-    fn go_on_applying(&mut self, ports: &mut impl Ports) -> Result<(), String> {
+    fn resume_applying(&mut self, ports: &mut impl Ports) -> Result<(), String> {
         self.long.turns.begin();
         // The turn ends with a long entry: else a row of them would let no read and no snapshot in.
         let mut bytes_left = if self.is_busy() { 1 } else { self.limits.committed_bytes.max(1) };

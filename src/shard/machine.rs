@@ -19,10 +19,10 @@ pub(crate) use sessions::PARTITION_REPLY_BYTES_MAX;
 pub use sessions::SessionBytes;
 pub use snapshot::MachineRestorer;
 
-use prefetch::Ahead;
+use prefetch::PrefetchedKeys;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{
-    ApplyContext, ExpiredKey, LargeValue, MemoryLimit, Name, ReadContext, Spot, Store, Task,
+    ApplyContext, ExpiredKey, KeyLocation, LargeValue, MemoryLimit, Name, ReadContext, Store, Task,
 };
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::WireError;
@@ -76,7 +76,7 @@ pub struct Turns {
     /// Steps of this turn so far.
     spent: usize,
     stopped: Option<Stopped>,
-    ahead: RefCell<Ahead>,
+    prefetched: RefCell<PrefetchedKeys>,
     /// Whether the worker has memory for another run of a script.
     pub(super) may_start_script: bool,
     /// Whether the last stop was for lack of that memory.
@@ -101,7 +101,7 @@ impl Turns {
             steps,
             spent: 0,
             stopped: None,
-            ahead: RefCell::default(),
+            prefetched: RefCell::default(),
             may_start_script: true,
             waits_to_start_script: false,
         }
@@ -112,22 +112,22 @@ impl Turns {
         self.spent = 0;
     }
 
-    /// As [`PartitionMachine::spots_ahead`], for about `max` operations of the committed entries that are applied next, each with
+    /// As [`PartitionMachine::upcoming_locations`], for about `max` operations of the committed entries that are applied next, each with
     /// its index. The spots are kept for that.
     pub fn look_ahead<'a, 'e>(
         &self,
         store: &'a Store,
         entries: impl Iterator<Item = (u64, &'e [u8])>,
         mut max: usize,
-        tell: &mut impl FnMut(&'a Store, Spot),
+        visit: &mut impl FnMut(&'a Store, KeyLocation),
     ) {
-        let mut ahead = self.ahead.borrow_mut();
-        ahead.clear();
+        let mut prefetched = self.prefetched.borrow_mut();
+        prefetched.clear();
         for (index, entry) in entries.take(max) {
             let (1.., Ok(entry)) = (max, Entry::decode(entry)) else { continue };
-            ahead.add(store, (index, 0), entry.ops().map_while(Result::ok), |spot| {
+            prefetched.add(store, (index, 0), entry.ops().map_while(Result::ok), |location| {
                 max = max.saturating_sub(1);
-                tell(store, spot);
+                visit(store, location);
             });
         }
     }
@@ -140,10 +140,10 @@ impl Turns {
 
 /// How an operation is executed: its random number, the steps of a slice, and where its first key stands.
 #[derive(Clone, Copy)]
-struct How {
+struct OpContext {
     seed: u64,
     steps: usize,
-    spot: Option<Spot>,
+    location: Option<KeyLocation>,
 }
 
 /// What became of an operation of a session.
@@ -169,7 +169,7 @@ const LEVEL_TOO_LOW: &str = "ERR this command is not supported by the feature le
 const PADDING: [Command; 3] = [Command::SetRange, Command::SetBit, Command::BitField];
 
 /// Commands whose arguments do not tell how much they store ([`Store::is_overfull`]).
-const STORING_ANEW: [Command; 14] = [
+const COPYING_COMMANDS: [Command; 14] = [
     Command::Copy,
     Command::SUnionStore,
     Command::SInterStore,
@@ -204,12 +204,12 @@ pub enum ReadOutcome {
 }
 
 /// Where the record of a command's first argument stands, if that is a key of this store.
-pub fn spot_of(store: &Store, command: &[u8]) -> Option<Spot> {
+pub fn locate_key(store: &Store, command: &[u8]) -> Option<KeyLocation> {
     let body = CommandBody::decode(command).ok()?;
     let key = body
         .first_arg()
         .filter(|_| body.command != Command::Exec as u16 && !script::is_script(body.command))?;
-    store.spot(Name { key, database: body.database() })
+    store.key_location(Name { key, database: body.database() })
 }
 
 /// Takes an encoded command apart; `None`: it is malformed, or unknown to this version.
@@ -235,10 +235,15 @@ fn may_need_memory(command: Command, body: &CommandBody<'_>) -> bool {
 
 /// Applies a command if it is a SET without options; its reply is then OK.
 #[inline(always)]
-fn apply_plain_set(store: &mut Store, spot: Option<Spot>, context: &ApplyContext, command: &[u8]) -> bool {
-    let (Some(spot), Ok(body)) = (spot, CommandBody::decode(command)) else { return false };
+fn apply_fast_set(
+    store: &mut Store,
+    location: Option<KeyLocation>,
+    context: &ApplyContext,
+    command: &[u8],
+) -> bool {
+    let (Some(location), Ok(body)) = (location, CommandBody::decode(command)) else { return false };
     body.command == Command::Set as u16
-        && body.two_args().is_some_and(|args| store.set_at(spot, context, args))
+        && body.two_args().is_some_and(|args| store.set_at(location, context, args))
 }
 
 /// Each operation draws from its own seed, derived from the one before it.
@@ -270,8 +275,8 @@ impl PartitionMachine {
         &self.store
     }
 
-    pub(super) fn watch_changes(&mut self, classes: u16) {
-        self.store.watch(classes);
+    pub(super) fn record_changes(&mut self, classes: u16) {
+        self.store.record_changes(classes);
     }
 
     pub(super) fn take_changes(&mut self) -> Vec<ringfort_store::Change> {
@@ -356,7 +361,7 @@ impl PartitionMachine {
         }
         if let Some(Stopped { position, running: Some((task, session, seq)), .. }) = &mut turns.stopped {
             super::skip::reach(*position - 1);
-            let Some(reply) = self.go_on(task) else { return Ok(()) };
+            let Some(reply) = self.resume(task) else { return Ok(()) };
             answer(*position - 1, Status::Done(&reply));
             if *session != 0 {
                 self.sessions.keep(*session, *seq, KeptReply::of(&reply), self.level);
@@ -387,7 +392,7 @@ impl PartitionMachine {
                 return Ok(());
             }
             super::skip::reach(position);
-            let spot = turns.ahead.get_mut().take(&self.store, (index, position), from_here);
+            let location = turns.prefetched.get_mut().take(&self.store, (index, position), from_here);
             seed = next_seed(seed);
             self.store.set_position(position);
             match op.kind {
@@ -419,8 +424,8 @@ impl PartitionMachine {
                 }
                 OpKind::Command | OpKind::Skip => {
                     let outcome = match op.session {
-                        0 => self.execute(&op, How { seed, steps, spot }, &mut reply),
-                        _ => self.apply_in_session(&op, How { seed, steps, spot }, &mut reply),
+                        0 => self.execute(&op, OpContext { seed, steps, location }, &mut reply),
+                        _ => self.apply_in_session(&op, OpContext { seed, steps, location }, &mut reply),
                     };
                     match outcome {
                         Outcome::Replied => answer(position, Status::Done(&reply)),
@@ -440,30 +445,34 @@ impl PartitionMachine {
         self.reply = reply;
         // One session an entry, so that no entry pays for many.
         self.sessions.forget_if_idle(self.quiet_ms().saturating_sub(SESSION_IDLE_MS));
-        self.forget_idle_marks();
+        self.forget_idle_watch_versions();
         Ok(())
     }
 
     /// Does a slice of a task that this state has begun; its reply, when that was the last one.
-    pub fn go_on(&mut self, task: &mut Task) -> Option<Vec<u8>> {
-        let reply = task.go_on(&mut self.store);
+    pub fn resume(&mut self, task: &mut Task) -> Option<Vec<u8>> {
+        let reply = task.resume(&mut self.store);
         self.store.take_spent();
         reply
     }
 
     /// Tells where the first operations of an entry (at most 16) have their keys, and has the processor fetch the first thing on
     /// the way to each. Returns how many there are.
-    pub fn spots_ahead<'a>(&'a self, entry: &[u8], tell: &mut impl FnMut(&'a Store, Spot)) -> usize {
+    pub fn upcoming_locations<'a>(
+        &'a self,
+        entry: &[u8],
+        visit: &mut impl FnMut(&'a Store, KeyLocation),
+    ) -> usize {
         let mut told = 0;
-        Turns::new(0).look_ahead(&self.store, [(0, entry)].into_iter(), 1, &mut |store, spot| {
+        Turns::new(0).look_ahead(&self.store, [(0, entry)].into_iter(), 1, &mut |store, location| {
             told += 1;
-            tell(store, spot);
+            visit(store, location);
         });
         told
     }
 
     /// Executes the operation if its seq is the session's next.
-    fn apply_in_session(&mut self, op: &Op<'_>, how: How, reply: &mut Vec<u8>) -> Outcome {
+    fn apply_in_session(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
         match self.sessions.check(op.session, op.seq, op.acked, self.quiet_ms()) {
             None => return Outcome::Refused(Status::NoSession),
             Some(Seq::Gap { last }) => return Outcome::Refused(Status::Gap(last)),
@@ -486,7 +495,7 @@ impl PartitionMachine {
             ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
             KeptReply::Skipped
         } else {
-            if let pending @ Outcome::Pending(_) = self.execute(op, how, reply) {
+            if let pending @ Outcome::Pending(_) = self.execute(op, op_context, reply) {
                 return pending;
             }
             KeptReply::of(reply)
@@ -497,17 +506,17 @@ impl PartitionMachine {
 
     /// Executes a command, or begins to.
     #[inline(always)]
-    fn execute(&mut self, op: &Op<'_>, how: How, reply: &mut Vec<u8>) -> Outcome {
-        let context = ApplyContext { log_time_ms: self.log_time_ms, seed: how.seed };
-        if !self.store.is_full() && apply_plain_set(&mut self.store, how.spot, &context, op.body) {
+    fn execute(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
+        let context = ApplyContext { log_time_ms: self.log_time_ms, seed: op_context.seed };
+        if !self.store.is_full() && apply_fast_set(&mut self.store, op_context.location, &context, op.body) {
             reply.extend_from_slice(OK);
             return Outcome::Replied;
         }
-        self.execute_any(op, how, reply)
+        self.execute_any(op, op_context, reply)
     }
 
-    fn execute_any(&mut self, op: &Op<'_>, how: How, reply: &mut Vec<u8>) -> Outcome {
-        let How { seed, steps, spot } = how;
+    fn execute_any(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
+        let OpContext { seed, steps, location } = op_context;
         let context = ApplyContext { log_time_ms: self.log_time_ms, seed };
         let parsed = CommandBody::decode(op.body).and_then(|body| {
             let args = body.args()?;
@@ -536,12 +545,12 @@ impl PartitionMachine {
                                 self.apply_script(invocation, seed, steps, &mut writer)
                             }
                             _ if command.is_about_scripts() => {
-                                self.attend_scripts(command, &args, &mut writer);
+                                self.execute_script_admin(command, &args, &mut writer);
                                 None
                             }
                             Command::PutBack => self.put_back(context, &args, steps, &mut writer),
-                            _ if let Some(spot) = spot => {
-                                self.store.apply_at(spot, &context, command, &args, steps, &mut writer)
+                            _ if let Some(location) = location => {
+                                self.store.apply_at(location, &context, command, &args, steps, &mut writer)
                             }
                             _ => self.store.apply_begin(&context, command, &args, steps, &mut writer),
                         };
@@ -549,7 +558,7 @@ impl PartitionMachine {
                             return Outcome::Replied;
                         };
                         // What might take long often does not: LREM finds its element near the end of a long list.
-                        let Some(whole) = task.go_on(&mut self.store) else { return Outcome::Pending(task) };
+                        let Some(whole) = task.resume(&mut self.store) else { return Outcome::Pending(task) };
                         writer.raw(&whole);
                     }
                     None => writer.error(LEVEL_TOO_LOW),
@@ -562,10 +571,10 @@ impl PartitionMachine {
 
     /// Whether a command is refused since it may need memory.
     fn is_out_of_memory(&self, command: Command, body: &CommandBody<'_>) -> bool {
-        let stores_anew = || level::COLLECTIONS <= self.level && STORING_ANEW.contains(&command);
+        let stores_copy = || level::COLLECTIONS <= self.level && COPYING_COMMANDS.contains(&command);
         let pads = || level::SCRIPTS <= self.level && PADDING.contains(&command) && self.is_overdrawn();
         self.store.is_full() && may_need_memory(command, body)
-            || self.store.is_overfull() && (stores_anew() || pads())
+            || self.store.is_overfull() && (stores_copy() || pads())
     }
 
     /// Every session and the number of its last executed write.
@@ -655,7 +664,7 @@ impl PartitionMachine {
                 );
             }
             _ if command.is_about_scripts() => {
-                self.attend_scripts(command, &args, reply);
+                self.execute_script_admin(command, &args, reply);
                 (None, None)
             }
             _ => self.store.read_begin_in(body.database(), &context, command, &args, reply, &mut expired),
@@ -689,3 +698,5 @@ impl PartitionMachine {
 
 #[cfg(test)]
 mod tests;
+
+pub use crate::compat::machine::*;

@@ -152,7 +152,7 @@ impl Membership {
             id == own || followers.iter().any(|f| f.replica == id && near(f))
         };
         // One that answers may be unable to write, and lags: another one then.
-        let heir = |may_lead: &dyn Fn(u64) -> bool| {
+        let transferee = |may_lead: &dyn Fn(u64) -> bool| {
             let others = followers.iter().filter(|f| self.voters.contains(&f.replica) && is_live(f.replica));
             others.filter(|f| may_lead(f.replica)).max_by_key(|f| f.match_index).map(|f| f.replica)
         };
@@ -161,7 +161,7 @@ impl Membership {
                 return Step::Change(Change::Leave);
             }
             // It takes part no more behind this step: one that stays has to do it.
-            return heir(&|_| true).map_or(Step::Wait, Step::Transfer);
+            return transferee(&|_| true).map_or(Step::Wait, Step::Transfer);
         }
         if self.epoch < map.turned_epoch {
             return Step::Change(Change::Fence);
@@ -184,9 +184,9 @@ impl Membership {
         let is_fed = self.learners.is_empty() || self.learners.iter().any(|&id| is_live(id));
         if !wanted.contains(&own)
             && is_fed
-            && let Some(heir) = heir(&|id| wanted.contains(&id))
+            && let Some(transferee) = transferee(&|id| wanted.contains(&id))
         {
-            return Step::Transfer(heir);
+            return Step::Transfer(transferee);
         }
         let mut remove: Vec<u64> =
             self.voters.iter().copied().filter(|id| id != &own && !wanted.contains(id)).collect();

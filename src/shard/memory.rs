@@ -127,7 +127,7 @@ impl Memory {
     }
 
     /// Forgets what belongs to an office that is over.
-    pub(super) fn forget_office(&mut self, changes: impl Iterator<Item = Change>) {
+    pub(super) fn reset_for_new_term(&mut self, changes: impl Iterator<Item = Change>) {
         (self.await_index, self.limit_after_batch) = (0, 0);
         changes.for_each(|change| self.forget(&change));
     }

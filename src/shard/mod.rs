@@ -10,7 +10,7 @@
 //! 4. [`Group::persisted`] lets votes and acknowledgements go once the log is as durable as the mode asks;
 //! 5. [`Group::finish_read`] checks the lease once more **after** a read was executed, and only then answers it.
 //!
-//! [`Group::go_on`] does a slice of what takes [`long`].
+//! [`Group::resume`] does a slice of what takes [`long`].
 //!
 //! # Invariants
 //! - `applied <= committed <= last`; log time never goes back.
@@ -267,7 +267,7 @@ pub struct Group {
     unpersisted: Unpersisted,
     taken: Taken,
     long: long::Long,
-    scripts: scripts::Oversight,
+    scripts: scripts::ScriptMonitor,
     /// A snapshot that is being installed: number of its work, its index.
     installing: Option<(u64, u64)>,
     expiry: expiry::Expiry,
@@ -282,7 +282,7 @@ pub struct Group {
     /// The leader that was known last; 0 = none yet.
     known_leader: u64,
     /// Whom leadership is being handed to: the likely leader when it is lost, until one is known.
-    heir: Option<u64>,
+    transferee: Option<u64>,
     activity: Activity,
     /// When own entries that are applied were proposed; emptied every turn, so a few.
     applied_proposals: Vec<u64>,
@@ -334,7 +334,7 @@ impl Group {
             unpersisted: Unpersisted::default(),
             taken: Taken::default(),
             long: long::Long::new(limits.turn_steps),
-            scripts: scripts::Oversight::default(),
+            scripts: scripts::ScriptMonitor::default(),
             installing: None,
             expiry: expiry::Expiry::default(),
             memory: Memory::new(seed),
@@ -343,7 +343,7 @@ impl Group {
             hand_overs: 0,
             retry_ticks: 0,
             known_leader: 0,
-            heir: None,
+            transferee: None,
             activity: Activity::default(),
             applied_proposals: Vec::new(),
             seed,
@@ -391,7 +391,7 @@ impl Group {
 
     /// Where to ask when this replica does not lead: the name of a node, or nothing.
     fn leader_hint(&self) -> &str {
-        let likely = self.raft.leader().or(self.heir);
+        let likely = self.raft.leader().or(self.transferee);
         likely.and_then(|replica| self.node_of(replica)).map_or("", |node| &node.0)
     }
 
@@ -431,12 +431,12 @@ impl Group {
                 }
                 Err(_) => return Step::Wait,
             },
-            Step::Transfer(heir) => {
+            Step::Transfer(transferee) => {
                 // The preferred one first. But it may be unable to write; writes wait meanwhile, as in `transfer_to_preferred`.
                 if self.retry_ticks == 0 {
                     let is_first =
                         self.hand_overs.is_multiple_of(2) && self.transfer(Some(self.seats.preferred));
-                    if is_first || self.transfer(Some(*heir)) {
+                    if is_first || self.transfer(Some(*transferee)) {
                         self.hand_overs += 1;
                         self.retry_ticks = self.limits.return_ticks;
                     }
@@ -505,29 +505,29 @@ impl Group {
         self.send_heartbeats(ports);
         self.led_ticks = if self.raft.is_leader() { self.led_ticks + ticks } else { 0 };
         self.retry_ticks = self.retry_ticks.saturating_sub(ticks);
-        if self.raft.is_hampered() && self.retry_ticks == 0 && self.transfer_to_fit() {
+        if self.raft.is_disk_degraded() && self.retry_ticks == 0 && self.transfer_to_healthy() {
             self.retry_ticks = self.limits.return_ticks;
         }
         if !self.raft.is_leader() {
             (self.hand_overs, self.retry_ticks) = (0, 0);
         } else if !self.raft.is_transferring() {
-            self.heir = None; // the hand-over was given up
+            self.transferee = None; // the hand-over was given up
         }
         self.has_work()
     }
 
     /// Says whether this node's disk lacks room, or is slow. A leader where that is so hands over to a follower that is known to
     /// be better off, and no leader elsewhere gives leadership to this replica. The same holds while it lags in long commands.
-    pub fn set_hampered(&mut self, is_hampered: bool) {
-        self.raft.set_hampered(is_hampered || self.is_lagging());
+    pub fn set_disk_degraded(&mut self, is_disk_degraded: bool) {
+        self.raft.set_disk_degraded(is_disk_degraded || self.is_lagging());
     }
 
     /// Takes a message of a peer. Returns whether the group has something to do.
     pub fn step(&mut self, message: Message, ports: &mut impl Ports) -> bool {
         let is_heartbeat = message.is_heartbeat();
-        if let Some((replica, round)) = message.as_read_ask() {
-            self.reads.asked(replica, round);
-        } else if let Some((round, index)) = message.as_read_answer() {
+        if let Some((replica, round)) = message.as_read_index_request() {
+            self.reads.add_follower_request(replica, round);
+        } else if let Some((round, index)) = message.as_read_index_response() {
             // A leader's own rounds are confirmed by its quorum alone.
             if !self.raft.is_leader() {
                 self.reads.confirm(round, index);
@@ -596,13 +596,13 @@ impl Group {
 
     /// Answers whoever waits on an office that is lost.
     #[inline]
-    fn notice_role(&mut self, ports: &mut impl Ports) {
+    fn check_role(&mut self, ports: &mut impl Ports) {
         let led_term = if self.raft.is_leader() { self.raft.term() } else { 0 };
         if led_term != self.led_term || self.raft.leader() != Some(self.known_leader) {
             self.change_role(led_term, ports);
         }
         if led_term == 0 && (!self.queue.is_empty() || self.reads.is_leader_waited_for()) {
-            self.send_away(ports);
+            self.redirect_waiters(ports);
         }
     }
 
@@ -611,8 +611,8 @@ impl Group {
         if let Some(leader) = self.raft.leader().filter(|leader| *leader != self.known_leader) {
             self.activity.leader_changes += u64::from(self.known_leader != 0);
             self.known_leader = leader;
-            self.heir = None;
-            self.reads.forget_asked();
+            self.transferee = None;
+            self.reads.forget_inflight_rounds();
         }
         if led_term != self.led_term {
             self.activity.elections_won += u64::from(led_term != 0);
@@ -625,13 +625,13 @@ impl Group {
             for origin in lost.iter().flat_map(|inflight| &inflight.origins) {
                 ports.reply(*origin, Status::Retry);
             }
-            self.memory.forget_office(lost.into_iter().map(|inflight| inflight.change));
+            self.memory.reset_for_new_term(lost.into_iter().map(|inflight| inflight.change));
         }
     }
 
     /// Tells all who wait for a leader that this replica is none.
     #[cold]
-    fn send_away(&mut self, ports: &mut impl Ports) {
+    fn redirect_waiters(&mut self, ports: &mut impl Ports) {
         let hint = self.leader_hint().to_owned();
         self.queue_bytes = 0;
         let queued = std::mem::take(&mut self.queue).into_iter().flat_map(|b| b.origins);
@@ -653,14 +653,14 @@ impl Group {
 
     /// Whether nothing is under way that the next ticks could matter for: a leader has nothing to tell to followers, a follower
     /// hears its leader.
-    pub fn is_calm(&self) -> bool {
+    pub fn is_quiescent(&self) -> bool {
         self.queue.is_empty()
             && self.inflight.is_empty()
             && !self.reads.is_waiting()
             && self.installing.is_none()
             && !self.has_long_work()
             && self.snapshot.is_none()
-            && self.raft.is_calm()
+            && self.raft.is_quiescent()
     }
 
     /// Begins a snapshot of the applied state and returns its index and term; `None` while one is being written, or

@@ -136,14 +136,14 @@ pub struct Raft {
     /// What the log holds, or will when the readies that were taken are persisted.
     hard_state: HardState,
     /// Who had been heard of when the crate last forgot it: it does at each check of the quorum.
-    heard: Vec<u64>,
+    recently_active: Vec<u64>,
     /// Whether the crate has had its turn since the last tick or message: while this replica cannot read what it must apply,
     /// there always is something to do.
     is_waiting: bool,
     /// Whether this node's disk lacks room, or is slow.
-    is_hampered: bool,
+    is_disk_degraded: bool,
     /// Of each replica the last term in which its answer to a heartbeat said that its disk has room and is quick.
-    fit_terms: BTreeMap<u64, u64>,
+    healthy_disk_terms: BTreeMap<u64, u64>,
     /// Index of a snapshot that was accepted and is not durable yet. Until then nothing is applied after it, and the
     /// crate must not campaign: it would look for membership changes in a part of the log that is gone.
     installing: Option<u64>,
@@ -179,7 +179,7 @@ impl Raft {
             check_quorum: true,
             pre_vote: true,
             batch_append: false,
-            // The meta group's followers wait for each map; see `Raft::tell_commit` for the others.
+            // The meta group's followers wait for each map; see `Raft::send_commit` for the others.
             skip_bcast_commit: GroupId(start.group) != GroupId::META,
             // No limit, so the crate need not be told what is handed out.
             max_uncommitted_size: u64::MAX,
@@ -230,10 +230,10 @@ impl Raft {
             membership: start.membership,
             changed_at: 0,
             hard_state: start.hard_state,
-            heard: Vec::new(),
+            recently_active: Vec::new(),
             is_waiting: false,
-            is_hampered: false,
-            fit_terms: BTreeMap::new(),
+            is_disk_degraded: false,
+            healthy_disk_terms: BTreeMap::new(),
             installing: None,
             is_replaying: false,
         };
@@ -256,7 +256,7 @@ impl Raft {
         if (self.silent_ticks > 0 || cannot_lead) && kind == MessageType::MsgTimeoutNow {
             return;
         }
-        if message.0.term > self.term() && is_answer(kind) && self.is_loyal() {
+        if message.0.term > self.term() && is_answer(kind) && self.has_recent_leader() {
             // An answer to what it asked before it heard of its leader, as a vote that is refused. It would forget that leader,
             // who counts on it, and then vote for another.
             return;
@@ -265,7 +265,7 @@ impl Raft {
             // The leader believes that this log holds more than it does: it lost a part of what it had acknowledged.
             return;
         }
-        self.notice_fit(&mut message);
+        self.record_disk_health(&mut message);
         self.is_waiting = false;
         // Messages that a replica only sends to itself are not decoded. An answer of one that is no member counts for nothing.
         debug_assert!(!raft::raw_node::is_local_msg(kind));
@@ -276,7 +276,7 @@ impl Raft {
     }
 
     /// Tells the crate of an event here that concerns `replica`. What it refuses, it has no use for.
-    fn tell(&mut self, msg_type: MessageType, replica: u64, reject: bool) {
+    fn step_local(&mut self, msg_type: MessageType, replica: u64, reject: bool) {
         let _ = self.engine.step(eraftpb::Message { msg_type, from: replica, reject, ..Default::default() });
     }
 
@@ -285,38 +285,38 @@ impl Raft {
     ///
     /// They could as well be a part of a [`Ready`], at several times the cost.
     pub fn take_heartbeats(&mut self) -> impl Iterator<Item = Message> {
-        let is_fit = !self.is_hampered;
+        let is_fit = !self.is_disk_degraded;
         let raft = &mut self.engine;
         let is_held = (raft.term, raft.vote) == (self.hard_state.term, self.hard_state.vote);
         let count = if is_held && raft.msgs.iter().all(message::is_heartbeat) { raft.msgs.len() } else { 0 };
         raft.msgs.drain(..count).map(move |mut message| {
-            message::set_fit(&mut message, is_fit);
+            message::set_disk_healthy(&mut message, is_fit);
             Message(message)
         })
     }
 
     /// Reads what an answer to a heartbeat says of its sender's disk, which is not for the crate.
-    fn notice_fit(&mut self, message: &mut Message) {
-        if let Some(is_fit) = message.take_fit()
+    fn record_disk_health(&mut self, message: &mut Message) {
+        if let Some(is_fit) = message.take_disk_healthy()
             && message.0.term == self.term()
             && self.engine.prs().get(message.from()).is_some()
         {
-            self.fit_terms.insert(message.from(), if is_fit { message.0.term } else { 0 });
+            self.healthy_disk_terms.insert(message.from(), if is_fit { message.0.term } else { 0 });
         }
     }
 
     /// Says whether this node's disk lacks room, or is slow: its leaders hear of it.
-    pub fn set_hampered(&mut self, is_hampered: bool) {
-        self.is_hampered = is_hampered;
+    pub fn set_disk_degraded(&mut self, is_disk_degraded: bool) {
+        self.is_disk_degraded = is_disk_degraded;
     }
 
     /// Whether this node's disk lacks room, or is slow.
-    pub fn is_hampered(&self) -> bool {
-        self.is_hampered
+    pub fn is_disk_degraded(&self) -> bool {
+        self.is_disk_degraded
     }
 
     /// Whether it follows a leader of whom it has heard so lately that the leader may count on it.
-    fn is_loyal(&self) -> bool {
+    fn has_recent_leader(&self) -> bool {
         let raft = &self.engine;
         raft.state == StateRole::Follower
             && raft.leader_id != raft::INVALID_ID
@@ -328,7 +328,7 @@ impl Raft {
         if self.installing.is_some() || self.is_replaying || !self.engine.promotable() {
             return;
         }
-        self.tell(MessageType::MsgHup, raft::INVALID_ID, false);
+        self.step_local(MessageType::MsgHup, raft::INVALID_ID, false);
         self.set_timeout();
     }
 
@@ -371,18 +371,18 @@ impl Raft {
 
     /// A follower's question to its leader how far it must apply. It is ours, not the crate's, which would drop it silently
     /// and ask a quorum each time.
-    pub fn read_ask(&self, leader: u64, round: u64) -> Message {
+    pub fn request_read_index(&self, leader: u64, round: u64) -> Message {
         self.read_message(MessageType::MsgReadIndex, leader, round, 0)
     }
 
     /// The leader's answer to `round` of `replica`.
-    pub fn read_answer(&self, replica: u64, round: u64, index: u64) -> Message {
+    pub fn answer_read_index(&self, replica: u64, round: u64, index: u64) -> Message {
         self.read_message(MessageType::MsgReadIndexResp, replica, round, index)
     }
 
     /// Tells a follower at once what is committed, if it is not known to know. Else that goes with the next entry or heartbeat:
     /// a message of its own, and its answer, would double the messages of a write.
-    pub fn tell_commit(&mut self, replica: u64) {
+    pub fn send_commit(&mut self, replica: u64) {
         let raft = &mut self.engine;
         let committed = raft.raft_log.committed;
         if raft.state == StateRole::Leader
@@ -403,19 +403,19 @@ impl Raft {
     /// Begins to hand leadership to `replica`. Ends by itself after one election timeout.
     pub fn transfer_leader(&mut self, replica: u64) {
         if self.is_leader() && self.membership.voters.contains(&replica) {
-            self.tell(MessageType::MsgTransferLeader, replica, false);
+            self.step_local(MessageType::MsgTransferLeader, replica, false);
         }
     }
 
     /// The link to a peer broke: probe it before sending more.
     pub fn report_unreachable(&mut self, replica: u64) {
-        self.heard.retain(|&heard| heard != replica);
-        self.tell(MessageType::MsgUnreachable, replica, false);
+        self.recently_active.retain(|&other| other != replica);
+        self.step_local(MessageType::MsgUnreachable, replica, false);
     }
 
     /// A snapshot was delivered to `replica`, or could not be.
     pub fn report_snapshot(&mut self, replica: u64, is_delivered: bool) {
-        self.tell(MessageType::MsgSnapStatus, replica, !is_delivered);
+        self.step_local(MessageType::MsgSnapStatus, replica, !is_delivered);
     }
 
     /// A snapshot at `index` (applied), with these members, is on disk; the log before it is gone. Returns what was in memory of

@@ -45,7 +45,7 @@ const READ_WAIT_US: u64 = 10_000_000;
 /// Time after which a read that waits on a follower is sent to the leader: no round came, or its index is far.
 const FOLLOWER_WAIT_US: u64 = 1_000_000;
 /// Most questions of followers that a leader keeps from one turn to the next; one that is lost is asked again.
-const ASKS_MAX: usize = 64;
+const FOLLOWER_REQUESTS_MAX: usize = 64;
 /// Time after which another ReadIndex round is sent: the library may have dropped the last one.
 const ROUND_RETRY_US: u64 = 100_000;
 /// Rounds whose confirmation is still accepted, so that one which takes longer than the retry counts, or whose index is not
@@ -71,7 +71,7 @@ pub(super) struct Reads {
     /// Whether reads of this turn wait for [`Group::finish_read`].
     pub(super) has_unfinished: bool,
     /// What followers asked since the last turn: replica, its round.
-    asks: Vec<(u64, u64)>,
+    follower_requests: Vec<(u64, u64)>,
     /// Age below which a follower answers at once.
     age_max_us: u64,
     /// Whether reads waited in vain on this follower: until a round counts, others are sent to the leader at once.
@@ -134,7 +134,7 @@ pub struct ExecutedReads {
     bytes: Vec<u8>,
     steps: usize,
     /// Counts the long reads, which go on in later turns.
-    long_places: Option<Rc<()>>,
+    long_read_permits: Option<Rc<()>>,
 }
 
 impl ExecutedReads {
@@ -170,8 +170,8 @@ impl ExecutedReads {
     }
 
     /// Whether another long read may begin.
-    pub fn has_long_place(&self) -> bool {
-        self.long_places.as_ref().map_or(0, Rc::strong_count) <= LONG_READS_MAX
+    pub fn has_long_read_permit(&self) -> bool {
+        self.long_read_permits.as_ref().map_or(0, Rc::strong_count) <= LONG_READS_MAX
     }
 }
 
@@ -225,7 +225,7 @@ enum Attempt {
     /// Not before there is room for its reply of so many bytes.
     NoRoom(usize),
     /// Not before another long read is done.
-    NoPlace,
+    NoPermit,
 }
 
 impl Reads {
@@ -321,15 +321,15 @@ impl Reads {
     }
 
     /// A follower asks how far it must apply; kept for the next turn.
-    pub(super) fn asked(&mut self, replica: u64, round: u64) {
-        self.asks.retain(|(other, _)| *other != replica);
-        if self.asks.len() < ASKS_MAX {
-            self.asks.push((replica, round));
+    pub(super) fn add_follower_request(&mut self, replica: u64, round: u64) {
+        self.follower_requests.retain(|(other, _)| *other != replica);
+        if self.follower_requests.len() < FOLLOWER_REQUESTS_MAX {
+            self.follower_requests.push((replica, round));
         }
     }
 
     /// Gives up the rounds that are under way: the leader that was asked leads no more.
-    pub(super) fn forget_asked(&mut self) {
+    pub(super) fn forget_inflight_rounds(&mut self) {
         self.rounds.retain(|r| r.index.is_some());
     }
 
@@ -448,7 +448,7 @@ impl Group {
                 Attempt::After(batch) => read.after_batch = batch,
                 Attempt::Expired(batch, ms) => (read.after_batch, read.time_ms) = (batch, Some(ms)),
                 Attempt::NoRoom(_) => {}
-                Attempt::NoPlace => is_long = true,
+                Attempt::NoPermit => is_long = true,
             }
         }
         if self.reads.has_room(s.body.len()) {
@@ -466,7 +466,7 @@ impl Group {
             && let Ok(index) = index.try_into()
             && let Some(node) = self.node_of(replica)
         {
-            let answer = self.raft.read_answer(replica, round, u64::from_le_bytes(index));
+            let answer = self.raft.answer_read_index(replica, round, u64::from_le_bytes(index));
             ports.send(self.id, self.incarnation, node, &answer);
         }
     }
@@ -531,7 +531,7 @@ impl Group {
         let start = scratch.len();
         let (outcome, task) = match read.origin {
             Origin::Follower { replica, .. } => {
-                self.raft.tell_commit(replica);
+                self.raft.send_commit(replica);
                 scratch.extend_from_slice(&self.raft.applied_index().to_le_bytes());
                 (ReadOutcome::Done, None)
             }
@@ -558,13 +558,13 @@ impl Group {
         };
         let is_long = task.is_some();
         if let Some(task) = task {
-            if !self.has_long_place(read.origin, ports, executed) {
+            if !self.has_long_read_permit(read.origin, ports, executed) {
                 self.take_back_lookups(lookups);
-                return Attempt::NoPlace;
+                return Attempt::NoPermit;
             }
-            let _place = Rc::clone(executed.long_places.get_or_insert_default());
+            let _permit = Rc::clone(executed.long_read_permits.get_or_insert_default());
             self.long.read =
-                Some(LongRead { origin: read.origin, task, is_allowed: false, ticks: 0, _place });
+                Some(LongRead { origin: read.origin, task, is_allowed: false, ticks: 0, _permit });
         }
         let scratch = &mut executed.bytes;
         let reply = (start, scratch.len());
@@ -600,8 +600,8 @@ impl Group {
     }
 
     /// There must be room for a reply of any length: that is known too late.
-    fn has_long_place(&self, origin: Origin, ports: &impl Ports, executed: &ExecutedReads) -> bool {
-        self.long.read.is_none() && executed.has_long_place() && ports.room(origin) == usize::MAX
+    fn has_long_read_permit(&self, origin: Origin, ports: &impl Ports, executed: &ExecutedReads) -> bool {
+        self.long.read.is_none() && executed.has_long_read_permit() && ports.room(origin) == usize::MAX
     }
 
     /// Since when a long read waits for a place, µs, if one does.
@@ -611,8 +611,8 @@ impl Group {
 
     /// Executes the reads that may be executed now, and issues a round on behalf of those that may not.
     pub fn serve_reads(&mut self, now: Now, ports: &mut impl Ports, executed: &mut ExecutedReads) {
-        self.notice_role(ports);
-        for (replica, round) in std::mem::take(&mut self.reads.asks) {
+        self.check_role(ports);
+        for (replica, round) in std::mem::take(&mut self.reads.follower_requests) {
             let origin = Origin::Follower { replica, round };
             let ask = Submission { origin, session: 0, seq: 0, acked: 0, is_after_queued: false, body: &[] };
             self.read(ask, now, ports, executed);
@@ -620,15 +620,15 @@ impl Group {
         self.reads.settle(self.raft.applied_index());
         self.serve_waiting(now, ports, executed);
         if self.raft.is_leader() {
-            self.ask_quorum(now);
+            self.start_quorum_round(now);
         } else {
-            self.ask_leader(now, ports);
+            self.start_follower_round(now, ports);
         }
     }
 
     /// Whether reads ask for [`Group::serve_reads`]: some wait, or lease or age is to be renewed because they came.
     pub fn has_reads_to_serve(&self, now: Now) -> bool {
-        self.reads.is_waiting() || !self.reads.asks.is_empty() || self.must_renew(now)
+        self.reads.is_waiting() || !self.reads.follower_requests.is_empty() || self.must_renew(now)
     }
 
     /// Whether reads wait.
@@ -646,7 +646,7 @@ impl Group {
             }
     }
 
-    fn ask_quorum(&mut self, now: Now) {
+    fn start_quorum_round(&mut self, now: Now) {
         if (self.must_renew(now) || self.reads.needs_round())
             && self.raft.is_own_term_committed()
             && let Some(round) = self.reads.issue(now.boot_us)
@@ -656,13 +656,13 @@ impl Group {
         }
     }
 
-    fn ask_leader(&mut self, now: Now, ports: &mut impl Ports) {
+    fn start_follower_round(&mut self, now: Now, ports: &mut impl Ports) {
         if (self.must_renew(now) || self.reads.needs_round())
             && let Some(leader) = self.raft.leader()
             && let Some(round) = self.reads.issue(now.boot_us)
             && let Some(node) = self.node_of(leader)
         {
-            ports.send(self.id, self.incarnation, node, &self.raft.read_ask(leader, round));
+            ports.send(self.id, self.incarnation, node, &self.raft.request_read_index(leader, round));
             self.activity.read_rounds += 1;
         }
     }
@@ -681,14 +681,14 @@ impl Group {
             let is_held = self.is_held_by_earlier_read(read.origin, ports);
             let mut has_room =
                 !is_held && (read.reply_bytes == 0 || read.reply_bytes <= ports.room(read.origin));
-            has_room &= !read.is_long || self.has_long_place(read.origin, ports, executed);
+            has_room &= !read.is_long || self.has_long_read_permit(read.origin, ports, executed);
             if has_room && (is_covered || is_confirmed) && executed.has_room() {
                 match self.execute_read(read.command(), is_confirmed, now, ports, executed) {
                     Attempt::Done => is_over = true,
                     Attempt::After(batch) => read.after_batch = batch,
                     Attempt::Expired(batch, ms) => (read.after_batch, read.time_ms) = (batch, Some(ms)),
                     Attempt::NoRoom(bytes) => (has_room, read.reply_bytes) = (false, bytes),
-                    Attempt::NoPlace => (has_room, read.is_long) = (false, true),
+                    Attempt::NoPermit => (has_room, read.is_long) = (false, true),
                 }
             }
             let waited_us = now.boot_us.saturating_sub(read.since_us);
@@ -707,7 +707,7 @@ impl Group {
             // A proxy takes its replies as fast as it can. A client of the node's port is waited for only while it does.
             let is_taking_replies = matches!(read.origin, Origin::Link { .. })
                 || Connection::of(read.origin).is_some_and(|connection| draining.contains(&connection));
-            let waits_for_work = self.has_long_work() || read.is_long && !executed.has_long_place();
+            let waits_for_work = self.has_long_work() || read.is_long && !executed.has_long_read_permit();
             if is_leader && waits_for_work || !has_room && is_taking_replies {
                 read.stalled_since_us = now.boot_us;
             }

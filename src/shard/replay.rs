@@ -18,7 +18,7 @@ impl Group {
     /// Leaves the committed entries of the log to [`Group::read_replay_batch`], if there are any. Call it before the first round.
     pub(crate) fn begin_replay(&mut self) {
         self.raft.begin_replay();
-        self.set_hampered(false);
+        self.set_disk_degraded(false);
     }
 
     /// Moves the next batch of the log into the backlog, which must be empty; or ends the replay if nothing is left.

@@ -3,7 +3,7 @@
 use super::raft::{self, Message, Round};
 use super::{Group, Machine, Ports};
 use crate::log::{HardState, LogEntry};
-use ringfort_store::{Spot, Store};
+use ringfort_store::{KeyLocation, Store};
 use std::collections::VecDeque;
 
 /// Room for entries, and for messages, that a group keeps from round to round.
@@ -55,13 +55,13 @@ impl Group {
 
     /// The same, but the entries stay with the engine, which lends them until anything is applied.
     pub(crate) fn take_round(&mut self, ports: &mut impl Ports) -> Option<Round> {
-        self.notice_role(ports);
+        self.check_role(ports);
         let round = self.raft.take_round(&mut self.taken.committed, &mut self.taken.reads)?;
         #[cfg(debug_assertions)]
         if let Err(violation) = super::invariants::ordered_indices(&super::invariants::View::of(self)) {
             panic!("{violation}");
         }
-        self.notice_role(ports);
+        self.check_role(ports);
         if round.hard_state.is_some() {
             self.unpersisted.hard_state_round = Some(round.number);
         }
@@ -116,14 +116,14 @@ impl Group {
 
     /// Tells where the operations to be applied next have their keys, of about `max` of them, and has the processor fetch the
     /// first thing on the way to each; the caller has it fetch the rest.
-    pub fn spots_ahead<'a>(&'a self, max: usize, tell: &mut impl FnMut(&'a Store, Spot)) {
+    pub fn upcoming_locations<'a>(&'a self, max: usize, visit: &mut impl FnMut(&'a Store, KeyLocation)) {
         let Machine::Partition(machine) = &self.machine else { return };
         let entries = self.taken.committed.iter().filter(|entry| entry.kind == raft::ENTRY_NORMAL);
         self.long.turns.look_ahead(
             machine.store(),
             entries.map(|entry| (entry.index, &entry.data[..])),
             max,
-            tell,
+            visit,
         );
     }
 

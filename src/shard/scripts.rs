@@ -50,7 +50,7 @@ pub struct LongScript {
 
 /// A replica's own state; none of it is replicated.
 #[derive(Debug, Default)]
-pub(super) struct Oversight {
+pub(super) struct ScriptMonitor {
     /// `busy-reply-threshold`.
     busy_ms: u64,
     /// Whether a script had passed that at the last tick.

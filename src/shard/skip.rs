@@ -14,7 +14,7 @@ use std::borrow::Cow;
 
 /// An entry of a log, or one of its operations: `INDEX` or `INDEX:POSITION`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct LogPosition {
     pub(crate) index: u64,
     pub(crate) position: Option<usize>,
 }
@@ -23,7 +23,7 @@ pub(crate) struct Place {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Skip {
     pub(crate) replica: u64,
-    pub(crate) place: Place,
+    pub(crate) place: LogPosition,
 }
 
 thread_local! {
@@ -57,8 +57,10 @@ pub(super) fn reach(position: usize) {
 #[cold]
 pub(crate) fn advice(flags: &str) -> Option<String> {
     let (group, index) = ENTRY.get();
-    let (partition, place) =
-        (group.partition()?.0, Place { index, position: Some(POSITION.get()).filter(|at| *at < OPS_MAX) });
+    let (partition, place) = (
+        group.partition()?.0,
+        LogPosition { index, position: Some(POSITION.get()).filter(|at| *at < OPS_MAX) },
+    );
     Some(format!(
         "entry {index} of partition {partition} has stopped this node. If it stops the other replicas too, run for each of their \
          nodes: ringfort recover {flags} --partition {partition} --skip {place}"
@@ -68,7 +70,7 @@ pub(crate) fn advice(flags: &str) -> Option<String> {
 /// An entry without what a replica is to skip. The other operations keep their positions and seeds, and a session goes on
 /// behind a skipped write, which is not executed when it is sent again.
 pub(crate) fn without<'a>(skips: &[Skip], replica: u64, index: u64, bytes: &'a [u8]) -> Cow<'a, [u8]> {
-    let is_skipped = |position| skips.contains(&Skip { replica, place: Place { index, position } });
+    let is_skipped = |position| skips.contains(&Skip { replica, place: LogPosition { index, position } });
     if !skips.iter().any(|skip| (skip.replica, skip.place.index) == (replica, index)) {
         return bytes.into();
     }
@@ -92,14 +94,14 @@ pub(crate) fn without<'a>(skips: &[Skip], replica: u64, index: u64, bytes: &'a [
     builder.finish_at(entry.feature_level, entry.log_time_ms, entry.seed).into()
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for LogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.index)?;
         self.position.map_or(Ok(()), |position| write!(f, ":{position}"))
     }
 }
 
-impl FromStr for Place {
+impl FromStr for LogPosition {
     type Err = core::num::ParseIntError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {

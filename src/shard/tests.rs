@@ -359,7 +359,7 @@ fn a_follower_answers_no_heartbeat_before_its_term_is_persisted() {
 }
 
 #[test]
-fn a_follower_hears_of_a_commit_with_the_next_entry_or_heartbeat() {
+fn a_follower_learns_of_a_commit_with_the_next_entry_or_heartbeat() {
     let mut trio = Trio::new();
     let applied = |trio: &Trio| trio.groups.iter().map(|g| g.raft().applied_index()).collect::<Vec<_>>();
     let start = applied(&trio)[0];
@@ -467,7 +467,7 @@ fn a_read_on_a_leader_that_steps_down_before_the_check_is_answered() {
 }
 
 #[test]
-fn writes_under_way_are_retried_elsewhere_when_the_office_is_lost() {
+fn writes_in_flight_are_retried_elsewhere_when_the_leader_steps_down() {
     let mut trio = Trio::new();
     trio.cut = vec![1];
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
@@ -676,7 +676,7 @@ fn keys_without_an_expiry_stay_and_writes_are_refused_when_only_they_are_left() 
 }
 
 #[test]
-fn a_new_leader_goes_on_evicting() {
+fn a_new_leader_continues_to_evict() {
     let mut trio = limited(Policy::AllKeysLfu);
     for i in 0..300 {
         trio.write(1, 1, &[format!("{i}").as_bytes(), &[b'v'; 60]], Command::Set);
@@ -739,7 +739,7 @@ fn a_replacement_is_done_only_when_an_entry_after_it_is_committed() {
 }
 
 #[test]
-fn a_learner_that_is_not_heard_of_changes_nothing_for_the_others() {
+fn a_silent_learner_changes_nothing_for_the_others() {
     let mut trio = Trio::new();
     trio.reseat();
     trio.cut = vec![4];
@@ -754,7 +754,7 @@ fn a_learner_that_is_not_heard_of_changes_nothing_for_the_others() {
 }
 
 #[test]
-fn another_leader_goes_on_with_a_change_that_its_predecessor_began() {
+fn a_new_leader_continues_a_change_that_its_predecessor_started() {
     let mut trio = Trio::new();
     trio.reseat();
     // Stopped after each number of ticks: with a learner, in the joint configuration, after it.
@@ -806,7 +806,7 @@ fn an_answer_that_shows_that_a_snapshot_is_needed_has_the_leader_take_a_turn() {
 }
 
 #[test]
-fn who_waits_for_a_leader_that_hands_over_is_sent_to_its_heir_before_anybody_knows_the_new_leader() {
+fn waiting_clients_are_redirected_to_the_transferee_before_the_new_leader_is_known() {
     let mut trio = Trio::new();
     assert!(trio.groups[0].transfer(Some(3)));
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
@@ -852,13 +852,13 @@ fn a_leader_that_is_to_leave_does_not_keep_writes_waiting_for_one_without_room()
 #[test]
 fn a_leader_without_room_hands_over_to_one_that_has_some_and_gets_it_back_when_it_has_some_too() {
     let mut trio = Trio::new();
-    trio.groups[0].set_hampered(true);
-    trio.groups[1].set_hampered(true);
+    trio.groups[0].set_disk_degraded(true);
+    trio.groups[1].set_disk_degraded(true);
     trio.tick(2 * HEARTBEAT_TICKS);
     assert!(trio.groups[2].raft().is_leader(), "replica 3 alone has room");
     trio.preferring(2 * RETURN_TICKS);
     assert!(trio.groups[2].raft().is_leader(), "it went back to one without room");
-    trio.groups[0].set_hampered(false);
+    trio.groups[0].set_disk_degraded(false);
     trio.preferring(RETURN_TICKS);
     assert!(trio.groups[0].raft().is_leader(), "the preferred replica has room again");
 }
@@ -866,13 +866,13 @@ fn a_leader_without_room_hands_over_to_one_that_has_some_and_gets_it_back_when_i
 #[test]
 fn leadership_stays_where_it_is_while_nobody_has_room() {
     let mut trio = Trio::new();
-    trio.groups.iter_mut().for_each(|group| group.set_hampered(true));
+    trio.groups.iter_mut().for_each(|group| group.set_disk_degraded(true));
     let term = trio.groups[0].raft().term();
     trio.preferring(2 * RETURN_TICKS);
     assert!(trio.groups[0].raft().is_leader() && trio.groups[0].raft().term() == term);
     // One that has room, but is not heard or lacks too much, does not get it either.
     trio.cut.push(3);
-    trio.groups[2].set_hampered(false);
+    trio.groups[2].set_disk_degraded(false);
     trio.preferring(2 * RETURN_TICKS);
     assert!(trio.groups[0].raft().is_leader());
 }
@@ -884,7 +884,7 @@ fn a_hand_over_for_lack_of_room_that_fails_is_not_tried_all_the_time() {
     trio.full = vec![2, 3];
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
     trio.settle();
-    trio.groups[0].set_hampered(true);
+    trio.groups[0].set_disk_degraded(true);
     let mut waiting = 0;
     for _ in 0..2 * RETURN_TICKS {
         trio.tick(1);
@@ -1074,11 +1074,11 @@ fn a_leader_that_may_be_none_answers_no_follower() {
     let mut trio = Trio::new();
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
     trio.settle();
-    let ask = trio.groups[1].raft.read_ask(1, 7);
+    let ask = trio.groups[1].raft.request_read_index(1, 7);
     trio.groups[0].step(ask.clone(), &mut trio.ports[0]);
     trio.serve_reads(1);
     trio.finish_reads(1);
-    let is_answer = |(_, m): &(u64, Message)| m.as_read_answer().is_some();
+    let is_answer = |(_, m): &(u64, Message)| m.as_read_index_response().is_some();
     assert!(trio.ports[0].messages.iter().any(is_answer), "its lease covers the question");
     trio.settle();
     // It was stopped for so long that another may lead, and hears nobody.

@@ -137,7 +137,7 @@ impl Group {
     /// Makes log entries of the queued writes, while fewer than [`INFLIGHT_MAX`](super::INFLIGHT_MAX) are under way.
     pub fn propose(&mut self, now: Now, ports: &mut impl Ports) {
         self.now_us = now.boot_us;
-        self.notice_role(ports);
+        self.check_role(ports);
         while self.has_proposable() {
             let Some((mut batch, change)) = self.next_entry(now) else { return };
             let log_time = self.stamp(now);
@@ -265,11 +265,11 @@ impl Group {
         let (id, known) = (self.id, self.limits.feature_level);
         let cannot =
             |e: &dyn core::fmt::Display| format!("group {id}: entry {} cannot be applied: {e}", entry.index);
-        let judge = |level: u16| match level <= known {
+        let check_level = |level: u16| match level <= known {
             true => Ok(()),
             false => Err(cannot(&level::too_old("this process", known, level))),
         };
-        judge(Entry::level_of(&entry.data))?;
+        check_level(Entry::level_of(&entry.data))?;
         Entry::check_draft(&entry.data).map_err(|other| cannot(&other.data_message()))?;
         let evicted_before = self.machine.evicted_keys();
         match &mut self.machine {
@@ -280,7 +280,7 @@ impl Group {
         }
         .map_err(|e| cannot(&e))?;
         // That of the meta group rises by an operation.
-        judge(self.machine.level())?;
+        check_level(self.machine.level())?;
         if is_own {
             self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
             let (keys, fields) = self.store().map_or((0, 0), expired);

@@ -42,7 +42,7 @@ mod snapshots;
 mod start;
 mod time;
 
-use disk_health::DiskWatch;
+use disk_health::DiskHealth;
 use groups::Groups;
 pub use jobs::{Job, JobDone};
 use reads::ReadBatch;
@@ -50,7 +50,7 @@ pub(crate) use replay::ReplayFailed;
 use snapshots::Received;
 pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
 
-use super::hubs::Watchers;
+use super::hubs::HubService;
 use super::ports::PortTable;
 use super::shared::{Shared, View};
 use super::status::WorkerStatus;
@@ -136,7 +136,7 @@ impl<D: Disk> EntryReader for LogReader<D> {
 
 /// Work of a group that waits for the disk.
 #[derive(Debug, Clone, Copy)]
-struct Pending {
+struct PendingWrite {
     group: u16,
     number: u64,
     /// The write that must be durable; `None` until it has reached the file.
@@ -145,7 +145,7 @@ struct Pending {
 
 /// A group whose replica here has ended; another one may begin when that is durable.
 #[derive(Debug)]
-struct Ending {
+struct Removal {
     group: u16,
     /// The epoch of the map that must be in the data folder before the log goes; `None`: its removal is staged.
     awaits_epoch: Option<u64>,
@@ -177,23 +177,23 @@ pub struct WorkerCore<D: Disk> {
     replays: replay::ReplayQueue,
     /// Those of them that have taken something to apply; empty between two rounds.
     taken: Vec<u16>,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingWrite>,
     jobs: Vec<Job<D>>,
-    disk: DiskWatch,
+    disk: DiskHealth,
     building: Option<snapshots::Building<D>>,
     /// The buffer of the next snapshot: fresh memory costs a turn more than what is read into it.
     spare_piece: Vec<u8>,
     /// Replicas that do not run, and why their groups wait.
-    asides: BTreeMap<u16, quarantine::Standby>,
-    waits: quarantine::Waits,
-    watch: failure_detector::Watch,
-    news: announcements::News,
+    quarantined: BTreeMap<u16, quarantine::QuarantinedReplica>,
+    waits: quarantine::QuarantineTimers,
+    failure_detector: failure_detector::FailureDetector,
+    announcements: announcements::Announcements,
     /// `None` until a hub attaches.
-    watchers: Option<Box<Watchers>>,
-    port: local_hub::PortHub,
+    hub_service: Option<Box<HubService>>,
+    local_hub: local_hub::LocalHub,
     /// Groups whose next incarnation begins with what is here.
-    heirs: VecDeque<u16>,
-    ending: Vec<Ending>,
+    recovery_sources: VecDeque<u16>,
+    removals: Vec<Removal>,
     /// Whether the whole log is missing although replicas have run on it.
     is_log_lost: bool,
     snapshots_wanted: VecDeque<u16>,
@@ -224,9 +224,9 @@ pub struct WorkerCore<D: Disk> {
     is_leaving: bool,
     scratch: Vec<u8>,
     batch: ReadBatch,
-    short: fast_path::ShortWay,
+    fast_path: fast_path::FastPath,
     executed: ExecutedReads,
-    errands: Errands,
+    meta_requests: Errands,
     libraries_allowance: crate::shard::functions::Allowance,
     random: Random,
     /// The last question for digests that was answered.
@@ -251,8 +251,8 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Whether replicas are here that stand aside.
-    pub fn has_asides(&self) -> bool {
-        !self.asides.is_empty()
+    pub fn has_quarantined_replicas(&self) -> bool {
+        !self.quarantined.is_empty()
     }
 
     /// The replica of a group that is here.
@@ -265,8 +265,8 @@ impl<D: Disk> WorkerCore<D> {
         self.groups.iter()
     }
 
-    fn touch(&mut self, group: u16) {
-        touch(&mut self.is_dirty, &mut self.dirty, group);
+    fn schedule(&mut self, group: u16) {
+        schedule(&mut self.is_dirty, &mut self.dirty, group);
     }
 
     /// Number of workers of a node, 1 while it is not known.
@@ -281,9 +281,9 @@ impl<D: Disk> WorkerCore<D> {
 
     /// A node is reachable, has so many workers, and knows feature levels up to `level`.
     pub fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16) {
-        self.stir();
+        self.mark_active();
         self.ports.peer_up(node, workers, level);
-        self.news.is_due = true;
+        self.announcements.is_due = true;
     }
 
     /// A node is not reachable any more.
@@ -293,7 +293,7 @@ impl<D: Disk> WorkerCore<D> {
 
     /// The link to a worker of a node broke: what was on its way may be lost.
     pub fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
-        self.stir();
+        self.mark_active();
         self.ports.forget_peer(node, worker);
         if worker == 0 {
             self.shared.leaders.forget(node);
@@ -312,7 +312,7 @@ impl<D: Disk> WorkerCore<D> {
         match kind {
             Kind::Raft => self.raft_frame(body),
             Kind::MetaReport => self.meta_report(body),
-            Kind::Leads => Leads::decode(body).map(|leads| self.shared.leaders.hear(&leads)),
+            Kind::Leads => Leads::decode(body).map(|leads| self.shared.leaders.receive(&leads)),
             other => Err(WireError::UnknownKind(other as u8)),
         }
     }
@@ -332,7 +332,7 @@ impl<D: Disk> WorkerCore<D> {
             && group.raft().replica() == message.to()
             && group.step(message, &mut self.ports)
         {
-            self.touch(id);
+            self.schedule(id);
         }
         Ok(())
     }
@@ -347,11 +347,11 @@ impl<D: Disk> WorkerCore<D> {
     pub fn wants_turn(&self) -> bool {
         !self.dirty.is_empty()
             || !self.batch.is_empty()
-            || !self.short.clients.is_empty()
+            || !self.fast_path.clients.is_empty()
             || !self.executed.is_empty()
             || !self.ports.workers.is_empty()
-            || self.port.is_due
-            || self.watchers.as_deref().is_some_and(Watchers::owes_answers)
+            || self.local_hub.is_due
+            || self.hub_service.as_deref().is_some_and(HubService::owes_answers)
             || self.has_long_work()
             || !self.expiry.is_empty()
             || !self.replays.is_empty()
@@ -368,22 +368,22 @@ impl<D: Disk> WorkerCore<D> {
         }
         self.view.refresh();
         if self.ports.map.as_ref().map_or(0, |m| m.epoch) != self.shared.epoch() {
-            self.stir();
+            self.mark_active();
             self.follow_map()?;
         }
         let now = clock.now();
         self.ports.now_us = now.boot_us;
         self.clients.set_now(now.boot_us);
-        if self.watchers.is_some() {
-            self.prepare_watchers(now);
+        if self.hub_service.is_some() {
+            self.prepare_hubs(now);
         }
-        self.attend_clients(now);
-        self.go_short_way(now);
+        self.process_client_requests(now);
+        self.run_fast_path(now);
         self.execute_reads(now);
         if !self.replays.is_empty() {
             self.continue_replay(clock, now)?;
         } else if self.has_long_work() {
-            self.go_on(clock, now)?;
+            self.resume(clock, now)?;
         }
         if !self.expiry.is_empty() {
             self.allow_expiry_batch();
@@ -395,13 +395,13 @@ impl<D: Disk> WorkerCore<D> {
         for &id in &touched {
             if let Some(group) = self.groups.get_mut(id) {
                 group.serve_reads(now, &mut self.ports, &mut self.executed);
-                self.news.notice(group);
-                self.expiry.note(group);
+                self.announcements.check_leadership(group);
+                self.expiry.enqueue(group);
                 if group.take_snapshot_wanted() && !self.snapshots_wanted.contains(&id) {
                     self.snapshots_wanted.push_back(id);
                 }
                 if group.raft().has_ready() || group.has_proposable() {
-                    self.touch(id);
+                    self.schedule(id);
                 }
             }
         }
@@ -415,16 +415,16 @@ impl<D: Disk> WorkerCore<D> {
         self.clients.set_now(after.boot_us);
         let had_room = self.executed.has_room();
         self.finish_reads(after);
-        if self.watchers.is_some() {
-            self.serve_watchers(&touched, after);
+        if self.hub_service.is_some() {
+            self.serve_hubs(&touched, after);
         }
-        if self.port.hub.is_awake() || !self.ports.carried.is_empty() {
+        if self.local_hub.hub.is_awake() || !self.ports.carried_messages.is_empty() {
             self.turn_hub(after);
         }
         if !had_room {
             // Reads may wait for nothing but that.
             touched.retain(|&id| self.groups.get(id).is_some_and(Group::has_waiting_reads));
-            touched.iter().for_each(|&id| self.touch(id));
+            touched.iter().for_each(|&id| self.schedule(id));
         }
         touched.clear();
         self.touched = touched;
@@ -433,9 +433,9 @@ impl<D: Disk> WorkerCore<D> {
             false => 0,
         };
         self.ports.end_turn(now.boot_us + took_us, took_us);
-        self.tell_news(now);
+        self.send_announcements(now);
         self.build_snapshot()?;
-        self.succeed()
+        self.recover_next()
     }
 
     /// Takes work for the log thread.
@@ -461,16 +461,16 @@ impl<D: Disk> WorkerCore<D> {
         match done {
             JobDone::Synced(result) => {
                 result?;
-                self.disk.done();
+                self.disk.sync_finished();
                 self.release();
-                self.finish_endings()?;
+                self.finish_removals()?;
                 if !self.pending.is_empty() && self.pending.iter().any(|p| p.write.is_some()) {
                     self.sync();
                 }
             }
             JobDone::Rewrite(result) => {
                 let read = self.log.borrow_mut().rewrite_read(result);
-                read.or_else(|error| self.not_maintained(error))?;
+                read.or_else(|error| self.handle_maintenance_error(error))?;
             }
             JobDone::Written(result) => self.piece_written(result)?,
             // The log's files have their names in the same folder.
@@ -504,7 +504,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.log.borrow_mut().stage_mark(id, &mark, true)?;
                 let garbage = group.compacted(header.index, header.term, members.unwrap_or_default());
                 self.jobs.push(Job::Free(Box::new(garbage)));
-                self.touch(id);
+                self.schedule(id);
             }
             JobDone::Freed => {}
             JobDone::Received(id, header, message, result) => {
@@ -525,7 +525,7 @@ impl<D: Disk> WorkerCore<D> {
                 if let Some(group) = self.groups.get_mut(id) {
                     group.step(message, &mut self.ports);
                     self.received.insert(id, Some(Received { header, machine }));
-                    self.touch(id);
+                    self.schedule(id);
                 } else {
                     self.jobs.push(Job::Free(Box::new(machine)));
                     self.snapshots.discard(id, header.index)?;
@@ -549,11 +549,11 @@ impl<D: Disk> WorkerCore<D> {
         let share = || self.view.cluster_map().map(|map| memory::share(map)).unwrap_or_default();
         let limit = self.ticks.is_multiple_of(EXPIRE_TICKS).then(share);
         let scripts = limit.and_then(|_| self.view.cluster_map()).map(|map| ScriptSettings::of(map));
-        self.watch_disk();
-        let is_hampered = self.is_full() || self.disk.is_slow();
+        self.check_disk_health();
+        let is_disk_degraded = self.is_full() || self.disk.is_slow();
         for &id in &ids {
             let Some(group) = self.groups.get_mut(id) else { continue };
-            group.set_hampered(is_hampered);
+            group.set_disk_degraded(is_disk_degraded);
             let mut is_busy = group.tick(ticks, is_beat, &mut self.ports);
             if self.ticks.is_multiple_of(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {
                 // The links of a new cluster come up one by one; nobody else leads, so ask again soon.
@@ -569,10 +569,10 @@ impl<D: Disk> WorkerCore<D> {
                 is_busy |= group.has_proposable();
             }
             if is_busy {
-                self.touch(id);
+                self.schedule(id);
             }
         }
-        self.tick_news(is_beat, now);
+        self.tick_announcements(is_beat, now);
         self.remove_ended()?;
         if self.is_write_failing {
             self.write_log()?;
@@ -581,13 +581,13 @@ impl<D: Disk> WorkerCore<D> {
             self.hand_over();
         }
         // At rest there is little to do, and little news.
-        let publishes_every = if self.is_resting() { HOUSEKEEPING_TICKS } else { PUBLISH_TICKS };
+        let publishes_every = if self.is_idle() { HOUSEKEEPING_TICKS } else { PUBLISH_TICKS };
         let publishes = self.ticks.is_multiple_of(publishes_every);
         if !self.is_leaving && self.ticks.is_multiple_of(PUBLISH_TICKS) {
             // One at a time: a return of leadership costs its partition a few milliseconds.
             let handed = self.groups.iter_mut().find_map(|g| g.transfer_to_preferred().then(|| g.id().0));
             if let Some(group) = handed {
-                self.touch(group);
+                self.schedule(group);
             }
         }
         // While something moves, each of a replica's steps is done as soon as the one before it.
@@ -596,8 +596,8 @@ impl<D: Disk> WorkerCore<D> {
             self.reconcile();
         }
         if self.ticks.is_multiple_of(PUBLISH_TICKS) {
-            self.attend_asides()?;
-            self.tell_working();
+            self.process_quarantined()?;
+            self.report_working();
             self.publish_digests();
         }
         if publishes {
@@ -610,19 +610,19 @@ impl<D: Disk> WorkerCore<D> {
                 break;
             }
             let maintained = self.log.borrow_mut().maintain();
-            maintained.or_else(|error| self.not_maintained(error))?;
+            maintained.or_else(|error| self.handle_maintenance_error(error))?;
             let job = self.log.borrow_mut().rewrite_job();
             self.jobs.extend(job.map(Job::Rewrite));
         }
         if self.ticks.is_multiple_of(HOUSEKEEPING_TICKS) {
-            self.reckon_rate(now);
+            self.update_command_rate(now);
             self.housekeeping()?;
         }
         Ok(())
     }
 
     /// Commands per second since the last call; one worker reckons for all.
-    fn reckon_rate(&mut self, now: Now) {
+    fn update_command_rate(&mut self, now: Now) {
         if self.options.worker != 0 {
             return;
         }
@@ -639,9 +639,9 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Where each acknowledgement waits for a sync, one that takes long is a reason to have others lead.
-    fn watch_disk(&mut self) {
+    fn check_disk_health(&mut self) {
         let is_waited_for = self.view.map().is_some_and(|map| map.fsync);
-        match self.disk.look(self.ticks, is_waited_for) {
+        match self.disk.update(self.ticks, is_waited_for) {
             Some(true) => tracing::warn!(
                 longest_ms = disk_health::SLOW_MS,
                 "the disk is slow, a sync takes too long: others lead meanwhile"
@@ -668,8 +668,8 @@ impl<D: Disk> WorkerCore<D> {
                 tracing::info!("the disk has room again: writes are accepted");
             }
         }
-        self.attend_idle_clients();
-        self.watch_nodes();
+        self.process_idle_clients();
+        self.run_failure_detector();
         for group in self.groups.iter() {
             let id = group.id().0;
             let bytes = self.log.borrow().group_bytes(id);
@@ -732,7 +732,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Begins to hand every leadership over, for a planned stop; repeated by ticks until it is done.
     pub fn leave(&mut self) {
         self.is_leaving = true;
-        self.port.hub.stop_claims();
+        self.local_hub.hub.stop_claims();
         self.hand_over();
     }
 
@@ -740,7 +740,7 @@ impl<D: Disk> WorkerCore<D> {
         let ids: Vec<u16> = self.groups.iter().map(|group| group.id().0).collect();
         for id in ids {
             if self.groups.get_mut(id).is_some_and(Group::hand_over) {
-                self.touch(id);
+                self.schedule(id);
             }
         }
     }
@@ -753,7 +753,7 @@ impl<D: Disk> WorkerCore<D> {
 
 /// Has the next round look at a group.
 #[inline]
-fn touch(is_dirty: &mut [bool], dirty: &mut Vec<u16>, group: u16) {
+fn schedule(is_dirty: &mut [bool], dirty: &mut Vec<u16>, group: u16) {
     if let Some(flag) = is_dirty.get_mut(usize::from(group))
         && !std::mem::replace(flag, true)
     {
@@ -768,7 +768,7 @@ fn read_age_us_max(map: &ClusterMap) -> u64 {
 }
 
 /// Lack of room gives a snapshot up; anything else stops the process.
-fn no_room(error: LogError) -> Result<(), LogError> {
+fn ignore_disk_full(error: LogError) -> Result<(), LogError> {
     match error {
         LogError::Full { file } => {
             tracing::warn!(file, "no room for a snapshot");

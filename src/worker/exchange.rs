@@ -80,16 +80,16 @@ pub(super) enum Item {
     Command { origin: Origin, group: GroupId, access: Access, is_after_queued: bool },
     /// As [`WorkerMessage::ClientReply`]; its bytes are the reply.
     Reply { client: u64, ticket: Ticket },
-    /// Asks for an [`Item::Receipt`] for this client of that worker.
-    AskReceipt { worker: u16, client: u64 },
+    /// Asks for an [`Item::FlushAck`] for this client of that worker.
+    FlushRequest { worker: u16, client: u64 },
     /// The sender has had a turn with the client's commands: what it could answer at once is in this batch.
-    Receipt { client: u64 },
+    FlushAck { client: u64 },
     /// Its bytes are frames of that worker's hub.
-    Watches { worker: u16 },
+    HubRequests { worker: u16 },
     /// Its bytes are frames of that worker for the receiver's hub.
-    Notes { worker: u16 },
+    HubEvents { worker: u16 },
     /// That worker's hub has taken so many of them.
-    NotesTaken { worker: u16, bytes: usize },
+    HubEventsTaken { worker: u16, bytes: usize },
     /// What is rare, or large.
     Message(Box<WorkerMessage>),
 }
@@ -97,7 +97,9 @@ pub(super) enum Item {
 impl Batch {
     /// Whether it is no reason for a worker to end its rest: notes go on for ever, as beats.
     pub(super) fn is_quiet(&self) -> bool {
-        self.items.iter().all(|(item, _)| matches!(item, Item::Notes { .. } | Item::NotesTaken { .. }))
+        self.items
+            .iter()
+            .all(|(item, _)| matches!(item, Item::HubEvents { .. } | Item::HubEventsTaken { .. }))
     }
 
     /// Takes the items out, each with its bytes.

@@ -1,6 +1,6 @@
 //! The leaders' end of [watches](ringfort_wire::watch): the hubs that are attached to a worker, and what they are told.
 //!
-//! Subscriptions belong to the worker, whether it leads or not. What ends with an office belongs to its [`Post`].
+//! Subscriptions belong to the worker, whether it leads or not. What ends with an office belongs to its [`LeaderState`].
 
 mod blocking;
 mod caches;
@@ -13,7 +13,7 @@ use super::exchange::Item;
 use super::ports::PortTable;
 use crate::shard::Origin;
 use crate::shard::limits::Limits;
-use leader_state::Post;
+use leader_state::LeaderState;
 use ringfort_proxy::slab::Slab;
 use ringfort_wire::WireError;
 use ringfort_wire::settings::EventLetters;
@@ -22,13 +22,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Time after which the next turn sends a beat, µs; a worker that rests has one each 100 ms.
-const BEAT_US: u64 = 150_000;
+const HEARTBEAT_US: u64 = 150_000;
 /// How long a hub that went with subscriptions is named in receipts, µs: by then it has cut its subscribers by itself.
 const DEPARTED_US: u64 = 20_000_000;
 
 /// The way to a hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Holder {
+pub(super) enum HubRoute {
     /// A link of a proxy or of another node.
     Link(u64),
     /// A worker of this node, perhaps this one.
@@ -37,8 +37,8 @@ pub(super) enum Holder {
 
 /// One attachment of a hub.
 #[derive(Debug)]
-struct Watcher {
-    holder: Holder,
+struct AttachedHub {
+    route: HubRoute,
     hub: u64,
     serial: u64,
     /// From its first `Sync` until it is forgotten.
@@ -51,7 +51,7 @@ struct Watcher {
 
 /// Notes for a worker of this node.
 #[derive(Debug, Default)]
-struct Mail {
+struct LocalOutbox {
     frames: Vec<u8>,
     /// Sent, and not said to be taken.
     ahead_bytes: usize,
@@ -59,21 +59,21 @@ struct Mail {
 
 /// The hubs, and how notes reach them.
 #[derive(Debug, Default)]
-struct Hubs {
-    attached: Slab<Watcher>,
-    by_holder: BTreeMap<Holder, u64>,
-    mail: BTreeMap<u16, Mail>,
+struct AttachedHubs {
+    attached: Slab<AttachedHub>,
+    by_route: BTreeMap<HubRoute, u64>,
+    outboxes: BTreeMap<u16, LocalOutbox>,
     /// Those that have not kept up, and are still to be removed.
-    forgotten: Vec<Holder>,
+    forgotten: Vec<HubRoute>,
     backlog_bytes_max: usize,
 }
 
-impl Hubs {
+impl AttachedHubs {
     /// Sends frames that a hub has asked for.
-    fn put(&mut self, holder: Holder, ports: &mut PortTable, encode: impl FnOnce(&mut Vec<u8>)) {
-        match holder {
-            Holder::Worker(worker) => encode(&mut self.mail.entry(worker).or_default().frames),
-            Holder::Link(id) => {
+    fn put(&mut self, route: HubRoute, ports: &mut PortTable, encode: impl FnOnce(&mut Vec<u8>)) {
+        match route {
+            HubRoute::Worker(worker) => encode(&mut self.outboxes.entry(worker).or_default().frames),
+            HubRoute::Link(id) => {
                 let Some(link) = ports.links.get_mut(id) else { return };
                 if link.replies.is_flushed() {
                     ports.touched_links.push(id);
@@ -84,78 +84,78 @@ impl Hubs {
     }
 
     /// Sends a note unasked, or forgets a hub that has not taken those before.
-    fn tell(&mut self, watcher: u64, note: &Note<'_>, ports: &mut PortTable) {
-        let Some(&Watcher { holder, is_listening: true, .. }) = self.attached.get(watcher) else { return };
-        let backlog = match holder {
-            Holder::Link(id) => ports.links.get(id).map_or(0, |link| link.replies.small_bytes()),
-            Holder::Worker(worker) => {
-                self.mail.get(&worker).map_or(0, |mail| mail.frames.len() + mail.ahead_bytes)
+    fn send(&mut self, hub_key: u64, event: &Note<'_>, ports: &mut PortTable) {
+        let Some(&AttachedHub { route, is_listening: true, .. }) = self.attached.get(hub_key) else { return };
+        let backlog = match route {
+            HubRoute::Link(id) => ports.links.get(id).map_or(0, |link| link.replies.small_bytes()),
+            HubRoute::Worker(worker) => {
+                self.outboxes.get(&worker).map_or(0, |outbox| outbox.frames.len() + outbox.ahead_bytes)
             }
         };
         match backlog < self.backlog_bytes_max {
-            true => self.put(holder, ports, |out| note.encode(out)),
-            false => self.forget(watcher, ports),
+            true => self.put(route, ports, |out| event.encode(out)),
+            false => self.forget(hub_key, ports),
         }
     }
 
-    fn tell_all(&mut self, note: &Note<'_>, ports: &mut PortTable) {
-        self.attached.keys().into_iter().for_each(|watcher| self.tell(watcher, note, ports));
+    fn broadcast(&mut self, event: &Note<'_>, ports: &mut PortTable) {
+        self.attached.keys().into_iter().for_each(|hub_key| self.send(hub_key, event, ports));
     }
 
     #[cold]
-    fn forget(&mut self, watcher: u64, ports: &mut PortTable) {
-        let Some(state) = self.attached.get_mut(watcher).filter(|state| state.is_listening) else { return };
+    fn forget(&mut self, hub_key: u64, ports: &mut PortTable) {
+        let Some(state) = self.attached.get_mut(hub_key).filter(|state| state.is_listening) else { return };
         tracing::warn!(
             "a proxy or node does not keep up with its messages: its subscribers will be disconnected"
         );
         state.is_listening = false;
-        let holder = state.holder;
-        self.forgotten.push(holder);
-        self.put(holder, ports, |out| Note::Forgot {}.encode(out));
+        let route = state.route;
+        self.forgotten.push(route);
+        self.put(route, ports, |out| Note::Forgot {}.encode(out));
     }
 
     /// Whether a hub's clients hear of this node's keys.
-    fn is_told_of_keys(&self, watcher: u64) -> bool {
-        self.attached.get(watcher).is_some_and(|watcher| !watcher.is_foreign)
+    fn receives_key_events(&self, hub_key: u64) -> bool {
+        self.attached.get(hub_key).is_some_and(|attached| !attached.is_foreign)
     }
 
     /// What a hub calls the origin of a write; 0: it is not one of its own.
-    fn author(&self, watcher: u64, origin: Origin) -> u64 {
-        match (self.attached.get(watcher).map(|watcher| watcher.holder), origin) {
-            (Some(Holder::Link(own)), Origin::Link { link, id }) if own == link => id,
-            (Some(Holder::Worker(own)), Origin::Client { worker, client, .. }) if own == worker => client,
+    fn author(&self, hub_key: u64, origin: Origin) -> u64 {
+        match (self.attached.get(hub_key).map(|attached| attached.route), origin) {
+            (Some(HubRoute::Link(own)), Origin::Link { link, id }) if own == link => id,
+            (Some(HubRoute::Worker(own)), Origin::Client { worker, client, .. }) if own == worker => client,
             _ => 0,
         }
     }
 
-    fn find(&self, hub: u64) -> Option<(u64, &Watcher)> {
-        let mut all = self.by_holder.values().filter_map(|&key| Some((key, self.attached.get(key)?)));
-        all.find(|(_, watcher)| watcher.hub == hub)
+    fn find(&self, hub: u64) -> Option<(u64, &AttachedHub)> {
+        let mut all = self.by_route.values().filter_map(|&key| Some((key, self.attached.get(key)?)));
+        all.find(|(_, attached)| attached.hub == hub)
     }
 }
 
 /// Who watches one worker.
 #[derive(Debug, Default)]
-pub(super) struct Watchers {
-    hubs: Hubs,
+pub(super) struct HubService {
+    hubs: AttachedHubs,
     /// Hubs that went with subscriptions, and until when they count as missing all that is published.
     departed: BTreeMap<u64, u64>,
-    lines: blocking::Lines,
+    blocking: blocking::Blocking,
     topics: topics::Topics,
-    events: events::Events,
+    events: events::KeyspaceEvents,
     caches: caches::Caches,
     /// By partition.
-    posts: BTreeMap<u16, Post>,
+    leader_states: BTreeMap<u16, LeaderState>,
     publishing: publications::Publishing,
-    beat_us: u64,
+    heartbeat_us: u64,
 }
 
-impl Watchers {
+impl HubService {
     pub(super) fn new(limits: &Limits) -> Self {
         // 64 MiB in a process: a message of the largest size may follow another.
         let backlog_bytes_max = limits.reply_room_bytes.saturating_mul(8).max(256);
         Self {
-            hubs: Hubs { backlog_bytes_max, ..Hubs::default() },
+            hubs: AttachedHubs { backlog_bytes_max, ..AttachedHubs::default() },
             caches: caches::Caches::new(limits),
             ..Self::default()
         }
@@ -167,56 +167,56 @@ impl Watchers {
     /// It is beyond the bounds that hubs keep: drop the link.
     pub(super) fn take(
         &mut self,
-        holder: Holder,
-        watch: &Watch<'_>,
+        route: HubRoute,
+        request: &Watch<'_>,
         ports: &mut PortTable,
     ) -> Result<(), WireError> {
         self.remove_forgotten(ports.now_us);
-        if let Watch::Attach { hub, serial, is_foreign } = *watch {
-            self.attach(holder, hub, serial, is_foreign, ports.now_us);
+        if let Watch::Attach { hub, serial, is_foreign } = *request {
+            self.attach(route, hub, serial, is_foreign, ports.now_us);
         }
-        let Some(&watcher) = self.hubs.by_holder.get(&holder) else { return Ok(()) };
-        match *watch {
-            Watch::Sync { serial } => self.sync(watcher, serial, ports),
+        let Some(&hub_key) = self.hubs.by_route.get(&route) else { return Ok(()) };
+        match *request {
+            Watch::Sync { serial } => self.sync(hub_key, serial, ports),
             Watch::Subscribe { id, topic, subscribers, name } => {
-                self.subscribe(watcher, id, topic, subscribers, name)?;
-                self.listen((watcher, id), subscribers != 0 && topic.may_hear_events(name), ports);
+                self.subscribe(hub_key, id, topic, subscribers, name)?;
+                self.listen((hub_key, id), subscribers != 0 && topic.may_hear_events(name), ports);
             }
             Watch::Notify { epoch, letters } => self.follow_letters(epoch, EventLetters(letters), ports),
             Watch::Track { .. } | Watch::Untrack { .. } | Watch::Probe { .. } => {
-                self.take_of_cache(watcher, watch, ports)
+                self.handle_cache_request(hub_key, request, ports)
             }
-            Watch::Resume { partition, office, receipts } => {
-                self.resume(watcher, partition, office, receipts, ports)
+            Watch::Resume { partition, office: leader_term, receipts } => {
+                self.resume(hub_key, partition, leader_term, receipts, ports)
             }
-            Watch::Publish { .. } => self.queue_publication(watcher, watch, ports),
+            Watch::Publish { .. } => self.queue_publication(hub_key, request, ports),
             Watch::Count { question, part, topic, name } => {
                 let answer =
                     Note::Answer { question, part, count: self.topics.count(topic, name), names: &[] };
-                self.hubs.put(holder, ports, |out| answer.encode(out));
+                self.hubs.put(route, ports, |out| answer.encode(out));
             }
             Watch::List { question, topic, pattern } => {
                 let (count, names) = self.list(topic, pattern, ports);
-                self.hubs.tell(watcher, &Note::Answer { question, part: 0, count, names: &names }, ports);
+                self.hubs.send(hub_key, &Note::Answer { question, part: 0, count, names: &names }, ports);
             }
             Watch::Enter { .. } | Watch::Pass { .. } | Watch::Leave { .. } => {
-                self.take_place(watcher, watch, ports.now_us)?
+                self.handle_blocking_request(hub_key, request, ports.now_us)?
             }
             Watch::Attach { .. } => {}
         }
         Ok(())
     }
 
-    fn attach(&mut self, holder: Holder, hub: u64, serial: u64, is_foreign: bool, now_us: u64) {
-        self.detach(holder, now_us);
+    fn attach(&mut self, route: HubRoute, hub: u64, serial: u64, is_foreign: bool, now_us: u64) {
+        self.detach(route, now_us);
         match self.hubs.find(hub) {
             // What a broken link left behind may be read after its successor.
             Some((_, other)) if serial < other.serial => return,
-            Some((_, other)) => self.detach(other.holder, now_us),
+            Some((_, other)) => self.detach(other.route, now_us),
             None => {}
         }
-        let watcher = Watcher {
-            holder,
+        let attached = AttachedHub {
+            route,
             hub,
             serial,
             is_listening: false,
@@ -224,68 +224,77 @@ impl Watchers {
             subscriptions: BTreeMap::new(),
             name_bytes: 0,
         };
-        self.hubs.by_holder.insert(holder, self.hubs.attached.insert(watcher));
+        self.hubs.by_route.insert(route, self.hubs.attached.insert(attached));
     }
 
-    fn sync(&mut self, watcher: u64, serial: u64, ports: &mut PortTable) {
-        let Some(state) = self.hubs.attached.get_mut(watcher) else { return };
-        let (holder, is_first) = (state.holder, !std::mem::replace(&mut state.is_listening, true));
+    fn sync(&mut self, hub_key: u64, serial: u64, ports: &mut PortTable) {
+        let Some(state) = self.hubs.attached.get_mut(hub_key) else { return };
+        let (route, is_first) = (state.route, !std::mem::replace(&mut state.is_listening, true));
         self.departed.remove(&state.hub);
-        self.hubs.put(holder, ports, |out| {
+        self.hubs.put(route, ports, |out| {
             Note::Synced { serial }.encode(out);
             if is_first {
-                let notes =
-                    self.posts.iter().flat_map(|(partition, post)| post.notes(*partition, &self.events));
-                notes.for_each(|note| note.encode(out));
+                let initial = self
+                    .leader_states
+                    .iter()
+                    .flat_map(|(partition, leader)| leader.initial_events(*partition, &self.events));
+                initial.for_each(|event| event.encode(out));
             }
         });
     }
 
     /// Ends all watches that came this way.
-    pub(super) fn detach(&mut self, holder: Holder, now_us: u64) {
-        let Some(key) = self.hubs.by_holder.remove(&holder) else { return };
-        let Some(watcher) = self.hubs.attached.remove(key) else { return };
-        self.lines.remove_watcher(key);
-        if !watcher.subscriptions.is_empty() {
-            self.departed.insert(watcher.hub, now_us + DEPARTED_US);
+    pub(super) fn detach(&mut self, route: HubRoute, now_us: u64) {
+        let Some(key) = self.hubs.by_route.remove(&route) else { return };
+        let Some(attached) = self.hubs.attached.remove(key) else { return };
+        self.blocking.remove_hub(key);
+        if !attached.subscriptions.is_empty() {
+            self.departed.insert(attached.hub, now_us + DEPARTED_US);
         }
         self.events.forget(key);
         self.caches.forget(key);
-        for (id, (topic, name)) in watcher.subscriptions {
+        for (id, (topic, name)) in attached.subscriptions {
             self.topics.remove(topic, &name, (key, id));
         }
     }
 
     fn remove_forgotten(&mut self, now_us: u64) {
-        while let Some(holder) = self.hubs.forgotten.pop() {
-            self.detach(holder, now_us);
+        while let Some(route) = self.hubs.forgotten.pop() {
+            self.detach(route, now_us);
         }
     }
 
     /// A worker of this node has taken so many bytes of notes.
     pub(super) fn taken(&mut self, worker: u16, bytes: usize) {
-        self.hubs.mail.entry(worker).or_default().ahead_bytes -= bytes;
+        self.hubs.outboxes.entry(worker).or_default().ahead_bytes -= bytes;
     }
 
     /// Takes the notes for this worker's own hub.
-    pub(super) fn take_own_notes(&mut self, worker: u16) -> Vec<u8> {
-        self.hubs.mail.get_mut(&worker).map_or_else(Vec::new, |mail| std::mem::take(&mut mail.frames))
+    pub(super) fn take_own_events(&mut self, worker: u16) -> Vec<u8> {
+        self.hubs.outboxes.get_mut(&worker).map_or_else(Vec::new, |outbox| std::mem::take(&mut outbox.frames))
     }
 
     /// Sends the beats that are due, and the notes for this node's other workers.
     pub(super) fn end_turn(&mut self, ports: &mut PortTable) {
         let now_us = ports.now_us;
-        if self.beat_us + BEAT_US <= now_us {
-            self.beat_us = now_us;
-            self.hubs.tell_all(&Note::Beat {}, ports);
+        if self.heartbeat_us + HEARTBEAT_US <= now_us {
+            self.heartbeat_us = now_us;
+            self.hubs.broadcast(&Note::Beat {}, ports);
             self.departed.retain(|_, until_us| now_us < *until_us);
         }
         self.remove_forgotten(now_us);
-        for (&to, mail) in
-            self.hubs.mail.iter_mut().filter(|(to, mail)| **to != ports.worker && !mail.frames.is_empty())
+        for (&to, outbox) in self
+            .hubs
+            .outboxes
+            .iter_mut()
+            .filter(|(to, outbox)| **to != ports.worker && !outbox.frames.is_empty())
         {
-            mail.ahead_bytes += mail.frames.len();
-            ports.workers.put(to, Item::Notes { worker: ports.worker }, &std::mem::take(&mut mail.frames));
+            outbox.ahead_bytes += outbox.frames.len();
+            ports.workers.put(
+                to,
+                Item::HubEvents { worker: ports.worker },
+                &std::mem::take(&mut outbox.frames),
+            );
         }
     }
 }

@@ -38,8 +38,8 @@ impl Known {
         self.announced.as_ref().is_some_and(|(_, by)| by == node)
     }
 
-    fn is_announced_after(&self, office: Office) -> bool {
-        self.announced.as_ref().is_some_and(|(announced, _)| office < *announced)
+    fn is_announced_after(&self, leader_term: Office) -> bool {
+        self.announced.as_ref().is_some_and(|(announced, _)| leader_term < *announced)
     }
 
     fn leader(&self) -> Option<&NodeId> {
@@ -79,17 +79,17 @@ impl Leaders {
     }
 
     /// Takes the announcement of a worker, of this node or another.
-    pub(crate) fn hear(&self, leads: &Leads) {
+    pub(crate) fn receive(&self, leads: &Leads) {
         let mut all = self.known.write();
         let after_farewell = if leads.node == self.own { 0 } else { LIFE_AFTER_FAREWELL };
-        for (p, office) in leads.partitions(all.len() as u16) {
+        for (p, leader_term) in leads.partitions(all.len() as u16) {
             let known = &mut all[usize::from(p)];
-            match office {
-                Some(office) if known.life != 0 && known.is_announced_after(office) => {}
-                Some(office) => {
+            match leader_term {
+                Some(leader_term) if known.life != 0 && known.is_announced_after(leader_term) => {}
+                Some(leader_term) => {
                     let node =
                         known.announced.take().map(|(_, node)| node).filter(|node| *node == leads.node);
-                    known.announced = Some((office, node.unwrap_or_else(|| leads.node.clone())));
+                    known.announced = Some((leader_term, node.unwrap_or_else(|| leads.node.clone())));
                     known.life = LIFE;
                 }
                 None if known.is_announced_by(&leads.node) => known.life = known.life.min(after_farewell),
@@ -178,44 +178,44 @@ mod tests {
         (leaders, map)
     }
 
-    fn leads(node: &str, office: Option<(u32, u64)>) -> Leads {
+    fn leads(node: &str, leader_term: Option<(u32, u64)>) -> Leads {
         let offices =
-            office.into_iter().map(|(incarnation, term)| (P, Office { incarnation, term })).collect();
+            leader_term.into_iter().map(|(incarnation, term)| (P, Office { incarnation, term })).collect();
         Leads { node: NodeId(node.into()), worker: 0, workers: 1, offices }
     }
 
     #[test]
-    fn the_later_office_counts_in_whatever_order_it_is_heard() {
+    fn the_later_term_wins_in_whatever_order_announcements_arrive() {
         let (leaders, map) = leaders();
-        for (node, office, expected) in [
+        for (node, leader_term, expected) in [
             ("n2", Some((1, 5)), "n2"),
             ("n3", Some((1, 4)), "n2"),
             ("n3", None, "n2"),
             ("n3", Some((2, 1)), "n3"),
         ] {
-            leaders.hear(&leads(node, office));
-            assert_eq!(leaders.of(P, &map).unwrap().0, expected, "after {node} {office:?}");
+            leaders.receive(&leads(node, leader_term));
+            assert_eq!(leaders.of(P, &map).unwrap().0, expected, "after {node} {leader_term:?}");
         }
     }
 
     #[test]
-    fn a_leader_that_is_silent_unreachable_or_out_of_office_is_not_named() {
+    fn a_leader_that_is_silent_unreachable_or_deposed_is_not_named() {
         let ends: [fn(&Leaders); 4] = [
             |leaders| (0..LIFE).for_each(|_| leaders.age()),
             |leaders| leaders.forget(&NodeId("n2".into())),
             |leaders| leaders.follow(P, None),
             |leaders| {
-                leaders.hear(&leads("n2", None));
+                leaders.receive(&leads("n2", None));
                 (0..LIFE_AFTER_FAREWELL).for_each(|_| leaders.age());
             },
         ];
         for end in ends {
             let ((leaders, map), said) = (leaders(), leads("n2", Some((1, 5))));
             leaders.follow(P, Some((said.offices[0].1, said.node.clone())));
-            leaders.hear(&said);
+            leaders.receive(&said);
             end(&leaders);
             assert_eq!(leaders.of(P, &map), None);
-            leaders.hear(&said);
+            leaders.receive(&said);
             assert_eq!(leaders.of(P, &map), Some(&said.node));
         }
     }

@@ -60,15 +60,15 @@ pub(super) struct Link {
 pub(super) struct Client {
     pub(super) session: Session,
     /// Its commands that are not answered; its reads wait for the writes among them.
-    pub(super) under_way: UnderWay,
+    pub(super) in_flight: UnderWay,
     /// Since when its input waits for the turn.
-    pub(super) planned_at: Option<Now>,
+    pub(super) scheduled_at: Option<Now>,
     /// Its reads that are not answered; a write on their slots waits for them.
     pub(super) reads: PendingReads,
     /// Whether its next command is such a write.
     pub(super) is_held: bool,
     /// Whether its output waits for the turn of another worker, so that a pipeline's replies leave with one write.
-    pub(super) awaits_receipt: bool,
+    pub(super) awaits_flush_ack: bool,
     /// Whether the hub has put it among the touched clients: once is enough for any number of messages.
     pub(super) is_pushed: bool,
     /// This worker, if the client came to its own port.
@@ -79,7 +79,7 @@ impl Client {
     /// Whether a write of a slot has to wait for a read.
     #[inline]
     pub(super) fn is_read(&self, slot: Slot) -> bool {
-        self.under_way.touches(slot, &self.session) && self.reads.has(slot)
+        self.in_flight.touches(slot, &self.session) && self.reads.has(slot)
     }
 
     /// Whether its next command can be executed.
@@ -134,9 +134,9 @@ pub(super) struct PortTable {
     /// Answers to changes of the cluster map, by their numbers.
     pub(super) meta_answers: Vec<(u64, MetaAnswer)>,
     /// Replies that carry publications, with their clients, until the hub's turn.
-    pub(super) carried: Vec<(u64, Ticket, Vec<u8>)>,
+    pub(super) carried_messages: Vec<(u64, Ticket, Vec<u8>)>,
     /// Replies to the orders of the hub, until its turn.
-    pub(super) ordered: Vec<(Ticket, Vec<u8>)>,
+    pub(super) internal_replies: Vec<(Ticket, Vec<u8>)>,
     /// Messages for the other workers of this node.
     pub(super) workers: Outbox,
     /// Links and clients that have something to send.
@@ -164,8 +164,8 @@ impl PortTable {
             peers: BTreeMap::new(),
             snapshots: Vec::new(),
             meta_answers: Vec::new(),
-            carried: Vec::new(),
-            ordered: Vec::new(),
+            carried_messages: Vec::new(),
+            internal_replies: Vec::new(),
             workers: Outbox::default(),
             touched_links: Vec::new(),
             touched_clients: Vec::new(),
@@ -192,7 +192,7 @@ impl PortTable {
         match status {
             Status::Done(bytes) | Status::Refused(bytes) => self.reply_bytes(origin, bytes),
             Status::NotLeader(_) | Status::NotHere(_) if is_scan => {
-                self.reply_bytes(origin, &self.scan_goes_on(slot));
+                self.reply_bytes(origin, &self.continue_scan(slot));
             }
             other => {
                 let mut bytes = Vec::new();
@@ -291,10 +291,10 @@ impl PortTable {
     #[inline(always)]
     pub(super) fn client_answer(&mut self, client: u64, ticket: Ticket, answer: Answer<'_>) {
         if answer.is_wrapped() {
-            return self.keep_carried(client, ticket, &answer);
+            return self.keep_carried_messages(client, ticket, &answer);
         }
         let Some(state) = self.clients.get_mut(client) else {
-            return self.keep_ordered(client, ticket, &answer);
+            return self.keep_internal_reply(client, ticket, &answer);
         };
         state.reads.remove(ticket);
         state.is_held = false;
@@ -305,14 +305,14 @@ impl PortTable {
     }
 
     #[cold]
-    fn keep_carried(&mut self, client: u64, ticket: Ticket, answer: &Answer<'_>) {
-        self.carried.push((client, ticket, answer.bytes().into_owned()));
+    fn keep_carried_messages(&mut self, client: u64, ticket: Ticket, answer: &Answer<'_>) {
+        self.carried_messages.push((client, ticket, answer.bytes().into_owned()));
     }
 
     #[cold]
-    fn keep_ordered(&mut self, client: u64, ticket: Ticket, answer: &Answer<'_>) {
+    fn keep_internal_reply(&mut self, client: u64, ticket: Ticket, answer: &Answer<'_>) {
         if client == HUB_CLIENT {
-            self.ordered.push((ticket, answer.bytes().into_owned()));
+            self.internal_replies.push((ticket, answer.bytes().into_owned()));
         }
     }
 
@@ -362,7 +362,7 @@ impl PortTable {
     }
 
     /// Tells the proxies that a partition is at a long command.
-    pub(super) fn tell_working(&mut self, partition: PartitionId, overdue: Option<Overdue>) {
+    pub(super) fn report_working(&mut self, partition: PartitionId, overdue: Option<Overdue>) {
         for link in self.links.keys() {
             let Some(state) = self.links.get_mut(link) else { continue };
             let working = match overdue {
@@ -379,7 +379,7 @@ impl PortTable {
     }
 
     /// Tells the proxies which of their requests only wait for other replies to be sent.
-    pub(super) fn tell_sending(&mut self) {
+    pub(super) fn report_sending(&mut self) {
         for link in self.links.keys() {
             let Some(state) = self.links.get_mut(link).filter(|state| level::BOUNDS <= state.level) else {
                 continue;
@@ -455,7 +455,7 @@ impl PortTable {
     }
 
     /// The reply to a step of a scan in a partition that is led here no more: nothing of it, on to the next one.
-    fn scan_goes_on(&self, slot: Slot) -> Vec<u8> {
+    fn continue_scan(&self, slot: Slot) -> Vec<u8> {
         let next = self.map.as_deref().map_or(0, |m| {
             let (_, last) = m.partitions.slots(m.partitions.of(slot));
             Cursor::slot_start(last.0 + 1).number()

@@ -55,18 +55,18 @@ pub struct Links(Arc<AtomicUsize>);
 
 impl Links {
     /// Counts a link; `None` when there are `max` already.
-    pub fn admit(&self, max: usize) -> Option<LinkPlace> {
+    pub fn admit(&self, max: usize) -> Option<LinkPermit> {
         let admitted =
             self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| (n < max).then_some(n + 1));
-        admitted.ok().map(|_| LinkPlace(Arc::clone(&self.0)))
+        admitted.ok().map(|_| LinkPermit(Arc::clone(&self.0)))
     }
 }
 
 /// A counted link; dropping it makes room.
 #[derive(Debug)]
-pub struct LinkPlace(Arc<AtomicUsize>);
+pub struct LinkPermit(Arc<AtomicUsize>);
 
-impl Drop for LinkPlace {
+impl Drop for LinkPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -290,8 +290,8 @@ impl Shared {
             let Some(partition) = status.id.partition() else { continue };
             let incarnation =
                 map.as_ref().and_then(|map| map.group(status.id)).map_or(0, |group| group.incarnation);
-            let office = Office { incarnation, term: status.term };
-            self.leaders.follow(partition, status.leader.clone().map(|node| (office, node)));
+            let leader_term = Office { incarnation, term: status.term };
+            self.leaders.follow(partition, status.leader.clone().map(|node| (leader_term, node)));
         }
         if let Some(place) = self.statuses.get(usize::from(worker)) {
             *place.lock() = statuses;
@@ -559,6 +559,8 @@ impl View {
         json
     }
 }
+
+pub use crate::compat::shared::*;
 
 #[cfg(test)]
 mod tests {

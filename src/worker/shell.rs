@@ -240,8 +240,8 @@ impl Shell {
                 let _ = sender.send(answer);
             }
         }
-        for (errand, write) in self.core.borrow_mut().take_errands() {
-            spawn_local(Rc::clone(self).run_errand(errand, write));
+        for (request, write) in self.core.borrow_mut().take_meta_requests() {
+            spawn_local(Rc::clone(self).run_meta_request(request, write));
         }
         for send in sends {
             spawn_local(Rc::clone(self).send_snapshot(send));

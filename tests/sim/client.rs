@@ -1,10 +1,12 @@
 //! Simulated clients: they speak RESP, keep some operations under way, and note what came of each.
 
 use crate::check::sequence::Token;
-use crate::history::{Answer, Ask, COUNTERS, FIELDS, Key, LISTS, MIXED, Outcome, REGISTERS, TALLIES, Word};
+use crate::history::{
+    Answer, COUNTERS, FIELD_COUNTERS, FIELDS, Key, LISTS, MIXED, Outcome, REGISTERS, Request, Word,
+};
 use crate::options::has_memory_limit;
 use crate::rng::Rng;
-use crate::transaction::Teller;
+use crate::transaction::TransactionState;
 use ringfort_loadgen::linear::Op;
 use ringfort_resp::reply::{self, Value};
 use std::collections::{BTreeMap, VecDeque};
@@ -12,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// An operation under way.
 #[derive(Debug, Clone)]
 pub(crate) struct Pending {
-    pub(crate) ask: Ask,
+    pub(crate) ask: Request,
     pub(crate) invoke: u64,
 }
 
@@ -37,7 +39,7 @@ pub(crate) struct Client {
     pub(crate) input: Vec<u8>,
     /// The replies so far to the oldest operation, which may have several commands.
     pub(crate) replies: Vec<Value>,
-    pub(crate) teller: Teller,
+    pub(crate) transactions: TransactionState,
     /// Whether it says READONLY, and reads only.
     pub(crate) is_readonly: bool,
     /// Its connections to the nodes, as indices of the network's.
@@ -64,7 +66,7 @@ impl Client {
             pending: VecDeque::new(),
             input: Vec::new(),
             replies: Vec::new(),
-            teller: Teller::default(),
+            transactions: TransactionState::default(),
             is_readonly: false,
             conns: Vec::new(),
             node: 0,
@@ -132,11 +134,11 @@ impl Workload {
 
     /// What is asked in the end of hashes.
     pub(crate) fn fields(&self) -> impl Iterator<Item = Key> + use<> {
-        let (fields, tallies) = if self.has_collections { (FIELDS, TALLIES) } else { (0, 0) };
-        (0..fields).map(Key::Field).chain((0..tallies).map(Key::Tally))
+        let (fields, tallies) = if self.has_collections { (FIELDS, FIELD_COUNTERS) } else { (0, 0) };
+        (0..fields).map(Key::Field).chain((0..tallies).map(Key::FieldCounter))
     }
 
-    fn draw_stream(rng: &mut Rng) -> Ask {
+    fn draw_stream(rng: &mut Rng) -> Request {
         let ((key, id), n) = (STREAMS[rng.below(2) as usize], rng.below(12));
         let (head, tail) = match rng.below(20) {
             0..7 => ("XADD", format!("MAXLEN ~ 9 {id} field {}", "v".repeat(1 + n as usize * 90))),
@@ -153,22 +155,22 @@ impl Workload {
     }
 
     /// Fields that expire, and the values that are kept in strings and scores.
-    fn draw_derived(&mut self, rng: &mut Rng) -> Ask {
+    fn draw_derived(&mut self, rng: &mut Rng) -> Request {
         let n = rng.below(10_000);
         match rng.below(12) {
             0..3 => {
                 self.ephemeral_fields += 1;
-                Ask::SetExpiring(Key::EphemeralField(self.ephemeral_fields), rng.spread(1, 3_000))
+                Request::SetExpiring(Key::EphemeralField(self.ephemeral_fields), rng.spread(1, 3_000))
             }
-            3..8 => Ask::Get(Key::EphemeralField(self.ephemeral_fields.saturating_sub(n % 4))),
+            3..8 => Request::Get(Key::EphemeralField(self.ephemeral_fields.saturating_sub(n % 4))),
             8 => churn_line("SETBIT", BITS, &format!("{} {}", n / 2, n % 2)),
             9 => churn_line("PFADD", VISITORS, &format!("a{n} b{n}")),
-            10 => Ask::Churn("PFCOUNT", VISITORS, Vec::new()),
+            10 => Request::Churn("PFCOUNT", VISITORS, Vec::new()),
             _ => churn_line("GEOADD", PLACES, &format!("13.{n} 52.{n} place:{}", n % MEMBERS)),
         }
     }
 
-    fn draw_collection(&mut self, rng: &mut Rng) -> Ask {
+    fn draw_collection(&mut self, rng: &mut Rng) -> Request {
         if !self.is_small && rng.one_in(3) {
             return if rng.one_in(2) { Self::draw_stream(rng) } else { self.draw_derived(rng) };
         }
@@ -184,29 +186,31 @@ impl Workload {
         let members = |rng: &mut Rng, most: u64| (0..rng.range(1, most)).map(|_| member(rng)).collect();
         let text = |text: &str| Word::Text(text.to_owned());
         match rng.below(if is_small { 100 } else { 125 }) {
-            0..25 => Ask::Get(Key::Field(rng.below(FIELDS))),
-            25..45 => Ask::Set(Key::Field(rng.below(FIELDS)), self.value()),
-            45..55 => Ask::Incr(Key::Tally(rng.below(TALLIES))),
-            55..60 => Ask::Get(Key::Tally(rng.below(TALLIES))),
-            60..75 => Ask::Churn("SADD", key, members(rng, 12)),
-            75..80 => Ask::Churn("SREM", key, members(rng, 6)),
-            80..88 => Ask::Churn("SPOP", key, vec![Word::Text(rng.below(6).to_string())]),
-            88..91 => Ask::Churn("SUNIONSTORE", key, vec![Word::Key(churn(rng)), Word::Key(churn(rng))]),
-            91..94 => Ask::Churn("SDIFFSTORE", key, vec![Word::Key(churn(rng)), Word::Key(churn(rng))]),
-            94..96 => Ask::Churn("SMOVE", key, vec![Word::Key(churn(rng)), member(rng)]),
-            96..98 => Ask::Churn("EXPIRE", key, vec![Word::Text(rng.range(1, 3).to_string())]),
-            98 => Ask::Churn("SRANDMEMBER", key, vec![Word::Text("-3".to_owned())]),
-            99 => Ask::Churn("DEL", key, Vec::new()),
-            100..104 => Ask::Churn("ZUNIONSTORE", BOARD, vec![text("2"), Word::Key(BOARD), Word::Key(key)]),
-            104..107 => Ask::Churn("ZPOPMAX", BOARD, vec![text("9")]),
-            107..111 => Ask::Churn("SORT", BOARD, vec![text("ALPHA"), text("STORE"), Word::Key(QUEUE)]),
-            111..114 => Ask::Churn("LPUSH", QUEUE, members(rng, 12)),
-            114..117 => Ask::Churn("LREM", QUEUE, vec![text("0"), member(rng)]),
+            0..25 => Request::Get(Key::Field(rng.below(FIELDS))),
+            25..45 => Request::Set(Key::Field(rng.below(FIELDS)), self.value()),
+            45..55 => Request::Incr(Key::FieldCounter(rng.below(FIELD_COUNTERS))),
+            55..60 => Request::Get(Key::FieldCounter(rng.below(FIELD_COUNTERS))),
+            60..75 => Request::Churn("SADD", key, members(rng, 12)),
+            75..80 => Request::Churn("SREM", key, members(rng, 6)),
+            80..88 => Request::Churn("SPOP", key, vec![Word::Text(rng.below(6).to_string())]),
+            88..91 => Request::Churn("SUNIONSTORE", key, vec![Word::Key(churn(rng)), Word::Key(churn(rng))]),
+            91..94 => Request::Churn("SDIFFSTORE", key, vec![Word::Key(churn(rng)), Word::Key(churn(rng))]),
+            94..96 => Request::Churn("SMOVE", key, vec![Word::Key(churn(rng)), member(rng)]),
+            96..98 => Request::Churn("EXPIRE", key, vec![Word::Text(rng.range(1, 3).to_string())]),
+            98 => Request::Churn("SRANDMEMBER", key, vec![Word::Text("-3".to_owned())]),
+            99 => Request::Churn("DEL", key, Vec::new()),
+            100..104 => {
+                Request::Churn("ZUNIONSTORE", BOARD, vec![text("2"), Word::Key(BOARD), Word::Key(key)])
+            }
+            104..107 => Request::Churn("ZPOPMAX", BOARD, vec![text("9")]),
+            107..111 => Request::Churn("SORT", BOARD, vec![text("ALPHA"), text("STORE"), Word::Key(QUEUE)]),
+            111..114 => Request::Churn("LPUSH", QUEUE, members(rng, 12)),
+            114..117 => Request::Churn("LREM", QUEUE, vec![text("0"), member(rng)]),
             117..121 => {
-                Ask::Churn("SORT_RO", QUEUE, vec![text("ALPHA"), text("LIMIT"), text("0"), text("3")])
+                Request::Churn("SORT_RO", QUEUE, vec![text("ALPHA"), text("LIMIT"), text("0"), text("3")])
             }
             // The keys of this pattern are not there; it has writes wait while it looks for them.
-            _ => Ask::Churn("SORT_RO", key, vec![text("BY"), Word::Pattern(key)]),
+            _ => Request::Churn("SORT_RO", key, vec![text("BY"), Word::Pattern(key)]),
         }
     }
 
@@ -215,7 +219,7 @@ impl Workload {
         (0..if self.is_mixed { MIXED } else { 0 }).map(Key::Mixed)
     }
 
-    fn draw_mixed(&mut self, rng: &mut Rng) -> Ask {
+    fn draw_mixed(&mut self, rng: &mut Rng) -> Request {
         let n = rng.below(MIXED);
         let hint = self.hints[n as usize];
         let text = |value: u64| value.to_string().into_bytes();
@@ -240,7 +244,7 @@ impl Workload {
             95..98 => Op::Append(text(rng.below(10))),
             _ => Op::Append(b"x".to_vec()),
         };
-        Ask::Mixed(Key::Mixed(n), op)
+        Request::Mixed(Key::Mixed(n), op)
     }
 
     fn value(&mut self) -> u64 {
@@ -249,16 +253,16 @@ impl Workload {
     }
 
     /// The next operation of a client, where memory is short: half of them write a new key.
-    pub(crate) fn draw_large(&mut self, rng: &mut Rng, client: &mut Client) -> Ask {
+    pub(crate) fn draw_large(&mut self, rng: &mut Rng, client: &mut Client) -> Request {
         if rng.one_in(2) || client.is_readonly {
             return self.draw(rng, client);
         }
         self.ephemerals += 1;
-        Ask::SetExpiring(Key::Ephemeral(self.ephemerals), rng.range(1_000, 60_000))
+        Request::SetExpiring(Key::Ephemeral(self.ephemerals), rng.range(1_000, 60_000))
     }
 
     /// The next operation of a client.
-    pub(crate) fn draw(&mut self, rng: &mut Rng, client: &mut Client) -> Ask {
+    pub(crate) fn draw(&mut self, rng: &mut Rng, client: &mut Client) -> Request {
         if self.is_mixed && !client.is_readonly && rng.one_in(4) {
             return self.draw_mixed(rng);
         }
@@ -267,7 +271,7 @@ impl Workload {
         }
         let register = |rng: &mut Rng| Key::Register(rng.below(REGISTERS));
         if client.is_readonly {
-            return Ask::Get(match rng.below(3) {
+            return Request::Get(match rng.below(3) {
                 0 => register(rng),
                 1 => Key::Counter(rng.below(COUNTERS)),
                 _ => Key::List(rng.below(LISTS)),
@@ -275,38 +279,40 @@ impl Workload {
         }
         let is_proxy = client.via != Via::Nodes;
         match rng.below(100) {
-            0..24 => Ask::Get(register(rng)),
-            24..42 => Ask::Set(register(rng), self.value()),
-            42..56 => Ask::Incr(Key::Counter(rng.below(COUNTERS))),
-            56..60 => Ask::Get(Key::Counter(rng.below(COUNTERS))),
+            0..24 => Request::Get(register(rng)),
+            24..42 => Request::Set(register(rng), self.value()),
+            42..56 => Request::Incr(Key::Counter(rng.below(COUNTERS))),
+            56..60 => Request::Get(Key::Counter(rng.below(COUNTERS))),
             60..74 => {
                 client.tokens += 1;
                 let (key, token) = (Key::List(rng.below(LISTS)), (client.connection, client.tokens));
                 client.last_tokens.insert(key, token);
-                Ask::Append(key, token)
+                Request::Append(key, token)
             }
             74..80 => {
                 let key = Key::List(rng.below(LISTS));
-                Ask::GetOwn(key, client.last_tokens.get(&key).copied())
+                Request::GetOwn(key, client.last_tokens.get(&key).copied())
             }
             80..83 => {
                 self.ephemerals += 1;
-                Ask::SetExpiring(Key::Ephemeral(self.ephemerals), rng.range(1, 3_000))
+                Request::SetExpiring(Key::Ephemeral(self.ephemerals), rng.range(1, 3_000))
             }
             83..90 => {
                 // One of the last few.
                 let n = self.ephemerals.saturating_sub(rng.below(4)).max(1);
-                Ask::Get(Key::Ephemeral(n))
+                Request::Get(Key::Ephemeral(n))
             }
             90..95 if is_proxy => {
                 let first = rng.below(REGISTERS);
-                Ask::MGet((0..3).map(|i| Key::Register((first + i) % REGISTERS)).collect())
+                Request::MGet((0..3).map(|i| Key::Register((first + i) % REGISTERS)).collect())
             }
             95..100 if is_proxy => {
                 let first = rng.below(REGISTERS);
-                Ask::MSet((0..2).map(|i| (Key::Register((first + i) % REGISTERS), self.value())).collect())
+                Request::MSet(
+                    (0..2).map(|i| (Key::Register((first + i) % REGISTERS), self.value())).collect(),
+                )
             }
-            _ => Ask::Get(register(rng)),
+            _ => Request::Get(register(rng)),
         }
     }
 
@@ -316,8 +322,8 @@ impl Workload {
     }
 }
 
-fn churn_line(head: &'static str, key: Key, tail: &str) -> Ask {
-    Ask::Churn(head, key, tail.split(' ').map(|word| Word::Text(word.to_owned())).collect())
+fn churn_line(head: &'static str, key: Key, tail: &str) -> Request {
+    Request::Churn(head, key, tail.split(' ').map(|word| Word::Text(word.to_owned())).collect())
 }
 
 /// Whether a seed has hashes and sets: two in seven, none of the listed regressions.
@@ -326,7 +332,7 @@ pub(crate) fn has_collections(seed: u64) -> bool {
 }
 
 /// The commands of an operation in RESP.
-pub(crate) fn encode(ask: &Ask, is_hot: bool) -> Vec<u8> {
+pub(crate) fn encode(ask: &Request, is_hot: bool) -> Vec<u8> {
     let mut out = Vec::new();
     for args in ask.commands(is_hot) {
         out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
@@ -338,7 +344,7 @@ pub(crate) fn encode(ask: &Ask, is_hot: bool) -> Vec<u8> {
 }
 
 /// What a reply says.
-pub(crate) fn judge(reply: &Value) -> Result<Outcome, String> {
+pub(crate) fn classify_reply(reply: &Value) -> Result<Outcome, String> {
     if let Some(error) = reply.as_error() {
         let is_failed = ["CLUSTERDOWN", "MOVED", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "EXECABORT"]
             .iter()

@@ -16,7 +16,7 @@ pub(crate) const COUNTERS: u64 = 3;
 pub(crate) const LISTS: u64 = 3;
 pub(crate) const MIXED: u64 = 3;
 pub(crate) const FIELDS: u64 = 5;
-pub(crate) const TALLIES: u64 = 3;
+pub(crate) const FIELD_COUNTERS: u64 = 3;
 /// Hashes that hold the fields and tallies.
 const HASHES: u64 = 2;
 
@@ -32,7 +32,7 @@ pub(crate) enum Key {
     /// A register that is a field of a hash.
     Field(u64),
     /// A counter that is a field of a hash.
-    Tally(u64),
+    FieldCounter(u64),
     /// A field that is written once and expires, among those registers and counters.
     EphemeralField(u64),
     /// A collection whose members come and go by chance. What is in it is for the replicas to agree on.
@@ -53,7 +53,9 @@ impl Key {
             Self::List(n) => format!("{hot}list:{n}"),
             Self::Ephemeral(n) => format!("{hot}ephemeral:{n}"),
             Self::Mixed(n) => format!("{hot}mixed:{n}"),
-            Self::Field(n) | Self::Tally(n) | Self::EphemeralField(n) => format!("{hot}hash:{}", n % HASHES),
+            Self::Field(n) | Self::FieldCounter(n) | Self::EphemeralField(n) => {
+                format!("{hot}hash:{}", n % HASHES)
+            }
             Self::Churn(n) if is_hot => format!("{hot}churn:{n}"),
             Self::Churn(n) => format!("{{churn}}:{n}"),
             Self::Pair(pair) => format!("{hot}{{pair:{}}}", pair.number),
@@ -65,7 +67,7 @@ impl Key {
     fn field(self) -> Option<String> {
         match self {
             Self::Field(n) => Some(format!("field:{n}")),
-            Self::Tally(n) => Some(format!("tally:{n}")),
+            Self::FieldCounter(n) => Some(format!("tally:{n}")),
             Self::EphemeralField(n) => Some(format!("ephemeral:{n}")),
             _ => None,
         }
@@ -74,7 +76,7 @@ impl Key {
 
 /// What a client asks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Ask {
+pub(crate) enum Request {
     Get(Key),
     /// Reads a list; the connection sent this token to it last.
     GetOwn(Key, Option<Token>),
@@ -92,7 +94,7 @@ pub(crate) enum Ask {
     Pair(Pair, Step),
 }
 
-/// An argument of [`Ask::Churn`].
+/// An argument of [`Request::Churn`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Word {
     Key(Key),
@@ -101,7 +103,7 @@ pub(crate) enum Word {
     Text(String),
 }
 
-impl Ask {
+impl Request {
     /// How the trace shows it.
     pub(crate) fn text(&self) -> String {
         self.commands(false).iter().map(|args| args.join(" ")).collect::<Vec<_>>().join("; ")
@@ -250,7 +252,7 @@ impl History {
     /// Takes an operation that has ended.
     pub(crate) fn record(
         &mut self,
-        ask: &Ask,
+        ask: &Request,
         outcome: &Outcome,
         invoke: u64,
         now: u64,
@@ -272,62 +274,62 @@ impl History {
         let span = Span { invoke, ret: if answer.is_some() { now } else { NEVER } };
         let strange = || format!("{ask:?} was answered {answer:?}");
         match (ask, answer) {
-            (Ask::Get(_) | Ask::GetOwn(..) | Ask::MGet(_), None) => {}
-            (Ask::GetOwn(key, token), Some(Answer::Values(values))) if values.len() == 1 => {
+            (Request::Get(_) | Request::GetOwn(..) | Request::MGet(_), None) => {}
+            (Request::GetOwn(key, token), Some(Answer::Values(values))) if values.len() == 1 => {
                 self.record_read(*key, values[0].as_deref(), span)?;
                 let list = self.lists.entry(*key).or_default();
                 let seen = list.reads.last().map_or(0, |r| r.0.len());
                 list.own.extend(token.map(|token| (token, seen)));
             }
-            (Ask::Get(key), Some(Answer::Values(values))) if values.len() == 1 => {
+            (Request::Get(key), Some(Answer::Values(values))) if values.len() == 1 => {
                 self.record_read(*key, values[0].as_deref(), span)?;
             }
-            (Ask::MGet(keys), Some(Answer::Values(values))) if values.len() == keys.len() => {
+            (Request::MGet(keys), Some(Answer::Values(values))) if values.len() == keys.len() => {
                 for (key, value) in keys.iter().zip(values) {
                     self.record_read(*key, value.as_deref(), span)?;
                 }
             }
-            (Ask::Set(key @ Key::Register(_), value), None | Some(Answer::Ok)) => {
+            (Request::Set(key @ Key::Register(_), value), None | Some(Answer::Ok)) => {
                 self.registers.entry(*key).or_default().writes.push((*value, span));
             }
-            (Ask::Set(key @ Key::Field(_), value), None | Some(Answer::Integer(0 | 1))) => {
+            (Request::Set(key @ Key::Field(_), value), None | Some(Answer::Integer(0 | 1))) => {
                 self.registers.entry(*key).or_default().writes.push((*value, span));
             }
-            (Ask::Set(..), None | Some(Answer::Ok)) | (Ask::Churn(..), _) => {}
-            (Ask::MSet(pairs), None | Some(Answer::Ok)) => {
+            (Request::Set(..), None | Some(Answer::Ok)) | (Request::Churn(..), _) => {}
+            (Request::MSet(pairs), None | Some(Answer::Ok)) => {
                 for (key, value) in pairs {
                     self.registers.entry(*key).or_default().writes.push((*value, span));
                 }
             }
-            (Ask::SetExpiring(key, _), None) => {
+            (Request::SetExpiring(key, _), None) => {
                 self.ephemerals.entry(*key).or_default();
             }
-            (Ask::SetExpiring(key, _), Some(Answer::Ok | Answer::Integer(1))) => {
+            (Request::SetExpiring(key, _), Some(Answer::Ok | Answer::Integer(1))) => {
                 self.ephemerals.entry(*key).or_default().write = Some(span);
             }
-            (Ask::Incr(key), None) => self.counters.entry(*key).or_default().unknown.push(invoke),
-            (Ask::Incr(key), Some(Answer::Integer(n))) if 0 < *n => {
+            (Request::Incr(key), None) => self.counters.entry(*key).or_default().unknown.push(invoke),
+            (Request::Incr(key), Some(Answer::Integer(n))) if 0 < *n => {
                 self.counters.entry(*key).or_default().additions.push((*n as u64, span));
             }
-            (Ask::Pair(_, Step::Exec { is_write: true, .. }), None) => {
+            (Request::Pair(_, Step::Exec { is_write: true, .. }), None) => {
                 self.counters.entry(ask.key()).or_default().unknown.push(invoke);
             }
-            (Ask::Pair(_, Step::Exec { is_write, .. }), Some(Answer::Integer(n))) => {
+            (Request::Pair(_, Step::Exec { is_write, .. }), Some(Answer::Integer(n))) => {
                 let Sequence { additions, reads, .. } = self.counters.entry(ask.key()).or_default();
                 let calls = if *is_write { additions } else { reads };
                 calls.push((*n as u64, span));
             }
-            (Ask::Pair(..), _) => {}
-            (Ask::Append(key, token), None) => {
+            (Request::Pair(..), _) => {}
+            (Request::Append(key, token), None) => {
                 self.lists.entry(*key).or_default().appends.push((*token, None, span));
             }
-            (Ask::Append(key, token), Some(Answer::Integer(n)))
+            (Request::Append(key, token), Some(Answer::Integer(n)))
                 if (*n as usize).is_multiple_of(TOKEN_BYTES) =>
             {
                 let place = *n as u64 / TOKEN_BYTES as u64;
                 self.lists.entry(*key).or_default().appends.push((*token, Some(place), span));
             }
-            (Ask::Mixed(key, op), answer) => {
+            (Request::Mixed(key, op), answer) => {
                 let answer = answer.map(|answer| linear_answer(answer).ok_or_else(strange)).transpose()?;
                 let call = Call { op: op.clone(), begin: invoke, end: answer.map(|answer| (now, answer)) };
                 self.mixed.entry(*key).or_default().push(call);
@@ -348,7 +350,7 @@ impl History {
                 let value = value.map(number).transpose()?;
                 self.registers.entry(key).or_default().reads.push((value, span));
             }
-            Key::Counter(_) | Key::Tally(_) => {
+            Key::Counter(_) | Key::FieldCounter(_) => {
                 let value = value.map(number).transpose()?;
                 self.counters.entry(key).or_default().reads.push((value.unwrap_or(0), span));
             }
@@ -359,7 +361,7 @@ impl History {
             Key::Ephemeral(_) | Key::EphemeralField(_) => {
                 self.ephemerals.entry(key).or_default().reads.push((value.is_some(), span));
             }
-            // Read by `Ask::Mixed` or `Ask::Pair`, or not at all.
+            // Read by `Request::Mixed` or `Request::Pair`, or not at all.
             Key::Mixed(_) | Key::Pair(_) | Key::Churn(_) | Key::Probe(_) => {}
         }
         Ok(())

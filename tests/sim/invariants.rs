@@ -70,7 +70,7 @@ pub(crate) struct Invariants {
     /// By group and incarnation: a group that started anew may have lost what was committed.
     groups: BTreeMap<(GroupId, u32), Known>,
     /// What each replica looked like when it was checked last, by node and group: at most looks nothing has changed.
-    looked: Vec<Vec<Option<View>>>,
+    checked: Vec<Vec<Option<View>>>,
     /// The newest map.
     map: Option<Arc<ClusterMap>>,
     /// By node: its map and the newest one when they were compared last.
@@ -101,17 +101,17 @@ impl Invariants {
         for known in self.groups.values_mut() {
             *at(&mut known.replicas, node) = None;
         }
-        at(&mut self.looked, node).clear();
+        at(&mut self.checked, node).clear();
     }
 
     /// Checks one replica; an error names the law that is broken. Returns whether it has done anything since the last look.
     pub(crate) fn check(&mut self, node: usize, group: &Group) -> Result<bool, String> {
         let now = View::of(group);
-        let looked = at(at(&mut self.looked, node), usize::from(now.group.0));
-        if *looked == Some(now) {
+        let checked = at(at(&mut self.checked, node), usize::from(now.group.0));
+        if *checked == Some(now) {
             return Ok(false);
         }
-        *looked = Some(now);
+        *checked = Some(now);
         let known = self.groups.entry((now.group, now.incarnation)).or_default();
         // Another replica of the same group may have taken the place of one that left.
         let seen = at(&mut known.replicas, node).take().filter(|seen| seen.view.replica == now.replica);
@@ -225,7 +225,7 @@ impl Invariants {
     }
 
     /// Whether a replica of a partition that is at rest has removed its expired keys.
-    pub(crate) fn check_expired(group: &Group) -> laws::Verdict {
+    pub(crate) fn check_expired(group: &Group) -> laws::CheckResult {
         let view = View::of(group);
         laws::expired_keys_removed(
             &view,
@@ -321,7 +321,7 @@ impl Invariants {
     }
 
     /// A node takes requests of a proxy.
-    pub(crate) fn note_requests(&mut self, conn: usize, life: u64, mut bytes: &[u8]) {
+    pub(crate) fn record_requests(&mut self, conn: usize, life: u64, mut bytes: &[u8]) {
         while let Ok(Some(f)) = frame::next(bytes) {
             bytes = &bytes[f.consumed..];
             if f.kind == Kind::Request

@@ -20,7 +20,7 @@ impl Trace {
     }
 
     /// Takes part in the hash.
-    pub(crate) fn note(&mut self, now: u64, kind: u64, a: u64, b: u64) {
+    pub(crate) fn record(&mut self, now: u64, kind: u64, a: u64, b: u64) {
         let mut h = self.hash;
         for word in [now, kind, a, b] {
             h = (h.rotate_left(5) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
@@ -29,8 +29,8 @@ impl Trace {
         self.events += 1;
     }
 
-    pub(crate) fn note_bytes(&mut self, now: u64, kind: u64, a: u64, bytes: &[u8]) {
-        self.note(now, kind, a, XxHash3_64::oneshot(bytes));
+    pub(crate) fn record_bytes(&mut self, now: u64, kind: u64, a: u64, bytes: &[u8]) {
+        self.record(now, kind, a, XxHash3_64::oneshot(bytes));
     }
 
     /// A line, built only if somebody reads it.

@@ -3,8 +3,8 @@
 //! A *pair* is three keys of one slot: two counters that every writing transaction increments, and a note that plain SETs
 //! overwrite. Its names are the same in every database. The counters' history is judged as that of one counter.
 
-use crate::client::judge;
-use crate::history::{Answer, Ask, Key, Outcome};
+use crate::client::classify_reply;
+use crate::history::{Answer, Key, Outcome, Request};
 use crate::options::Options;
 use crate::rng::Rng;
 use ringfort::shard::invariants as laws;
@@ -95,7 +95,7 @@ impl Step {
 
 /// What a connection remembers of its transactions.
 #[derive(Debug, Default)]
-pub(crate) struct Teller {
+pub(crate) struct TransactionState {
     /// The pair of the [`Step::Watch`] that was sent and has no EXEC yet.
     watching: Option<Pair>,
     /// Note and counter as they were read after the last WATCH, if that succeeded.
@@ -104,16 +104,16 @@ pub(crate) struct Teller {
     has_selected: bool,
 }
 
-impl Teller {
+impl TransactionState {
     /// The next step. `fresh` is a value that nobody has written.
-    pub(crate) fn draw(&mut self, rng: &mut Rng, is_proxy: bool, fresh: u64) -> Ask {
+    pub(crate) fn draw(&mut self, rng: &mut Rng, is_proxy: bool, fresh: u64) -> Request {
         let (pairs, watched) = (Pair::all(is_proxy), self.watching.take());
         let pair = watched.unwrap_or_else(|| pairs[rng.index(pairs.len())]);
         // Before its feature level SELECT is refused, and the commands behind it are executed in database 0.
         let may_write = pair.database == 0 || self.has_selected;
         let is_write = may_write && !rng.one_in(3);
         if watched.is_some() {
-            return Ask::Pair(pair, Step::Exec { is_write, watch: Watch::Earlier });
+            return Request::Pair(pair, Step::Exec { is_write, watch: Watch::Earlier });
         }
         let step = match rng.below(6) {
             0 if may_write => Step::Note(fresh),
@@ -123,11 +123,11 @@ impl Teller {
             _ => Step::Exec { is_write, watch: Watch::Never },
         };
         self.watching = (step == Step::Watch).then_some(pair);
-        Ask::Pair(pair, step)
+        Request::Pair(pair, step)
     }
 
     /// What the replies to a step say; of an EXEC, the counters' value. Where keys are evicted, the two may differ.
-    pub(crate) fn judge(
+    pub(crate) fn classify_reply(
         &mut self,
         pair: Pair,
         step: Step,
@@ -135,7 +135,7 @@ impl Teller {
         options: &Options,
     ) -> Result<Outcome, String> {
         for reply in replies {
-            judge(reply)?;
+            classify_reply(reply)?;
         }
         if pair.database != 0 && replies[0].as_error().is_some() {
             self.seen = None;
@@ -147,10 +147,10 @@ impl Teller {
             self.seen = numbers(&replies[2..4]).filter(|_| replies[1].as_error().is_none());
         }
         let last = &replies[replies.len() - 1];
-        let Step::Exec { is_write, watch } = step else { return judge(last) };
+        let Step::Exec { is_write, watch } = step else { return classify_reply(last) };
         let seen = self.seen.take();
         let found = match last {
-            Value::Error(_) => return judge(last),
+            Value::Error(_) => return classify_reply(last),
             Value::Null if watch != Watch::Never => return Ok(Outcome::Failed),
             _ => last.elements().and_then(numbers),
         };

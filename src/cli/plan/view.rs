@@ -175,14 +175,14 @@ fn duration(seconds: u64) -> String {
 mod tests {
     use super::*;
     use crate::meta::form::tests::sample_map;
-    use crate::meta::plan::tests::{add, facts_of};
+    use crate::meta::plan::tests::{add, observe};
     use crate::meta::plan::{Wanted, plan};
 
     fn text(change: impl FnOnce(&mut Wanted), style: Style, width: usize) -> String {
         let map = sample_map();
         let mut wanted = Wanted::of_map(&map);
         change(&mut wanted);
-        let plan = plan(&map, &wanted, &facts_of(&map, 1000, 3 << 20)).expect("it is not refused");
+        let plan = plan(&map, &wanted, &observe(&map, 1000, 3 << 20)).expect("it is not refused");
         render(&plan, &map, wanted.moving, "demo.toml", style, width)
     }
 

@@ -10,9 +10,9 @@ use crate::cli::find::Target;
 use crate::cli::output::out;
 use crate::cli::status::{NodeState, fetch_status};
 use crate::node::{read_map, skips};
-use crate::shard::skip::Place;
+use crate::shard::skip::LogPosition;
 
-pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: Place) -> anyhow::Result<()> {
+pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: LogPosition) -> anyhow::Result<()> {
     let shown = folder.display();
     let map = read_map(folder)?.with_context(|| {
         format!("{shown}/cluster.json cannot be read: give --data-dir the folder of one node")
@@ -32,7 +32,7 @@ pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: Place) 
         "a majority of partition {partition} is healthy, so nothing is skipped: if only one node crashes at an entry, start it \
          once with --rebuild"
     );
-    let node = skips::note(folder, group, place).with_context(|| format!("the data folder {shown}"))?;
+    let node = skips::record(folder, group, place).with_context(|| format!("the data folder {shown}"))?;
     let nodes: Vec<&str> = group.nodes().into_iter().map(|node| node.0.as_str()).collect();
     out(&format!("recorded for the next start of {node}: partition {partition} skips {place}"));
     out(&format!("do this for each of {}, then restart them", nodes.join(", ")));

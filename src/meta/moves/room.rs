@@ -25,7 +25,7 @@ pub(super) struct Exchange {
 
 /// A change of a group's seats that begins.
 #[derive(Debug)]
-pub(super) struct Begun {
+pub(super) struct StartedMove {
     /// Index of the group.
     pub(super) group: usize,
     /// The new replicas.
@@ -66,7 +66,7 @@ pub(crate) fn seeder(group: &MapGroup) -> &NodeId {
 
 /// Where new replicas may go now.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct MoveCapacity {
     /// Nodes that have joined.
     joined: BTreeSet<NodeId>,
     /// Replicas that each node receives.
@@ -78,7 +78,7 @@ pub(super) struct Room {
     pub(super) next_replica: u64,
 }
 
-impl Room {
+impl MoveCapacity {
     pub(super) fn of(map: &ClusterMap) -> Self {
         let joined = map.nodes.iter().filter(|node| node.store_id != 0).map(|node| node.id.clone()).collect();
         let (at_once, next_replica) = (map.moving.at_once.max(1), map.next_replica);
@@ -111,8 +111,8 @@ impl Room {
 
     /// Begins as many of the exchanges as there is room for, at most one of each group: those first whose nodes have least to
     /// do, then those of lower groups. `exchanges` has the index of the group with each, in order.
-    pub(super) fn begin(&mut self, exchanges: Vec<(usize, Exchange)>) -> Vec<Begun> {
-        let mut begun: BTreeMap<usize, Begun> = BTreeMap::new();
+    pub(super) fn begin(&mut self, exchanges: Vec<(usize, Exchange)>) -> Vec<StartedMove> {
+        let mut begun: BTreeMap<usize, StartedMove> = BTreeMap::new();
         let rank = |room: &Self, at: usize| Some(Reverse((room.load_of(&exchanges[at].1)?, at)));
         let mut waiting: BinaryHeap<_> = (0..exchanges.len()).filter_map(|at| rank(self, at)).collect();
         while let Some(first) = waiting.pop() {
@@ -131,7 +131,7 @@ impl Room {
                 add(&mut self.sends, from);
             }
             let come = come.iter().map(|node| self.new_seat(node.clone())).collect();
-            begun.insert(*group, Begun { group: *group, come, go: go.clone() });
+            begun.insert(*group, StartedMove { group: *group, come, go: go.clone() });
         }
         begun.into_values().collect()
     }

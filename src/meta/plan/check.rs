@@ -1,7 +1,7 @@
 //! What must not be done, and what should be known before it is.
 
 use super::cost::NodePlan;
-use super::{FORMER_NODES_MAX, Facts, GroupFacts, Refusal, Wanted};
+use super::{FORMER_NODES_MAX, ObservedCluster, ObservedGroup, Refusal, Wanted};
 use crate::config::Place;
 use crate::meta::partitions_named;
 use ringfort_ring::{NodeId, Placement, Seats};
@@ -61,20 +61,20 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
 
 /// Groups that could not agree on their change, or on anything after it.
 pub(super) fn majorities(
-    facts: &Facts,
+    observed: &ObservedCluster,
     (now, next): (&Placement, &Placement),
     (meta_now, meta): (&Seats, &Seats),
 ) -> Vec<Refusal> {
-    let nothing = GroupFacts::default();
+    let nothing = ObservedGroup::default();
     let mut by_reason: BTreeMap<Lack, Vec<u16>> = BTreeMap::new();
     for ((id, was), is) in (0..).zip(&now.partitions).zip(&next.partitions) {
-        let group = facts.partitions.get(usize::from(id)).unwrap_or(&nothing);
-        if let Some(reason) = lacks_majority(facts, group, was, is) {
+        let group = observed.partitions.get(usize::from(id)).unwrap_or(&nothing);
+        if let Some(reason) = lacks_majority(observed, group, was, is) {
             by_reason.entry(reason).or_default().push(id);
         }
     }
-    let of_meta =
-        lacks_majority(facts, &facts.meta, meta_now, meta).map(|lack| (lack, "the meta group".to_owned()));
+    let of_meta = lacks_majority(observed, &observed.meta, meta_now, meta)
+        .map(|lack| (lack, "the meta group".to_owned()));
     let of_partitions = by_reason.into_iter().map(|(lack, ids)| (lack, partitions_named(&ids)));
     let refusal = |(Lack { why, may_pass }, who): (Lack, String)| Refusal {
         place: Place::File,
@@ -108,12 +108,17 @@ struct Lack {
     may_pass: bool,
 }
 
-fn lacks_majority(facts: &Facts, group: &GroupFacts, now: &Seats, next: &Seats) -> Option<Lack> {
+fn lacks_majority(
+    observed: &ObservedCluster,
+    group: &ObservedGroup,
+    now: &Seats,
+    next: &Seats,
+) -> Option<Lack> {
     if now.replicas == next.replicas {
         return None;
     }
     let names = |ids: Vec<&NodeId>| ids.iter().map(|id| id.0.as_str()).collect::<Vec<_>>().join(", ");
-    let is_up = |id: &NodeId| facts.nodes.get(id).is_some_and(|node| node.is_up);
+    let is_up = |id: &NodeId| observed.nodes.get(id).is_some_and(|node| node.is_up);
     let live = now.replicas.iter().filter(|id| group.live.contains(*id)).count();
     if live * 2 <= now.replicas.len() {
         let why = match &group.leader {
@@ -134,7 +139,7 @@ fn lacks_majority(facts: &Facts, group: &GroupFacts, now: &Seats, next: &Seats) 
     // A new replica votes only when it has caught up.
     let is_down = |id: &NodeId| match now.replicas.contains(id) {
         true => !group.live.contains(id),
-        false => facts.nodes.get(id).is_some_and(|node| !node.is_up),
+        false => observed.nodes.get(id).is_some_and(|node| !node.is_up),
     };
     let dead: Vec<&NodeId> = next.replicas.iter().filter(|id| is_down(id)).collect();
     if (next.replicas.len() - dead.len()) * 2 <= next.replicas.len() {
@@ -152,7 +157,7 @@ fn lacks_majority(facts: &Facts, group: &GroupFacts, now: &Seats, next: &Seats) 
 pub(super) fn warnings(
     map: &ClusterMap,
     wanted: &Wanted,
-    facts: &Facts,
+    observed: &ObservedCluster,
     next: &Placement,
     nodes: &[NodePlan],
 ) -> Vec<String> {
@@ -166,7 +171,7 @@ pub(super) fn warnings(
             (partitions * usize::from(wanted.replicas)).div_ceil(holders.max(1))
         ));
     }
-    let workers = wanted.nodes.keys().filter_map(|id| facts.nodes.get(id)?.workers);
+    let workers = wanted.nodes.keys().filter_map(|id| observed.nodes.get(id)?.workers);
     let workers: usize = workers.map(usize::from).sum();
     if partitions < PARTITIONS_PER_WORKER * workers {
         warnings.push(format!(
@@ -175,9 +180,10 @@ pub(super) fn warnings(
         ));
     }
     warnings.extend(zones(wanted, next));
-    warnings.extend(memory(map, wanted, facts, nodes));
-    let waiting =
-        |node: &&NodePlan| node.receives > 0 && facts.nodes.get(&node.id).is_some_and(|facts| !facts.is_up);
+    warnings.extend(memory(map, wanted, observed, nodes));
+    let waiting = |node: &&NodePlan| {
+        node.receives > 0 && observed.nodes.get(&node.id).is_some_and(|observed| !observed.is_up)
+    };
     for node in nodes.iter().filter(waiting) {
         warnings.push(format!(
             "{} does not answer: {} that it is to receive wait for it",
@@ -185,11 +191,14 @@ pub(super) fn warnings(
             counted(node.receives, "replica")
         ));
     }
-    if facts.meta.leader.is_none() {
+    if observed.meta.leader.is_none() {
         warnings.push("the meta group has no leader: nothing can be changed now".to_owned());
     }
-    let dark: Vec<u16> =
-        (0..).zip(&facts.partitions).filter(|(_, group)| group.leader.is_none()).map(|(id, _)| id).collect();
+    let dark: Vec<u16> = (0..)
+        .zip(&observed.partitions)
+        .filter(|(_, group)| group.leader.is_none())
+        .map(|(id, _)| id)
+        .collect();
     if !dark.is_empty() {
         let verb = if dark.len() == 1 { "has" } else { "have" };
         warnings.push(format!("{} {verb} no leader: their keys are not counted", partitions_named(&dark)));
@@ -231,7 +240,7 @@ fn zones(wanted: &Wanted, next: &Placement) -> Option<String> {
 }
 
 /// Machines whose memory may not be enough. Nodes whose peer addresses have one IP share a machine.
-fn memory(map: &ClusterMap, wanted: &Wanted, facts: &Facts, nodes: &[NodePlan]) -> Vec<String> {
+fn memory(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster, nodes: &[NodePlan]) -> Vec<String> {
     let machine = |id: &NodeId| -> Option<String> {
         let peer = wanted.nodes.get(id).map(|n| &n.peer).or_else(|| map.node(id).map(|n| &n.peer))?;
         Some(peer.rsplit_once(':').map_or(peer.as_str(), |(host, _)| host).to_owned())
@@ -247,7 +256,7 @@ fn memory(map: &ClusterMap, wanted: &Wanted, facts: &Facts, nodes: &[NodePlan]) 
         let most = sum(|node| node.before.bytes + node.peak_extra_bytes);
         // A process needs about 1.5 times the logical bytes of its replicas.
         let need = most.saturating_add(most / 2);
-        let memory = nodes.iter().filter_map(|node| facts.nodes.get(&node.id)?.memory_bytes).max()?;
+        let memory = nodes.iter().filter_map(|node| observed.nodes.get(&node.id)?.memory_bytes).max()?;
         if sum(|node| node.peak_extra_bytes) == 0 || need <= memory {
             return None;
         }

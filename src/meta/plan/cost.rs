@@ -1,6 +1,6 @@
 //! What a plan costs. `docs/operations.md` explains the figures to operators; change both.
 
-use super::{Facts, GroupFacts, Wanted};
+use super::{ObservedCluster, ObservedGroup, Wanted};
 use ringfort_ring::{Move, NodeId, PartitionId, Placement};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::Moving;
@@ -83,19 +83,19 @@ pub enum NodeChange {
     Kept,
 }
 
-fn of(facts: &Facts, partition: PartitionId) -> Option<&GroupFacts> {
-    facts.partitions.get(usize::from(partition.0))
+fn of(observed: &ObservedCluster, partition: PartitionId) -> Option<&ObservedGroup> {
+    observed.partitions.get(usize::from(partition.0))
 }
 
 /// Every node that is or will be a member, before and after.
 pub(super) fn nodes(
     map: &ClusterMap,
     wanted: &Wanted,
-    facts: &Facts,
+    observed: &ObservedCluster,
     (now, next): (&Placement, &Placement),
     moves: &[Move],
 ) -> Vec<NodePlan> {
-    let (before, after) = (loads(facts, now), loads(facts, next));
+    let (before, after) = (loads(observed, now), loads(observed, next));
     let ids: BTreeSet<&NodeId> = map.nodes.iter().map(|n| &n.id).chain(wanted.nodes.keys()).collect();
     // Replicas that only come do so together, and each waits for the others.
     let mut only_come: BTreeMap<PartitionId, u64> = BTreeMap::new();
@@ -104,10 +104,10 @@ pub(super) fn nodes(
     }
     let node = |id: &NodeId| {
         let received: Vec<_> = moves.iter().filter(|m| m.to.as_ref() == Some(id)).collect();
-        let is_sent = |m: &&Move| m.to.is_some() && seeder(facts, (now, next), m) == Some(id);
+        let is_sent = |m: &&Move| m.to.is_some() && seeder(observed, (now, next), m) == Some(id);
         let sent: Vec<_> = moves.iter().filter(is_sent).collect();
-        let logical = |m: &&Move| of(facts, m.partition).map_or(0, |group| group.bytes);
-        let bytes = |m: &Move| of(facts, m.partition).map_or(0, GroupFacts::snapshot_bytes);
+        let logical = |m: &&Move| of(observed, m.partition).map_or(0, |group| group.bytes);
+        let bytes = |m: &Move| of(observed, m.partition).map_or(0, ObservedGroup::snapshot_bytes);
         let together = |m: &Move| only_come.get(&m.partition).filter(|_| m.from.is_none()).map_or(1, |n| *n);
         let (receives_bytes, sends_bytes) =
             (received.iter().map(|m| bytes(m)).sum(), sent.iter().map(|m| bytes(m)).sum());
@@ -133,18 +133,22 @@ pub(super) fn nodes(
 
 /// The node that sends the state that a move needs: the partition's leader; once that one's own replica has moved, in the
 /// order of the nodes' ids, who is to lead.
-fn seeder<'a>(facts: &'a Facts, (now, next): (&'a Placement, &'a Placement), m: &Move) -> Option<&'a NodeId> {
+fn seeder<'a>(
+    observed: &'a ObservedCluster,
+    (now, next): (&'a Placement, &'a Placement),
+    m: &Move,
+) -> Option<&'a NodeId> {
     let at = usize::from(m.partition.0);
     let (before, after) = (now.partitions.get(at)?, next.partitions.get(at)?);
-    let leader = of(facts, m.partition).and_then(|group| group.leader.as_ref()).unwrap_or(&before.leader);
+    let leader = of(observed, m.partition).and_then(|group| group.leader.as_ref()).unwrap_or(&before.leader);
     let has_gone = !after.replicas.contains(leader) && m.from.as_ref().is_some_and(|from| leader < from);
     Some(if has_gone { &after.leader } else { leader })
 }
 
-fn loads<'a>(facts: &Facts, placement: &'a Placement) -> BTreeMap<&'a NodeId, Load> {
+fn loads<'a>(observed: &ObservedCluster, placement: &'a Placement) -> BTreeMap<&'a NodeId, Load> {
     let mut loads: BTreeMap<&NodeId, Load> = BTreeMap::new();
     for (partition, seats) in (0..).map(PartitionId).zip(&placement.partitions) {
-        let (keys, bytes) = of(facts, partition).map_or((0, 0), |group| (group.keys, group.bytes));
+        let (keys, bytes) = of(observed, partition).map_or((0, 0), |group| (group.keys, group.bytes));
         for id in &seats.replicas {
             let load = loads.entry(id).or_default();
             load.replicas += 1;
@@ -158,24 +162,24 @@ fn loads<'a>(facts: &Facts, placement: &'a Placement) -> BTreeMap<&'a NodeId, Lo
 
 /// What all moves cost together.
 pub(super) fn cost(
-    facts: &Facts,
+    observed: &ObservedCluster,
     moving: Moving,
     next: &Placement,
     moves: &[Move],
     nodes: &[NodePlan],
 ) -> Cost {
-    let received = || moves.iter().filter(|m| m.to.is_some()).filter_map(|m| of(facts, m.partition));
+    let received = || moves.iter().filter(|m| m.to.is_some()).filter_map(|m| of(observed, m.partition));
     let keys: u64 = received().map(|group| group.keys).sum();
     let copies: u64 = nodes.iter().map(|node| node.after.keys).sum();
     let leads = |(partition, seats): (PartitionId, &ringfort_ring::Seats)| {
-        let leader = of(facts, partition).and_then(|group| group.leader.as_ref());
+        let leader = of(observed, partition).and_then(|group| group.leader.as_ref());
         leader.is_some_and(|leader| *leader != seats.leader)
     };
     let handovers = (0..).map(PartitionId).zip(&next.partitions).filter(|row| leads(*row)).count();
     Cost {
         keys,
         keys_percent: if copies == 0 { 0.0 } else { (keys as f64 * 1000.0 / copies as f64).round() / 10.0 },
-        bytes: received().map(GroupFacts::snapshot_bytes).sum(),
+        bytes: received().map(ObservedGroup::snapshot_bytes).sum(),
         seconds: if moves.is_empty() { 0 } else { seconds(moving, nodes) },
         handovers,
         pause_ms: if handovers == 0 { 0 } else { HANDOVER_MS },

@@ -22,15 +22,15 @@ pub(crate) fn add(wanted: &mut Wanted, n: usize, zone: &str) {
 }
 
 /// A healthy cluster, each partition with as many keys and bytes.
-pub(crate) fn facts_of(map: &ClusterMap, keys: u64, bytes: u64) -> Facts {
-    let group = |group: &MapGroup| GroupFacts {
+pub(crate) fn observe(map: &ClusterMap, keys: u64, bytes: u64) -> ObservedCluster {
+    let group = |group: &MapGroup| ObservedGroup {
         leader: Some(group.leader.clone()),
         live: group.seats.iter().map(|seat| seat.node.clone()).collect(),
         keys,
         bytes,
     };
-    let up = NodeFacts { is_up: true, workers: Some(1), memory_bytes: None };
-    Facts {
+    let up = ObservedNode { is_up: true, workers: Some(1), memory_bytes: None };
+    ObservedCluster {
         partitions: map.groups.iter().map(group).collect(),
         meta: group(&map.meta),
         nodes: map.nodes.iter().map(|node| (node.id.clone(), up)).collect(),
@@ -73,11 +73,11 @@ fn done(map: &ClusterMap, wanted: &Wanted, plan: &Plan) -> ClusterMap {
 }
 
 fn planned(map: &ClusterMap, wanted: &Wanted) -> Plan {
-    plan(map, wanted, &facts_of(map, 10, 1000)).expect("a healthy cluster is refused nothing")
+    plan(map, wanted, &observe(map, 10, 1000)).expect("a healthy cluster is refused nothing")
 }
 
-fn refused(map: &ClusterMap, wanted: &Wanted, facts: &Facts) -> Vec<String> {
-    plan(map, wanted, facts).expect_err("it must be refused").into_iter().map(|r| r.text).collect()
+fn refused(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Vec<String> {
+    plan(map, wanted, observed).expect_err("it must be refused").into_iter().map(|r| r.text).collect()
 }
 
 /// What every plan keeps.
@@ -274,7 +274,7 @@ fn what_never_changes_and_ids_of_nodes_that_left_are_refused_together() {
     wanted.partitions = PartitionCount::new(128).unwrap();
     wanted.fsync = true;
     add(&mut wanted, 4, "");
-    let refusals = plan(&map, &wanted, &facts_of(&map, 0, 0)).unwrap_err();
+    let refusals = plan(&map, &wanted, &observe(&map, 0, 0)).unwrap_err();
     let places: Vec<Place> = refusals.iter().map(|r| r.place.clone()).collect();
     assert_eq!(
         places,
@@ -289,19 +289,19 @@ fn what_never_changes_and_ids_of_nodes_that_left_are_refused_together() {
     assert!(refusals[3].text.starts_with("id 'n4' was that of a node that left"), "{refusals:?}");
     map.former_nodes = (10..10 + FORMER_NODES_MAX).map(id).collect();
     let mut fewer = Wanted::of_map(&map);
-    assert!(plan(&map, &fewer, &facts_of(&map, 0, 0)).is_ok());
+    assert!(plan(&map, &fewer, &observe(&map, 0, 0)).is_ok());
     add(&mut fewer, 5, "");
     fewer.nodes.remove(&id(3));
-    assert!(refused(&map, &fewer, &facts_of(&map, 0, 0))[0].starts_with("more than 4096 nodes"));
+    assert!(refused(&map, &fewer, &observe(&map, 0, 0))[0].starts_with("more than 4096 nodes"));
 }
 
 /// Takes a node away from everything that was heard.
-fn silence(facts: &mut Facts, node: &NodeId) {
-    for group in facts.partitions.iter_mut().chain([&mut facts.meta]) {
+fn silence(observed: &mut ObservedCluster, node: &NodeId) {
+    for group in observed.partitions.iter_mut().chain([&mut observed.meta]) {
         group.live.remove(node);
         group.leader = group.live.first().cloned();
     }
-    facts.nodes.entry(node.clone()).or_default().is_up = false;
+    observed.nodes.entry(node.clone()).or_default().is_up = false;
 }
 
 #[test]
@@ -310,14 +310,14 @@ fn a_dead_node_can_be_replaced_and_a_group_without_a_majority_cannot_change() {
     let mut wanted = Wanted::of_map(&map);
     wanted.nodes.remove(&id(3));
     add(&mut wanted, 4, "c");
-    let mut facts = facts_of(&map, 1, 1);
-    silence(&mut facts, &id(3));
-    let plan = plan(&map, &wanted, &facts).expect("two of three replicas live");
+    let mut observed = observe(&map, 1, 1);
+    silence(&mut observed, &id(3));
+    let plan = plan(&map, &wanted, &observed).expect("two of three replicas live");
     assert_eq!((plan.replicas_moved, plan.minimum, plan.meta_moves.len()), (64, 64, 1));
     assert!(plan.moves.iter().all(|m| (&m.from, &m.to) == (&Some(id(3)), &Some(id(4)))));
-    silence(&mut facts, &id(2));
+    silence(&mut observed, &id(2));
     assert_eq!(
-        refused(&map, &wanted, &facts),
+        refused(&map, &wanted, &observed),
         [
             "the meta group cannot change: 1 of 3 replicas are up to date, and nobody answers on n2, n3; start what can be \
              started, or see `ringfort recover`",
@@ -332,9 +332,9 @@ fn a_change_that_leaves_only_dead_replicas_is_refused() {
     let map = sample_map();
     let mut wanted = Wanted::of_map(&map);
     wanted.replicas = 1;
-    let mut facts = facts_of(&map, 1, 1);
-    silence(&mut facts, &id(2));
-    let refusals = refused(&map, &wanted, &facts);
+    let mut observed = observe(&map, 1, 1);
+    silence(&mut observed, &id(2));
+    let refusals = refused(&map, &wanted, &observed);
     assert!(
         refusals.len() == 1
             && refusals[0].starts_with("partitions ")
@@ -350,14 +350,14 @@ fn warnings_name_what_is_too_small_or_missing() {
     for n in 4..=9 {
         add(&mut wanted, n, "a");
     }
-    let mut facts = facts_of(&map, 1, 1 << 20);
-    facts.partitions[5].leader = None;
-    facts.meta.leader = None;
-    for node in facts.nodes.values_mut() {
-        *node = NodeFacts { is_up: true, workers: Some(8), memory_bytes: Some(100 << 20) };
+    let mut observed = observe(&map, 1, 1 << 20);
+    observed.partitions[5].leader = None;
+    observed.meta.leader = None;
+    for node in observed.nodes.values_mut() {
+        *node = ObservedNode { is_up: true, workers: Some(8), memory_bytes: Some(100 << 20) };
     }
-    facts.nodes.insert(id(9), NodeFacts::default());
-    let warnings = plan(&map, &wanted, &facts).unwrap().warnings;
+    observed.nodes.insert(id(9), ObservedNode::default());
+    let warnings = plan(&map, &wanted, &observed).unwrap().warnings;
     for part in [
         "64 partitions are few for 9 nodes",
         "64 partitions are few for 24 workers",
@@ -370,7 +370,7 @@ fn warnings_name_what_is_too_small_or_missing() {
         assert!(warnings.iter().any(|warning| warning.contains(part)), "{part} is missing in {warnings:#?}");
     }
     assert_eq!(warnings.len(), 7, "{warnings:#?}");
-    let same = plan(&map, &Wanted::of_map(&map), &facts_of(&map, 1, 1)).unwrap();
+    let same = plan(&map, &Wanted::of_map(&map), &observe(&map, 1, 1)).unwrap();
     assert!(same.warnings.is_empty(), "{:?}", same.warnings);
 }
 
@@ -380,7 +380,7 @@ fn time_is_that_of_the_node_with_most_to_do() {
     let mut wanted = Wanted::of_map(&map);
     add(&mut wanted, 4, "");
     // 48 replicas of 64 MiB come at 64 MiB/s, in 24 rounds of 0.125 s.
-    let plan_with = |wanted: &Wanted| plan(&map, wanted, &facts_of(&map, 1, 64 << 20)).unwrap().cost;
+    let plan_with = |wanted: &Wanted| plan(&map, wanted, &observe(&map, 1, 64 << 20)).unwrap().cost;
     assert_eq!(plan_with(&wanted).seconds, 48 + 3);
     wanted.moving.at_once = 48;
     assert_eq!(plan_with(&wanted).seconds, 49);
@@ -399,7 +399,7 @@ fn time_is_that_of_the_node_with_most_to_do() {
     let map = done(&map, &five, &planned(&map, &five));
     let mut three = five.clone();
     three.nodes.retain(|id, _| !matches!(id.0.as_str(), "n4" | "n5"));
-    let plan = plan(&map, &three, &facts_of(&map, 1, 64 << 20)).unwrap();
+    let plan = plan(&map, &three, &observe(&map, 1, 64 << 20)).unwrap();
     let most = plan.nodes.iter().map(|node| node.receives + node.sends).max().unwrap();
     assert_eq!(plan.nodes.iter().map(|node| node.sends).sum::<usize>(), plan.replicas_moved);
     assert!((40..=44).contains(&most), "{:?}", plan.nodes);

@@ -32,14 +32,14 @@ fn tells_a_stop_of_the_machine_from_one_of_the_process() {
     let path = temporary("boot");
     let folder = open(&path, &NodeId("n1".into()), 1, 7).unwrap();
     assert_eq!(folder.last_stop(), LastStop::Process, "a new folder has lost nothing");
-    folder.note_run().unwrap();
-    folder.note_boot().unwrap();
+    folder.record_run().unwrap();
+    folder.record_boot().unwrap();
     drop(folder);
     let folder = open(&path, &NodeId("n1".into()), 1, 7).unwrap();
     assert_eq!(folder.last_stop(), LastStop::Process, "same boot");
     fs::write(path.join("boot"), "another boot").unwrap();
     assert_eq!(folder.last_stop(), LastStop::Machine);
-    folder.note_clean_stop().unwrap();
+    folder.record_clean_stop().unwrap();
     assert_eq!(folder.last_stop(), LastStop::Process);
     folder.forget_boot();
     assert_eq!(folder.last_stop(), LastStop::Machine);
@@ -52,15 +52,15 @@ fn a_planned_stop_counts_until_the_next_start_with_or_without_a_boot_id() {
         let path = temporary("note");
         let start = || Folder::open(&path, &NodeId("n1".into()), 1, 7, boot_id.clone()).unwrap();
         let folder = start();
-        folder.note_boot().unwrap();
-        folder.note_run().unwrap();
-        folder.note_clean_stop().unwrap();
+        folder.record_boot().unwrap();
+        folder.record_run().unwrap();
+        folder.record_clean_stop().unwrap();
         drop(folder);
         for _ in 0..2 {
             let folder = start();
             assert_eq!(folder.last_stop(), LastStop::Process, "a start that ends early changes nothing");
         }
-        start().note_boot().unwrap();
+        start().record_boot().unwrap();
         // Only the boot id can tell that the machine went on.
         let expected = if boot_id.is_some() { LastStop::Process } else { LastStop::Machine };
         assert_eq!(start().last_stop(), expected);
@@ -108,7 +108,7 @@ fn a_folder_is_set_aside_once_and_another_store_id_begins() {
 fn a_lost_log_is_no_beginning() {
     let path = temporary("lost");
     let folder = open(&path, &NodeId("n1".into()), 1, 7).unwrap();
-    folder.note_run().unwrap();
+    folder.record_run().unwrap();
     let log = folder.worker_path(0);
     drop(folder);
     fs::remove_dir_all(log).unwrap();
@@ -160,7 +160,7 @@ fn used(path: &Path, workers: u16, store_id: u128) -> Folder {
     for worker in 0..workers {
         Log::open(FsDisk::open(folder.worker_path(worker)).unwrap(), LogOptions::default()).unwrap();
     }
-    folder.note_run().unwrap();
+    folder.record_run().unwrap();
     folder
 }
 
@@ -229,7 +229,7 @@ fn logs_behind_a_link_are_set_aside_but_never_removed_through_it() {
 fn what_cannot_be_moved_is_renamed_and_a_rebuild_that_cannot_finish_is_undone() {
     let path = temporary("stuck");
     let (n1, damaged) = (NodeId("n1".into()), format!("damaged-{:032x}", 7));
-    used(&path, 1, 7).note_boot().unwrap();
+    used(&path, 1, 7).record_boot().unwrap();
     // A file has the name of the subfolder, and a folder the name that `boot` would get instead.
     fs::write(path.join(&damaged), "").unwrap();
     fs::create_dir(path.join(format!("boot.{damaged}"))).unwrap();

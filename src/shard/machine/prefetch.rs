@@ -1,7 +1,7 @@
 //! Where the operations that are applied next have their keys. That is reckoned once, for the prefetch, and kept for the apply.
 
-use super::spot_of;
-use ringfort_store::{Reach, Spot, Store};
+use super::locate_key;
+use ringfort_store::{KeyLocation, PrefetchStage, Store};
 use ringfort_wire::entry::{Op, OpKind};
 
 /// Operations whose records the processor fetches at once.
@@ -9,15 +9,15 @@ const PREFETCH_OPS: usize = 16;
 
 /// Spots in the order of the log, each with the index of its committed entry and its position there.
 #[derive(Debug, Default)]
-pub(super) struct Ahead {
-    spots: Vec<(u64, usize, Option<Spot>)>,
+pub(super) struct PrefetchedKeys {
+    locations: Vec<(u64, usize, Option<KeyLocation>)>,
     /// How many of them are taken.
     taken: usize,
 }
 
-impl Ahead {
+impl PrefetchedKeys {
     pub(super) fn clear(&mut self) {
-        self.spots.clear();
+        self.locations.clear();
         self.taken = 0;
     }
 
@@ -28,15 +28,15 @@ impl Ahead {
         store: &Store,
         (index, position): (u64, usize),
         ops: impl Iterator<Item = Op<'a>>,
-        mut tell: impl FnMut(Spot),
+        mut visit: impl FnMut(KeyLocation),
     ) {
         for (position, op) in (position..position + PREFETCH_OPS).zip(ops) {
-            let spot = if op.kind == OpKind::Command { spot_of(store, op.body) } else { None };
-            if let Some(spot) = spot {
-                store.prefetch(spot, Reach::Slot);
-                tell(spot);
+            let location = if op.kind == OpKind::Command { locate_key(store, op.body) } else { None };
+            if let Some(location) = location {
+                store.prefetch(location, PrefetchStage::Slot);
+                visit(location);
             }
-            self.spots.push((index, position, spot));
+            self.locations.push((index, position, location));
         }
     }
 
@@ -47,12 +47,12 @@ impl Ahead {
         store: &Store,
         at: (u64, usize),
         ops: impl Iterator<Item = Op<'a>>,
-    ) -> Option<Spot> {
-        if self.spots.get(self.taken).is_none_or(|&(index, position, _)| (index, position) != at) {
+    ) -> Option<KeyLocation> {
+        if self.locations.get(self.taken).is_none_or(|&(index, position, _)| (index, position) != at) {
             self.refill(store, at, ops);
         }
         self.taken += 1;
-        self.spots.get(self.taken - 1)?.2
+        self.locations.get(self.taken - 1)?.2
     }
 
     #[inline(never)]
@@ -60,16 +60,16 @@ impl Ahead {
         self.clear();
         self.add(store, at, ops, |_| ());
         // One that is alone would only wait for itself.
-        if self.spots.len() > 1 {
-            fetch_records(self.spots.iter().filter_map(|&(.., spot)| Some((store, spot?))));
+        if self.locations.len() > 1 {
+            fetch_records(self.locations.iter().filter_map(|&(.., location)| Some((store, location?))));
         }
     }
 }
 
 /// Has the processor fetch the records of spots whose slots it was asked for. All of them wait for memory together.
 #[inline]
-pub fn fetch_records<'a>(spots: impl Iterator<Item = (&'a Store, Spot)> + Clone) {
-    spots.clone().for_each(|(store, spot)| store.prefetch(spot, Reach::Segment));
-    spots.clone().for_each(|(store, spot)| store.prefetch(spot, Reach::Bucket));
-    spots.for_each(|(store, spot)| store.prefetch(spot, Reach::Record));
+pub fn fetch_records<'a>(locations: impl Iterator<Item = (&'a Store, KeyLocation)> + Clone) {
+    locations.clone().for_each(|(store, location)| store.prefetch(location, PrefetchStage::Segment));
+    locations.clone().for_each(|(store, location)| store.prefetch(location, PrefetchStage::Bucket));
+    locations.for_each(|(store, location)| store.prefetch(location, PrefetchStage::Record));
 }

@@ -90,7 +90,7 @@ struct State {
 
 /// What holds for a script from its start to its end.
 #[derive(Debug, Clone, Copy)]
-struct Occasion {
+struct ScriptContext {
     now_ms: u64,
     seed: u64,
     /// Of a slice.
@@ -130,7 +130,7 @@ pub(super) struct Invocation<'a> {
 #[derive(Debug)]
 pub(super) struct InTransaction {
     scripts: Scripts,
-    occasion: Occasion,
+    script_context: ScriptContext,
 }
 
 impl PartitionMachine {
@@ -143,8 +143,8 @@ impl PartitionMachine {
         steps: usize,
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
-        let occasion = Occasion { seed, ..self.occasion(self.log_time_ms, steps) };
-        self.scripts.begin(Keyspace::Logged(&mut self.store), occasion, invocation, reply)
+        let script_context = ScriptContext { seed, ..self.script_context(self.log_time_ms, steps) };
+        self.scripts.begin(Keyspace::Logged(&mut self.store), script_context, invocation, reply)
     }
 
     /// Executes a script that only reads, or begins to. Its task has the partition's writes wait.
@@ -157,8 +157,12 @@ impl PartitionMachine {
     ) -> (ReadOutcome, Option<Task>) {
         let (start, mut expired) = (reply.len(), Vec::new());
         let keyspace = Keyspace::Read(&self.store, context, &mut expired);
-        let task =
-            self.scripts.begin(keyspace, self.occasion(context.now_ms, context.steps), invocation, reply);
+        let task = self.scripts.begin(
+            keyspace,
+            self.script_context(context.now_ms, context.steps),
+            invocation,
+            reply,
+        );
         // A task cannot wait for deletions.
         if task.is_some()
             && !context.is_replica
@@ -183,14 +187,15 @@ impl PartitionMachine {
             let spec = command.spec().judge(args.iter().copied()).ok()?;
             spec.keys_among(args.len() + 1, |i| args[i - 1]).next().map(|key| slot_of(args[key - 1]).0)
         });
-        let occasion = Occasion { slot: Some(slot.unwrap_or(NO_SLOT)), ..self.occasion(now_ms, steps) };
-        Some(InTransaction { scripts: self.scripts.clone(), occasion })
+        let script_context =
+            ScriptContext { slot: Some(slot.unwrap_or(NO_SLOT)), ..self.script_context(now_ms, steps) };
+        Some(InTransaction { scripts: self.scripts.clone(), script_context })
     }
 
-    fn occasion(&self, now_ms: u64, steps: usize) -> Occasion {
+    fn script_context(&self, now_ms: u64, steps: usize) -> ScriptContext {
         // A read may come before the first entry of the cluster's level.
         let level = self.level.max(level::SCRIPTS);
-        Occasion {
+        ScriptContext {
             now_ms,
             seed: 0,
             steps,
@@ -203,14 +208,14 @@ impl PartitionMachine {
 
     /// Executes a command [about scripts](Command::is_about_scripts). Those that write come from the log alone.
     #[cold]
-    pub(super) fn attend_scripts(&self, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
+    pub(super) fn execute_script_admin(&self, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
         let state = &mut *self.scripts.0.lock();
         match (command, args) {
-            (Command::ScriptKeep, [how, text]) => {
-                let kept = compile(text, &self.store).and_then(|(body, _)| match *how == LOADED {
+            (Command::ScriptKeep, [op_context, text]) => {
+                let kept = compile(text, &self.store).and_then(|(body, _)| match *op_context == LOADED {
                     true => state.bodies.load(body).map_err(Vec::from),
                     false => {
-                        state.bodies.note_evaluated(body);
+                        state.bodies.record_evaluated(body);
                         Ok(())
                     }
                 });
@@ -313,7 +318,7 @@ impl InTransaction {
     ) -> Option<Option<Task>> {
         let (body, command, args) = parse(command).filter(|(_, command, _)| command.is_script())?;
         let invocation = Invocation { command, database: body.database(), args: &args };
-        Some(self.scripts.begin(keyspace, Occasion { seed, ..self.occasion }, invocation, reply))
+        Some(self.scripts.begin(keyspace, ScriptContext { seed, ..self.script_context }, invocation, reply))
     }
 }
 
@@ -343,15 +348,15 @@ impl Scripts {
     fn begin(
         &self,
         mut keyspace: Keyspace<'_>,
-        occasion: Occasion,
+        script_context: ScriptContext,
         invocation: Invocation<'_>,
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
         let mut run = self
-            .start(&keyspace, occasion, invocation, reply.protocol())
+            .start(&keyspace, script_context, invocation, reply.protocol())
             .inspect_err(|error| reply.error_bytes(error))
             .ok()?;
-        if run.go_on_at_once(&mut keyspace, reply.buffer()) {
+        if run.run_first_slices(&mut keyspace, reply.buffer()) {
             run.end(self, keyspace.read_context().is_none());
             return None;
         }
@@ -362,34 +367,39 @@ impl Scripts {
     fn start(
         &self,
         keyspace: &Keyspace<'_>,
-        mut occasion: Occasion,
+        mut script_context: ScriptContext,
         invocation: Invocation<'_>,
         protocol: Protocol,
     ) -> Result<Run, Vec<u8>> {
         let (script, keys, arguments) = invocation.split()?;
         let (state, is_logged) = (&mut *self.0.lock(), keyspace.read_context().is_none());
         if !is_logged {
-            state.read_seed = next_seed(state.read_seed ^ occasion.now_ms);
-            occasion.seed = state.read_seed;
+            state.read_seed = next_seed(state.read_seed ^ script_context.now_ms);
+            script_context.seed = state.read_seed;
         }
         // The seeds that follow the given one are those of the next operations.
-        occasion.seed = occasion.seed.rotate_left(29);
-        let input = Input { keys, arguments, seed: occasion.seed, is_resp3: protocol == Protocol::Resp3 };
+        script_context.seed = script_context.seed.rotate_left(29);
+        let input =
+            Input { keys, arguments, seed: script_context.seed, is_resp3: protocol == Protocol::Resp3 };
         let Started { mut engine, flags, grant } =
-            state.start(invocation, script, &input, keyspace, &occasion)?;
-        if occasion.level >= level::BOUNDS {
+            state.start(invocation, script, &input, keyspace, &script_context)?;
+        if script_context.level >= level::BOUNDS {
             engine.set_turn_units(STEPS_PER_UNIT as u8);
         }
         let has = |flag| flags.is_some_and(|flags| flags.has(flag));
         let is_ro = matches!(invocation.command, Command::EvalRo | Command::EvalShaRo | Command::FCallRo);
-        occasion.is_full &= !has(Flags::ALLOW_OOM);
-        if flags.is_some() && !has(Flags::NO_WRITES) && (is_ro || occasion.is_full) {
+        script_context.is_full &= !has(Flags::ALLOW_OOM);
+        if flags.is_some() && !has(Flags::NO_WRITES) && (is_ro || script_context.is_full) {
             Pool::local(|pool| pool.give_back(engine));
             return Err(if is_ro { NOT_READ_ONLY } else { OUT_OF_MEMORY }.into());
         }
-        occasion.slot = keys.first().map(|key| slot_of(key).0).or(occasion.slot);
+        script_context.slot = keys.first().map(|key| slot_of(key).0).or(script_context.slot);
         let may_write = is_logged && !is_ro && !has(Flags::NO_WRITES);
-        Ok(Run::new(engine, grant, Calls::new(occasion, invocation.database, may_write, keyspace.store())))
+        Ok(Run::new(
+            engine,
+            grant,
+            Calls::new(script_context, invocation.database, may_write, keyspace.store()),
+        ))
     }
 
     /// Appends what is replicated: the budget's units and bytes and the trace (8 each), then the bodies and the libraries.
@@ -430,11 +440,16 @@ impl State {
 
     /// Decides how much of the budget a script gets.
     #[inline]
-    fn grant(&self, script: ScriptId, keyspace: &Keyspace<'_>, occasion: &Occasion) -> (Grant, Limits) {
+    fn grant(
+        &self,
+        script: ScriptId,
+        keyspace: &Keyspace<'_>,
+        script_context: &ScriptContext,
+    ) -> (Grant, Limits) {
         let exhausted =
             if keyspace.read_context().is_none() { &self.exhausted } else { &self.exhausted_reads };
-        let is_reduced = exhausted.contains(script, occasion.now_ms);
-        (Grant { script, is_reduced }, self.budget.limits(occasion.level, is_reduced))
+        let is_reduced = exhausted.contains(script, script_context.now_ms);
+        (Grant { script, is_reduced }, self.budget.limits(script_context.level, is_reduced))
     }
 
     /// Finds what a command runs, and starts it.
@@ -445,7 +460,7 @@ impl State {
         script: &[u8],
         input: &Input<'_>,
         keyspace: &Keyspace<'_>,
-        occasion: &Occasion,
+        script_context: &ScriptContext,
     ) -> Result<Started, Vec<u8>> {
         let (hash, script) = match invocation.command {
             Command::EvalSha | Command::EvalShaRo => {
@@ -457,14 +472,14 @@ impl State {
                 let (body, script) = compile(script, keyspace.store())?;
                 let hash = body.hash;
                 if keyspace.read_context().is_none() {
-                    self.bodies.note_evaluated(body);
+                    self.bodies.record_evaluated(body);
                 }
                 (hash, script)
             }
-            _ => return self.start_function(invocation, script, input, keyspace, occasion),
+            _ => return self.start_function(invocation, script, input, keyspace, script_context),
         };
         let mut engine = Pool::local(Pool::take);
-        let (grant, limits) = self.grant(ScriptId(hash), keyspace, occasion);
+        let (grant, limits) = self.grant(ScriptId(hash), keyspace, script_context);
         engine.start(&script, input, limits);
         Ok(Started { engine, flags: script.flags(), grant })
     }
@@ -476,7 +491,7 @@ impl State {
         name: &[u8],
         input: &Input<'_>,
         keyspace: &Keyspace<'_>,
-        occasion: &Occasion,
+        script_context: &ScriptContext,
     ) -> Result<Started, Vec<u8>> {
         let known = invocation.args.last().and_then(|version| version.first_chunk()).ok_or(MALFORMED)?;
         // What its leader had queued for it was lost with the office.
@@ -484,7 +499,7 @@ impl State {
             return Err(OUTDATED.into());
         }
         let function = self.libraries.find(name)?;
-        let (grant, limits) = self.grant(function.id(), keyspace, occasion);
+        let (grant, limits) = self.grant(function.id(), keyspace, script_context);
         let (engine, flags) = function.start(name, input, limits, keyspace.store())?;
         // It was sent as a read for a flag that it has no more.
         if invocation.command == Command::FCall

@@ -51,9 +51,9 @@ impl PartitionMachine {
         if level::TRANSACTIONS <= self.level {
             out.extend_from_slice(&self.index.to_le_bytes());
             out.extend_from_slice(&self.tracked_until_ms.to_le_bytes());
-            let mut marks = Vec::new();
-            self.store.encode_marks(&mut marks);
-            put_bytes(out, &marks);
+            let mut watch_versions = Vec::new();
+            self.store.encode_watch_versions(&mut watch_versions);
+            put_bytes(out, &watch_versions);
         }
         if level::SCRIPTS <= self.level {
             self.scripts.encode(self.level, out);
@@ -74,9 +74,9 @@ impl PartitionMachine {
             }
         }
         self.sessions = Sessions::decode(&mut r, self.level)?;
-        let mut marks = &[][..];
+        let mut watch_versions = &[][..];
         if level::TRANSACTIONS <= self.level {
-            (self.index, self.tracked_until_ms, marks) = (r.u64()?, r.u64()?, r.bytes()?);
+            (self.index, self.tracked_until_ms, watch_versions) = (r.u64()?, r.u64()?, r.bytes()?);
         }
         if level::SCRIPTS <= self.level {
             self.scripts = Scripts::decode(self.level, &mut r)?;
@@ -85,12 +85,12 @@ impl PartitionMachine {
             let error = r.malformed();
             self.store.set_limit(MemoryLimit::decode(r.rest()).ok_or(error)?);
         }
-        Ok(marks)
+        Ok(watch_versions)
     }
 
     /// Starts to read a snapshot into a fresh state.
     pub fn restorer(&self) -> MachineRestorer {
-        MachineRestorer { slots: self.slots, head: Vec::new(), marks: Vec::new(), body: None }
+        MachineRestorer { slots: self.slots, head: Vec::new(), watch_versions: Vec::new(), body: None }
     }
 }
 
@@ -100,7 +100,7 @@ pub struct MachineRestorer {
     slots: (u16, u16),
     /// What has come of the head; empty once that is read.
     head: Vec<u8>,
-    marks: Vec<u8>,
+    watch_versions: Vec<u8>,
     /// The state without its keys, and these, which come into a store of their own.
     body: Option<(PartitionMachine, Restorer)>,
 }
@@ -120,7 +120,8 @@ impl MachineRestorer {
             return Err(level::too_old("this process", level::NEWEST, level));
         }
         let mut machine = PartitionMachine { level, ..PartitionMachine::new(self.slots.0, self.slots.1) };
-        self.marks = machine.decode_head(&self.head[head.clone()]).map_err(|e| e.to_string())?.to_vec();
+        self.watch_versions =
+            machine.decode_head(&self.head[head.clone()]).map_err(|e| e.to_string())?.to_vec();
         let mut store = Store::restorer_at(self.slots.0, self.slots.1, level);
         store.set_limit(*machine.store.limit(), machine.log_time_ms);
         store.push(&self.head[head.end..]).map_err(|e| e.to_string())?;
@@ -137,7 +138,7 @@ impl MachineRestorer {
         let (mut machine, store) = self.body.ok_or("the snapshot ends before its sessions do")?;
         machine.store = store.finish().map_err(|e| e.to_string())?;
         machine.store.set_index(machine.index);
-        match machine.store.decode_marks(&self.marks) {
+        match machine.store.decode_watch_versions(&self.watch_versions) {
             true => Ok(machine),
             false => Err("the snapshot's marks of changed keys are malformed".to_owned()),
         }

@@ -58,7 +58,7 @@ fn a_gap_executes_nothing() {
 }
 
 #[test]
-fn a_session_goes_on_behind_acknowledged_writes_that_are_lost() {
+fn a_session_continues_after_acknowledged_writes_are_lost() {
     let mut machine = with_session();
     apply(&mut machine, 2, &incr(65536, 1, 0));
     // 2 to 7 were acknowledged by a history that is lost.
@@ -235,7 +235,7 @@ fn a_full_partition_takes_back_what_was_popped() {
 }
 
 #[test]
-fn nothing_is_stored_anew_far_beyond_the_limit() {
+fn no_copy_is_stored_far_beyond_the_limit() {
     let mut machine = PartitionMachine::new(0, 16383);
     let limit = MemoryLimit { quota_bytes: 40, policy: Policy::AllKeysLru, ..MemoryLimit::default() };
     apply(&mut machine, 1, &entry_of(&[(OpKind::Limit, &limit.encode())]));

@@ -5,12 +5,14 @@
 //! so they are kept only for a while after a `Track` operation, which the leader logs when a WATCH needs one.
 
 use super::{
-    LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, SLICES_PER_TURN, apply_plain_set,
-    fetch_records, next_seed, parse, spot_of,
+    LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, SLICES_PER_TURN, apply_fast_set,
+    fetch_records, locate_key, next_seed, parse,
 };
 use crate::meta::recover::INCARNATION_SHIFT;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ApplyContext, ExpiredKey, Name, REPLY_BYTES_MAX, ReadContext, Spot, Store, Task};
+use ringfort_store::{
+    ApplyContext, ExpiredKey, KeyLocation, Name, REPLY_BYTES_MAX, ReadContext, Store, Task,
+};
 use ringfort_wire::carried;
 use ringfort_wire::frame::Reader;
 use ringfort_wire::level;
@@ -46,7 +48,7 @@ impl PartitionMachine {
     }
 
     /// Drops the marks when no WATCH has asked for them for long.
-    pub(super) fn forget_idle_marks(&mut self) {
+    pub(super) fn forget_idle_watch_versions(&mut self) {
         if (1..self.log_time_ms).contains(&self.tracked_until_ms) {
             self.tracked_until_ms = 0;
             self.store.untrack();
@@ -91,16 +93,16 @@ impl PartitionMachine {
         context.seed = context.seed.swap_bytes();
         let bytes_max = self.overdrawn_bytes();
         let scripts = self.scripts_among(args[1], context.log_time_ms, steps);
-        let mut spots = fetch(&self.store, args[1]).into_iter();
+        let mut locations = fetch(&self.store, args[1]).into_iter();
         let mut apply = move |store: &mut Store, command: &[u8], reply: &mut ReplyWriter<'_>| {
             context.seed = next_seed(context.seed);
-            let spot = spots.next().flatten();
+            let location = locations.next().flatten();
             let script =
                 scripts.as_ref().and_then(|scripts| scripts.apply(store, context.seed, command, reply));
-            script.unwrap_or_else(|| apply_one(store, &context, bytes_max, (command, spot), steps, reply))
+            script.unwrap_or_else(|| apply_one(store, &context, bytes_max, (command, location), steps, reply))
         };
         let at_once = steps.saturating_mul(SLICES_PER_TURN);
-        let is_done = run.go_on(args[1], at_once, reply, |command, reply| {
+        let is_done = run.resume(args[1], at_once, reply, |command, reply| {
             (apply(&mut self.store, command, reply), self.store.take_spent())
         });
         self.store.count_spent(run.spent);
@@ -150,7 +152,7 @@ impl PartitionMachine {
             script.unwrap_or_else(|| read_one(store, &context, command, reply))
         };
         let at_once = context.steps.saturating_mul(SLICES_PER_TURN);
-        let is_done = run.go_on(args[1], at_once, reply, |command, reply| {
+        let is_done = run.resume(args[1], at_once, reply, |command, reply| {
             (read(&self.store, command, reply), self.store.take_spent())
         });
         self.store.count_spent(run.spent);
@@ -238,23 +240,26 @@ impl PartitionMachine {
 }
 
 /// Has the processor fetch the records of the first commands, and returns their spots.
-fn fetch(store: &Store, commands: &[u8]) -> [Option<Spot>; FETCHED_COMMANDS] {
-    let mut spots = [None; FETCHED_COMMANDS];
-    spots.iter_mut().zip(Commands(commands)).for_each(|(spot, command)| *spot = spot_of(store, command));
-    fetch_records(spots.iter().map_while(|spot| Some((store, (*spot)?))));
-    spots
+fn fetch(store: &Store, commands: &[u8]) -> [Option<KeyLocation>; FETCHED_COMMANDS] {
+    let mut locations = [None; FETCHED_COMMANDS];
+    locations
+        .iter_mut()
+        .zip(Commands(commands))
+        .for_each(|(location, command)| *location = locate_key(store, command));
+    fetch_records(locations.iter().map_while(|location| Some((store, (*location)?))));
+    locations
 }
 
 fn apply_one(
     store: &mut Store,
     context: &ApplyContext,
     bytes_max: u64,
-    (command, spot): (&[u8], Option<Spot>),
+    (command, location): (&[u8], Option<KeyLocation>),
     steps: usize,
     reply: &mut ReplyWriter<'_>,
 ) -> Option<Task> {
     let is_overdrawn = bytes_max < store.logical_bytes();
-    if !is_overdrawn && apply_plain_set(store, spot, context, command) {
+    if !is_overdrawn && apply_fast_set(store, location, context, command) {
         reply.ok();
         return None;
     }
@@ -268,8 +273,8 @@ fn apply_one(
         }
         Some((body, command, args)) => {
             store.select(body.database());
-            return match spot {
-                Some(spot) => store.apply_at(spot, context, command, &args, steps, reply),
+            return match location {
+                Some(location) => store.apply_at(location, context, command, &args, steps, reply),
                 None => store.apply_begin(context, command, &args, steps, reply),
             };
         }
@@ -309,7 +314,7 @@ struct Run {
     /// Where its reply begins.
     start: usize,
     /// Bytes of the commands that are begun.
-    begun_bytes: usize,
+    start_bytes: usize,
     /// The last of them, if it is not done.
     running: Option<Task>,
     /// Steps of a slice, and those of the present one so far.
@@ -323,14 +328,14 @@ struct Run {
 impl Run {
     /// Executes commands until one takes long or `steps` are spent; returns whether all are done. `execute` tells what is left
     /// of one, and its steps.
-    fn go_on(
+    fn resume(
         &mut self,
         commands: &[u8],
         steps: usize,
         reply: &mut ReplyWriter<'_>,
         mut execute: impl FnMut(&[u8], &mut ReplyWriter<'_>) -> (Option<Task>, usize),
     ) -> bool {
-        let mut left = Commands(&commands[self.begun_bytes..]);
+        let mut left = Commands(&commands[self.start_bytes..]);
         self.spent = 0;
         while self.running.is_none() {
             self.is_too_large |= REPLY_BYTES_MAX < reply.len() - self.start + self.published.len();
@@ -351,7 +356,7 @@ impl Run {
             let (task, spent) = execute(command, reply);
             self.take_published(reply.buffer(), before);
             self.spent += COMMAND_STEPS + spent + (reply.len() - before) / REPLY_BYTES_PER_STEP;
-            (self.running, self.begun_bytes) = (task, commands.len() - left.0.len());
+            (self.running, self.start_bytes) = (task, commands.len() - left.0.len());
         }
         false
     }
@@ -378,18 +383,18 @@ impl Run {
         reply: &mut ReplyWriter<'_>,
         mut execute: impl FnMut(&mut Store, &[u8], &mut ReplyWriter<'_>) -> Option<Task> + 'static,
     ) -> Task {
-        let commands = commands[std::mem::take(&mut self.begun_bytes)..].to_vec();
+        let commands = commands[std::mem::take(&mut self.start_bytes)..].to_vec();
         let (mut out, protocol) = (reply.split_off(std::mem::take(&mut self.start)), reply.protocol());
         Task::from_slices(self.steps, move |store| {
             if let Some(task) = &mut self.running {
                 let before = out.len();
-                out.append(&mut task.go_on(store)?);
+                out.append(&mut task.resume(store)?);
                 self.take_published(&mut out, before);
                 self.running = None;
             }
             store.take_spent();
             let reply = &mut ReplyWriter::new(&mut out, protocol);
-            let is_done = self.go_on(&commands, self.steps, reply, |command, reply| {
+            let is_done = self.resume(&commands, self.steps, reply, |command, reply| {
                 (execute(store, command, reply), store.take_spent())
             });
             store.count_spent(self.spent);

@@ -61,12 +61,12 @@ impl Message {
     }
 
     /// Of a follower's question how far it must apply: who asks, its round.
-    pub fn as_read_ask(&self) -> Option<(u64, u64)> {
+    pub fn as_read_index_request(&self) -> Option<(u64, u64)> {
         Some((self.0.from, self.round_of(MessageType::MsgReadIndex)?))
     }
 
     /// Of the answer to it: the round, the index.
-    pub fn as_read_answer(&self) -> Option<(u64, u64)> {
+    pub fn as_read_index_response(&self) -> Option<(u64, u64)> {
         Some((self.round_of(MessageType::MsgReadIndexResp)?, self.0.index))
     }
 
@@ -91,7 +91,7 @@ impl Message {
     }
 
     /// What it says of that; `None`: nothing.
-    pub(super) fn take_fit(&mut self) -> Option<bool> {
+    pub(super) fn take_disk_healthy(&mut self) -> Option<bool> {
         self.is_heartbeat_response().then(|| !std::mem::take(&mut self.0.reject))
     }
 
@@ -164,7 +164,7 @@ impl Message {
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(bytes, "Raft message");
         let mut m = eraftpb::Message::default();
-        let kind = travelling(r.u8()?).ok_or_else(|| r.malformed())?;
+        let kind = peer_message_type(r.u8()?).ok_or_else(|| r.malformed())?;
         m.set_msg_type(kind);
         m.to = r.u64()?;
         m.from = r.u64()?;
@@ -215,7 +215,7 @@ pub(super) fn is_heartbeat(message: &eraftpb::Message) -> bool {
 }
 
 /// Says whether its sender's disk has room and is quick, if a message answers a heartbeat: in the field that such an answer does not use.
-pub(super) fn set_fit(message: &mut eraftpb::Message, is_fit: bool) {
+pub(super) fn set_disk_healthy(message: &mut eraftpb::Message, is_fit: bool) {
     if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
         message.reject = !is_fit;
     }
@@ -223,7 +223,7 @@ pub(super) fn set_fit(message: &mut eraftpb::Message, is_fit: bool) {
 
 /// The message types that one replica may send to another here. Proposals are never forwarded; questions about reads are
 /// [`Group`](super::Group)'s, the crate never sees them.
-fn travelling(n: u8) -> Option<MessageType> {
+fn peer_message_type(n: u8) -> Option<MessageType> {
     [
         MessageType::MsgAppend,
         MessageType::MsgAppendResponse,

@@ -25,7 +25,7 @@ impl Raft {
         let mut entries = Vec::new();
         // An accepted snapshot replaces the entries that are left.
         if !self.has_accepted_snapshot() {
-            self.hand_out_up_to(bytes_max, &mut entries);
+            self.take_applicable_up_to(bytes_max, &mut entries);
         }
         self.is_replaying = !entries.is_empty();
         entries

@@ -57,7 +57,7 @@ pub(crate) struct Round {
 pub(super) struct Rounds {
     /// Of the last round.
     number: u64,
-    office: Office,
+    role_state: RoleState,
     commit_index: u64,
     /// The last entry that was handed out to be applied, or that a snapshot stands for.
     handed_index: u64,
@@ -67,7 +67,7 @@ pub(super) struct Rounds {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Office {
+struct RoleState {
     role: StateRole,
     leader: u64,
     term: u64,
@@ -92,7 +92,7 @@ impl Rounds {
     pub(super) fn new(engine: &raft::Raft<GroupStorage>, applied: u64, committed_bytes_max: u64) -> Self {
         Self {
             number: 0,
-            office: Office::of(engine),
+            role_state: RoleState::of(engine),
             commit_index: engine.raft_log.committed,
             handed_index: applied,
             unpersisted: VecDeque::new(),
@@ -101,7 +101,7 @@ impl Rounds {
     }
 }
 
-impl Office {
+impl RoleState {
     fn of(engine: &raft::Raft<GroupStorage>) -> Self {
         Self { role: engine.state, leader: engine.leader_id, term: engine.term, vote: engine.vote }
     }
@@ -124,7 +124,7 @@ impl Raft {
             || !self.engine.msgs.is_empty()
             || !self.engine.read_states.is_empty()
             || self.has_accepted_snapshot()
-            || Office::of(&self.engine) != self.rounds.office
+            || RoleState::of(&self.engine) != self.rounds.role_state
     }
 
     #[inline]
@@ -167,8 +167,8 @@ impl Raft {
         if !self.has_ready() {
             return None;
         }
-        let office = Office::of(&self.engine);
-        let before = std::mem::replace(&mut self.rounds.office, office);
+        let role_state = RoleState::of(&self.engine);
+        let before = std::mem::replace(&mut self.rounds.role_state, role_state);
         if before.role != StateRole::Leader && self.is_leader() {
             assert!(
                 self.rounds.unpersisted.is_empty(),
@@ -178,7 +178,7 @@ impl Raft {
         self.rounds.number += 1;
         let number = self.rounds.number;
         let snapshot = self.take_snapshot();
-        self.hand_out(committed);
+        self.take_applicable(committed);
         let entries_len = self.engine.raft_log.unstable_entries().len();
         let last_entry = self.store_entries();
         let has_grown = snapshot.is_some() || last_entry.is_some();
@@ -189,8 +189,8 @@ impl Raft {
         // A commit index alone is not worth a write. But with entries it is written even if a round before has seen it:
         // who holds the end of a joint configuration must know for ever that its beginning is committed, or it might
         // campaign with voters that are two changes old.
-        let must_write = has_grown || (office.term, office.vote) != (before.term, before.vote);
-        let state = HardState { term: office.term, vote: office.vote, commit: self.commit_index() };
+        let must_write = has_grown || (role_state.term, role_state.vote) != (before.term, before.vote);
+        let state = HardState { term: role_state.term, vote: role_state.vote, commit: self.commit_index() };
         let hard_state = (must_write && state != self.hard_state).then_some(state);
         self.hard_state = hard_state.unwrap_or(self.hard_state);
         if !self.engine.read_states.is_empty() {
@@ -203,7 +203,7 @@ impl Raft {
         self.is_waiting = !self.is_leader();
         if self.is_stuck() && self.is_leader() {
             // It has not applied an entry of its own term, so it has answered nobody; another one can.
-            self.engine.become_follower(office.term, raft::INVALID_ID);
+            self.engine.become_follower(role_state.term, raft::INVALID_ID);
         }
         self.set_timeout();
         Some(Round { number, snapshot, entries_len, hard_state, holds_messages })
@@ -217,7 +217,7 @@ impl Raft {
             && !self.is_replaying
             && !self.is_stuck();
         if is_all {
-            self.hand_out(committed);
+            self.take_applicable(committed);
         }
         is_all
     }
@@ -230,7 +230,7 @@ impl Raft {
     /// Takes the messages of the round that was just taken.
     pub(crate) fn take_messages(&mut self) -> impl Iterator<Item = Message> {
         for message in &mut self.engine.msgs {
-            message::set_fit(message, !self.is_hampered);
+            message::set_disk_healthy(message, !self.is_disk_degraded);
         }
         self.engine.msgs.drain(..).map(Message)
     }
@@ -269,16 +269,16 @@ impl Raft {
     }
 
     /// Puts the next entries to be applied into `committed`, which is empty. During a replay there are none.
-    fn hand_out(&mut self, committed: &mut Vec<LogEntry>) {
+    fn take_applicable(&mut self, committed: &mut Vec<LogEntry>) {
         self.rounds.commit_index = self.commit_index();
         if !self.is_replaying {
-            self.hand_out_up_to(self.rounds.committed_bytes_max, committed);
+            self.take_applicable_up_to(self.rounds.committed_bytes_max, committed);
         }
     }
 
     /// Puts about `bytes_max` of the next entries to be applied into `committed`, which is empty; at least one, if there is any.
     #[inline]
-    pub(super) fn hand_out_up_to(&mut self, bytes_max: u64, committed: &mut Vec<LogEntry>) {
+    pub(super) fn take_applicable_up_to(&mut self, bytes_max: u64, committed: &mut Vec<LogEntry>) {
         debug_assert!(committed.is_empty(), "what was taken before is applied");
         let (handed, last) = (self.rounds.handed_index, self.applicable_index());
         if last <= handed {

@@ -124,7 +124,7 @@ impl Raft {
             .map(|(&replica, p)| Follower {
                 replica,
                 match_index: p.matched,
-                is_active: p.recent_active || self.heard.contains(&replica),
+                is_active: p.recent_active || self.recently_active.contains(&replica),
                 // One that has everything stays in `Probe` until there is a next entry.
                 is_replicating: match p.state {
                     raft::ProgressState::Replicate => true,
@@ -132,7 +132,7 @@ impl Raft {
                     raft::ProgressState::Snapshot => false,
                 },
                 is_voter: self.membership.voters.contains(&replica),
-                is_fit: self.fit_terms.get(&replica) == Some(&self.term()),
+                is_fit: self.healthy_disk_terms.get(&replica) == Some(&self.term()),
             })
             .collect();
         all.sort_unstable_by_key(|f| f.replica);

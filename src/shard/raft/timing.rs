@@ -4,7 +4,7 @@ use super::{ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, Raft};
 use raft::StateRole;
 
 /// Ticks without a word of the leader after which a follower is not calm any more.
-const CALM_TICKS_MAX: usize = 5 * HEARTBEAT_TICKS;
+const QUIESCENT_TICKS_MAX: usize = 5 * HEARTBEAT_TICKS;
 
 impl Raft {
     /// Overrides the crate's random timeout; to be called after whatever may have drawn a new one.
@@ -53,10 +53,10 @@ impl Raft {
             return self.tick_while_replaying(ticks);
         }
         if !self.is_leader() {
-            self.heard.clear();
+            self.recently_active.clear();
         }
         for _ in self.pass_quietly(ticks)..ticks {
-            self.remember_heard();
+            self.remember_active();
             if self.installing.is_some() {
                 continue;
             }
@@ -95,16 +95,16 @@ impl Raft {
 
     /// Keeps who was heard of before the crate's check of the quorum forgets it. Without this every follower would look
     /// dead from each check to the next heartbeat.
-    fn remember_heard(&mut self) {
+    fn remember_active(&mut self) {
         let raft = &self.engine;
         if self.is_leader() && raft.election_elapsed + 1 >= raft.election_timeout() {
             let active = raft.prs().iter().filter(|(_, p)| p.recent_active);
-            self.heard = active.map(|(&replica, _)| replica).collect();
+            self.recently_active = active.map(|(&replica, _)| replica).collect();
         }
     }
 
     /// Whether nothing is under way that the next ticks could matter for.
-    pub fn is_calm(&self) -> bool {
+    pub fn is_quiescent(&self) -> bool {
         let raft = &self.engine;
         let log = &raft.raft_log;
         let is_settled = self.silent_ticks == 0
@@ -121,7 +121,7 @@ impl Raft {
                 }
                 StateRole::Follower => {
                     raft.leader_id != raft::INVALID_ID
-                        && raft.election_elapsed <= CALM_TICKS_MAX
+                        && raft.election_elapsed <= QUIESCENT_TICKS_MAX
                         && log.committed == log.last_index()
                 }
                 StateRole::Candidate | StateRole::PreCandidate => false,

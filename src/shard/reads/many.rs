@@ -49,8 +49,8 @@ impl Group {
 
     /// Whether a part that was executed in `term` may be answered. `after` is taken after it was executed.
     pub(crate) fn finish_part(&mut self, term: u64, after: Now) -> bool {
-        let is_in_office = self.raft.is_leader() && self.raft.term() == term;
-        let is_covered = is_in_office && self.lease.covers(term, after.boot_us);
+        let is_leader_in_term = self.raft.is_leader() && self.raft.term() == term;
+        let is_covered = is_leader_in_term && self.lease.covers(term, after.boot_us);
         self.activity.lease_reads += u64::from(is_covered);
         is_covered
     }

@@ -1,4 +1,4 @@
-//! Commands that take several turns. Nobody calls [`Group::go_on`] unless a test does.
+//! Commands that take several turns. Nobody calls [`Group::resume`] unless a test does.
 
 use super::*;
 
@@ -21,7 +21,7 @@ impl Trio {
         self.settle();
         while self.groups.iter().any(Group::has_long_work) {
             for (group, ports) in self.groups.iter_mut().zip(&mut self.ports) {
-                group.go_on(ports).unwrap();
+                group.resume(ports).unwrap();
             }
             self.settle();
         }
@@ -76,7 +76,7 @@ fn a_leader_that_hands_over_in_the_middle_still_answers() {
 }
 
 #[test]
-fn who_waits_for_work_that_is_given_up_is_told_once() {
+fn a_client_whose_long_work_is_abandoned_is_answered_once() {
     let mut trio = Trio::with_a_large_set();
     trio.ask(4, Command::SMembers, &[b"s"]);
     trio.begin_long_entry();
@@ -144,11 +144,11 @@ fn a_new_leader_that_lags_hands_over_to_one_that_does_not() {
     assert!(trio.groups[0].transfer(Some(2)));
     trio.settle();
     while trio.groups[2].has_long_work() {
-        trio.groups[2].go_on(&mut trio.ports[2]).unwrap();
+        trio.groups[2].resume(&mut trio.ports[2]).unwrap();
     }
-    trio.groups[0].set_hampered(false);
+    trio.groups[0].set_disk_degraded(false);
     trio.tick(2 * HEARTBEAT_TICKS);
-    trio.groups[1].set_hampered(false);
+    trio.groups[1].set_disk_degraded(false);
     trio.tick(2 * HEARTBEAT_TICKS);
     assert!(trio.groups[2].raft().is_leader());
 }

@@ -1,4 +1,4 @@
-//! Scripts that take long. Nobody calls [`Group::go_on`] unless a test does.
+//! Scripts that take long. Nobody calls [`Group::resume`] unless a test does.
 
 use super::*;
 use crate::shard::machine::script::Budget;
@@ -50,7 +50,7 @@ fn writes_wait_for_a_script_that_reads_until_it_is_killed() {
     trio.ask(1, Command::EvalRo, &[b"while true do pcall(redis.call, 'get', 'n') end", b"1", b"n"]);
     trio.write(1, 2, &[b"n"], Command::Incr);
     trio.settle();
-    trio.groups[0].go_on(&mut trio.ports[0]).unwrap();
+    trio.groups[0].resume(&mut trio.ports[0]).unwrap();
     assert!(trio.answers(2).is_empty());
     trio.ask(3, Command::ScriptKill, &[b"script"]);
     trio.work_off();
@@ -68,7 +68,7 @@ fn a_row_of_scripts_reaches_the_busy_threshold_although_none_of_them_does() {
     trio.settle();
     trio.tick(BUSY_TICKS / 2);
     while trio.answers(1).is_empty() || trio.groups[0].running_script().is_none() {
-        trio.groups[0].go_on(&mut trio.ports[0]).unwrap();
+        trio.groups[0].resume(&mut trio.ports[0]).unwrap();
     }
     trio.tick(BUSY_TICKS / 2 + 1);
     trio.write(1, 3, &[b"n"], Command::Incr);

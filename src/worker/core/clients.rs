@@ -20,7 +20,7 @@ use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::{CommandBody, Status};
 
 /// Input that waits for the turn at which a client is not read any more.
-const PLANNED_BYTES_MAX: usize = 64 << 10;
+const SCHEDULED_BYTES_MAX: usize = 64 << 10;
 
 /// The end of a scan.
 const SCAN_OVER: &[u8] = b"*2\r\n$1\r\n0\r\n*0\r\n";
@@ -36,11 +36,11 @@ impl<D: Disk> WorkerCore<D> {
         });
         let client = self.ports.clients.insert(Client {
             session,
-            under_way: UnderWay::default(),
-            planned_at: None,
+            in_flight: UnderWay::default(),
+            scheduled_at: None,
             reads: PendingReads::default(),
             is_held: false,
-            awaits_receipt: false,
+            awaits_flush_ack: false,
             is_pushed: false,
             port_of: is_own_port.then_some(worker),
         });
@@ -59,24 +59,24 @@ impl<D: Disk> WorkerCore<D> {
 
     /// A client is gone. What it asked for goes on; the answers are dropped.
     pub fn client_close(&mut self, client: u64) {
-        if let Some(then) = self.ports.clients.get(client).and_then(|state| state.planned_at) {
-            self.pump(client, then);
+        if let Some(then) = self.ports.clients.get(client).and_then(|state| state.scheduled_at) {
+            self.run_general_path(client, then);
         }
         let state = self.ports.clients.get_mut(client);
-        if state.is_some_and(|state| self.port.hub.close(client, &mut state.session)) {
+        if state.is_some_and(|state| self.local_hub.hub.close(client, &mut state.session)) {
             self.ports.clients.remove(client);
         }
     }
 
     /// Takes bytes of a client.
     pub fn client_data(&mut self, client: u64, bytes: &[u8], now: Now) {
-        self.stir();
+        self.mark_active();
         self.clients.set_now(now.boot_us);
         self.clients.set_wall(now.wall_ms.saturating_mul(1000));
         if let Some(state) = self.ports.clients.get_mut(client) {
             state.session.push_input(bytes);
         }
-        self.plan(client, now);
+        self.schedule_client(client, now);
     }
 
     /// A client will send no more: its connection ends when what it sent is answered and the answers are sent.
@@ -87,7 +87,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Executes the commands of a client that are decoded and within its bounds.
-    pub(super) fn pump(&mut self, client: u64, now: Now) {
+    pub(super) fn run_general_path(&mut self, client: u64, now: Now) {
         // What another connection of this node has just set holds for the next command here.
         self.view.refresh();
         self.view.set_port_of(self.ports.clients.get(client).and_then(|state| state.port_of));
@@ -95,28 +95,28 @@ impl<D: Disk> WorkerCore<D> {
         while let Some(state) = self.ports.clients.get_mut(client)
             && !state.is_held
         {
-            let Some(ask) = state.session.next(&self.view) else { break };
-            if ask.spec.is_write && state.reads.conflicts_with(&ask) {
+            let Some(command) = state.session.next(&self.view) else { break };
+            if command.spec.is_write && state.reads.conflicts_with(&command) {
                 state.session.put_back();
                 state.is_held = true;
                 break;
             }
-            let place = encode(&ask, &self.view, &mut self.random, &mut self.scratch);
-            let given = Given::note(&ask, place, &mut state.reads, &mut state.under_way);
+            let target = encode(&command, &self.view, &mut self.random, &mut self.scratch);
+            let accepted = AcceptedCommand::record(&command, target, &mut state.reads, &mut state.in_flight);
             if state.session.has_tracked() {
                 self.track_reads(client, now);
             }
-            crossed_to = self.submit(client, given, now).or(crossed_to);
+            crossed_to = self.submit(client, accepted, now).or(crossed_to);
         }
         if let Some(state) = self.ports.clients.get_mut(client) {
             if let Some((ticket, write)) = state.session.take_errand()
-                && !self.errands.begin(client, ticket, write)
+                && !self.meta_requests.begin(client, ticket, write)
             {
                 state.session.answer_error(ticket, errands::TOO_MANY);
             }
             if state.session.has_deeds() {
-                self.port.hub.attend(client);
-                self.port.is_due = true;
+                self.local_hub.hub.attend(client);
+                self.local_hub.is_due = true;
             }
             if state.session.is_paused() {
                 self.paused_clients.push(client);
@@ -126,38 +126,38 @@ impl<D: Disk> WorkerCore<D> {
                 && 1 < state.session.unanswered()
                 && state.session.output().is_empty()
             {
-                self.await_receipt(client, owner);
+                self.await_flush_ack(client, owner);
             }
         }
         self.ports.touched_clients.push(client);
     }
 
     /// Holds a client's output until another worker has had its turn, so that all replies leave with one send.
-    pub(super) fn await_receipt(&mut self, client: u64, owner: u16) {
+    pub(super) fn await_flush_ack(&mut self, client: u64, owner: u16) {
         if let Some(state) = self.ports.clients.get_mut(client)
-            && !std::mem::replace(&mut state.awaits_receipt, true)
+            && !std::mem::replace(&mut state.awaits_flush_ack, true)
         {
-            self.ports.workers.put(owner, Item::AskReceipt { worker: self.options.worker, client }, &[]);
+            self.ports.workers.put(owner, Item::FlushRequest { worker: self.options.worker, client }, &[]);
         }
     }
 
     /// Sends a command, which is encoded in `scratch`, to its place. Returns the other worker that has its slot, if any.
-    pub(super) fn submit(&mut self, client: u64, given: Given, now: Now) -> Option<u16> {
-        let Given { ticket, spec, protocol, access, place } = given;
+    pub(super) fn submit(&mut self, client: u64, accepted: AcceptedCommand, now: Now) -> Option<u16> {
+        let AcceptedCommand { ticket, spec, protocol, access, target } = accepted;
         let (state, partitions) = (self.ports.clients.get(client)?, self.view.map()?.partitions);
         let (is_after_queued, is_tls) =
-            (state.under_way.is_last_behind(&state.session), state.session.is_tls());
+            (state.in_flight.is_last_behind(&state.session), state.session.is_tls());
         let (worker, is_scan) = (self.options.worker, spec.scope == Scope::Cursor);
         let origin = |slot| Origin::Client { worker, client, ticket, slot, is_tls, is_scan };
         let (body, mut crossed_to) = (std::mem::take(&mut self.scratch), None);
-        let spans_partitions = is_scan || matches!(place, Place::Everywhere);
-        match place {
+        let spans_partitions = is_scan || matches!(target, Target::Everywhere);
+        match target {
             // These commands leave out what this node does not lead. A FLUSHALL would miss keys that return after the replay.
             _ if spans_partitions && self.shared.leaders.is_any_loading() => {
                 self.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
             }
-            Place::Nowhere => self.ports.client_reply(client, ticket, SCAN_OVER),
-            Place::Slot(slot) => {
+            Target::Nowhere => self.ports.client_reply(client, ticket, SCAN_OVER),
+            Target::Slot(slot) => {
                 let group = GroupId::of(partitions.of(slot));
                 if self.view.serves(group) {
                     crossed_to = Some(worker_of(group, self.shared.workers)).filter(|owner| *owner != worker);
@@ -166,7 +166,7 @@ impl<D: Disk> WorkerCore<D> {
                     self.redirect(origin(slot), spec.command, group);
                 }
             }
-            Place::Everywhere => {
+            Target::Everywhere => {
                 let join = Join::everywhere(spec.command, self.random.next(), false);
                 let workers = self.view.lone_worker().map_or(0..self.shared.workers, |w| w..w + 1);
                 let gather = Gather::new(join, protocol, workers.len());
@@ -201,11 +201,11 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Does what others asked of clients here, and lets go on who was paused.
-    pub(super) fn attend_clients(&mut self, now: Now) {
+    pub(super) fn process_client_requests(&mut self, now: Now) {
         for client in self.clients.take_noted() {
             if let Some(state) = self.ports.clients.get_mut(client) {
                 state.session.attend();
-                self.port.hub.stir_waiter(client);
+                self.local_hub.hub.stir_waiter(client);
                 self.ports.touched_clients.push(client);
             }
         }
@@ -213,7 +213,7 @@ impl<D: Disk> WorkerCore<D> {
             for client in std::mem::take(&mut self.paused_clients) {
                 if let Some(state) = self.ports.clients.get_mut(client) {
                     state.session.resume();
-                    self.pump(client, now);
+                    self.run_general_path(client, now);
                 }
             }
         }
@@ -221,13 +221,13 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Cuts the clients that were silent for longer than the setting `timeout` allows, and gives back the buffers of those
     /// that rest.
-    pub(super) fn attend_idle_clients(&mut self) {
+    pub(super) fn process_idle_clients(&mut self) {
         for client in self.ports.clients.keys() {
             if let Some(state) = self.ports.clients.get_mut(client) {
                 state.session.cut_if_idle();
                 if state.session.give_back_buffers() {
                     state.reads = PendingReads::default();
-                    state.under_way = UnderWay::default();
+                    state.in_flight = UnderWay::default();
                 }
                 if state.session.is_over() || state.session.drops_input() {
                     self.ports.touched_clients.push(client);
@@ -304,7 +304,7 @@ impl<D: Disk> WorkerCore<D> {
         let Some(state) = self.ports.clients.get_mut(client) else { return };
         state.session.sent(count);
         if state.wants_next() {
-            self.plan(client, now);
+            self.schedule_client(client, now);
         }
     }
 
@@ -315,8 +315,8 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Whether the client's socket should be read.
     pub fn client_wants_input(&mut self, client: u64) -> bool {
-        self.ports.clients.get_mut(client).is_some_and(|state| match state.planned_at {
-            Some(_) => state.session.takes_more(PLANNED_BYTES_MAX),
+        self.ports.clients.get_mut(client).is_some_and(|state| match state.scheduled_at {
+            Some(_) => state.session.takes_more(SCHEDULED_BYTES_MAX),
             None => !state.is_held && state.session.wants_input(),
         })
     }
@@ -328,14 +328,14 @@ impl<D: Disk> WorkerCore<D> {
         touched.dedup();
         for &client in &touched {
             if self.ports.clients.get_mut(client).is_some_and(|c| c.wants_next()) {
-                self.plan(client, now);
+                self.schedule_client(client, now);
             }
         }
         self.ports.touched_clients.retain(|client| touched.binary_search(client).is_err());
         touched.retain(|&client| {
             self.ports.clients.get_mut(client).is_none_or(|state| {
                 state.is_pushed = false;
-                !state.awaits_receipt
+                !state.awaits_flush_ack
             })
         });
         touched
@@ -344,7 +344,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Takes a message of another worker of this node.
     pub fn worker_message(&mut self, message: WorkerMessage, now: Now) {
         if !matches!(&message, WorkerMessage::Batch(batch) if batch.is_quiet()) {
-            self.stir();
+            self.mark_active();
         }
         match message {
             WorkerMessage::Batch(batch) => self.worker_batch(batch, now),
@@ -357,7 +357,7 @@ impl<D: Disk> WorkerCore<D> {
             WorkerMessage::ClientReply { client, ticket, reply } => {
                 self.ports.client_reply(client, ticket, &reply)
             }
-            WorkerMessage::Meta(body) => self.meta_told(&body),
+            WorkerMessage::Meta(body) => self.propose_meta_write(&body),
             WorkerMessage::GatherReply { gather, reply } => self.ports.gather_reply(gather, &reply),
         }
     }
@@ -372,19 +372,19 @@ impl<D: Disk> WorkerCore<D> {
                     self.execute(origin, group, access, is_after_queued, bytes, now);
                 }
                 Item::Reply { client, ticket } => self.ports.client_reply(client, ticket, bytes),
-                Item::AskReceipt { worker, client } => {
-                    self.ports.workers.put(worker, Item::Receipt { client }, &[])
+                Item::FlushRequest { worker, client } => {
+                    self.ports.workers.put(worker, Item::FlushAck { client }, &[])
                 }
-                Item::Receipt { client } => {
+                Item::FlushAck { client } => {
                     if let Some(state) = self.ports.clients.get_mut(client) {
-                        state.awaits_receipt = false;
+                        state.awaits_flush_ack = false;
                         self.ports.touched_clients.push(client);
                     }
                 }
-                Item::Watches { worker } => self.take_local_watches(worker, bytes, now),
-                Item::Notes { worker } => self.take_local_notes(worker, bytes, now),
-                Item::NotesTaken { worker, bytes } => {
-                    self.watchers.iter_mut().for_each(|all| all.taken(worker, bytes))
+                Item::HubRequests { worker } => self.take_local_hub_requests(worker, bytes, now),
+                Item::HubEvents { worker } => self.take_local_hub_events(worker, bytes, now),
+                Item::HubEventsTaken { worker, bytes } => {
+                    self.hub_service.iter_mut().for_each(|all| all.taken(worker, bytes))
                 }
                 Item::Message(message) => self.worker_message(*message, now),
             }
@@ -399,39 +399,39 @@ impl<D: Disk> WorkerCore<D> {
 }
 
 /// A command that a session has given out, without its arguments.
-pub(super) struct Given {
+pub(super) struct AcceptedCommand {
     ticket: Ticket,
     spec: &'static CommandSpec,
     protocol: Protocol,
     access: Access,
-    place: Place,
+    target: Target,
 }
 
-impl Given {
+impl AcceptedCommand {
     /// Notes it among the unanswered commands of its client.
     #[inline]
-    pub(super) fn note(
-        ask: &Ask<'_>,
-        place: Place,
+    pub(super) fn record(
+        command: &Ask<'_>,
+        target: Target,
         reads: &mut PendingReads,
-        under_way: &mut UnderWay,
+        in_flight: &mut UnderWay,
     ) -> Self {
-        let Ask { ticket, spec, protocol, .. } = *ask;
-        let access = match (spec.is_write, ask.is_readonly && spec.scope != Scope::Cursor) {
+        let Ask { ticket, spec, protocol, .. } = *command;
+        let access = match (spec.is_write, command.is_readonly && spec.scope != Scope::Cursor) {
             (true, _) => Access::Write,
             (false, false) => Access::Read,
             (false, true) => Access::ReadReplica,
         };
-        under_way.add(ask);
+        in_flight.add(command);
         if !spec.is_write {
-            reads.add(ask);
+            reads.add(command);
         }
-        Self { ticket, spec, protocol, access, place }
+        Self { ticket, spec, protocol, access, target }
     }
 }
 
 /// Where a command of a client is executed.
-pub(super) enum Place {
+pub(super) enum Target {
     /// On the partition of this slot.
     Slot(Slot),
     /// On every partition that the node leads.
@@ -441,37 +441,37 @@ pub(super) enum Place {
 }
 
 /// Encodes a command into `body` (its former content goes) and says where it is executed.
-fn encode(ask: &Ask<'_>, view: &View, random: &mut Random, body: &mut Vec<u8>) -> Place {
-    let args = ask.args.rest();
+fn encode(command: &Ask<'_>, view: &View, random: &mut Random, body: &mut Vec<u8>) -> Target {
+    let args = command.args.rest();
     body.clear();
-    match ask.slots {
-        Slots::One(slot) if ask.spec.scope == Scope::Cursor => {
+    match command.slots {
+        Slots::One(slot) if command.spec.scope == Scope::Cursor => {
             // Where nothing is led here the scan goes on with what is.
-            let Some(led) = view.next_led(slot) else { return Place::Nowhere };
+            let Some(led) = view.next_led(slot) else { return Target::Nowhere };
             let cursor = Cursor::slot_start(led.0).number().to_string();
             let mut args: Vec<&[u8]> = args.collect();
             if led != slot {
                 args[0] = cursor.as_bytes();
             }
-            CommandBody::encode(body, ask.spec.command as u16, ask.protocol, args.iter());
-            Place::Slot(led)
+            CommandBody::encode(body, command.spec.command as u16, command.protocol, args.iter());
+            Target::Slot(led)
         }
         // Its keys cannot be told, so it will be refused: by any partition.
-        Slots::None if ask.spec.scope == Scope::Slot => {
-            CommandBody::encode(body, ask.spec.command as u16, ask.protocol, args);
-            Place::Slot(view.next_led(Slot(0)).unwrap_or(Slot(0)))
+        Slots::None if command.spec.scope == Scope::Slot => {
+            CommandBody::encode(body, command.spec.command as u16, command.protocol, args);
+            Target::Slot(view.next_led(Slot(0)).unwrap_or(Slot(0)))
         }
         Slots::One(slot) => {
-            ask.encode(body);
-            Place::Slot(slot)
+            command.encode(body);
+            Target::Slot(slot)
         }
         Slots::None | Slots::Many => {
-            if ask.spec.command == Command::RandomKey {
-                *body = encode_random_key(ask.protocol, random.next());
+            if command.spec.command == Command::RandomKey {
+                *body = encode_random_key(command.protocol, random.next());
             } else {
-                CommandBody::encode(body, ask.spec.command as u16, ask.protocol, args);
+                CommandBody::encode(body, command.spec.command as u16, command.protocol, args);
             }
-            Place::Everywhere
+            Target::Everywhere
         }
     }
 }

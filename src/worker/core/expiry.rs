@@ -15,7 +15,7 @@ pub(super) struct ExpiryQueue(VecDeque<u16>);
 impl ExpiryQueue {
     /// Queues a group if it wants to propose a full batch.
     #[inline]
-    pub(super) fn note(&mut self, group: &Group) {
+    pub(super) fn enqueue(&mut self, group: &Group) {
         if group.wants_expiry_batch() && !self.0.contains(&group.id().0) {
             self.0.push_back(group.id().0);
         }
@@ -33,7 +33,7 @@ impl<D: Disk> WorkerCore<D> {
             && let Some(group) = self.groups.get_mut(id)
         {
             group.allow_expiry_batch();
-            self.touch(id);
+            self.schedule(id);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Work for the log threads.
 
-use super::snapshots::{Restore, RestorePlace};
+use super::snapshots::{Restore, RestorePermit};
 use crate::log::{
     CHUNK_BYTES_MAX, Disk, LogError, RewriteJob, RewriteRead, SnapshotHeader, SnapshotJob, SnapshotWriter,
     SyncJob,
@@ -42,7 +42,7 @@ pub enum Job<D: Disk> {
         /// What reads it.
         restore: Restore,
         /// The place of a state that was read as it came: all of it is read. `None`: it is in the file only.
-        place: Option<RestorePlace>,
+        permit: Option<RestorePermit>,
     },
     /// Free what nobody needs any more: the state of many keys takes long.
     Free(Box<dyn std::fmt::Debug + Send>),
@@ -83,10 +83,10 @@ impl<D: Disk> Job<D> {
                 let header = job.header().clone();
                 JobDone::Snapshot(group, header, job.run())
             }
-            Self::Received { job, message, group, restore, place } => {
+            Self::Received { job, message, group, restore, permit } => {
                 let header = job.header().clone();
                 let from_file = |restore: Restore| restore.run(job.open()?);
-                let restored = if place.is_some() { restore.finish() } else { from_file(restore) };
+                let restored = if permit.is_some() { restore.finish() } else { from_file(restore) };
                 // One that is no whole state is dropped with its job, before it has its name.
                 let machine = restored.and_then(|machine| Ok(job.run().map(|()| machine)?));
                 JobDone::Received(group, header, message, machine)

@@ -6,7 +6,7 @@ use crate::log::Disk;
 use crate::shard::functions::may_call;
 use crate::shard::reads::Arrival;
 use crate::shard::{Group, Origin, Ports as _, Submission};
-use crate::worker::hubs::Holder;
+use crate::worker::hubs::HubRoute;
 use crate::worker::ports::Link;
 use crate::worker::replies::ParkedRead;
 use ringfort_proxy::session::Host as _;
@@ -34,15 +34,15 @@ impl<D: Disk> WorkerCore<D> {
     /// The link of a proxy opened that knows feature levels up to `level`.
     pub fn link_open_at(&mut self, level: u16) -> u64 {
         let link = self.ports.links.insert(Link { level, ..Link::default() });
-        self.news.untold.push(link);
+        self.announcements.stale_links.push(link);
         link
     }
 
     /// A proxy's link closed. What it asked for goes on; the answers are dropped.
     pub fn link_close(&mut self, link: u64) {
         self.ports.links.remove(link);
-        if let Some(watchers) = &mut self.watchers {
-            watchers.detach(Holder::Link(link), self.ports.now_us);
+        if let Some(hub_service) = &mut self.hub_service {
+            hub_service.detach(HubRoute::Link(link), self.ports.now_us);
         }
     }
 
@@ -51,7 +51,7 @@ impl<D: Disk> WorkerCore<D> {
     /// # Errors
     /// They are malformed, or beyond the link's credit: drop the link.
     pub fn link_data(&mut self, link: u64, bytes: &[u8], now: Now) -> Result<(), WireError> {
-        self.stir();
+        self.mark_active();
         self.ports.now_us = now.boot_us;
         let Some(state) = self.ports.links.get_mut(link) else { return Ok(()) };
         let mut input = std::mem::take(&mut state.input);
@@ -74,7 +74,7 @@ impl<D: Disk> WorkerCore<D> {
                     self.take_credit(link)?;
                     self.queue_many(link, &ReadMany::decode(frame.body)?);
                 }
-                Kind::Watch => self.take_watch(Holder::Link(link), frame.body)?,
+                Kind::Watch => self.take_hub_request(HubRoute::Link(link), frame.body)?,
                 Kind::PartTaken => self.ports.part_taken(link),
                 Kind::RestUnwanted => {
                     let id =
@@ -154,7 +154,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         group.take_read(submission, arrival, now, &mut self.ports, &mut self.executed);
         if group.has_reads_to_serve(now) || group.has_proposable() {
-            self.touch(id.0);
+            self.schedule(id.0);
         }
     }
 
@@ -180,7 +180,7 @@ impl<D: Disk> WorkerCore<D> {
             Some(group) => group.write(kind, submission, &mut self.ports),
             None => self.ports.reply(submission.origin, Status::NotHere(self.shared.epoch())),
         }
-        self.touch(id.0);
+        self.schedule(id.0);
     }
 
     /// Returns whether the functions that a command needs are among its group's queued writes; `None`: it is answered.
@@ -238,7 +238,7 @@ impl<D: Disk> WorkerCore<D> {
         while let Some(group) = self.ports.links.get_mut(link).and_then(|state| state.replies.take_released())
         {
             if self.groups.get(group.0).is_some_and(Group::has_waiting_reads) {
-                self.touch(group.0);
+                self.schedule(group.0);
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::{Access, Origin};
 use crate::worker::exchange::Item;
-use crate::worker::hubs::Holder;
+use crate::worker::hubs::HubRoute;
 use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::Shared;
 use ringfort_proxy::LinkId;
@@ -26,7 +26,7 @@ const DEADLINE_US: u64 = 5_000_000;
 const HOME: usize = 0;
 
 #[derive(Debug)]
-pub(super) struct PortHub {
+pub(super) struct LocalHub {
     pub(super) hub: Hub,
     /// Whether it has got something to do since its last turn.
     pub(super) is_due: bool,
@@ -35,12 +35,12 @@ pub(super) struct PortHub {
     /// The links that are up, each with its node's number of workers.
     up: BTreeMap<LinkId, u16>,
     /// From the first blocking pop on.
-    courier: Option<Box<Courier>>,
+    forwarder: Option<Box<Courier>>,
     /// Frames for those links.
     output: Vec<(LinkId, Vec<u8>)>,
 }
 
-impl PortHub {
+impl LocalHub {
     pub(super) fn new(options: &WorkerOptions, shared: &Shared, map: &ClusterMap) -> Self {
         let parts = [shared.run_id as u64, shared.store_id as u64, options.seed, options.worker.into()];
         let id = parts.into_iter().fold(0, |id, part| Random::new(id ^ part).next());
@@ -55,33 +55,33 @@ impl PortHub {
             is_due: false,
             nodes: vec![options.node.clone()],
             up: BTreeMap::new(),
-            courier: None,
+            forwarder: None,
             output: Vec::new(),
         }
     }
 
     pub(super) fn follow_map(&mut self, map: &ClusterMap) {
         self.hub.follow_map(map);
-        self.courier.iter_mut().for_each(|courier| courier.follow_map(map));
+        self.forwarder.iter_mut().for_each(|forwarder| forwarder.follow_map(map));
     }
 
-    fn courier(&mut self, seed: u64, map: &ClusterMap) -> &mut Courier {
-        self.courier.get_or_insert_with(|| {
-            let mut courier = Courier::new(seed, map);
+    fn forwarder(&mut self, seed: u64, map: &ClusterMap) -> &mut Courier {
+        self.forwarder.get_or_insert_with(|| {
+            let mut forwarder = Courier::new(seed, map);
             for (link, workers) in &self.up {
-                courier.link_up(&self.nodes[link.node], link.worker, *workers);
+                forwarder.link_up(&self.nodes[link.node], link.worker, *workers);
             }
-            Box::new(courier)
+            Box::new(forwarder)
         })
     }
 
     /// Returns whether the courier needs further turns.
-    fn turn_courier(&mut self, now: Now) -> bool {
-        let Some(courier) = &mut self.courier else { return false };
-        courier.turn(now.boot_us, |node, worker, frames| {
+    fn turn_forwarder(&mut self, now: Now) -> bool {
+        let Some(forwarder) = &mut self.forwarder else { return false };
+        forwarder.turn(now.boot_us, |node, worker, frames| {
             self.output.push((LinkId { node: number_of(node, &mut self.nodes), worker }, frames));
         });
-        courier.is_busy()
+        forwarder.is_busy()
     }
 }
 
@@ -117,12 +117,12 @@ impl<D: Disk> WorkerCore<D> {
     pub fn wanted_hub_links(&self) -> BTreeSet<(NodeId, u16)> {
         let (mut wanted, home) = (BTreeSet::new(), &self.options.node);
         let Some(map) = &self.ports.map else { return wanted };
-        if self.port.hub.has_channels() {
+        if self.local_hub.hub.has_channels() {
             for id in map.nodes.iter().map(|node| &node.id).filter(|id| *id != home) {
                 wanted.extend((0..self.peer_workers(id)).map(|worker| (id.clone(), worker)));
             }
         }
-        for partition in self.port.courier.iter().flat_map(|courier| courier.partitions()) {
+        for partition in self.local_hub.forwarder.iter().flat_map(|forwarder| forwarder.partitions()) {
             let (group, is_led) = (GroupId::of(partition), self.view.leader_of(partition) == Some(home));
             let nodes = map.group(group).into_iter().flat_map(|group| group.peers()).map(|seat| &seat.node);
             for id in nodes.filter(|id| !is_led || *id == home) {
@@ -135,12 +135,12 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Such a link is up, to a node with so many workers.
     pub fn hub_link_up(&mut self, node: &NodeId, worker: u16, workers: u16) -> LinkId {
-        let PortHub { hub, nodes, up, courier, .. } = &mut self.port;
+        let LocalHub { hub, nodes, up, forwarder, .. } = &mut self.local_hub;
         let link = LinkId { node: number_of(node, nodes), worker };
         // Those lead to a process that is gone.
         up.retain(|other, had| other.node != link.node || *had == workers);
         up.insert(link, workers);
-        courier.iter_mut().for_each(|courier| courier.link_up(node, worker, workers));
+        forwarder.iter_mut().for_each(|forwarder| forwarder.link_up(node, worker, workers));
         if *node != self.options.node {
             hub.link_up(link, node.clone(), workers);
         }
@@ -149,16 +149,16 @@ impl<D: Disk> WorkerCore<D> {
 
     /// It is lost.
     pub fn hub_link_down(&mut self, link: LinkId) {
-        let PortHub { hub, nodes, up, courier, output, .. } = &mut self.port;
+        let LocalHub { hub, nodes, up, forwarder, output, .. } = &mut self.local_hub;
         up.remove(&link);
         hub.link_down(link);
-        courier.iter_mut().for_each(|courier| courier.link_down(&nodes[link.node], link.worker));
+        forwarder.iter_mut().for_each(|forwarder| forwarder.link_down(&nodes[link.node], link.worker));
         output.retain(|(to, _)| *to != link);
     }
 
     /// Whether a pop of a blocking command is under way, or its element on the way back.
     pub fn has_claims(&self) -> bool {
-        self.port.hub.has_claims()
+        self.local_hub.hub.has_claims()
     }
 
     /// Takes the whole frames at the start of what came on it, and returns their length.
@@ -167,12 +167,12 @@ impl<D: Disk> WorkerCore<D> {
     /// They are malformed: drop the link.
     pub fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError> {
         self.clients.set_now(now.boot_us);
-        let (PortHub { hub, nodes, courier, .. }, mut start) = (&mut self.port, 0);
+        let (LocalHub { hub, nodes, forwarder, .. }, mut start) = (&mut self.local_hub, 0);
         while let Some(frame) = frame::next(&bytes[start..])? {
             if frame.kind == Kind::Note {
                 hub.note(link, frame.body, now.boot_us, &mut self.ports)?;
-            } else if let Some(courier) = courier {
-                courier.take_frame(
+            } else if let Some(forwarder) = forwarder {
+                forwarder.take_frame(
                     (&nodes[link.node], link.worker),
                     (frame.kind, frame.body),
                     now.boot_us,
@@ -186,88 +186,89 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Takes the frames to send on those links.
     pub fn take_hub_output(&mut self) -> Vec<(LinkId, Vec<u8>)> {
-        std::mem::take(&mut self.port.output)
+        std::mem::take(&mut self.local_hub.output)
     }
 
     #[inline(never)]
     pub(super) fn turn_hub(&mut self, now: Now) {
         // In this turn, so that an invalidation leaves with the reply to its write.
         let own = LinkId { node: HOME, worker: self.options.worker };
-        let notes = self.watchers.as_mut().map_or_else(Vec::new, |all| all.take_own_notes(own.worker));
-        let taken = self.hub_link_data(own, &notes, now);
-        debug_assert_eq!(taken, Ok(notes.len()), "a worker sends whole notes");
-        let (PortHub { hub, is_due, .. }, ports) = (&mut self.port, &mut self.ports);
+        let events = self.hub_service.as_mut().map_or_else(Vec::new, |all| all.take_own_events(own.worker));
+        let taken = self.hub_link_data(own, &events, now);
+        debug_assert_eq!(taken, Ok(events.len()), "a worker sends whole notes");
+        let (LocalHub { hub, is_due, .. }, ports) = (&mut self.local_hub, &mut self.ports);
         *is_due = false;
-        for (client, ticket, reply) in std::mem::take(&mut ports.carried) {
+        for (client, ticket, reply) in std::mem::take(&mut ports.carried_messages) {
             hub.publish_carried(client, ticket, &reply, now.boot_us, ports);
         }
-        for (ticket, reply) in std::mem::take(&mut ports.ordered) {
+        for (ticket, reply) in std::mem::take(&mut ports.internal_replies) {
             hub.order_done(ticket, reply);
         }
         hub.turn(now.boot_us, ports);
-        self.send_watches(now);
-        for order in self.port.hub.take_orders() {
-            self.execute_order(order, now);
+        self.send_hub_requests(now);
+        for command in self.local_hub.hub.take_orders() {
+            self.execute_internal_command(command, now);
         }
-        if self.port.turn_courier(now) {
-            self.stir();
+        if self.local_hub.turn_forwarder(now) {
+            self.mark_active();
         }
-        self.port.is_due |= !self.ports.ordered.is_empty();
+        self.local_hub.is_due |= !self.ports.internal_replies.is_empty();
     }
 
     /// Comes before the command that a client's session has just given out is sent anywhere.
     #[cold]
     pub(super) fn track_reads(&mut self, client: u64, now: Now) {
         if let Some(state) = self.ports.clients.get_mut(client) {
-            self.port.hub.track(client, &mut state.session);
-            self.port.is_due = true;
-            self.send_watches(now);
+            self.local_hub.hub.track(client, &mut state.session);
+            self.local_hub.is_due = true;
+            self.send_hub_requests(now);
         }
     }
 
-    fn send_watches(&mut self, now: Now) {
-        let (PortHub { hub, output, .. }, ports, mut own) = (&mut self.port, &mut self.ports, Vec::new());
+    fn send_hub_requests(&mut self, now: Now) {
+        let (LocalHub { hub, output, .. }, ports, mut own) =
+            (&mut self.local_hub, &mut self.ports, Vec::new());
         hub.take_output(|link, frames| match link.node {
             HOME if link.worker == ports.worker => own.extend_from_slice(frames),
-            HOME => ports.workers.put(link.worker, Item::Watches { worker: ports.worker }, frames),
+            HOME => ports.workers.put(link.worker, Item::HubRequests { worker: ports.worker }, frames),
             _ => output.push((link, frames.to_vec())),
         });
         if !own.is_empty() {
-            self.stir();
-            self.port.is_due = true;
-            self.take_local_watches(self.options.worker, &own, now);
+            self.mark_active();
+            self.local_hub.is_due = true;
+            self.take_local_hub_requests(self.options.worker, &own, now);
         }
     }
 
-    fn execute_order(&mut self, order: Order, now: Now) {
+    fn execute_internal_command(&mut self, command: Order, now: Now) {
         let Some(map) = self.view.map() else { return };
-        if order.is_patient {
-            return self.port.courier(self.options.seed, map).submit(order);
+        if command.is_patient {
+            return self.local_hub.forwarder(self.options.seed, map).submit(command);
         }
-        let Order { ticket, slot, is_tls, .. } = order;
+        let Order { ticket, slot, is_tls, .. } = command;
         let (group, worker) = (GroupId::of(map.partitions.of(slot)), self.options.worker);
         let origin = Origin::Client { worker, client: HUB_CLIENT, ticket, slot, is_tls, is_scan: false };
-        let access = if order.is_write { Access::Write } else { Access::Read };
-        self.execute(origin, group, access, false, &order.body, now);
+        let access = if command.is_write { Access::Write } else { Access::Read };
+        self.execute(origin, group, access, false, &command.body, now);
     }
 
     /// Takes frames of the hub of a worker of this node.
-    pub(super) fn take_local_watches(&mut self, worker: u16, mut frames: &[u8], now: Now) {
+    pub(super) fn take_local_hub_requests(&mut self, worker: u16, mut frames: &[u8], now: Now) {
         self.ports.now_us = now.boot_us;
         while let Ok(Some(frame)) = frame::next(frames) {
-            let taken = self.take_watch(Holder::Worker(worker), frame.body);
+            let taken = self.take_hub_request(HubRoute::Worker(worker), frame.body);
             debug_assert!(taken.is_ok(), "a hub keeps its bounds");
             frames = &frames[frame.consumed..];
         }
     }
 
     /// Takes notes of a worker of this node.
-    pub(super) fn take_local_notes(&mut self, worker: u16, frames: &[u8], now: Now) {
+    pub(super) fn take_local_hub_events(&mut self, worker: u16, frames: &[u8], now: Now) {
         let taken = self.hub_link_data(LinkId { node: HOME, worker }, frames, now);
         debug_assert_eq!(taken, Ok(frames.len()), "a worker sends whole notes");
         self.ports.workers.put(
             worker,
-            Item::NotesTaken { worker: self.options.worker, bytes: frames.len() },
+            Item::HubEventsTaken { worker: self.options.worker, bytes: frames.len() },
             &[],
         );
     }

@@ -24,7 +24,7 @@ pub(super) struct LongWork {
 impl LongWork {
     /// Notes that a group has long work, if it has.
     #[inline]
-    pub(super) fn note(&mut self, group: &Group) {
+    pub(super) fn enqueue(&mut self, group: &Group) {
         if group.has_long_work() {
             self.add(group);
         }
@@ -47,8 +47,8 @@ impl LongWork {
     }
 
     /// Notes that a group has long work, if it has, and gives it the next slice.
-    pub(super) fn note_first(&mut self, group: &Group) {
-        self.note(group);
+    pub(super) fn enqueue_first(&mut self, group: &Group) {
+        self.enqueue(group);
         if let Some(position) = self.groups.iter().position(|&id| id == group.id().0) {
             self.groups.make_contiguous()[..=position].rotate_right(1);
         }
@@ -62,28 +62,28 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Does a slice of long work; under load more of them, for half as long as everything else has taken since the last one.
-    pub(super) fn go_on(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
+    pub(super) fn resume(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
         let share_us = self.long.paused_us.take().map_or(0, |us| now.boot_us.saturating_sub(us) / 2);
         for _ in 0..SLICES_MAX {
             let Some(id) = self.long.take_next(&self.groups) else { break };
             let Some(group) = self.groups.get_mut(id) else { continue };
-            if let Some(watchers) = &mut self.watchers {
-                watchers.before_apply(group, &mut self.ports);
+            if let Some(hub_service) = &mut self.hub_service {
+                hub_service.before_apply(group, &mut self.ports);
             }
             group.admit_scripts(self.long.scripts.admits_new_runs());
-            let has_finished = group.go_on(&mut self.ports).map_err(anyhow::Error::msg)?;
-            if let Some(watchers) = &mut self.watchers {
-                watchers.after_apply(group, &mut self.ports);
+            let has_finished = group.resume(&mut self.ports).map_err(anyhow::Error::msg)?;
+            if let Some(hub_service) = &mut self.hub_service {
+                hub_service.after_apply(group, &mut self.ports);
             }
-            self.long.note(group);
+            self.long.enqueue(group);
             if KeptReplies::counts(group) {
                 self.kept_replies.bound(id, &mut self.groups);
             }
-            self.stir();
+            self.mark_active();
             let after = clock.now();
             self.long.paused_us = self.has_long_work().then_some(after.boot_us);
             if has_finished {
-                self.touch(id);
+                self.schedule(id);
                 self.begin_long_reads(after);
             }
             if has_finished || after.boot_us == now.boot_us || now.boot_us + share_us <= after.boot_us {
@@ -94,8 +94,8 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Tells the proxies which of their requests are being worked on. Without that they would take the silence for a failure.
-    pub(super) fn tell_working(&mut self) {
-        self.ports.tell_sending();
+    pub(super) fn report_working(&mut self) {
+        self.ports.report_sending();
         let is_working = |group: &&Group| {
             let waits_for_long_read =
                 || !self.long.groups.is_empty() && group.long_read_waits_since().is_some();
@@ -104,7 +104,7 @@ impl<D: Disk> WorkerCore<D> {
         };
         for group in self.groups.iter().filter(is_working) {
             if let Some(partition) = group.id().partition() {
-                self.ports.tell_working(partition, group.overdue_script());
+                self.ports.report_working(partition, group.overdue_script());
             }
         }
     }
@@ -116,11 +116,11 @@ impl<D: Disk> WorkerCore<D> {
         let mut waiting: Vec<_> = waiting.collect();
         waiting.sort_unstable();
         for (_, id) in waiting {
-            if self.executed.has_long_place()
+            if self.executed.has_long_read_permit()
                 && let Some(group) = self.groups.get_mut(id)
             {
                 group.serve_reads(now, &mut self.ports, &mut self.executed);
-                self.touch(id);
+                self.schedule(id);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Replicas come and go as the cluster map says, and groups take them in: see [`crate::shard::membership`].
 
 use super::start::seats_of;
-use super::{Ending, Job, REPORT_TICKS, WorkerCore, read_age_us_max};
+use super::{Job, REPORT_TICKS, Removal, WorkerCore, read_age_us_max};
 use crate::log::{Disk, Identity, Recovered, Standing};
 use crate::shard::membership::{Change, Step};
 use crate::shard::{Group, Machine, Origin, Submission};
@@ -17,7 +17,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Takes a newer map: replicas learn of each other, those without a seat end, new ones begin.
     pub(super) fn follow_map(&mut self) -> anyhow::Result<()> {
         self.ports.map = self.view.cluster_map().cloned();
-        self.ports.map.iter().for_each(|map| self.port.follow_map(map));
+        self.ports.map.iter().for_each(|map| self.local_hub.follow_map(map));
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         self.read_age_us_max = read_age_us_max(&map);
         // The new replicas of this node's seats are in that other folder: here they would vote a second time. A node that
@@ -51,7 +51,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.end_replica(id)?;
             }
         }
-        self.follow_asides(&map)?;
+        self.follow_quarantined(&map)?;
         self.start_missing(&map)
     }
 
@@ -73,7 +73,12 @@ impl<D: Disk> WorkerCore<D> {
     /// The map has forgotten a replica that ran here or stood aside: its log and snapshot go.
     pub(super) fn end_replica(&mut self, id: u16) -> anyhow::Result<()> {
         let epoch = self.ports.map.as_ref().map_or(0, |map| map.epoch);
-        self.ending.push(Ending { group: id, awaits_epoch: Some(epoch), write: None, keeps_snapshot: false });
+        self.removals.push(Removal {
+            group: id,
+            awaits_epoch: Some(epoch),
+            write: None,
+            keeps_snapshot: false,
+        });
         self.remove_ended()
     }
 
@@ -81,10 +86,10 @@ impl<D: Disk> WorkerCore<D> {
     /// log such a replica would be taken for a new one, and would vote again under its old id.
     pub(super) fn remove_ended(&mut self) -> anyhow::Result<()> {
         let kept = self.shared.kept_epoch();
-        for ending in &mut self.ending {
-            if ending.awaits_epoch.is_some_and(|epoch| epoch <= kept) {
-                self.log.borrow_mut().stage_remove_group(ending.group)?;
-                ending.awaits_epoch = None;
+        for removal in &mut self.removals {
+            if removal.awaits_epoch.is_some_and(|epoch| epoch <= kept) {
+                self.log.borrow_mut().stage_remove_group(removal.group)?;
+                removal.awaits_epoch = None;
             }
         }
         Ok(())
@@ -93,8 +98,8 @@ impl<D: Disk> WorkerCore<D> {
     /// Begins the replicas that the map seats here and that are not here yet.
     fn start_missing(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
         for (id, _) in map.all_groups() {
-            let is_here = self.groups.get(id.0).is_some() || self.asides.contains_key(&id.0);
-            if !is_here && !self.ending.iter().any(|ending| ending.group == id.0) {
+            let is_here = self.groups.get(id.0).is_some() || self.quarantined.contains_key(&id.0);
+            if !is_here && !self.removals.iter().any(|removal| removal.group == id.0) {
                 let recovered = self.log.borrow().group(id.0);
                 // When this process started, its map did not know the replica yet; now none does any more.
                 if recovered.as_ref().is_some_and(|r| has_left(map, r)) {
@@ -108,17 +113,17 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Removes the snapshots of replicas whose end is durable; new ones may begin.
-    pub(super) fn finish_endings(&mut self) -> anyhow::Result<()> {
+    pub(super) fn finish_removals(&mut self) -> anyhow::Result<()> {
         let synced = self.log.borrow().synced();
-        let (done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.ending)
+        let (done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.removals)
             .into_iter()
-            .partition(|ending| ending.write.is_some_and(|w| w <= synced));
-        self.ending = rest;
+            .partition(|removal| removal.write.is_some_and(|w| w <= synced));
+        self.removals = rest;
         if done.is_empty() {
             return Ok(());
         }
-        for ending in done.iter().filter(|ending| !ending.keeps_snapshot) {
-            self.snapshots.remove(ending.group)?;
+        for removal in done.iter().filter(|removal| !removal.keeps_snapshot) {
+            self.snapshots.remove(removal.group)?;
         }
         match self.ports.map.clone() {
             Some(map) => self.start_missing(&map),
@@ -161,7 +166,7 @@ impl<D: Disk> WorkerCore<D> {
             }
         }
         for id in moved {
-            self.touch(id);
+            self.schedule(id);
         }
         // News is said at once, and all of it again until the map shows it.
         let is_due = self.ticks.is_multiple_of(REPORT_TICKS);
@@ -169,22 +174,22 @@ impl<D: Disk> WorkerCore<D> {
         self.arrived.clone_from(&arrived);
         self.gone.clone_from(&gone);
         if !arrived.is_empty() && (is_due || is_arrival) {
-            self.tell_meta(&MetaWrite::Arrived(arrived));
+            self.report_to_meta(&MetaWrite::Arrived(arrived));
         }
         if !gone.is_empty() && (is_due || is_departure) {
-            self.tell_meta(&MetaWrite::Left(gone));
+            self.report_to_meta(&MetaWrite::Left(gone));
         }
     }
 
     /// Tells whoever leads the meta group: a message to each that may.
-    pub(super) fn tell_meta(&mut self, write: &MetaWrite) {
+    pub(super) fn report_to_meta(&mut self, write: &MetaWrite) {
         let Some(map) = self.ports.map.clone() else { return };
         let body = write.to_json();
         for node in map.meta.nodes() {
             if *node != self.options.node {
                 self.ports.send_meta(node, &body);
             } else if self.options.worker == 0 {
-                self.meta_told(&body);
+                self.propose_meta_write(&body);
             } else {
                 self.ports.workers.send(0, WorkerMessage::Meta(body.clone()));
             }
@@ -199,16 +204,16 @@ impl<D: Disk> WorkerCore<D> {
     pub fn meta_report(&mut self, body: &[u8]) -> Result<(), WireError> {
         match MetaWrite::from_json(body) {
             Ok(MetaWrite::Arrived(_) | MetaWrite::Left(_) | MetaWrite::Aside(_) | MetaWrite::Reseat(_)) => {
-                self.meta_told(body)
+                self.propose_meta_write(body)
             }
-            Ok(MetaWrite::Here(node)) => self.hear(node),
+            Ok(MetaWrite::Here(node)) => self.receive_node_heartbeat(node),
             _ => return Err(WireError::Malformed("report to the meta group")),
         }
         Ok(())
     }
 
     /// Puts a [`MetaWrite`] into the meta group's log, if this worker leads it; nobody is answered.
-    pub fn meta_told(&mut self, body: &[u8]) {
+    pub fn propose_meta_write(&mut self, body: &[u8]) {
         let Some(group) = self.groups.get_mut(GroupId::META.0) else { return };
         let is_known = matches!(group.machine(), Machine::Meta(m) if m.map().is_some());
         if group.raft().is_leader() && is_known && !group.has_proposable() {
@@ -221,20 +226,20 @@ impl<D: Disk> WorkerCore<D> {
                 body,
             };
             group.write(OpKind::Command, submission, &mut self.ports);
-            self.touch(GroupId::META.0);
+            self.schedule(GroupId::META.0);
         }
     }
 }
 
 /// What a worker does with a replica that its log names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum ReplicaState {
     /// It goes on.
     Seated,
     /// It stands aside.
-    Aside,
+    Quarantined,
     /// Its state is what its group starts anew with.
-    Heir,
+    RecoverySource,
     /// It has left its group: its log goes.
     Left,
     /// The map is older than the replica: it waits for a newer one.
@@ -244,18 +249,21 @@ pub(super) enum Found {
 /// Whether the log names a replica that has left its group.
 pub(super) fn has_left(map: &ClusterMap, recovered: &Recovered) -> bool {
     let identity = &recovered.identity;
-    *identity != Identity::default() && judge(map, GroupId(recovered.group), identity) == Found::Left
+    *identity != Identity::default()
+        && classify_replica(map, GroupId(recovered.group), identity) == ReplicaState::Left
 }
 
 /// Judges a replica that the log names by the map.
-pub(super) fn judge(map: &ClusterMap, id: GroupId, identity: &Identity) -> Found {
+pub(super) fn classify_replica(map: &ClusterMap, id: GroupId, identity: &Identity) -> ReplicaState {
     let Identity { replica, incarnation, standing } = *identity;
     match map.group(id) {
-        Some(group) if group.is_heir_of(replica, incarnation) => Found::Heir,
-        Some(group) if standing != Standing::Active && group.counts(replica) => Found::Aside,
-        Some(group) if standing == Standing::Active && group.node_of(replica).is_some() => Found::Seated,
-        _ if replica < map.next_replica => Found::Left,
-        _ => Found::Unknown,
+        Some(group) if group.is_heir_of(replica, incarnation) => ReplicaState::RecoverySource,
+        Some(group) if standing != Standing::Active && group.counts(replica) => ReplicaState::Quarantined,
+        Some(group) if standing == Standing::Active && group.node_of(replica).is_some() => {
+            ReplicaState::Seated
+        }
+        _ if replica < map.next_replica => ReplicaState::Left,
+        _ => ReplicaState::Unknown,
     }
 }
 
@@ -303,11 +311,11 @@ mod tests {
     /// Lets the worker follow a map that its node keeps, and its log thread do all it has to.
     fn follow(core: &mut WorkerCore<MemDisk>, map: &ClusterMap) {
         core.shared.set_kept(map.epoch);
-        hear(core, map);
+        follow_unkept(core, map);
     }
 
     /// The same with a map that is not kept yet.
-    fn hear(core: &mut WorkerCore<MemDisk>, map: &ClusterMap) {
+    fn follow_unkept(core: &mut WorkerCore<MemDisk>, map: &ClusterMap) {
         core.shared.set_map(map);
         for _ in 0..3 {
             core.turn(&Still).unwrap();
@@ -395,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_left_and_is_a_member_again_begins_anew_with_its_folder() {
+    fn a_node_that_left_and_rejoins_starts_afresh_with_its_folder() {
         let disk = MemDisk::new();
         let map = sample_map();
         let mut core = start(&map, &disk, false);
@@ -425,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_left_the_cluster_ends_its_replicas_and_goes_on() {
+    fn a_node_that_left_the_cluster_ends_its_replicas_and_keeps_running() {
         let disk = MemDisk::new();
         let map = sample_map();
         let mut core = start(&map, &disk, false);
@@ -454,8 +462,8 @@ mod tests {
         WorkerCore::new(options, shared, map, disk.clone()).unwrap()
     }
 
-    fn stands_aside(core: &WorkerCore<MemDisk>) -> bool {
-        core.group(GROUP).is_none() && core.asides.contains_key(&GROUP.0)
+    fn is_quarantined(core: &WorkerCore<MemDisk>) -> bool {
+        core.group(GROUP).is_none() && core.quarantined.contains_key(&GROUP.0)
     }
 
     /// Entries of the group that leave a session behind.
@@ -480,20 +488,21 @@ mod tests {
     }
 
     /// The map in which all replicas of the group have stood aside, that of n1 with the longest log.
-    fn refounded(map: &ClusterMap) -> ClusterMap {
+    fn next_incarnation(map: &ClusterMap) -> ClusterMap {
         let mut map = map.clone();
         for seat in map.groups[4].seats.clone() {
             let index = if seat.node == n1() { 2 } else { 1 };
-            let aside = crate::meta::recover::aside(seat.replica, true, (1, index));
-            let said = ringfort_wire::Aside { group: GROUP.0, incarnation: map.groups[4].incarnation, aside };
-            crate::meta::recover::asides(&mut map, &[said], 1);
+            let aside = crate::meta::recover::quarantine_report(seat.replica, true, (1, index));
+            let report =
+                ringfort_wire::Aside { group: GROUP.0, incarnation: map.groups[4].incarnation, aside };
+            crate::meta::recover::record_quarantined(&mut map, &[report], 1);
         }
         assert_eq!(map.groups[4].incarnation, 2);
         map
     }
 
     #[test]
-    fn a_leader_of_the_meta_group_that_is_to_leave_hears_reports_as_well() {
+    fn a_leaving_leader_of_the_meta_group_receives_reports_as_well() {
         let mut map = sample_map();
         let receiver = MapNode { id: NodeId("n4".into()), store_id: 44, ..map.nodes[0].clone() };
         map.nodes.push(receiver);
@@ -506,10 +515,10 @@ mod tests {
         map.meta.set_seats(seats);
         follow(&mut core, &map);
         core.ports.send_to_peers(false, |_, _, _| {});
-        core.tell_meta(&MetaWrite::Left(vec![(3, vec![8])]));
-        let mut told = Vec::new();
-        core.ports.send_to_peers(false, |node, _, _| told.push(node.clone()));
-        assert!(told.contains(&leader) && told.contains(&NodeId("n4".into())), "{told:?}");
+        core.report_to_meta(&MetaWrite::Left(vec![(3, vec![8])]));
+        let mut recipients = Vec::new();
+        core.ports.send_to_peers(false, |node, _, _| recipients.push(node.clone()));
+        assert!(recipients.contains(&leader) && recipients.contains(&NodeId("n4".into())), "{recipients:?}");
     }
 
     #[test]
@@ -519,21 +528,21 @@ mod tests {
         let core = start(&map, &disk, false);
         let old = replica(&core).unwrap();
         let core = again(core, &map, &disk, true);
-        assert!(stands_aside(&core));
+        assert!(is_quarantined(&core));
         assert!(core.group(GroupId::META).is_some(), "the meta group syncs everything first");
         let mut core = again(core, &map, &disk, false);
-        assert!(stands_aside(&core), "no restart forgets it");
+        assert!(is_quarantined(&core), "no restart forgets it");
         let mut reseated = map.clone();
-        let aside = crate::meta::recover::aside(old, true, (0, 0));
-        let said = ringfort_wire::Aside { group: GROUP.0, incarnation: 1, aside };
-        crate::meta::recover::asides(&mut reseated, &[said], 1);
+        let aside = crate::meta::recover::quarantine_report(old, true, (0, 0));
+        let report = ringfort_wire::Aside { group: GROUP.0, incarnation: 1, aside };
+        crate::meta::recover::record_quarantined(&mut reseated, &[report], 1);
         follow(&mut core, &reseated);
-        assert!(stands_aside(&core));
+        assert!(is_quarantined(&core));
         crate::meta::recover::reseat(&mut reseated, &[(GROUP.0, old)]);
         follow(&mut core, &reseated);
         assert_eq!(replica(&core), Some(map.next_replica));
         assert_eq!(core.group(GROUP).unwrap().raft().last_index(), 0, "it begins with nothing");
-        assert!(!core.asides.contains_key(&GROUP.0));
+        assert!(!core.quarantined.contains_key(&GROUP.0));
     }
 
     #[test]
@@ -580,32 +589,32 @@ mod tests {
         let mut without = later(&seated, None);
         without.groups[4].leaving.clear();
         let mut core = start(&first, &disk, false);
-        hear(&mut core, &seated);
+        follow_unkept(&mut core, &seated);
         let promise = crate::log::HardState { term: 7, vote: seated.next_replica, commit: 0 };
         core.log.borrow_mut().stage_hard_state(GROUP.0, &promise).unwrap();
-        hear(&mut core, &without);
+        follow_unkept(&mut core, &without);
         assert_eq!(replica(&core), None);
         // It starts with a map from before the replica, and a node that is behind tells it of the one that seats it.
         let mut core = again(core, &first, &disk, false);
-        hear(&mut core, &seated);
+        follow_unkept(&mut core, &seated);
         let term = core.group(GROUP).expect("it goes on").raft().term();
         assert_eq!((replica(&core), term), (Some(first.next_replica), 7), "it knows what it promised");
-        hear(&mut core, &without);
+        follow_unkept(&mut core, &without);
         assert!(core.log.borrow().group(GROUP.0).is_some());
         follow(&mut core, &without);
         assert!(core.log.borrow().group(GROUP.0).is_none(), "nobody can take it for a new one now");
     }
 
     #[test]
-    fn a_group_starts_anew_with_all_that_the_heir_holds_whenever_it_crashes() {
+    fn a_group_restarts_with_all_that_the_recovery_source_holds_whenever_it_crashes() {
         for seed in 0..12 {
             let mut disk = MemDisk::new();
             let map = sample_map();
             let core = start(&map, &disk, false);
             write_entries(&core);
             let mut core = again(core, &map, &disk, true);
-            assert!(stands_aside(&core));
-            let next = refounded(&map);
+            assert!(is_quarantined(&core));
+            let next = next_incarnation(&map);
             // Some of these end between two steps of the conversion, or with what was not synced lost.
             if seed > 0 {
                 core.shared.set_map(&next);
@@ -660,9 +669,9 @@ mod tests {
         let mut next = map.clone();
         for seat in map.groups[4].seats.clone() {
             let index = if seat.node == n1() { 2 } else { 3 };
-            let aside = crate::meta::recover::aside(seat.replica, true, (1, index));
-            let said = ringfort_wire::Aside { group: GROUP.0, incarnation: 1, aside };
-            crate::meta::recover::asides(&mut next, &[said], 1);
+            let aside = crate::meta::recover::quarantine_report(seat.replica, true, (1, index));
+            let report = ringfort_wire::Aside { group: GROUP.0, incarnation: 1, aside };
+            crate::meta::recover::record_quarantined(&mut next, &[report], 1);
         }
         follow(&mut core, &next);
         let group = core.group(GROUP).expect("it runs");

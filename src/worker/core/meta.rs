@@ -12,7 +12,7 @@ use ringfort_wire::{GroupId, MetaAnswer, MetaWrite, level};
 impl<D: Disk> WorkerCore<D> {
     /// Takes a change of the cluster map; [`Self::take_meta_answers`] gives its answer under this number.
     pub fn meta_write(&mut self, number: u64, body: &[u8]) {
-        match checked(body).and_then(|write| self.judge_level(write)) {
+        match checked(body).and_then(|write| self.check_level(write)) {
             Ok(write) => {
                 // Libraries may take megabytes, and the checks change nothing in them.
                 let body =
@@ -32,7 +32,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Refuses a feature level that somebody who takes part does not know, as the leader of the meta group sees it.
-    fn judge_level(&self, write: MetaWrite) -> Result<MetaWrite, String> {
+    fn check_level(&self, write: MetaWrite) -> Result<MetaWrite, String> {
         let (&MetaWrite::Level(level), Some(map)) = (&write, &self.ports.map) else { return Ok(write) };
         let leads = self.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader());
         if !leads || level <= map.feature_level {
@@ -81,13 +81,13 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Takes the changes that clients of this worker ask of the meta group, with their numbers.
-    pub fn take_errands(&mut self) -> Vec<(u64, MetaWrite)> {
-        self.errands.take()
+    pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaWrite)> {
+        self.meta_requests.take()
     }
 
     /// What became of one: done, or the text of an error reply. After a change this node has the map that shows it.
-    pub fn errand_done(&mut self, errand: u64, outcome: &Result<(), String>) {
-        if let Some((client, ticket)) = self.errands.end(errand) {
+    pub fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
+        if let Some((client, ticket)) = self.meta_requests.end(number) {
             self.ports.client_reply(client, ticket, &errands::reply(outcome));
         }
     }
@@ -113,7 +113,7 @@ impl<D: Disk> WorkerCore<D> {
                 body: &body,
             };
             group.write(OpKind::Command, submission, &mut self.ports);
-            self.touch(GroupId::META.0);
+            self.schedule(GroupId::META.0);
         }
     }
 }

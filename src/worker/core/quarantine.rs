@@ -8,9 +8,9 @@
 //! new replica and drops the old entries; the replica starts when that is durable. Before that write everything is done
 //! again, from the same log; after it there is nothing left to do.
 
-use super::members::{Found, judge};
+use super::members::{ReplicaState, classify_replica};
 use super::start::{machine_index, new_machine};
-use super::{HOUSEKEEPING_TICKS, WorkerCore, no_room, snapshots::Restore};
+use super::{HOUSEKEEPING_TICKS, WorkerCore, ignore_disk_full, snapshots::Restore};
 use crate::log::{Disk, HardState, Identity, LogError, Recovered, SnapshotHeader, SnapshotPoint, Standing};
 use crate::meta::recover;
 use crate::shard::membership::Membership;
@@ -22,7 +22,7 @@ use ringfort_wire::{Aside, ClusterMap, GroupId, MetaWrite};
 /// Ticks without a leader after which a replica of a group that cannot go on stands aside (3 s): several elections.
 const LEADERLESS_TICKS: u64 = 3_000 / TICK_MS;
 /// Ticks that the meta group waits for the last replicas of a group that cannot go on (60 s).
-const PATIENCE_TICKS: u64 = 60_000 / TICK_MS;
+const RECOVERY_WAIT_TICKS: u64 = 60_000 / TICK_MS;
 /// Bytes of log entries that the heir's conversion reads at a time.
 const READ_BYTES: usize = 8 << 20;
 /// Bytes of the heir's snapshot that are made at a time.
@@ -30,7 +30,7 @@ const SNAPSHOT_BYTES: usize = 256 << 10;
 
 /// A replica that stands aside.
 #[derive(Debug)]
-pub(super) struct Standby {
+pub(super) struct QuarantinedReplica {
     pub(super) identity: Identity,
     /// Term and index of its last entry.
     pub(super) end: (u64, u64),
@@ -40,18 +40,18 @@ pub(super) struct Standby {
 
 /// Groups whose replicas here cannot go on, and since when.
 #[derive(Debug, Default)]
-pub(super) struct Waits {
+pub(super) struct QuarantineTimers {
     /// Of replicas without a leader, in groups that cannot have one.
     leaderless: std::collections::BTreeMap<u16, u64>,
     /// Of the meta group's leader: groups of which some replicas stand aside.
-    unheard: std::collections::BTreeMap<u16, u64>,
+    unreported: std::collections::BTreeMap<u16, u64>,
     /// Before this tick the disk is not tried again for the snapshot of an heir.
-    heirs_until: u64,
+    recover_again_at: u64,
 }
 
 impl<D: Disk> WorkerCore<D> {
     /// Notes, durably after the next write, that the replicas found in the log may lack what was not synced.
-    pub(super) fn suspect(&mut self, recovered: &mut [Recovered]) -> Result<(), LogError> {
+    pub(super) fn mark_suspect(&mut self, recovered: &mut [Recovered]) -> Result<(), LogError> {
         for r in recovered {
             let is_running = r.identity != Identity::default() && r.identity.standing == Standing::Active;
             if r.group != GroupId::META.0 && is_running {
@@ -68,7 +68,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// The same for the replicas that are to [skip] something: they must not apply their logs, and count for no majority.
-    pub(super) fn hold_back_skipping(&mut self, recovered: &mut [Recovered]) -> Result<(), LogError> {
+    pub(super) fn quarantine_skipping(&mut self, recovered: &mut [Recovered]) -> Result<(), LogError> {
         for r in recovered
             .iter_mut()
             .filter(|r| r.group != GroupId::META.0 && r.identity.standing == Standing::Active)
@@ -83,7 +83,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Keeps a replica that does not run.
-    pub(super) fn stand_by(&mut self, recovered: &Recovered, write: Option<u64>) {
+    pub(super) fn keep_quarantined(&mut self, recovered: &Recovered, write: Option<u64>) {
         let snapshot = machine_index(&self.snapshots, recovered.group);
         let term = recovered.terms.last().map_or(recovered.mark.term, |&(_, term)| term);
         // A crash between a snapshot and the log's mark leaves a snapshot that is ahead of all entries.
@@ -91,7 +91,8 @@ impl<D: Disk> WorkerCore<D> {
             Ok(Some(reader)) if recovered.last_index < snapshot => (reader.header().term, snapshot),
             _ => (term, recovered.last_index),
         };
-        self.asides.insert(recovered.group, Standby { identity: recovered.identity, end, write });
+        self.quarantined
+            .insert(recovered.group, QuarantinedReplica { identity: recovered.identity, end, write });
     }
 
     /// Stands aside with a whole log: its group cannot go on, and is to start anew.
@@ -109,18 +110,18 @@ impl<D: Disk> WorkerCore<D> {
         let term = group.raft().term_at(group.raft().last_index()).unwrap_or(0);
         let end = (term, group.raft().last_index());
         self.log.borrow_mut().stage_identity(id, &identity)?;
-        self.asides.insert(id, Standby { identity, end, write: None });
+        self.quarantined.insert(id, QuarantinedReplica { identity, end, write: None });
         Ok(())
     }
 
     /// Follows a newer map: replicas that stand aside end when their seats are others', and the heirs take over.
-    pub(super) fn follow_asides(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
-        let ids: Vec<u16> = self.asides.keys().copied().collect();
+    pub(super) fn follow_quarantined(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
+        let ids: Vec<u16> = self.quarantined.keys().copied().collect();
         for id in ids {
-            let Some(identity) = self.asides.get(&id).map(|aside| aside.identity) else { continue };
-            match judge(map, GroupId(id), &identity) {
-                Found::Left => {
-                    self.asides.remove(&id);
+            let Some(identity) = self.quarantined.get(&id).map(|aside| aside.identity) else { continue };
+            match classify_replica(map, GroupId(id), &identity) {
+                ReplicaState::Left => {
+                    self.quarantined.remove(&id);
                     tracing::info!(
                         group = id,
                         replica = identity.replica,
@@ -128,7 +129,9 @@ impl<D: Disk> WorkerCore<D> {
                     );
                     self.end_replica(id)?;
                 }
-                Found::Heir if !self.heirs.contains(&id) => self.heirs.push_back(id),
+                ReplicaState::RecoverySource if !self.recovery_sources.contains(&id) => {
+                    self.recovery_sources.push_back(id)
+                }
                 _ => {}
             }
         }
@@ -137,7 +140,7 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Replicas that have been without a leader for long, in groups that cannot have one, stand aside; those that do are
     /// reported until the map shows them; and who leads sees to it that new ones take their seats. Every 100 ms.
-    pub(super) fn attend_asides(&mut self) -> anyhow::Result<()> {
+    pub(super) fn process_quarantined(&mut self) -> anyhow::Result<()> {
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         let ticks = self.ticks;
         let mut withdrawn = Vec::new();
@@ -165,65 +168,73 @@ impl<D: Disk> WorkerCore<D> {
             return Ok(());
         }
         let synced = self.log.borrow().synced();
-        let is_news = |id: u16, standby: &Standby| {
+        let is_unreported = |id: u16, replica: &QuarantinedReplica| {
             let spec = map.group(GroupId(id));
-            standby.write.is_some_and(|write| write <= synced)
-                && spec.is_some_and(|spec| spec.aside(standby.identity.replica).is_none())
+            replica.write.is_some_and(|write| write <= synced)
+                && spec.is_some_and(|spec| spec.aside(replica.identity.replica).is_none())
         };
-        let said: Vec<Aside> = self
-            .asides
+        let reports: Vec<Aside> = self
+            .quarantined
             .iter()
-            .filter(|(id, standby)| is_news(**id, standby))
-            .map(|(&group, standby)| Aside {
+            .filter(|(id, replica)| is_unreported(**id, replica))
+            .map(|(&group, replica)| Aside {
                 group,
-                incarnation: standby.identity.incarnation,
-                aside: recover::aside(
-                    standby.identity.replica,
-                    standby.identity.standing == Standing::Suspect,
-                    standby.end,
+                incarnation: replica.identity.incarnation,
+                aside: recover::quarantine_report(
+                    replica.identity.replica,
+                    replica.identity.standing == Standing::Suspect,
+                    replica.end,
                 ),
             })
             .collect();
-        for said in said.chunks(ASIDES_MAX) {
-            self.tell_meta(&MetaWrite::Aside(said.to_vec()));
+        for reports in reports.chunks(ASIDES_MAX) {
+            self.report_to_meta(&MetaWrite::Aside(reports.to_vec()));
         }
         if !reseats.is_empty() {
-            self.tell_meta(&MetaWrite::Reseat(reseats));
+            self.report_to_meta(&MetaWrite::Reseat(reseats));
         }
-        self.lose_patience(&map);
+        self.recover_after_timeout(&map);
         Ok(())
     }
 
     /// The meta group's leader has a group start anew of which a majority stands aside, when the others stay unheard.
-    fn lose_patience(&mut self, map: &ClusterMap) {
+    fn recover_after_timeout(&mut self, map: &ClusterMap) {
         let leads = self.groups.get(GroupId::META.0).is_some_and(|meta| meta.raft().is_leader());
         let waiting: Vec<(u16, u32, bool)> = map
             .all_groups()
             .filter(|(_, group)| leads && !group.asides.is_empty())
-            .map(|(id, group)| (id.0, group.incarnation, recover::is_majority_heard(group)))
+            .map(|(id, group)| (id.0, group.incarnation, recover::has_majority_reported(group)))
             .collect();
-        self.waits.unheard.retain(|id, _| waiting.iter().any(|(waits, ..)| waits == id));
-        for (group, incarnation, is_majority_heard) in waiting {
-            let since = *self.waits.unheard.entry(group).or_insert(self.ticks);
-            if is_majority_heard && self.ticks >= since + PATIENCE_TICKS {
-                self.meta_told(&MetaWrite::Recover { group, incarnation, accept_loss: false }.to_json());
+        self.waits.unreported.retain(|id, _| waiting.iter().any(|(waits, ..)| waits == id));
+        for (group, incarnation, has_majority_reported) in waiting {
+            let since = *self.waits.unreported.entry(group).or_insert(self.ticks);
+            if has_majority_reported && self.ticks >= since + RECOVERY_WAIT_TICKS {
+                self.propose_meta_write(
+                    &MetaWrite::Recover { group, incarnation, accept_loss: false }.to_json(),
+                );
             }
         }
     }
 
     /// Whether a state waits to go on, and there may be room for its snapshot.
-    pub(super) fn can_succeed(&self) -> bool {
-        !self.heirs.is_empty() && !self.is_write_failing && self.waits.heirs_until <= self.ticks
+    pub(super) fn can_recover(&self) -> bool {
+        !self.recovery_sources.is_empty()
+            && !self.is_write_failing
+            && self.waits.recover_again_at <= self.ticks
     }
 
     /// Turns one replica whose state goes on into the founder of the next incarnation. One at a time: between two of them
     /// the worker does its other duties.
-    pub(super) fn succeed(&mut self) -> anyhow::Result<()> {
-        let Some(id) = self.heirs.front().copied().filter(|_| self.can_succeed()) else { return Ok(()) };
+    pub(super) fn recover_next(&mut self) -> anyhow::Result<()> {
+        let Some(id) = self.recovery_sources.front().copied().filter(|_| self.can_recover()) else {
+            return Ok(());
+        };
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
-        let is_heir = |standby: &Standby| judge(&map, GroupId(id), &standby.identity) == Found::Heir;
-        if !self.asides.get(&id).is_some_and(is_heir) {
-            self.heirs.pop_front();
+        let is_source = |replica: &QuarantinedReplica| {
+            classify_replica(&map, GroupId(id), &replica.identity) == ReplicaState::RecoverySource
+        };
+        if !self.quarantined.get(&id).is_some_and(is_source) {
+            self.recovery_sources.pop_front();
             return Ok(());
         }
         // Its last write must be in the log that is read.
@@ -232,18 +243,23 @@ impl<D: Disk> WorkerCore<D> {
             return Ok(());
         }
         let recovered = self.log.borrow().group(id);
-        if let Err(error) = self.convert(&map, GroupId(id), recovered.as_ref()) {
-            self.waits.heirs_until = self.ticks + super::WRITE_RETRY_TICKS;
-            return Ok(no_room(error.downcast::<LogError>()?)?);
+        if let Err(error) = self.stage_next_incarnation(&map, GroupId(id), recovered.as_ref()) {
+            self.waits.recover_again_at = self.ticks + super::WRITE_RETRY_TICKS;
+            return Ok(ignore_disk_full(error.downcast::<LogError>()?)?);
         }
-        self.heirs.pop_front();
-        self.asides.remove(&id);
-        self.ending.push(super::Ending { group: id, awaits_epoch: None, write: None, keeps_snapshot: true });
+        self.recovery_sources.pop_front();
+        self.quarantined.remove(&id);
+        self.removals.push(super::Removal {
+            group: id,
+            awaits_epoch: None,
+            write: None,
+            keeps_snapshot: true,
+        });
         self.write_log()
     }
 
     /// Stages the founder of the group's present incarnation, with the state that `old` holds; with none it is empty.
-    pub(super) fn convert(
+    pub(super) fn stage_next_incarnation(
         &mut self,
         map: &ClusterMap,
         id: GroupId,

@@ -8,13 +8,13 @@ use super::WorkerCore;
 use super::links::{LEVEL_TOO_LOW, level_of};
 use crate::clock::Now;
 use crate::log::Disk;
-use crate::shard::fast_path::PlainRead;
-use crate::shard::machine::{fetch_records, parse, spot_of};
+use crate::shard::fast_path::FastRead;
+use crate::shard::machine::{fetch_records, locate_key, parse};
 use crate::shard::reads::Arrival;
 use crate::shard::{Group, Origin, Ports as _, Submission};
 use ringfort_proxy::session::Host as _;
 use ringfort_resp::{ReplyWriter, Scope};
-use ringfort_store::{Reach, Spot, Store};
+use ringfort_store::{KeyLocation, PrefetchStage, Store};
 use ringfort_wire::request::Status;
 use ringfort_wire::{FEATURE_LEVEL, GroupId};
 use smallvec::SmallVec;
@@ -47,15 +47,21 @@ struct BatchedRead {
     session: u64,
     seq: u64,
     is_after_queued: bool,
-    is_replicas: bool,
+    allows_follower: bool,
     body: Range<usize>,
-    spot: Option<Spot>,
+    location: Option<KeyLocation>,
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Takes a read of a partition of this worker, to be executed by the next turn at the latest. `is_replicas`: a follower
+    /// Takes a read of a partition of this worker, to be executed by the next turn at the latest. `allows_follower`: a follower
     /// may answer.
-    pub(super) fn queue_read(&mut self, group: GroupId, read: Submission<'_>, is_replicas: bool, now: Now) {
+    pub(super) fn queue_read(
+        &mut self,
+        group: GroupId,
+        read: Submission<'_>,
+        allows_follower: bool,
+        now: Now,
+    ) {
         // While an upgrade is not finished, some nodes may not know the command: it has one answer everywhere.
         if let Some(map) = self.view.map()
             && map.feature_level < FEATURE_LEVEL
@@ -64,10 +70,10 @@ impl<D: Disk> WorkerCore<D> {
             return self.ports.reply(read.origin, Status::Refused(LEVEL_TOO_LOW));
         }
         let store = self.groups.get(group.0).and_then(Group::store);
-        let spot = store.and_then(|store| {
-            let spot = spot_of(store, read.body)?;
-            store.prefetch(spot, Reach::Slot);
-            Some(spot)
+        let location = store.and_then(|store| {
+            let location = locate_key(store, read.body)?;
+            store.prefetch(location, PrefetchStage::Slot);
+            Some(location)
         });
         let start = self.batch.bodies.len();
         self.batch.bodies.extend_from_slice(read.body);
@@ -77,9 +83,9 @@ impl<D: Disk> WorkerCore<D> {
             session: read.session,
             seq: read.seq,
             is_after_queued: read.is_after_queued,
-            is_replicas,
+            allows_follower,
             body: start..self.batch.bodies.len(),
-            spot,
+            location,
         });
         if self.batch.reads.len() >= QUEUED_READS || self.batch.bodies.len() >= BATCH_BYTES {
             self.execute_batch(now, false);
@@ -92,7 +98,7 @@ impl<D: Disk> WorkerCore<D> {
         self.execute_batch(now, self.batch.many.is_empty());
     }
 
-    fn execute_batch(&mut self, now: Now, may_go_short: bool) {
+    fn execute_batch(&mut self, now: Now, may_use_fast_path: bool) {
         self.execute_many(now);
         if self.batch.reads.is_empty() {
             return;
@@ -102,10 +108,10 @@ impl<D: Disk> WorkerCore<D> {
             // One that is alone would only wait for itself.
             if reads.len() > 1 {
                 let of_store =
-                    |read: &BatchedRead| Some((self.groups.get(read.group.0)?.store()?, read.spot?));
-                let spots: SmallVec<[(&Store, Spot); BATCH_READS]> =
+                    |read: &BatchedRead| Some((self.groups.get(read.group.0)?.store()?, read.location?));
+                let locations: SmallVec<[(&Store, KeyLocation); BATCH_READS]> =
                     reads.iter().filter_map(of_store).collect();
-                fetch_records(spots.iter().copied());
+                fetch_records(locations.iter().copied());
             }
             for read in reads {
                 let submission = Submission {
@@ -116,8 +122,8 @@ impl<D: Disk> WorkerCore<D> {
                     is_after_queued: read.is_after_queued,
                     body: &batch.bodies[read.body.clone()],
                 };
-                if !may_go_short || self.answer_at_once(read, &submission, now).is_none() {
-                    let arrival = if read.is_replicas { Arrival::ForReplica } else { Arrival::ForLeader };
+                if !may_use_fast_path || self.answer_on_fast_path(read, &submission, now).is_none() {
+                    let arrival = if read.allows_follower { Arrival::ForReplica } else { Arrival::ForLeader };
                     self.submit_read(read.group, submission, arrival, now);
                 }
             }
@@ -129,12 +135,18 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// The [short way](crate::shard::fast_path) for a read of a proxy or of another worker; `None`: it has to go the long one.
-    fn answer_at_once(&mut self, read: &BatchedRead, submission: &Submission<'_>, now: Now) -> Option<()> {
+    fn answer_on_fast_path(
+        &mut self,
+        read: &BatchedRead,
+        submission: &Submission<'_>,
+        now: Now,
+    ) -> Option<()> {
         let (body, command, args) = parse(submission.body)?;
-        let is_plain = command.spec().scope == Scope::Slot && !command.spec().is_write && !body.is_no_touch;
+        let is_eligible =
+            command.spec().scope == Scope::Slot && !command.spec().is_write && !body.is_no_touch;
         let group = self.groups.get_mut(read.group.0)?;
         let (room, small_bytes) = (self.ports.room(read.origin), self.options.limits.large_reply_bytes);
-        if !is_plain
+        if !is_eligible
             || !self.executed.has_room()
             || !group.has_applied_before(submission)
             || group.follows_earlier_read(read.origin, &self.ports)
@@ -142,9 +154,9 @@ impl<D: Disk> WorkerCore<D> {
             return None;
         }
         self.scratch.clear();
-        let plain = PlainRead { command, args: args.iter().copied(), spot: read.spot?, room };
-        if !group.read_plain(
-            plain,
+        let fast = FastRead { command, args: args.iter().copied(), spot: read.location?, room };
+        if !group.read_fast_path(
+            fast,
             now,
             &mut ReplyWriter::new(&mut self.scratch, body.protocol),
             &mut self.executed,
@@ -153,7 +165,7 @@ impl<D: Disk> WorkerCore<D> {
             return None;
         }
         if group.must_renew(now) {
-            self.touch(read.group.0);
+            self.schedule(read.group.0);
         }
         if self.scratch.len() <= small_bytes {
             self.ports.reply_bytes(read.origin, &self.scratch);
@@ -172,12 +184,12 @@ impl<D: Disk> WorkerCore<D> {
         executed.drain(|id, read, bytes| match self.groups.get_mut(id.0) {
             Some(group) => {
                 let age_us = group.finish_read(read, bytes, after, &mut self.ports);
-                self.long.note(group);
+                self.long.enqueue(group);
                 if let Some(age_us) = age_us {
                     self.status.follower_reads.record(age_us);
                 }
                 if group.has_reads_to_serve(after) {
-                    self.touch(id.0);
+                    self.schedule(id.0);
                 }
             }
             // It has ended since.

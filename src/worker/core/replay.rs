@@ -75,11 +75,11 @@ impl<D: Disk> WorkerCore<D> {
     /// Does the turn's share of long work, and then reads and applies at most one batch.
     #[cold]
     pub(super) fn continue_replay(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
-        self.go_on(clock, now).context(ReplayFailed)?;
+        self.resume(clock, now).context(ReplayFailed)?;
         // A batch is read, applied and checked in one turn. By the next one the follower of a busy leader would always have a new
         // entry, and its replay would never end.
         if self.read_next_batch() {
-            self.go_on(clock, now).context(ReplayFailed)?;
+            self.resume(clock, now).context(ReplayFailed)?;
         }
         self.end_finished_replays();
         Ok(())
@@ -96,7 +96,7 @@ impl<D: Disk> WorkerCore<D> {
             if !group.has_long_work() {
                 group.read_replay_batch();
                 replaying.batch_tick = self.ticks;
-                self.long.note_first(group);
+                self.long.enqueue_first(group);
                 return true;
             }
             if self.ticks < replaying.batch_tick + SLOW_BATCH_TICKS {
@@ -119,7 +119,7 @@ impl<D: Disk> WorkerCore<D> {
             id.partition()
                 .into_iter()
                 .for_each(|partition| self.shared.leaders.set_replaying(partition, false));
-            self.touch(id.0);
+            self.schedule(id.0);
         }
         if !ended.is_empty() && self.shared.leaders.replaying().is_empty() {
             tracing::info!(node = %self.options.node, "all partitions have replayed their logs");

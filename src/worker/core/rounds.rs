@@ -1,14 +1,14 @@
 //! Steps 1 to 4 of [the turn](super): from queued writes to the log, and from there to the state.
 
 use super::kept_replies::KeptReplies;
-use super::{Job, Pending, Received, WRITE_RETRY_TICKS, WorkerCore};
+use super::{Job, PendingWrite, Received, WRITE_RETRY_TICKS, WorkerCore};
 use crate::clock::{Clock, Now};
 use crate::failpoint::{self, Point};
 use crate::log::{Disk, LogError};
 use crate::shard::Group;
 use crate::shard::machine::fetch_records;
 use ringfort_proxy::session::Host as _;
-use ringfort_store::{Spot, Store};
+use ringfort_store::{KeyLocation, Store};
 use ringfort_wire::GroupId;
 use smallvec::SmallVec;
 
@@ -71,11 +71,11 @@ impl<D: Disk> WorkerCore<D> {
                 failpoint::hit(Point::LogHardState)?;
                 log.stage_hard_state(id, &state)?;
             }
-            self.pending.push_back(Pending { group: id, number, write: None });
+            self.pending.push_back(PendingWrite { group: id, number, write: None });
         } else if group.holds_messages() {
             // They wait only for what is ahead of them: there may be no further write for long.
             match self.pending.iter().rfind(|pending| pending.group == id) {
-                Some(&ahead) => self.pending.push_back(Pending { number, ..ahead }),
+                Some(&ahead) => self.pending.push_back(PendingWrite { number, ..ahead }),
                 None => group.persisted(number, &mut self.ports),
             }
         }
@@ -83,10 +83,10 @@ impl<D: Disk> WorkerCore<D> {
         if group.has_taken() || id == GroupId::META.0 {
             self.taken.push(id);
         } else if group.has_work() {
-            self.touch(id);
+            self.schedule(id);
         }
         if !round.is_empty() {
-            self.stir();
+            self.mark_active();
         }
         Ok(())
     }
@@ -112,21 +112,21 @@ impl<D: Disk> WorkerCore<D> {
         self.fetch_ahead(&taken);
         for id in taken.drain(..) {
             let Some(group) = self.groups.get_mut(id) else { continue };
-            if let Some(watchers) = &mut self.watchers {
-                watchers.before_apply(group, &mut self.ports);
+            if let Some(hub_service) = &mut self.hub_service {
+                hub_service.before_apply(group, &mut self.ports);
             }
             group.admit_scripts(self.long.scripts.admits_new_runs());
             group.apply_taken(&mut self.ports).map_err(anyhow::Error::msg)?;
-            if let Some(watchers) = &mut self.watchers {
-                watchers.after_apply(group, &mut self.ports);
+            if let Some(hub_service) = &mut self.hub_service {
+                hub_service.after_apply(group, &mut self.ports);
             }
-            self.long.note(group);
+            self.long.enqueue(group);
             let has_work = group.has_work();
             if KeptReplies::counts(group) {
                 self.kept_replies.bound(id, &mut self.groups);
             }
             if has_work {
-                self.touch(id);
+                self.schedule(id);
             }
             if id == GroupId::META.0 {
                 self.follow_meta();
@@ -138,14 +138,14 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Has the processor fetch what the operations look at that all these groups apply next.
     fn fetch_ahead(&mut self, ids: &[u16]) {
-        let mut spots: SmallVec<[(&Store, Spot); 64]> = SmallVec::new();
+        let mut locations: SmallVec<[(&Store, KeyLocation); 64]> = SmallVec::new();
         for group in ids.iter().filter_map(|&id| self.groups.get(id)) {
-            let room = FETCH_OPS.saturating_sub(spots.len());
-            group.spots_ahead(room, &mut |store, spot| spots.push((store, spot)));
+            let room = FETCH_OPS.saturating_sub(locations.len());
+            group.upcoming_locations(room, &mut |store, location| locations.push((store, location)));
         }
         // One that is alone would only wait for itself.
-        if spots.len() > 1 {
-            fetch_records(spots.iter().copied());
+        if locations.len() > 1 {
+            fetch_records(locations.iter().copied());
         }
     }
 
@@ -161,11 +161,11 @@ impl<D: Disk> WorkerCore<D> {
                 for pending in &mut self.pending {
                     pending.write.get_or_insert(write);
                 }
-                for ending in self.ending.iter_mut().filter(|ending| ending.awaits_epoch.is_none()) {
-                    ending.write.get_or_insert(write);
+                for removal in self.removals.iter_mut().filter(|removal| removal.awaits_epoch.is_none()) {
+                    removal.write.get_or_insert(write);
                 }
-                for standby in self.asides.values_mut() {
-                    standby.write.get_or_insert(write);
+                for replica in self.quarantined.values_mut() {
+                    replica.write.get_or_insert(write);
                 }
             }
             // Nothing is acknowledged, the staged records stay and are tried again; others may lead meanwhile.
@@ -181,8 +181,8 @@ impl<D: Disk> WorkerCore<D> {
         }
         self.release();
         let is_withdrawing =
-            self.asides.values().any(|standby| standby.write > Some(self.log.borrow().synced()));
-        let is_ending = self.ending.iter().any(|ending| ending.write.is_some());
+            self.quarantined.values().any(|replica| replica.write > Some(self.log.borrow().synced()));
+        let is_ending = self.removals.iter().any(|removal| removal.write.is_some());
         if self.pending.iter().any(|p| p.write.is_some()) || is_ending || is_withdrawing {
             self.sync();
         }
@@ -206,7 +206,7 @@ impl<D: Disk> WorkerCore<D> {
             if let Some(group) = self.groups.get_mut(pending.group) {
                 group.persisted(pending.number, &mut self.ports);
                 if group.has_work() {
-                    self.touch(pending.group);
+                    self.schedule(pending.group);
                 }
             }
         }
@@ -216,7 +216,7 @@ impl<D: Disk> WorkerCore<D> {
         if !self.disk.is_syncing()
             && let Some(job) = self.log.borrow_mut().sync_job()
         {
-            self.disk.begun(self.ticks);
+            self.disk.sync_started(self.ticks);
             self.jobs.push(Job::Sync(job));
         }
     }

@@ -1,7 +1,7 @@
 //! Snapshots: written for compaction, sent to followers, received from leaders, installed.
 
 use super::start::machine_index;
-use super::{HOUSEKEEPING_TICKS, Job, WorkerCore, no_room};
+use super::{HOUSEKEEPING_TICKS, Job, WorkerCore, ignore_disk_full};
 use crate::failpoint::{self, Point};
 use crate::log::{
     Disk, IncomingSnapshot, LogError, SnapshotHeader, SnapshotJob, SnapshotPoint, SnapshotReader,
@@ -40,11 +40,11 @@ pub struct SnapshotReceive<D: Disk> {
     incarnation: u32,
     message: Message,
     file: IncomingSnapshot<D>,
-    restore: Option<(Restore, RestorePlace)>,
+    restore: Option<(Restore, RestorePermit)>,
 }
 
 /// One of the [`restores_at_once`](crate::shard::Limits::restores_at_once); it is free again when this is gone.
-pub(super) type RestorePlace = Arc<()>;
+pub(super) type RestorePermit = Arc<()>;
 
 impl<D: Disk> SnapshotReceive<D> {
     /// Takes the next bytes.
@@ -115,7 +115,7 @@ impl<D: Disk> WorkerCore<D> {
         self.status.snapshots_sent += u64::from(is_delivered);
         if let Some(state) = self.groups.get_mut(group.0) {
             state.snapshot_sent(replica, is_delivered);
-            self.touch(group.0);
+            self.schedule(group.0);
         }
     }
 
@@ -135,8 +135,8 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Old segments of the log were not freed. An entry that cannot be read back is not moved: once it is applied a snapshot of
     /// the state takes its place.
-    pub(super) fn not_maintained(&mut self, error: LogError) -> Result<(), LogError> {
-        let LogError::Unreadable { group, index, source } = error else { return no_room(error) };
+    pub(super) fn handle_maintenance_error(&mut self, error: LogError) -> Result<(), LogError> {
+        let LogError::Unreadable { group, index, source } = error else { return ignore_disk_full(error) };
         self.maintain_at = self.ticks + HOUSEKEEPING_TICKS;
         let is_applied = self.groups.get(group).is_some_and(|state| index <= state.raft().applied_index());
         if is_applied && !self.snapshots_wanted.contains(&group) {
@@ -169,8 +169,8 @@ impl<D: Disk> WorkerCore<D> {
         }
         failpoint::hit(Point::SnapshotReceive)?;
         // One count is the worker's own.
-        let has_place = Arc::strong_count(&self.restoring) <= self.options.limits.restores_at_once;
-        let restore = has_place.then(|| (Restore::of(state.machine()), Arc::clone(&self.restoring)));
+        let has_permit = Arc::strong_count(&self.restoring) <= self.options.limits.restores_at_once;
+        let restore = has_permit.then(|| (Restore::of(state.machine()), Arc::clone(&self.restoring)));
         let file = self.snapshots.create_incoming(group)?;
         Ok(Some(SnapshotReceive { group, incarnation, message, file, restore }))
     }
@@ -195,12 +195,12 @@ impl<D: Disk> WorkerCore<D> {
             return whole.map(|_| None);
         };
         let id = (group, job.header().index);
-        let (restore, place) = match restore {
-            Some((restore, place)) => (restore, Some(place)),
+        let (restore, permit) = match restore {
+            Some((restore, permit)) => (restore, Some(permit)),
             None => (Restore::of(state.machine()), None),
         };
         self.received.insert(group, None);
-        self.jobs.extend(whole.map(|job| Job::Received { job, message, group, restore, place }));
+        self.jobs.extend(whole.map(|job| Job::Received { job, message, group, restore, permit }));
         Ok(Some(id))
     }
 
@@ -267,7 +267,7 @@ impl<D: Disk> WorkerCore<D> {
             }
             Err(error) => {
                 group.snapshot_abort();
-                no_room(error).map(|()| false)
+                ignore_disk_full(error).map(|()| false)
             }
         }
     }
@@ -299,7 +299,7 @@ impl<D: Disk> WorkerCore<D> {
                 if let Some(group) = self.groups.get_mut(building.group) {
                     group.snapshot_abort();
                 }
-                return no_room(error);
+                return ignore_disk_full(error);
             }
         }
         Ok(())
@@ -321,7 +321,7 @@ impl<D: Disk> WorkerCore<D> {
             Some(building) => building.writer.is_some(),
             None => !self.snapshots_wanted.is_empty(),
         };
-        has_snapshot_work || self.can_succeed()
+        has_snapshot_work || self.can_recover()
     }
 
     pub(super) fn install(&mut self, id: u16, index: u64, term: u64) -> anyhow::Result<()> {
@@ -588,7 +588,7 @@ mod tests {
                 let core = &mut self.cores[leader];
                 let group = core.groups.get_mut(GROUP.0).expect("it leads");
                 group.write(OpKind::Command, write, &mut core.ports);
-                core.touch(GROUP.0);
+                core.schedule(GROUP.0);
                 self.tick();
             }
             self.until("the others have it", Self::is_equal);
@@ -682,7 +682,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_decayed_is_not_sent_but_made_anew() {
+    fn a_damaged_snapshot_is_not_sent_but_rebuilt() {
         // Its first bytes, which its reader needs, and others that only pass by.
         for damaged in [Some(&b"RFSNAPSH"[..]), None] {
             let mut trio = Trio::new();
@@ -726,7 +726,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_snapshots_are_read_as_they_come_than_have_a_place() {
+    fn only_snapshots_with_a_permit_are_restored_as_they_arrive() {
         let mut trio = Trio::new();
         let core = &mut trio.cores[0];
         let group = core.group(GROUP).unwrap();

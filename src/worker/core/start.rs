@@ -1,10 +1,10 @@
 //! A worker's start: its log, its snapshots, and a replica of every group that is its own.
 
-use super::disk_health::DiskWatch;
-use super::fast_path::ShortWay;
+use super::disk_health::DiskHealth;
+use super::fast_path::FastPath;
 use super::groups::Groups;
-use super::members::{Found, has_left, judge};
-use super::quarantine::Standby;
+use super::members::{ReplicaState, classify_replica, has_left};
+use super::quarantine::QuarantinedReplica;
 use super::reads::ReadBatch;
 use super::time::Time;
 use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Restore};
@@ -62,17 +62,17 @@ impl<D: Disk> WorkerCore<D> {
             is_dirty: vec![false; usize::from(map.partitions.get()) + 1],
             pending: VecDeque::new(),
             jobs: Vec::new(),
-            disk: DiskWatch::default(),
+            disk: DiskHealth::default(),
             building: None,
             spare_piece: Vec::new(),
-            asides: BTreeMap::new(),
+            quarantined: BTreeMap::new(),
             waits: Default::default(),
-            watch: Default::default(),
-            news: Default::default(),
-            watchers: None,
-            port: super::local_hub::PortHub::new(&options, &shared, map),
-            heirs: VecDeque::new(),
-            ending: Vec::new(),
+            failure_detector: Default::default(),
+            announcements: Default::default(),
+            hub_service: None,
+            local_hub: super::local_hub::LocalHub::new(&options, &shared, map),
+            recovery_sources: VecDeque::new(),
+            removals: Vec::new(),
             is_log_lost,
             snapshots_wanted: VecDeque::new(),
             restoring: Arc::default(),
@@ -93,9 +93,9 @@ impl<D: Disk> WorkerCore<D> {
             is_leaving: false,
             scratch: Vec::new(),
             batch: ReadBatch::default(),
-            short: ShortWay::default(),
+            fast_path: FastPath::default(),
             executed: ExecutedReads::default(),
-            errands: Errands::default(),
+            meta_requests: Errands::default(),
             libraries_allowance: Default::default(),
             random: Random::new(options.seed),
             digests_round: 0,
@@ -103,9 +103,9 @@ impl<D: Disk> WorkerCore<D> {
             shared,
         };
         let mut recovered = core.clear_left(map, recovered)?;
-        core.hold_back_skipping(&mut recovered)?;
+        core.quarantine_skipping(&mut recovered)?;
         if core.options.is_suspect {
-            core.suspect(&mut recovered)?;
+            core.mark_suspect(&mut recovered)?;
         }
         core.write_durably()?;
         let recovered = recovered.into_iter().map(|r| (r.group, r)).collect::<BTreeMap<_, _>>();
@@ -152,19 +152,19 @@ impl<D: Disk> WorkerCore<D> {
         }
         // The log says which replica is here: one that leaves still runs until the map forgets it.
         let replica = match recovered {
-            Some(r) if r.identity != Identity::default() => match judge(map, id, &r.identity) {
-                Found::Seated => Some(r.identity.replica),
+            Some(r) if r.identity != Identity::default() => match classify_replica(map, id, &r.identity) {
+                ReplicaState::Seated => Some(r.identity.replica),
                 // What was read of the log is durable.
-                Found::Aside => {
-                    self.stand_by(r, Some(0));
+                ReplicaState::Quarantined => {
+                    self.keep_quarantined(r, Some(0));
                     return Ok(());
                 }
-                Found::Heir => {
-                    self.stand_by(r, Some(0));
-                    self.heirs.push_back(id.0);
+                ReplicaState::RecoverySource => {
+                    self.keep_quarantined(r, Some(0));
+                    self.recovery_sources.push_back(id.0);
                     return Ok(());
                 }
-                Found::Left | Found::Unknown => None,
+                ReplicaState::Left | ReplicaState::Unknown => None,
             },
             _ => map.group(id).and_then(|group| group.replica_on(&self.options.node)),
         };
@@ -176,7 +176,7 @@ impl<D: Disk> WorkerCore<D> {
         };
         if spec.is_some_and(begins_empty) {
             // All that the group had is given up.
-            self.convert(map, id, None)?;
+            self.stage_next_incarnation(map, id, None)?;
             self.write_durably()?;
             let founder = self.log.borrow().group(id.0);
             return self.start_group(map, id, replica, founder.as_ref());
@@ -198,7 +198,7 @@ impl<D: Disk> WorkerCore<D> {
                 standing: Standing::Suspect,
             };
             tracing::warn!(group = %id, replica, "this replica has no log: it stands aside until a new one takes its seat");
-            self.asides.insert(id.0, Standby { identity, end: (0, 0), write: Some(0) });
+            self.quarantined.insert(id.0, QuarantinedReplica { identity, end: (0, 0), write: Some(0) });
             return Ok(());
         }
         self.start_group(map, id, replica, recovered)
@@ -302,7 +302,7 @@ impl<D: Disk> WorkerCore<D> {
             group.campaign();
         }
         self.groups.insert(group);
-        self.touch(id.0);
+        self.schedule(id.0);
         Ok(())
     }
 }

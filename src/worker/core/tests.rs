@@ -122,14 +122,14 @@ fn ticks_are_those_that_have_passed_and_never_burst() {
 }
 
 #[test]
-fn what_ends_a_rest_takes_none_of_its_ticks() {
+fn leaving_idle_mode_loses_no_ticks() {
     let mut cluster = Cluster::new(&sample_map(), 1_000_000);
     cluster.run(5_000_000, |_| false);
     let (n1, at_us) = (&mut cluster.nodes[0], cluster.now_us);
     n1.pass_time(at(at_us));
     let before = n1.ticks;
     assert!(at_us + 20_000 < n1.next_tick_us(), "it rests");
-    n1.stir();
+    n1.mark_active();
     let woken_us = n1.next_tick_us() + 10_000;
     assert!(woken_us < at_us + 25_000, "it wakes for the next tick");
     n1.pass_time(at(woken_us));
@@ -215,7 +215,7 @@ impl Cluster {
 }
 
 #[test]
-fn nodes_that_rest_wake_rarely_keep_their_leaders_and_miss_one_that_is_gone() {
+fn idle_nodes_wake_rarely_keep_their_leaders_and_detect_one_that_is_gone() {
     let map = sample_map();
     let mut cluster = Cluster::new(&map, 1_000_000);
     cluster.run(5_000_000, |_| false);
@@ -233,7 +233,7 @@ fn nodes_that_rest_wake_rarely_keep_their_leaders_and_miss_one_that_is_gone() {
 }
 
 #[test]
-fn nodes_that_rest_wake_at_the_same_time_whenever_they_were_started() {
+fn idle_nodes_wake_at_the_same_time_whenever_they_were_started() {
     let mut cluster = Cluster::new(&sample_map(), 1_003_000);
     cluster.run(34_000, |n| n > 0);
     cluster.run(71_000, |n| n > 1);

@@ -1,6 +1,6 @@
 //! Which hubs have clients that cache which keys, and the proof that they have been told of every change.
 
-use super::Watchers;
+use super::HubService;
 use crate::shard::Origin;
 use crate::shard::limits::Limits;
 use crate::worker::ports::PortTable;
@@ -16,7 +16,7 @@ type Tracked = (u16, u64, u64);
 
 #[derive(Debug)]
 struct Probe {
-    office: Office,
+    leader_term: Office,
     asked_us: u64,
     /// The first ReadIndex round that was issued after it came.
     round: u64,
@@ -40,37 +40,43 @@ impl Caches {
         Self { tracked_max: (limits.reply_room_bytes / 8).max(1), ..Self::default() }
     }
 
-    pub(super) fn forget(&mut self, watcher: u64) {
-        self.tracked.retain(|(.., of)| *of != watcher);
-        self.probes.retain(|(_, of), _| *of != watcher);
+    pub(super) fn forget(&mut self, hub_key: u64) {
+        self.tracked.retain(|(.., of)| *of != hub_key);
+        self.probes.retain(|(_, of), _| *of != hub_key);
     }
 
-    pub(super) fn end_office(&mut self, partition: u16) {
+    pub(super) fn end_leader_term(&mut self, partition: u16) {
         self.tracked.extract_if(all_of(partition), |_| true).for_each(drop);
         self.probes.retain(|(of, _), _| *of != partition);
     }
 }
 
-impl Watchers {
+impl HubService {
     /// Takes [`Watch::Track`], [`Watch::Untrack`] or [`Watch::Probe`].
-    pub(super) fn take_of_cache(&mut self, watcher: u64, watch: &Watch<'_>, ports: &mut PortTable) {
-        let holds = |partition, office| self.posts.get(&partition).is_some_and(|post| post.office == office);
+    pub(super) fn handle_cache_request(&mut self, hub_key: u64, request: &Watch<'_>, ports: &mut PortTable) {
+        let holds = |partition, leader_term| {
+            self.leader_states.get(&partition).is_some_and(|leader| leader.leader_term == leader_term)
+        };
         let Caches { tracked, tracked_max, probes } = &mut self.caches;
-        match *watch {
-            Watch::Track { partition, office, hash } if holds(partition, office) => {
-                let new = (partition, hash, watcher);
+        match *request {
+            Watch::Track { partition, office: leader_term, hash } if holds(partition, leader_term) => {
+                let new = (partition, hash, hub_key);
                 // The next hash is as good as a random one.
                 if *tracked_max <= tracked.len()
                     && let Some(&(partition, hash, of)) = tracked.range(new..).chain(&*tracked).next()
                 {
                     tracked.remove(&(partition, hash, of));
-                    self.hubs.tell(of, &Note::Changed { partition, hash, author: 0 }, ports);
+                    self.hubs.send(of, &Note::Changed { partition, hash, author: 0 }, ports);
                 }
                 tracked.insert(new);
             }
-            Watch::Untrack { partition, hash } => _ = tracked.remove(&(partition, hash, watcher)),
-            Watch::Probe { partition, office, asked_us } if holds(partition, office) => {
-                probes.entry((partition, watcher)).or_insert(Probe { office, asked_us, round: u64::MAX });
+            Watch::Untrack { partition, hash } => _ = tracked.remove(&(partition, hash, hub_key)),
+            Watch::Probe { partition, office: leader_term, asked_us } if holds(partition, leader_term) => {
+                probes.entry((partition, hub_key)).or_insert(Probe {
+                    leader_term,
+                    asked_us,
+                    round: u64::MAX,
+                });
             }
             _ => {}
         }
@@ -93,7 +99,7 @@ impl Watchers {
         for change in changes {
             if change.event == Event::Flush {
                 self.caches.tracked.extract_if(all_of(partition), |_| true).for_each(drop);
-                self.hubs.tell_all(&Note::Flushed { partition }, ports);
+                self.hubs.broadcast(&Note::Flushed { partition }, ports);
                 continue;
             }
             let key = &change.key[..];
@@ -102,22 +108,22 @@ impl Watchers {
                 continue;
             }
             let hash = key_hash(key);
-            let tell = |&(.., watcher): &Tracked| {
-                let author = self.hubs.author(watcher, origin);
-                self.hubs.tell(watcher, &Note::Changed { partition, hash, author }, ports);
+            let send = |&(.., hub_key): &Tracked| {
+                let author = self.hubs.author(hub_key, origin);
+                self.hubs.send(hub_key, &Note::Changed { partition, hash, author }, ports);
                 // With NOLOOP the author goes on caching it.
                 author == 0
             };
             self.caches
                 .tracked
-                .extract_if((partition, hash, 0)..=(partition, hash, u64::MAX), tell)
+                .extract_if((partition, hash, 0)..=(partition, hash, u64::MAX), send)
                 .for_each(drop);
             self.topics.find_prefixes(key, &mut found);
-            found.retain(|(watcher, _)| self.hubs.is_told_of_keys(*watcher));
+            found.retain(|(hub_key, _)| self.hubs.receives_key_events(*hub_key));
             for of_one in found.chunk_by(|a, b| a.0 == b.0) {
                 let ids: SmallVec<[_; 4]> = of_one.iter().map(|(_, id)| id.to_le_bytes()).collect();
                 let author = self.hubs.author(of_one[0].0, origin);
-                self.hubs.tell(of_one[0].0, &Note::Prefixed { partition, author, ids: &ids, key }, ports);
+                self.hubs.send(of_one[0].0, &Note::Prefixed { partition, author, ids: &ids, key }, ports);
             }
         }
     }
@@ -129,11 +135,15 @@ impl Watchers {
     }
 
     /// Answers the probes after which a replica is known to have led. One that is cut off hears of no writes.
-    pub(in crate::worker) fn vouch(&mut self, proven: impl Fn(u16, Office) -> u64, ports: &mut PortTable) {
-        self.caches.probes.retain(|&(partition, watcher), &mut Probe { office, asked_us, round }| {
-            let is_proven = round <= proven(partition, office);
+    pub(in crate::worker) fn answer_probes(
+        &mut self,
+        proven: impl Fn(u16, Office) -> u64,
+        ports: &mut PortTable,
+    ) {
+        self.caches.probes.retain(|&(partition, hub_key), &mut Probe { leader_term, asked_us, round }| {
+            let is_proven = round <= proven(partition, leader_term);
             if is_proven {
-                self.hubs.tell(watcher, &Note::Vouched { partition, asked_us }, ports);
+                self.hubs.send(hub_key, &Note::Vouched { partition, asked_us }, ports);
             }
             !is_proven
         });

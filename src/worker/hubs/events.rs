@@ -2,7 +2,7 @@
 //!
 //! Hubs also learn where an office began and how far it has got. By that they drop what is repeated, and notice a gap.
 
-use super::Watchers;
+use super::HubService;
 use super::topics::Subscription;
 use crate::worker::ports::PortTable;
 use ringfort_store::{Change, Event, EventClass};
@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
 /// The notes that one change can make: `new` and its own event, each on two channels.
-const NOTES_PER_CHANGE: u64 = 4;
+const EVENTS_PER_CHANGE: u64 = 4;
 
 #[derive(Debug, Default)]
-pub(super) struct Events {
+pub(super) struct KeyspaceEvents {
     /// The setting, and the epoch of the newest map in which it was seen, here or by a hub.
     letters: EventLetters,
     epoch: u64,
@@ -29,7 +29,7 @@ pub(super) struct Events {
     ids: Vec<[u8; 8]>,
 }
 
-impl Events {
+impl KeyspaceEvents {
     pub(super) fn wanted(&self) -> u16 {
         if self.listeners.is_empty() { 0 } else { self.classes }
     }
@@ -38,12 +38,12 @@ impl Events {
         self.letters.is_on()
     }
 
-    pub(super) fn forget(&mut self, watcher: u64) {
-        self.listeners.remove(&watcher);
+    pub(super) fn forget(&mut self, hub_key: u64) {
+        self.listeners.remove(&hub_key);
     }
 }
 
-impl Watchers {
+impl HubService {
     /// Takes the setting of this node's map, if that is news.
     pub(in crate::worker) fn follow_map(&mut self, ports: &mut PortTable) {
         if let Some(map) = ports.map.as_ref().filter(|map| self.events.epoch < map.epoch) {
@@ -62,35 +62,40 @@ impl Watchers {
         let is_needed =
             |class: &EventClass| letters.is_on() && (letters.has(class.letter()) || letters.has(b'n'));
         self.events.classes = EventClass::all().filter(is_needed).fold(0, |bits, class| bits | class as u16);
-        for watcher in self.events.listeners.keys().copied().collect::<Vec<_>>() {
-            self.tell_start(watcher, ports);
+        for hub_key in self.events.listeners.keys().copied().collect::<Vec<_>>() {
+            self.send_start_index(hub_key, ports);
         }
     }
 
     /// Takes whether a subscription may hear events from now on.
-    pub(super) fn listen(&mut self, (watcher, id): Subscription, hears: bool, ports: &mut PortTable) {
-        let ids = self.events.listeners.entry(watcher).or_default();
+    pub(super) fn listen(
+        &mut self,
+        (hub_key, id): Subscription,
+        receives_events: bool,
+        ports: &mut PortTable,
+    ) {
+        let ids = self.events.listeners.entry(hub_key).or_default();
         let is_first = ids.is_empty();
-        match hears {
+        match receives_events {
             true => ids.insert(id),
             false => ids.remove(&id),
         };
         if ids.is_empty() {
-            self.events.forget(watcher);
+            self.events.forget(hub_key);
         } else if is_first {
-            self.tell_start(watcher, ports);
+            self.send_start_index(hub_key, ports);
         }
     }
 
     /// Tells a hub that it has missed nothing so far.
-    fn tell_start(&mut self, watcher: u64, ports: &mut PortTable) {
-        for (&partition, post) in self.posts.iter().filter(|_| self.events.is_on()) {
-            self.hubs.tell(watcher, &Note::Told { partition, index: post.begun }, ports);
+    fn send_start_index(&mut self, hub_key: u64, ports: &mut PortTable) {
+        for (&partition, leader) in self.leader_states.iter().filter(|_| self.events.is_on()) {
+            self.hubs.send(hub_key, &Note::Told { partition, index: leader.started_index }, ports);
         }
     }
 
     /// Publishes changes. `applied`: the last entry that is whole now, if that is news.
-    pub(super) fn tell_events(
+    pub(super) fn publish_changes(
         &mut self,
         partition: u16,
         changes: &[Change],
@@ -102,23 +107,30 @@ impl Watchers {
         }
         let letters = self.events.letters;
         for change in changes.iter().filter(|change| change.event != Event::Flush) {
-            let first = change.number * NOTES_PER_CHANGE;
+            let first = change.number * EVENTS_PER_CHANGE;
             if change.is_new && letters.has(b'n') {
-                self.tell_event(partition, change, first, "new", ports);
+                self.publish_event(partition, change, first, "new", ports);
             }
             if letters.has(change.event.class().letter()) {
-                self.tell_event(partition, change, first + 2, change.event.name(), ports);
+                self.publish_event(partition, change, first + 2, change.event.name(), ports);
             }
         }
         let Some(index) = applied else { return };
         self.events.has_unsent = true;
-        for &watcher in self.events.listeners.keys() {
-            self.hubs.tell(watcher, &Note::Told { partition, index }, ports);
+        for &hub_key in self.events.listeners.keys() {
+            self.hubs.send(hub_key, &Note::Told { partition, index }, ports);
         }
     }
 
-    fn tell_event(&mut self, partition: u16, change: &Change, first: u64, name: &str, ports: &mut PortTable) {
-        let Events { letters, channel, found, ids, .. } = &mut self.events;
+    fn publish_event(
+        &mut self,
+        partition: u16,
+        change: &Change,
+        first: u64,
+        name: &str,
+        ports: &mut PortTable,
+    ) {
+        let KeyspaceEvents { letters, channel, found, ids, .. } = &mut self.events;
         let (index, key, name) = (change.index, &change.key[..], name.as_bytes());
         let forms = [(b'K', "keyspace", key, name), (b'E', "keyevent", name, key)];
         for (number, (letter, family, tail, payload)) in (first..).zip(forms) {
@@ -129,11 +141,11 @@ impl Watchers {
             write!(channel, "__{family}@{}__:", change.database).expect("a Vec takes every write");
             channel.extend_from_slice(tail);
             self.topics.find(Topic::Channel, channel, found);
-            found.retain(|(watcher, _)| self.hubs.is_told_of_keys(*watcher));
+            found.retain(|(hub_key, _)| self.hubs.receives_key_events(*hub_key));
             for of_one in found.chunk_by(|a, b| a.0 == b.0) {
                 ids.clear();
                 ids.extend(of_one.iter().map(|(_, id)| id.to_le_bytes()));
-                self.hubs.tell(
+                self.hubs.send(
                     of_one[0].0,
                     &Note::Event { partition, index, number, ids, channel, payload },
                     ports,

@@ -1,8 +1,8 @@
 //! The offices that a worker holds, as hubs know them: from the election to the farewell.
 
-use super::Watchers;
-use super::events::Events;
-use super::publications::Queue;
+use super::HubService;
+use super::events::KeyspaceEvents;
+use super::publications::PublicationQueue;
 use crate::shard::{Group, Origin};
 use crate::worker::ports::PortTable;
 use ringfort_store::Change;
@@ -11,56 +11,69 @@ use ringfort_wire::watch::Note;
 
 /// What a leader keeps for hubs while one office lasts.
 #[derive(Debug)]
-pub(in crate::worker) struct Post {
-    pub(super) office: Office,
+pub(in crate::worker) struct LeaderState {
+    pub(super) leader_term: Office,
     previous_term: u64,
     /// Whether a hub that attaches now may have missed something.
-    pub(super) has_told: bool,
-    pub(super) publications: Queue,
+    pub(super) has_published: bool,
+    pub(super) publications: PublicationQueue,
     /// The last entry that is applied whole, and the last of which anything is.
     applied: u64,
-    pub(super) begun: u64,
+    pub(super) started_index: u64,
     /// While keys are cached: by the indexes of the entries that are being applied, who has asked for their operations.
     origins: Vec<(u64, Vec<Origin>)>,
 }
 
-impl Post {
+impl LeaderState {
     /// What a hub is told first of it.
-    pub(super) fn notes(
+    pub(super) fn initial_events(
         &self,
         partition: u16,
-        events: &Events,
+        events: &KeyspaceEvents,
     ) -> impl Iterator<Item = Note<'static>> + use<> {
-        let Self { office, previous_term, has_told, begun, .. } = *self;
-        let untold = events.is_on().then_some(Note::Untold { partition, index: begun });
-        std::iter::once(Note::Office { partition, office, previous_term, has_told }).chain(untold)
+        let Self { leader_term, previous_term, has_published, started_index, .. } = *self;
+        let unreported = events.is_on().then_some(Note::Untold { partition, index: started_index });
+        std::iter::once(Note::Office {
+            partition,
+            office: leader_term,
+            previous_term,
+            has_told: has_published,
+        })
+        .chain(unreported)
     }
 }
 
-impl Watchers {
+impl HubService {
     /// Looks whether a partition's replica has come to lead, leads no more, or has ended.
-    pub(in crate::worker) fn notice(&mut self, partition: u16, group: Option<&Group>, ports: &mut PortTable) {
-        let office = group.and_then(Group::office);
-        if office == self.posts.get(&partition).map(|post| post.office) {
+    pub(in crate::worker) fn check_leader_term(
+        &mut self,
+        partition: u16,
+        group: Option<&Group>,
+        ports: &mut PortTable,
+    ) {
+        let leader_term = group.and_then(Group::leader_term);
+        if leader_term == self.leader_states.get(&partition).map(|leader| leader.leader_term) {
             return;
         }
-        if self.posts.remove(&partition).is_some() {
-            self.lines.end_office(partition);
-            self.hubs.tell_all(&Note::Farewell { partition }, ports);
-            self.caches.end_office(partition);
+        if self.leader_states.remove(&partition).is_some() {
+            self.blocking.end_leader_term(partition);
+            self.hubs.broadcast(&Note::Farewell { partition }, ports);
+            self.caches.end_leader_term(partition);
         }
-        if let Some((group, office)) = group.zip(office) {
-            let post = Post {
-                office,
+        if let Some((group, leader_term)) = group.zip(leader_term) {
+            let leader = LeaderState {
+                leader_term,
                 previous_term: group.previous_term(),
-                has_told: false,
-                publications: Queue::default(),
+                has_published: false,
+                publications: PublicationQueue::default(),
                 applied: group.raft().applied_index(),
-                begun: group.begun_index(),
+                started_index: group.started_index(),
                 origins: Vec::new(),
             };
-            post.notes(partition, &self.events).for_each(|note| self.hubs.tell_all(&note, ports));
-            self.posts.insert(partition, post);
+            leader
+                .initial_events(partition, &self.events)
+                .for_each(|event| self.hubs.broadcast(&event, ports));
+            self.leader_states.insert(partition, leader);
         }
     }
 
@@ -68,14 +81,16 @@ impl Watchers {
     #[inline(never)]
     pub(in crate::worker) fn before_apply(&mut self, group: &mut Group, ports: &mut PortTable) {
         let Some(partition) = group.id().partition() else { return };
-        self.notice(partition.0, Some(group), ports);
+        self.check_leader_term(partition.0, Some(group), ports);
         let is_cached = self.is_cached(partition.0);
-        let Some(post) = self.posts.get_mut(&partition.0) else { return group.watch_changes(0) };
+        let Some(leader) = self.leader_states.get_mut(&partition.0) else { return group.record_changes(0) };
         if is_cached {
-            post.origins.extend(group.committed_origins().map(|(index, origins)| (index, origins.to_vec())));
+            leader
+                .origins
+                .extend(group.committed_origins().map(|(index, origins)| (index, origins.to_vec())));
         }
-        let classes = self.events.wanted() | self.lines.wanted_changes(partition.0);
-        group.watch_changes(if is_cached { u16::MAX } else { classes });
+        let classes = self.events.wanted() | self.blocking.wanted_changes(partition.0);
+        group.record_changes(if is_cached { u16::MAX } else { classes });
     }
 
     /// Comes after it: the one place that takes the store's changes.
@@ -83,11 +98,11 @@ impl Watchers {
     pub(in crate::worker) fn after_apply(&mut self, group: &mut Group, ports: &mut PortTable) {
         let changes = group.take_changes();
         let Some(partition) = group.id().partition().map(|partition| partition.0) else { return };
-        self.lines.take_changes(partition, &changes);
-        let Some(post) = self.posts.get_mut(&partition) else { return };
-        let (applied, origins) = (group.raft().applied_index(), std::mem::take(&mut post.origins));
-        let has_advanced = std::mem::replace(&mut post.applied, applied) < applied;
-        post.begun = group.begun_index();
+        self.blocking.take_changes(partition, &changes);
+        let Some(leader) = self.leader_states.get_mut(&partition) else { return };
+        let (applied, origins) = (group.raft().applied_index(), std::mem::take(&mut leader.origins));
+        let has_advanced = std::mem::replace(&mut leader.applied, applied) < applied;
+        leader.started_index = group.started_index();
         if !changes.is_empty() && self.is_cached(partition) {
             let origin_of = |change: &Change| {
                 let of_entry = origins.iter().find(|(index, _)| *index == change.index);
@@ -95,6 +110,6 @@ impl Watchers {
             };
             self.invalidate(partition, &changes, origin_of, ports);
         }
-        self.tell_events(partition, &changes, has_advanced.then_some(applied), ports);
+        self.publish_changes(partition, &changes, has_advanced.then_some(applied), ports);
     }
 }

@@ -1,7 +1,7 @@
 //! A leader passes publications on in their order, each when it knows that it led after that one came: a leader that is cut
 //! off does not know the newest subscribers.
 
-use super::Watchers;
+use super::HubService;
 use super::topics::Subscription;
 use crate::worker::ports::PortTable;
 use ringfort_wire::leads::Office;
@@ -18,8 +18,8 @@ const PAYLOAD_BYTES_MAX: usize = 48 << 20;
 const KEPT_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
-struct Waiting {
-    watcher: u64,
+struct QueuedPublication {
+    hub_key: u64,
     number: u64,
     topic: Topic,
     channel_len: usize,
@@ -30,8 +30,8 @@ struct Waiting {
 
 /// The publications that wait in one office.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
-    waiting: VecDeque<Waiting>,
+pub(super) struct PublicationQueue {
+    waiting: VecDeque<QueuedPublication>,
     bytes: Vec<u8>,
 }
 
@@ -49,39 +49,58 @@ pub(super) struct Publishing {
     hubs: Vec<[u8; 8]>,
 }
 
-impl Watchers {
+impl HubService {
     /// Shows each hub what a publisher knows to have been sent to it.
     pub(super) fn resume(
         &mut self,
-        watcher: u64,
+        hub_key: u64,
         partition: u16,
-        office: Office,
+        leader_term: Office,
         receipts: Numbers<'_>,
         ports: &mut PortTable,
     ) {
-        let Some(post) = self.posts.get_mut(&partition).filter(|post| post.office == office) else { return };
-        let Some(publisher) = self.hubs.attached.get(watcher).map(|watcher| watcher.hub) else { return };
+        let Some(leader) =
+            self.leader_states.get_mut(&partition).filter(|leader| leader.leader_term == leader_term)
+        else {
+            return;
+        };
+        let Some(publisher) = self.hubs.attached.get(hub_key).map(|attached| attached.hub) else { return };
         for [hub, number] in receipts.as_chunks().0.iter().map(|pair| pair.map(u64::from_le_bytes)) {
-            post.has_told = true;
+            leader.has_published = true;
             if let Some((to, _)) = self.hubs.find(hub) {
-                self.hubs.tell(to, &Note::Due { partition, publisher, number }, ports);
+                self.hubs.send(to, &Note::Due { partition, publisher, number }, ports);
             }
         }
     }
 
-    pub(super) fn queue_publication(&mut self, watcher: u64, watch: &Watch<'_>, ports: &mut PortTable) {
-        let Watch::Publish { partition, office, number, topic, channel, payload } = *watch else { return };
-        let Some(post) = self.posts.get_mut(&partition).filter(|post| post.office == office) else { return };
-        let (Queue { waiting, bytes }, len) = (&mut post.publications, channel.len() + payload.len());
-        if QUEUED_BYTES_MAX <= bytes.len() + waiting.len() * size_of::<Waiting>()
+    pub(super) fn queue_publication(&mut self, hub_key: u64, request: &Watch<'_>, ports: &mut PortTable) {
+        let Watch::Publish { partition, office: leader_term, number, topic, channel, payload } = *request
+        else {
+            return;
+        };
+        let Some(leader) =
+            self.leader_states.get_mut(&partition).filter(|leader| leader.leader_term == leader_term)
+        else {
+            return;
+        };
+        let (PublicationQueue { waiting, bytes }, len) =
+            (&mut leader.publications, channel.len() + payload.len());
+        if QUEUED_BYTES_MAX <= bytes.len() + waiting.len() * size_of::<QueuedPublication>()
             || NAME_BYTES_MAX + PAYLOAD_BYTES_MAX < len
         {
-            return self.hubs.forget(watcher, ports);
+            return self.hubs.forget(hub_key, ports);
         }
         if waiting.is_empty() {
             self.publishing.partitions.push(partition);
         }
-        waiting.push_back(Waiting { watcher, number, topic, channel_len: channel.len(), len, round: 0 });
+        waiting.push_back(QueuedPublication {
+            hub_key,
+            number,
+            topic,
+            channel_len: channel.len(),
+            len,
+            round: 0,
+        });
         bytes.extend_from_slice(channel);
         bytes.extend_from_slice(payload);
     }
@@ -91,8 +110,11 @@ impl Watchers {
         self.await_rounds_of_probes(&mut next_round);
         for partition in &self.publishing.partitions {
             let round = next_round(*partition);
-            let waiting =
-                self.posts.get_mut(partition).into_iter().flat_map(|post| &mut post.publications.waiting);
+            let waiting = self
+                .leader_states
+                .get_mut(partition)
+                .into_iter()
+                .flat_map(|leader| &mut leader.publications.waiting);
             waiting.rev().take_while(|new| new.round == 0).for_each(|new| new.round = round);
         }
     }
@@ -101,22 +123,22 @@ impl Watchers {
     pub(in crate::worker) fn publish(&mut self, proven: impl Fn(u16, Office) -> u64, ports: &mut PortTable) {
         let mut partitions = take(&mut self.publishing.partitions);
         partitions.retain(|&partition| {
-            let Some(post) = self.posts.get_mut(&partition) else { return false };
+            let Some(leader) = self.leader_states.get_mut(&partition) else { return false };
             let (round, mut queue, mut start) =
-                (proven(partition, post.office), take(&mut post.publications), 0);
+                (proven(partition, leader.leader_term), take(&mut leader.publications), 0);
             let count = queue.waiting.partition_point(|waiting| waiting.round <= round);
-            post.has_told |= count != 0;
+            leader.has_published |= count != 0;
             for waiting in queue.waiting.drain(..count) {
-                self.pass_on(partition, &waiting, &queue.bytes[start..start + waiting.len], ports);
+                self.deliver(partition, &waiting, &queue.bytes[start..start + waiting.len], ports);
                 start += waiting.len;
             }
             queue.bytes.drain(..start);
             let has_more = !queue.waiting.is_empty();
             if !has_more {
                 queue.bytes.shrink_to(KEPT_BYTES);
-                queue.waiting.shrink_to(KEPT_BYTES / size_of::<Waiting>());
+                queue.waiting.shrink_to(KEPT_BYTES / size_of::<QueuedPublication>());
             }
-            self.posts.entry(partition).and_modify(|post| post.publications = queue);
+            self.leader_states.entry(partition).and_modify(|leader| leader.publications = queue);
             has_more
         });
         self.publishing.partitions = partitions;
@@ -127,9 +149,9 @@ impl Watchers {
         }
     }
 
-    fn pass_on(&mut self, partition: u16, waiting: &Waiting, bytes: &[u8], ports: &mut PortTable) {
-        let Waiting { watcher, number, topic, channel_len, .. } = *waiting;
-        let Some(publisher) = self.hubs.attached.get(watcher).map(|watcher| watcher.hub) else { return };
+    fn deliver(&mut self, partition: u16, waiting: &QueuedPublication, bytes: &[u8], ports: &mut PortTable) {
+        let QueuedPublication { hub_key, number, topic, channel_len, .. } = *waiting;
+        let Some(publisher) = self.hubs.attached.get(hub_key).map(|attached| attached.hub) else { return };
         let Publishing { answers, answered, has_crossed, found, ids, hubs, .. } = &mut self.publishing;
         let (channel, payload) = bytes.split_at(channel_len);
         let subscribers = self.topics.find(topic, channel, found);
@@ -139,28 +161,28 @@ impl Watchers {
             let to = of_one[0].0;
             ids.clear();
             ids.extend(of_one.iter().map(|(_, id)| id.to_le_bytes()));
-            self.hubs.tell(to, &Note::Message { partition, publisher, number, ids, channel, payload }, ports);
-            hubs.extend(self.hubs.attached.get(to).map(|watcher| watcher.hub.to_le_bytes()));
-            *has_crossed |= to != watcher;
+            self.hubs.send(to, &Note::Message { partition, publisher, number, ids, channel, payload }, ports);
+            hubs.extend(self.hubs.attached.get(to).map(|attached| attached.hub.to_le_bytes()));
+            *has_crossed |= to != hub_key;
         }
         let start = answers.len();
         Note::Published { partition, number, subscribers, hubs }.encode(answers);
         match answered.last_mut() {
-            Some((last, range)) if *last == watcher => range.end = answers.len(),
-            _ => answered.push((watcher, start..answers.len())),
+            Some((last, range)) if *last == hub_key => range.end = answers.len(),
+            _ => answered.push((hub_key, start..answers.len())),
         }
     }
 
-    /// Whether [`Watchers::answer_publishers`] has something to do.
+    /// Whether [`HubService::answer_publishers`] has something to do.
     pub(in crate::worker) fn owes_answers(&self) -> bool {
         !self.publishing.answered.is_empty()
     }
 
     pub(in crate::worker) fn answer_publishers(&mut self, ports: &mut PortTable) {
         let Publishing { answers, answered, .. } = &mut self.publishing;
-        for (watcher, range) in answered.drain(..) {
-            if let Some(holder) = self.hubs.attached.get(watcher).map(|watcher| watcher.holder) {
-                self.hubs.put(holder, ports, |out| out.extend_from_slice(&answers[range]));
+        for (hub_key, range) in answered.drain(..) {
+            if let Some(route) = self.hubs.attached.get(hub_key).map(|attached| attached.route) {
+                self.hubs.put(route, ports, |out| out.extend_from_slice(&answers[range]));
             }
         }
         answers.clear();

@@ -1,6 +1,6 @@
 //! Which hubs have subscribers of which names.
 
-use super::Watchers;
+use super::HubService;
 use crate::worker::ports::PortTable;
 use ringfort_resp::Glob;
 use ringfort_ring::slot_of;
@@ -19,21 +19,21 @@ const LISTED_BYTES_MAX: usize = 16 << 20;
 pub(super) type Subscription = (u64, u64);
 
 #[derive(Debug)]
-struct Subject {
+struct TopicEntry {
     /// Of a pattern.
     glob: Option<Box<Glob>>,
     /// Each with its number of clients.
     subscriptions: SmallVec<[(Subscription, u32); 1]>,
 }
 
-impl Subject {
+impl TopicEntry {
     fn subscribers(&self) -> u64 {
         self.subscriptions.iter().map(|(_, clients)| u64::from(*clients)).sum()
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Topics([BTreeMap<Rc<[u8]>, Subject>; Topic::ALL.len()]);
+pub(super) struct Topics([BTreeMap<Rc<[u8]>, TopicEntry>; Topic::ALL.len()]);
 
 impl Topics {
     pub(super) fn remove(&mut self, topic: Topic, name: &[u8], subscription: Subscription) {
@@ -51,7 +51,7 @@ impl Topics {
         if topic == Topic::Pattern {
             subjects.len() as u64
         } else {
-            subjects.get(name).map_or(0, Subject::subscribers)
+            subjects.get(name).map_or(0, TopicEntry::subscribers)
         }
     }
 
@@ -87,24 +87,24 @@ impl Topics {
             found.extend(subject.subscriptions.iter().map(|(subscription, _)| *subscription));
         }
         // Stable: a client gets `message` before `pmessage`.
-        found.sort_by_key(|(watcher, _)| *watcher);
+        found.sort_by_key(|(hub_key, _)| *hub_key);
         subscribers
     }
 }
 
-impl Watchers {
+impl HubService {
     pub(super) fn subscribe(
         &mut self,
-        watcher: u64,
+        hub_key: u64,
         id: u64,
         topic: Topic,
         subscribers: u32,
         name: &[u8],
     ) -> Result<(), WireError> {
-        let Some(state) = self.hubs.attached.get_mut(watcher) else { return Ok(()) };
+        let Some(state) = self.hubs.attached.get_mut(hub_key) else { return Ok(()) };
         if let Some((topic, name)) = state.subscriptions.remove(&id) {
             state.name_bytes -= name.len();
-            self.topics.remove(topic, &name, (watcher, id));
+            self.topics.remove(topic, &name, (hub_key, id));
         }
         if subscribers == 0 {
             return Ok(());
@@ -118,8 +118,8 @@ impl Watchers {
         state.name_bytes += name.len();
         state.subscriptions.insert(id, (topic, Rc::clone(entry.key())));
         let glob = || (topic == Topic::Pattern).then(|| Box::new(Glob::new(name)));
-        let subject = entry.or_insert_with(|| Subject { glob: glob(), subscriptions: SmallVec::new() });
-        subject.subscriptions.push(((watcher, id), subscribers));
+        let subject = entry.or_insert_with(|| TopicEntry { glob: glob(), subscriptions: SmallVec::new() });
+        subject.subscriptions.push(((hub_key, id), subscribers));
         Ok(())
     }
 
@@ -127,7 +127,10 @@ impl Watchers {
     pub(super) fn list(&self, topic: Topic, pattern: &[u8], ports: &PortTable) -> (u64, Vec<u8>) {
         let (glob, mut count, mut names) = (Glob::new(pattern), 0, Vec::new());
         let is_led = |name: &[u8]| {
-            ports.map.as_ref().is_some_and(|map| self.posts.contains_key(&map.partitions.of(slot_of(name)).0))
+            ports
+                .map
+                .as_ref()
+                .is_some_and(|map| self.leader_states.contains_key(&map.partitions.of(slot_of(name)).0))
         };
         for name in self.topics.0[topic as usize].keys() {
             // Without a pattern Redis lists the empty name too.

@@ -2,7 +2,7 @@
 
 use super::super::core::JobDone;
 use super::super::ports::WorkerMessage;
-use super::super::shared::LinkPlace;
+use super::super::shared::LinkPermit;
 use super::Shell;
 use crate::clock::Clock as _;
 use crate::log::FsDisk;
@@ -31,7 +31,7 @@ pub enum Input {
     /// A client of the node's own port.
     Client(ClientSocket, Place),
     /// A link that was greeted: its first bytes are read. With the newest feature level that its other side knows.
-    Link(std::net::TcpStream, Channel, u16, LinkPlace),
+    Link(std::net::TcpStream, Channel, u16, LinkPermit),
     /// A message of another worker. A client has at most a bounded number of commands under way, so these are bounded.
     Worker(WorkerMessage),
     /// A change of the cluster map, and where its answer goes. It waits for the meta group, whose queue is bounded.

@@ -1,6 +1,6 @@
 //! Links that others have opened, and among them those of proxies: requests in, replies out.
 
-use super::super::shared::LinkPlace;
+use super::super::shared::LinkPermit;
 use super::{READ_BYTES, Shell, WRITE_BYTES};
 use crate::clock::{Clock as _, Now};
 use crate::failpoint::{self, Point};
@@ -36,7 +36,7 @@ impl Shell {
         stream: std::net::TcpStream,
         channel: Channel,
         level: u16,
-        place: LinkPlace,
+        place: LinkPermit,
     ) {
         let stream = match TcpStream::from_std(stream) {
             Ok(stream) => stream,

@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without an acknowledgement by the peer's TCP after which a link is given up.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a change that a client asks of the meta group, as a proxy's for any command.
-const ERRAND_TIMEOUT: Duration = Duration::from_secs(5);
+const META_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Waits between two attempts to reach a peer.
 pub(super) const RECONNECT: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
@@ -62,7 +62,7 @@ impl Shell {
             let connected = self.connect(&key.0, Channel::Raft, key.1).await;
             if let Err(error) = &connected
                 && peer::is_refusal(error)
-                && refusals.note(error.to_string(), SystemClock.now().boot_us)
+                && refusals.record(error.to_string(), SystemClock.now().boot_us)
             {
                 tracing::warn!(peer = %key.0, %error, "a peer refuses the link");
             }
@@ -148,15 +148,16 @@ impl Shell {
     }
 
     /// Has the meta group make a change that a client of this worker asks for, and answers the client.
-    pub(super) async fn run_errand(self: Rc<Self>, errand: u64, write: MetaWrite) {
+    pub(super) async fn run_meta_request(self: Rc<Self>, request: u64, write: MetaWrite) {
         let (hello, known) = (self.hello(Channel::Control, 0), || self.shared.map().as_deref().cloned());
         // The map that shows the change comes before the answer.
         let take = |map| {
             self.shared.set_map(&map);
             Ok(())
         };
-        let outcome = errand::run(write, (&hello, self.secret.as_ref()), ERRAND_TIMEOUT, known, take).await;
-        self.core.borrow_mut().errand_done(errand, &outcome);
+        let outcome =
+            errand::run(write, (&hello, self.secret.as_ref()), META_REQUEST_TIMEOUT, known, take).await;
+        self.core.borrow_mut().meta_request_done(request, &outcome);
         self.inbox.turns.ask();
     }
 

@@ -16,7 +16,7 @@ pub(super) struct Refusals {
 
 impl Refusals {
     /// Notes a refusal. Returns whether to warn: once, when the same reason has lasted.
-    pub(super) fn note(&mut self, reason: String, now_us: u64) -> bool {
+    pub(super) fn record(&mut self, reason: String, now_us: u64) -> bool {
         if reason != self.reason {
             *self = Self { since_us: (!reason.contains(STARTING)).then_some(now_us), reason };
         }
@@ -31,7 +31,7 @@ mod tests {
     #[test]
     fn a_refusal_that_lasts_is_said_once_and_a_start_never() {
         let mut refusals = Refusals::default();
-        let mut warns = |reason: &str| [0, 1, 2].map(|n| refusals.note(reason.to_owned(), n * PATIENCE_US));
+        let mut warns = |reason: &str| [0, 1, 2].map(|n| refusals.record(reason.to_owned(), n * PATIENCE_US));
         assert_eq!(warns(STARTING), [false; 3]);
         assert_eq!(warns("node n4 is not a member"), [false, true, false]);
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 const BACKGROUND_NICE: i32 = 19;
 /// Rest after each piece of a snapshot that does not press: it and the worker that reads the pieces would keep a processor to
 /// themselves else, for as long as a partition has state. 64 KiB a millisecond are about 60 MiB/s.
-const STEP_REST: Duration = Duration::from_millis(1);
+const STEP_PAUSE: Duration = Duration::from_millis(1);
 
 /// Starts a thread that runs jobs, in order, until their sender is gone. Their number is bounded: one sync, one piece
 /// of an old segment and a few snapshots at a time.
@@ -33,7 +33,7 @@ pub(super) fn job_thread(
             let done = job.run();
             let took_us = SystemClock.now().boot_us.saturating_sub(started_us);
             // The next piece is read when this one is done; another job ends the rest.
-            let came = if has_time { queue.recv_timeout(STEP_REST).ok() } else { None };
+            let came = if has_time { queue.recv_timeout(STEP_PAUSE).ok() } else { None };
             inbox.push(Input::Job(done, took_us));
             next = came.or_else(|| queue.recv().ok());
         }

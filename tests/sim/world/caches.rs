@@ -4,7 +4,7 @@
 //! - No subscriber hears twice that a key was set, or that it has expired or was evicted.
 //! - One that stays connected to a proxy skips none of these.
 
-use super::local_clients::Guest;
+use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::options::{SECOND, UPGRADE_SEEDS};
 use ringfort_resp::reply::Value;
@@ -59,25 +59,25 @@ struct Write {
     gone_us: Option<u64>,
 }
 
-struct Visitor {
-    guest: Guest,
+struct CachingClient {
+    local: LocalClient,
     unanswered: VecDeque<Asked>,
     /// By key, a time before which its value was written.
     cache: BTreeMap<usize, u64>,
     /// Keys that expire, with whether it has heard of their end or of their start.
-    heard: BTreeSet<(usize, bool)>,
+    received: BTreeSet<(usize, bool)>,
     /// The first of them that was set after its greeting.
     first: usize,
 }
 
 #[derive(Default)]
 pub(super) struct Caches {
-    visitors: [Option<Visitor>; ROLES.len()],
+    caching_clients: [Option<CachingClient>; ROLES.len()],
     writes: [Vec<Write>; KEYS],
-    mortals: Vec<Write>,
+    expiring: Vec<Write>,
 }
 
-fn mortal(number: usize) -> String {
+fn expiring_key(number: usize) -> String {
     format!("mortal{{{}}}:{number}", number % TAGS)
 }
 
@@ -85,23 +85,26 @@ fn number_in(word: &Value, prefix: &str) -> Option<usize> {
     str::from_utf8(word.as_bytes()?).ok()?.strip_prefix(prefix)?.rsplit(':').next()?.parse().ok()
 }
 
-impl Visitor {
-    fn hear(&mut self, number: usize, is_end: bool, mortals: &[Write]) -> Result<(), String> {
-        let what =
-            |number, is_end| format!("the {} of {}", if is_end { "end" } else { "SET" }, mortal(number));
-        if !self.heard.insert((number, is_end)) {
-            return Err(format!("events: {:?} hears twice of {}", self.guest, what(number, is_end)));
+impl CachingClient {
+    fn receive(&mut self, number: usize, is_end: bool, expiring: &[Write]) -> Result<(), String> {
+        let what = |number, is_end| {
+            format!("the {} of {}", if is_end { "end" } else { "SET" }, expiring_key(number))
+        };
+        if !self.received.insert((number, is_end)) {
+            return Err(format!("events: {:?} hears twice of {}", self.local, what(number, is_end)));
         }
-        let hears_all = matches!(self.guest, Guest::Proxy { .. });
-        for earlier in (self.first..number).filter(|earlier| hears_all && earlier % TAGS == number % TAGS) {
-            for (is_end, us) in [(false, mortals[earlier].acknowledged_us), (true, mortals[earlier].gone_us)]
+        let receives_all = matches!(self.local, LocalClient::Proxy { .. });
+        for earlier in (self.first..number).filter(|earlier| receives_all && earlier % TAGS == number % TAGS)
+        {
+            for (is_end, us) in
+                [(false, expiring[earlier].acknowledged_us), (true, expiring[earlier].gone_us)]
             {
-                if us.is_some_and(|us| us < mortals[number].sent_us)
-                    && !self.heard.contains(&(earlier, is_end))
+                if us.is_some_and(|us| us < expiring[number].sent_us)
+                    && !self.received.contains(&(earlier, is_end))
                 {
                     return Err(format!(
                         "events: {:?} went on without {}",
-                        self.guest,
+                        self.local,
                         what(earlier, is_end)
                     ));
                 }
@@ -115,7 +118,7 @@ impl Visitor {
             let mut later = writes[key].iter().rev().take_while(|write| before_us < write.sent_us);
             if let Some(write) = later.find(|write| write.acknowledged_us.is_some_and(|us| us + SECOND < now))
             {
-                return Err(format!("caches: {:?} keeps cached:{key} in spite of {write:?}", self.guest));
+                return Err(format!("caches: {:?} keeps cached:{key} in spite of {write:?}", self.local));
             }
         }
         Ok(())
@@ -128,8 +131,8 @@ impl World {
         let after = self.rng.spread(2_000, 60_000);
         self.after(after, Event::Caches);
         for (v, role) in ROLES.into_iter().enumerate() {
-            self.caches.visitors[v] = match self.caches.visitors[v].take() {
-                Some(visitor) if self.is_guest_paused(visitor.guest) => Some(visitor),
+            self.caches.caching_clients[v] = match self.caches.caching_clients[v].take() {
+                Some(visitor) if self.is_local_client_paused(visitor.local) => Some(visitor),
                 Some(visitor) => self.visit(visitor, role)?,
                 None => self.greet(role),
             };
@@ -137,8 +140,8 @@ impl World {
         Ok(())
     }
 
-    fn greet(&mut self, role: Role) -> Option<Visitor> {
-        let guest = self.open_guest()?;
+    fn greet(&mut self, role: Role) -> Option<CachingClient> {
+        let local = self.open_local_client()?;
         let lines: &[&str] = match role {
             Role::Writer => &["PING"],
             Role::Reader => {
@@ -147,16 +150,22 @@ impl World {
             Role::Listener => &["PSUBSCRIBE __keyevent@0__:*"],
         };
         let line = lines[self.rng.index(lines.len())];
-        self.send_as(guest, &format!("HELLO 3\r\n{line}"));
+        self.send_as(local, &format!("HELLO 3\r\n{line}"));
         let unanswered = [Asked::Greeting, Asked::Greeting].into();
-        Some(Visitor { guest, unanswered, cache: BTreeMap::new(), heard: BTreeSet::new(), first: usize::MAX })
+        Some(CachingClient {
+            local,
+            unanswered,
+            cache: BTreeMap::new(),
+            received: BTreeSet::new(),
+            first: usize::MAX,
+        })
     }
 
-    fn visit(&mut self, mut visitor: Visitor, role: Role) -> Result<Option<Visitor>, String> {
-        let guest = visitor.guest;
+    fn visit(&mut self, mut visitor: CachingClient, role: Role) -> Result<Option<CachingClient>, String> {
+        let local = visitor.local;
         let mut goes = self.rng.one_in(if role == Role::Writer { 200 } else { 1000 });
-        while let Some(frame) = self.guests.read(guest)? {
-            self.line(|| format!("{guest:?} <- {frame:?}"));
+        while let Some(frame) = self.local_clients.read(local)? {
+            self.line(|| format!("{local:?} <- {frame:?}"));
             match &frame {
                 Value::Push(words) if words[0].as_bytes() != Some(b"psubscribe") => {
                     self.take_push(&mut visitor, words)?
@@ -166,21 +175,21 @@ impl World {
                         visitor.unanswered.pop_front().ok_or("caches: a reply that nobody asked for")?;
                     match frame.as_error() {
                         Some(_) => goes |= matches!(asked, Asked::Greeting),
-                        None => self.take_visitors_reply(&mut visitor, asked, &frame),
+                        None => self.take_caching_reply(&mut visitor, asked, &frame),
                     }
                 }
             }
         }
-        if goes || self.is_guest_over(guest) {
-            self.close_guest(guest);
+        if goes || self.is_local_client_closed(local) {
+            self.close_local_client(local);
             return Ok(None);
         }
-        if self.still_until(guest) + WAKING_US < self.now {
+        if self.still_until(local) + WAKING_US < self.now {
             visitor.check_cache(&self.caches.writes, self.now)?;
         }
         if visitor.unanswered.len() < DEPTH && !self.is_healed && self.rng.one_in(4) {
             match role {
-                Role::Writer => self.write_for_visitors(&mut visitor),
+                Role::Writer => self.write_cached_keys(&mut visitor),
                 Role::Reader => self.read_into_cache(&mut visitor),
                 Role::Listener => {}
             }
@@ -189,14 +198,14 @@ impl World {
     }
 
     /// Until when the worker of a guest stands still, or did.
-    fn still_until(&self, guest: Guest) -> u64 {
-        match guest {
-            Guest::Proxy { proxy, .. } => self.proxies[proxy].paused_until,
-            Guest::Node { node, .. } => self.nodes[node].paused_until,
+    fn still_until(&self, local: LocalClient) -> u64 {
+        match local {
+            LocalClient::Proxy { proxy, .. } => self.proxies[proxy].paused_until,
+            LocalClient::Node { node, .. } => self.nodes[node].paused_until,
         }
     }
 
-    fn take_push(&mut self, visitor: &mut Visitor, words: &[Value]) -> Result<(), String> {
+    fn take_push(&mut self, visitor: &mut CachingClient, words: &[Value]) -> Result<(), String> {
         match words {
             [_, Value::Null] => visitor.cache.clear(),
             [_, Value::Array(keys)] => {
@@ -207,7 +216,7 @@ impl World {
             [_, _, Value::Bulk(channel), key] => {
                 if let Some(number) = number_in(key, "mortal") {
                     self.report.key_events += 1;
-                    visitor.hear(number, !channel.ends_with(b":set"), &self.caches.mortals)?;
+                    visitor.receive(number, !channel.ends_with(b":set"), &self.caches.expiring)?;
                 }
             }
             _ => return Err(format!("caches: an unknown push: {words:?}")),
@@ -215,10 +224,10 @@ impl World {
         Ok(())
     }
 
-    fn take_visitors_reply(&mut self, visitor: &mut Visitor, asked: Asked, reply: &Value) {
-        let (Caches { writes, mortals, .. }, now) = (&mut self.caches, self.now);
+    fn take_caching_reply(&mut self, visitor: &mut CachingClient, asked: Asked, reply: &Value) {
+        let (Caches { writes, expiring, .. }, now) = (&mut self.caches, self.now);
         match asked {
-            Asked::Greeting => visitor.first = mortals.len(),
+            Asked::Greeting => visitor.first = expiring.len(),
             Asked::Values(keys) => {
                 for (key, value) in
                     keys.into_iter().zip(reply.elements().unwrap_or_else(|| std::slice::from_ref(reply)))
@@ -229,22 +238,23 @@ impl World {
                 }
             }
             Asked::Write(key, number) => writes[key][number].acknowledged_us = Some(now),
-            Asked::Birth(number) => mortals[number].acknowledged_us = Some(now),
-            Asked::Exists(number) if reply.as_integer() == Some(0) => mortals[number].gone_us = Some(now),
+            Asked::Birth(number) => expiring[number].acknowledged_us = Some(now),
+            Asked::Exists(number) if reply.as_integer() == Some(0) => expiring[number].gone_us = Some(now),
             Asked::Exists(_) | Asked::Nothing => {}
         }
     }
 
-    fn write_for_visitors(&mut self, writer: &mut Visitor) {
-        let (Caches { writes, mortals, .. }, write) =
+    fn write_cached_keys(&mut self, writer: &mut CachingClient) {
+        let (Caches { writes, expiring, .. }, write) =
             (&mut self.caches, Write { sent_us: self.now, ..Write::default() });
-        let is_alive = |mortal: &Write| mortal.acknowledged_us.is_some() && mortal.gone_us.is_none();
-        let (line, asked) = match (self.rng.index(3), mortals.iter().position(is_alive)) {
-            (0, Some(number)) => (format!("EXISTS {}", mortal(number)), Asked::Exists(number)),
+        let is_alive =
+            |expiring_key: &Write| expiring_key.acknowledged_us.is_some() && expiring_key.gone_us.is_none();
+        let (line, asked) = match (self.rng.index(3), expiring.iter().position(is_alive)) {
+            (0, Some(number)) => (format!("EXISTS {}", expiring_key(number)), Asked::Exists(number)),
             (0 | 1, _) => {
-                let number = mortals.len();
-                mortals.push(write);
-                (format!("SET {} v PX 200", mortal(number)), Asked::Birth(number))
+                let number = expiring.len();
+                expiring.push(write);
+                (format!("SET {} v PX 200", expiring_key(number)), Asked::Birth(number))
             }
             _ => {
                 let key = self.rng.index(KEYS);
@@ -254,10 +264,10 @@ impl World {
             }
         };
         writer.unanswered.push_back(asked);
-        self.send_as(writer.guest, &line);
+        self.send_as(writer.local, &line);
     }
 
-    fn read_into_cache(&mut self, reader: &mut Visitor) {
+    fn read_into_cache(&mut self, reader: &mut CachingClient) {
         let (key, other) = (self.rng.index(KEYS), self.rng.index(KEYS));
         let (line, keys) = match self.rng.index(3) {
             _ if reader.cache.contains_key(&key) => return self.report.cache_hits += 1,
@@ -269,6 +279,6 @@ impl World {
             }
         };
         reader.unanswered.push_back(Asked::Values(keys));
-        self.send_as(reader.guest, &line);
+        self.send_as(reader.local, &line);
     }
 }

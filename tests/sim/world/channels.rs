@@ -5,7 +5,7 @@
 //! - What was acknowledged before another message of the channel was published comes first.
 //! - After the last fault every subscriber hears again.
 
-use super::local_clients::Guest;
+use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::options::SECOND;
 use ringfort_resp::reply::Value;
@@ -20,7 +20,7 @@ const CHANNELS: usize = 4;
 /// Most unanswered publications of a connection.
 const DEPTH: usize = 8;
 /// Time after the heal within which everybody must have heard something.
-const HEARD_US: u64 = 20 * SECOND;
+const RECEIVED_US: u64 = 20 * SECOND;
 
 pub(super) fn is_in(seed: u64) -> bool {
     seed % (1 << 31) % CHANNEL_SEEDS.1 == CHANNEL_SEEDS.0
@@ -32,17 +32,17 @@ struct Publication {
     previous: Option<usize>,
     sent_us: u64,
     acknowledged_us: Option<u64>,
-    skipped_by: Option<Guest>,
+    skipped_by: Option<LocalClient>,
 }
 
 struct Publisher {
-    guest: Guest,
+    local: LocalClient,
     last: [Option<usize>; CHANNELS],
     unanswered: VecDeque<usize>,
 }
 
 struct Subscriber {
-    guest: Guest,
+    local: LocalClient,
     /// The first number that was published after its confirmation.
     first: Option<usize>,
     /// The numbers that it has got or skipped.
@@ -57,14 +57,14 @@ pub(super) struct Channels {
     publications: Vec<Publication>,
     publishers: [Option<Publisher>; PUBLISHERS],
     subscribers: [Option<Subscriber>; SUBSCRIBERS],
-    heard_us: [u64; SUBSCRIBERS],
+    received_us: [u64; SUBSCRIBERS],
 }
 
 impl Publication {
     fn check(&self, number: usize) -> Result<(), String> {
         match self.acknowledged_us.and(self.skipped_by) {
-            Some(guest) => {
-                Err(format!("channels: message {number} is acknowledged, and {guest:?} went on without it"))
+            Some(local) => {
+                Err(format!("channels: message {number} is acknowledged, and {local:?} went on without it"))
             }
             None => Ok(()),
         }
@@ -72,8 +72,8 @@ impl Publication {
 }
 
 impl Subscriber {
-    fn hear(&mut self, number: usize, all: &mut [Publication]) -> Result<(), String> {
-        let broken = |law: &str| format!("channels: {:?} gets message {number} {law}", self.guest);
+    fn receive(&mut self, number: usize, all: &mut [Publication]) -> Result<(), String> {
+        let broken = |law: &str| format!("channels: {:?} gets message {number} {law}", self.local);
         let first = self.first.ok_or_else(|| broken("before its confirmation"))?;
         if let Some(how) = self.passed.insert(number, "twice") {
             return Err(broken(how));
@@ -86,7 +86,7 @@ impl Subscriber {
         while let Some(skipped) = previous.filter(|number| !self.passed.contains_key(number)) {
             self.passed.insert(skipped, "out of its publisher's order");
             if first <= skipped {
-                all[skipped].skipped_by = Some(self.guest);
+                all[skipped].skipped_by = Some(self.local);
                 all[skipped].check(skipped)?;
             }
             previous = all[skipped].previous;
@@ -109,8 +109,8 @@ impl World {
         let p = self.rng.index(PUBLISHERS);
         self.channels.publishers[p] = match self.channels.publishers[p].take() {
             Some(publisher) => self.publish(publisher)?,
-            None => self.open_guest().map(|guest| Publisher {
-                guest,
+            None => self.open_local_client().map(|local| Publisher {
+                local,
                 last: [None; CHANNELS],
                 unanswered: VecDeque::new(),
             }),
@@ -119,60 +119,60 @@ impl World {
     }
 
     fn subscribe(&mut self) -> Option<Subscriber> {
-        let guest = self.open_guest()?;
+        let local = self.open_local_client()?;
         let lines = ["SUBSCRIBE c0", "SUBSCRIBE c1 c2", "PSUBSCRIBE c[02]", "SSUBSCRIBE c3"];
         let line = lines[self.rng.index(lines.len())];
-        self.send_as(guest, line);
-        Some(Subscriber { guest, first: None, passed: BTreeMap::new(), newest_us: [0; CHANNELS] })
+        self.send_as(local, line);
+        Some(Subscriber { local, first: None, passed: BTreeMap::new(), newest_us: [0; CHANNELS] })
     }
 
     fn listen(&mut self, s: usize, mut subscriber: Subscriber) -> Result<Option<Subscriber>, String> {
-        let guest = subscriber.guest;
-        if self.is_guest_paused(guest) {
+        let local = subscriber.local;
+        if self.is_local_client_paused(local) {
             return Ok(Some(subscriber));
         }
         // Half of them come and go.
         let mut goes = s.is_multiple_of(2) && self.rng.one_in(30);
-        while let Some(push) = self.guests.read(guest)? {
+        while let Some(push) = self.local_clients.read(local)? {
             let words = push.elements().unwrap_or_default().iter().filter_map(Value::as_bytes);
             let words: Vec<&str> = words.map(|word| str::from_utf8(word).unwrap()).collect();
-            self.line(|| format!("{guest:?} <- {words:?} {:?}", push.as_error()));
+            self.line(|| format!("{local:?} <- {words:?} {:?}", push.as_error()));
             match words[..] {
                 ["subscribe" | "psubscribe" | "ssubscribe", _] => {
                     subscriber.first = Some(self.channels.publications.len())
                 }
                 ["message" | "pmessage" | "smessage", .., number] => {
-                    subscriber.hear(number.parse().unwrap(), &mut self.channels.publications)?;
-                    self.channels.heard_us[s] = self.now;
+                    subscriber.receive(number.parse().unwrap(), &mut self.channels.publications)?;
+                    self.channels.received_us[s] = self.now;
                     self.report.messages += 1;
                 }
                 // An error, or the end of a shard channel.
                 _ => goes = true,
             }
         }
-        let is_over = self.is_guest_over(guest);
+        let is_over = self.is_local_client_closed(local);
         self.report.subscribers_cut += u64::from(is_over);
         if goes || is_over {
-            self.close_guest(guest);
+            self.close_local_client(local);
             return Ok(None);
         }
         Ok(Some(subscriber))
     }
 
     fn publish(&mut self, mut publisher: Publisher) -> Result<Option<Publisher>, String> {
-        let guest = publisher.guest;
-        while let Some(reply) = self.guests.read(guest)? {
+        let local = publisher.local;
+        while let Some(reply) = self.local_clients.read(local)? {
             let number = publisher.unanswered.pop_front().ok_or("channels: a reply that nobody asked for")?;
             self.line(|| format!("message {number} -> {reply:?}"));
             let publication = &mut self.channels.publications[number];
             publication.acknowledged_us = reply.as_integer().map(|_| self.now);
             publication.check(number)?;
         }
-        if self.is_guest_paused(guest) {
+        if self.is_local_client_paused(local) {
             return Ok(Some(publisher));
         }
-        if self.is_guest_over(guest) || self.rng.one_in(if self.is_healed { 20 } else { 300 }) {
-            self.close_guest(guest);
+        if self.is_local_client_closed(local) || self.rng.one_in(if self.is_healed { 20 } else { 300 }) {
+            self.close_local_client(local);
             return Ok(None);
         }
         for _ in 0..(1 + self.rng.index(3)).min(DEPTH - publisher.unanswered.len()) {
@@ -187,16 +187,16 @@ impl World {
             });
             publisher.unanswered.push_back(number);
             let command = if channel == CHANNELS - 1 { "SPUBLISH" } else { "PUBLISH" };
-            self.send_as(guest, &format!("{command} c{channel} {number}"));
+            self.send_as(local, &format!("{command} c{channel} {number}"));
         }
         Ok(Some(publisher))
     }
 
     /// Whether every subscriber has heard something since the heal; an error when it is too late for that.
     pub(super) fn are_channels_alive(&self) -> Result<bool, String> {
-        let deaf = self.channels.heard_us.iter().position(|us| *us < self.healed_at + SECOND);
+        let deaf = self.channels.received_us.iter().position(|us| *us < self.healed_at + SECOND);
         match deaf.filter(|_| is_in(self.options.seed)) {
-            Some(s) if self.healed_at + HEARD_US < self.now => {
+            Some(s) if self.healed_at + RECEIVED_US < self.now => {
                 Err(format!("liveness: subscriber {s} hears nothing"))
             }
             deaf => Ok(deaf.is_none()),

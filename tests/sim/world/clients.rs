@@ -1,8 +1,8 @@
 //! The clients: what they ask, and what becomes of it.
 
 use super::{Event, World};
-use crate::client::{Pending, Via, encode, judge, moved_to};
-use crate::history::{Ask, Outcome};
+use crate::client::{Pending, Via, classify_reply, encode, moved_to};
+use crate::history::{Outcome, Request};
 use crate::options::SECOND;
 use crate::transaction::{self, Step, Watch};
 use ringfort_proxy::clients::{Address, Clients};
@@ -22,7 +22,7 @@ impl World {
         let lull_us = if is_last_phase { 0 } else { self.options.lull_left_us(self.now) };
         if lull_us > 0 {
             let late = self.rng.below(50_000);
-            self.after(lull_us + late, Event::Ask { client });
+            self.after(lull_us + late, Event::Request { client });
             return Ok(());
         }
         // The nodes' own clients have one operation under way, so they ask more often.
@@ -31,7 +31,7 @@ impl World {
             Via::Nodes => self.options.think_us / 3,
         };
         let think = if is_last_phase { 20_000 } else { 1 + self.rng.below(2 * mean) };
-        self.after(think, Event::Ask { client });
+        self.after(think, Event::Request { client });
         let depth =
             if self.clients[client].via == Via::Nodes || is_last_phase { 1 } else { self.options.depth };
         if depth <= self.clients[client].pending.len() || !self.ensure_connected(client) {
@@ -45,7 +45,7 @@ impl World {
             },
             None if has_transactions && self.rng.one_in(4) => {
                 let (c, fresh) = (&mut self.clients[client], self.workload.fresh());
-                c.teller.draw(&mut self.rng, c.via != Via::Nodes, fresh)
+                c.transactions.draw(&mut self.rng, c.via != Via::Nodes, fresh)
             }
             None if self.options.memory.is_some() => {
                 self.workload.draw_large(&mut self.rng, &mut self.clients[client])
@@ -118,7 +118,7 @@ impl World {
     pub(super) fn take_replies(&mut self, client: usize) -> Result<(), String> {
         while let Some(reply) = self.clients[client].next_reply()? {
             let is_read =
-                matches!(self.clients[client].pending.front(), Some(Pending { ask: Ask::Get(_), .. }));
+                matches!(self.clients[client].pending.front(), Some(Pending { ask: Request::Get(_), .. }));
             if self.clients[client].is_readonly && is_read && matches!(reply, Value::Simple(_)) {
                 continue; // to READONLY, in front of the read
             }
@@ -131,12 +131,14 @@ impl World {
             let Some(Pending { ask, invoke }) = c.pending.pop_front() else {
                 return Err(format!("client {client} got a reply that it did not ask for: {replies:?}"));
             };
-            let outcome = match self.judge_script(client, invoke, &replies[0])? {
+            let outcome = match self.classify_script_reply(client, invoke, &replies[0])? {
                 Some(outcome) => outcome,
-                None => self.judge_replies(client, &ask, &replies).map_err(|e| format!("{e} for {ask:?}"))?,
+                None => {
+                    self.classify_replies(client, &ask, &replies).map_err(|e| format!("{e} for {ask:?}"))?
+                }
             };
             let error = replies.iter().find_map(Value::as_error);
-            self.trace.note(self.now, 11, client as u64, invoke);
+            self.trace.record(self.now, 11, client as u64, invoke);
             self.line(|| format!("client {client}: {} (of {invoke}) -> {replies:?}", ask.text()));
             self.clients[client].asked += 1;
             if self.clients[client].via == Via::Nodes && outcome != Outcome::Unknown {
@@ -166,9 +168,14 @@ impl World {
         Ok(())
     }
 
-    fn judge_replies(&mut self, client: usize, ask: &Ask, replies: &[Value]) -> Result<Outcome, String> {
-        let &Ask::Pair(pair, step) = ask else { return judge(&replies[0]) };
-        let outcome = self.clients[client].teller.judge(pair, step, replies, &self.options)?;
+    fn classify_replies(
+        &mut self,
+        client: usize,
+        ask: &Request,
+        replies: &[Value],
+    ) -> Result<Outcome, String> {
+        let &Request::Pair(pair, step) = ask else { return classify_reply(&replies[0]) };
+        let outcome = self.clients[client].transactions.classify_reply(pair, step, replies, &self.options)?;
         let has_error = replies.iter().any(|reply| reply.as_error().is_some());
         match (step, &outcome) {
             (Step::Exec { watch: Watch::Never, .. }, Outcome::Done(_)) => self.report.commits += 1,
@@ -185,7 +192,7 @@ impl World {
         let pending = std::mem::take(&mut c.pending);
         c.input.clear();
         c.replies.clear();
-        c.teller = transaction::Teller::default();
+        c.transactions = transaction::TransactionState::default();
         c.id = None;
         c.connection = 0;
         c.tokens = 0;
@@ -198,7 +205,7 @@ impl World {
     }
 
     /// Notes what became of an operation.
-    pub(super) fn record(&mut self, ask: &Ask, outcome: &Outcome, invoke: u64) -> Result<(), String> {
+    pub(super) fn record(&mut self, ask: &Request, outcome: &Outcome, invoke: u64) -> Result<(), String> {
         if self.options.evicts() {
             // Any key may be gone at any time: there is no history to be explained, but everything must be answered.
             match outcome {

@@ -71,7 +71,7 @@ pub(super) enum Event {
         life: u64,
     },
     /// A client asks something.
-    Ask {
+    Request {
         client: usize,
     },
     /// A client looks whether an operation takes too long.
@@ -125,6 +125,6 @@ pub(super) enum Event {
         node: usize,
     },
     Heal,
-    Verdict,
+    FinalCheck,
     Settled,
 }

@@ -23,7 +23,7 @@ impl World {
             kind += 1;
         }
         *self.report.faults.entry(weights[kind].0).or_default() += 1;
-        self.trace.note(self.now, 12, kind as u64, 0);
+        self.trace.record(self.now, 12, kind as u64, 0);
         let node = self.rng.index(self.nodes.len());
         let length = self.rng.spread(10_000, self.options.fault_us);
         let host = match weights[kind].0 {
@@ -31,7 +31,7 @@ impl World {
             Fault::Proxy => Some(self.nodes.len()),
             _ => Some(node),
         };
-        host.into_iter().for_each(|host| self.note_victim(weights[kind].0, host));
+        host.into_iter().for_each(|host| self.count_victim(weights[kind].0, host));
         match weights[kind].0 {
             Fault::Partition => self.partition(length),
             Fault::Cut => {
@@ -90,7 +90,7 @@ impl World {
     pub(super) fn partition(&mut self, length: u64) {
         let hosts = self.nodes.len() + self.options.proxies;
         let a = self.rng.index(hosts);
-        self.note_victim(Fault::Partition, a);
+        self.count_victim(Fault::Partition, a);
         let is_one_way = self.rng.one_in(3);
         let is_whole = self.rng.one_in(2);
         let is_broken = self.rng.one_in(2);
@@ -123,7 +123,7 @@ impl World {
 
     pub(super) fn pause(&mut self, fault: Fault, length: u64) {
         let host = self.rng.index(self.nodes.len() + self.options.proxies);
-        self.note_victim(fault, host);
+        self.count_victim(fault, host);
         let until = self.now + length;
         let name = self.host_name(host);
         self.line(|| format!("{name} is paused for {length} us"));

@@ -3,7 +3,7 @@
 use super::liveness::PROGRESS_US;
 use super::{Event, World};
 use crate::client::Via;
-use crate::history::{Ask, COUNTERS, Key, LISTS, REGISTERS};
+use crate::history::{COUNTERS, Key, LISTS, REGISTERS, Request};
 use crate::invariants::Invariants;
 use crate::options::{PARTITIONS, SECOND};
 use crate::settings;
@@ -20,7 +20,7 @@ const HEAL_US: u64 = 10 * SECOND;
 const SETTLE_US: u64 = 3 * SECOND;
 /// Looks at the replicas, 100 ms apart, after which they must be equal: the slowest options bring a replica one entry for each
 /// round trip and sync, and a node that gave a replica up may hear of it late.
-const LOOKS_MAX: u32 = 100;
+const CHECKS_MAX: u32 = 100;
 /// After the heal every lost replica must be replaced within this time.
 const REPLACE_US: u64 = 30 * SECOND;
 /// A change of the members that is under way then may take as much longer.
@@ -68,36 +68,36 @@ impl World {
         if self.options.is_liveness {
             self.break_rest();
             self.require((0..self.clients.len()).collect());
-            self.after(PROGRESS_US, Event::Verdict);
+            self.after(PROGRESS_US, Event::FinalCheck);
         } else {
             // Each way in must serve every partition; then somebody reads everything.
             let proxies = 0..self.options.proxies;
             self.require(proxies.chain([self.clients.len() - 1]).collect());
-            self.after(HEAL_US, Event::Verdict);
+            self.after(HEAL_US, Event::FinalCheck);
         }
         let last = self.clients.len() - 1;
-        self.after(1_000, Event::Ask { client: last });
+        self.after(1_000, Event::Request { client: last });
         Ok(())
     }
 
     /// Each of these clients must be served with every key and by every partition.
     pub(super) fn require(&mut self, clients: Vec<usize>) {
         for client in clients {
-            let mut probes: Vec<Ask> = Vec::new();
-            probes.extend((0..REGISTERS).map(|n| Ask::Get(Key::Register(n))));
-            probes.extend((0..COUNTERS).map(|n| Ask::Get(Key::Counter(n))));
-            probes.extend((0..LISTS).map(|n| Ask::Get(Key::List(n))));
-            probes.extend(self.workload.fields().map(Ask::Get));
-            probes.extend(self.workload.mixed_keys().map(|key| Ask::Mixed(key, Op::Get)));
+            let mut probes: Vec<Request> = Vec::new();
+            probes.extend((0..REGISTERS).map(|n| Request::Get(Key::Register(n))));
+            probes.extend((0..COUNTERS).map(|n| Request::Get(Key::Counter(n))));
+            probes.extend((0..LISTS).map(|n| Request::Get(Key::List(n))));
+            probes.extend(self.workload.fields().map(Request::Get));
+            probes.extend(self.workload.mixed_keys().map(|key| Request::Mixed(key, Op::Get)));
             if transaction::is_in(self.options.seed) {
                 // Nobody writes them any more, so WATCH must let an EXEC pass.
                 let read = Step::Exec { is_write: false, watch: Watch::Now };
                 let pairs = Pair::all(self.clients[client].via != Via::Nodes);
-                probes.extend(pairs.into_iter().map(|pair| Ask::Pair(pair, read)));
+                probes.extend(pairs.into_iter().map(|pair| Request::Pair(pair, read)));
             }
             for p in 0..PARTITIONS {
                 let key = self.probe_key(PartitionId(p));
-                probes.push(Ask::Set(key, self.workload.fresh()));
+                probes.push(Request::Set(key, self.workload.fresh()));
             }
             self.probes.insert(client, probes);
         }
@@ -118,11 +118,11 @@ impl World {
         if self.is_healed && !self.options.is_liveness && !self.is_settling && self.is_answered() {
             self.is_settling = true;
             self.line(|| "everything is answered".to_owned());
-            self.after(SETTLE_US, Event::Verdict);
+            self.after(SETTLE_US, Event::FinalCheck);
         }
     }
 
-    pub(super) fn judge_liveness(&mut self) -> Result<(), String> {
+    pub(super) fn check_liveness(&mut self) -> Result<(), String> {
         if !self.is_answered() {
             let left: Vec<_> = self.probes.iter().map(|(c, p)| (*c, p.len(), p.last())).collect();
             let pending: Vec<_> = self.clients.iter().map(|c| c.pending.front().cloned()).collect();
@@ -140,7 +140,7 @@ impl World {
         if !self.is_whole() {
             let moves_us = if self.options.changes_members() { MOVE_US } else { 0 };
             if self.now < self.healed_at + REPLACE_US + moves_us {
-                self.after(100_000, Event::Verdict);
+                self.after(100_000, Event::FinalCheck);
                 return Ok(());
             }
             return Err(format!(
@@ -151,7 +151,7 @@ impl World {
             ));
         }
         if !self.are_channels_alive()? || !self.are_queues_done()? {
-            self.after(100_000, Event::Verdict);
+            self.after(100_000, Event::FinalCheck);
             return Ok(());
         }
         // All replicas of a group that stand at one index are equal, and none is far behind.
@@ -172,9 +172,9 @@ impl World {
             if tops.iter().min() != tops.iter().max() || tops.len() != seats || !is_within || expired.is_err()
             {
                 // An expired or evicted key may be on its way out just now.
-                self.looks += 1;
-                if self.looks < LOOKS_MAX {
-                    self.after(100_000, Event::Verdict);
+                self.checks += 1;
+                if self.checks < CHECKS_MAX {
+                    self.after(100_000, Event::FinalCheck);
                     return Ok(());
                 }
                 expired.map_err(|violation| violation.to_string())?;

@@ -34,7 +34,7 @@ impl World {
         }
         if own.node(&self.nodes[node].id).is_some_and(|member| member.store_id == 0) {
             let others = self.others_in_touch(node);
-            self.ask_to_be_taken_in(node, 0, &others);
+            self.request_rejoin(node, 0, &others);
         }
         if self.options.changes_members() {
             // As a process does with every tick: a worker without a running group must see the map, too.
@@ -74,7 +74,7 @@ impl World {
             self.after(1_000, Event::Start { node });
             return;
         }
-        self.ask_to_be_taken_in(node, known, &others);
+        self.request_rejoin(node, known, &others);
         self.after(REJOIN_US, Event::Start { node });
     }
 
@@ -82,7 +82,7 @@ impl World {
         (0..self.nodes.len()).filter(|&n| n != node && self.are_in_touch(node, n)).collect()
     }
 
-    fn ask_to_be_taken_in(&mut self, node: usize, old_store: u128, others: &[usize]) {
+    fn request_rejoin(&mut self, node: usize, old_store: u128, others: &[usize]) {
         let write = MetaWrite::Replace {
             node: self.nodes[node].id.clone(),
             old_store: format!("{old_store:032x}"),
@@ -90,7 +90,7 @@ impl World {
         };
         for &other in others {
             if let Some(core) = &mut self.nodes[other].workers[0].core {
-                core.meta_told(&write.to_json());
+                core.propose_meta_write(&write.to_json());
                 self.want_turn(other, 0);
             }
         }
@@ -107,8 +107,9 @@ impl World {
     pub(super) fn is_whole(&self) -> bool {
         let map = self.newest_map();
         let is_named = |n: &Node| map.node(&n.id).is_none_or(|m| m.store_id == n.store_id);
-        let waits =
-            |n: &Node| n.workers.iter().any(|w| w.core.as_ref().is_some_and(|core| core.has_asides()));
+        let waits = |n: &Node| {
+            n.workers.iter().any(|w| w.core.as_ref().is_some_and(|core| core.has_quarantined_replicas()))
+        };
         map.change.is_none()
             && map.nodes.iter().all(|member| !member.is_down)
             && map.all_groups().all(|(_, group)| group.is_settled())

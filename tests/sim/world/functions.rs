@@ -3,7 +3,7 @@
 
 use super::{World, scripts};
 use crate::client::Via;
-use crate::history::Ask;
+use crate::history::Request;
 use ringfort::shard::invariants as laws;
 use ringfort_proxy::functions::{examine, named};
 use ringfort_resp::commands;
@@ -36,7 +36,7 @@ impl World {
     }
 
     /// Now and then the FCALL for an operation.
-    pub(super) fn through_function(&mut self, client: usize, ask: &Ask) -> Option<Vec<String>> {
+    pub(super) fn through_function(&mut self, client: usize, ask: &Request) -> Option<Vec<String>> {
         let (true, Via::Proxy(proxy)) = (self.has_functions(), self.clients[client].via) else { return None };
         if self.rng.one_in(5) {
             self.change_library();

@@ -31,7 +31,7 @@ impl World {
     }
 
     /// The hub's end reads bytes, or else the end of the connection.
-    pub(super) fn tell_hub(&mut self, conn: usize, bytes: Option<&[u8]>) -> Result<(), String> {
+    pub(super) fn deliver_to_hub(&mut self, conn: usize, bytes: Option<&[u8]>) -> Result<(), String> {
         let (node, Some((hub, link))) = (self.conns[conn].ends[0], self.conns[conn].hub_link) else {
             return Ok(());
         };

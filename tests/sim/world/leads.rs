@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Time between two looks at who knows what.
-const LOOK_US: u64 = 50_000;
+const CHECK_US: u64 = 50_000;
 
 #[derive(Default)]
 pub(super) struct Knowledge {
@@ -21,7 +21,7 @@ pub(super) struct Knowledge {
     latest: BTreeMap<PartitionId, (Office, usize)>,
     /// Since when a host could know of an office, by one life of its connection, and does not.
     wrong_since: BTreeMap<(Host, PartitionId, Office, u64), u64>,
-    looks_at: u64,
+    checks_at: u64,
 }
 
 impl World {
@@ -34,15 +34,15 @@ impl World {
             let latest = self.knowledge.latest.entry(partition).or_default();
             *latest = led.max(*latest);
         }
-        if self.now < self.knowledge.looks_at {
+        if self.now < self.knowledge.checks_at {
             return Ok(());
         }
-        self.knowledge.looks_at = self.now + LOOK_US;
+        self.knowledge.checks_at = self.now + CHECK_US;
         let mut wrong_since = BTreeMap::new();
-        for (&partition, &(office, leader)) in &self.knowledge.latest {
+        for (&partition, &(leader_term, leader)) in &self.knowledge.latest {
             for host in 0..self.nodes.len() + self.proxies.len() {
                 let Some(life) = self.is_wrong_by(host, partition, leader) else { continue };
-                let key = (host, partition, office, life);
+                let key = (host, partition, leader_term, life);
                 let since = self.knowledge.wrong_since.get(&key).copied().unwrap_or(self.now);
                 if since + SECOND < self.now {
                     let (host, leader) = (self.host_name(host), self.host_name(leader));
@@ -78,7 +78,7 @@ impl World {
             || !(raft.is_leader() && raft.is_own_term_applied())
             || level.min(node.level) < LEVEL
             || self.is_blocked(leader, host)
-            || self.now < self.paused_until(host).max(node.paused_until) + LOOK_US
+            || self.now < self.paused_until(host).max(node.paused_until) + CHECK_US
             || self.late.values().any(|late| late.to == host);
         if is_excused {
             return None;

@@ -19,7 +19,7 @@ const ROUNDS: u32 = 2;
 
 /// How a node outside the healed majority is broken for good.
 #[derive(Debug, Clone, Copy)]
-enum Ailment {
+enum PermanentFault {
     Stopped,
     Paused,
     /// Nobody reaches it, nor it anybody.
@@ -36,16 +36,16 @@ enum Ailment {
     Flapping,
 }
 
-const AILMENTS: [Ailment; 9] = [
-    Ailment::Stopped,
-    Ailment::Paused,
-    Ailment::Isolated,
-    Ailment::Deaf,
-    Ailment::Mute,
-    Ailment::Estranged,
-    Ailment::SlowDisk,
-    Ailment::FullDisk,
-    Ailment::Flapping,
+const PERMANENT_FAULTS: [PermanentFault; 9] = [
+    PermanentFault::Stopped,
+    PermanentFault::Paused,
+    PermanentFault::Isolated,
+    PermanentFault::Deaf,
+    PermanentFault::Mute,
+    PermanentFault::Estranged,
+    PermanentFault::SlowDisk,
+    PermanentFault::FullDisk,
+    PermanentFault::Flapping,
 ];
 
 impl World {
@@ -58,9 +58,9 @@ impl World {
                 let proven = group.seats.iter().filter(|seat| !group.is_unproven(seat.replica));
                 let before: Vec<&MapSeat> = proven.chain(&group.leaving).collect();
                 // One that stands aside votes no more.
-                let is_aside = |seat: &MapSeat| group.asides.iter().any(|a| a.replica == seat.replica);
+                let is_quarantined = |seat: &MapSeat| group.asides.iter().any(|a| a.replica == seat.replica);
                 let is_left = |seat: &&&MapSeat| {
-                    !is_spared(&seat.node) && !group.lost.contains(&seat.replica) && !is_aside(seat)
+                    !is_spared(&seat.node) && !group.lost.contains(&seat.replica) && !is_quarantined(seat)
                 };
                 let left = before.iter().filter(is_left).count();
                 let after = group.seats.iter().filter(|seat| !is_spared(&seat.node)).count();
@@ -127,47 +127,47 @@ impl World {
             self.after(0, Event::Start { node });
         }
         for &node in &rest {
-            let mut ailments = vec![AILMENTS[self.rng.index(AILMENTS.len())]];
+            let mut ailments = vec![PERMANENT_FAULTS[self.rng.index(PERMANENT_FAULTS.len())]];
             if self.rng.one_in(3) {
-                ailments.push(AILMENTS[self.rng.index(AILMENTS.len())]);
+                ailments.push(PERMANENT_FAULTS[self.rng.index(PERMANENT_FAULTS.len())]);
             }
             self.line(|| format!("n{} stays broken: {ailments:?}", node + 1));
-            for ailment in ailments {
-                self.ail(node, ailment, &core);
+            for fault in ailments {
+                self.break_for_good(node, fault, &core);
             }
         }
     }
 
-    fn ail(&mut self, node: usize, ailment: Ailment, core: &[usize]) {
+    fn break_for_good(&mut self, node: usize, fault: PermanentFault, core: &[usize]) {
         let forever = self.now + 1_000 * SECOND;
         let hosts: Vec<usize> = (0..self.blocked.len()).filter(|&host| host != node).collect();
-        match ailment {
-            Ailment::Stopped => {
+        match fault {
+            PermanentFault::Stopped => {
                 if self.nodes[node].is_up {
                     self.die(node, Death::Kill);
                 }
                 self.nodes[node].is_gone = true;
             }
-            Ailment::Paused => self.nodes[node].paused_until = forever,
-            Ailment::Isolated => hosts.iter().for_each(|&host| {
+            PermanentFault::Paused => self.nodes[node].paused_until = forever,
+            PermanentFault::Isolated => hosts.iter().for_each(|&host| {
                 self.blocked[host][node] += 1;
                 self.blocked[node][host] += 1;
             }),
-            Ailment::Deaf => hosts.iter().for_each(|&host| self.blocked[host][node] += 1),
-            Ailment::Mute => hosts.iter().for_each(|&host| self.blocked[node][host] += 1),
-            Ailment::Estranged => {
+            PermanentFault::Deaf => hosts.iter().for_each(|&host| self.blocked[host][node] += 1),
+            PermanentFault::Mute => hosts.iter().for_each(|&host| self.blocked[node][host] += 1),
+            PermanentFault::Estranged => {
                 let other = core[self.rng.index(core.len())];
                 self.blocked[other][node] += 1;
                 self.blocked[node][other] += 1;
             }
-            Ailment::SlowDisk => self.nodes[node].slow_until = forever,
-            Ailment::FullDisk => {
+            PermanentFault::SlowDisk => self.nodes[node].slow_until = forever,
+            PermanentFault::FullDisk => {
                 self.nodes[node].is_full = true;
                 for worker in &self.nodes[node].workers {
                     worker.disk.set_capacity(Some(worker.disk.used_bytes()));
                 }
             }
-            Ailment::Flapping => self.after(0, Event::Flap { node }),
+            PermanentFault::Flapping => self.after(0, Event::Flap { node }),
         }
         // Its connections stay, or have to come up again.
         if self.rng.one_in(2) {
@@ -200,7 +200,7 @@ impl World {
         )
     }
 
-    pub(super) fn judge_core(&mut self) -> Result<(), String> {
+    pub(super) fn check_majority_progress(&mut self) -> Result<(), String> {
         if self.now < self.healed_at + ROUND_US {
             let stuck = self.probes.iter().filter(|(_, probes)| probes.len() == PROBES_LEN);
             let stuck: Vec<usize> = stuck.map(|(client, _)| *client).collect();
@@ -212,7 +212,7 @@ impl World {
                 ));
             }
             if self.probes.values().any(|probes| !probes.is_empty()) {
-                self.after(SECOND, Event::Verdict);
+                self.after(SECOND, Event::FinalCheck);
                 return Ok(());
             }
         }
@@ -227,7 +227,7 @@ impl World {
         if self.rounds < ROUNDS {
             self.healed_at = self.now;
             self.require((0..self.clients.len()).collect());
-            self.after(PROGRESS_US, Event::Verdict);
+            self.after(PROGRESS_US, Event::FinalCheck);
             return Ok(());
         }
         if settings::is_in(self.options.seed) && !self.settings.is_alive() {

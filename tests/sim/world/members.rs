@@ -122,7 +122,7 @@ impl World {
         };
         let lost = self.report.wipes;
         if map.node(&self.nodes[node].id).is_some() {
-            self.note_victim(Fault::Vanish, node);
+            self.count_victim(Fault::Vanish, node);
             self.wipe(node);
         }
         if lost < self.report.wipes {
@@ -143,7 +143,7 @@ impl World {
     }
 
     /// Counts a fault that falls on a host while replicas move, for each part that it has in that.
-    pub(super) fn note_victim(&mut self, fault: Fault, host: Host) {
+    pub(super) fn count_victim(&mut self, fault: Fault, host: Host) {
         if !self.options.changes_members() || self.is_healed {
             return;
         }

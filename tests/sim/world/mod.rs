@@ -28,7 +28,7 @@ pub(crate) use queues::QUEUE_SEEDS;
 pub(crate) use report::Report;
 
 use crate::client::{Client, Via, Workload, has_collections};
-use crate::history::{Ask, History};
+use crate::history::{History, Request};
 use crate::invariants::Invariants;
 use crate::net::{Conn, Host, Use};
 use crate::node::{Clocks, Death, Node};
@@ -75,7 +75,7 @@ pub(crate) struct World {
     clients: Vec<Client>,
     queues: queues::Queues,
     caches: caches::Caches,
-    guests: local_clients::Guests,
+    local_clients: local_clients::LocalClients,
     channels: channels::Channels,
     workload: Workload,
     pub(crate) scripts: scripts::Scripts,
@@ -92,14 +92,14 @@ pub(crate) struct World {
     is_healed: bool,
     healed_at: u64,
     /// What must still be answered after the heal: one list for each of the last clients.
-    probes: BTreeMap<usize, Vec<Ask>>,
+    probes: BTreeMap<usize, Vec<Request>>,
     is_settling: bool,
     /// Rounds of probes that were answered in the liveness mode.
     rounds: u32,
     /// The node that lost its folder last.
     last_wiped: Option<usize>,
     /// How often the replicas were seen unequal at the end.
-    looks: u32,
+    checks: u32,
     report: Report,
     pub(crate) trace: Trace,
 }
@@ -154,7 +154,7 @@ impl World {
             clients: Vec::new(),
             queues: Default::default(),
             caches: Default::default(),
-            guests: Default::default(),
+            local_clients: Default::default(),
             channels: Default::default(),
             workload: Workload::of(options.seed),
             scripts: scripts::Scripts::default(),
@@ -174,7 +174,7 @@ impl World {
             is_settling: false,
             rounds: 0,
             last_wiped: None,
-            looks: 0,
+            checks: 0,
             report: Report::default(),
             trace: Trace::new(is_traced),
             options,
@@ -230,7 +230,7 @@ impl World {
         }
         for client in 0..self.clients.len() - 1 {
             let after = self.rng.below(500_000);
-            self.after(after, Event::Ask { client });
+            self.after(after, Event::Request { client });
         }
         let after = self.rng.below(self.options.fault_every_us);
         self.after(after, Event::Fault);
@@ -350,7 +350,7 @@ impl World {
             Event::ProxyTurn { proxy, .. } => Some(self.nodes.len() + proxy),
             Event::Resume { host } => Some(host),
             Event::Block { from, .. } | Event::Unblock { from, .. } => Some(from),
-            Event::Ask { .. }
+            Event::Request { .. }
             | Event::Timeout { .. }
             | Event::Queues
             | Event::Setting
@@ -361,7 +361,7 @@ impl World {
             | Event::Upgrade
             | Event::Fault
             | Event::Heal
-            | Event::Verdict
+            | Event::FinalCheck
             | Event::Settled => None,
         }
     }
@@ -443,7 +443,7 @@ impl World {
                 Ok(())
             }
             Event::ProxyTurn { proxy, life } if self.proxies[proxy].life == life => self.proxy_turn(proxy),
-            Event::Ask { client } => self.ask(client),
+            Event::Request { client } => self.ask(client),
             Event::Timeout { client, asked } => self.time_out(client, asked),
             Event::Setting => {
                 self.change_settings();
@@ -491,8 +491,8 @@ impl World {
                 self.flap(node);
                 Ok(())
             }
-            Event::Verdict if self.options.is_liveness => self.judge_core(),
-            Event::Verdict => self.judge_liveness(),
+            Event::FinalCheck if self.options.is_liveness => self.check_majority_progress(),
+            Event::FinalCheck => self.check_liveness(),
             _ => Ok(()),
         }
     }

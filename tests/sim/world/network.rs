@@ -61,7 +61,7 @@ impl World {
 
     /// For connections that may have both ends on one host.
     pub(super) fn send_to(&mut self, conn: usize, end: usize, worker: u16, bytes: Vec<u8>) {
-        self.trace.note_bytes(self.now, 7, conn as u64 * 2 + end as u64, &bytes);
+        self.trace.record_bytes(self.now, 7, conn as u64 * 2 + end as u64, &bytes);
         // An end that does not know yet that the connection broke writes into the void.
         if !self.conns[conn].is_up {
             return;
@@ -134,7 +134,7 @@ impl World {
                 let Some(core) = &mut state.workers[worker].core else { return Ok(()) };
                 // Of those left behind nobody hears, and another process may use their ids again.
                 if !is_late {
-                    self.invariants.note_requests(conn, self.conns[conn].life, &packet.bytes);
+                    self.invariants.record_requests(conn, self.conns[conn].life, &packet.bytes);
                 }
                 core.link_data(number, &packet.bytes, now).map_err(|e| format!("a proxy is refused: {e}"))?;
                 self.want_turn(to, worker);
@@ -186,7 +186,7 @@ impl World {
                 }
                 self.want_proxy_turn(proxy, 50);
             }
-            (Use::Hub { .. }, _) => self.tell_hub(conn, Some(&packet.bytes))?,
+            (Use::Hub { .. }, _) => self.deliver_to_hub(conn, Some(&packet.bytes))?,
             (Use::Client { worker }, 1) => {
                 let state = &mut self.nodes[to];
                 let now = state.clocks.now(self.now);
@@ -274,7 +274,7 @@ impl World {
             }
             return Ok(());
         };
-        self.trace.note(self.now, 13, conn as u64, end as u64);
+        self.trace.record(self.now, 13, conn as u64, end as u64);
         self.line(|| format!("n{} reads {} late bytes of connection {conn}", to + 1, packet.bytes.len()));
         self.take_packet(conn, end, old, packet, true)?;
         // Their process reads on without a rest once it has begun.
@@ -306,7 +306,7 @@ impl World {
         }
         let (to, number) = (self.conns[conn].ends[end], self.conns[conn].number);
         let other = self.conns[conn].ends[1 - end];
-        self.trace.note(self.now, 8, conn as u64, end as u64);
+        self.trace.record(self.now, 8, conn as u64, end as u64);
         match (self.conns[conn].what, end) {
             (Use::Peers, _) => {
                 let id = self.nodes[other].id.clone();
@@ -318,7 +318,7 @@ impl World {
                 }
             }
             (_, 1) => self.close(conn, to, number),
-            (Use::Hub { .. }, _) => self.tell_hub(conn, None)?,
+            (Use::Hub { .. }, _) => self.deliver_to_hub(conn, None)?,
             (Use::Requests { worker }, _) => {
                 let proxy = to - self.nodes.len();
                 let now = self.now;
@@ -375,7 +375,7 @@ impl World {
         self.conns[conn].is_up = true;
         self.conns[conn].life += 1;
         self.conns[conn].knows = [true; 2];
-        self.trace.note(self.now, 9, conn as u64, 0);
+        self.trace.record(self.now, 9, conn as u64, 0);
         let names = (self.host_name(a), self.host_name(b));
         self.line(|| format!("connection {conn} ({}-{}) is up", names.0, names.1));
         let workers = self.options.workers;

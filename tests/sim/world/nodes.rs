@@ -1,6 +1,6 @@
 //! The nodes: processes that start, take turns and end.
 
-use super::local_clients::Guest;
+use super::local_clients::LocalClient;
 use super::{Event, World, members, upgrades};
 use crate::invariants::Invariants;
 use crate::net::Use;
@@ -31,13 +31,13 @@ impl World {
             return Ok(());
         }
         if self.nodes[node].level < map.feature_level {
-            self.heed_refusal(node);
+            self.handle_refusal(node);
         }
         let seed = self.rng.next();
         let state = &mut self.nodes[node];
         let is_first = !state.has_lived;
         let started = state.start(&self.options, &map, seed);
-        self.trace.note(self.now, 1, node as u64, u64::from(started.is_ok()));
+        self.trace.record(self.now, 1, node as u64, u64::from(started.is_ok()));
         if let Err(error) = started {
             if !self.nodes[node].is_full {
                 return Err(format!("n{} does not start: {error:#}", node + 1));
@@ -62,7 +62,7 @@ impl World {
     pub(super) fn die(&mut self, node: usize, death: Death) {
         let seed = self.rng.next();
         self.line(|| format!("n{} dies: {death:?}", node + 1));
-        self.trace.note(self.now, 2, node as u64, death as u64);
+        self.trace.record(self.now, 2, node as u64, death as u64);
         let now = self.now;
         let received: Vec<u64> =
             self.nodes[node].workers.iter().flat_map(|w| w.received.values().copied()).collect();
@@ -105,7 +105,7 @@ impl World {
                 Ok(())
             }
             None if self.nodes[node].level < FEATURE_LEVEL && error.to_string().contains(TOO_OLD) => {
-                self.heed_refusal(node);
+                self.handle_refusal(node);
                 self.die(node, Death::Kill);
                 Ok(())
             }
@@ -135,11 +135,11 @@ impl World {
         let now = state.clocks.now(self.now);
         let Some(core) = &mut state.workers[worker].core else { return Ok(()) };
         let has_ticked = core.next_tick_us() <= now.boot_us && core.pass_time(now);
-        let is_resting = now.boot_us + 2 * TICK_MS * 1_000 < core.next_tick_us();
-        self.report.rests += u64::from(has_ticked && is_resting);
+        let is_idle = now.boot_us + 2 * TICK_MS * 1_000 < core.next_tick_us();
+        self.report.rests += u64::from(has_ticked && is_idle);
         let wants_turn = core.wants_turn();
         let (life, tick_us) = (state.life, state.clocks.tick_us());
-        self.trace.note(self.now, 3, node as u64, u64::from(wants_turn));
+        self.trace.record(self.now, 3, node as u64, u64::from(wants_turn));
         let late = self.rng.below(300);
         self.after(tick_us + late, Event::Tick { node, worker, life });
         if !has_ticked {
@@ -170,7 +170,7 @@ impl World {
         if stall_us >= 1_000 {
             state.paused_until = state.paused_until.max(clock.at.get());
         }
-        self.trace.note(self.now, 4, node as u64, u64::from(wants_turn));
+        self.trace.record(self.now, 4, node as u64, u64::from(wants_turn));
         self.turns += 1;
         if let Err(error) = result {
             return self.end_process(node, &error);
@@ -244,7 +244,7 @@ impl World {
         let mail = core.take_worker_output();
         let mut of_functions = Vec::new();
         for (number, answer) in core.take_meta_answers() {
-            self.trace.note(self.now, 6, number, u64::from(matches!(answer, MetaAnswer::Done(_))));
+            self.trace.record(self.now, 6, number, u64::from(matches!(answer, MetaAnswer::Done(_))));
             match number {
                 upgrades::LEVELS => {
                     self.report.raises += u64::from(matches!(answer, MetaAnswer::Done(_)));
@@ -284,7 +284,7 @@ impl World {
                 bytes.extend_from_slice(piece);
                 core.client_sent(client, count, now);
             }
-            self.guests.take(Guest::Node { node, worker, life, id: client }, &bytes);
+            self.local_clients.take(LocalClient::Node { node, worker, life, id: client }, &bytes);
             out.push((true, client, bytes));
         }
         let wants_turn = core.wants_turn();
@@ -363,7 +363,7 @@ impl World {
         let Some(job) = w.jobs.pop_front() else { return };
         w.done = Some(job.run());
         let life = self.nodes[node].life;
-        self.trace.note(self.now, 5, node as u64, worker as u64);
+        self.trace.record(self.now, 5, node as u64, worker as u64);
         let after = self.rng.below(300);
         self.after(after, Event::JobDone { node, worker, life });
     }

@@ -1,7 +1,7 @@
 //! The proxies: processes that take turns and are replaced.
 
 use super::folders::MAP_EVERY_US;
-use super::local_clients::Guest;
+use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::client::Via;
 use crate::net::Use;
@@ -106,7 +106,7 @@ impl World {
         }
         p.next_turn = u64::MAX;
         p.core.turn(now);
-        self.trace.note(now, 10, proxy as u64, p.core.unanswered() as u64);
+        self.trace.record(now, 10, proxy as u64, p.core.unanswered() as u64);
         for link in p.core.links_with_output() {
             let mut bytes = Vec::new();
             self.proxies[proxy].core.take_link_output(link, &mut bytes);
@@ -122,7 +122,7 @@ impl World {
                 bytes.extend_from_slice(piece);
                 core.client_sent(id, count);
             }
-            self.guests.take(Guest::Proxy { proxy, life: self.proxies[proxy].life, id }, &bytes);
+            self.local_clients.take(LocalClient::Proxy { proxy, life: self.proxies[proxy].life, id }, &bytes);
             let client = self.clients.iter().position(|c| c.via == Via::Proxy(proxy) && c.id == Some(id));
             if let Some(client) = client {
                 self.clients[client].input.extend_from_slice(&bytes);

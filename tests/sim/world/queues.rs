@@ -7,7 +7,7 @@
 //! - No nil comes before its time.
 //! - After the last fault, those who wait without a timeout empty every queue. When they have gone, so have the lines.
 
-use super::local_clients::Guest;
+use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::options::{SECOND, has_memory_limit};
 use ringfort_resp::reply::Value;
@@ -42,7 +42,7 @@ struct Job {
 
 #[derive(Clone, Copy)]
 struct Call {
-    guest: Guest,
+    local: LocalClient,
     sent_us: u64,
     timeout_us: u64,
 }
@@ -51,7 +51,7 @@ struct Call {
 pub(super) struct Queues {
     /// By their numbers; one is pushed at a time.
     jobs: Vec<Job>,
-    pusher: Option<Guest>,
+    pusher: Option<LocalClient>,
     has_group: bool,
     calls: [Option<Call>; WORKERS],
     /// By family, how many jobs may be lost.
@@ -93,10 +93,10 @@ impl World {
         self.after(after, Event::Queues);
         for w in 0..WORKERS {
             self.queues.calls[w] = match self.queues.calls[w] {
-                Some(call) if self.is_guest_paused(call.guest) => Some(call),
+                Some(call) if self.is_local_client_paused(call.local) => Some(call),
                 Some(call) => self.work(w, call)?,
                 None if self.has_stopped(w) => None,
-                None => self.open_guest().map(|guest| self.ask_for_job(w, guest)),
+                None => self.open_local_client().map(|local| self.ask_for_job(w, local)),
             };
         }
         self.queues.is_done |= self.queues.is_drained == [true; QUEUES] && self.queues.lost().is_none();
@@ -108,40 +108,40 @@ impl World {
     }
 
     fn push_job(&mut self) -> Result<(), String> {
-        if let Some(guest) = self.queues.pusher {
-            if self.is_guest_paused(guest) {
+        if let Some(local) = self.queues.pusher {
+            if self.is_local_client_paused(local) {
                 return Ok(());
             }
-            match (self.guests.read(guest)?, self.queues.jobs.last_mut()) {
+            match (self.local_clients.read(local)?, self.queues.jobs.last_mut()) {
                 (Some(reply), Some(job)) => job.is_acknowledged = reply.as_error().is_none(),
                 (Some(reply), None) => {
                     self.queues.has_group =
                         reply.as_error().is_none_or(|error| error.starts_with("BUSYGROUP"));
                 }
                 (None, _) => {
-                    if !self.is_guest_over(guest) {
+                    if !self.is_local_client_closed(local) {
                         return Ok(());
                     }
                 }
             }
-            self.close_guest(guest);
+            self.close_local_client(local);
         }
         let (queue, number) = (self.rng.index(QUEUES), self.queues.jobs.len());
-        self.queues.pusher = if self.queues.is_drained[queue] { None } else { self.open_guest() };
-        let Some(guest) = self.queues.pusher else { return Ok(()) };
+        self.queues.pusher = if self.queues.is_drained[queue] { None } else { self.open_local_client() };
+        let Some(local) = self.queues.pusher else { return Ok(()) };
         if !self.queues.has_group {
-            self.send_as(guest, &format!("XGROUP CREATE q{STREAM} g 0 MKSTREAM"));
+            self.send_as(local, &format!("XGROUP CREATE q{STREAM} g 0 MKSTREAM"));
             return Ok(());
         }
         self.queues.jobs.push(Job { queue, sent_us: self.now, is_acknowledged: false, delivered_us: None });
         match queue {
-            STREAM => self.send_as(guest, &format!("XADD q{queue} * job {number}")),
-            _ => self.send_as(guest, &format!("RPUSH q{queue} {number}")),
+            STREAM => self.send_as(local, &format!("XADD q{queue} * job {number}")),
+            _ => self.send_as(local, &format!("RPUSH q{queue} {number}")),
         }
         Ok(())
     }
 
-    fn ask_for_job(&mut self, w: usize, guest: Guest) -> Call {
+    fn ask_for_job(&mut self, w: usize, local: LocalClient) -> Call {
         let timeout_ms = if w < STEADY.len() { 0 } else { self.rng.spread(1, 2000) };
         let line = match STEADY.get(w) {
             Some(&MOVED) => format!("BLMOVE q{MOVED} {{q{MOVED}}}taken LEFT RIGHT 0"),
@@ -149,26 +149,28 @@ impl World {
             Some(_) => "BLPOP q0 q1 q2 0".to_owned(),
             None => {
                 // On a node's port they need one slot.
-                let most = if matches!(guest, Guest::Node { .. }) { 1 } else { 4 };
+                let most = if matches!(local, LocalClient::Node { .. }) { 1 } else { 4 };
                 let keys: Vec<_> =
                     (0..=self.rng.index(most)).map(|_| format!("q{}", self.rng.index(MOVED))).collect();
                 format!("BLPOP {} {timeout_ms}e-3", keys.join(" "))
             }
         };
-        self.send_as(guest, &line);
-        Call { guest, sent_us: self.now, timeout_us: timeout_ms * 1000 }
+        self.send_as(local, &line);
+        Call { local, sent_us: self.now, timeout_us: timeout_ms * 1000 }
     }
 
     fn work(&mut self, w: usize, call: Call) -> Result<Option<Call>, String> {
-        let (guest, of) = (call.guest, STEADY.get(w).copied().unwrap_or(0));
-        let reply = self.guests.read(guest)?;
+        let (local, of) = (call.local, STEADY.get(w).copied().unwrap_or(0));
+        let reply = self.local_clients.read(local)?;
         if let Some(reply) = &reply {
-            self.line(|| format!("{guest:?} <- {reply:?}"));
+            self.line(|| format!("{local:?} <- {reply:?}"));
         }
         // A node may die within a turn, between a reply and its sending.
-        let may_lose_one = of != 0 || matches!(guest, Guest::Node { .. });
+        let may_lose_one = of != 0 || matches!(local, LocalClient::Node { .. });
         match &reply {
-            None if self.is_guest_over(guest) => self.queues.excused[of] += usize::from(may_lose_one),
+            None if self.is_local_client_closed(local) => {
+                self.queues.excused[of] += usize::from(may_lose_one)
+            }
             None if self.queues.is_done || STEADY.len() <= w && self.rng.one_in(8) => {}
             None => return Ok(Some(call)),
             Some(Value::Error(error)) => {
@@ -181,22 +183,22 @@ impl World {
             Some(Value::Null)
                 if call.timeout_us == 0 || self.now < call.sent_us + call.timeout_us * 9 / 10 =>
             {
-                return Err(format!("queues: {guest:?} gets nil before its time"));
+                return Err(format!("queues: {local:?} gets nil before its time"));
             }
             Some(Value::Null) => {}
             Some(reply) => {
                 self.deliver_job(number_in(reply).ok_or("queues: a reply without a job")?, of, call)?;
                 if !self.has_stopped(w) {
-                    return Ok(Some(self.ask_for_job(w, guest)));
+                    return Ok(Some(self.ask_for_job(w, local)));
                 }
             }
         }
-        self.close_guest(guest);
+        self.close_local_client(local);
         Ok(None)
     }
 
     fn deliver_job(&mut self, number: usize, of: usize, call: Call) -> Result<(), String> {
-        let broken = |law: &str| Err(format!("queues: {:?} gets job {number} {law}", call.guest));
+        let broken = |law: &str| Err(format!("queues: {:?} gets job {number} {law}", call.local));
         let Some([job, later @ ..]) = self.queues.jobs.get_mut(number..) else { return broken("unpushed") };
         let has_passed =
             |other: &Job| other.queue == of && other.delivered_us.is_some_and(|us| us <= call.sent_us);
@@ -216,12 +218,12 @@ impl World {
     pub(super) fn are_queues_done(&self) -> Result<bool, String> {
         let mut cores =
             self.nodes.iter().flat_map(|node| &node.workers).filter_map(|worker| worker.core.as_ref());
-        let has_lines = cores.any(|core| core.has_lines());
-        let is_done = !is_in(self.options.seed) || self.queues.is_done && !has_lines;
+        let has_blocked_clients = cores.any(|core| core.has_blocked_clients());
+        let is_done = !is_in(self.options.seed) || self.queues.is_done && !has_blocked_clients;
         if is_done || self.now < self.healed_at + DONE_US {
             return Ok(is_done);
         }
         let (drained, lost) = (self.queues.is_drained, self.queues.lost());
-        Err(format!("queues: drained {drained:?}, lost {lost:?}, lines left: {has_lines}"))
+        Err(format!("queues: drained {drained:?}, lost {lost:?}, lines left: {has_blocked_clients}"))
     }
 }

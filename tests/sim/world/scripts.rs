@@ -2,8 +2,8 @@
 //! all others. Its text changes every few seconds, so that bodies are loaded and fetched under faults.
 
 use super::World;
-use crate::client::{Via, judge};
-use crate::history::{Ask, Key, Outcome};
+use crate::client::{Via, classify_reply};
+use crate::history::{Key, Outcome, Request};
 use crate::options::{SECOND, has_memory_limit};
 use ringfort::shard::invariants as laws;
 use ringfort_resp::{Value, commands, write_command};
@@ -45,10 +45,20 @@ pub(crate) struct Scripts {
 
 impl World {
     /// What a client sends for an operation: these bytes, or now and then a script.
-    pub(super) fn through_script(&mut self, client: usize, ask: Ask, bytes: Vec<u8>) -> (Ask, Vec<u8>) {
+    pub(super) fn through_script(
+        &mut self,
+        client: usize,
+        ask: Request,
+        bytes: Vec<u8>,
+    ) -> (Request, Vec<u8>) {
         let is_single = matches!(
             ask,
-            Ask::Get(_) | Ask::GetOwn(..) | Ask::Set(..) | Ask::Incr(_) | Ask::Append(..) | Ask::Mixed(..)
+            Request::Get(_)
+                | Request::GetOwn(..)
+                | Request::Set(..)
+                | Request::Incr(_)
+                | Request::Append(..)
+                | Request::Mixed(..)
         );
         if !is_in(self.options.seed) || self.is_healed || !is_single || !self.rng.one_in(3) {
             return (ask, bytes);
@@ -56,7 +66,7 @@ impl World {
         let (text, key) = (self.now / TEXT_US, ask.key());
         let body = format!("for i = 1, ARGV[1] + 0 do end return redis.call(unpack(ARGV, 2)) -- {text}");
         let is_proxy = self.clients[client].via != Via::Nodes;
-        let unjudged = |name| Ask::Churn(name, Key::Churn(0), Vec::new());
+        let unjudged = |name| Request::Churn(name, Key::Churn(0), Vec::new());
         let (ask, words, sent) = if self
             .scripts
             .endless_at
@@ -89,7 +99,13 @@ impl World {
         (ask, bytes)
     }
 
-    fn wrap(&mut self, ask: &Ask, text: u64, body: String, is_proxy: bool) -> (Vec<String>, Option<Sent>) {
+    fn wrap(
+        &mut self,
+        ask: &Request,
+        text: u64,
+        body: String,
+        is_proxy: bool,
+    ) -> (Vec<String>, Option<Sent>) {
         let command = ask.commands(self.options.is_hot).remove(0);
         let is_read = !commands::lookup(command[0].as_bytes()).unwrap().is_write;
         let key = Some(ask.key()).filter(|_| is_read || !is_proxy || !self.rng.one_in(5));
@@ -107,7 +123,7 @@ impl World {
     }
 
     /// What the reply to a script says; `None`: the same as that of its command.
-    pub(super) fn judge_script(
+    pub(super) fn classify_script_reply(
         &mut self,
         client: usize,
         invoke: u64,
@@ -125,7 +141,7 @@ impl World {
                 return Ok(Some(Outcome::Failed));
             }
             Some(Sent::Named(_)) if error.is_empty() => self.scripts.named_runs += 1,
-            Some(Sent::Keeps(text, key)) if matches!(judge(reply)?, Outcome::Done(_)) => {
+            Some(Sent::Keeps(text, key)) if matches!(classify_reply(reply)?, Outcome::Done(_)) => {
                 self.scripts.kept.insert((text, key));
             }
             _ => {}

@@ -94,7 +94,7 @@ impl World {
             self.want_turn(node, worker);
             self.want_flush(node, worker);
         }
-        self.trace.note(self.now, 6, number, u64::from(is_taken));
+        self.trace.record(self.now, 6, number, u64::from(is_taken));
         if !is_taken {
             self.answer_snapshot(number, false);
         }

@@ -64,7 +64,7 @@ impl World {
     }
 
     /// A process refused the map, or an entry, that it has: the operator reads which version it needs.
-    pub(super) fn heed_refusal(&mut self, node: usize) {
+    pub(super) fn handle_refusal(&mut self, node: usize) {
         self.nodes[node].level = FEATURE_LEVEL;
         self.line(|| format!("n{} refuses what it does not know, and gets the newest version", node + 1));
     }

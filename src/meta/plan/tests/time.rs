@@ -110,8 +110,7 @@ impl Model {
 /// What a plan tells, and what the model takes.
 fn planned_and_taken(map: &ClusterMap, wanted: &Wanted, bytes: u64) -> (f64, f64) {
     // What is sent of a key is 25 bytes less than what it counts.
-    let plan =
-        plan(map, wanted, &facts_of(map, 1, bytes + 25)).expect("a healthy cluster is refused nothing");
+    let plan = plan(map, wanted, &observe(map, 1, bytes + 25)).expect("a healthy cluster is refused nothing");
     let mut next = map.clone();
     moves::apply(&mut next, &plan.request(map, wanted), 1).expect("it was just planned");
     for node in &mut next.nodes {

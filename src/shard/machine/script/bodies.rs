@@ -39,14 +39,14 @@ pub(super) struct Body {
 
 /// The bodies that a thread has made, by a fast hash of their text: an EVAL that was seen before needs no SHA1.
 #[derive(Default)]
-struct Made {
+struct BodyCache {
     bodies: BTreeMap<u64, Weak<Body>>,
     /// Their number at which those that are gone are removed.
     sweep_at: usize,
 }
 
 thread_local! {
-    static MADE: RefCell<Made> = RefCell::default();
+    static BODY_CACHE: RefCell<BodyCache> = RefCell::default();
 }
 
 impl Body {
@@ -55,7 +55,7 @@ impl Body {
             return Err(BODY_TOO_LONG);
         }
         let hash = twox_hash::XxHash3_64::oneshot(text);
-        MADE.with_borrow_mut(|made| {
+        BODY_CACHE.with_borrow_mut(|made| {
             if let Some(body) =
                 made.bodies.get(&hash).and_then(Weak::upgrade).filter(|body| *body.text == *text)
             {
@@ -123,7 +123,7 @@ impl Bodies {
             return Ok(());
         }
         if LOADED_BYTES_MAX < self.loaded_bytes + body.bytes() {
-            self.note_evaluated(body);
+            self.record_evaluated(body);
             return Err(TOO_MANY);
         }
         self.forget_evaluated(&body.name);
@@ -133,7 +133,7 @@ impl Bodies {
     }
 
     /// Keeps a body until others have pushed it out.
-    pub(super) fn note_evaluated(&mut self, body: Arc<Body>) {
+    pub(super) fn record_evaluated(&mut self, body: Arc<Body>) {
         if self.loaded.contains_key(&body.name) {
             return;
         }
@@ -188,7 +188,7 @@ impl Bodies {
             Body::of(r.bytes()?).and_then(|body| bodies.load(body)).map_err(|_| r.malformed())?;
         }
         for _ in 0..r.u32()? {
-            bodies.note_evaluated(Body::of(r.bytes()?).map_err(|_| r.malformed())?);
+            bodies.record_evaluated(Body::of(r.bytes()?).map_err(|_| r.malformed())?);
         }
         Ok(bodies)
     }

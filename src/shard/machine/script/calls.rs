@@ -1,8 +1,8 @@
 //! `redis.call`: which commands a script may send, and their way to the store.
 
 use super::super::transaction::is_usage;
-use super::super::{OUT_OF_MEMORY, STORING_ANEW, next_seed};
-use super::{Occasion, STEPS_PER_UNIT};
+use super::super::{COPYING_COMMANDS, OUT_OF_MEMORY, next_seed};
+use super::{STEPS_PER_UNIT, ScriptContext};
 use ringfort_resp::{
     Command, CommandSpec, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, commands, parse_i64, reply,
 };
@@ -77,7 +77,7 @@ pub(super) enum Wait {
 /// What the commands of one run have left behind.
 pub(super) struct Calls {
     /// Its seed is that of the last command, and its slot that of the first key.
-    occasion: Occasion,
+    script_context: ScriptContext,
     database: u8,
     may_write: bool,
     /// From then on full memory refuses nothing, so that no script stops half way.
@@ -105,12 +105,12 @@ pub(super) struct Slice<'a, 'k> {
 }
 
 /// What is left of a command, or the error that refuses it.
-type Begun = Result<Option<Wait>, &'static str>;
+type CallStart = Result<Option<Wait>, &'static str>;
 
 impl Calls {
-    pub(super) fn new(occasion: Occasion, database: u8, may_write: bool, store: &Store) -> Self {
+    pub(super) fn new(script_context: ScriptContext, database: u8, may_write: bool, store: &Store) -> Self {
         Self {
-            occasion,
+            script_context,
             database,
             may_write,
             has_written: false,
@@ -125,11 +125,11 @@ impl Calls {
 
     /// Of a slice.
     pub(super) fn steps(&self) -> usize {
-        self.occasion.steps
+        self.script_context.steps
     }
 
-    pub(super) fn occasion(&self) -> &Occasion {
-        &self.occasion
+    pub(super) fn script_context(&self) -> &ScriptContext {
+        &self.script_context
     }
 
     /// Does a slice of the command that the script waits for. Returns its reply and its charge when it has finished.
@@ -137,7 +137,7 @@ impl Calls {
         let Some(Wait::Task(task)) = &mut self.wait else { return None };
         // Other reads use the store between the slices of a read-only script, so each slice is measured by itself.
         let work_before = store.work();
-        let reply = task.go_on(store);
+        let reply = task.resume(store);
         self.work += store.work().wrapping_sub(work_before);
         Some((reply?, self.take_charge() as u32))
     }
@@ -152,7 +152,7 @@ impl Calls {
     #[inline]
     fn take_charge(&mut self) -> u64 {
         let work = std::mem::take(&mut self.work) as u64;
-        if self.occasion.level >= level::BOUNDS { work.min(CHARGE_MAX) } else { 0 }
+        if self.script_context.level >= level::BOUNDS { work.min(CHARGE_MAX) } else { 0 }
     }
 
     pub(super) fn slice<'a, 'k>(&'a mut self, keyspace: &'a mut Keyspace<'k>, steps: usize) -> Slice<'a, 'k> {
@@ -170,14 +170,15 @@ impl Calls {
             Some(name) if !spec.subcommands.is_empty() => spec.subcommand(name)?,
             _ => spec,
         };
-        (spec.feature_level <= self.occasion.level).then_some(spec)
+        (spec.feature_level <= self.script_context.level).then_some(spec)
     }
 
     /// Checks a write.
     fn admit(&self, spec: &CommandSpec, store: &Store) -> Result<(), &'static str> {
         let was_full =
-            || self.occasion.is_full || store.is_overfull() && STORING_ANEW.contains(&spec.command);
-        let is_full = || !self.has_written && was_full() || self.occasion.bytes_max < store.logical_bytes();
+            || self.script_context.is_full || store.is_overfull() && COPYING_COMMANDS.contains(&spec.command);
+        let is_full =
+            || !self.has_written && was_full() || self.script_context.bytes_max < store.logical_bytes();
         match self.may_write {
             false => Err(READ_ONLY),
             true if spec.may_need_memory() && is_full() => Err(OUT_OF_MEMORY),
@@ -186,14 +187,19 @@ impl Calls {
     }
 
     /// Executes a command of a connection. Only those are allowed whose reply is the same on every replica.
-    fn answer_itself(&mut self, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    fn execute_connection_command(
+        &mut self,
+        command: Command,
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+    ) -> CallStart {
         match (command, args) {
             (Command::Ping, []) => reply.simple("PONG"),
             (Command::Ping | Command::Echo, [text]) => reply.bulk(text),
             (Command::Ping, _) => return Err("ERR wrong number of arguments for 'ping' command"),
             (Command::Time, _) => {
                 reply.array(2);
-                for part in [self.occasion.now_ms / 1000, self.occasion.now_ms % 1000 * 1000] {
+                for part in [self.script_context.now_ms / 1000, self.script_context.now_ms % 1000 * 1000] {
                     reply.bulk(part.to_string().as_bytes());
                 }
             }
@@ -270,7 +276,7 @@ impl Host for Slice<'_, '_> {
 
 impl Slice<'_, '_> {
     #[inline]
-    fn begin(&mut self, words: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Begun {
+    fn begin(&mut self, words: &[&[u8]], reply: &mut ReplyWriter<'_>) -> CallStart {
         let (calls, store) = (&mut *self.calls, self.keyspace.store());
         let spec = calls.look_up(words).ok_or(UNKNOWN)?;
         let (command, args) = (spec.command, &words[1..]);
@@ -285,7 +291,7 @@ impl Slice<'_, '_> {
             calls.admit(spec, store)?;
         }
         match (spec.scope, command) {
-            (Scope::Connection, _) => return calls.answer_itself(command, args, reply),
+            (Scope::Connection, _) => return calls.execute_connection_command(command, args, reply),
             (_, Command::XRead) if has_block(args) => {
                 return Err("ERR xread command is not allowed with BLOCK option from scripts");
             }
@@ -297,18 +303,18 @@ impl Slice<'_, '_> {
             }
             (Scope::Slot | Scope::Split, _) => {}
             (_, Command::Keys | Command::Scan | Command::DbSize) => {
-                calls.occasion.slot.filter(|slot| *slot < SLOTS).ok_or(NO_PARTITION)?;
+                calls.script_context.slot.filter(|slot| *slot < SLOTS).ok_or(NO_PARTITION)?;
             }
             _ => return Err(NOT_ALLOWED),
         }
         for key in spec.keys_among(words.len(), |i| words[i]) {
             let slot = slot_of(words[key]).0;
             calls.work += words[key].len() / KEY_BYTES_PER_STEP;
-            match calls.occasion.slot {
+            match calls.script_context.slot {
                 Some(own) if own == slot => {}
                 Some(_) => return Err(OTHER_SLOT),
                 None if (store.first_slot()..=store.last_slot()).contains(&slot) => {
-                    calls.occasion.slot = Some(slot)
+                    calls.script_context.slot = Some(slot)
                 }
                 None => return Ok(Some(Wait::Elsewhere(slot))),
             }
@@ -317,11 +323,11 @@ impl Slice<'_, '_> {
         let grown =
             store.logical_bytes().saturating_sub(std::mem::replace(&mut calls.bytes, store.logical_bytes()));
         self.units = match grown / GROWN_BYTES_PER_UNIT {
-            units if calls.occasion.level >= level::BOUNDS => (units * STEPS_PER_UNIT).min(CHARGE_MAX),
-            units => units + store.hidden_work(calls.database, command, words),
+            units if calls.script_context.level >= level::BOUNDS => (units * STEPS_PER_UNIT).min(CHARGE_MAX),
+            units => units + store.estimated_work(calls.database, command, words),
         };
         calls.has_written |= spec.is_write;
-        calls.occasion.seed = next_seed(calls.occasion.seed);
+        calls.script_context.seed = next_seed(calls.script_context.seed);
         if command == Command::Scan {
             self.scan(args, reply);
             return Ok(None);
@@ -330,21 +336,22 @@ impl Slice<'_, '_> {
     }
 
     fn execute(&mut self, spec: &CommandSpec, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Option<Task> {
-        let Calls { occasion: Occasion { now_ms, seed, steps, slot, .. }, database, .. } = *self.calls;
+        let Calls { script_context: ScriptContext { now_ms, seed, steps, slot, .. }, database, .. } =
+            *self.calls;
         let command = spec.command;
         match self.keyspace {
             Keyspace::Logged(store) => {
                 let context = ApplyContext { log_time_ms: now_ms, seed };
                 let slot = slot.filter(|_| spec.keys.first == 1);
                 store.select(database);
-                match slot.and_then(|slot| store.spot_in(slot, Name { key: args[0], database })) {
-                    Some(spot)
+                match slot.and_then(|slot| store.key_location_in(slot, Name { key: args[0], database })) {
+                    Some(location)
                         if command == Command::Get
-                            && store.get_at(spot, args[0], now_ms, usize::MAX, reply) =>
+                            && store.get_at(location, args[0], now_ms, usize::MAX, reply) =>
                     {
                         None
                     }
-                    Some(spot) => store.apply_at(spot, &context, command, args, steps, reply),
+                    Some(location) => store.apply_at(location, &context, command, args, steps, reply),
                     None => store.apply_begin(&context, command, args, steps, reply),
                 }
             }

@@ -58,11 +58,11 @@ impl Run {
 
     /// Does the first slices; returns whether the reply is written.
     #[inline]
-    pub(super) fn go_on_at_once(&mut self, keyspace: &mut Keyspace<'_>, out: &mut Vec<u8>) -> bool {
-        self.go_on(keyspace, self.calls.steps().saturating_mul(SLICES_AT_ONCE), out)
+    pub(super) fn run_first_slices(&mut self, keyspace: &mut Keyspace<'_>, out: &mut Vec<u8>) -> bool {
+        self.resume(keyspace, self.calls.steps().saturating_mul(SLICES_AT_ONCE), out)
     }
 
-    fn go_on(&mut self, keyspace: &mut Keyspace<'_>, steps: usize, out: &mut Vec<u8>) -> bool {
+    fn resume(&mut self, keyspace: &mut Keyspace<'_>, steps: usize, out: &mut Vec<u8>) -> bool {
         let (units_before, spent_before) = (self.engine.units_used(), keyspace.store().take_spent());
         let (slice_steps, mut steps_left) = (self.calls.steps().max(1), steps);
         let (mut slice, start) = (self.calls.slice(keyspace, steps), out.len());
@@ -99,15 +99,15 @@ impl Run {
     /// Follows the reply.
     #[inline]
     pub(super) fn end(self, scripts: &Scripts, is_logged: bool) {
-        let (state, occasion) = (&mut *scripts.0.lock(), self.calls.occasion());
+        let (state, script_context) = (&mut *scripts.0.lock(), self.calls.script_context());
         if is_logged {
             let units = self.engine.units_used();
             state.trace = next_seed(next_seed(state.trace ^ units) ^ self.engine.bytes_used() as u64);
             state.work = state.work.wrapping_add(units);
         }
-        if self.engine.has_exhausted_budget() && occasion.level >= level::BOUNDS {
+        if self.engine.has_exhausted_budget() && script_context.level >= level::BOUNDS {
             let exhausted = if is_logged { &mut state.exhausted } else { &mut state.exhausted_reads };
-            exhausted.insert(self.grant.script, occasion.now_ms);
+            exhausted.insert(self.grant.script, script_context.now_ms);
         }
         Pool::local(|pool| pool.give_back(self.engine));
     }
@@ -127,7 +127,7 @@ impl Run {
             // Not before: a read that finds no place is dropped, while another one runs.
             scripts.0.lock().running = Arc::downgrade(&running);
             let suspended = run.as_mut()?;
-            let reply = suspended.resume(store, read, &running);
+            let reply = suspended.resume_task(store, read, &running);
             running.bytes.store(suspended.bytes(), Relaxed);
             let reply = reply?;
             run.take()?.end(&scripts, running.is_logged);
@@ -140,7 +140,12 @@ impl Run {
         self.engine.bytes_used() + self.calls.waiting_bytes()
     }
 
-    fn resume(&mut self, store: &mut Store, read: Option<ReadContext>, running: &Running) -> Option<Vec<u8>> {
+    fn resume_task(
+        &mut self,
+        store: &mut Store,
+        read: Option<ReadContext>,
+        running: &Running,
+    ) -> Option<Vec<u8>> {
         let (mut out, mut none) = (Vec::new(), Vec::new());
         if running.is_killed.load(Relaxed) {
             self.engine.kill("ERR Script killed by user with SCRIPT KILL...", &mut out);
@@ -160,7 +165,7 @@ impl Run {
             Some(context) => hiding_expired(store, context, &mut none),
             None => Keyspace::Logged(store),
         };
-        self.go_on(&mut keyspace, self.calls.steps(), &mut out).then_some(out)
+        self.resume(&mut keyspace, self.calls.steps(), &mut out).then_some(out)
     }
 }
 

@@ -72,7 +72,7 @@ impl Partition {
         match self.machine.read_begin(self.now_ms, false, self.steps, body, &mut out) {
             (ReadOutcome::Expired(keys), _) => format!("{} expired{}", keys.len(), shown(&out)),
             (_, Some(mut task)) => {
-                shown(&std::iter::repeat(()).find_map(|()| self.machine.go_on(&mut task)).unwrap())
+                shown(&std::iter::repeat(()).find_map(|()| self.machine.resume(&mut task)).unwrap())
             }
             (_, None) => shown(&out),
         }

@@ -54,7 +54,7 @@ impl Partition {
             }
             (_, task) => {
                 if let Some(mut task) = task {
-                    out.extend(std::iter::repeat(()).find_map(|()| self.machine.go_on(&mut task)).unwrap());
+                    out.extend(std::iter::repeat(()).find_map(|()| self.machine.resume(&mut task)).unwrap());
                 }
                 return String::from_utf8(out).unwrap();
             }
@@ -126,7 +126,7 @@ fn a_key_that_a_subcommand_saw_gone_cannot_come_back() {
 }
 
 #[test]
-fn a_watch_fails_when_its_marks_or_its_log_are_gone() {
+fn a_watch_fails_when_its_versions_or_its_log_are_gone() {
     let mut p = Partition::new(usize::MAX);
     let old = p.watch("k");
     p.now_ms += 2 * WATCH_MS + 1;
@@ -140,7 +140,7 @@ fn a_watch_fails_when_its_marks_or_its_log_are_gone() {
 }
 
 #[test]
-fn memory_is_judged_once_for_all_commands() {
+fn memory_is_checked_once_for_all_commands() {
     let mut p = Partition::new(usize::MAX);
     p.log(OpKind::Limit, &MemoryLimit { quota_bytes: 1, ..MemoryLimit::default() }.encode());
     assert_eq!(p.write(&exec(b"", &["INCR a", "INCR b"])), "*2\r\n:1\r\n:1\r\n");

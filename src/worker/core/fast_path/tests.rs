@@ -85,15 +85,15 @@ fn encoded(commands: &str) -> Vec<u8> {
 }
 
 #[test]
-fn plain_reads_are_answered_where_they_stand() {
+fn reads_on_the_fast_path_are_answered_in_place() {
     let mut trio = Trio::new();
     trio.send(&encoded("GET k;gEt {k}none;STRLEN k;HGET k f"));
-    trio.nodes[0].go_short_way(trio.clock.now());
+    trio.nodes[0].run_fast_path(trio.clock.now());
     assert!(trio.output().starts_with("$3\r\nold\r\n$-1\r\n:3\r\n-WRONGTYPE "));
 }
 
 #[test]
-fn the_lease_is_judged_by_a_time_after_the_read_came() {
+fn the_lease_is_checked_against_a_time_after_the_read_arrived() {
     let mut trio = Trio::new();
     // The thread has slept between its look at the clock and its look at the socket.
     trio.send(&encoded("GET k"));
@@ -146,7 +146,7 @@ fn no_read_is_answered_ahead_of_one_that_is_executed_again() {
     let mut trio = Trio::new();
     trio.send(&encoded("MGET k k;GET k"));
     let (node, now) = (&mut trio.nodes[0], trio.clock.now());
-    node.go_short_way(now);
+    node.run_fast_path(now);
     node.execute_reads(now);
     trio.clock.0 += 1_000_000;
     node.finish_reads(trio.clock.now());

@@ -6,12 +6,12 @@
 use super::{WorkerCore, level_of};
 use crate::clock::Now;
 use crate::log::Disk;
-use crate::shard::machine::spot_of;
+use crate::shard::machine::locate_key;
 use crate::shard::reads::PartRead;
 use crate::shard::{Origin, Ports as _};
 use ringfort_proxy::session::Host as _;
 use ringfort_resp::Command;
-use ringfort_store::{Reach, Spot, Store};
+use ringfort_store::{KeyLocation, PrefetchStage, Store};
 use ringfort_wire::many::{self, Answered, PARTS_MAX, ReadMany};
 use ringfort_wire::request::{CommandBody, Reply, Status};
 use ringfort_wire::{FEATURE_LEVEL, GroupId};
@@ -113,14 +113,14 @@ impl<D: Disk> WorkerCore<D> {
     fn fetch_parts(&self, parts: Range<usize>) {
         let find = |part: &Part| {
             let store = self.groups.get(part.group)?.store()?;
-            let spot = spot_of(store, &self.batch.many.bodies[part.body.clone()])?;
-            store.prefetch(spot, Reach::Slot);
-            Some((store, spot))
+            let location = locate_key(store, &self.batch.many.bodies[part.body.clone()])?;
+            store.prefetch(location, PrefetchStage::Slot);
+            Some((store, location))
         };
-        let spots: SmallVec<[(&Store, Spot); FETCH_PARTS]> =
+        let locations: SmallVec<[(&Store, KeyLocation); FETCH_PARTS]> =
             self.batch.many.parts[parts].iter().filter_map(find).collect();
-        for reach in Reach::AFTER_SLOT {
-            spots.iter().for_each(|(store, spot)| store.prefetch(*spot, reach));
+        for stage in PrefetchStage::AFTER_SLOT {
+            locations.iter().for_each(|(store, location)| store.prefetch(*location, stage));
         }
     }
 
@@ -141,7 +141,7 @@ impl<D: Disk> WorkerCore<D> {
             part.reply = start..replies.len();
             self.ports.reserve(part.origin, part.reply.len());
             if group.has_reads_to_serve(now) {
-                self.touch(id);
+                self.schedule(id);
             }
         }
     }

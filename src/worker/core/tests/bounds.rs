@@ -189,7 +189,7 @@ fn a_client_of_the_node_reads_no_older_value_behind_a_large_one() {
 }
 
 #[test]
-fn reads_wait_for_large_replies_as_long_as_it_takes_and_the_proxy_is_told() {
+fn reads_wait_for_large_replies_as_long_as_it_takes_and_the_proxy_is_notified() {
     let mut leader = Leader::new(&sample_map());
     leader.set(&["k", &"v".repeat(LARGE_BYTES)]);
     let ids = [id(1, 1), id(2, 2), id(2, 3)];

@@ -104,7 +104,7 @@ fn a_node_without_a_replica_redirects_to_the_leader_that_announced_itself() {
 }
 
 #[test]
-fn a_proxy_is_told_at_first_and_then_nothing_while_all_is_idle() {
+fn a_proxy_gets_one_announcement_and_then_nothing_while_all_is_idle() {
     let mut cluster = Cluster::serving();
     let links =
         [FEATURE_LEVEL, ringfort_wire::leads::LEVEL - 1].map(|level| cluster.nodes[0].link_open_at(level));
@@ -129,7 +129,7 @@ fn a_restarted_worker_has_applied_its_log_before_its_first_turn_and_holds_no_com
     let (mut node, now) = (start(n as u64 + 1, &map, &disk, true), at(cluster.now_us));
     node.replay(now).unwrap();
     assert_eq!(node.group(group()).unwrap().store().unwrap().len(), 1);
-    node.shared.leaders.hear(&cluster.nodes[leader].shared.leaders.own_leads());
+    node.shared.leaders.receive(&cluster.nodes[leader].shared.leaders.own_leads());
     let client = node.client_open(node.shared.clients.accept(1).unwrap(), &Address::default());
     node.client_data(client, b"SET k v\r\nREADONLY\r\nGET k\r\n", now);
     while node.wants_turn() {

@@ -10,20 +10,20 @@ const SUBSCRIBE: Watch<'static> =
     Watch::Subscribe { id: 1, topic: Topic::Channel, subscribers: 3, name: b"c" };
 
 /// The first node, with the links of hub 1, which publishes, and of hub 2, which has subscribed.
-struct Watched {
+struct HubLinks {
     cluster: Cluster,
     publisher: u64,
     subscriber: u64,
 }
 
-impl Watched {
+impl HubLinks {
     fn new() -> Self {
         let mut cluster = Cluster::new(&sample_map(), 1_000_000);
         cluster.run(200_000, |_| false);
-        let mut watched = Self { cluster, publisher: 0, subscriber: 0 };
-        (watched.publisher, watched.subscriber) = (watched.attach(1, 5), watched.attach(2, 5));
-        watched.send(watched.subscriber, SUBSCRIBE);
-        watched
+        let mut hubs = Self { cluster, publisher: 0, subscriber: 0 };
+        (hubs.publisher, hubs.subscriber) = (hubs.attach(1, 5), hubs.attach(2, 5));
+        hubs.send(hubs.subscriber, SUBSCRIBE);
+        hubs
     }
 
     fn attach(&mut self, hub: u64, serial: u64) -> u64 {
@@ -33,25 +33,32 @@ impl Watched {
         link
     }
 
-    fn send(&mut self, link: u64, watch: Watch<'_>) {
+    fn send(&mut self, link: u64, request: Watch<'_>) {
         let (mut bytes, now) = (Vec::new(), at(self.cluster.now_us));
-        watch.encode(&mut bytes);
+        request.encode(&mut bytes);
         self.cluster.nodes[0].link_data(link, &bytes, now).unwrap();
         self.cluster.nodes[0].turn(&At(now)).unwrap();
     }
 
-    fn any_office(&self) -> (u16, ringfort_wire::leads::Office) {
+    fn any_leader_term(&self) -> (u16, ringfort_wire::leads::Office) {
         let led = self.cluster.nodes[0]
             .groups()
-            .find_map(|group| Some((group.id().partition()?.0, group.office()?)));
+            .find_map(|group| Some((group.id().partition()?.0, group.leader_term()?)));
         led.unwrap()
     }
 
     fn publish(&mut self, payload: &[u8]) {
-        let (partition, office) = self.any_office();
+        let (partition, leader_term) = self.any_leader_term();
         self.send(
             self.publisher,
-            Watch::Publish { partition, office, number: 1, topic: Topic::Channel, channel: b"c", payload },
+            Watch::Publish {
+                partition,
+                office: leader_term,
+                number: 1,
+                topic: Topic::Channel,
+                channel: b"c",
+                payload,
+            },
         );
     }
 
@@ -89,50 +96,50 @@ impl Watched {
 
 #[test]
 fn a_leader_publishes_when_it_knows_that_it_leads_and_answers_afterwards() {
-    let mut watched = Watched::new();
-    watched.cluster.run(400_000, |_| false);
-    watched.publish(b"without a lease");
-    assert_eq!(watched.read_both(), ["", ""]);
-    watched.run();
-    assert_eq!(watched.read_both(), ["message", "3 at 1 hubs"]);
-    watched.publish(b"with one");
-    assert_eq!(watched.read_both(), ["message", ""]);
-    watched.run();
-    assert_eq!(watched.read_both(), ["", "3 at 1 hubs"]);
+    let mut hubs = HubLinks::new();
+    hubs.cluster.run(400_000, |_| false);
+    hubs.publish(b"without a lease");
+    assert_eq!(hubs.read_both(), ["", ""]);
+    hubs.run();
+    assert_eq!(hubs.read_both(), ["message", "3 at 1 hubs"]);
+    hubs.publish(b"with one");
+    assert_eq!(hubs.read_both(), ["message", ""]);
+    hubs.run();
+    assert_eq!(hubs.read_both(), ["", "3 at 1 hubs"]);
 }
 
 #[test]
-fn a_leader_vouches_for_caches_only_when_it_knows_that_it_leads() {
-    let mut watched = Watched::new();
-    watched.cluster.run(400_000, |_| false);
-    let (partition, office) = watched.any_office();
-    watched.send(watched.subscriber, Watch::Probe { partition, office, asked_us: 1 });
-    assert_eq!(watched.read_both(), ["", ""]);
-    watched.run();
-    assert_eq!(watched.read_both(), ["vouched", ""]);
+fn a_leader_answers_cache_probes_only_when_it_knows_that_it_leads() {
+    let mut hubs = HubLinks::new();
+    hubs.cluster.run(400_000, |_| false);
+    let (partition, leader_term) = hubs.any_leader_term();
+    hubs.send(hubs.subscriber, Watch::Probe { partition, office: leader_term, asked_us: 1 });
+    assert_eq!(hubs.read_both(), ["", ""]);
+    hubs.run();
+    assert_eq!(hubs.read_both(), ["vouched", ""]);
 }
 
 #[test]
-fn a_hub_that_is_away_stays_in_the_receipts_and_is_told_when_it_returns() {
-    let mut watched = Watched::new();
-    watched.cluster.nodes[0].link_close(watched.subscriber);
-    watched.publish(b"missed");
-    watched.run();
-    watched.subscriber = watched.attach(2, 7);
-    assert_eq!(watched.read_both(), ["has told", "0 at 1 hubs"]);
-    let late = watched.attach(2, 6);
-    watched.send(late, SUBSCRIBE);
-    watched.publish(b"to nobody");
-    assert_eq!(watched.read_both(), ["", "0 at 0 hubs"]);
+fn a_hub_that_is_away_stays_in_the_receipts_and_is_notified_when_it_returns() {
+    let mut hubs = HubLinks::new();
+    hubs.cluster.nodes[0].link_close(hubs.subscriber);
+    hubs.publish(b"missed");
+    hubs.run();
+    hubs.subscriber = hubs.attach(2, 7);
+    assert_eq!(hubs.read_both(), ["has told", "0 at 1 hubs"]);
+    let late = hubs.attach(2, 6);
+    hubs.send(late, SUBSCRIBE);
+    hubs.publish(b"to nobody");
+    assert_eq!(hubs.read_both(), ["", "0 at 0 hubs"]);
 }
 
 #[test]
 fn a_hub_that_does_not_read_is_forgotten_and_holds_no_publisher_up() {
-    let mut watched = Watched::new();
+    let mut hubs = HubLinks::new();
     for bytes in [32 << 20, 32 << 20, 1, 1] {
-        watched.publish(&vec![0; bytes]);
-        watched.run();
+        hubs.publish(&vec![0; bytes]);
+        hubs.run();
     }
     let answers = "3 at 1 hubs, 3 at 1 hubs, 3 at 1 hubs, 0 at 1 hubs";
-    assert_eq!(watched.read_both(), ["message, message, forgot", answers]);
+    assert_eq!(hubs.read_both(), ["message, message, forgot", answers]);
 }

@@ -1,24 +1,24 @@
 //! WAIT: places that want to know how many followers hold the log up to an index.
 
-use super::PlaceId;
+use super::WaitId;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
-pub(super) struct Marks {
-    all: BTreeSet<(u64, PlaceId)>,
+pub(super) struct AckWaiters {
+    all: BTreeSet<(u64, WaitId)>,
     /// Those whose number is to be told.
-    untold: Vec<(u64, PlaceId)>,
+    unreported: Vec<(u64, WaitId)>,
     /// How far the followers were at the last look, the farthest first.
-    held: Vec<u64>,
+    match_indexes: Vec<u64>,
 }
 
-impl Marks {
-    pub(super) fn add(&mut self, index: u64, id: PlaceId) {
+impl AckWaiters {
+    pub(super) fn add(&mut self, index: u64, id: WaitId) {
         self.all.insert((index, id));
-        self.untold.push((index, id));
+        self.unreported.push((index, id));
     }
 
-    pub(super) fn remove(&mut self, index: u64, id: PlaceId) {
+    pub(super) fn remove(&mut self, index: u64, id: WaitId) {
         self.all.remove(&(index, id));
     }
 
@@ -27,18 +27,18 @@ impl Marks {
     }
 
     /// Tells the new places, and those that a follower has passed, their number of followers.
-    pub(super) fn follow(&mut self, mut held: Vec<u64>, mut tell: impl FnMut(PlaceId, u16)) {
-        held.sort_unstable_by(|a, b| b.cmp(a));
-        self.held.resize(held.len(), 0);
-        for (before, now) in self.held.iter().zip(&held) {
+    pub(super) fn follow(&mut self, mut match_indexes: Vec<u64>, mut send: impl FnMut(WaitId, u16)) {
+        match_indexes.sort_unstable_by(|a, b| b.cmp(a));
+        self.match_indexes.resize(match_indexes.len(), 0);
+        for (before, now) in self.match_indexes.iter().zip(&match_indexes) {
             let passed = self.all.range((before + 1, (0, 0))..).take_while(|(index, _)| index <= now);
-            self.untold.extend(passed);
+            self.unreported.extend(passed);
         }
-        self.untold.sort_unstable();
-        self.untold.dedup();
-        for (index, id) in self.untold.drain(..) {
-            tell(id, held.partition_point(|held| index <= *held) as u16);
+        self.unreported.sort_unstable();
+        self.unreported.dedup();
+        for (index, id) in self.unreported.drain(..) {
+            send(id, match_indexes.partition_point(|match_indexes| index <= *match_indexes) as u16);
         }
-        self.held = held;
+        self.match_indexes = match_indexes;
     }
 }

@@ -1,13 +1,13 @@
 //! What a waiter wants of its key, and how much of it there is.
 
-use ringfort_store::{GroupState, Name, Store, StreamId, Supply, parse_stream_id};
+use ringfort_store::{GroupState, Name, Poppable, Store, StreamId, parse_stream_id};
 use ringfort_wire::watch::Need;
 use std::rc::Rc;
 
 const FOR_ALL: usize = usize::MAX;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Want {
+pub(super) enum WaitCondition {
     List,
     SortedSet,
     /// `$`, until the leader has looked.
@@ -15,12 +15,12 @@ pub(super) enum Want {
     EntriesAfter(StreamId),
     Group(Rc<[u8]>),
     /// Its ID is none; the claim will say so.
-    Nonsense,
+    InvalidId,
     /// Those that hold this index.
     Followers(u64),
 }
 
-impl Want {
+impl WaitCondition {
     pub(super) fn of(need: Need, group: &[u8], after: &[u8]) -> Self {
         // As in Redis, a zero byte ends a word.
         let word = after.split(|byte| *byte == 0).next().unwrap_or_default();
@@ -29,9 +29,9 @@ impl Want {
             Need::SortedSet => Self::SortedSet,
             Need::Followers => Self::Followers(0),
             Need::Stream if word == b"$" => Self::NewEntries,
-            Need::Stream => parse_stream_id(after).map_or(Self::Nonsense, Self::EntriesAfter),
+            Need::Stream => parse_stream_id(after).map_or(Self::InvalidId, Self::EntriesAfter),
             Need::Group if word == b">" || parse_stream_id(after).is_some() => Self::Group(group.into()),
-            Need::Group => Self::Nonsense,
+            Need::Group => Self::InvalidId,
         }
     }
 
@@ -50,12 +50,12 @@ impl Want {
 
     /// Whether a claim would be answered with an error.
     pub(super) fn is_faulty(&self, store: &Store, name: Name<'_>, now_ms: u64) -> bool {
-        match (self, store.supply(name, now_ms)) {
-            (Self::Nonsense, _) => true,
+        match (self, store.poppable(name, now_ms)) {
+            (Self::InvalidId, _) => true,
             (Self::Group(group), _) => store.group_state(name, group, now_ms) == GroupState::Gone,
-            (_, Supply::Nothing)
-            | (Self::List, Supply::List(_))
-            | (Self::SortedSet, Supply::SortedSet(_)) => false,
+            (_, Poppable::Nothing)
+            | (Self::List, Poppable::List(_))
+            | (Self::SortedSet, Poppable::SortedSet(_)) => false,
             (Self::EntriesAfter(_), _) => store.stream_last_id(name, now_ms).is_none(),
             _ => true,
         }
@@ -63,15 +63,15 @@ impl Want {
 
     /// For how many waiters a claim is worth it.
     pub(super) fn supply(&self, store: &Store, name: Name<'_>, now_ms: u64) -> usize {
-        match (self, store.supply(name, now_ms)) {
-            (Self::List, Supply::List(len)) | (Self::SortedSet, Supply::SortedSet(len)) => len,
+        match (self, store.poppable(name, now_ms)) {
+            (Self::List, Poppable::List(len)) | (Self::SortedSet, Poppable::SortedSet(len)) => len,
             (Self::EntriesAfter(id), _) if store.stream_len_after(name, *id, now_ms) != 0 => FOR_ALL,
             (Self::Group(group), _) => match store.group_state(name, group, now_ms) {
                 GroupState::Gone => FOR_ALL,
                 GroupState::CaughtUp => 0,
                 GroupState::Behind(len) => len as usize,
             },
-            (Self::Nonsense, _) => FOR_ALL,
+            (Self::InvalidId, _) => FOR_ALL,
             _ => 0,
         }
     }

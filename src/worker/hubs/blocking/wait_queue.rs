@@ -7,87 +7,88 @@ use std::collections::BTreeSet;
 
 /// A waiter's position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Spot {
+pub(super) struct QueuePosition {
     pub(super) since_us: i64,
-    pub(super) watcher: u64,
+    pub(super) hub_key: u64,
     pub(super) id: u64,
 }
 
 /// One hub's waiters, but for those whose offers count.
 #[derive(Debug, Default)]
-struct Party {
-    watcher: u64,
-    waiting: BTreeSet<Spot>,
-    lapsed: BTreeSet<Spot>,
+struct HubWaiters {
+    hub_key: u64,
+    waiting: BTreeSet<QueuePosition>,
+    expired: BTreeSet<QueuePosition>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Line {
-    parties: Vec<Party>,
-    offered: BTreeSet<Spot>,
+pub(super) struct WaitQueue {
+    by_hub: Vec<HubWaiters>,
+    offered: BTreeSet<QueuePosition>,
     /// Those that wait and have had no answer yet.
-    new: BTreeSet<Spot>,
+    new: BTreeSet<QueuePosition>,
 }
 
-impl Line {
-    pub(super) fn join(&mut self, spot: Spot, is_new: bool) {
-        self.party(spot).waiting.insert(spot);
+impl WaitQueue {
+    pub(super) fn join(&mut self, position: QueuePosition, is_new: bool) {
+        self.waiters_of(position).waiting.insert(position);
         if is_new {
-            self.new.insert(spot);
+            self.new.insert(position);
         }
     }
 
     /// Takes an offer back; its waiter keeps its position.
-    pub(super) fn pass(&mut self, spot: Spot) {
-        if self.offered.remove(&spot) || self.party(spot).lapsed.remove(&spot) {
-            self.join(spot, false);
+    pub(super) fn pass(&mut self, position: QueuePosition) {
+        if self.offered.remove(&position) || self.waiters_of(position).expired.remove(&position) {
+            self.join(position, false);
         }
     }
 
-    pub(super) fn lapse(&mut self, spot: Spot) {
-        if self.offered.remove(&spot) {
-            self.party(spot).lapsed.insert(spot);
+    pub(super) fn expire_offer(&mut self, position: QueuePosition) {
+        if self.offered.remove(&position) {
+            self.waiters_of(position).expired.insert(position);
         }
     }
 
-    pub(super) fn leave(&mut self, spot: Spot) {
-        self.pass(spot);
-        self.new.remove(&spot);
-        self.party(spot).waiting.remove(&spot);
-        self.parties.retain(|party| !party.waiting.is_empty() || !party.lapsed.is_empty());
+    pub(super) fn leave(&mut self, position: QueuePosition) {
+        self.pass(position);
+        self.new.remove(&position);
+        self.waiters_of(position).waiting.remove(&position);
+        self.by_hub.retain(|waiters| !waiters.waiting.is_empty() || !waiters.expired.is_empty());
     }
 
     /// Who gets the next offer, if fewer than `supply` are out, and whether that is its first answer.
-    pub(super) fn offer(&mut self, supply: usize) -> Option<(Spot, bool)> {
+    pub(super) fn offer(&mut self, supply: usize) -> Option<(QueuePosition, bool)> {
         if supply <= self.offered.len() {
             return None;
         }
-        let parties = self.parties.iter_mut().filter(|party| !party.waiting.is_empty());
-        let party = parties.min_by_key(|party| (party.lapsed.len(), party.waiting.first().copied()))?;
-        let spot = party.waiting.pop_first()?;
-        self.offered.insert(spot);
-        Some((spot, self.new.remove(&spot)))
+        let by_hub = self.by_hub.iter_mut().filter(|waiters| !waiters.waiting.is_empty());
+        let waiters =
+            by_hub.min_by_key(|waiters| (waiters.expired.len(), waiters.waiting.first().copied()))?;
+        let position = waiters.waiting.pop_first()?;
+        self.offered.insert(position);
+        Some((position, self.new.remove(&position)))
     }
 
-    pub(super) fn take_new(&mut self) -> BTreeSet<Spot> {
+    pub(super) fn take_new(&mut self) -> BTreeSet<QueuePosition> {
         std::mem::take(&mut self.new)
     }
 
     /// How many have no offer.
     pub(super) fn waiting(&self) -> usize {
-        self.parties.iter().map(|party| party.waiting.len()).sum()
+        self.by_hub.iter().map(|waiters| waiters.waiting.len()).sum()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.parties.is_empty() && self.offered.is_empty()
+        self.by_hub.is_empty() && self.offered.is_empty()
     }
 
-    fn party(&mut self, Spot { watcher, .. }: Spot) -> &mut Party {
-        let at = self.parties.binary_search_by_key(&watcher, |party| party.watcher).unwrap_or_else(|at| {
-            self.parties.reserve_exact(1);
-            self.parties.insert(at, Party { watcher, ..Party::default() });
+    fn waiters_of(&mut self, QueuePosition { hub_key, .. }: QueuePosition) -> &mut HubWaiters {
+        let at = self.by_hub.binary_search_by_key(&hub_key, |waiters| waiters.hub_key).unwrap_or_else(|at| {
+            self.by_hub.reserve_exact(1);
+            self.by_hub.insert(at, HubWaiters { hub_key, ..HubWaiters::default() });
             at
         });
-        &mut self.parties[at]
+        &mut self.by_hub[at]
     }
 }

@@ -110,7 +110,7 @@ fn a_suspended_run_reports_its_memory_from_the_start() {
     let script = eval("local t = {} while true do t[#t + 1] = redis.call('get', 'k') end");
     let (_, task) = partition.machine.read_begin(partition.now_ms, false, 2048, &script, &mut Vec::new());
     let mut task = task.unwrap();
-    partition.machine.go_on(&mut task);
+    partition.machine.resume(&mut task);
     let bytes = partition.machine.running_script().unwrap().bytes.load(std::sync::atomic::Ordering::Relaxed);
     assert!((4_000_000..9_000_000).contains(&bytes), "{bytes}");
 }

@@ -7,12 +7,12 @@ use ringfort_ring::slot_of;
 use ringfort_wire::leads::Office;
 use ringfort_wire::watch::Need;
 
-impl Watched {
+impl HubLinks {
     /// A key that the first node leads.
     fn led(&self) -> (String, u16, Office) {
         let led = (0..100).map(|n: u8| n.to_string()).find_map(|key| {
             let partition = sample_map().partitions.of(slot_of(key.as_bytes()));
-            Some((key, partition.0, self.cluster.nodes[0].group(GroupId::of(partition))?.office()?))
+            Some((key, partition.0, self.cluster.nodes[0].group(GroupId::of(partition))?.leader_term()?))
         });
         led.unwrap()
     }
@@ -80,70 +80,70 @@ impl Watched {
 
 #[test]
 fn only_a_leader_that_knows_that_it_leads_calls_a_key_empty() {
-    let mut watched = Watched::new();
-    watched.cluster.run(400_000, |_| false);
-    watched.enter(watched.publisher, 1);
-    assert_eq!(watched.offers(), "");
-    watched.run();
-    assert_eq!(watched.offers(), "1 waits");
+    let mut hubs = HubLinks::new();
+    hubs.cluster.run(400_000, |_| false);
+    hubs.enter(hubs.publisher, 1);
+    assert_eq!(hubs.offers(), "");
+    hubs.run();
+    assert_eq!(hubs.offers(), "1 waits");
 }
 
 #[test]
 fn an_offer_that_nobody_uses_goes_to_another_hub() {
-    let mut watched = Watched::new();
-    let (still, lively, partition) = (watched.publisher, watched.subscriber, watched.led().1);
+    let mut hubs = HubLinks::new();
+    let (still, lively, partition) = (hubs.publisher, hubs.subscriber, hubs.led().1);
     for (link, id) in [(lively, 4), (lively, 3), (still, 1), (still, 2)] {
-        watched.enter(link, id);
+        hubs.enter(link, id);
     }
-    watched.run();
-    watched.offers();
-    watched.push_one();
-    assert_eq!(watched.offers(), "offer 1");
-    watched.cluster.run(120_000, |_| false);
-    watched.cluster.nodes[0].turn(&At(at(watched.cluster.now_us))).unwrap();
-    assert_eq!(watched.offers(), "offer 3");
-    watched.send(lively, Watch::Pass { partition, id: 3 });
-    assert_eq!(watched.offers(), "offer 3");
-    watched.send(lively, Watch::Leave { partition, id: 3 });
-    assert_eq!(watched.offers(), "offer 4");
-    watched.cluster.nodes[0].link_close(still);
-    watched.send(lively, Watch::Leave { partition, id: 4 });
-    assert!(!watched.cluster.nodes[0].has_lines());
+    hubs.run();
+    hubs.offers();
+    hubs.push_one();
+    assert_eq!(hubs.offers(), "offer 1");
+    hubs.cluster.run(120_000, |_| false);
+    hubs.cluster.nodes[0].turn(&At(at(hubs.cluster.now_us))).unwrap();
+    assert_eq!(hubs.offers(), "offer 3");
+    hubs.send(lively, Watch::Pass { partition, id: 3 });
+    assert_eq!(hubs.offers(), "offer 3");
+    hubs.send(lively, Watch::Leave { partition, id: 3 });
+    assert_eq!(hubs.offers(), "offer 4");
+    hubs.cluster.nodes[0].link_close(still);
+    hubs.send(lively, Watch::Leave { partition, id: 4 });
+    assert!(!hubs.cluster.nodes[0].has_blocked_clients());
 }
 
 #[test]
 fn an_element_is_put_back_at_the_next_leader_before_its_node_stops() {
-    let mut watched = Watched::new();
-    let ((key, partition, _), nodes) = (watched.led(), &mut watched.cluster.nodes);
+    let mut hubs = HubLinks::new();
+    let ((key, partition, _), nodes) = (hubs.led(), &mut hubs.cluster.nodes);
     let links = [0, 1, 2].map(|n| {
         let id = nodes[n].options.node.clone();
         (nodes[0].hub_link_up(&id, 0, 1), nodes[n].link_open())
     });
     let group = GroupId::of(ringfort_ring::PartitionId(partition));
     let keys = |node: &WorkerCore<MemDisk>| node.group(group).unwrap().store().unwrap().len();
-    watched.push_one();
-    let client = watched.ask(&format!("BLPOP {key} 0"));
-    watched.run_linked(&links, |nodes| keys(&nodes[0]) == 0);
-    assert_eq!(watched.cluster.nodes[0].wanted_hub_links().len(), 1, "only the one to itself");
-    watched.cluster.nodes[0].client_close(client);
-    watched.cluster.nodes[0].leave();
+    hubs.push_one();
+    let client = hubs.ask(&format!("BLPOP {key} 0"));
+    hubs.run_linked(&links, |nodes| keys(&nodes[0]) == 0);
+    assert_eq!(hubs.cluster.nodes[0].wanted_hub_links().len(), 1, "only the one to itself");
+    hubs.cluster.nodes[0].client_close(client);
+    hubs.cluster.nodes[0].leave();
     // The pop's reply is still on its link when others lead.
-    watched.cluster.run(500_000, |_| false);
-    assert!(watched.cluster.led_terms(&[0]).is_empty() && !watched.cluster.nodes[0].has_left());
-    assert_eq!(keys(&watched.cluster.nodes[1]), 0);
-    watched.run_linked(&links, |nodes| nodes[0].has_left());
-    watched.cluster.run(500_000, |n| n == 0);
-    assert_eq!([1, 2].map(|n| keys(&watched.cluster.nodes[n])), [1, 1]);
+    hubs.cluster.run(500_000, |_| false);
+    assert!(hubs.cluster.led_terms(&[0]).is_empty() && !hubs.cluster.nodes[0].has_left());
+    assert_eq!(keys(&hubs.cluster.nodes[1]), 0);
+    hubs.run_linked(&links, |nodes| nodes[0].has_left());
+    hubs.cluster.run(500_000, |n| n == 0);
+    assert_eq!([1, 2].map(|n| keys(&hubs.cluster.nodes[n])), [1, 1]);
 }
 
 #[test]
 fn a_node_that_stops_begins_no_pop() {
-    let mut watched = Watched::new();
-    watched.push_one();
-    watched.ask(&format!("BLPOP {} 0", watched.led().0));
-    let (node, now) = (&mut watched.cluster.nodes[0], at(watched.cluster.now_us));
-    node.port.hub.stop_claims();
+    let mut hubs = HubLinks::new();
+    hubs.push_one();
+    hubs.ask(&format!("BLPOP {} 0", hubs.led().0));
+    let (node, now) = (&mut hubs.cluster.nodes[0], at(hubs.cluster.now_us));
+    node.local_hub.hub.stop_claims();
     node.turn(&At(now)).unwrap();
-    watched.run();
-    assert!(watched.cluster.nodes[0].has_lines() && !watched.cluster.nodes[0].has_claims());
+    hubs.run();
+    assert!(hubs.cluster.nodes[0].has_blocked_clients() && !hubs.cluster.nodes[0].has_claims());
 }
