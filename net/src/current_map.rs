@@ -51,8 +51,8 @@ pub async fn survey(
     let mut grace_end = None;
     loop {
         // A newer map may name other members.
-        let unasked: Vec<NodeId> = nodes_to_ask(&map).filter(|node| !asked.contains(node)).cloned().collect();
-        for node in unasked {
+        let unsent: Vec<NodeId> = nodes_to_ask(&map).filter(|node| !asked.contains(node)).cloned().collect();
+        for node in unsent {
             asked.insert(node.clone());
             let map = map.clone();
             running.push(Box::pin(async move { (ask(directory, &map, &node, hello, secret).await, node) }));

@@ -21,7 +21,7 @@ pub struct Directory(Mutex<BTreeMap<NodeId, String>>);
 
 impl Directory {
     /// Notes where a node may be, and starts to look that name up.
-    pub fn note(&self, node: NodeId, address: String) {
+    pub fn add(&self, node: NodeId, address: String) {
         resolver().prefetch(&address);
         self.0.lock().insert(node, address);
     }
@@ -62,9 +62,9 @@ impl Directory {
         let at =
             |address: String| async move { peer::connect_within(time, &address, hello, secret, check).await };
         let mapped = map.node(node).ok_or_else(|| invalid("the node has left the cluster"))?.peer.clone();
-        let noted = self.0.lock().get(node).filter(|noted| **noted != mapped).cloned();
-        let Some(noted) = noted else { return at(mapped).await };
-        let (mut first, mut second) = (pin!(at(noted)), pin!(at(mapped)));
+        let signalled = self.0.lock().get(node).filter(|signalled| **signalled != mapped).cloned();
+        let Some(signalled) = signalled else { return at(mapped).await };
+        let (mut first, mut second) = (pin!(at(signalled)), pin!(at(mapped)));
         let (outcome, other) = tokio::select! {
             outcome = &mut first => (outcome, second),
             outcome = async { tokio::time::sleep(HEAD_START).await; second.as_mut().await } => (outcome, first),

@@ -19,6 +19,7 @@
 //! The process: [`logging`], [`process`] (its use of memory and CPU), [`system`] (clocks and seeds), and [`faults`], which
 //! injects failures for tests.
 
+mod compat;
 pub mod current_map;
 pub mod directory;
 pub mod faults;

@@ -47,8 +47,8 @@ pub async fn run(
     let error = match &write {
         MetaWrite::Functions(change) => map
             .functions()
-            .receipt(change.id)
-            .map_or_else(|| Some(FORGOTTEN.to_owned()), |receipt| receipt.error.clone()),
+            .outcome(change.id)
+            .map_or_else(|| Some(FORGOTTEN.to_owned()), |outcome| outcome.error.clone()),
         _ => None,
     };
     let sets_access = matches!(&write, MetaWrite::Set(pairs) if ACCESS_SETTINGS.iter().any(|name| pairs.contains_key(*name)));

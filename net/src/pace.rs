@@ -76,14 +76,14 @@ impl BulkPace {
     /// Waits for the turn of the caller. It writes a piece then, and drops the pass before it waits for anything.
     pub async fn pass(self: Rc<Self>) -> Pass {
         // It is never closed.
-        let place = Arc::clone(&self.queue).acquire_owned().await.ok();
+        let permit = Arc::clone(&self.queue).acquire_owned().await.ok();
         let wait = self.share.borrow().wait(Instant::now());
         if let Some(until) = wait {
             sleep_until(until).await;
         }
         let begin = Instant::now();
         self.share.borrow_mut().begin(begin);
-        Pass { pace: self, begin, _place: place }
+        Pass { pace: self, begin, _permit: permit }
     }
 }
 
@@ -92,7 +92,7 @@ impl BulkPace {
 pub struct Pass {
     pace: Rc<BulkPace>,
     begin: Instant,
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Drop for Pass {

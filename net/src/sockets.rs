@@ -104,8 +104,8 @@ impl<S: Sessions> Sockets<S> {
     /// Serves the connection of a client that the core has just opened.
     pub fn open(&self, id: u64, stream: ClientStream) {
         let clients = &mut *self.clients.borrow_mut();
-        clients.resize(clients.len().max(place(id) + 1), None);
-        clients[place(id)] = Some(Rc::new(Client::new(id, stream, self.ready.bell(id))));
+        clients.resize(clients.len().max(index(id) + 1), None);
+        clients[index(id)] = Some(Rc::new(Client::new(id, stream, self.ready.ready_waker(id))));
     }
 
     /// How many connections are open. It looks at them all.
@@ -151,10 +151,10 @@ impl<S: Sessions> Sockets<S> {
         let now = S::received_at();
         for (slot, (client, room)) in scratch.batch.drain(..).enumerate() {
             let read = uring.outcome(slot);
-            client.stream.note_read(&read, room);
+            client.stream.record_read(&read, room);
             client.received(read.map(|count| &uring.slot(slot)[..count]), now, core, self);
         }
-        scratch.judge(ran);
+        scratch.settle(ran);
     }
 
     /// Sends the output of the clients that a turn has touched, and follows what else has changed for them. The core may have
@@ -205,24 +205,24 @@ impl<S: Sessions> Sockets<S> {
             }
             client.settle(core, self);
         }
-        scratch.judge(ran);
+        scratch.settle(ran);
     }
 
     fn get(&self, id: u64) -> Option<Rc<Client>> {
-        self.clients.borrow().get(place(id))?.as_ref().filter(|client| client.id == id).cloned()
+        self.clients.borrow().get(index(id))?.as_ref().filter(|client| client.id == id).cloned()
     }
 
     fn close(&self, id: u64) {
-        self.clients.borrow_mut()[place(id)] = None;
+        self.clients.borrow_mut()[index(id)] = None;
         self.core.borrow_mut().close(id);
         // A stopping worker waits for the last client.
-        self.ready.turns.ask();
+        self.ready.turns.request();
     }
 }
 
 impl Scratch {
     /// Goes on without io_uring if the batch has failed.
-    fn judge(&mut self, ran: std::io::Result<()>) {
+    fn settle(&mut self, ran: std::io::Result<()>) {
         if let Err(error) = ran {
             io::fall_back(&error);
             self.uring = None;
@@ -231,7 +231,7 @@ impl Scratch {
 }
 
 /// The lower half of a slab's key, which no two open clients share.
-fn place(id: u64) -> usize {
+fn index(id: u64) -> usize {
     id as u32 as usize
 }
 

@@ -17,7 +17,7 @@ const WAITER_KEEPALIVE: Duration = Duration::from_secs(30);
 /// How long a TLS connection that ends may take to send its last encrypted bytes.
 pub const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a client may take to close its side after the last reply.
-const SEE_OFF_TIMEOUT: Duration = Duration::from_millis(500);
+const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Most bytes that are thrown away with one read.
 const DROP_BYTES: usize = 16 << 10;
 
@@ -120,7 +120,7 @@ impl ClientStream {
 
     /// Has the system ask sooner: a waiter that has vanished without a word would take an element with it.
     #[cold]
-    pub(crate) fn watch_closely(&self) -> io::Result<()> {
+    pub(crate) fn shorten_keepalive(&self) -> io::Result<()> {
         let keepalive = socket2::TcpKeepalive::new()
             .with_time(WAITER_KEEPALIVE)
             .with_interval(WAITER_KEEPALIVE / 3)
@@ -159,7 +159,7 @@ impl ClientStream {
     }
 
     /// Tells the runtime of a read with `room` for so many bytes that went past it, before it runs again. See [`read_some`].
-    pub(crate) fn note_read(&self, read: &io::Result<usize>, room: usize) {
+    pub(crate) fn record_read(&self, read: &io::Result<usize>, room: usize) {
         let is_empty = match read {
             Ok(count) => (1..room).contains(count),
             Err(error) => error.kind() == io::ErrorKind::WouldBlock,
@@ -260,7 +260,7 @@ impl ClientStream {
 
     /// Tells the client that nothing more comes, and waits for it to close its side, for half a second at most; what it still
     /// sends is thrown away. A socket that is closed with something unread takes the replies on their way with it.
-    pub async fn see_off(&self) {
+    pub async fn linger(&self) {
         if socket2::SockRef::from(&self.tcp).shutdown(Shutdown::Write).is_err() {
             return;
         }
@@ -276,7 +276,7 @@ impl ClientStream {
             }
         };
         // A client that is at rest does not look; it has got everything by now.
-        let _ = tokio::time::timeout(SEE_OFF_TIMEOUT, is_closed).await;
+        let _ = tokio::time::timeout(LINGER_TIMEOUT, is_closed).await;
     }
 
     /// Whether bytes of the client may be here that the socket does not show.

@@ -26,7 +26,7 @@ pub struct Turns {
 
 impl Turns {
     /// Has a turn begin after this call. One turn serves all who have asked before it.
-    pub fn ask(&self) {
+    pub fn request(&self) {
         if self.state.fetch_or(ASKED, AcqRel) == 0
             && let Some(runtime) = self.runtime.get()
         {
@@ -43,7 +43,7 @@ impl Turns {
         mut turn: impl FnMut(&mut Context<'_>) -> Poll<T>,
     ) -> T {
         let waker = Waker::from(Arc::clone(self));
-        self.ask();
+        self.request();
         // A turn bounds its own work. Out of budget, the runtime would not keep the wakers that the turn leaves with it.
         runtime.block_on(unconstrained(poll_fn(|cx| {
             self.runtime.get_or_init(|| cx.waker().clone());
@@ -61,7 +61,7 @@ impl Turns {
 
 impl Wake for Turns {
     fn wake(self: Arc<Self>) {
-        self.ask();
+        self.request();
     }
 }
 
@@ -76,7 +76,7 @@ mod tests {
         let turns = Arc::new(Turns::default());
         let mut task = None;
         turns.run(&runtime().unwrap(), LocalSet::new(), |_| {
-            turns.ask();
+            turns.request();
             let sleep = || tokio::task::spawn_local(tokio::time::sleep(Duration::from_millis(2)));
             if task.get_or_insert_with(sleep).is_finished() { Poll::Ready(()) } else { Poll::Pending }
         });
@@ -87,7 +87,7 @@ mod tests {
         let turns = Arc::new(Turns::default());
         let (done, dones) = std::sync::mpsc::channel();
         std::thread::scope(|scope| {
-            scope.spawn(|| dones.into_iter().for_each(|()| turns.ask()));
+            scope.spawn(|| dones.into_iter().for_each(|()| turns.request()));
             let mut count = 0;
             turns.run(&runtime().unwrap(), LocalSet::new(), move |_| {
                 done.send(()).unwrap();

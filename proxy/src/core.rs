@@ -17,22 +17,24 @@ use crate::upstream::{Origin, Outcome, Upstream, WantedLink, is_of_bundle};
 use bytes::Bytes;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId};
-use ringfort_session::clients::{Address, Place, WorkerClients};
+use ringfort_session::clients::{Address, ConnectionPermit, WorkerClients};
 use ringfort_session::hub::{HUB_CLIENT, Hub};
 use ringfort_session::link::{Failure, LinkId};
-use ringfort_session::meta_requests::{self, Errands};
+use ringfort_session::meta_requests::{self, MetaRequests};
 use ringfort_session::slab::Slab;
-use ringfort_session::{Answer, Ask, Facts, Mode, PIPELINE_MAX, PendingReads, Session, Ticket};
+use ringfort_session::{
+    Answer, ClientCommand, Mode, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Ticket,
+};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
-use ringfort_wire::tally::Tally;
+use ringfort_wire::worker_stats::WorkerStats;
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, MetaWrite, Reply, Status, WireError};
 
 /// Interval at which deadlines and silence are looked at, µs.
 pub(crate) const SWEEP_US: u64 = 10_000;
 /// Interval at which silent clients and buffers that nobody uses are looked for, µs.
-const IDLE_LOOK_US: u64 = 1_000_000;
+const IDLE_CHECK_US: u64 = 1_000_000;
 /// What stands for a reply that nobody waits for.
 const UNWANTED: &[u8] = b"-ERR the client is gone\r\n";
 
@@ -72,8 +74,8 @@ pub(crate) struct Gathering {
 }
 
 impl Gathering {
-    pub(crate) fn new(client: u64, ask: &Ask<'_>, join: Join, parts: usize) -> Self {
-        Self { client, ticket: ask.ticket, gather: Gather::new(join, ask.protocol, parts) }
+    pub(crate) fn new(client: u64, command: &ClientCommand<'_>, join: Join, parts: usize) -> Self {
+        Self { client, ticket: command.ticket, gather: Gather::new(join, command.protocol, parts) }
     }
 }
 
@@ -87,7 +89,7 @@ pub struct Proxy {
     /// What they share with the clients of other workers.
     shared: WorkerClients,
     gatherings: Slab<Gathering>,
-    errands: Errands,
+    meta_requests: MetaRequests,
     upstream: Upstream,
     hub: Hub,
     /// While clients track: where the links' outputs ended before the clients were decoded.
@@ -97,7 +99,7 @@ pub struct Proxy {
     to_decode: Vec<u64>,
     /// Clients whose next command waits for the end of CLIENT PAUSE.
     paused: Vec<u64>,
-    next_idle_look_us: u64,
+    next_idle_check_us: u64,
     next_sweep_us: u64,
     /// Most unanswered commands of a client.
     pipeline_max: usize,
@@ -113,12 +115,12 @@ impl Proxy {
             shared,
             output_ends: None,
             gatherings: Slab::default(),
-            errands: Errands::default(),
+            meta_requests: MetaRequests::default(),
             upstream: Upstream::new(seed, deadline_us),
             touched: Vec::new(),
             to_decode: Vec::new(),
             paused: Vec::new(),
-            next_idle_look_us: 0,
+            next_idle_check_us: 0,
             next_sweep_us: 0,
             pipeline_max: PIPELINE_MAX,
         }
@@ -133,9 +135,9 @@ impl Proxy {
     // The client side.
 
     /// A client connected.
-    pub fn client_open(&mut self, place: Place, address: &Address) -> ClientId {
+    pub fn client_open(&mut self, permit: ConnectionPermit, address: &Address) -> ClientId {
         let id = self.clients.insert(Client {
-            session: Session::new(Mode::Proxy, place, address, self.shared.clone()),
+            session: Session::new(Mode::Proxy, permit, address, self.shared.clone()),
             last_writes: LastWrites::default(),
             reads: PendingReads::default(),
             is_blocked: false,
@@ -250,8 +252,8 @@ impl Proxy {
     }
 
     /// What INFO shows.
-    pub fn set_facts(&mut self, facts: Facts) {
-        self.upstream.set_facts(facts);
+    pub fn set_process_info(&mut self, process_info: ProcessInfo) {
+        self.upstream.set_process_info(process_info);
     }
 
     // The node side.
@@ -274,8 +276,8 @@ impl Proxy {
     }
 
     /// Whether a newer map should be fetched at once; asking takes the wish back.
-    pub fn take_map_wish(&mut self) -> bool {
-        self.upstream.take_map_wish()
+    pub fn take_map_wanted(&mut self) -> bool {
+        self.upstream.take_map_wanted()
     }
 
     /// The links to hold.
@@ -297,7 +299,7 @@ impl Proxy {
     pub fn link_up_at(&mut self, link: LinkId, workers: u16, level: u16, now_us: u64) -> bool {
         self.set_now(now_us);
         let is_used = self.upstream.link_up(link, workers, level);
-        if is_used && ringfort_wire::watch::LEVEL <= level {
+        if is_used && ringfort_wire::hub::LEVEL <= level {
             self.hub.link_up(link, self.upstream.node_id(link).clone(), workers);
         }
         is_used
@@ -327,9 +329,9 @@ impl Proxy {
     }
 
     /// Bytes came on a link, perhaps of a reply that is not whole yet.
-    pub fn link_heard(&mut self, link: LinkId, now_us: u64) {
+    pub fn link_received(&mut self, link: LinkId, now_us: u64) {
         self.set_now(now_us);
-        self.upstream.link_heard(link);
+        self.upstream.link_received(link);
     }
 
     /// A frame [`Working`](ringfort_wire::Kind::Working) came on a link.
@@ -351,15 +353,15 @@ impl Proxy {
     /// It is malformed: drop the link.
     pub fn link_leads(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
         self.set_now(now_us);
-        Leads::decode(body).map(|leads| self.upstream.hear_leads(link, &leads))
+        Leads::decode(body).map(|leads| self.upstream.handle_leads(link, &leads))
     }
 
-    /// A frame [`Tally`] came on a link.
+    /// A frame [`WorkerStats`] came on a link.
     ///
     /// # Errors
     /// It is malformed: drop the link.
-    pub fn link_tally(&mut self, link: LinkId, body: &[u8]) -> Result<(), WireError> {
-        Tally::decode(body).map(|tally| self.upstream.hear_tally(link, tally))
+    pub fn link_worker_stats(&mut self, link: LinkId, body: &[u8]) -> Result<(), WireError> {
+        WorkerStats::decode(body).map(|stats| self.upstream.handle_worker_stats(link, stats))
     }
 
     /// The node that is known to lead a partition.
@@ -439,7 +441,7 @@ impl Proxy {
             Outcome::Nothing => {}
             Outcome::Deliver(origin) => {
                 if self.hub.has_trackers() {
-                    self.note_author(link, reply.id, origin);
+                    self.record_author(link, reply.id, origin);
                 }
                 self.deliver(origin, answer());
             }
@@ -458,14 +460,14 @@ impl Proxy {
     }
 
     /// Takes the changes that clients ask of the meta group, with their numbers.
-    pub fn take_errands(&mut self) -> Vec<(u64, MetaWrite)> {
-        self.errands.take()
+    pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaWrite)> {
+        self.meta_requests.take()
     }
 
     /// What became of one: done, or the text of an error reply. After a change the map that shows it comes first
     /// ([`Proxy::update_map`]).
-    pub fn errand_done(&mut self, errand: u64, outcome: &Result<(), String>) {
-        if let Some((client, ticket)) = self.errands.end(errand) {
+    pub fn meta_request_done(&mut self, meta_request: u64, outcome: &Result<(), String>) {
+        if let Some((client, ticket)) = self.meta_requests.end(meta_request) {
             self.answer(client, ticket, Answer::Copied(&meta_requests::reply(outcome)));
         }
     }
@@ -481,11 +483,11 @@ impl Proxy {
                 self.deliver_failure(p, origin, failure);
             }
         }
-        self.attend_clients(now_us);
+        self.process_signalled_clients(now_us);
         let mut unblocked = Vec::new();
         loop {
             if self.hub.has_trackers() {
-                self.note_output_ends();
+                self.record_output_ends();
             }
             let count = self.to_decode.len();
             for i in 0..count {
@@ -510,11 +512,11 @@ impl Proxy {
     }
 
     /// Does what others asked of clients here, lets go on who was paused, and cuts who was silent for too long.
-    fn attend_clients(&mut self, now_us: u64) {
-        for id in self.shared.take_noted() {
+    fn process_signalled_clients(&mut self, now_us: u64) {
+        for id in self.shared.take_signalled() {
             if let Some(client) = self.clients.get_mut(id) {
-                client.session.attend();
-                self.hub.stir_waiter(id);
+                client.session.process_signals();
+                self.hub.wake_waiter(id);
                 self.touch(id);
             }
         }
@@ -526,12 +528,12 @@ impl Proxy {
                 }
             }
         }
-        if self.next_idle_look_us <= now_us {
-            self.next_idle_look_us = now_us + IDLE_LOOK_US;
+        if self.next_idle_check_us <= now_us {
+            self.next_idle_check_us = now_us + IDLE_CHECK_US;
             for id in self.clients.keys() {
                 if let Some(client) = self.clients.get_mut(id) {
-                    client.session.cut_if_idle();
-                    if client.session.give_back_buffers() {
+                    client.session.disconnect_if_idle();
+                    if client.session.free_buffers() {
                         client.reads = PendingReads::default();
                         client.last_writes = LastWrites::default();
                     }
@@ -552,8 +554,8 @@ impl Proxy {
     pub fn next_wakeup_us(&self) -> Option<u64> {
         let sweep = (self.upstream.calls() > 0).then_some(self.next_sweep_us);
         let pause_end = self.shared.pause_end_us().filter(|_| !self.paused.is_empty());
-        let idle_look = (self.clients.len() > 0).then_some(self.next_idle_look_us);
-        [sweep, pause_end, idle_look, self.upstream.next_wakeup_us(), self.hub.next_wakeup_us()]
+        let idle_check = (self.clients.len() > 0).then_some(self.next_idle_check_us);
+        [sweep, pause_end, idle_check, self.upstream.next_wakeup_us(), self.hub.next_wakeup_us()]
             .into_iter()
             .flatten()
             .min()
@@ -576,26 +578,26 @@ impl Proxy {
             client.last_writes.clear();
         }
         while !client.is_blocked
-            && let Some(ask) = client.session.next(&self.upstream)
+            && let Some(command) = client.session.next(&self.upstream)
         {
-            if !ask.spec.is_write {
-                client.reads.add(&ask);
-            } else if client.reads.conflicts_with(&ask) {
+            if !command.spec.is_write {
+                client.reads.add(&command);
+            } else if client.reads.conflicts_with(&command) {
                 client.session.put_back();
                 client.is_held = true;
                 break;
             }
-            let full = self.upstream.submit(id, &mut client.last_writes, &ask, &mut self.gatherings);
+            let full = self.upstream.submit(id, &mut client.last_writes, &command, &mut self.gatherings);
             if let Some(p) = full {
                 client.is_blocked = true;
                 self.upstream.block(p, id);
             }
         }
-        if client.session.has_deeds() {
-            self.hub.attend(id);
+        if client.session.has_hub_ops() {
+            self.hub.schedule(id);
         }
-        if let Some((ticket, write)) = client.session.take_errand()
-            && !self.errands.begin(id, ticket, write)
+        if let Some((ticket, write)) = client.session.take_meta_request()
+            && !self.meta_requests.begin(id, ticket, write)
         {
             client.session.answer_error(ticket, meta_requests::TOO_MANY);
             self.plan_decode(id);

@@ -6,26 +6,26 @@
 use crate::core::SWEEP_US;
 use crate::upstream::{Origin, Outcome, Upstream};
 use ringfort_ring::{NodeId, PartitionId};
-use ringfort_session::hub::{Hub, Order};
+use ringfort_session::hub::{Hub, InternalCommand};
 use ringfort_session::link::{Failure, LinkId};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, Kind, Reply, Status, WireError, level};
 
-/// Executes orders that are [patient](Order::is_patient).
+/// Executes orders that are [patient](InternalCommand::is_patient).
 #[derive(Debug)]
-pub struct Courier {
+pub struct Forwarder {
     upstream: Upstream,
     next_sweep_us: u64,
 }
 
-impl Courier {
+impl Forwarder {
     /// One without links.
     pub fn new(seed: u64, map: &ClusterMap) -> Self {
-        let mut courier = Self { upstream: Upstream::new(seed, 0), next_sweep_us: 0 };
-        courier.follow_map(map);
-        courier
+        let mut forwarder = Self { upstream: Upstream::new(seed, 0), next_sweep_us: 0 };
+        forwarder.follow_map(map);
+        forwarder
     }
 
     /// Takes a map of the same cluster, if it is newer.
@@ -49,9 +49,9 @@ impl Courier {
     }
 
     /// Takes an order; the next turn sends it.
-    pub fn submit(&mut self, order: Order) {
-        debug_assert!(order.is_patient, "nothing here has a deadline");
-        self.upstream.submit_order(order);
+    pub fn submit(&mut self, command: InternalCommand) {
+        debug_assert!(command.is_patient, "nothing here has a deadline");
+        self.upstream.submit_internal(command);
     }
 
     /// Whether an order is unanswered.
@@ -89,7 +89,7 @@ impl Courier {
                     );
                 }
             }
-            (Kind::Leads, _) => self.upstream.hear_leads(link, &Leads::decode(body)?),
+            (Kind::Leads, _) => self.upstream.handle_leads(link, &Leads::decode(body)?),
             (Kind::Working, _) => {
                 let refused = self.upstream.working(link, Working::decode(body)?);
                 debug_assert!(refused.is_empty(), "patient orders wait for an overdue script");
@@ -112,7 +112,7 @@ impl Courier {
                 Status::Done(bytes) | Status::Refused(bytes) => bytes.to_vec(),
                 _ => format!("-{}\r\n", Failure::Unknown.text(partition)).into_bytes(),
             };
-            hub.order_done(ticket, answer);
+            hub.internal_command_done(ticket, answer);
         }
     }
 

@@ -74,11 +74,11 @@ impl Gather {
 
     /// Takes the reply of part `i`; the joined reply when it was the last.
     pub(crate) fn answer(&mut self, i: usize, reply: &[u8]) -> Option<Vec<u8>> {
-        let place @ None = self.replies.get_mut(i)? else { return None };
+        let index @ None = self.replies.get_mut(i)? else { return None };
         let is_first_bulk = || self.bytes.is_empty() && matches!(reply, [b'$', b'0'..=b'9', ..]);
         let reply = if matches!(self.join, Join::Found) && !is_first_bulk() { &[] } else { reply };
         let (start, end) = (self.bytes.len(), self.bytes.len() + reply.len());
-        *place = Some((start, end));
+        *index = Some((start, end));
         self.is_too_large |= PARTS_BYTES_MAX < end;
         if self.is_too_large {
             self.bytes = Vec::new();
@@ -209,8 +209,8 @@ fn elements<'a>(
         ranges.push(start..all.len());
     }
     writer.array(order.len());
-    for (part, place) in order {
-        writer.raw(all[ranges.get(*part as usize)?.clone()].get(*place as usize)?);
+    for (part, index) in order {
+        writer.raw(all[ranges.get(*part as usize)?.clone()].get(*index as usize)?);
     }
     Some(())
 }

@@ -180,7 +180,7 @@ pub(crate) struct Lane<O> {
     failures: u32,
     /// Requests of this round without a reply.
     in_flight: usize,
-    heard_us: u64,
+    received_us: u64,
 }
 
 impl<O> Default for Lane<O> {
@@ -211,7 +211,7 @@ impl<O> Default for Lane<O> {
             round: 1,
             failures: 0,
             in_flight: 0,
-            heard_us: 0,
+            received_us: 0,
         }
     }
 }
@@ -260,7 +260,7 @@ impl<O> Lane<O> {
     #[inline]
     pub(crate) fn must_send(&self) -> bool {
         self.in_flight == 0
-            || self.cursor == 0 && !self.sent.is_empty() && self.write_resume_us <= self.heard_us
+            || self.cursor == 0 && !self.sent.is_empty() && self.write_resume_us <= self.received_us
             || self.reads.front().is_some_and(|read| read.number == URGENT)
     }
 
@@ -288,11 +288,11 @@ impl<O> Lane<O> {
 
     /// Time since when requests of this round wait without any reply; `None` when none does.
     pub(crate) fn silent_since_us(&self) -> Option<u64> {
-        (self.in_flight > 0).then_some(self.heard_us)
+        (self.in_flight > 0).then_some(self.received_us)
     }
 
     /// Whether writes or their session were asked for in this round and are not answered.
-    pub(crate) fn has_writes_under_way(&self) -> bool {
+    pub(crate) fn has_writes_in_flight(&self) -> bool {
         self.is_opening || self.cursor > 0
     }
 
@@ -334,7 +334,7 @@ impl<O> Lane<O> {
         }
         let what = self.choose(now_us, has_room)?;
         if self.in_flight == 0 {
-            self.heard_us = now_us;
+            self.received_us = now_us;
         }
         self.in_flight += 1;
         Some(self.outgoing(what))
@@ -514,7 +514,7 @@ impl<O> Lane<O> {
         let is_current = round == self.round;
         if is_current {
             self.in_flight = self.in_flight.saturating_sub(1);
-            self.heard_us = now_us;
+            self.received_us = now_us;
         }
         is_current
     }

@@ -42,13 +42,13 @@ impl Default for Limits {
 
 impl Limits {
     /// Whether a link, or a lane on it, that has so many requests of so many bytes under way has credit for another one.
-    pub(crate) fn has_credit(&self, under_way: Used, bytes: usize, holder: Holder) -> bool {
+    pub(crate) fn has_credit(&self, in_flight: Used, bytes: usize, holder: Holder) -> bool {
         let share = match holder {
             Holder::Link => 1,
             Holder::Lane => LANE_SHARE,
         };
-        under_way.requests < (self.credit_requests / share).max(1)
-            && (under_way.bytes + bytes <= self.credit_bytes / share || under_way.requests == 0)
+        in_flight.requests < (self.credit_requests / share).max(1)
+            && (in_flight.bytes + bytes <= self.credit_bytes / share || in_flight.requests == 0)
     }
 }
 
@@ -72,7 +72,7 @@ impl Used {
         self.bytes += bytes;
     }
 
-    pub(crate) fn give_back(&mut self, bytes: usize) {
+    pub(crate) fn release(&mut self, bytes: usize) {
         self.requests -= 1;
         self.bytes -= bytes;
     }

@@ -2,7 +2,7 @@
 
 use ringfort_resp::{Command, Protocol, Scope};
 use ringfort_ring::{PartitionCount, PartitionId, slot_of};
-use ringfort_session::{Ask, Slots};
+use ringfort_session::{ClientCommand, Slots};
 use ringfort_wire::request::CommandBody;
 
 /// Where a command goes.
@@ -31,20 +31,20 @@ impl Key {
 }
 
 /// Routes a command; the parts are ordered by partition.
-pub(crate) fn route(ask: &Ask<'_>, partitions: PartitionCount) -> Route {
-    match ask.slots {
+pub(crate) fn route(command: &ClientCommand<'_>, partitions: PartitionCount) -> Route {
+    match command.slots {
         Slots::One(slot) => Route::One(partitions.of(slot)),
-        Slots::None if ask.spec.scope == Scope::AllPartitions => Route::All,
+        Slots::None if command.spec.scope == Scope::AllPartitions => Route::All,
         // The session answers what has neither keys nor that scope; partition 0 can refuse it as well as any.
         Slots::None => Route::One(PartitionId(0)),
-        Slots::Many => split(ask, partitions),
+        Slots::Many => split(command, partitions),
     }
 }
 
-fn split(ask: &Ask<'_>, partitions: PartitionCount) -> Route {
-    let mut keys = Vec::with_capacity(ask.args.len());
-    for arg in ask.spec.keys_among(ask.args.len(), |i| ask.args.get(i)) {
-        keys.push(Key(u64::from(partitions.of(slot_of(ask.args.get(arg))).0) << 32 | arg as u64));
+fn split(command: &ClientCommand<'_>, partitions: PartitionCount) -> Route {
+    let mut keys = Vec::with_capacity(command.args.len());
+    for arg in command.spec.keys_among(command.args.len(), |i| command.args.get(i)) {
+        keys.push(Key(u64::from(partitions.of(slot_of(command.args.get(arg))).0) << 32 | arg as u64));
     }
     keys.sort_unstable();
     match keys[..] {
@@ -62,17 +62,17 @@ pub(crate) fn parts(keys: &[Key]) -> impl Iterator<Item = &[Key]> {
 pub(crate) fn key_order(keys: &[Key]) -> Vec<(u32, u32)> {
     let mut order = vec![(0, 0); keys.len()];
     for (part, number) in parts(keys).zip(0..) {
-        for (key, place) in part.iter().zip(0..) {
-            order[key.arg() - 1] = (number, place);
+        for (key, index) in part.iter().zip(0..) {
+            order[key.arg() - 1] = (number, index);
         }
     }
     order
 }
 
 /// The whole command as a request carries it, in `buffer`, which is empty.
-pub(crate) fn encode_whole(ask: &Ask<'_>, mut buffer: Vec<u8>) -> Vec<u8> {
-    buffer.reserve_exact(ask.args.body_bytes());
-    ask.encode(&mut buffer);
+pub(crate) fn encode_whole(command: &ClientCommand<'_>, mut buffer: Vec<u8>) -> Vec<u8> {
+    buffer.reserve_exact(command.args.body_bytes());
+    command.encode(&mut buffer);
     buffer
 }
 
@@ -85,31 +85,31 @@ pub fn encode_random_key(protocol: Protocol, random: u64) -> Vec<u8> {
 }
 
 /// The same in the database of the client that asks.
-pub(crate) fn encode_random(ask: &Ask<'_>, random: u64) -> Vec<u8> {
+pub(crate) fn encode_random(command: &ClientCommand<'_>, random: u64) -> Vec<u8> {
     let mut out = Vec::new();
-    encode(ask, [&random.to_le_bytes()[..]].into_iter(), &mut out);
+    encode(command, [&random.to_le_bytes()[..]].into_iter(), &mut out);
     out
 }
 
 /// One part in `buffer`, which is empty: its keys, each with what stands behind it up to the next key.
-pub(crate) fn encode_part(ask: &Ask<'_>, keys: &[Key], mut buffer: Vec<u8>) -> Vec<u8> {
-    let step = usize::from(ask.spec.keys.step.max(1));
-    let args = (0..keys.len() * step).map(|i| ask.args.get(keys[i / step].arg() + i % step));
+pub(crate) fn encode_part(command: &ClientCommand<'_>, keys: &[Key], mut buffer: Vec<u8>) -> Vec<u8> {
+    let step = usize::from(command.spec.keys.step.max(1));
+    let args = (0..keys.len() * step).map(|i| command.args.get(keys[i / step].arg() + i % step));
     buffer.reserve_exact(7 + args.clone().map(|arg| 4 + arg.len()).sum::<usize>());
-    encode(ask, args, &mut buffer);
+    encode(command, args, &mut buffer);
     buffer
 }
 
 /// Appends one part of a command whose arguments all are keys.
-pub(crate) fn put_keys(ask: &Ask<'_>, keys: &[Key], out: &mut Vec<u8>) {
-    encode(ask, keys.iter().map(|key| ask.args.get(key.arg())), out);
+pub(crate) fn put_keys(command: &ClientCommand<'_>, keys: &[Key], out: &mut Vec<u8>) {
+    encode(command, keys.iter().map(|key| command.args.get(key.arg())), out);
 }
 
-fn encode<'a>(ask: &Ask<'_>, args: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut Vec<u8>) {
+fn encode<'a>(command: &ClientCommand<'_>, args: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut Vec<u8>) {
     let start = out.len();
-    CommandBody::encode(out, ask.spec.command as u16, ask.protocol, args);
-    CommandBody::mark_database(&mut out[start..], ask.database());
-    if ask.is_no_touch {
+    CommandBody::encode(out, command.spec.command as u16, command.protocol, args);
+    CommandBody::mark_database(&mut out[start..], command.database());
+    if command.is_no_touch {
         CommandBody::mark_no_touch(&mut out[start..]);
     }
 }

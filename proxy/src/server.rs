@@ -23,8 +23,8 @@ use ringfort_net::http::{self, Handler, Response};
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::system::{now, random, runtime, wall_us};
 use ringfort_net::tls::{self, Tls};
-use ringfort_session::advertised::Face;
-use ringfort_session::clients::{Clients, Place};
+use ringfort_session::advertised::Advertised;
+use ringfort_session::clients::{Clients, ConnectionPermit};
 use ringfort_session::metrics::{self, Exposition};
 use ringfort_wire::PeerSecret;
 use std::io;
@@ -71,7 +71,7 @@ pub struct Front {
     /// Further addresses for TLS clients.
     pub more_tls_listen: Vec<SocketAddr>,
     /// How it answers CLUSTER.
-    pub face: Face,
+    pub face: Advertised,
 }
 
 /// A proxy's TLS port.
@@ -131,7 +131,7 @@ struct Shared {
     /// The newest cluster map.
     maps: control::Maps,
     /// Asks the map fetcher to try another node.
-    map_wish: Notify,
+    map_wanted: Notify,
 }
 
 impl Shared {
@@ -216,7 +216,7 @@ pub fn run_with(options: ProxyOptions, front: Front) -> Result<(), ServerError> 
         let running = start_with(options, front)?;
         let watch_files = async {
             match tls {
-                Some(tls) => tls.watch().await,
+                Some(tls) => tls.reload_on_change().await,
                 None => core::future::pending().await,
             }
         };
@@ -265,10 +265,10 @@ pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, Server
         run_id: format!("{:016x}{:016x}{:08x}", random(), random(), random() >> 32),
         clients: Clients::new(options.workers.max(1)),
         maps: watch::Sender::new(None),
-        map_wish: Notify::new(),
+        map_wanted: Notify::new(),
         options,
     });
-    shared.clients.set_face(front.face);
+    shared.clients.set_advertised(front.face);
     let (stop, stopped) = watch::channel(false);
     let mut running = Running { shared: Arc::clone(&shared), stop, threads: Vec::new() };
     let mut workers = Vec::new();
@@ -292,7 +292,7 @@ pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, Server
         let (shared, stopped) = (Arc::clone(&shared), stopped.clone());
         let runtime = runtime().map_err(ServerError::Start)?;
         running.threads.push(thread("proxy-metrics".to_owned(), move || {
-            runtime.block_on(tell_metrics(shared, listeners, stopped));
+            runtime.block_on(serve_metrics(shared, listeners, stopped));
         })?);
     }
     let runtime = runtime().map_err(ServerError::Start)?;
@@ -303,7 +303,7 @@ pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, Server
 }
 
 /// The metrics thread, until the proxy stops.
-async fn tell_metrics(
+async fn serve_metrics(
     shared: Arc<Shared>,
     listeners: Vec<std::net::TcpListener>,
     mut stopped: watch::Receiver<bool>,
@@ -365,7 +365,7 @@ async fn accept_and_fetch(
 }
 
 /// A client's socket and its place among the clients.
-type Accepted = (ClientSocket, Place);
+type Accepted = (ClientSocket, ConnectionPermit);
 
 /// Deals sockets to the workers in turn.
 async fn accept(shared: &Shared, listener: TcpListener, workers: &[mpsc::Sender<Accepted>]) {
@@ -413,7 +413,7 @@ async fn accept_tls(
 fn admit(shared: &Shared, worker: &mpsc::Sender<Accepted>, socket: ClientSocket) {
     match shared.clients.accept_socket(&socket, shared.options.client_connections_max as u64) {
         // A worker whose queue is full lets the connection go.
-        Some(place) => drop(worker.try_send((socket, place))),
+        Some(permit) => drop(worker.try_send((socket, permit))),
         None => socket.turn_away(b"-ERR max number of clients reached\r\n"),
     }
 }

@@ -14,11 +14,11 @@ use bundles::Bundle;
 use bytes::Bytes;
 use core::cell::Cell;
 use ringfort_ring::{NodeId, PartitionId};
-use ringfort_session::data_stats::Figures;
+use ringfort_session::data_stats::DataStats;
 use ringfort_session::link::{Failure, LANE_SILENCE_US, LinkId};
 use ringfort_session::random::Random;
 use ringfort_session::slab::Slab;
-use ringfort_session::{Facts, Host, RingfortQuery, Ticket, map_json};
+use ringfort_session::{Host, ProcessInfo, RingfortQuery, Ticket, map_json};
 use ringfort_wire::frame::{self, FRAME_HEADER_BYTES};
 use ringfort_wire::request::{CONNECTION_SHIFT, ReplyPart};
 use ringfort_wire::{ClusterMap, Kind, Reply, Request, Status, WireError, carried};
@@ -122,8 +122,8 @@ impl Link {
     }
 
     fn answered(&mut self, lane: u16, bytes: usize) {
-        self.used.give_back(bytes);
-        self.used_by_lane[usize::from(lane)].give_back(bytes);
+        self.used.release(bytes);
+        self.used_by_lane[usize::from(lane)].release(bytes);
     }
 }
 
@@ -147,7 +147,7 @@ fn flight_key(id: u64) -> u64 {
 
 /// One partition's lane and where it goes.
 #[derive(Debug, Default)]
-struct Place {
+struct Partition {
     lane: Lane<Origin>,
     /// The node believed to lead.
     leader: Option<usize>,
@@ -180,11 +180,11 @@ pub(crate) struct Upstream {
     /// No deadline is postponed beyond this time.
     postponable_until_us: u64,
     now_us: u64,
-    facts: Facts,
-    news: announcements::News,
+    process_info: ProcessInfo,
+    announcements: announcements::Announcements,
     map: Option<ClusterMap>,
     nodes: Vec<Node>,
-    places: Vec<Place>,
+    partitions: Vec<Partition>,
     limits: Limits,
     flights: Slab<Flight>,
     bundles: Slab<Bundle>,
@@ -215,11 +215,11 @@ impl Upstream {
             deadline_us,
             postponable_until_us: u64::MAX,
             now_us: 0,
-            facts: Facts::default(),
-            news: announcements::News::default(),
+            process_info: ProcessInfo::default(),
+            announcements: announcements::Announcements::default(),
             map: None,
             nodes: Vec::new(),
-            places: Vec::new(),
+            partitions: Vec::new(),
             limits: Limits::default(),
             flights: Slab::default(),
             bundles: Slab::default(),
@@ -238,8 +238,8 @@ impl Upstream {
         self.now_us = self.now_us.max(now_us);
     }
 
-    pub(crate) fn set_facts(&mut self, facts: Facts) {
-        self.facts = facts;
+    pub(crate) fn set_process_info(&mut self, process_info: ProcessInfo) {
+        self.process_info = process_info;
     }
 
     /// Calls that wait for a reply.
@@ -250,11 +250,14 @@ impl Upstream {
     /// The partitions whose lanes have something to send, or wait for a reply.
     pub(crate) fn busy_partitions(&self) -> impl Iterator<Item = PartitionId> {
         let is_busy = |lane: &Lane<Origin>| !lane.is_drained() || lane.silent_since_us().is_some();
-        (0..).zip(&self.places).filter(move |(_, place)| is_busy(&place.lane)).map(|(p, _)| PartitionId(p))
+        (0..)
+            .zip(&self.partitions)
+            .filter(move |(_, partition)| is_busy(&partition.lane))
+            .map(|(p, _)| PartitionId(p))
     }
 
     /// Whether a newer map is wanted; asking takes the wish back.
-    pub(crate) fn take_map_wish(&mut self) -> bool {
+    pub(crate) fn take_map_wanted(&mut self) -> bool {
         core::mem::take(&mut self.wants_map)
     }
 
@@ -288,12 +291,12 @@ impl Upstream {
                 self.nodes.push(Node { id: member.id.clone(), is_member: true, links });
             }
         }
-        self.places.resize_with(usize::from(map.partitions.get()), Place::default);
-        self.places.iter_mut().for_each(|place| place.lane.set_limits(&self.limits));
-        for (place, group) in self.places.iter_mut().zip(&map.groups) {
+        self.partitions.resize_with(usize::from(map.partitions.get()), Partition::default);
+        self.partitions.iter_mut().for_each(|partition| partition.lane.set_limits(&self.limits));
+        for (partition, group) in self.partitions.iter_mut().zip(&map.groups) {
             let is_seated = |n: usize| group.replica_on(&self.nodes[n].id).is_some();
-            if !place.leader.is_some_and(is_seated) {
-                place.leader = self.nodes.iter().position(|node| node.id == *group.wanted_leader());
+            if !partition.leader.is_some_and(is_seated) {
+                partition.leader = self.nodes.iter().position(|node| node.id == *group.wanted_leader());
             }
         }
         self.map = Some(map);
@@ -354,7 +357,7 @@ impl Upstream {
     }
 
     /// Bytes came on a link, perhaps of a reply that is not whole yet.
-    pub(crate) fn link_heard(&mut self, id: LinkId) {
+    pub(crate) fn link_received(&mut self, id: LinkId) {
         let now_us = self.now_us;
         if let Some(link) = self.link_mut(id) {
             link.silent_since_us = now_us;
@@ -368,12 +371,13 @@ impl Upstream {
         *link = Link::default();
         self.flights.remove_if(|flight| flight.link == id);
         self.lose_bundles(id);
-        self.news.lose(id);
+        self.announcements.lose(id);
         let workers = self.nodes[id.node].links.len();
-        for p in 0..self.places.len() as u16 {
-            let place = &self.places[usize::from(p)];
-            let is_here = place.leader == Some(id.node) && usize::from(p) % workers == usize::from(id.worker);
-            if is_here && place.lane.silent_since_us().is_some() {
+        for p in 0..self.partitions.len() as u16 {
+            let partition = &self.partitions[usize::from(p)];
+            let is_here =
+                partition.leader == Some(id.node) && usize::from(p) % workers == usize::from(id.worker);
+            if is_here && partition.lane.silent_since_us().is_some() {
                 self.fail(p, Next::Other);
             }
         }
@@ -384,7 +388,7 @@ impl Upstream {
     /// if its client is not there.
     pub(crate) fn is_waited_for(&self, part: &ReplyPart<'_>, is_there: impl FnOnce(Origin) -> bool) -> bool {
         let Some(flight) = self.flights.get(flight_key(part.id)) else { return false };
-        let lane = &self.places[usize::from(flight.lane)].lane;
+        let lane = &self.partitions[usize::from(flight.lane)].lane;
         match flight.what {
             What::Read(number) => lane.reader(number).copied().is_some_and(is_there),
             // What a script has published is sent on even if its client is gone, and only the first part shows whether there is
@@ -402,18 +406,18 @@ impl Upstream {
     /// Notes that the reply to a request is large. If that is a write, its partition must learn soon that the reply has come.
     fn expect_large_reply(&mut self, request: u64) {
         if let Some(&Flight { lane, what: What::Write { .. }, .. }) = self.flights.get(flight_key(request)) {
-            self.places[usize::from(lane)].lane.expect_large_reply();
+            self.partitions[usize::from(lane)].lane.expect_large_reply();
         }
     }
 
     /// Takes a part of a large reply for which nobody waits, and has the node send no more of it.
     pub(crate) fn refuse_part(&mut self, id: LinkId, part: &ReplyPart<'_>) {
         self.expect_large_reply(part.id);
-        let is_under_way = self.flights.get(flight_key(part.id)).is_some_and(|flight| flight.link == id);
+        let is_in_flight = self.flights.get(flight_key(part.id)).is_some_and(|flight| flight.link == id);
         let Some(link) = self.link_mut(id) else { return };
         link.large.take_if(|large| large.id() == part.id);
         frame::put(&mut link.output, Kind::PartTaken, |_| ());
-        if is_under_way {
+        if is_in_flight {
             frame::put(&mut link.output, Kind::RestUnwanted, |out| out.extend(part.id.to_le_bytes()));
         }
     }
@@ -453,29 +457,29 @@ impl Upstream {
 
     /// Holds a client up until a lane has room.
     pub(crate) fn block(&mut self, p: u16, client: u64) {
-        self.places[usize::from(p)].blocked.push(client);
+        self.partitions[usize::from(p)].blocked.push(client);
     }
 
     /// Adds the clients that are held up no longer to `unblocked`.
     fn unblock(&mut self, p: u16, unblocked: &mut Vec<u64>) {
-        let place = &mut self.places[usize::from(p)];
-        if !place.blocked.is_empty() && !place.lane.is_full() {
-            unblocked.append(&mut place.blocked);
+        let partition = &mut self.partitions[usize::from(p)];
+        if !partition.blocked.is_empty() && !partition.lane.is_full() {
+            unblocked.append(&mut partition.blocked);
         }
     }
 
     // Sending.
 
     fn make_ready(&mut self, p: u16) {
-        let place = &mut self.places[usize::from(p)];
-        if !place.is_ready {
-            place.is_ready = true;
+        let partition = &mut self.partitions[usize::from(p)];
+        if !partition.is_ready {
+            partition.is_ready = true;
             self.ready.push_back(p);
         }
     }
 
     fn ready_all(&mut self) {
-        (0..self.places.len() as u16).for_each(|p| self.make_ready(p));
+        (0..self.partitions.len() as u16).for_each(|p| self.make_ready(p));
     }
 
     /// Fills the links' outputs from the lanes, a quantum from each in turn. Clients that were held up and may go on are
@@ -488,18 +492,18 @@ impl Upstream {
             self.make_ready(p);
         }
         while let Some(p) = self.ready.pop_front() {
-            self.places[usize::from(p)].is_ready = false;
+            self.partitions[usize::from(p)].is_ready = false;
             self.send_lane(p);
             self.unblock(p, unblocked);
         }
     }
 
     fn send_lane(&mut self, p: u16) {
-        if self.now_us < self.places[usize::from(p)].resume_at_us {
+        if self.now_us < self.partitions[usize::from(p)].resume_at_us {
             return;
         }
         let Some(id) = self.link_of(p) else { return };
-        let lane = &mut self.places[usize::from(p)].lane;
+        let lane = &mut self.partitions[usize::from(p)].lane;
         let link = &mut self.nodes[id.node].links[usize::from(id.worker)];
         for _ in 0..LANE_QUANTUM {
             let is_starved = Cell::new(false);
@@ -542,13 +546,13 @@ impl Upstream {
     /// The link to the leader; when that is down, to another replica. `None` when no replica can be reached: then the
     /// next link that comes up wakes the lane.
     fn link_of(&mut self, p: u16) -> Option<LinkId> {
-        if let Some(leader) = self.places[usize::from(p)].leader
+        if let Some(leader) = self.partitions[usize::from(p)].leader
             && let Some(id) = self.up_link(p, leader)
         {
             return Some(id);
         }
         let other = self.other_replica(p)?;
-        self.places[usize::from(p)].leader = Some(other);
+        self.partitions[usize::from(p)].leader = Some(other);
         self.up_link(p, other)
     }
 
@@ -561,7 +565,7 @@ impl Upstream {
     /// The next replica after the believed leader, in the order of the map, whose link is up; the leader itself last. Those
     /// that leave are asked too: while none of the others has come, one of them still leads.
     fn other_replica(&self, p: u16) -> Option<usize> {
-        let leader = self.places[usize::from(p)].leader;
+        let leader = self.partitions[usize::from(p)].leader;
         // A node may have several: one that leaves, and the one that came after it.
         let mut nodes: Vec<usize> = Vec::new();
         for seat in self.map.as_ref()?.groups.get(usize::from(p))?.peers() {
@@ -579,29 +583,29 @@ impl Upstream {
 
     /// Ends a lane's round and says where and when the next one goes.
     fn fail(&mut self, p: u16, next: Next) {
-        if let Some(link) = self.places[usize::from(p)].leader.and_then(|node| self.up_link(p, node))
+        if let Some(link) = self.partitions[usize::from(p)].leader.and_then(|node| self.up_link(p, node))
             && let Some(link) = self.link_mut(link)
         {
             link.starved.retain(|other| *other != p);
         }
         let other = if matches!(next, Next::Other) { self.other_replica(p) } else { None };
         let random = self.random.next();
-        let place = &mut self.places[usize::from(p)];
-        place.lane.go_back(true);
+        let partition = &mut self.partitions[usize::from(p)];
+        partition.lane.go_back(true);
         match next {
             Next::Again | Next::Later => {}
-            Next::Node(n) => place.leader = Some(n),
-            Next::Other => place.leader = other.or(place.leader),
+            Next::Node(n) => partition.leader = Some(n),
+            Next::Other => partition.leader = other.or(partition.leader),
         }
         // A first failure has a likely remedy: the leader that was named, or sending from the gap on.
-        let failures = place.lane.failures();
+        let failures = partition.lane.failures();
         let pause = if failures <= 1 && matches!(next, Next::Again | Next::Node(_)) {
             0
         } else {
             let most = (RETRY_BACKOFF_US << failures.saturating_sub(1).min(10)).min(RETRY_BACKOFF_MAX_US);
             most / 2 + random % (most / 2)
         };
-        place.resume_at_us = self.now_us + pause;
+        partition.resume_at_us = self.now_us + pause;
         if pause > 0 {
             self.asleep.insert((self.now_us + pause, p));
         } else {
@@ -617,14 +621,14 @@ impl Upstream {
             return (0, Outcome::Nothing);
         }
         let Some(flight) = self.flights.remove(flight_key(reply.id)) else { return (0, Outcome::Nothing) };
-        self.link_heard(link);
+        self.link_received(link);
         if let Some(link) = self.link_mut(link) {
             link.answered(flight.lane, flight.bytes);
             if !link.starved.is_empty() {
                 core::mem::take(&mut link.starved).into_iter().for_each(|p| self.make_ready(p));
             }
         }
-        let lane = &mut self.places[usize::from(flight.lane)].lane;
+        let lane = &mut self.partitions[usize::from(flight.lane)].lane;
         let is_current = lane.heard(flight.round, self.now_us);
         if let What::Write { session, seq } = flight.what
             && is_disowned(reply.status)
@@ -667,10 +671,10 @@ impl Upstream {
                 lane.wait_on(self.now_us, self.postponable_until_us.min(self.now_us + self.deadline_us));
                 Outcome::Nothing
             }
-            (_, status) => self.handle_complaint(flight.lane, status),
+            (_, status) => self.handle_refusal(flight.lane, status),
         };
-        let place = &self.places[usize::from(flight.lane)];
-        if !place.lane.is_drained() || !place.blocked.is_empty() {
+        let partition = &self.partitions[usize::from(flight.lane)];
+        if !partition.lane.is_drained() || !partition.blocked.is_empty() {
             self.make_ready(flight.lane);
         }
         (flight.lane, outcome)
@@ -678,7 +682,7 @@ impl Upstream {
 
     fn succeed(&mut self, flight: &Flight, is_current: bool) {
         if is_current {
-            self.places[usize::from(flight.lane)].lane.succeeded();
+            self.partitions[usize::from(flight.lane)].lane.succeeded();
         }
     }
 
@@ -693,12 +697,12 @@ impl Upstream {
     }
 
     /// Takes a reply of the current round that is not what was hoped for.
-    fn handle_complaint(&mut self, p: u16, status: Status<'_>) -> Outcome {
-        let place = &mut self.places[usize::from(p)];
+    fn handle_refusal(&mut self, p: u16, status: Status<'_>) -> Outcome {
+        let partition = &mut self.partitions[usize::from(p)];
         match status {
             Status::NotLeader(hint) => {
                 let hinted = self.nodes.iter().position(|node| node.id.0 == hint);
-                let usable = hinted.filter(|n| Some(*n) != self.places[usize::from(p)].leader);
+                let usable = hinted.filter(|n| Some(*n) != self.partitions[usize::from(p)].leader);
                 // A leader that the map does not know is news.
                 self.wants_map |= hinted.is_none() && !hint.is_empty();
                 match usable.filter(|n| self.up_link(p, *n).is_some()) {
@@ -711,12 +715,12 @@ impl Upstream {
                 self.fail(p, Next::Other);
             }
             Status::NoSession => return self.lose_session(p),
-            Status::Gap(last) if place.lane.is_behind(last) => return self.lose_session(p),
+            Status::Gap(last) if partition.lane.is_behind(last) => return self.lose_session(p),
             // Not even a session or a skip: the partition takes no writes now.
             Status::Refused(_) => {
                 let resume_us = self.now_us + RETRY_BACKOFF_MAX_US;
-                let calls = place.lane.refuse_all(resume_us);
-                place.lane.go_back(false);
+                let calls = partition.lane.refuse_all(resume_us);
+                partition.lane.go_back(false);
                 self.asleep.insert((resume_us, p));
                 self.calls -= calls.len();
                 return Outcome::DeliverAll(calls.into_iter().map(|call| call.origin).collect());
@@ -730,7 +734,7 @@ impl Upstream {
     }
 
     fn lose_session(&mut self, p: u16) -> Outcome {
-        let unknown = self.places[usize::from(p)].lane.lose_session();
+        let unknown = self.partitions[usize::from(p)].lane.lose_session();
         self.calls -= unknown.len();
         self.fail(p, Next::Again);
         Outcome::Lost(unknown.into_iter().map(|call| call.origin).collect())
@@ -740,15 +744,17 @@ impl Upstream {
     /// for the large replies of others: for them any bytes of the link are a sign that the node lives and will answer. So
     /// they are for a lane that waits for credit, which a node that answers nothing never gives back.
     fn is_silent(&self, p: u16) -> bool {
-        let place = &self.places[usize::from(p)];
+        let partition = &self.partitions[usize::from(p)];
         let is_long_ago = |since_us: u64| since_us + LANE_SILENCE_US <= self.now_us;
-        let link = place.leader.and_then(|node| {
+        let link = partition.leader.and_then(|node| {
             let links = &self.nodes.get(node)?.links;
             links.get(usize::from(p) % links.len())
         });
         let is_link_silent = link.is_none_or(|link| is_long_ago(link.silent_since_us));
-        match place.lane.silent_since_us() {
-            Some(since_us) => is_long_ago(since_us) && (place.lane.has_writes_under_way() || is_link_silent),
+        match partition.lane.silent_since_us() {
+            Some(since_us) => {
+                is_long_ago(since_us) && (partition.lane.has_writes_in_flight() || is_link_silent)
+            }
             None => is_link_silent && link.is_some_and(|link| link.starved.contains(&p)),
         }
     }
@@ -760,9 +766,9 @@ impl Upstream {
             return given_up;
         }
         self.sweep_bundles();
-        for p in 0..self.places.len() as u16 {
-            let place = &mut self.places[usize::from(p)];
-            let expired = place.lane.expire(self.now_us);
+        for p in 0..self.partitions.len() as u16 {
+            let partition = &mut self.partitions[usize::from(p)];
+            let expired = partition.lane.expire(self.now_us);
             let is_silent = self.is_silent(p);
             if is_silent || expired.has_skips {
                 // The writes that were given up go out again as skips.
@@ -782,7 +788,7 @@ impl Upstream {
     /// Checks the invariants.
     #[cfg(test)]
     pub(crate) fn check_invariants(&self) {
-        self.places.iter().for_each(|place| place.lane.check_invariants());
+        self.partitions.iter().for_each(|partition| partition.lane.check_invariants());
         for (n, node) in self.nodes.iter().enumerate() {
             for (worker, link) in node.links.iter().enumerate() {
                 let id = LinkId { node: n, worker: worker as u16 };
@@ -826,19 +832,19 @@ impl Host for Upstream {
     }
 
     fn scripts(&self) -> [u64; 2] {
-        self.news.scripts()
+        self.announcements.scripts()
     }
 
     fn my_node(&self) -> Option<&NodeId> {
         None
     }
 
-    fn facts(&self) -> Facts {
-        self.facts.clone()
+    fn facts(&self) -> ProcessInfo {
+        self.process_info.clone()
     }
 
-    fn figures(&self) -> Option<Figures> {
-        self.news.figures()
+    fn figures(&self) -> Option<DataStats> {
+        self.announcements.figures()
     }
 
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String> {

@@ -49,7 +49,7 @@ struct Node {
     /// Connections end after so many requests each; 0 = never.
     requests_per_connection: AtomicU64,
     /// Requests are read but not answered.
-    is_mute: AtomicBool,
+    is_silent: AtomicBool,
     data: Mutex<Data>,
     moved: OnceLock<Moved>,
 }
@@ -89,7 +89,7 @@ impl Node {
             epoch,
             addr: listener.local_addr().unwrap(),
             requests_per_connection: AtomicU64::new(0),
-            is_mute: AtomicBool::new(false),
+            is_silent: AtomicBool::new(false),
             data: Mutex::default(),
             moved: OnceLock::new(),
         });
@@ -184,7 +184,7 @@ impl Node {
                         assert_eq!(request.partition.0 % NODE_WORKERS, worker);
                         served += 1;
                         let mut data = self.data.lock().unwrap();
-                        if self.is_mute.load(Ordering::Relaxed) {
+                        if self.is_silent.load(Ordering::Relaxed) {
                             continue;
                         }
                         // The last request before the cut is executed, its reply lost.
@@ -474,11 +474,11 @@ fn silent_node_costs_an_error_in_time_and_stopping_is_bounded() {
     wait_until_ready(&running);
     let mut client = Client::connect(&running);
     assert_eq!(client.ask("SET a 1\r\n"), "+OK\r\n");
-    node.is_mute.store(true, Ordering::Relaxed);
+    node.is_silent.store(true, Ordering::Relaxed);
     let [write, read] = [client.ask("SET a 2\r\n"), client.ask("GET a\r\n")];
     assert!(write.starts_with("-ERR outcome unknown: "), "{write}");
     assert!(read.starts_with("-CLUSTERDOWN "), "{read}");
-    node.is_mute.store(false, Ordering::Relaxed);
+    node.is_silent.store(false, Ordering::Relaxed);
     while client.ask("SET a 3\r\n") != "+OK\r\n" {}
     assert_eq!(client.ask("GET a\r\n"), "$1\r\n3\r\n");
     let addr = running.addr();

@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 
 /// How a proxy answers CLUSTER.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Face {
+pub struct Advertised {
     /// The `HOST:PORT` that it tells; `None`: the address to which the client came.
     pub announce: Option<String>,
     /// The same for TLS clients; `None`: the host of `announce`, with the port to which the client came.
@@ -13,7 +13,7 @@ pub struct Face {
     pub refuses_cluster: bool,
 }
 
-impl Face {
+impl Advertised {
     /// The address that is told to a client which came to `local`.
     pub fn address(&self, local: &str, is_tls: bool) -> String {
         if let Some(given) = if is_tls { &self.tls_announce } else { &self.announce } {
@@ -34,12 +34,14 @@ mod tests {
 
     #[test]
     fn tls_clients_are_never_told_the_plain_port() {
-        let told = |face: &Face| [false, true].map(|is_tls| face.address("[::ffff:127.0.0.1]:1", is_tls));
-        let mut face = Face::default();
-        assert_eq!(told(&face), ["127.0.0.1:1"; 2]);
-        face.announce = Some("a:2".to_owned());
-        assert_eq!(told(&face), ["a:2", "a:1"]);
-        face.tls_announce = Some("b:3".to_owned());
-        assert_eq!(told(&face), ["a:2", "b:3"]);
+        let told = |advertised: &Advertised| {
+            [false, true].map(|is_tls| advertised.address("[::ffff:127.0.0.1]:1", is_tls))
+        };
+        let mut advertised = Advertised::default();
+        assert_eq!(told(&advertised), ["127.0.0.1:1"; 2]);
+        advertised.announce = Some("a:2".to_owned());
+        assert_eq!(told(&advertised), ["a:2", "a:1"]);
+        advertised.tls_announce = Some("b:3".to_owned());
+        assert_eq!(told(&advertised), ["a:2", "b:3"]);
     }
 }

@@ -28,7 +28,7 @@ impl Session {
 
     /// Whether a reply would reach nobody.
     pub(crate) fn is_gone(&self) -> bool {
-        self.is_cut || self.has_hung_up()
+        self.is_disconnected || self.has_hung_up()
     }
 
     pub(crate) fn blocking(&self) -> &Blocking {

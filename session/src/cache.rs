@@ -11,7 +11,7 @@ use core::mem::{replace, take};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
 use ringfort_wire::frame::{Reader, put_bytes};
-use ringfort_wire::watch::{NAME_BYTES_MAX, key_hash};
+use ringfort_wire::hub::{NAME_BYTES_MAX, key_hash};
 use std::collections::BTreeMap;
 
 /// Reads under way are told apart by so many remainders of their keys' hashes.
@@ -83,7 +83,7 @@ impl Connection {
     }
 
     /// Looks at a command before it is queued or gets `ticket`. Without a row it is refused.
-    pub(crate) fn note_reads(
+    pub(crate) fn record_reads(
         &mut self,
         spec: Option<&CommandSpec>,
         args: Args<'_>,

@@ -79,7 +79,7 @@ impl<'a> Args<'a> {
 
 /// A command that the host has to get answered, by [`Session::answer`](crate::Session::answer) with its ticket.
 #[derive(Debug, Clone, Copy)]
-pub struct Ask<'a> {
+pub struct ClientCommand<'a> {
     /// Its place among the replies.
     pub ticket: Ticket,
     /// Which command it is; its arity is right.
@@ -96,7 +96,7 @@ pub struct Ask<'a> {
     pub args: Args<'a>,
 }
 
-impl Ask<'_> {
+impl ClientCommand<'_> {
     /// The database of its keys.
     pub fn database(&self) -> u8 {
         self.args.database

@@ -10,9 +10,9 @@ mod pushes;
 mod record;
 mod slow_log;
 
-use crate::advertised::Face;
+use crate::advertised::Advertised;
 use crate::data_stats::Shown;
-use crate::script_cache::Known;
+use crate::script_cache::ScriptCache;
 use crate::stats::{Snapshot, Stats};
 use crate::{open_files, protected_mode};
 use admissions::Admissions;
@@ -28,7 +28,7 @@ use std::sync::{Arc, OnceLock};
 pub use admissions::CLOCK_SKEW_MAX_MS;
 pub(crate) use admissions::Grant;
 pub(crate) use blocking::{Blocking, Unblock};
-pub(crate) use pushes::{Cut, Pushes};
+pub(crate) use pushes::{DisconnectReason, Pushes};
 pub use record::Address;
 pub(crate) use record::{Held, Kind, Record};
 pub(crate) use slow_log::SlowEntry;
@@ -53,7 +53,7 @@ pub(crate) const HELD_STEP: usize = 16 << 10;
 #[derive(Debug)]
 pub struct Clients {
     workers: Box<[Worker]>,
-    face: OnceLock<Face>,
+    advertised: OnceLock<Advertised>,
     /// By CLIENT ID.
     records: Mutex<BTreeMap<u64, Arc<Record>>>,
     /// Open connections.
@@ -113,13 +113,13 @@ struct Worker {
     zero_us: AtomicU64,
     stats: Stats,
     /// Numbers of clients that it shall look at.
-    noted: Mutex<Vec<u64>>,
-    has_noted: AtomicBool,
+    signalled: Mutex<Vec<u64>>,
+    has_signalled: AtomicBool,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// Seconds of the host's clock in which it wrote to the slow log last, and how often.
     slow_second: AtomicU64,
     slow_entries: AtomicU32,
-    scripts: Mutex<Known>,
+    scripts: Mutex<ScriptCache>,
 }
 
 impl core::fmt::Debug for Worker {
@@ -130,9 +130,9 @@ impl core::fmt::Debug for Worker {
 
 impl Worker {
     /// Makes the worker look at a client.
-    fn note(&self, key: u64) {
-        self.noted.lock().push(key);
-        self.has_noted.store(true, Relaxed);
+    fn signal(&self, key: u64) {
+        self.signalled.lock().push(key);
+        self.has_signalled.store(true, Relaxed);
         self.wake();
     }
 
@@ -157,12 +157,12 @@ impl Clients {
     }
 
     /// Says how a proxy answers CLUSTER, before its first client comes.
-    pub fn set_face(&self, face: Face) {
-        self.face.get_or_init(|| face);
+    pub fn set_advertised(&self, advertised: Advertised) {
+        self.advertised.get_or_init(|| advertised);
     }
 
-    pub(crate) fn face(&self) -> &Face {
-        self.face.get_or_init(Face::default)
+    pub(crate) fn advertised(&self) -> &Advertised {
+        self.advertised.get_or_init(Advertised::default)
     }
 
     /// As [`Clients::new`] with another value in place of [`CLIENTS_BYTES_MAX`].
@@ -172,7 +172,7 @@ impl Clients {
             held_max,
             workers: (0..workers).map(|_| Worker::default()).collect(),
             records: Mutex::default(),
-            face: OnceLock::new(),
+            advertised: OnceLock::new(),
             open: AtomicU64::new(0),
             accepted: AtomicU64::new(0),
             turned_away: AtomicU64::new(0),
@@ -233,26 +233,27 @@ impl Clients {
 
     /// Counts a connection just accepted. `None`: there are `max` open ones already (unless the setting `maxclients` names
     /// another limit), and it must be turned away.
-    pub fn accept(self: &Arc<Self>, max: u64) -> Option<Place> {
+    pub fn accept(self: &Arc<Self>, max: u64) -> Option<ConnectionPermit> {
         self.accept_below(self.max(max))
     }
 
     /// As [`Clients::accept`]; also `None` when the process needs the socket's file for itself.
-    pub fn accept_socket(self: &Arc<Self>, socket: impl AsFd, max: u64) -> Option<Place> {
-        let mut place = self.accept_below(if open_files::is_reserved(socket) { 0 } else { self.max(max) })?;
+    pub fn accept_socket(self: &Arc<Self>, socket: impl AsFd, max: u64) -> Option<ConnectionPermit> {
+        let mut permit =
+            self.accept_below(if open_files::is_reserved(socket) { 0 } else { self.max(max) })?;
         // A worker's time would not do: it is that of its last turn, which may lie before a long pause of the process.
-        place.accepted_ms = Some(wall_clock_ms());
-        Some(place)
+        permit.accepted_ms = Some(wall_clock_ms());
+        Some(permit)
     }
 
-    fn accept_below(self: &Arc<Self>, max: u64) -> Option<Place> {
+    fn accept_below(self: &Arc<Self>, max: u64) -> Option<ConnectionPermit> {
         let id = self.accepted.fetch_add(1, Relaxed) + 1;
         if self.open.fetch_add(1, Relaxed) >= max {
             self.open.fetch_sub(1, Relaxed);
             self.turned_away.fetch_add(1, Relaxed);
             return None;
         }
-        Some(Place { clients: Arc::clone(self), id, accepted_ms: None })
+        Some(ConnectionPermit { clients: Arc::clone(self), id, accepted_ms: None })
     }
 
     /// Open connections.
@@ -338,19 +339,19 @@ impl Clients {
     pub(crate) fn unblock(&self, id: u64, how: Unblock) -> bool {
         self.record(id)
             .filter(|record| record.blocking.unblock(how))
-            .inspect(|record| self.note(record))
+            .inspect(|record| self.signal(record))
             .is_some()
     }
 
     /// Ends a connection.
     pub(crate) fn kill(&self, record: &Record) {
         record.is_killed.store(true, Relaxed);
-        self.note(record);
+        self.signal(record);
     }
 
-    fn note(&self, record: &Record) {
+    fn signal(&self, record: &Record) {
         if let Some(worker) = self.workers.get(record.worker) {
-            worker.note(record.key());
+            worker.signal(record.key());
         }
     }
 
@@ -372,7 +373,7 @@ impl Clients {
     pub(crate) fn redirect(&self, id: u64, keys: &[u8]) -> bool {
         let Some(record) = self.record(id) else { return false };
         if record.push_redirected(keys) {
-            self.note(&record);
+            self.signal(&record);
         }
         true
     }
@@ -397,7 +398,7 @@ impl Clients {
     pub(crate) fn monitor(&self, line: &[u8]) {
         for record in self.monitors.lock().iter() {
             if record.push_line(line) {
-                self.note(record);
+                self.signal(record);
             }
         }
     }
@@ -433,21 +434,21 @@ impl Clients {
 
 /// The place of one connection among the open ones; dropping it gives it back.
 #[derive(Debug)]
-pub struct Place {
+pub struct ConnectionPermit {
     clients: Arc<Clients>,
     id: u64,
     /// When its socket was accepted, ms since 1970. `None`: it has no socket.
     accepted_ms: Option<u64>,
 }
 
-impl Place {
+impl ConnectionPermit {
     /// The CLIENT ID.
     pub fn id(&self) -> u64 {
         self.id
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.clients.open.fetch_sub(1, Relaxed);
         let record = self.clients.records.lock().remove(&self.id);
@@ -471,7 +472,7 @@ impl WorkerClients {
     }
 
     /// What this worker knows of scripts.
-    pub(crate) fn scripts(&self) -> parking_lot::MutexGuard<'_, Known> {
+    pub(crate) fn scripts(&self) -> parking_lot::MutexGuard<'_, ScriptCache> {
         self.me().scripts.lock()
     }
 
@@ -511,14 +512,14 @@ impl WorkerClients {
         &self.me().stats
     }
 
-    /// Clients of this worker that others want looked at ([`Session::attend`](crate::Session::attend)).
-    pub fn take_noted(&self) -> Vec<u64> {
+    /// Clients of this worker that others want looked at ([`Session::process_signals`](crate::Session::process_signals)).
+    pub fn take_signalled(&self) -> Vec<u64> {
         let me = self.me();
-        if !me.has_noted.load(Relaxed) {
+        if !me.has_signalled.load(Relaxed) {
             return Vec::new();
         }
-        me.has_noted.store(false, Relaxed);
-        core::mem::take(&mut *me.noted.lock())
+        me.has_signalled.store(false, Relaxed);
+        core::mem::take(&mut *me.signalled.lock())
     }
 
     /// Whether CLIENT PAUSE holds anything up now.
@@ -567,10 +568,10 @@ impl WorkerClients {
     }
 
     /// Enters a connection; its record.
-    pub(crate) fn register(&self, place: &Place, address: &Address) -> Arc<Record> {
-        let record = Arc::new(Record::new(place.id, address.clone(), self.worker, self.now_us()));
-        self.clients.records.lock().insert(place.id, Arc::clone(&record));
-        if let Some(accepted_ms) = place.accepted_ms {
+    pub(crate) fn register(&self, permit: &ConnectionPermit, address: &Address) -> Arc<Record> {
+        let record = Arc::new(Record::new(permit.id, address.clone(), self.worker, self.now_us()));
+        self.clients.records.lock().insert(permit.id, Arc::clone(&record));
+        if let Some(accepted_ms) = permit.accepted_ms {
             self.clients.admit_if_open(&record, accepted_ms);
         }
         record

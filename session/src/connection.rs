@@ -1,8 +1,8 @@
 //! The commands that a connection answers by itself.
 
-use crate::clients::{Address, Held, Place, Record, SlowEntry, WorkerClients};
+use crate::clients::{Address, ConnectionPermit, Held, Record, SlowEntry, WorkerClients};
 use crate::commands::{auth, cluster, command, config, info, latency, monitor, server, slow_log};
-use crate::replies::Asked;
+use crate::replies::CommandInfo;
 use crate::replies::recent_args::{self, RecentArgs};
 use crate::{Args, Host, RingfortQuery};
 use core::sync::atomic::Ordering::Relaxed;
@@ -30,7 +30,7 @@ pub(crate) enum Silence {
 pub(crate) struct Connection {
     /// What it shares with the other connections of the process.
     pub(crate) clients: WorkerClients,
-    place: Place,
+    permit: ConnectionPermit,
     /// What the others see of it.
     pub(crate) record: Arc<Record>,
     protocol: Protocol,
@@ -56,11 +56,11 @@ pub(crate) struct Connection {
 pub(crate) type Outcome = Result<(), String>;
 
 impl Connection {
-    pub(crate) fn new(place: Place, address: &Address, clients: WorkerClients) -> Self {
+    pub(crate) fn new(permit: ConnectionPermit, address: &Address, clients: WorkerClients) -> Self {
         Self {
-            record: clients.register(&place, address),
+            record: clients.register(&permit, address),
             clients,
-            place,
+            permit,
             protocol: Protocol::Resp2,
             database: 0,
             is_readonly: false,
@@ -95,7 +95,7 @@ impl Connection {
     }
 
     pub(crate) fn id(&self) -> u64 {
-        self.place.id()
+        self.permit.id()
     }
 
     pub(crate) fn name(&self) -> String {
@@ -154,20 +154,20 @@ impl Connection {
 
     /// What is remembered of a command until it is answered. `whole`: its bytes; they are kept for the slow log.
     #[inline]
-    pub(crate) fn note(
+    pub(crate) fn record_command(
         &self,
         spec: &'static CommandSpec,
         whole: &[u8],
         args: Args<'_>,
         kept: &mut RecentArgs,
-    ) -> Asked {
+    ) -> CommandInfo {
         let args = match spec.scope {
-            _ if !self.clients.has_slow_log() => recent_args::Place::default(),
+            _ if !self.clients.has_slow_log() => recent_args::ArgsRange::default(),
             Scope::Connection => kept.push(monitor::redacted(spec, args).into_iter()),
             _ if whole.len() <= recent_args::WHOLE_BYTES_MAX => kept.push_whole(whole),
             _ => kept.push(args.iter()),
         };
-        Asked { spec, at_us: self.clients.now_us(), args, is_silent: false }
+        CommandInfo { spec, at_us: self.clients.now_us(), args, is_silent: false }
     }
 
     /// Counts a command that was answered after `us`, perhaps with the text of an error.
@@ -307,7 +307,7 @@ impl Connection {
             Command::Function => return crate::commands::function::execute(spec, args, host, out),
             Command::Config => return config::execute(spec, args, host, self.clients.all(), out),
             Command::Cluster => {
-                let proxy = self.clients.all().face().address(&self.record.address.local, self.is_tls);
+                let proxy = self.clients.all().advertised().address(&self.record.address.local, self.is_tls);
                 return cluster::execute(spec, args, host, proxy, self.is_tls, self.is_readonly, out);
             }
             Command::Ringfort => return ringfort(spec, args, host, out),

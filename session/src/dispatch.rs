@@ -16,13 +16,13 @@ pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the 
 const LAST_SLOT: Slot = Slot(SLOTS - 1);
 
 /// Who answers a command.
-pub(crate) enum Verdict {
+pub(crate) enum Dispatch {
     Host(&'static CommandSpec, Slots),
     Connection(&'static CommandSpec),
     /// The session: MULTI, EXEC, DISCARD, UNWATCH.
     Transaction(&'static CommandSpec),
     /// The meta group.
-    Errand(&'static CommandSpec, MetaWrite),
+    MetaRequest(&'static CommandSpec, MetaWrite),
     /// Nobody: the answer is this.
     Reply(&'static CommandSpec, &'static [u8]),
     /// Nobody: its keys are of several slots.
@@ -37,12 +37,12 @@ pub(crate) enum Verdict {
     Denied,
 }
 
-impl Verdict {
+impl Dispatch {
     /// The command, if anybody executes it.
     pub(crate) fn executes(&self) -> Option<&'static CommandSpec> {
         match self {
             Self::Host(spec, _)
-            | Self::Errand(spec, _)
+            | Self::MetaRequest(spec, _)
             | Self::Reply(spec, _)
             | Self::Connection(spec)
             | Self::Transaction(spec) => Some(spec),
@@ -62,15 +62,15 @@ impl Verdict {
 /// The first word of an HTTP request that may have a body, and of the header that each request has.
 const HTTP_WORDS: [&[u8]; 2] = [b"POST", b"Host:"];
 
-pub(crate) fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, host: &dyn Host) -> Verdict {
+pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, host: &dyn Host) -> Dispatch {
     if connection.is_denied(host) {
-        return Verdict::Denied;
+        return Dispatch::Denied;
     }
     let name = args.get(0);
     let Some(spec) = connection.look_up(name) else {
         return match HTTP_WORDS.iter().any(|word| word.eq_ignore_ascii_case(name)) {
-            true => Verdict::Http,
-            false => Verdict::Error(None, unknown_command_error(name, args.rest())),
+            true => Dispatch::Http,
+            false => Dispatch::Error(None, unknown_command_error(name, args.rest())),
         };
     };
     let spec = match spec.judge(args.rest()) {
@@ -81,53 +81,53 @@ pub(crate) fn judge(mode: Mode, args: Args<'_>, connection: &mut Connection, hos
         },
         // Half a pair.
         Err(error) if spec.subcommands.is_empty() && spec.is_arity_ok(args.len()) => {
-            return Verdict::Fails(spec, error);
+            return Dispatch::Fails(spec, error);
         }
-        Err(error) => return Verdict::Error(Some(spec), error),
+        Err(error) => return Dispatch::Error(Some(spec), error),
     };
     if let Err(error) = connection.admit(spec, host) {
-        return Verdict::Error(Some(spec), error);
+        return Dispatch::Error(Some(spec), error);
     }
-    if let Some(verdict) = connection.judge_channels(spec, args, host) {
-        return verdict;
+    if let Some(dispatch) = connection.classify_pubsub(spec, args, host) {
+        return dispatch;
     }
     if matches!(spec.command, Command::Multi | Command::Exec | Command::Discard | Command::Unwatch) {
-        return Verdict::Transaction(spec);
+        return Dispatch::Transaction(spec);
     }
     if spec.scope == Scope::Connection {
-        if spec.command == Command::Cluster && connection.clients.all().face().refuses_cluster {
-            return Verdict::Fails(spec, "ERR This instance has cluster support disabled".to_owned());
+        if spec.command == Command::Cluster && connection.clients.all().advertised().refuses_cluster {
+            return Dispatch::Fails(spec, "ERR This instance has cluster support disabled".to_owned());
         }
-        return judge_of_connection(mode, spec, args, host);
+        return classify_connection_command(mode, spec, args, host);
     }
     if host.map().is_none() {
-        return Verdict::Error(Some(spec), NO_MAP.to_owned());
+        return Dispatch::Error(Some(spec), NO_MAP.to_owned());
     }
     if connection.is_monitor {
-        return Verdict::Error(Some(spec), "ERR Replica can't interact with the keyspace".to_owned());
+        return Dispatch::Error(Some(spec), "ERR Replica can't interact with the keyspace".to_owned());
     }
     if spec.command.is_function_call() {
-        return function::judge_call(spec, args, host);
+        return function::classify_call(spec, args, host);
     }
     if spec.command.is_script() {
-        return script::judge_run(spec, args);
+        return script::classify_run(spec, args);
     }
     if spec.scope == Scope::Cursor {
         return match ScanArgs::parse(&args.rest().collect::<Vec<_>>()) {
-            Ok(scan) => Verdict::Host(spec, Slots::One(scan.cursor.map_or(LAST_SLOT, |at| Slot(at.slot())))),
-            Err(error) => Verdict::Error(Some(spec), error.to_string()),
+            Ok(scan) => Dispatch::Host(spec, Slots::One(scan.cursor.map_or(LAST_SLOT, |at| Slot(at.slot())))),
+            Err(error) => Dispatch::Error(Some(spec), error.to_string()),
         };
     }
     let slots = slots_of(spec, args);
     if slots == Slots::Many && (mode == Mode::Node || spec.scope != Scope::Split) {
-        return Verdict::CrossSlot(spec);
+        return Dispatch::CrossSlot(spec);
     }
     if mode == Mode::Node
         && let Some(what) = other_database(spec, args)
     {
-        return Verdict::Fails(spec, format!("ERR {what} is not allowed in cluster mode"));
+        return Dispatch::Fails(spec, format!("ERR {what} is not allowed in cluster mode"));
     }
-    Verdict::Host(spec, slots)
+    Dispatch::Host(spec, slots)
 }
 
 /// Redis's words for what a command does with another database than 0, which a node's own port does not have.
@@ -156,18 +156,23 @@ fn copy_database(args: Args<'_>) -> Option<i64> {
 }
 
 /// A command of [`Scope::Connection`]: some of them ask the cluster all the same.
-fn judge_of_connection(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
+fn classify_connection_command(
+    mode: Mode,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    host: &dyn Host,
+) -> Dispatch {
     if spec.command == Command::Script {
-        return script::judge_script(spec, args, host);
+        return script::classify_script(spec, args, host);
     }
     if spec.command == Command::Function {
-        return function::judge(mode, spec, args, host);
+        return function::classify(mode, spec, args, host);
     }
     if spec.command == Command::Config {
         return match config::change(spec, args, host) {
-            Ok(Some(write)) => Verdict::Errand(spec, write),
-            Ok(None) => Verdict::Connection(spec),
-            Err(error) => Verdict::Error(Some(spec), error),
+            Ok(Some(write)) => Dispatch::MetaRequest(spec, write),
+            Ok(None) => Dispatch::Connection(spec),
+            Err(error) => Dispatch::Error(Some(spec), error),
         };
     }
     let change = match spec.name {
@@ -179,33 +184,33 @@ fn judge_of_connection(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
     };
     if let Some(change) = change {
         return match change {
-            Ok(write) => Verdict::Errand(spec, write),
-            Err(error) => Verdict::Error(Some(spec), error),
+            Ok(write) => Dispatch::MetaRequest(spec, write),
+            Err(error) => Dispatch::Error(Some(spec), error),
         };
     }
-    if let Some(question) = cluster::slot_question(spec) {
-        return judge_slot_question(question, args, host);
+    if let Some(query) = cluster::slot_query(spec) {
+        return classify_slot_query(query, args, host);
     }
     let is_keyspace_asked = spec.command == Command::Info && info::is_with_keyspace(args.rest());
     if is_keyspace_asked && mode == Mode::Proxy && host.map().is_some() {
-        return Verdict::Host(spec, Slots::None);
+        return Dispatch::Host(spec, Slots::None);
     }
-    Verdict::Connection(spec)
+    Dispatch::Connection(spec)
 }
 
 /// CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT. As in Redis Cluster, a node answers for the slots it serves, and of any other
 /// slot that it is empty.
-fn judge_slot_question(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
-    let slot = match cluster::slot_of_question(spec, args) {
+fn classify_slot_query(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
+    let slot = match cluster::slot_of_query(spec, args) {
         Ok(slot) => slot,
-        Err(error) => return Verdict::Error(Some(spec), error),
+        Err(error) => return Dispatch::Error(Some(spec), error),
     };
-    let Some(map) = host.map() else { return Verdict::Error(Some(spec), NO_MAP.to_owned()) };
+    let Some(map) = host.map() else { return Dispatch::Error(Some(spec), NO_MAP.to_owned()) };
     let is_elsewhere = host.my_node().is_some() && host.leader_of(map.partitions.of(slot)) != host.my_node();
     match spec.command {
-        Command::SlotCount if is_elsewhere => Verdict::Reply(spec, b":0\r\n"),
-        _ if is_elsewhere => Verdict::Reply(spec, b"*0\r\n"),
-        _ => Verdict::Host(spec, Slots::One(slot)),
+        Command::SlotCount if is_elsewhere => Dispatch::Reply(spec, b":0\r\n"),
+        _ if is_elsewhere => Dispatch::Reply(spec, b"*0\r\n"),
+        _ => Dispatch::Host(spec, Slots::One(slot)),
     }
 }
 

@@ -1,10 +1,10 @@
 //! The session's part of the short way. A *plain* command has one key, its first argument, and needs nothing but its partition.
 //!
 //! A host may look at a run of them before it takes the first ([`Session::look_ahead`]), to have the processor fetch their
-//! records together. Then it answers each where it stands in the input, or takes it as an [`Ask`].
+//! records together. Then it answers each where it stands in the input, or takes it as an [`ClientCommand`].
 
 use crate::connection::{Connection, Silence};
-use crate::{Args, Ask, Session, Slots, Ticket};
+use crate::{Args, ClientCommand, Session, Slots, Ticket};
 use core::ops::Range;
 use ringfort_resp::decode::split_whole;
 use ringfort_resp::{Command, CommandSpec, Keys, ReplyWriter, Scope};
@@ -14,7 +14,7 @@ const FIRST_ARGUMENT: Keys = Keys { first: 1, last: 1, step: 1, count: 0 };
 
 /// A plain command that is not taken yet.
 #[derive(Debug, Clone)]
-pub struct Plain {
+pub struct FastCommand {
     /// Which command it is; its arity is right.
     pub spec: &'static CommandSpec,
     /// That of its key.
@@ -29,7 +29,7 @@ impl Connection {
     /// The connection's check: whether it asks nothing of a command but its reply. If it knows the password setting, it
     /// has seen a map.
     #[inline]
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn can_use_fast_path(&self) -> bool {
         let all = self.clients.all();
         self.knows_password
             && self.is_authenticated()
@@ -43,7 +43,7 @@ impl Connection {
 
     /// The command's and its key's check: its row and slot, if it is plain.
     #[inline(always)]
-    pub(crate) fn judge_plain(&mut self, args: Args<'_>) -> Option<(&'static CommandSpec, Slot)> {
+    pub(crate) fn classify_fast(&mut self, args: Args<'_>) -> Option<(&'static CommandSpec, Slot)> {
         let spec = match (args.get(0), args.len()) {
             (b"GET" | b"get", 2) => Command::Get.spec(),
             (b"SET" | b"set", 3..) => Command::Set.spec(),
@@ -68,9 +68,9 @@ fn has_one_key(spec: &'static CommandSpec, args: Args<'_>) -> bool {
 impl Session {
     /// Whether [`Session::look_ahead`] may find something.
     #[inline]
-    pub fn is_plain(&self) -> bool {
+    pub fn can_use_fast_path(&self) -> bool {
         let connection = &self.connection;
-        connection.is_plain()
+        connection.can_use_fast_path()
             && !connection.is_no_touch()
             && !connection.clients.is_slow(0)
             && !self.is_put_back
@@ -85,9 +85,9 @@ impl Session {
         &mut self,
         max: usize,
         ranges: &mut Vec<Range<usize>>,
-        mut tell: impl FnMut(Plain, &[u8]),
+        mut found: impl FnMut(FastCommand, &[u8]),
     ) {
-        if !self.is_plain() {
+        if !self.can_use_fast_path() {
             return;
         }
         let mut start = self.start;
@@ -95,8 +95,8 @@ impl Session {
             let first = ranges.len();
             let Some(end) = split_whole(&self.input, start, ranges) else { break };
             let args = Args { buf: &self.input, ranges: &ranges[first..], database: 0 };
-            let Some((spec, slot)) = self.connection.judge_plain(args) else { break };
-            tell(Plain { spec, slot, args: first..ranges.len(), end }, args.get(1));
+            let Some((spec, slot)) = self.connection.classify_fast(args) else { break };
+            found(FastCommand { spec, slot, args: first..ranges.len(), end }, args.get(1));
             start = end;
         }
     }
@@ -104,46 +104,46 @@ impl Session {
     /// Has `answer` write the reply of the next command, which has waited for `us`. If it says `false` and writes nothing, the
     /// command is not taken.
     #[inline]
-    pub fn answer_plain(
+    pub fn answer_fast(
         &mut self,
-        plain: &Plain,
+        fast: &FastCommand,
         ranges: &[Range<usize>],
         us: u64,
         answer: impl FnOnce(Args<'_>, &mut ReplyWriter<'_>) -> bool,
     ) -> bool {
         let connection = &self.connection;
         let args =
-            Args { buf: &self.input, ranges: &ranges[plain.args.clone()], database: connection.database };
+            Args { buf: &self.input, ranges: &ranges[fast.args.clone()], database: connection.database };
         let is_answered = self.replies.write_raw(|out| {
             let (start, capacity) = (out.len(), out.capacity());
             let is_answered = answer(args, &mut ReplyWriter::new(out, connection.protocol()));
             if is_answered {
-                connection.count(plain.spec, us, out[start..].strip_prefix(b"-"));
+                connection.count(fast.spec, us, out[start..].strip_prefix(b"-"));
             } else {
                 out.shrink_to(capacity);
             }
             is_answered
         });
         if is_answered {
-            self.start = plain.end;
+            self.start = fast.end;
         }
         is_answered
     }
 
     /// Takes the next command as [`Session::next`] would; it cannot be put back.
     #[inline]
-    pub fn ask_plain<'a>(&'a mut self, plain: &Plain, ranges: &'a [Range<usize>]) -> Ask<'a> {
-        let (ranges, database) = (&ranges[plain.args.clone()], self.connection.database);
+    pub fn take_fast<'a>(&'a mut self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
+        let (ranges, database) = (&ranges[fast.args.clone()], self.connection.database);
         let args = Args { buf: &self.input, ranges, database };
-        let whole = &self.input[core::mem::replace(&mut self.start, plain.end)..plain.end];
-        let asked = self.connection.note(plain.spec, whole, args, &mut self.recent_args);
+        let whole = &self.input[core::mem::replace(&mut self.start, fast.end)..fast.end];
+        let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);
         let ticket = self.replies.expect_one(asked);
-        self.ask(ticket, plain.spec, Slots::One(plain.slot), args)
+        self.client_command(ticket, fast.spec, Slots::One(fast.slot), args)
     }
 
     /// Follows the last command of a run that was taken.
     #[inline]
-    pub fn end_run(&mut self, last: &Plain) {
+    pub fn end_run(&mut self, last: &FastCommand) {
         // It may have begun the first one, before that was whole.
         self.decoder.start_anew();
         self.connection.asked(last.spec);
@@ -154,7 +154,7 @@ impl Session {
         if self.input.len() <= 2 * self.start {
             self.drop_decoded();
         }
-        self.note_held();
+        self.update_held();
     }
 
     /// As [`Session::wants_input`], for a host that lets up to `bytes_max` wait before it looks at them.
@@ -170,7 +170,7 @@ const BUSY_SLOTS: usize = 512;
 ///
 /// It keeps the last ticket of each slot, so an answer has nothing to undo: a ticket counts until its reply is in the output.
 #[derive(Debug, Default)]
-pub struct UnderWay {
+pub struct InFlight {
     /// The low bits of those tickets; far fewer are unanswered than these count.
     by_slot: Option<Box<[u16; BUSY_SLOTS]>>,
     /// What stood there for the slot of the last command.
@@ -178,20 +178,20 @@ pub struct UnderWay {
     last_write: Option<Ticket>,
 }
 
-impl UnderWay {
+impl InFlight {
     /// Notes a command that was given out.
     #[inline]
-    pub fn add(&mut self, ask: &Ask<'_>) {
-        let low = ask.ticket.0 as u16;
+    pub fn add(&mut self, command: &ClientCommand<'_>) {
+        let low = command.ticket.0 as u16;
         let by_slot = self.by_slot.get_or_insert_with(|| Box::new([low.wrapping_sub(1); BUSY_SLOTS]));
-        match ask.slots {
-            Slots::One(slot) if ask.spec.scope != Scope::Cursor => {
+        match command.slots {
+            Slots::One(slot) if command.spec.scope != Scope::Cursor => {
                 self.before_last = core::mem::replace(&mut by_slot[usize::from(slot.0) % BUSY_SLOTS], low);
             }
             _ => by_slot.fill(low),
         }
-        if ask.spec.is_write {
-            self.last_write = Some(ask.ticket);
+        if command.spec.is_write {
+            self.last_write = Some(command.ticket);
         }
     }
 

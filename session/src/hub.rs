@@ -1,9 +1,9 @@
-//! The clients' end of [watches](ringfort_wire::watch). Each worker of a proxy or a node has one hub. No I/O, no clock.
+//! The clients' end of [watches](ringfort_wire::hub). Each worker of a proxy or a node has one hub. No I/O, no clock.
 //!
 //! ```text
-//!  Session --deed--> subscriptions, publications, questions --> links --Watch--> nodes' workers
-//!     ^                       |         ^                                             |
-//!     +---- push, reply ------+         +---- offices (one after the other) <--Note---+
+//!  Session --HubOp--> subscriptions, publications, queries --> links --HubRequest--> nodes' workers
+//!     ^                       |         ^                                                 |
+//!     +---- push, reply ------+         +---- leader terms, in order <----HubEvent--------+
 //! ```
 //!
 //! A hub sleeps until a client needs it: it sends nothing, and is sent nothing.
@@ -14,10 +14,10 @@ mod pubsub;
 mod terms;
 mod waits;
 
-pub use waits::{HUB_CLIENT, Order};
+pub use waits::{HUB_CLIENT, InternalCommand};
 
 use crate::clients::WorkerClients;
-use crate::hub_ops::Deed;
+use crate::hub_ops::HubOp;
 use crate::link::LinkId;
 use crate::{Session, Ticket};
 use core::mem::take;
@@ -25,7 +25,7 @@ use pubsub::{
     bursts, deliveries, events, publications, queries, subscribed_names, subscriptions, unconfirmed,
 };
 use ringfort_ring::{NodeId, PartitionCount, slot_of};
-use ringfort_wire::watch::Note;
+use ringfort_wire::hub::HubEvent;
 use ringfort_wire::{ClusterMap, WireError};
 
 /// Interval at which deadlines and silence are looked at, µs.
@@ -34,7 +34,7 @@ const SWEEP_US: u64 = 100_000;
 const DEADLINE_MAX_US: u64 = 30_000_000;
 
 /// The clients of a worker, as its hub sees them.
-pub trait Audience {
+pub trait HubClients {
     /// A client's session. The host looks at its output and its end afterwards.
     fn session(&mut self, client: u64) -> Option<&mut Session>;
     /// The same, but the host need not look at it yet.
@@ -56,18 +56,18 @@ struct Caller {
 }
 
 impl Caller {
-    fn answer(self, reply: &[u8], audience: &mut impl Audience) {
-        if let Some(session) = audience.session(self.client) {
-            session.end_deed(self.ticket);
+    fn answer(self, reply: &[u8], clients: &mut impl HubClients) {
+        if let Some(session) = clients.session(self.client) {
+            session.end_hub_op(self.ticket);
         }
-        audience.answer(self.client, self.ticket, reply);
-        if let Some(session) = audience.session(self.client) {
-            session.deed_done();
+        clients.answer(self.client, self.ticket, reply);
+        if let Some(session) = clients.session(self.client) {
+            session.hub_op_done();
         }
     }
 
-    fn fail(self, error: &str, audience: &mut impl Audience) {
-        self.answer(format!("-{error}\r\n").as_bytes(), audience);
+    fn fail(self, error: &str, clients: &mut impl HubClients) {
+        self.answer(format!("-{error}\r\n").as_bytes(), clients);
     }
 }
 
@@ -85,12 +85,12 @@ pub struct Hub {
     is_awake: bool,
     has_channels: bool,
     /// Whether something has happened that subscriptions or questions may wait for.
-    is_stirred: bool,
+    has_changes: bool,
     partitions: Option<PartitionCount>,
     links: links::Links,
     /// By partition.
-    successions: Vec<terms::Succession>,
-    subjects: subscribed_names::Subjects,
+    term_feeds: Vec<terms::TermFeeds>,
+    subscribed_names: subscribed_names::SubscribedNames,
     waits: waits::Waits,
     events: events::Events,
     caches: caches::Caches,
@@ -98,10 +98,10 @@ pub struct Hub {
     publications: publications::Publications,
     deliveries: deliveries::Deliveries,
     bursts: bursts::Bursts,
-    early: unconfirmed::Early,
-    questions: queries::Questions,
+    unconfirmed: unconfirmed::Unconfirmed,
+    queries: queries::Queries,
     /// Clients whose sessions hold deeds.
-    attended: Vec<u64>,
+    scheduled: Vec<u64>,
     /// Clients that are gone, and still have something to publish.
     lingering: Vec<u64>,
 }
@@ -118,11 +118,11 @@ impl Hub {
             next_sweep_us: 0,
             is_awake: false,
             has_channels: false,
-            is_stirred: false,
+            has_changes: false,
             partitions: None,
             links: Default::default(),
-            successions: Vec::new(),
-            subjects: Default::default(),
+            term_feeds: Vec::new(),
+            subscribed_names: Default::default(),
             waits: Default::default(),
             events: Default::default(),
             caches: Default::default(),
@@ -130,9 +130,9 @@ impl Hub {
             publications: Default::default(),
             deliveries: Default::default(),
             bursts: Default::default(),
-            early: Default::default(),
-            questions: Default::default(),
-            attended: Vec::new(),
+            unconfirmed: Default::default(),
+            queries: Default::default(),
+            scheduled: Vec::new(),
             lingering: Vec::new(),
         }
     }
@@ -140,7 +140,7 @@ impl Hub {
     /// Takes a newer map of the same cluster.
     pub fn follow_map(&mut self, map: &ClusterMap) {
         self.partitions = Some(map.partitions);
-        self.successions.resize_with(map.partitions.get().into(), Default::default);
+        self.term_feeds.resize_with(map.partitions.get().into(), Default::default);
         self.follow_seats(map);
         self.follow_letters(map);
     }
@@ -162,17 +162,17 @@ impl Hub {
             .then(|| self.next_sweep_us.min(self.waits.next_timer_us()).min(self.bursts.next_timer_us()))
     }
 
-    /// Has the next turn look at a session that [has deeds](Session::has_deeds).
-    pub fn attend(&mut self, client: u64) {
+    /// Has the next turn look at a session that [has deeds](Session::has_hub_ops).
+    pub fn schedule(&mut self, client: u64) {
         self.is_awake = true;
-        self.attended.push(client);
+        self.scheduled.push(client);
     }
 
-    /// A client is gone. `false`: its session still has something to publish, and stays until [`Audience::remove`].
+    /// A client is gone. `false`: its session still has something to publish, and stays until [`HubClients::remove`].
     pub fn close(&mut self, client: u64, session: &mut Session) -> bool {
         self.stop_tracking(client);
         self.leave_all(client);
-        self.stir_waiter(client);
+        self.wake_waiter(client);
         let lingers = session.abandon();
         if lingers {
             self.is_awake = true;
@@ -181,143 +181,148 @@ impl Hub {
         !lingers
     }
 
-    /// Takes the body of a [`Note`] that came on a link.
+    /// Takes the body of a [`HubEvent`] that came on a link.
     ///
     /// # Errors
     /// It is malformed: drop the link.
-    pub fn note(
+    pub fn handle_event(
         &mut self,
         link: LinkId,
         body: &[u8],
         now_us: u64,
-        audience: &mut impl Audience,
+        clients: &mut impl HubClients,
     ) -> Result<(), WireError> {
-        let note = Note::decode(body)?;
+        let event = HubEvent::decode(body)?;
         // First, or a process that stood still would take old notes for a sign that all is well.
-        self.pass_time(now_us, audience);
-        if !self.hear(link, &note) {
+        self.pass_time(now_us, clients);
+        if !self.receive(link, &event) {
             return Ok(());
         }
-        match note {
-            Note::Answer { question, part, count, names } => self.take_answer(question, part, count, names),
-            _ => self.sort_note(link, &note, audience),
+        match event {
+            HubEvent::Answer { question, part, count, names } => {
+                self.take_answer(question, part, count, names)
+            }
+            _ => self.route_event(link, &event, clients),
         }
         Ok(())
     }
 
     /// Takes a note of the office that is followed.
-    fn take_note(&mut self, note: &Note<'_>, audience: &mut impl Audience) {
-        match *note {
-            Note::Message { partition, publisher, number, ids, channel, payload }
+    fn apply_event(&mut self, event: &HubEvent<'_>, clients: &mut impl HubClients) {
+        match *event {
+            HubEvent::Message { partition, publisher, number, ids, channel, payload }
                 if self.deliveries.is_new(partition, publisher, number) =>
             {
-                self.deliver(partition, ids, channel, payload, audience);
+                self.deliver(partition, ids, channel, payload, clients);
             }
-            Note::Due { partition, publisher, number }
+            HubEvent::Due { partition, publisher, number }
                 if self.deliveries.is_new(partition, publisher, number) =>
             {
-                self.cut_subscribers(partition, |_| true, audience);
+                self.disconnect_subscribers(partition, |_| true, clients);
             }
-            Note::Entered { id, .. } | Note::Offer { id, .. } | Note::Held { id, .. } => {
-                self.waits.take_note(id, note, self.now_us)
+            HubEvent::Entered { id, .. } | HubEvent::Offer { id, .. } | HubEvent::Held { id, .. } => {
+                self.waits.apply_event(id, event, self.now_us)
             }
-            Note::Event { .. } | Note::Told { .. } | Note::Untold { .. } => self.take_event(note, audience),
-            Note::Changed { .. } | Note::Prefixed { .. } | Note::Flushed { .. } | Note::Vouched { .. } => {
-                self.take_change(note, audience)
+            HubEvent::Event { .. } | HubEvent::Told { .. } | HubEvent::Untold { .. } => {
+                self.take_event(event, clients)
             }
-            Note::Published { partition, number, subscribers, hubs } => {
-                self.published(partition, number, subscribers, hubs, audience);
+            HubEvent::Changed { .. }
+            | HubEvent::Prefixed { .. }
+            | HubEvent::Flushed { .. }
+            | HubEvent::Vouched { .. } => self.take_change(event, clients),
+            HubEvent::Published { partition, number, subscribers, hubs } => {
+                self.published(partition, number, subscribers, hubs, clients);
             }
             _ => {}
         }
     }
 
     /// The hub follows an office from now on, perhaps the same one on a new link.
-    fn office_begun(&mut self, partition: u16, audience: &mut impl Audience) {
-        self.waits.office_changed(partition);
+    fn term_started(&mut self, partition: u16, clients: &mut impl HubClients) {
+        self.waits.term_changed(partition);
         self.renew_trust(partition);
         self.resume_publications(partition);
-        self.end_moved_shard_channels(partition, audience);
-        self.is_stirred = true;
+        self.end_moved_shard_channels(partition, clients);
+        self.has_changes = true;
     }
 
     /// The office that was followed tells no more: it has ended, or its link has.
-    fn office_ended(&mut self, partition: u16) {
-        self.waits.office_changed(partition);
+    fn term_ended(&mut self, partition: u16) {
+        self.waits.term_changed(partition);
         self.renew_trust(partition);
-        self.questions.ask_again(partition);
-        self.is_stirred = true;
+        self.queries.resend(partition);
+        self.has_changes = true;
     }
 
     /// Does what sessions ask for, and gives up what took too long. Afterwards there may be [output](Hub::take_output).
-    pub fn turn(&mut self, now_us: u64, audience: &mut impl Audience) {
-        self.pass_time(now_us, audience);
+    pub fn turn(&mut self, now_us: u64, clients: &mut impl HubClients) {
+        self.pass_time(now_us, clients);
         self.attach_links();
         loop {
-            self.take_deeds(audience);
-            if !take(&mut self.is_stirred) {
+            self.take_hub_ops(clients);
+            if !take(&mut self.has_changes) {
                 break;
             }
-            self.settle_changes(audience);
-            self.settle_starts(audience);
-            self.settle_questions(audience);
+            self.settle_changes(clients);
+            self.settle_starts(clients);
+            self.settle_queries(clients);
         }
-        self.serve_waiters(audience);
+        self.serve_waiters(clients);
         self.lingering.retain(|&client| {
-            let lingers = audience.session(client).is_some_and(Session::abandon);
+            let lingers = clients.session(client).is_some_and(Session::abandon);
             if !lingers {
-                audience.remove(client);
+                clients.remove(client);
             }
             lingers
         });
-        self.settle_caches(audience);
-        self.send_bursts(audience);
+        self.settle_caches(clients);
+        self.send_bursts(clients);
         self.links.sync();
         self.shared.all().pushes().count_delivered(take(&mut self.deliveries.count));
     }
 
-    fn take_deeds(&mut self, audience: &mut impl Audience) {
-        let mut attended = take(&mut self.attended);
-        attended.sort_unstable();
-        attended.dedup();
-        attended.retain(|&client| {
-            while let Some(session) = audience.session(client) {
+    fn take_hub_ops(&mut self, clients: &mut impl HubClients) {
+        let mut scheduled = take(&mut self.scheduled);
+        scheduled.sort_unstable();
+        scheduled.dedup();
+        scheduled.retain(|&client| {
+            while let Some(session) = clients.session(client) {
                 self.track(client, session);
                 if session.take_reset() {
                     self.leave_all(client);
                 }
-                let Some((ticket, deed)) = session.take_deed() else { return session.has_deeds() };
-                self.begin(Caller { client, ticket }, deed, audience);
+                let Some((ticket, hub_op)) = session.take_hub_op() else { return session.has_hub_ops() };
+                self.begin(Caller { client, ticket }, hub_op, clients);
             }
             false
         });
-        self.attended = attended;
+        self.scheduled = scheduled;
     }
 
-    fn begin(&mut self, caller: Caller, deed: Deed, audience: &mut impl Audience) {
-        match deed {
-            Deed::Wait(wait) => self.wait(caller, *wait, audience),
-            Deed::Publish(message) => self.publish(caller, message, audience),
-            Deed::Track(options) => self.start_tracking(caller, options, audience),
-            Deed::Subscribe(topic, names) => self.subscribe(caller, topic, &names, audience),
-            Deed::Unsubscribe(topic, names) => self.unsubscribe(caller, topic, names, audience),
-            Deed::Ask(query) => self.ask(caller, query),
-            Deed::Carried(wrapped) => self.unwrap_carried(caller, &wrapped, audience),
+    fn begin(&mut self, caller: Caller, hub_op: HubOp, clients: &mut impl HubClients) {
+        match hub_op {
+            HubOp::Wait(wait) => self.wait(caller, *wait, clients),
+            HubOp::Publish(message) => self.publish(caller, message, clients),
+            HubOp::Track(options) => self.start_tracking(caller, options, clients),
+            HubOp::Subscribe(topic, names) => self.subscribe(caller, topic, &names, clients),
+            HubOp::Unsubscribe(topic, names) => self.unsubscribe(caller, topic, names, clients),
+            HubOp::Query(query) => self.query(caller, query),
+            HubOp::Carried(wrapped) => self.unwrap_carried(caller, &wrapped, clients),
         }
     }
 
-    fn pass_time(&mut self, now_us: u64, audience: &mut impl Audience) {
+    fn pass_time(&mut self, now_us: u64, clients: &mut impl HubClients) {
         self.now_us = self.now_us.max(now_us);
         if self.now_us < self.next_sweep_us {
             return;
         }
         self.next_sweep_us = self.now_us + SWEEP_US;
-        self.sweep_offices(audience);
+        self.sweep_terms(clients);
         self.sweep_links();
         self.sweep_caches();
-        self.sweep_publications(audience);
+        self.sweep_publications(clients);
         self.deliveries.sweep();
-        self.is_stirred = true;
+        self.has_changes = true;
     }
 
     fn partition_of(&self, name: &[u8]) -> u16 {
@@ -325,6 +330,6 @@ impl Hub {
     }
 
     fn all_partitions(&self) -> core::ops::Range<u16> {
-        0..self.successions.len() as u16
+        0..self.term_feeds.len() as u16
     }
 }

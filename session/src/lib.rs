@@ -37,6 +37,7 @@ mod cache;
 mod client_command;
 pub mod clients;
 mod commands;
+mod compat;
 mod connection;
 pub mod data_stats;
 mod dispatch;
@@ -59,10 +60,10 @@ pub mod slab;
 pub mod stats;
 mod unauthenticated;
 
-pub use client_command::{Args, Ask, Slots, Ticket};
+pub use client_command::{Args, ClientCommand, Slots, Ticket};
 pub use commands::cluster::map_json;
-pub use commands::info::{Facts, FollowerReads, Keyspace, Usage};
-pub use fast_path::{Plain, UnderWay};
+pub use commands::info::{FollowerReads, Keyspace, ProcessInfo, Usage};
+pub use fast_path::{FastCommand, InFlight};
 pub use pending_reads::PendingReads;
 pub use replies::Answer;
 pub use session::{

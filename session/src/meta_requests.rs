@@ -7,24 +7,24 @@ use crate::slab::Slab;
 use ringfort_wire::MetaWrite;
 
 /// Most errands of one worker that are under way; the next is answered [`TOO_MANY`].
-pub const ERRANDS_MAX: usize = 64;
-/// What a client is told beyond [`ERRANDS_MAX`].
+pub const META_REQUESTS_MAX: usize = 64;
+/// What a client is told beyond [`META_REQUESTS_MAX`].
 pub const TOO_MANY: &str =
     "TRYAGAIN too many changes of the cluster's settings are under way; nothing was changed";
 
 /// The errands of one worker.
 #[derive(Debug, Default)]
-pub struct Errands {
-    under_way: Slab<(u64, Ticket)>,
+pub struct MetaRequests {
+    in_flight: Slab<(u64, Ticket)>,
     new: Vec<(u64, MetaWrite)>,
 }
 
-impl Errands {
+impl MetaRequests {
     /// Begins an errand for a client's command. Returns whether there is room for it.
     pub fn begin(&mut self, client: u64, ticket: Ticket, write: MetaWrite) -> bool {
-        let has_room = self.under_way.len() < ERRANDS_MAX;
+        let has_room = self.in_flight.len() < META_REQUESTS_MAX;
         if has_room {
-            let id = self.under_way.insert((client, ticket));
+            let id = self.in_flight.insert((client, ticket));
             self.new.push((id, write));
         }
         has_room
@@ -36,8 +36,8 @@ impl Errands {
     }
 
     /// An errand is over; returns the client's command that waits for it.
-    pub fn end(&mut self, errand: u64) -> Option<(u64, Ticket)> {
-        self.under_way.remove(errand)
+    pub fn end(&mut self, meta_request: u64) -> Option<(u64, Ticket)> {
+        self.in_flight.remove(meta_request)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Names begin with `ringfort_`, say their unit (`_seconds`, `_bytes`), and end with `_total` when they only grow.
 
-use crate::clients::{Clients, Cut};
+use crate::clients::{Clients, DisconnectReason};
 use crate::stats::{CommandSnapshot, Histogram, bucket_end_us};
 use core::fmt::{Display, Write as _};
 
@@ -194,8 +194,8 @@ fn write_channels(ports: &[(&str, &Clients)], out: &mut Exposition) {
         "Subscribers and monitors that were disconnected.",
     );
     for (port, clients) in ports {
-        for (reason, why) in [("slow", Cut::Slow), ("missed", Cut::Missed)] {
-            out.sample(&[("port", port), ("reason", reason)], clients.pushes().cuts(why));
+        for (reason, why) in [("slow", DisconnectReason::Slow), ("missed", DisconnectReason::Missed)] {
+            out.sample(&[("port", port), ("reason", reason)], clients.pushes().disconnects(why));
         }
     }
 }

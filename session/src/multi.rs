@@ -1,6 +1,6 @@
 //! MULTI, EXEC, DISCARD and UNWATCH in a session.
 //!
-//! Commands are queued here. EXEC is one [`Ask`] with all those that have keys. The others (PING, PUBLISH, ...) are executed
+//! Commands are queued here. EXEC is one [`ClientCommand`] with all those that have keys. The others (PING, PUBLISH, ...) are executed
 //! when its answer has come, since a watched key may undo them too; until then the session decodes nothing.
 
 pub(crate) mod transaction;
@@ -8,10 +8,10 @@ pub(crate) mod watched;
 
 use crate::commands::script::Request;
 use crate::commands::{monitor, pubsub};
-use crate::dispatch::Verdict;
+use crate::dispatch::Dispatch;
 use crate::replies::recent_args;
 use crate::session::{Due, Pending};
-use crate::{Answer, Args, Ask, Host, Session, Slots, Ticket, connection};
+use crate::{Answer, Args, ClientCommand, Host, Session, Slots, Ticket, connection};
 use core::mem::take;
 use ringfort_resp::{Command, CommandDecoder, CommandSpec, Limits, ReplyWriter, Scope, reply};
 use ringfort_wire::request::CommandBody;
@@ -41,7 +41,7 @@ impl Session {
             (Command::Multi, true) => b"-ERR MULTI calls can not be nested\r\n",
             (Command::Multi, false) => {
                 self.multi = Some(Box::new(Transaction::new(self.connection.database)));
-                self.note_queued();
+                self.record_queued();
                 OK
             }
             _ => {
@@ -56,11 +56,11 @@ impl Session {
     /// Forgets what is queued and watched.
     pub(crate) fn discard(&mut self) {
         (self.multi, self.watched) = Default::default();
-        self.note_queued();
+        self.record_queued();
     }
 
     /// Tells CLIENT LIST.
-    fn note_queued(&self) {
+    fn record_queued(&self) {
         self.connection
             .record
             .set_queued(self.multi.as_ref().map(|multi| (multi.steps.len(), multi.held_bytes)));
@@ -83,7 +83,7 @@ impl Session {
     pub(crate) fn queue(
         &mut self,
         spec: &'static CommandSpec,
-        verdict: Verdict,
+        dispatch: Dispatch,
         start: usize,
         host: &dyn Host,
     ) {
@@ -92,18 +92,18 @@ impl Session {
         let args = Args::new(&self.decoder, whole, multi.database);
         let is_about_replies =
             matches!(spec.command, Command::Hello | Command::Monitor) || spec.name == "client|reply";
-        let mut queued = match verdict {
+        let mut queued = match dispatch {
             // Nobody knows yet whether this client needs a password.
             _ if host.map().is_none() => Err(crate::session::NO_MAP.to_owned()),
-            Verdict::Fails(_, error) => {
+            Dispatch::Fails(_, error) => {
                 multi.push_own(spec, Step::Failure(error.as_str().into()), error.len())
             }
-            Verdict::Errand(..) | Verdict::Reply(..) => Err(NOT_ALLOWED.to_owned()),
+            Dispatch::MetaRequest(..) | Dispatch::Reply(..) => Err(NOT_ALLOWED.to_owned()),
             _ if spec.command == Command::SSubscribe => {
                 let error = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client";
                 multi.push_own(spec, Step::Failure(error.into()), error.len())
             }
-            Verdict::Host(..) if matches!(spec.command, Command::Script | Command::Function) => {
+            Dispatch::Host(..) if matches!(spec.command, Command::Script | Command::Function) => {
                 Err(NOT_ALLOWED.to_owned())
             }
             _ if is_about_replies => Err(NOT_ALLOWED.to_owned()),
@@ -122,10 +122,10 @@ impl Session {
                 "CROSSSLOT {} is about all slots, and a transaction about one; send it outside of MULTI",
                 spec.name.to_ascii_uppercase()
             )),
-            Verdict::Host(_, slots) if spec.command.is_function_call() => {
+            Dispatch::Host(_, slots) if spec.command.is_function_call() => {
                 multi.push(spec, slots, protocol, Request::call(spec, slots, args, host).args())
             }
-            Verdict::Host(_, slots) => multi.push(spec, slots, protocol, args),
+            Dispatch::Host(_, slots) => multi.push(spec, slots, protocol, args),
             _ => multi.push(spec, Slots::Many, protocol, args),
         };
         if queued.is_ok() && self.connection.clients.all().is_monitored() && monitor::shows(spec) {
@@ -141,12 +141,12 @@ impl Session {
             Ok(()) => self.replies.write_raw(|out| out.extend_from_slice(b"+QUEUED\r\n")),
             Err(error) => self.reject(Some(spec), &error),
         }
-        self.note_queued();
+        self.record_queued();
     }
 
     fn exec(&mut self, start: usize, host: &dyn Host) -> Option<Ticket> {
         let (mut multi, watched) = (self.multi.take()?, take(&mut self.watched));
-        self.note_queued();
+        self.record_queued();
         let ticket = self.expect(multi.spec(), start);
         match multi.seal(&watched, host.map().map(|map| map.partitions)) {
             _ if multi.is_spoiled => {
@@ -170,10 +170,10 @@ impl Session {
     }
 
     /// The command for the host of an EXEC that is pending.
-    pub(crate) fn exec_ask(&self, ticket: Ticket) -> Option<Ask<'_>> {
+    pub(crate) fn exec_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
         let Pending::Exec(multi) = self.pending.get(&ticket)? else { return None };
-        let ask = self.ask(ticket, multi.spec(), multi.slots(), multi.args());
-        Some(Ask { is_readonly: ask.is_readonly && !multi.has_looks(), ..ask })
+        let command = self.client_command(ticket, multi.spec(), multi.slots(), multi.args());
+        Some(ClientCommand { is_readonly: command.is_readonly && !multi.has_watched_keys(), ..command })
     }
 
     /// Takes the partition's answer to EXEC.
@@ -222,7 +222,7 @@ impl Session {
         let (mut out, mut decoder, protocol) =
             (Vec::new(), CommandDecoder::new(Limits::default()), self.protocol());
         ReplyWriter::new(&mut out, protocol).array(multi.steps.len());
-        let mut deeds = Vec::new();
+        let mut hub_ops = Vec::new();
         for (spec, step) in &multi.steps {
             match step {
                 // So much ends the session anyway.
@@ -232,8 +232,8 @@ impl Session {
                     ReplyWriter::new(&mut out, protocol).error(error);
                     self.connection.count(spec, 0, Some(error.as_bytes()));
                 }
-                Step::Connection(whole) if pubsub::is_deed(spec) => {
-                    deeds.push((out.len(), *spec, &whole[..]))
+                Step::Connection(whole) if pubsub::is_hub_op(spec) => {
+                    hub_ops.push((out.len(), *spec, &whole[..]))
                 }
                 Step::Connection(whole) => {
                     decoder.decode(whole).expect("it was decoded before");
@@ -241,8 +241,8 @@ impl Session {
                 }
             }
         }
-        self.answer_around(ticket, &out, &deeds);
-        self.deed_done();
+        self.answer_around(ticket, &out, &hub_ops);
+        self.hub_op_done();
         if self.connection.is_killed() {
             self.close();
         }

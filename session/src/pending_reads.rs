@@ -1,6 +1,6 @@
 //! Keeps a client's writes from overtaking its own reads.
 
-use crate::{Ask, Slots, Ticket};
+use crate::{ClientCommand, Slots, Ticket};
 use ringfort_resp::Scope;
 use ringfort_ring::{Slot, slot_of};
 use std::collections::VecDeque;
@@ -18,8 +18,8 @@ const ALL_SLOTS: u16 = u16::MAX;
 
 impl PendingReads {
     /// Notes a read that was given out.
-    pub fn add(&mut self, ask: &Ask<'_>) {
-        each_slot(ask, |slot| self.0.push_back((ask.ticket, slot)));
+    pub fn add(&mut self, command: &ClientCommand<'_>) {
+        each_slot(command, |slot| self.0.push_back((command.ticket, slot)));
     }
 
     /// A command was answered.
@@ -43,7 +43,7 @@ impl PendingReads {
     }
 
     /// Whether `write` has to wait: put it back into its session until the next command is answered.
-    pub fn conflicts_with(&self, write: &Ask<'_>) -> bool {
+    pub fn conflicts_with(&self, write: &ClientCommand<'_>) -> bool {
         let mut is_conflict = false;
         if !self.0.is_empty() {
             each_slot(write, |slot| {
@@ -54,14 +54,14 @@ impl PendingReads {
     }
 }
 
-fn each_slot(ask: &Ask<'_>, mut visit: impl FnMut(u16)) {
-    match ask.slots {
+fn each_slot(command: &ClientCommand<'_>, mut visit: impl FnMut(u16)) {
+    match command.slots {
         Slots::None => visit(ALL_SLOTS),
-        Slots::One(_) if ask.spec.scope == Scope::Cursor => visit(ALL_SLOTS),
+        Slots::One(_) if command.spec.scope == Scope::Cursor => visit(ALL_SLOTS),
         Slots::One(slot) => visit(slot.0),
         Slots::Many => {
-            let keys = ask.spec.keys_among(ask.args.len(), |i| ask.args.get(i));
-            keys.for_each(|key| visit(slot_of(ask.args.get(key)).0));
+            let keys = command.spec.keys_among(command.args.len(), |i| command.args.get(i));
+            keys.for_each(|key| visit(slot_of(command.args.get(key)).0));
         }
     }
 }

@@ -8,7 +8,7 @@ pub(crate) mod unread;
 use crate::Ticket;
 use bytes::Bytes;
 use output::Output;
-use recent_args::Place;
+use recent_args::ArgsRange;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
 use ringfort_wire::carried;
 use std::borrow::Cow;
@@ -33,7 +33,7 @@ pub(crate) const OK: &[u8] = b"+OK\r\n";
 #[derive(Debug)]
 struct Waiting {
     /// `None` when the session itself answered it.
-    asked: Option<Asked>,
+    asked: Option<CommandInfo>,
     reply: Option<Kept>,
 }
 
@@ -92,12 +92,12 @@ impl Kept {
 
 /// A command that waits for its answer.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asked {
+pub(crate) struct CommandInfo {
     pub(crate) spec: &'static CommandSpec,
     /// When it was decoded, µs.
     pub(crate) at_us: u64,
     /// Its arguments, for the slow log.
-    pub(crate) args: Place,
+    pub(crate) args: ArgsRange,
     /// Whether its reply is dropped (CLIENT REPLY).
     pub(crate) is_silent: bool,
 }
@@ -182,7 +182,7 @@ impl ReplyQueue {
     }
 
     /// The oldest command without its answer.
-    pub(crate) fn oldest(&self) -> Option<Asked> {
+    pub(crate) fn oldest(&self) -> Option<CommandInfo> {
         self.waiting.front()?.asked
     }
 
@@ -210,7 +210,7 @@ impl ReplyQueue {
 
     /// Makes room for a reply that comes later.
     #[inline]
-    pub(crate) fn expect_one(&mut self, asked: Asked) -> Ticket {
+    pub(crate) fn expect_one(&mut self, asked: CommandInfo) -> Ticket {
         if may_return_data(asked.spec.command) {
             self.large_reply_bytes = self.large_reply_bytes.max(EXPECTED_BYTES_MAX / RETURNING_WRITES_MAX);
         }
@@ -225,7 +225,7 @@ impl ReplyQueue {
 
     /// The newest command without its answer, if there is one.
     pub(crate) fn last_unanswered(&self) -> Ticket {
-        Ticket(self.first + self.waiting.iter().rposition(|place| place.reply.is_none()).unwrap_or(0) as u64)
+        Ticket(self.first + self.waiting.iter().rposition(|range| range.reply.is_none()).unwrap_or(0) as u64)
     }
 
     /// The first ticket whose reply is not in the output.
@@ -234,7 +234,7 @@ impl ReplyQueue {
     }
 
     /// The command of a ticket.
-    pub(crate) fn asked(&self, ticket: Ticket) -> Option<Asked> {
+    pub(crate) fn asked(&self, ticket: Ticket) -> Option<CommandInfo> {
         self.waiting.get(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)?.asked
     }
 
@@ -283,10 +283,10 @@ impl ReplyQueue {
 
     /// As [`Self::answer`] with `+OK`.
     #[inline]
-    pub(crate) fn answer_ok(&mut self, ticket: Ticket) -> Option<Asked> {
+    pub(crate) fn answer_ok(&mut self, ticket: Ticket) -> Option<CommandInfo> {
         let i = usize::try_from(ticket.0.checked_sub(self.first)?).ok()?;
         let waiting = self.waiting.get_mut(i).filter(|waiting| waiting.reply.is_none())?;
-        let Some(asked @ Asked { is_silent: false, .. }) = waiting.asked else {
+        let Some(asked @ CommandInfo { is_silent: false, .. }) = waiting.asked else {
             return self.answer(ticket, Answer::Copied(OK));
         };
         waiting.reply = Some(Kept::Ok);
@@ -299,7 +299,7 @@ impl ReplyQueue {
     }
 
     /// Takes the reply for a ticket; `None` when it has one already.
-    pub(crate) fn answer(&mut self, ticket: Ticket, reply: Answer<'_>) -> Option<Asked> {
+    pub(crate) fn answer(&mut self, ticket: Ticket, reply: Answer<'_>) -> Option<CommandInfo> {
         let i = usize::try_from(ticket.0.checked_sub(self.first)?).ok()?;
         let waiting = self.waiting.get_mut(i).filter(|waiting| waiting.reply.is_none())?;
         let asked = waiting.asked;
@@ -361,7 +361,7 @@ impl ReplyQueue {
     }
 
     /// Gives the memory of the buffers back, which hold a blocking command at most.
-    pub(crate) fn give_back_buffers(&mut self) {
+    pub(crate) fn free_buffers(&mut self) {
         debug_assert!(self.output_bytes() == 0 && self.waiting.len() <= 1, "the buffers are used");
         self.output = Output::default();
         self.waiting.shrink_to_fit();
@@ -385,8 +385,8 @@ impl ReplyQueue {
 mod tests {
     use super::*;
 
-    fn asked() -> Asked {
-        Asked { spec: Command::Get.spec(), at_us: 0, args: Place::default(), is_silent: false }
+    fn asked() -> CommandInfo {
+        CommandInfo { spec: Command::Get.spec(), at_us: 0, args: ArgsRange::default(), is_silent: false }
     }
 
     #[test]
@@ -414,7 +414,7 @@ mod tests {
         let in_flight = |command: Command| {
             let mut queue = ReplyQueue { large_reply_bytes: 1, ..ReplyQueue::default() };
             while queue.has_room() && queue.unanswered() < 1000 {
-                queue.expect_one(Asked { spec: command.spec(), ..asked() });
+                queue.expect_one(CommandInfo { spec: command.spec(), ..asked() });
             }
             queue.unanswered()
         };
@@ -424,7 +424,7 @@ mod tests {
     #[test]
     fn a_silent_command_has_an_answer_that_nobody_sees() {
         let mut queue = ReplyQueue::default();
-        let silent = Asked { is_silent: true, ..asked() };
+        let silent = CommandInfo { is_silent: true, ..asked() };
         let tickets = [queue.expect_one(silent), queue.expect_one(asked()), queue.expect_one(silent)];
         for (ticket, reply) in tickets.into_iter().zip([b"+1\r\n", b"+2\r\n", b"+3\r\n"]).rev() {
             assert!(queue.answer(ticket, Answer::Copied(reply)).is_some());

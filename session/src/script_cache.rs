@@ -5,10 +5,10 @@ use ringfort_script::Flags;
 use std::collections::BTreeMap;
 
 /// Most facts that a worker keeps; beyond, it starts anew. Each costs one read to learn.
-const FACTS_MAX: usize = 1 << 17;
+const ENTRIES_MAX: usize = 1 << 17;
 
 /// No partitions: under these a worker's tally tells the number and the bytes of the scripts of its fullest one.
-pub const IN_TALLY: [PartitionId; 2] = [PartitionId(u16::MAX - 2), PartitionId(u16::MAX - 1)];
+pub const IN_WORKER_STATS: [PartitionId; 2] = [PartitionId(u16::MAX - 2), PartitionId(u16::MAX - 1)];
 
 /// What a script's text says about how it is sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -58,9 +58,9 @@ impl Traits {
 
 /// That a script is at some place, as a hash of both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Fact(u64);
+pub(crate) struct ScriptKey(u64);
 
-impl Fact {
+impl ScriptKey {
     /// It is loaded in a partition; `None`: in all.
     pub(crate) fn loaded(name: &[u8], partition: Option<PartitionId>) -> Self {
         Self::new(name, partition.map_or(1, |partition| 2 + u64::from(partition.0)))
@@ -78,22 +78,22 @@ impl Fact {
 
 /// The facts that a worker has seen. Only SCRIPT FLUSH makes one of a loaded script untrue.
 #[derive(Debug, Default)]
-pub(crate) struct Known(BTreeMap<Fact, Traits>);
+pub(crate) struct ScriptCache(BTreeMap<ScriptKey, Traits>);
 
-impl Known {
-    pub(crate) fn get(&self, fact: Fact) -> Option<Traits> {
-        self.0.get(&fact).copied()
+impl ScriptCache {
+    pub(crate) fn get(&self, script_key: ScriptKey) -> Option<Traits> {
+        self.0.get(&script_key).copied()
     }
 
-    pub(crate) fn learn(&mut self, fact: Fact, traits: Traits) {
-        if FACTS_MAX <= self.0.len() {
+    pub(crate) fn learn(&mut self, script_key: ScriptKey, traits: Traits) {
+        if ENTRIES_MAX <= self.0.len() {
             self.clear();
         }
-        self.0.insert(fact, traits);
+        self.0.insert(script_key, traits);
     }
 
-    pub(crate) fn forget(&mut self, fact: Fact) {
-        self.0.remove(&fact);
+    pub(crate) fn forget(&mut self, script_key: ScriptKey) {
+        self.0.remove(&script_key);
     }
 
     pub(crate) fn clear(&mut self) {

@@ -3,25 +3,25 @@
 //! A proxy and a node's client port both hold one [`Session`] for each connection:
 //!
 //! ```text
-//!  socket --push_input--> input --next--> Ask (a command for partitions) --> the host's business
+//!  socket --push_input--> input --next--> ClientCommand (for partitions) --> the host's business
 //!                                   |                                              |
 //!                                   +-- PING, HELLO, CLUSTER, ... answered here    | answer(ticket, reply)
 //!                                                        v                         v
 //!  socket <--sent------- output <---------------- replies in request order <-------+
 //! ```
 
-use crate::clients::{Address, HELD_STEP, Held, Place, WorkerClients};
+use crate::clients::{Address, ConnectionPermit, HELD_STEP, Held, WorkerClients};
 use crate::commands::{auth, info, monitor, pubsub, script, tracking};
 use crate::connection::Connection;
-use crate::dispatch::{CROSSSLOT, Verdict, judge};
+use crate::dispatch::{CROSSSLOT, Dispatch, classify};
 use crate::multi::transaction::{TRANSACTION_BYTES_MAX, Transaction};
 use crate::multi::watched::Watched;
 use crate::replies::recent_args::RecentArgs;
 use crate::replies::unread::Flow;
 use crate::replies::{self, pushes, recent_args};
-use crate::replies::{Asked, ReplyQueue};
+use crate::replies::{CommandInfo, ReplyQueue};
 use crate::unauthenticated::Allowance;
-use crate::{Answer, Args, Ask, Facts, Slots, Ticket};
+use crate::{Answer, Args, ClientCommand, ProcessInfo, Slots, Ticket};
 use crate::{hub_ops, multi};
 use ringfort_resp::{Command, CommandDecoder, CommandSpec, Protocol, ReplyWriter, Status};
 use ringfort_ring::{NodeId, PartitionId};
@@ -76,9 +76,9 @@ pub trait Host {
     /// The node whose client port this is; `None` for a proxy.
     fn my_node(&self) -> Option<&NodeId>;
     /// What INFO shows.
-    fn facts(&self) -> Facts;
+    fn facts(&self) -> ProcessInfo;
     /// What INFO shows of the data; `None` when that is not known.
-    fn figures(&self) -> Option<crate::data_stats::Figures> {
+    fn figures(&self) -> Option<crate::data_stats::DataStats> {
         None
     }
     /// The number and the bytes of the scripts of the partition that has most.
@@ -116,8 +116,8 @@ pub(crate) enum Buffers {
     /// Something came since they were looked at.
     Used,
     /// Nothing did; when that is so for once more, they go.
-    Resting,
-    GivenBack,
+    Idle,
+    Freed,
 }
 
 /// A command whose answer is not passed on as it comes.
@@ -176,12 +176,12 @@ pub struct Session {
     /// Whether the client will send no more.
     pub(crate) is_input_ended: bool,
     /// A change for the meta group that the caller has not taken yet.
-    errand: Option<(Ticket, MetaWrite)>,
+    meta_request: Option<(Ticket, MetaWrite)>,
     /// A command that what follows depends on, such as an errand or WATCH: until it is answered nothing more is decoded.
     pub(crate) awaited: Option<Ticket>,
     /// The last of those that could wait without end.
     pub(crate) blocked: Option<Ticket>,
-    pub(crate) deeds: hub_ops::Deeds,
+    pub(crate) hub_ops: hub_ops::HubOps,
     pub(crate) pushes: pushes::Pushes,
     /// Whether its next command waits for the end of CLIENT PAUSE.
     pub(crate) is_paused: bool,
@@ -190,7 +190,7 @@ pub struct Session {
     /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
     pub(crate) is_silent: bool,
     /// Whether somebody ended it.
-    pub(crate) is_cut: bool,
+    pub(crate) is_disconnected: bool,
     /// See [`Session::is_bulk`].
     is_bulk: bool,
     /// Bytes that are counted for it in [`Clients::held`](crate::clients::Clients::held).
@@ -211,32 +211,32 @@ pub struct Session {
 
 impl Session {
     /// A session for a connection just accepted; `clients` is what it shares with the others.
-    pub fn new(mode: Mode, place: Place, address: &Address, clients: WorkerClients) -> Self {
+    pub fn new(mode: Mode, permit: ConnectionPermit, address: &Address, clients: WorkerClients) -> Self {
         Self {
             mode,
-            connection: Connection::new(place, address, clients),
+            connection: Connection::new(permit, address, clients),
             input: Vec::new(),
             start: 0,
             last_start: 0,
-            decoder: Allowance::Stranger.decoder(),
-            allowance: Allowance::Stranger,
+            decoder: Allowance::Unauthenticated.decoder(),
+            allowance: Allowance::Unauthenticated,
             flow: Flow::Moving,
             is_starved: true,
             is_closing: false,
             is_input_ended: false,
-            errand: None,
+            meta_request: None,
             awaited: None,
             blocked: None,
-            deeds: Default::default(),
+            hub_ops: Default::default(),
             pushes: Default::default(),
             is_paused: false,
             is_put_back: false,
             is_silent: false,
-            is_cut: false,
+            is_disconnected: false,
             is_bulk: false,
             counted: 0,
             pipeline_max: PIPELINE_MAX,
-            buffers: Buffers::GivenBack,
+            buffers: Buffers::Freed,
             replies: ReplyQueue::default(),
             recent_args: RecentArgs::default(),
             pending: BTreeMap::new(),
@@ -279,7 +279,7 @@ impl Session {
 
     /// Takes bytes of the client; afterwards call [`Session::next`] until it returns `None`.
     pub fn push_input(&mut self, bytes: &[u8]) {
-        if self.is_closing || self.is_cut || bytes.is_empty() {
+        if self.is_closing || self.is_disconnected || bytes.is_empty() {
             return;
         }
         self.buffers = Buffers::Used;
@@ -298,7 +298,7 @@ impl Session {
     #[inline]
     pub(crate) fn has_room(&self) -> bool {
         !self.is_closing
-            && !self.is_cut
+            && !self.is_disconnected
             && self.awaited.is_none()
             && !self.is_paused
             && self.executing_bytes < TRANSACTION_BYTES_MAX
@@ -310,13 +310,15 @@ impl Session {
     /// Decodes on, answering what the connection itself can answer, up to the next command for the host.
     ///
     /// `None`: more input is needed, or the session is at a limit ([`Session::wants_next`] tells when to go on), or it is
-    /// closing, or there is an errand to take ([`Session::take_errand`]).
-    pub fn next(&mut self, host: &dyn Host) -> Option<Ask<'_>> {
+    /// closing, or there is an errand to take ([`Session::take_meta_request`]).
+    pub fn next(&mut self, host: &dyn Host) -> Option<ClientCommand<'_>> {
         let (mut spec, slots) = match self.next_for_host(host) {
             Some(Next::Decoded(spec, slots)) => (spec, slots),
-            Some(Next::Exec(ticket)) => return self.exec_ask(ticket).or_else(|| self.job_ask(ticket)),
+            Some(Next::Exec(ticket)) => {
+                return self.exec_command(ticket).or_else(|| self.job_command(ticket));
+            }
             None => {
-                self.note_held();
+                self.update_held();
                 return None;
             }
         };
@@ -337,20 +339,20 @@ impl Session {
             }
             _ => {}
         }
-        Some(self.ask(ticket, spec, slots, args))
+        Some(self.client_command(ticket, spec, slots, args))
     }
 
     #[inline]
-    pub(crate) fn ask<'a>(
+    pub(crate) fn client_command<'a>(
         &self,
         ticket: Ticket,
         spec: &'static CommandSpec,
         slots: Slots,
         args: Args<'a>,
-    ) -> Ask<'a> {
+    ) -> ClientCommand<'a> {
         // What is read after WATCH must not be older than what that saw.
         let is_watching = || spec.command == Command::Watch || !self.watched.is_empty();
-        Ask {
+        ClientCommand {
             ticket,
             spec,
             protocol: self.connection.protocol(),
@@ -377,8 +379,8 @@ impl Session {
     }
 
     /// Takes a change that the client asks of the meta group; it is answered by [`Session::answer`], as any command.
-    pub fn take_errand(&mut self) -> Option<(Ticket, MetaWrite)> {
-        self.errand.take()
+    pub fn take_meta_request(&mut self) -> Option<(Ticket, MetaWrite)> {
+        self.meta_request.take()
     }
 
     fn next_for_host(&mut self, host: &dyn Host) -> Option<Next> {
@@ -415,9 +417,10 @@ impl Session {
     #[inline]
     fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
-        let is_plain = !self.is_put_back && self.connection.is_plain();
-        let Some((spec, slot)) = is_plain.then(|| self.connection.judge_plain(args)).flatten() else {
-            return self.dispatch_by_verdict(start, host);
+        let can_use_fast_path = !self.is_put_back && self.connection.can_use_fast_path();
+        let Some((spec, slot)) = can_use_fast_path.then(|| self.connection.classify_fast(args)).flatten()
+        else {
+            return self.dispatch_classified(start, host);
         };
         self.connection.asked(spec);
         self.is_silent = false;
@@ -428,19 +431,21 @@ impl Session {
     }
 
     #[inline(never)]
-    fn dispatch_by_verdict(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
+    fn dispatch_classified(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
-        let verdict = judge(self.mode, args, &mut self.connection, host);
-        let verdict = self.allow_slots(verdict);
-        if matches!(verdict, Verdict::Errand(_, MetaWrite::Functions(_))) && self.replies.unanswered() != 0 {
+        let dispatch = classify(self.mode, args, &mut self.connection, host);
+        let dispatch = self.allow_slots(dispatch);
+        if matches!(dispatch, Dispatch::MetaRequest(_, MetaWrite::Functions(_)))
+            && self.replies.unanswered() != 0
+        {
             // An FCALL before it would run what it loads.
             (self.start, self.awaited) = (start, Some(self.replies.last_unanswered()));
             return None;
         }
         let queued =
-            self.multi.as_ref().and_then(|_| verdict.accepted()).filter(|spec| multi::is_queued(spec));
+            self.multi.as_ref().and_then(|_| dispatch.accepted()).filter(|spec| multi::is_queued(spec));
         if !core::mem::take(&mut self.is_put_back) {
-            if let Some(spec) = verdict.executes() {
+            if let Some(spec) = dispatch.executes() {
                 let ending =
                     self.multi.as_deref().filter(|multi| spec.command == Command::Exec && !multi.is_spoiled);
                 if self.connection.is_paused(ending.map_or(spec, Transaction::spec)) {
@@ -461,59 +466,59 @@ impl Session {
                 let is_dropped =
                     queued.is_some() && self.multi.as_ref().is_some_and(|multi| multi.is_spoiled);
                 let (spec, ticket) = (
-                    verdict.executes().filter(|_| !is_dropped),
+                    dispatch.executes().filter(|_| !is_dropped),
                     self.replies.last_ticket().0.wrapping_add(1),
                 );
-                self.connection.note_reads(spec, args, self.multi.is_some(), ticket);
+                self.connection.record_reads(spec, args, self.multi.is_some(), ticket);
             }
         }
         if let Some(spec) = queued {
-            self.queue(spec, verdict, start, host);
+            self.queue(spec, dispatch, start, host);
             return self.prepare_queued(spec, start, host);
         }
-        match verdict {
-            Verdict::Host(spec, slots)
+        match dispatch {
+            Dispatch::Host(spec, slots)
                 if spec.command.is_script()
                     || matches!(spec.command, Command::Script | Command::Function) =>
             {
                 return self.script(spec, slots, start, host);
             }
-            Verdict::Host(spec, slots) if spec.is_blocking => {
+            Dispatch::Host(spec, slots) if spec.is_blocking => {
                 return self.wait_for_keys(spec, slots, start, host);
             }
-            Verdict::Host(spec, slots) if spec.command != Command::Watch => {
+            Dispatch::Host(spec, slots) if spec.command != Command::Watch => {
                 return Some(Next::Decoded(spec, slots));
             }
-            Verdict::Host(watch, _) if self.multi.is_some() => {
+            Dispatch::Host(watch, _) if self.multi.is_some() => {
                 self.answer_at_once(watch, start, b"-ERR WATCH inside MULTI is not allowed\r\n");
             }
-            Verdict::Host(watch, slots) => match self.watched.admit(args) {
+            Dispatch::Host(watch, slots) => match self.watched.admit(args) {
                 Ok(()) => return Some(Next::Decoded(watch, slots)),
                 Err(error) => self.refuse(Some(watch), error),
             },
-            Verdict::Transaction(spec) => return self.transact(spec, start, host).map(Next::Exec),
-            Verdict::Errand(spec, write) => {
+            Dispatch::Transaction(spec) => return self.transact(spec, start, host).map(Next::Exec),
+            Dispatch::MetaRequest(spec, write) => {
                 let ticket = self.expect(spec, start);
-                self.note_load(ticket, spec, &write);
-                self.errand = Some((ticket, write));
+                self.record_load(ticket, spec, &write);
+                self.meta_request = Some((ticket, write));
                 self.awaited = Some(ticket);
             }
-            Verdict::Reply(spec, reply) => self.answer_at_once(spec, start, reply),
-            Verdict::CrossSlot(spec) => self.reject(Some(spec), CROSSSLOT),
-            Verdict::Fails(spec, error) => self.refuse(Some(spec), &error),
-            Verdict::Error(spec, error) => self.reject(spec, &error),
-            Verdict::Connection(spec) if pubsub::is_deed(spec) => self.defer(spec, start),
-            Verdict::Connection(spec) if spec.command == Command::Wait => {
+            Dispatch::Reply(spec, reply) => self.answer_at_once(spec, start, reply),
+            Dispatch::CrossSlot(spec) => self.reject(Some(spec), CROSSSLOT),
+            Dispatch::Fails(spec, error) => self.refuse(Some(spec), &error),
+            Dispatch::Error(spec, error) => self.reject(spec, &error),
+            Dispatch::Connection(spec) if pubsub::is_hub_op(spec) => self.defer(spec, start),
+            Dispatch::Connection(spec) if spec.command == Command::Wait => {
                 self.wait_for_followers(spec, start, host)
             }
-            Verdict::Connection(spec) if tracking::is_start(spec, args) => {
+            Dispatch::Connection(spec) if tracking::is_start(spec, args) => {
                 self.defer_tracking(spec, start, host)
             }
-            Verdict::Connection(spec) => self.execute(spec, start, host),
-            Verdict::Denied => self.close_with(auth::DENIED),
-            Verdict::Http => {
+            Dispatch::Connection(spec) => self.execute(spec, start, host),
+            Dispatch::Denied => self.close_with(auth::DENIED),
+            Dispatch::Http => {
                 self.connection.warn_of_http();
-                self.is_cut = true;
+                self.is_disconnected = true;
             }
         }
         None
@@ -539,9 +544,13 @@ impl Session {
     #[inline]
     pub(crate) fn expect(&mut self, spec: &'static CommandSpec, start: usize) -> Ticket {
         let whole = &self.input[start..self.start];
-        let asked =
-            self.connection.note(spec, whole, Args::new(&self.decoder, whole, 0), &mut self.recent_args);
-        self.replies.expect_one(Asked { is_silent: self.is_silent, ..asked })
+        let asked = self.connection.record_command(
+            spec,
+            whole,
+            Args::new(&self.decoder, whole, 0),
+            &mut self.recent_args,
+        );
+        self.replies.expect_one(CommandInfo { is_silent: self.is_silent, ..asked })
     }
 
     /// Answers a command that nobody executes.
@@ -570,7 +579,7 @@ impl Session {
         if spec.command == Command::Reset {
             self.discard();
             self.reset_subscriptions();
-            self.allow(Allowance::Stranger);
+            self.allow(Allowance::Unauthenticated);
         }
         let is_on_again = self.connection.take_reply_on();
         if self.is_silent && is_on_again {
@@ -582,7 +591,7 @@ impl Session {
     }
 
     #[cold]
-    fn log_slow(&self, asked: &Asked, us: u64) {
+    fn log_slow(&self, asked: &CommandInfo, us: u64) {
         self.connection.log_slow(us, || {
             self.recent_args.get(asked.args).unwrap_or_else(|| vec![asked.spec.name.into()])
         });
@@ -601,7 +610,7 @@ impl Session {
     }
 
     /// Tells CLIENT LIST how much memory the session holds.
-    pub(crate) fn note_held(&mut self) {
+    pub(crate) fn update_held(&mut self) {
         self.count_held();
         self.connection.hold(Held {
             input: self.input.len() - self.start,
@@ -611,16 +620,16 @@ impl Session {
         });
     }
 
-    /// Takes the number under which the host knows it: [`WorkerClients::take_noted`] names it so.
+    /// Takes the number under which the host knows it: [`WorkerClients::take_signalled`] names it so.
     pub fn set_key(&mut self, key: u64) {
         self.connection.set_key(key);
-        self.attend();
+        self.process_signals();
     }
 
     /// Does what others asked of this connection: CLIENT KILL, lines of MONITOR.
-    pub fn attend(&mut self) {
+    pub fn process_signals(&mut self) {
         if self.connection.is_killed() {
-            self.is_cut = true;
+            self.is_disconnected = true;
         }
         if self.connection.record.admission.take_revoked() {
             self.handle_revocation();
@@ -647,36 +656,36 @@ impl Session {
 
     /// Ends the session if the client was silent for too long (the setting `timeout`), or if each waits for the other to
     /// read. Afterwards it may be [over](Session::is_over), or [drop input](Session::drops_input).
-    pub fn cut_if_idle(&mut self) {
+    pub fn disconnect_if_idle(&mut self) {
         self.dismiss_if_deadlocked();
-        self.cut_if_slow(0);
+        self.disconnect_if_slow(0);
         if self.replies.unanswered() == 0 && !self.is_paused && self.connection.is_idle() {
-            self.is_cut = true;
+            self.is_disconnected = true;
         }
     }
 
     /// Gives the buffers back of a session that holds nothing and was not used since the last call, so that thousands of
     /// idle connections stay small; one that is used keeps them from one command to the next. Returns whether it did.
-    pub fn give_back_buffers(&mut self) -> bool {
+    pub fn free_buffers(&mut self) -> bool {
         let holds_something = self.start < self.input.len()
             || self.replies.unanswered() > usize::from(self.is_blocked())
             || self.replies.output_bytes() > 0
             || self.is_paused;
         match self.buffers {
             Buffers::Used => {
-                self.buffers = Buffers::Resting;
+                self.buffers = Buffers::Idle;
                 return false;
             }
-            Buffers::Resting if !holds_something => self.buffers = Buffers::GivenBack,
-            Buffers::Resting | Buffers::GivenBack => return false,
+            Buffers::Idle if !holds_something => self.buffers = Buffers::Freed,
+            Buffers::Idle | Buffers::Freed => return false,
         }
         self.input = Vec::new();
         self.start = 0;
         self.decoder = self.allowance.decoder();
-        self.replies.give_back_buffers();
-        self.give_back_deeds();
-        self.recent_args.give_back_buffer();
-        self.note_held();
+        self.replies.free_buffers();
+        self.free_hub_ops();
+        self.recent_args.free_buffer();
+        self.update_held();
         true
     }
 
@@ -736,7 +745,7 @@ impl Session {
 
     /// Tells the statistics and the slow log. `is_oldest`: the commands before it were answered.
     #[inline]
-    pub(crate) fn answered(&mut self, asked: &Asked, error: Option<&[u8]>, is_oldest: bool) {
+    pub(crate) fn answered(&mut self, asked: &CommandInfo, error: Option<&[u8]>, is_oldest: bool) {
         let (clients, us) =
             (&self.connection.clients, self.connection.clients.now_us().saturating_sub(asked.at_us));
         self.connection.count(asked.spec, us, error);
@@ -813,21 +822,21 @@ impl Session {
 
     /// Bytes to send to the client; there may be more when they are sent.
     pub fn output(&self) -> &[u8] {
-        if self.is_cut { &[] } else { self.replies.output() }
+        if self.is_disconnected { &[] } else { self.replies.output() }
     }
 
     /// Whether so much is to be sent, or was when it began, that it leaves at the pace of large replies.
     pub fn is_bulk(&mut self) -> bool {
         let bytes = self.replies.output_bytes();
         self.is_bulk = BULK_BYTES <= bytes || self.is_bulk && bytes > 0;
-        self.is_bulk && !self.is_cut
+        self.is_bulk && !self.is_disconnected
     }
 
     /// Forgets `count` bytes of the output, which have been sent.
     pub fn sent(&mut self, count: usize) {
         self.connection.clients.stats().sent(count);
         self.replies.sent(count);
-        self.note_held();
+        self.update_held();
     }
 
     /// Whether the connection is to be closed now: all is said, or the client holds more
@@ -835,7 +844,7 @@ impl Session {
     pub fn is_over(&self) -> bool {
         let has_hung_up = self.has_hung_up();
         let is_last = self.is_closing || (self.is_input_ended && self.is_starved) || has_hung_up;
-        self.is_cut
+        self.is_disconnected
             || (is_last
                 && self.replies.unanswered() == usize::from(has_hung_up)
                 && self.replies.output_bytes() == 0)

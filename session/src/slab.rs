@@ -3,13 +3,13 @@
 /// Values under keys that are never given out twice: the lower half of a key is a place, the upper half counts its uses.
 #[derive(Debug)]
 pub struct Slab<T> {
-    places: Vec<(u32, Option<T>)>,
+    entries: Vec<(u32, Option<T>)>,
     free: Vec<u32>,
 }
 
 impl<T> Default for Slab<T> {
     fn default() -> Self {
-        Self { places: Vec::new(), free: Vec::new() }
+        Self { entries: Vec::new(), free: Vec::new() }
     }
 }
 
@@ -17,7 +17,7 @@ impl<T> Slab<T> {
     /// How many values there are.
     #[expect(clippy::len_without_is_empty, reason = "nobody asks")]
     pub fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.entries.len() - self.free.len()
     }
 
     /// Stores a value. Keys start at 2^32, so that 0 is never one.
@@ -33,53 +33,53 @@ impl<T> Slab<T> {
 
     #[inline]
     fn insert_counting(&mut self, value: T, uses_mask: u32) -> u64 {
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.places.push((0, None));
-            (self.places.len() - 1) as u32
+        let entry = self.free.pop().unwrap_or_else(|| {
+            self.entries.push((0, None));
+            (self.entries.len() - 1) as u32
         });
-        let (uses, held) = &mut self.places[place as usize];
+        let (uses, held) = &mut self.entries[entry as usize];
         *uses = (uses.wrapping_add(1) & uses_mask).max(1);
         *held = Some(value);
-        u64::from(*uses) << 32 | u64::from(place)
+        u64::from(*uses) << 32 | u64::from(entry)
     }
 
-    fn place(&self, key: u64) -> Option<usize> {
-        let (uses, place) = ((key >> 32) as u32, (key & u64::from(u32::MAX)) as usize);
-        self.places.get(place).filter(|(u, held)| *u == uses && held.is_some()).map(|_| place)
+    fn entry(&self, key: u64) -> Option<usize> {
+        let (uses, entry) = ((key >> 32) as u32, (key & u64::from(u32::MAX)) as usize);
+        self.entries.get(entry).filter(|(u, held)| *u == uses && held.is_some()).map(|_| entry)
     }
 
     /// The value of a key.
     pub fn get(&self, key: u64) -> Option<&T> {
-        self.places[self.place(key)?].1.as_ref()
+        self.entries[self.entry(key)?].1.as_ref()
     }
 
     /// The value of a key.
     pub fn get_mut(&mut self, key: u64) -> Option<&mut T> {
-        let place = self.place(key)?;
-        self.places[place].1.as_mut()
+        let entry = self.entry(key)?;
+        self.entries[entry].1.as_mut()
     }
 
     /// All keys, in the order of the places.
     pub fn keys(&self) -> Vec<u64> {
-        let key = |(place, (uses, held)): (usize, &(u32, Option<T>))| {
-            held.is_some().then_some(u64::from(*uses) << 32 | place as u64)
+        let key = |(entry, (uses, held)): (usize, &(u32, Option<T>))| {
+            held.is_some().then_some(u64::from(*uses) << 32 | entry as u64)
         };
-        self.places.iter().enumerate().filter_map(key).collect()
+        self.entries.iter().enumerate().filter_map(key).collect()
     }
 
     /// Removes a value.
     pub fn remove(&mut self, key: u64) -> Option<T> {
-        let place = self.place(key)?;
-        self.free.push(place as u32);
-        self.places[place].1.take()
+        let entry = self.entry(key)?;
+        self.free.push(entry as u32);
+        self.entries[entry].1.take()
     }
 
     /// Removes every value that `is_gone` chooses, in the order of the places.
     pub fn remove_if(&mut self, mut is_gone: impl FnMut(&T) -> bool) {
-        for (place, (_, held)) in self.places.iter_mut().enumerate() {
+        for (entry, (_, held)) in self.entries.iter_mut().enumerate() {
             if held.as_ref().is_some_and(&mut is_gone) {
                 *held = None;
-                self.free.push(place as u32);
+                self.free.push(entry as u32);
             }
         }
     }
@@ -90,10 +90,10 @@ impl<T> Slab<T> {
         if self.len() == 0 {
             return taken;
         }
-        for (place, (_, held)) in self.places.iter_mut().enumerate() {
+        for (entry, (_, held)) in self.entries.iter_mut().enumerate() {
             if let Some(value) = held.take_if(|value| is_taken(value)) {
                 taken.push(value);
-                self.free.push(place as u32);
+                self.free.push(entry as u32);
             }
         }
         taken
@@ -101,12 +101,12 @@ impl<T> Slab<T> {
 
     /// All values in the order of their places.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.places.iter_mut().filter_map(|(_, held)| held.as_mut())
+        self.entries.iter_mut().filter_map(|(_, held)| held.as_mut())
     }
 
     /// All values in the order of their places.
     pub fn values(&self) -> impl Iterator<Item = &T> {
-        self.places.iter().filter_map(|(_, held)| held.as_ref())
+        self.entries.iter().filter_map(|(_, held)| held.as_ref())
     }
 }
 

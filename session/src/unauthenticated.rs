@@ -9,13 +9,13 @@ use crate::{Host, Session};
 use ringfort_resp::{CommandDecoder, Limits, ProtocolError};
 
 /// Redis's limits before AUTH: arguments of a command, and bytes of each.
-const STRANGER_ARGS_MAX: usize = 10;
-const STRANGER_BULK_BYTES_MAX: usize = 16 << 10;
+const UNAUTHENTICATED_ARGS_MAX: usize = 10;
+const UNAUTHENTICATED_BULK_BYTES_MAX: usize = 16 << 10;
 
 /// The limits of a session's decoder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Allowance {
-    Stranger,
+    Unauthenticated,
     /// As many bytes, in any shape: for inline commands, and while nobody knows whether there is a password.
     AnyShape,
     Full,
@@ -25,12 +25,15 @@ impl Allowance {
     pub(crate) fn decoder(self) -> CommandDecoder {
         let full = Limits::default();
         CommandDecoder::new(match self {
-            Self::Stranger => {
-                Limits { args_max: STRANGER_ARGS_MAX, bulk_bytes_max: STRANGER_BULK_BYTES_MAX, ..full }
-            }
-            Self::AnyShape => {
-                Limits { command_bytes_max: STRANGER_ARGS_MAX * STRANGER_BULK_BYTES_MAX, ..full }
-            }
+            Self::Unauthenticated => Limits {
+                args_max: UNAUTHENTICATED_ARGS_MAX,
+                bulk_bytes_max: UNAUTHENTICATED_BULK_BYTES_MAX,
+                ..full
+            },
+            Self::AnyShape => Limits {
+                command_bytes_max: UNAUTHENTICATED_ARGS_MAX * UNAUTHENTICATED_BULK_BYTES_MAX,
+                ..full
+            },
             Self::Full => full,
         })
     }
@@ -51,7 +54,7 @@ impl Session {
         let map = self.connection.trusted_map(host);
         let allowance = match map {
             Some(_) if !self.connection.needs_password(host) => Allowance::Full,
-            Some(_) if command.starts_with(b"*") => Allowance::Stranger,
+            Some(_) if command.starts_with(b"*") => Allowance::Unauthenticated,
             _ => Allowance::AnyShape,
         };
         if self.allowance < allowance {

@@ -41,7 +41,7 @@ pub enum Kind {
     ReadMany = 16,
     /// What a worker leads ([`crate::leads`]), to proxies and nodes. On a control link an empty one asks a node for its own.
     Leads = 17,
-    /// What a worker holds and has counted ([`crate::tally`]), to proxies.
+    /// What a worker holds and has counted ([`crate::worker_stats`]), to proxies.
     Tally = 18,
     /// Asks for the cluster map if its epoch is above the one in the body (8 bytes); the answer may wait for such a map
     /// for so many milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]).
@@ -52,9 +52,9 @@ pub enum Kind {
     MetaWrite = 22,
     /// Its answer ([`crate::MetaAnswer`]).
     MetaAnswer = 23,
-    /// What a hub wants to hear of, or publishes ([`crate::watch::Watch`]). Only to nodes that know [`crate::watch::LEVEL`].
+    /// What a hub wants to hear of, or publishes ([`crate::hub::HubRequest`]). Only to nodes that know [`crate::hub::LEVEL`].
     Watch = 24,
-    /// What it is told ([`crate::watch::Note`]).
+    /// What it is told ([`crate::hub::HubEvent`]).
     Note = 25,
     /// A Raft message of one group.
     Raft = 30,

@@ -32,7 +32,7 @@ pub struct Functions {
     /// Ordered by name.
     pub libraries: Vec<Library>,
     /// Of the last changes, oldest first.
-    pub receipts: VecDeque<Receipt>,
+    pub receipts: VecDeque<ChangeOutcome>,
     /// The epoch of the last receipt that was dropped.
     pub forgotten_epoch: u64,
 }
@@ -63,7 +63,7 @@ pub struct Function {
 
 /// What became of a [`Change`]. One that is sent again finds it, and is not made twice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receipt {
+pub struct ChangeOutcome {
     /// Of the change.
     pub id: u64,
     /// Of the first map that holds it.
@@ -120,8 +120,8 @@ impl Functions {
     }
 
     /// What became of a change, if that is still known.
-    pub fn receipt(&self, id: u64) -> Option<&Receipt> {
-        self.receipts.iter().find(|receipt| receipt.id == id)
+    pub fn outcome(&self, id: u64) -> Option<&ChangeOutcome> {
+        self.receipts.iter().find(|outcome| outcome.id == id)
     }
 }
 
@@ -181,3 +181,5 @@ impl<'de> Deserialize<'de> for Text {
         text.chars().map(u8::try_from).collect::<Result<_, _>>().map(Self).map_err(D::Error::custom)
     }
 }
+
+pub use crate::compat::functions::*;

@@ -12,12 +12,12 @@
 use crate::frame::{self, Kind, Reader, WireError};
 use ringfort_ring::{NodeId, PartitionId};
 
-/// The feature level that a process must know to be sent this frame, or a [tally](crate::tally).
+/// The feature level that a process must know to be sent this frame, or a [tally](crate::worker_stats).
 pub const LEVEL: u16 = crate::level::TRANSACTIONS;
 
 /// One leader's time in a partition; a later one is greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Office {
+pub struct LeaderTerm {
     /// Of the group. Terms start again with each.
     pub incarnation: u32,
     /// Raft's term.
@@ -34,7 +34,7 @@ pub struct Leads {
     /// How many the node has.
     pub workers: u16,
     /// Where it has applied an entry of its own term, by rising partition.
-    pub offices: Vec<(PartitionId, Office)>,
+    pub offices: Vec<(PartitionId, LeaderTerm)>,
 }
 
 impl Leads {
@@ -61,25 +61,27 @@ impl Leads {
         let (worker, workers) = (r.u16()?, r.u16()?);
         let node =
             str::from_utf8(r.bytes()?).ok().filter(|_| worker < workers).ok_or_else(|| r.malformed())?;
-        let mut offices: Vec<(PartitionId, Office)> = Vec::new();
+        let mut offices: Vec<(PartitionId, LeaderTerm)> = Vec::new();
         while !r.is_empty() {
             let partition = PartitionId(r.u16()?);
             if offices.last().is_some_and(|(last, _)| partition <= *last) {
                 return Err(r.malformed());
             }
-            offices.push((partition, Office { incarnation: r.u32()?, term: r.u64()? }));
+            offices.push((partition, LeaderTerm { incarnation: r.u32()?, term: r.u64()? }));
         }
         Ok(Self { node: NodeId(node.to_owned()), worker, workers, offices })
     }
 
     /// Each of the worker's partitions among the first `count`, with its office if it leads there.
-    pub fn partitions(&self, count: u16) -> impl Iterator<Item = (u16, Option<Office>)> {
+    pub fn partitions(&self, count: u16) -> impl Iterator<Item = (u16, Option<LeaderTerm>)> {
         (self.worker..count).step_by(self.workers.max(1).into()).map(|p| {
             let found = self.offices.binary_search_by_key(&p, |(partition, _)| partition.0);
             (p, found.ok().map(|at| self.offices[at].1))
         })
     }
 }
+
+pub use crate::compat::leads::*;
 
 #[cfg(test)]
 mod tests {
@@ -92,7 +94,7 @@ mod tests {
             leads.encode(&mut bytes);
             Leads::decode(&bytes[frame::FRAME_HEADER_BYTES..])
         };
-        let led = (PartitionId(3), Office { incarnation: 2, term: 7 });
+        let led = (PartitionId(3), LeaderTerm { incarnation: 2, term: 7 });
         let leads = Leads { node: NodeId("n1".into()), worker: 1, workers: 2, offices: vec![led] };
         assert_eq!(again(&leads).as_ref(), Ok(&leads));
         assert_eq!(leads.partitions(4).collect::<Vec<_>>(), [(1, None), (3, Some(led.1))]);

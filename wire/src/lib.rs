@@ -14,8 +14,8 @@
 //! - [`transaction`]: WATCH and EXEC as such commands.
 //! - [`script`]: the commands about scripts; [`functions`]: libraries of functions.
 //! - [`many`]: a read of several partitions in one request.
-//! - [`leads`], [`tally`]: what a worker leads, and what it has counted.
-//! - [`watch`]: what clients want to hear of, and the notes that tell it; [`carried`]: what a script publishes.
+//! - [`leads`], [`worker_stats`]: what a worker leads, and what it has counted.
+//! - [`hub`]: what clients want to hear of, and the notes that tell it; [`carried`]: what a script publishes.
 //! - [`entry`]: what a Raft log entry of a partition holds.
 //! - [`map`]: the cluster map with its epoch.
 //! - [`meta`]: changes that a client asks of the meta group.
@@ -23,10 +23,12 @@
 //! - [`settings`]: the table of the cluster's settings.
 
 pub mod carried;
+mod compat;
 pub mod entry;
 pub mod frame;
 pub mod functions;
 pub mod hello;
+pub mod hub;
 pub mod leads;
 pub mod many;
 pub mod map;
@@ -35,14 +37,13 @@ pub mod request;
 pub mod script;
 pub mod secret;
 pub mod settings;
-pub mod tally;
 pub mod transaction;
-pub mod watch;
+pub mod worker_stats;
 pub mod working;
 
 pub use frame::{FRAME_BYTES_MAX, Kind, WireError};
 pub use map::ClusterMap;
-pub use meta::{Apply, Aside, Down, Member, MetaAnswer, MetaWrite};
+pub use meta::{Apply, Down, Member, MetaAnswer, MetaWrite, QuarantineReport};
 pub use request::{Reply, Request, RequestKind, Status};
 pub use ringfort_resp::level;
 pub use secret::PeerSecret;
@@ -82,3 +83,5 @@ impl core::fmt::Display for GroupId {
 ///
 /// A frame or a field that a level brought is sent only to a side whose `Hello` or `HelloAck` names that level.
 pub const FEATURE_LEVEL: u16 = level::NEWEST;
+
+pub use crate::compat::root::*;

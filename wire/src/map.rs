@@ -170,7 +170,7 @@ pub struct MapGroup {
     /// Replicas that stand aside: they will not take part again under their ids. Each waits until a leader lets a new one
     /// take its seat, or until its group starts anew.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub asides: Vec<MapAside>,
+    pub asides: Vec<MapQuarantine>,
     /// How the group came to its incarnation; `None` for the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<MapRecovery>,
@@ -190,7 +190,7 @@ pub struct MapGroup {
 
 /// A replica that stands aside, and where its log ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MapAside {
+pub struct MapQuarantine {
     /// The replica.
     pub replica: u64,
     /// Whether the end of its log may be missing; if not, it stood aside because others are suspect.
@@ -373,7 +373,7 @@ impl MapGroup {
     }
 
     /// Whether the founder of this incarnation takes over what `replica` of the incarnation `of` holds.
-    pub fn is_heir_of(&self, replica: u64, of: u32) -> bool {
+    pub fn is_recovered_from(&self, replica: u64, of: u32) -> bool {
         let from = self.recovery.as_ref().and_then(|r| r.from.as_ref());
         of < self.incarnation && from.is_some_and(|from| from.replica == replica)
     }
@@ -393,11 +393,12 @@ impl MapGroup {
 
     /// Whether so many replicas are suspect, or lost, that the others may be no majority.
     pub fn lacks_majority(&self) -> bool {
-        let is_suspect = |seat: &MapSeat| self.aside(seat.replica).is_some_and(|aside| aside.is_suspect);
+        let is_suspect =
+            |seat: &MapSeat| self.quarantined(seat.replica).is_some_and(|report| report.is_suspect);
         // One that takes the place of a lost replica may not vote yet.
         let is_new = |seat: &MapSeat| self.leaving.iter().any(|old| old.node == seat.node);
         let healthy = self.seats.iter().filter(|seat| !is_suspect(seat) && !is_new(seat)).count();
-        self.asides.iter().any(|aside| aside.is_suspect) && healthy * 2 <= self.seats.len()
+        self.asides.iter().any(|report| report.is_suspect) && healthy * 2 <= self.seats.len()
     }
 
     /// Whether replicas without a leader are to stand aside, so that their group can start anew.
@@ -406,8 +407,8 @@ impl MapGroup {
     }
 
     /// What is known of a replica that stands aside.
-    pub fn aside(&self, replica: u64) -> Option<&MapAside> {
-        self.asides.iter().find(|aside| aside.replica == replica)
+    pub fn quarantined(&self, replica: u64) -> Option<&MapQuarantine> {
+        self.asides.iter().find(|report| report.replica == replica)
     }
 
     /// The voters with which the group began, before any change that is in its log.
@@ -444,13 +445,13 @@ impl MapGroup {
         self.joining.retain(is_seated);
         self.returned.retain(is_seated);
         self.lost.retain(|replica| self.leaving.iter().any(|seat| seat.replica == *replica));
-        self.drop_asides();
+        self.drop_quarantines();
     }
 
     /// Who does not count any more is not waited for.
-    fn drop_asides(&mut self) {
+    fn drop_quarantines(&mut self) {
         let mut asides = core::mem::take(&mut self.asides);
-        asides.retain(|aside| self.counts(aside.replica));
+        asides.retain(|report| self.counts(report.replica));
         self.asides = asides;
     }
 
@@ -479,7 +480,7 @@ impl MapGroup {
         let on_node = self.leaving.iter().filter(|seat| seat.node == *node).map(|seat| seat.replica);
         let news: Vec<u64> = on_node.filter(|replica| !self.lost.contains(replica)).collect();
         self.lost.extend(news);
-        self.drop_asides();
+        self.drop_quarantines();
     }
 
     /// Forgets replicas that take part no more. The seats of those among them that came back to one go to new ones with ids
@@ -500,7 +501,7 @@ impl MapGroup {
                 is_changed = true;
             }
         }
-        self.drop_asides();
+        self.drop_quarantines();
         is_changed
     }
 
@@ -559,3 +560,5 @@ mod hex {
         u128::from_str_radix(&text, 16).map_err(|_| D::Error::custom("an id is 32 hexadecimal digits"))
     }
 }
+
+pub use crate::compat::map::*;

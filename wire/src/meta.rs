@@ -8,7 +8,7 @@
 //! Every [`MetaWrite`] is idempotent: who did not hear an answer asks again.
 
 use crate::frame::{self, Kind, Reader, WireError};
-use crate::map::{MapAside, Moving, WorkerPorts};
+use crate::map::{MapQuarantine, Moving, WorkerPorts};
 use core::net::SocketAddr;
 use ringfort_ring::{NodeId, Seats};
 use serde::{Deserialize, Serialize};
@@ -61,7 +61,7 @@ pub enum MetaWrite {
     /// In these groups these replicas take part no more.
     Left(Vec<(u16, Vec<u64>)>),
     /// These replicas stand aside.
-    Aside(Vec<Aside>),
+    Aside(Vec<QuarantineReport>),
     /// In these groups, which have a leader, these replicas stand aside: their seats are for new ones.
     Reseat(Vec<(u16, u64)>),
     /// This group is to start anew from what is left, if it has still this incarnation.
@@ -139,18 +139,18 @@ pub struct Member {
 }
 
 /// Most replicas that one [`MetaWrite::Aside`] names.
-pub const ASIDES_MAX: usize = 256;
+pub const QUARANTINE_REPORTS_MAX: usize = 256;
 
 /// What a replica that stands aside says of itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Aside {
+pub struct QuarantineReport {
     /// Its group.
     pub group: u16,
     /// The incarnation of the group in which it took part.
     pub incarnation: u32,
     /// Who it is, and where its log ends.
     #[serde(flatten)]
-    pub aside: MapAside,
+    pub aside: MapQuarantine,
 }
 
 impl MetaWrite {
@@ -213,6 +213,8 @@ impl MetaAnswer {
         })
     }
 }
+
+pub use crate::compat::meta::*;
 
 #[cfg(test)]
 mod tests {

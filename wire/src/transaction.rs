@@ -1,23 +1,23 @@
 //! WATCH and EXEC as a partition gets them: each is one [command](crate::request::CommandBody), so that a transaction is
 //! retried, logged and executed exactly once like any other.
 //!
-//! - WATCH is a read. It answers an array with one [`Seen`] for each key.
-//! - EXEC has two arguments. The first holds its [`Look`]s: seen (8), database (1), length (4), key. The second holds its
+//! - WATCH is a read. It answers an array with one [`WatchedVersion`] for each key.
+//! - EXEC has two arguments. The first holds its [`WatchedKey`]s: seen (8), database (1), length (4), key. The second holds its
 //!   commands: length (4), command.
 
 use crate::frame::{Reader, WireError, put_bytes};
 
 /// What WATCH saw of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seen {
+pub struct WatchedVersion {
     /// The last entry that its partition had applied.
     pub index: u64,
     /// Whether the key was there.
     pub exists: bool,
 }
 
-impl Seen {
-    /// Reads what [`Seen::number`] gave.
+impl WatchedVersion {
+    /// Reads what [`WatchedVersion::number`] gave.
     pub fn from_number(number: u64) -> Self {
         Self { index: number >> 1, exists: number & 1 == 1 }
     }
@@ -30,16 +30,16 @@ impl Seen {
 
 /// A key that must not have changed since it was seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Look<'a> {
+pub struct WatchedKey<'a> {
     /// What WATCH answered.
-    pub seen: Seen,
+    pub seen: WatchedVersion,
     /// Below 16.
     pub database: u8,
     /// The key.
     pub key: &'a [u8],
 }
 
-impl<'a> Look<'a> {
+impl<'a> WatchedKey<'a> {
     /// Appends it.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.seen.number().to_le_bytes());
@@ -52,8 +52,9 @@ impl<'a> Look<'a> {
     /// # Errors
     /// It is malformed.
     pub fn decode(r: &mut Reader<'a>) -> Result<Self, WireError> {
-        let look = Self { seen: Seen::from_number(r.u64()?), database: r.u8()?, key: r.bytes()? };
-        if look.database < crate::request::DATABASES { Ok(look) } else { Err(r.malformed()) }
+        let watched_key =
+            Self { seen: WatchedVersion::from_number(r.u64()?), database: r.u8()?, key: r.bytes()? };
+        if watched_key.database < crate::request::DATABASES { Ok(watched_key) } else { Err(r.malformed()) }
     }
 }
 
@@ -81,3 +82,5 @@ impl<'a> Iterator for Commands<'a> {
         Some(command)
     }
 }
+
+pub use crate::compat::transaction::*;

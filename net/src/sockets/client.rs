@@ -18,7 +18,7 @@ pub(super) struct Client {
     /// Whether its output is copied and not sent yet. It must not be copied twice.
     pub(super) is_in_batch: Cell<bool>,
     /// Puts it into the queue of ready clients.
-    bell: Waker,
+    ready_waker: Waker,
     /// Whether its socket is not watched until the core wants input again.
     is_parked: Cell<bool>,
     /// Whether the socket has failed or is being closed: turns leave it alone.
@@ -33,12 +33,12 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(id: u64, stream: ClientStream, bell: Waker) -> Self {
+    pub(super) fn new(id: u64, stream: ClientStream, ready_waker: Waker) -> Self {
         let client = Self {
             id,
             stream,
             is_in_batch: Cell::new(false),
-            bell,
+            ready_waker,
             is_parked: Cell::new(false),
             is_ending: Cell::new(false),
             drops_input: Cell::new(false),
@@ -48,9 +48,9 @@ impl Client {
         };
         // TLS may have bytes left of its handshake, in both directions, that the socket does not show.
         if client.stream.is_tls() {
-            client.bell.wake_by_ref()
+            client.ready_waker.wake_by_ref()
         } else {
-            client.watch()
+            client.wake_on_input()
         }
         client
     }
@@ -77,9 +77,9 @@ impl Client {
     }
 
     /// Has the bell ring when there is input, which may be now.
-    fn watch(&self) {
-        if self.stream.poll_readable(&mut Context::from_waker(&self.bell)) {
-            self.bell.wake_by_ref();
+    fn wake_on_input(&self) {
+        if self.stream.poll_readable(&mut Context::from_waker(&self.ready_waker)) {
+            self.ready_waker.wake_by_ref();
         }
     }
 
@@ -112,7 +112,7 @@ impl Client {
             // The task closes it only after this turn, which must not give it an element.
             core.end_input(self.id);
         }
-        self.watch();
+        self.wake_on_input();
         // The core knows of neither, so the turn may not touch this client.
         if !self.is_open() || self.stream.has_unsent() {
             self.settle(core, sockets);
@@ -138,7 +138,7 @@ impl Client {
         self.unpark(core);
         if !self.has_waited.get() && core.is_waiting(self.id) {
             self.has_waited.set(true);
-            if let Err(error) = self.stream.watch_closely() {
+            if let Err(error) = self.stream.shorten_keepalive() {
                 self.failed(&error);
             }
         }
@@ -153,7 +153,7 @@ impl Client {
     fn unpark(&self, core: &mut impl Sessions) {
         if self.is_parked.get() && self.is_to_read(core) {
             self.is_parked.set(false);
-            self.watch();
+            self.wake_on_input();
         }
     }
 
@@ -183,7 +183,7 @@ impl Client {
         self.is_ending.set(true);
         self.stream.finish().await;
         if self.drops_input.get() {
-            self.stream.see_off().await;
+            self.stream.linger().await;
         }
         sockets.close(self.id);
     }
@@ -198,7 +198,7 @@ impl Client {
         }
         self.unpark(core);
         if core.has_work() {
-            sockets.ready.turns.ask();
+            sockets.ready.turns.request();
         }
     }
 }

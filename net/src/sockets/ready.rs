@@ -18,7 +18,7 @@ pub(super) struct ReadyClients {
     pub(super) turns: Arc<Turns>,
 }
 
-struct Bell {
+struct ReadyWaker {
     client: u64,
     ready: Arc<ReadyClients>,
 }
@@ -29,8 +29,8 @@ impl ReadyClients {
     }
 
     /// A waker that queues the client.
-    pub(super) fn bell(self: &Arc<Self>, client: u64) -> Waker {
-        Waker::from(Arc::new(Bell { client, ready: Arc::clone(self) }))
+    pub(super) fn ready_waker(self: &Arc<Self>, client: u64) -> Waker {
+        Waker::from(Arc::new(ReadyWaker { client, ready: Arc::clone(self) }))
     }
 
     /// Moves the clients of one turn to `clients`.
@@ -39,17 +39,17 @@ impl ReadyClients {
         let count = queue.len().min(TURN_CLIENTS_MAX);
         clients.extend(queue.drain(..count));
         if !queue.is_empty() {
-            self.turns.ask();
+            self.turns.request();
         }
     }
 }
 
-impl Wake for Bell {
+impl Wake for ReadyWaker {
     fn wake(self: Arc<Self>) {
         let mut queue = self.ready.queue.lock();
         queue.push_back(self.client);
         if queue.len() == 1 {
-            self.ready.turns.ask();
+            self.ready.turns.request();
         }
     }
 }

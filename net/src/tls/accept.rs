@@ -51,7 +51,7 @@ pub async fn serve(
                     let max = if is_short { HANDSHAKES_RESERVED_MAX } else { HANDSHAKES_MAX };
                     while running.len() >= max && let Some((oldest, client)) = running.pop_front() {
                         oldest.abort();
-                        log.note(&Failure::Crowded, client);
+                        log.record(&Failure::Crowded, client);
                     }
                     let handshake = bounded_handshake(stream, tls.current(), address);
                     running.push_back((handshakes.spawn(handshake), address));
@@ -67,7 +67,7 @@ pub async fn serve(
             },
             Some(done) = handshakes.join_next() => match done {
                 Ok((Ok(socket), address)) => admit(socket, address),
-                Ok((Err(failure), address)) => log.note(&failure, address),
+                Ok((Err(failure), address)) => log.record(&failure, address),
                 Err(_) => {} // ended for a newer one
             },
         }
@@ -78,7 +78,7 @@ pub async fn serve(
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("it does not speak TLS, which this port is for: let it connect with TLS, or to the plain port")]
-    Plain,
+    FastCommand,
     #[error("{0}")]
     Tls(rustls::Error),
     #[error("its handshake was not done within {} s", HANDSHAKE_TIMEOUT.as_secs())]
@@ -113,7 +113,7 @@ async fn shake_hands(stream: TcpStream, config: Arc<ServerConfig>) -> Result<Cli
         };
         if is_first && buffer[0] != HANDSHAKE_RECORD {
             let _ = stream.try_write(PLAIN_REFUSAL);
-            return Err(Failure::Plain);
+            return Err(Failure::FastCommand);
         }
         is_first = false;
         let outcome = session.handshake(&buffer[..count]);
@@ -143,7 +143,7 @@ struct FailureLog {
 }
 
 impl FailureLog {
-    fn note(&mut self, failure: &Failure, client: SocketAddr) {
+    fn record(&mut self, failure: &Failure, client: SocketAddr) {
         if matches!(failure, Failure::Gone(_)) {
             tracing::debug!(%client, "a TLS client is not served: {failure}");
             return;

@@ -107,7 +107,7 @@ impl Tls {
 
     /// Reads the files anew at SIGHUP and when they have changed. When one of them is wrong, what was in use stays in use.
     /// Never ends.
-    pub async fn watch(&self) -> Infallible {
+    pub async fn reload_on_change(&self) -> Infallible {
         use tokio::signal::unix::{SignalKind, signal};
         let mut hang_up = signal(SignalKind::hangup())
             .inspect_err(|error| tracing::warn!(%error, "SIGHUP is not watched for"))

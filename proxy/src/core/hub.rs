@@ -3,19 +3,19 @@
 use super::{Client, ClientId, Proxy};
 use crate::upstream::Origin;
 use core::mem::replace;
-use ringfort_session::hub::{Audience, HUB_CLIENT, Hub};
+use ringfort_session::hub::{HUB_CLIENT, Hub, HubClients};
 use ringfort_session::link::LinkId;
 use ringfort_session::slab::Slab;
 use ringfort_session::{Answer, Session, Ticket};
 use ringfort_wire::WireError;
 
-struct Listeners<'a> {
+struct ProxyHubClients<'a> {
     clients: &'a mut Slab<Client>,
     touched: &'a mut Vec<ClientId>,
     to_decode: &'a mut Vec<u64>,
 }
 
-impl Audience for Listeners<'_> {
+impl HubClients for ProxyHubClients<'_> {
     #[inline]
     fn session(&mut self, id: u64) -> Option<&mut Session> {
         let client = self.clients.get_mut(id)?;
@@ -47,21 +47,24 @@ impl Audience for Listeners<'_> {
 }
 
 impl Proxy {
-    /// A frame [`Note`](ringfort_wire::watch::Note) came on a link.
+    /// A frame [`HubEvent`](ringfort_wire::hub::HubEvent) came on a link.
     ///
     /// # Errors
     /// It is malformed: drop the link.
-    pub fn link_note(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
+    pub fn link_hub_event(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
         self.set_now(now_us);
-        let (hub, mut listeners) = self.hub();
-        hub.note(link, body, now_us, &mut listeners)
+        let (hub, mut clients) = self.hub();
+        hub.handle_event(link, body, now_us, &mut clients)
     }
 
     #[inline(never)]
     pub(super) fn turn_hub(&mut self, now_us: u64) {
-        let (hub, mut listeners) = self.hub();
-        hub.turn(now_us, &mut listeners);
-        self.hub.take_orders().into_iter().for_each(|order| self.upstream.submit_order(order));
+        let (hub, mut clients) = self.hub();
+        hub.turn(now_us, &mut clients);
+        self.hub
+            .take_internal_commands()
+            .into_iter()
+            .for_each(|command| self.upstream.submit_internal(command));
         let ends = self.output_ends.take();
         self.hub.take_output(|link, frames| {
             if let Some(output) = self.upstream.link_output(link) {
@@ -78,15 +81,15 @@ impl Proxy {
     #[cold]
     pub(super) fn publish_carried(&mut self, id: u64, ticket: Ticket, reply: &Answer<'_>) {
         let now_us = self.shared.now_us();
-        let (hub, mut listeners) = self.hub();
-        hub.publish_carried(id, ticket, &reply.bytes(), now_us, &mut listeners);
+        let (hub, mut clients) = self.hub();
+        hub.publish_carried(id, ticket, &reply.bytes(), now_us, &mut clients);
     }
 
     /// Takes a reply for which there is no client.
     #[cold]
     pub(super) fn answer_hub(&mut self, id: u64, ticket: Ticket, reply: &Answer<'_>) {
         if id == HUB_CLIENT {
-            self.hub.order_done(ticket, reply.bytes().into_owned());
+            self.hub.internal_command_done(ticket, reply.bytes().into_owned());
         }
     }
 
@@ -102,14 +105,14 @@ impl Proxy {
 
     /// Bundles are sent as they are decoded, and what the hub makes of their keys has to stand before them.
     #[inline(never)]
-    pub(super) fn note_output_ends(&mut self) {
+    pub(super) fn record_output_ends(&mut self) {
         let links = self.links_with_output().into_iter();
         self.output_ends =
             Some(links.filter_map(|link| Some((link, self.upstream.link_output(link)?.len()))).collect());
     }
 
     #[inline(never)]
-    pub(super) fn note_author(&mut self, link: LinkId, request: u64, origin: Origin) {
+    pub(super) fn record_author(&mut self, link: LinkId, request: u64, origin: Origin) {
         let client = match origin {
             Origin::Whole { client, .. } => Some(client),
             Origin::Part { gather, .. } => self.gatherings.get(gather).map(|gathering| gathering.client),
@@ -117,13 +120,13 @@ impl Proxy {
         if let Some(client) =
             client.filter(|id| self.clients.get(*id).is_some_and(|client| client.session.is_no_loop()))
         {
-            self.hub.note_author(link, request, client);
+            self.hub.record_author(link, request, client);
         }
     }
 
-    fn hub(&mut self) -> (&mut Hub, Listeners<'_>) {
+    fn hub(&mut self) -> (&mut Hub, ProxyHubClients<'_>) {
         let Self { hub, clients, touched, to_decode, .. } = self;
-        (hub, Listeners { clients, touched, to_decode })
+        (hub, ProxyHubClients { clients, touched, to_decode })
     }
 }
 

@@ -10,7 +10,7 @@ use crate::testing::{self, Random};
 use ringfort_resp::{Command, reply};
 use ringfort_ring::{PartitionId, slot_of};
 use ringfort_session::clients::Clients;
-use ringfort_session::meta_requests::ERRANDS_MAX;
+use ringfort_session::meta_requests::META_REQUESTS_MAX;
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::map::MapSeat;
 use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, CommandBody, SESSION_WINDOW};
@@ -173,9 +173,9 @@ impl Sim {
     }
 
     fn add_client(&mut self) {
-        let place = self.proxy.shared.all().accept(u64::MAX).unwrap();
+        let permit = self.proxy.shared.all().accept(u64::MAX).unwrap();
         self.clients.push(ClientModel {
-            id: self.proxy.client_open(place, &Address::default()),
+            id: self.proxy.client_open(permit, &Address::default()),
             asked: VecDeque::new(),
             history: Vec::new(),
             received: Vec::new(),
@@ -194,8 +194,8 @@ impl Sim {
     /// Connects the links that the proxy wants and that are not there.
     fn connect(&mut self) {
         for wanted in self.proxy.wanted_links() {
-            if let Entry::Vacant(place) = self.links.entry(wanted.link) {
-                place.insert(LinkModel::default());
+            if let Entry::Vacant(permit) = self.links.entry(wanted.link) {
+                permit.insert(LinkModel::default());
                 let delay = self.random.below(20_000);
                 self.at(self.now_us + delay, Event::LinkUp(wanted.link));
             }
@@ -984,7 +984,7 @@ fn who_waits_for_credit_of_a_node_that_answers_nothing_asks_another_one() {
 #[test]
 fn reads_behind_a_large_reply_wait_for_it_and_are_not_asked_again() {
     // Pieces of somebody's reply come all the while.
-    is_asked_once_while_signs_come("GET k1\r\n", |sim, link| sim.proxy.link_heard(link, sim.now_us));
+    is_asked_once_while_signs_come("GET k1\r\n", |sim, link| sim.proxy.link_received(link, sim.now_us));
 }
 
 #[test]
@@ -1221,7 +1221,7 @@ fn a_node_that_several_replicas_leave_is_not_all_that_is_asked() {
 #[test]
 fn maps_only_grow() {
     let mut proxy = Proxy::new(1, DEADLINE_US, Clients::new(1).worker(0));
-    assert!(proxy.take_map_wish() && !proxy.take_map_wish());
+    assert!(proxy.take_map_wanted() && !proxy.take_map_wanted());
     let mut map = testing::map(3, PARTITIONS);
     map.epoch = 5;
     assert!(proxy.update_map(map.clone()));
@@ -1242,26 +1242,26 @@ fn maps_only_grow() {
 #[test]
 fn an_errand_is_answered_when_it_is_over() {
     let clients = Clients::new(1);
-    let place = || clients.accept(u64::MAX).unwrap();
+    let permit = || clients.accept(u64::MAX).unwrap();
     let mut proxy = Proxy::new(1, DEADLINE_US, clients.worker(0));
     proxy.update_map(testing::map(3, PARTITIONS));
     let ask = |proxy: &mut Proxy, id| {
         proxy.client_data(id, b"CONFIG SET timeout 7\r\nCONFIG GET timeout\r\n");
         proxy.turn(1);
     };
-    let first = proxy.client_open(place(), &Address::default());
+    let first = proxy.client_open(permit(), &Address::default());
     ask(&mut proxy, first);
-    let errands = proxy.take_errands();
-    assert_eq!(errands.len(), 1);
-    assert!(proxy.take_errands().is_empty() && proxy.client_output(first).is_empty());
+    let meta_requests = proxy.take_meta_requests();
+    assert_eq!(meta_requests.len(), 1);
+    assert!(proxy.take_meta_requests().is_empty() && proxy.client_output(first).is_empty());
 
     // The others up to the bound wait, the next is told.
     let others: Vec<ClientId> =
-        (0..ERRANDS_MAX).map(|_| proxy.client_open(place(), &Address::default())).collect();
+        (0..META_REQUESTS_MAX).map(|_| proxy.client_open(permit(), &Address::default())).collect();
     others.iter().for_each(|id| ask(&mut proxy, *id));
-    assert_eq!(proxy.take_errands().len(), ERRANDS_MAX - 1);
+    assert_eq!(proxy.take_meta_requests().len(), META_REQUESTS_MAX - 1);
     proxy.turn(2);
-    let refused = String::from_utf8_lossy(proxy.client_output(others[ERRANDS_MAX - 1])).into_owned();
+    let refused = String::from_utf8_lossy(proxy.client_output(others[META_REQUESTS_MAX - 1])).into_owned();
     assert!(refused.starts_with("-TRYAGAIN ") && refused.ends_with("$1\r\n0\r\n"), "{refused}");
 
     // The one whose change is made sees it; one that is gone is no matter.
@@ -1270,8 +1270,8 @@ fn an_errand_is_answered_when_it_is_over() {
     map.settings.insert("timeout".to_owned(), "7".to_owned());
     assert!(proxy.update_map(map));
     proxy.client_close(others[0]);
-    proxy.errand_done(errands[0].0, &Ok(()));
-    proxy.errand_done(errands[0].0, &Err("ERR twice".to_owned()));
+    proxy.meta_request_done(meta_requests[0].0, &Ok(()));
+    proxy.meta_request_done(meta_requests[0].0, &Err("ERR twice".to_owned()));
     proxy.turn(3);
     assert_eq!(proxy.client_output(first), b"+OK\r\n*2\r\n$7\r\ntimeout\r\n$1\r\n7\r\n");
 }

@@ -111,7 +111,7 @@ impl<O> Lane<O> {
 
     /// The leader is alive and will answer: no call is given up before `until_us`.
     pub(crate) fn wait_on(&mut self, now_us: u64, until_us: u64) {
-        self.heard_us = now_us;
+        self.received_us = now_us;
         self.failures = 0;
         self.backpressure.postponed_until_us = until_us;
     }

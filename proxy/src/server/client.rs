@@ -8,12 +8,12 @@ use ringfort_net::stream::ClientStream;
 use ringfort_session::clients::Address;
 
 impl Worker {
-    pub(super) fn accept_client(&self, (socket, place): Accepted) {
+    pub(super) fn accept_client(&self, (socket, permit): Accepted) {
         let stream = match ClientStream::new(socket) {
             Ok(stream) => stream,
             Err(error) => return tracing::debug!(%error, "client is gone already"),
         };
-        let id = self.core.borrow_mut().client_open(place, &Address::of(stream.tcp()));
+        let id = self.core.borrow_mut().client_open(permit, &Address::of(stream.tcp()));
         if stream.is_tls() {
             self.core.borrow_mut().client_set_tls(id);
         }

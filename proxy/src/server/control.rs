@@ -99,7 +99,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         let time = MAP_TIMEOUT + Duration::from_millis(wait_ms.into());
         let kind = tokio::select! {
             kind = timeout(time, peer::read_frame(&mut stream, &mut body)) => kind??,
-            () = shared.map_wish.notified(), if wait_ms != 0 => {
+            () = shared.map_wanted.notified(), if wait_ms != 0 => {
                 return Err(io::Error::other("another node knows more than this one"));
             }
         };

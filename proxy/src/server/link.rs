@@ -128,14 +128,14 @@ pub(super) async fn hold(worker: Rc<Worker>, link: Rc<LinkShell>) {
                 ) {
                     tracing::debug!(node = %link.wanted.node, worker = link.wanted.link.worker, "link up");
                     pause = RECONNECT_PAUSE;
-                    worker.turns.ask();
+                    worker.turns.request();
                     let error = serve(&worker, &link, read).await;
                     tracing::debug!(node = %link.wanted.node, worker = link.wanted.link.worker, %error, "link down");
                     worker.core.borrow_mut().link_down(link.wanted.link, worker.shared.now_us());
                 }
                 *link.write.borrow_mut() = None;
                 link.forget_output();
-                worker.turns.ask();
+                worker.turns.request();
             }
             Err(error) => tracing::debug!(node = %link.wanted.node, %error, "cannot connect"),
         }
@@ -183,7 +183,7 @@ async fn serve(worker: &Worker, link: &LinkShell, mut read: OwnedReadHalf) -> io
         tokio::select! {
             result = poll_fn(|cx| poll_read(cx, worker, link, &mut read, &mut input)) => match result {
                 Ok(count) => {
-                    worker.turns.ask();
+                    worker.turns.request();
                     if LARGE_READ_BYTES <= count {
                         // There is more, perhaps for long: others have their turn.
                         tokio::task::yield_now().await;
@@ -241,7 +241,7 @@ fn take_frames(worker: &Worker, link: &LinkShell, bytes: &[u8]) -> io::Result<us
     let mut consumed = 0;
     let now_us = worker.shared.now_us();
     let core = &mut *worker.core.borrow_mut();
-    core.link_heard(link.wanted.link, now_us);
+    core.link_received(link.wanted.link, now_us);
     while let Some(frame) = frame::next(&bytes[consumed..]).map_err(invalid)? {
         match frame.kind {
             Kind::Reply => {
@@ -253,8 +253,8 @@ fn take_frames(worker: &Worker, link: &LinkShell, bytes: &[u8]) -> io::Result<us
                 core.link_part(link.wanted.link, &part, now_us).map_err(invalid)?;
             }
             Kind::Leads => core.link_leads(link.wanted.link, frame.body, now_us).map_err(invalid)?,
-            Kind::Note => core.link_note(link.wanted.link, frame.body, now_us).map_err(invalid)?,
-            Kind::Tally => core.link_tally(link.wanted.link, frame.body).map_err(invalid)?,
+            Kind::Note => core.link_hub_event(link.wanted.link, frame.body, now_us).map_err(invalid)?,
+            Kind::Tally => core.link_worker_stats(link.wanted.link, frame.body).map_err(invalid)?,
             Kind::Working => core.link_working(link.wanted.link, frame.body, now_us).map_err(invalid)?,
             kind => return Err(invalid(format!("a frame of kind {kind:?} on a link for requests"))),
         }

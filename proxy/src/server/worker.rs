@@ -10,7 +10,7 @@ use core::time::Duration;
 use ringfort_net::meta_request;
 use ringfort_net::sockets::Sockets;
 use ringfort_net::turns::Turns;
-use ringfort_session::Facts;
+use ringfort_session::ProcessInfo;
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{ClusterMap, MetaWrite};
@@ -24,7 +24,7 @@ use tokio::time::{Instant, Sleep};
 /// Largest single read from a link, bytes; a client's is smaller.
 const READ_BYTES: usize = 256 << 10;
 /// How often INFO's figures are brought up to date, µs.
-const FACTS_US: u64 = 100_000;
+const PROCESS_INFO_US: u64 = 100_000;
 
 /// What the tasks of one worker share.
 pub(super) struct Worker {
@@ -38,7 +38,7 @@ pub(super) struct Worker {
     pub(super) read_buffer: RefCell<Box<[u8]>>,
     /// When clients that have not gone are cut off, µs; `None` until the proxy stops.
     stop_at_us: Cell<Option<u64>>,
-    facts_due_us: Cell<u64>,
+    process_info_due_us: Cell<u64>,
 }
 
 /// Runs a worker until the proxy stops.
@@ -55,7 +55,7 @@ pub(super) fn run(
     let clients = shared.clients.worker(usize::from(number));
     clients.set_wake({
         let turns = Arc::clone(&turns);
-        move || turns.ask()
+        move || turns.request()
     });
     let core = Rc::new(RefCell::new(Proxy::new(random(), deadline_us, clients)));
     let worker = Rc::new(Worker {
@@ -66,7 +66,7 @@ pub(super) fn run(
         links: RefCell::default(),
         read_buffer: RefCell::new(vec![0; READ_BYTES].into_boxed_slice()),
         stop_at_us: Cell::new(None),
-        facts_due_us: Cell::new(0),
+        process_info_due_us: Cell::new(0),
         shared,
     });
     let _timers = runtime.enter();
@@ -132,7 +132,7 @@ impl Worker {
                     self.clients.end_input();
                 }
             }
-            self.turns.ask();
+            self.turns.request();
         }
     }
 
@@ -154,7 +154,7 @@ impl Worker {
     }
 
     /// Has the meta group make a change that a client asks for, and answers the client.
-    async fn run_errand(self: Rc<Self>, errand: u64, write: MetaWrite) {
+    async fn run_meta_request(self: Rc<Self>, meta_request: u64, write: MetaWrite) {
         let cluster_id = self.core.borrow().map().map_or(0, |map| map.cluster_id);
         let (hello, options) =
             (link::hello(Channel::Control, cluster_id, self.number, 0), &self.shared.options);
@@ -166,13 +166,13 @@ impl Worker {
         };
         let outcome =
             meta_request::run(write, (&hello, options.secret.as_ref()), options.deadline, known, take).await;
-        self.core.borrow_mut().errand_done(errand, &outcome);
-        self.turns.ask();
+        self.core.borrow_mut().meta_request_done(meta_request, &outcome);
+        self.turns.request();
     }
 
     /// One turn: the core decides, then each link and each client gets its bytes with one write.
     fn turn(self: &Rc<Self>, now_us: u64) {
-        self.update_facts(now_us);
+        self.update_process_info(now_us);
         self.core.borrow_mut().turn(now_us);
         let links = self.core.borrow().links_with_output();
         for id in links {
@@ -187,14 +187,14 @@ impl Worker {
         if self.core.borrow_mut().take_links_changed() {
             self.hold_wanted_links();
         }
-        for (errand, write) in self.core.borrow_mut().take_errands() {
-            tokio::task::spawn_local(Rc::clone(self).run_errand(errand, write));
+        for (meta_request, write) in self.core.borrow_mut().take_meta_requests() {
+            tokio::task::spawn_local(Rc::clone(self).run_meta_request(meta_request, write));
         }
-        if self.core.borrow_mut().take_map_wish() {
-            self.shared.map_wish.notify_one();
+        if self.core.borrow_mut().take_map_wanted() {
+            self.shared.map_wanted.notify_one();
         }
         if self.core.borrow().has_work() {
-            self.turns.ask();
+            self.turns.request();
         }
     }
 
@@ -219,17 +219,17 @@ impl Worker {
         }
     }
 
-    fn update_facts(&self, now_us: u64) {
-        if now_us < self.facts_due_us.get() {
+    fn update_process_info(&self, now_us: u64) {
+        if now_us < self.process_info_due_us.get() {
             return;
         }
-        self.facts_due_us.set(now_us + FACTS_US);
+        self.process_info_due_us.set(now_us + PROCESS_INFO_US);
         let mut core = self.core.borrow_mut();
         let shared = &self.shared;
         let clients = shared.clients.worker(usize::from(self.number));
         clients.set_now(now_us);
         clients.set_wall(wall_us());
-        core.set_facts(Facts {
+        core.set_process_info(ProcessInfo {
             run_id: shared.run_id.clone(),
             process_id: std::process::id(),
             tcp_port: shared.addr.port(),

@@ -1,55 +1,56 @@
-//! What nodes tell unasked: who [leads](ringfort_wire::leads), and their [tallies](ringfort_wire::tally).
+//! What nodes tell unasked: who [leads](ringfort_wire::leads), and their [tallies](ringfort_wire::worker_stats).
 
 use super::{Next, Upstream};
-use ringfort_session::data_stats::Figures;
+use ringfort_session::data_stats::DataStats;
 use ringfort_session::link::LinkId;
-use ringfort_session::script_cache::IN_TALLY;
-use ringfort_wire::leads::{self, Leads, Office};
-use ringfort_wire::tally::{KeyEvents, Tally};
+use ringfort_session::script_cache::IN_WORKER_STATS;
+use ringfort_wire::leads::{self, LeaderTerm, Leads};
+use ringfort_wire::worker_stats::{KeyEvents, WorkerStats};
 use std::collections::BTreeMap;
 
 /// What was heard.
 #[derive(Debug, Default)]
-pub(super) struct News {
+pub(super) struct Announcements {
     /// By partition, the latest office whose link is up. Empty until a node has announced anything.
-    offices: Vec<Option<(Office, LinkId)>>,
+    terms: Vec<Option<(LeaderTerm, LinkId)>>,
     /// By partition, as its leader told them last.
     bytes: Vec<u64>,
     peak_bytes: u64,
-    tallies: BTreeMap<LinkId, Tally>,
+    worker_stats: BTreeMap<LinkId, WorkerStats>,
     /// Of processes that have been started again.
     past: KeyEvents,
 }
 
-impl News {
+impl Announcements {
     /// A link is lost; its counts stay.
     pub(super) fn lose(&mut self, link: LinkId) {
-        for office in &mut self.offices {
-            office.take_if(|(_, by)| *by == link);
+        for term in &mut self.terms {
+            term.take_if(|(_, by)| *by == link);
         }
-        if let Some(tally) = self.tallies.get_mut(&link) {
-            (tally.resident_bytes, tally.replica_bytes) = (0, 0);
+        if let Some(stats) = self.worker_stats.get_mut(&link) {
+            (stats.resident_bytes, stats.replica_bytes) = (0, 0);
         }
     }
 
     /// The sums over the cluster; `None` until a node has told any.
-    pub(super) fn figures(&self) -> Option<Figures> {
+    pub(super) fn figures(&self) -> Option<DataStats> {
         let mut events = self.past;
-        self.tallies.values().for_each(|tally| events.add(tally.events));
-        let sum = |of: fn(&Tally) -> u64| self.tallies.values().map(of).fold(0, u64::saturating_add);
-        (!self.tallies.is_empty()).then(|| Figures {
+        self.worker_stats.values().for_each(|stats| events.add(stats.events));
+        let sum =
+            |of: fn(&WorkerStats) -> u64| self.worker_stats.values().map(of).fold(0, u64::saturating_add);
+        (!self.worker_stats.is_empty()).then(|| DataStats {
             events,
             partitions: self.bytes.len() as u64,
             used_bytes: self.used_bytes(),
             peak_bytes: self.peak_bytes,
-            resident_bytes: sum(|tally| tally.resident_bytes),
-            replica_bytes: sum(|tally| tally.replica_bytes),
+            resident_bytes: sum(|stats| stats.resident_bytes),
+            replica_bytes: sum(|stats| stats.replica_bytes),
         })
     }
 
     pub(super) fn scripts(&self) -> [u64; 2] {
-        let told = || self.tallies.values().flat_map(|tally| &tally.led_bytes);
-        IN_TALLY.map(|id| told().filter(|told| told.0 == id).map(|told| told.1).max().unwrap_or(0))
+        let told = || self.worker_stats.values().flat_map(|stats| &stats.led_bytes);
+        IN_WORKER_STATS.map(|id| told().filter(|told| told.0 == id).map(|told| told.1).max().unwrap_or(0))
     }
 
     fn used_bytes(&self) -> u64 {
@@ -59,13 +60,13 @@ impl News {
 
 impl Upstream {
     /// Takes the announcement of the worker behind a link.
-    pub(crate) fn hear_leads(&mut self, link: LinkId, leads: &Leads) {
-        self.news.offices.resize(self.places.len(), None);
-        for (p, office) in leads.partitions(self.places.len() as u16) {
-            let known = &mut self.news.offices[usize::from(p)];
-            match office {
-                Some(office) if known.is_none_or(|(known, _)| known < office) => {
-                    *known = Some((office, link));
+    pub(crate) fn handle_leads(&mut self, link: LinkId, leads: &Leads) {
+        self.announcements.terms.resize(self.partitions.len(), None);
+        for (p, term) in leads.partitions(self.partitions.len() as u16) {
+            let known = &mut self.announcements.terms[usize::from(p)];
+            match term {
+                Some(term) if known.is_none_or(|(known, _)| known < term) => {
+                    *known = Some((term, link));
                     self.turn_to(p, link.node);
                 }
                 None if known.is_some_and(|(_, by)| by == link) => *known = None,
@@ -76,39 +77,40 @@ impl Upstream {
 
     /// Has a lane ask a new leader now, whether it pauses or waits for another node.
     fn turn_to(&mut self, p: u16, node: usize) {
-        if self.places[usize::from(p)].leader != Some(node) {
+        if self.partitions[usize::from(p)].leader != Some(node) {
             self.fail(p, Next::Node(node));
         }
-        let place = &mut self.places[usize::from(p)];
-        place.lane.succeeded();
-        place.resume_at_us = self.now_us;
+        let partition = &mut self.partitions[usize::from(p)];
+        partition.lane.succeeded();
+        partition.resume_at_us = self.now_us;
         self.make_ready(p);
     }
 
     /// The node that is known to lead. Older versions announce nothing: among them it is the one that the lane asks.
     pub(super) fn known_leader(&self, p: usize) -> Option<usize> {
-        match self.news.offices.get(p) {
+        match self.announcements.terms.get(p) {
             Some(Some((_, link))) => Some(link.node),
             Some(None) if leads::LEVEL <= self.map.as_ref()?.feature_level => None,
-            _ => self.places.get(p)?.leader,
+            _ => self.partitions.get(p)?.leader,
         }
     }
 
     /// Takes the tally of the worker behind a link.
-    pub(crate) fn hear_tally(&mut self, link: LinkId, mut tally: Tally) {
-        let news = &mut self.news;
-        news.bytes.resize(self.places.len(), 0);
-        for (partition, bytes) in core::mem::take(&mut tally.led_bytes) {
-            if let Some(known) = news.bytes.get_mut(usize::from(partition.0)) {
+    pub(crate) fn handle_worker_stats(&mut self, link: LinkId, mut stats: WorkerStats) {
+        let announcements = &mut self.announcements;
+        announcements.bytes.resize(self.partitions.len(), 0);
+        for (partition, bytes) in core::mem::take(&mut stats.led_bytes) {
+            if let Some(known) = announcements.bytes.get_mut(usize::from(partition.0)) {
                 *known = bytes;
-            } else if IN_TALLY.contains(&partition) {
-                tally.led_bytes.push((partition, bytes));
+            } else if IN_WORKER_STATS.contains(&partition) {
+                stats.led_bytes.push((partition, bytes));
             }
         }
-        news.peak_bytes = news.peak_bytes.max(news.used_bytes());
-        let run = tally.run;
-        if let Some(ended) = news.tallies.insert(link, tally).filter(|before| before.run != run) {
-            news.past.add(ended.events);
+        announcements.peak_bytes = announcements.peak_bytes.max(announcements.used_bytes());
+        let run = stats.run;
+        if let Some(ended) = announcements.worker_stats.insert(link, stats).filter(|before| before.run != run)
+        {
+            announcements.past.add(ended.events);
         }
     }
 }
@@ -141,7 +143,7 @@ mod tests {
         let old = asked(&mut proxy).unwrap();
         let new = LinkId { node: (old.node + 1) % 3, worker: 0 };
         for (link, term, expected) in [(old, 1, None), (new, 2, Some(new)), (new, 2, None), (old, 1, None)] {
-            let (offices, mut frame) = (vec![(partition, Office { incarnation: 1, term })], Vec::new());
+            let (offices, mut frame) = (vec![(partition, LeaderTerm { incarnation: 1, term })], Vec::new());
             Leads { node: NodeId("any".into()), worker: 0, workers: 1, offices }.encode(&mut frame);
             proxy.link_leads(link, &frame[FRAME_HEADER_BYTES..], 0).unwrap();
             assert_eq!(asked(&mut proxy), expected, "term {term}");

@@ -8,7 +8,7 @@ use crate::lane::{Call, ReadNumber, ReadOrder};
 use crate::limits::Holder;
 use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
-use ringfort_session::Ask;
+use ringfort_session::ClientCommand;
 use ringfort_session::link::LinkId;
 use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::{Reply, Status};
@@ -40,9 +40,9 @@ pub(super) struct Bundle {
 }
 
 /// Whether the parts of a command may travel in bundles.
-pub(super) fn is_bundled(ask: &Ask<'_>) -> bool {
-    matches!(ask.spec.command, Command::MGet | Command::Exists | Command::Touch)
-        && ask.args.rest().map(|key| 4 + key.len()).sum::<usize>() <= KEYS_BYTES_MAX
+pub(super) fn is_bundled(command: &ClientCommand<'_>) -> bool {
+    matches!(command.spec.command, Command::MGet | Command::Exists | Command::Touch)
+        && command.args.rest().map(|key| 4 + key.len()).sum::<usize>() <= KEYS_BYTES_MAX
 }
 
 /// Whether a reply is for [`Upstream::handle_bundle`].
@@ -61,11 +61,11 @@ impl Upstream {
         write: impl FnOnce(&mut Vec<u8>),
     ) -> bool {
         // Earlier reads go first.
-        if self.places[usize::from(p)].lane.has_queued_reads() {
+        if self.partitions[usize::from(p)].lane.has_queued_reads() {
             self.send_lane(p);
         }
-        let place = &self.places[usize::from(p)];
-        let leader = place.leader.filter(|_| place.lane.can_bundle(order));
+        let partition = &self.partitions[usize::from(p)];
+        let leader = partition.leader.filter(|_| partition.lane.can_bundle(order));
         let Some(link) = leader.and_then(|node| self.up_link(p, node)) else { return false };
         let at = match self.packed.iter().position(|bundle| bundle.link == link) {
             Some(at) => at,
@@ -85,7 +85,7 @@ impl Upstream {
         };
         let bundle = &mut self.packed[at];
         many::put_part(&mut bundle.parts, PartitionId(p), write);
-        bundle.numbers.push((part, self.places[usize::from(p)].lane.bundle()));
+        bundle.numbers.push((part, self.partitions[usize::from(p)].lane.bundle()));
         self.calls += 1;
         true
     }
@@ -139,10 +139,10 @@ impl Upstream {
             return;
         }
         let Some(bundle) = self.bundles.remove(key) else { return };
-        self.link_heard(id);
+        self.link_received(id);
         if let Some(link) = self.link_mut(id) {
-            link.used.give_back(bundle.bytes);
-            link.used_by_bundles.give_back(bundle.bytes);
+            link.used.release(bundle.bytes);
+            link.used_by_bundles.release(bundle.bytes);
             core::mem::take(&mut link.starved).into_iter().for_each(|p| self.make_ready(p));
         }
         let answers = if let Status::Done(answers) = reply.status { answers } else { &[] };
@@ -153,7 +153,7 @@ impl Upstream {
     fn unpack(&mut self, bundle: &Bundle, answers: &[u8], mut deliver: impl FnMut(u64, u32, &[u8])) {
         let mut answers = many::answers(answers);
         for ((PartitionId(p), body), &(part, number)) in many::parts(&bundle.parts).zip(&bundle.numbers) {
-            let lane = &mut self.places[usize::from(p)].lane;
+            let lane = &mut self.partitions[usize::from(p)].lane;
             if let Some(answer) = answers.next().flatten()
                 && lane.settle_bundled()
             {

@@ -6,8 +6,8 @@ use crate::gather::Join;
 use crate::lane::{Call, LastWrites, NO_DEADLINE, ReadOrder};
 use crate::route::{self, Key, Route, encode_part, encode_random, encode_whole, put_keys, route};
 use ringfort_resp::Command;
-use ringfort_session::Ask;
-use ringfort_session::hub::{HUB_CLIENT, Order};
+use ringfort_session::ClientCommand;
+use ringfort_session::hub::{HUB_CLIENT, InternalCommand};
 use ringfort_session::slab::Slab;
 
 /// The client whose command is submitted.
@@ -33,41 +33,42 @@ impl Upstream {
         &mut self,
         client: u64,
         last_writes: &mut LastWrites,
-        ask: &Ask<'_>,
+        command: &ClientCommand<'_>,
         gathers: &mut Slab<Gathering>,
     ) -> Option<u16> {
         let sender = &mut Sender::new(client, last_writes);
-        match route(ask, self.map.as_ref()?.partitions) {
+        match route(command, self.map.as_ref()?.partitions) {
             Route::One(partition) => {
-                let body = encode_whole(ask, self.spares.pop().unwrap_or_default());
-                let origin = Origin::Whole { client, ticket: ask.ticket };
-                self.push(partition.0, origin, body, ask, sender)
+                let body = encode_whole(command, self.spares.pop().unwrap_or_default());
+                let origin = Origin::Whole { client, ticket: command.ticket };
+                self.push(partition.0, origin, body, command, sender)
             }
             Route::All => {
-                let join = Join::everywhere(ask.spec.command, self.random.next(), false);
-                let gather = gathers.insert(Gathering::new(client, ask, join, self.places.len()));
-                self.submit_to_all(gather, ask, sender)
+                let join = Join::everywhere(command.spec.command, self.random.next(), false);
+                let gather = gathers.insert(Gathering::new(client, command, join, self.partitions.len()));
+                self.submit_to_all(gather, command, sender)
             }
             Route::Split(keys) => {
-                let join = match ask.spec.command {
+                let join = match command.spec.command {
                     Command::MGet | Command::Watch => Join::Elements(route::key_order(&keys)),
                     Command::MSet => Join::AllOk,
                     _ => Join::Sum,
                 };
-                let gather = gathers.insert(Gathering::new(client, ask, join, route::parts(&keys).count()));
-                self.submit_parts(gather, ask, &keys, sender)
+                let gather =
+                    gathers.insert(Gathering::new(client, command, join, route::parts(&keys).count()));
+                self.submit_parts(gather, command, &keys, sender)
             }
         }
     }
 
     /// Puts a command of the hub into its lane, full or not: the hub bounds them.
-    pub(crate) fn submit_order(&mut self, order: Order) {
-        let Some(p) = self.map.as_ref().map(|map| map.partitions.of(order.slot).0) else { return };
-        let origin = Origin::Whole { client: HUB_CLIENT, ticket: order.ticket };
-        let deadline_us = if order.is_patient { NO_DEADLINE } else { self.now_us + self.deadline_us };
+    pub(crate) fn submit_internal(&mut self, command: InternalCommand) {
+        let Some(p) = self.map.as_ref().map(|map| map.partitions.of(command.slot).0) else { return };
+        let origin = Origin::Whole { client: HUB_CLIENT, ticket: command.ticket };
+        let deadline_us = if command.is_patient { NO_DEADLINE } else { self.now_us + self.deadline_us };
         let (call, lane) =
-            (Call { origin, deadline_us, body: order.body }, &mut self.places[usize::from(p)].lane);
-        if order.is_write {
+            (Call { origin, deadline_us, body: command.body }, &mut self.partitions[usize::from(p)].lane);
+        if command.is_write {
             lane.push_write(call);
         } else {
             lane.push_read(call, ReadOrder::default());
@@ -76,23 +77,28 @@ impl Upstream {
         self.make_ready(p);
     }
 
-    fn submit_to_all(&mut self, gather: u64, ask: &Ask<'_>, sender: &mut Sender<'_>) -> Option<u16> {
+    fn submit_to_all(
+        &mut self,
+        gather: u64,
+        command: &ClientCommand<'_>,
+        sender: &mut Sender<'_>,
+    ) -> Option<u16> {
         let mut full = None;
-        for p in 0..self.places.len() as u16 {
-            let body = match ask.spec.command {
-                Command::RandomKey => encode_random(ask, self.random.next()),
-                _ => encode_whole(ask, Vec::new()),
+        for p in 0..self.partitions.len() as u16 {
+            let body = match command.spec.command {
+                Command::RandomKey => encode_random(command, self.random.next()),
+                _ => encode_whole(command, Vec::new()),
             };
             let origin = Origin::Part { gather, part: u32::from(p) };
-            if matches!(ask.spec.command, Command::ScriptKill | Command::FunctionStats) {
+            if matches!(command.spec.command, Command::ScriptKill | Command::FunctionStats) {
                 // These are about a script that holds up everything else in the lane.
                 let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
-                self.places[usize::from(p)].lane.push_urgent_read(call, sender.order(p));
+                self.partitions[usize::from(p)].lane.push_urgent_read(call, sender.order(p));
                 self.calls += 1;
                 self.make_ready(p);
                 continue;
             }
-            let pushed = self.push(p, origin, body, ask, sender);
+            let pushed = self.push(p, origin, body, command, sender);
             full = full.or(pushed);
         }
         full
@@ -101,19 +107,20 @@ impl Upstream {
     fn submit_parts(
         &mut self,
         gather: u64,
-        ask: &Ask<'_>,
+        command: &ClientCommand<'_>,
         keys: &[Key],
         sender: &mut Sender<'_>,
     ) -> Option<u16> {
-        let is_bundled = bundles::is_bundled(ask);
+        let is_bundled = bundles::is_bundled(command);
         let mut full = None;
         for (keys, part) in route::parts(keys).zip(0..) {
             let p = keys[0].partition().0;
-            if is_bundled && self.pack(p, (gather, part), sender.order(p), |out| put_keys(ask, keys, out)) {
+            if is_bundled && self.pack(p, (gather, part), sender.order(p), |out| put_keys(command, keys, out))
+            {
                 continue;
             }
-            let body = encode_part(ask, keys, self.spares.pop().unwrap_or_default());
-            let pushed = self.push(p, Origin::Part { gather, part }, body, ask, sender);
+            let body = encode_part(command, keys, self.spares.pop().unwrap_or_default());
+            let pushed = self.push(p, Origin::Part { gather, part }, body, command, sender);
             full = full.or(pushed);
         }
         self.send_bundles();
@@ -125,12 +132,12 @@ impl Upstream {
         p: u16,
         origin: Origin,
         body: Vec<u8>,
-        ask: &Ask<'_>,
+        command: &ClientCommand<'_>,
         sender: &mut Sender<'_>,
     ) -> Option<u16> {
         let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
-        let lane = &mut self.places[usize::from(p)].lane;
-        if ask.spec.is_write {
+        let lane = &mut self.partitions[usize::from(p)].lane;
+        if command.spec.is_write {
             sender.last_writes.insert(p, lane.push_write(call));
         } else {
             lane.push_read(call, sender.order(p));

@@ -26,16 +26,21 @@ impl Upstream {
             _ => return Vec::new(),
         };
         // A former leader may still be sending replies while the lane waits for another node.
-        let Some(place) = self.places.get_mut(usize::from(p)).filter(|place| place.leader == Some(link.node))
+        let Some(partition) =
+            self.partitions.get_mut(usize::from(p)).filter(|partition| partition.leader == Some(link.node))
         else {
             return Vec::new();
         };
-        place.lane.wait_on(self.now_us, self.postponable_until_us.min(self.now_us + self.deadline_us));
+        partition.lane.wait_on(self.now_us, self.postponable_until_us.min(self.now_us + self.deadline_us));
         let mut refused = Vec::new();
         if let Some(overdue) = overdue {
             let resume_us = self.now_us + OVERDUE_US;
             refused.extend(
-                place.lane.refuse_unsent(resume_us).into_iter().map(|call| (call.origin, overdue.error())),
+                partition
+                    .lane
+                    .refuse_unsent(resume_us)
+                    .into_iter()
+                    .map(|call| (call.origin, overdue.error())),
             );
             self.asleep.insert((resume_us, p));
             self.calls -= refused.len();

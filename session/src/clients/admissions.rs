@@ -112,7 +112,7 @@ impl Clients {
                 && new.excludes(&old, &record)
             {
                 record.admission.revoke();
-                self.note(&record);
+                self.signal(&record);
                 revoked += 1;
             }
         }

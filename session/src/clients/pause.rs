@@ -14,8 +14,8 @@ pub(crate) struct Pause {
 impl Pause {
     /// Begins one, or makes the one under way longer or stricter, never shorter or milder.
     pub(crate) fn begin(&self, now_us: u64, until_us: u64, is_all: bool) {
-        let is_under_way = now_us < self.until_us.load(Relaxed);
-        if is_under_way {
+        let is_in_flight = now_us < self.until_us.load(Relaxed);
+        if is_in_flight {
             self.is_all.fetch_or(is_all, Relaxed);
             self.until_us.fetch_max(until_us, Relaxed);
         } else {

@@ -2,13 +2,13 @@
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
-use ringfort_wire::watch::Topic;
+use ringfort_wire::hub::Topic;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Why a subscriber or monitor is disconnected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum DisconnectReason {
     /// It does not read fast enough.
     Slow,
     /// It may have missed a message.
@@ -23,7 +23,7 @@ pub(crate) struct Pushes {
     names: [Mutex<Names>; Topic::ALL.len()],
     delivered: AtomicU64,
     unpublished: AtomicU64,
-    cuts: [AtomicU64; 2],
+    disconnects: [AtomicU64; 2],
     /// Tracked keys, and pairs of those and their readers.
     tracked: [AtomicU64; 2],
 }
@@ -73,11 +73,11 @@ impl Pushes {
         self.unpublished.load(Relaxed)
     }
 
-    pub(crate) fn count_cut(&self, why: Cut) {
-        self.cuts[why as usize].fetch_add(1, Relaxed);
+    pub(crate) fn count_disconnect(&self, why: DisconnectReason) {
+        self.disconnects[why as usize].fetch_add(1, Relaxed);
     }
 
-    pub(crate) fn cuts(&self, why: Cut) -> u64 {
-        self.cuts[why as usize].load(Relaxed)
+    pub(crate) fn disconnects(&self, why: DisconnectReason) -> u64 {
+        self.disconnects[why as usize].load(Relaxed)
     }
 }

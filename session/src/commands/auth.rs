@@ -114,9 +114,9 @@ impl Session {
             |ticket| self.replies.asked(ticket).is_some_and(|asked| asked.spec.command == Command::Config);
         let is_waiting = self.awaited.is_some_and(|ticket| !is_config(ticket));
         let connection = &self.connection;
-        self.is_cut |=
+        self.is_disconnected |=
             is_waiting || connection.is_subscriber || connection.is_monitor || connection.is_tracking();
-        self.allow(Allowance::Stranger);
+        self.allow(Allowance::Unauthenticated);
     }
 }
 

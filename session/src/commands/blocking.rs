@@ -3,15 +3,15 @@
 //! One that is malformed goes to a partition as it is, which knows Redis's error for it.
 
 use crate::connection::integer;
-use crate::dispatch::Verdict;
-use crate::hub_ops::Deed;
+use crate::dispatch::Dispatch;
+use crate::hub_ops::HubOp;
 use crate::session::Next;
 use crate::{Args, Host, Mode, Session, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
 use ringfort_ring::{PartitionId, Slot, slot_of};
+use ringfort_wire::hub::{LEVEL, WaitKind};
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::watch::{LEVEL, Need};
 
 /// Most keys of a command that waits.
 const WAIT_KEYS_MAX: usize = 4096;
@@ -67,13 +67,13 @@ pub(crate) struct Wait {
 }
 
 impl Wait {
-    pub(crate) fn need(&self) -> Need {
+    pub(crate) fn need(&self) -> WaitKind {
         match self.goal {
-            Goal::Pop(Command::ZAdd) => Need::SortedSet,
-            Goal::Pop(_) | Goal::Move => Need::List,
-            Goal::Read => Need::Stream,
-            Goal::ReadGroup(_) => Need::Group,
-            Goal::Followers { .. } => Need::Followers,
+            Goal::Pop(Command::ZAdd) => WaitKind::SortedSet,
+            Goal::Pop(_) | Goal::Move => WaitKind::List,
+            Goal::Read => WaitKind::Stream,
+            Goal::ReadGroup(_) => WaitKind::Group,
+            Goal::Followers { .. } => WaitKind::Followers,
         }
     }
 
@@ -128,15 +128,15 @@ impl Wait {
 
 impl Session {
     /// Outside of MULTI, a proxy waits for keys of any slots.
-    pub(crate) fn allow_slots(&self, verdict: Verdict) -> Verdict {
-        match verdict {
-            Verdict::CrossSlot(spec)
+    pub(crate) fn allow_slots(&self, dispatch: Dispatch) -> Dispatch {
+        match dispatch {
+            Dispatch::CrossSlot(spec)
                 if spec.is_blocking
                     && !matches!(spec.command, Command::BLMove | Command::BRPopLPush)
                     && self.mode == Mode::Proxy
                     && self.multi.is_none() =>
             {
-                Verdict::Host(spec, Slots::Many)
+                Dispatch::Host(spec, Slots::Many)
             }
             other => other,
         }
@@ -167,7 +167,7 @@ impl Session {
             self.refuse(Some(spec), &error);
         } else {
             let slots = keys.iter().map(|key| slot_of(key)).collect();
-            self.begin_wait(spec, start, shape, slots);
+            self.start_wait(spec, start, shape, slots);
         }
         None
     }
@@ -175,12 +175,12 @@ impl Session {
     /// WAIT. A majority holds every answered write, so only a wish for more has to wait.
     pub(crate) fn wait_for_followers(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
         match followers(Args::new(&self.decoder, &self.input[start..], 0), host) {
-            Some((shape, slots)) => self.begin_wait(spec, start, shape, slots),
+            Some((shape, slots)) => self.start_wait(spec, start, shape, slots),
             None => self.execute(spec, start, host),
         }
     }
 
-    fn begin_wait(
+    fn start_wait(
         &mut self,
         spec: &'static CommandSpec,
         start: usize,
@@ -200,7 +200,7 @@ impl Session {
             keys,
         };
         let ticket = self.expect(spec, start);
-        self.add_deed(ticket, Deed::Wait(Box::new(wait)));
+        self.add_hub_op(ticket, HubOp::Wait(Box::new(wait)));
         if timeout != Timeout::AtOnce {
             self.block(ticket);
         }

@@ -64,7 +64,7 @@ pub(crate) fn execute(
 }
 
 /// What a partition executes for COUNTKEYSINSLOT and GETKEYSINSLOT; `None` for every other command.
-pub(crate) fn slot_question(spec: &CommandSpec) -> Option<&'static CommandSpec> {
+pub(crate) fn slot_query(spec: &CommandSpec) -> Option<&'static CommandSpec> {
     match (spec.command, spec.name) {
         (Command::Cluster, "cluster|countkeysinslot") => Some(Command::SlotCount.spec()),
         (Command::Cluster, "cluster|getkeysinslot") => Some(Command::SlotKeys.spec()),
@@ -73,10 +73,10 @@ pub(crate) fn slot_question(spec: &CommandSpec) -> Option<&'static CommandSpec> 
 }
 
 /// The slot that COUNTKEYSINSLOT or GETKEYSINSLOT asks of, or the text of the error reply.
-pub(crate) fn slot_of_question(question: &CommandSpec, args: Args<'_>) -> Result<Slot, String> {
+pub(crate) fn slot_of_query(query: &CommandSpec, args: Args<'_>) -> Result<Slot, String> {
     let number = |i| integer(args.get(i)).ok_or("ERR value is not an integer or out of range");
     let slot = number(2)?;
-    let (is_count_bad, error) = match question.command {
+    let (is_count_bad, error) = match query.command {
         Command::SlotKeys => (number(3)? < 0, "ERR Invalid slot or number of keys"),
         _ => (false, "ERR Invalid slot"),
     };

@@ -2,7 +2,7 @@
 
 use super::script;
 use crate::connection::Outcome;
-use crate::dispatch::Verdict;
+use crate::dispatch::Dispatch;
 use crate::functions::named;
 use crate::session::{NO_MAP, Pending};
 use crate::{Answer, Args, Host, Mode, Session, Slots, Ticket};
@@ -22,22 +22,22 @@ const ENGINE: &[u8] = b"LUA";
 const FRAMING_BYTES: usize = 16 * FUNCTIONS_MAX;
 
 /// Judges FCALL or FCALL_RO.
-pub(crate) fn judge_call(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
+pub(crate) fn classify_call(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     match host.map().and_then(|map| map.functions().find(args.get(1))) {
-        None => Verdict::Fails(spec, NOT_FOUND.to_owned()),
+        None => Dispatch::Fails(spec, NOT_FOUND.to_owned()),
         Some(_) if parse_i64(args.get(2)).is_none() => {
-            Verdict::Fails(spec, "ERR Bad number of keys provided".to_owned())
+            Dispatch::Fails(spec, "ERR Bad number of keys provided".to_owned())
         }
-        Some(_) => script::judge_run(spec, args),
+        Some(_) => script::classify_run(spec, args),
     }
 }
 
 /// Judges FUNCTION.
-pub(crate) fn judge(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
+pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     let wanted = match spec.short_name() {
-        "help" | "list" | "dump" => return Verdict::Connection(spec),
+        "help" | "list" | "dump" => return Dispatch::Connection(spec),
         _ if host.map().is_none() => Err(NO_MAP.to_owned()),
-        "kill" | "stats" => return Verdict::Host(spec, Slots::None),
+        "kill" | "stats" => return Dispatch::Host(spec, Slots::None),
         "load" => load(args),
         "restore" => restore(args),
         "flush" => flush(args),
@@ -45,11 +45,11 @@ pub(crate) fn judge(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host
         _ => Ok((Action::Delete(args.get(2).into()), Vec::new())),
     };
     match wanted {
-        Err(error) => Verdict::Fails(spec, error),
+        Err(error) => Dispatch::Fails(spec, error),
         Ok((action, libraries)) => {
             // Who carries the errand out completes it.
             let change = Change { id: 0, known_epoch: 0, may_repeat: mode == Mode::Node, action, libraries };
-            Verdict::Errand(spec, MetaWrite::Functions(Box::new(change)))
+            Dispatch::MetaRequest(spec, MetaWrite::Functions(Box::new(change)))
         }
     }
 }
@@ -196,7 +196,7 @@ pub(crate) fn write_stats(running: Option<&[u8]>, counts: [usize; 2], out: &mut 
 
 impl Session {
     /// Keeps the name with which an errand is answered, if it is a FUNCTION LOAD.
-    pub(crate) fn note_load(&mut self, ticket: Ticket, spec: &CommandSpec, write: &MetaWrite) {
+    pub(crate) fn record_load(&mut self, ticket: Ticket, spec: &CommandSpec, write: &MetaWrite) {
         if let ("load", MetaWrite::Functions(change)) = (spec.short_name(), write) {
             self.pending.extend(
                 change.libraries.first().map(|library| (ticket, Pending::Load(library.name.clone()))),

@@ -2,14 +2,14 @@
 
 use crate::Host;
 use crate::clients::WorkerClients;
-use crate::data_stats::Figures;
+use crate::data_stats::DataStats;
 use crate::stats::Snapshot;
 use core::fmt::Write as _;
 use ringfort_resp::{ReplyWriter, reply};
+use ringfort_wire::hub::Topic;
 use ringfort_wire::request::DATABASES;
 use ringfort_wire::settings;
-use ringfort_wire::tally::KeyEvents;
-use ringfort_wire::watch::Topic;
+use ringfort_wire::worker_stats::KeyEvents;
 
 /// The version of Redis whose behaviour clients may expect.
 pub(crate) fn redis_version(host: &dyn Host) -> &'static str {
@@ -26,7 +26,7 @@ const RATIO_BYTES_MIN: u64 = 1 << 20;
 
 /// What INFO shows of the process that holds a session.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Facts {
+pub struct ProcessInfo {
     /// Forty hexadecimal digits, drawn at each start.
     pub run_id: String,
     /// Operating-system id of the process.
@@ -126,9 +126,9 @@ pub(crate) fn text<'a>(
     host: &dyn Host,
     clients: &WorkerClients,
 ) -> String {
-    let facts = host.facts();
-    let figures = host.figures().unwrap_or_else(|| own_figures(&facts, host));
-    let info = Info { host, clients, facts, figures, counted: clients.all().counted() };
+    let process_info = host.facts();
+    let data_stats = host.figures().unwrap_or_else(|| own_data_stats(&process_info, host));
+    let info = Info { host, clients, process_info, data_stats, counted: clients.all().counted() };
     let mut out = String::new();
     for (section, is_wanted) in SECTIONS.into_iter().zip(wanted(asked)) {
         if is_wanted {
@@ -142,13 +142,13 @@ pub(crate) fn text<'a>(
 }
 
 /// What stands for the figures of a host that has none, such as a proxy of older nodes.
-fn own_figures(facts: &Facts, host: &dyn Host) -> Figures {
-    let Keyspace { bytes, evicted_keys, .. } = facts.keyspace.unwrap_or_default();
-    Figures {
+fn own_data_stats(process_info: &ProcessInfo, host: &dyn Host) -> DataStats {
+    let Keyspace { bytes, evicted_keys, .. } = process_info.keyspace.unwrap_or_default();
+    DataStats {
         events: KeyEvents { evicted: evicted_keys, ..KeyEvents::default() },
         partitions: host.map().map_or(0, |map| map.partitions.get().into()),
         used_bytes: bytes,
-        ..Figures::default()
+        ..DataStats::default()
     }
 }
 
@@ -206,8 +206,8 @@ fn human(bytes: u64) -> String {
 struct Info<'a> {
     host: &'a dyn Host,
     clients: &'a WorkerClients,
-    facts: Facts,
-    figures: Figures,
+    process_info: ProcessInfo,
+    data_stats: DataStats,
     counted: Snapshot,
 }
 
@@ -231,7 +231,7 @@ impl Info<'_> {
             }
             _ => {
                 out.title("Keyspace");
-                if let Some(Keyspace { keys: keys @ 1.., expires, .. }) = self.facts.keyspace {
+                if let Some(Keyspace { keys: keys @ 1.., expires, .. }) = self.process_info.keyspace {
                     write_keyspace(0, [keys, expires, 0], out);
                 }
             }
@@ -240,7 +240,7 @@ impl Info<'_> {
 
     fn server(&self, out: &mut Lines<'_>) {
         let is_node = self.host.my_node().is_some();
-        let facts = &self.facts;
+        let process_info = &self.process_info;
         out.title("Server");
         out.lines(&[
             ("redis_version", &redis_version(self.host)),
@@ -252,13 +252,13 @@ impl Info<'_> {
             ("os", &std::env::consts::OS),
             ("arch_bits", &usize::BITS),
             ("multiplexing_api", &"epoll"),
-            ("process_id", &facts.process_id),
+            ("process_id", &process_info.process_id),
             ("process_supervised", &"no"),
-            ("run_id", &facts.run_id),
-            ("tcp_port", &facts.tcp_port),
+            ("run_id", &process_info.run_id),
+            ("tcp_port", &process_info.tcp_port),
             ("server_time_usec", &self.clients.wall_us()),
-            ("uptime_in_seconds", &facts.uptime_s),
-            ("uptime_in_days", &(facts.uptime_s / 86400)),
+            ("uptime_in_seconds", &process_info.uptime_s),
+            ("uptime_in_days", &(process_info.uptime_s / 86400)),
             ("config_file", &""),
             ("io_threads_active", &0),
         ]);
@@ -271,7 +271,7 @@ impl Info<'_> {
         out.lines(&[
             ("connected_clients", &all.open()),
             ("cluster_connections", &0),
-            ("maxclients", &all.max(self.facts.clients_max)),
+            ("maxclients", &all.max(self.process_info.clients_max)),
             ("blocked_clients", &blocked),
             ("tracking_clients", &all.trackers()),
             ("pubsub_clients", &all.subscribers()),
@@ -280,8 +280,9 @@ impl Info<'_> {
     }
 
     fn memory(&self, out: &mut Lines<'_>) {
-        let usage = &self.facts.usage;
-        let Figures { partitions, used_bytes, peak_bytes, resident_bytes, replica_bytes, .. } = self.figures;
+        let usage = &self.process_info.usage;
+        let DataStats { partitions, used_bytes, peak_bytes, resident_bytes, replica_bytes, .. } =
+            self.data_stats;
         let map = self.host.map();
         let maxmemory = map.map_or(0, |map| map.setting_integer(settings::MAXMEMORY).unsigned_abs());
         let share = u128::from(maxmemory) * u128::from(partitions)
@@ -309,7 +310,7 @@ impl Info<'_> {
     }
 
     fn persistence(&self, out: &mut Lines<'_>) {
-        let started_s = (self.clients.wall_us() / 1_000_000).saturating_sub(self.facts.uptime_s);
+        let started_s = (self.clients.wall_us() / 1_000_000).saturating_sub(self.process_info.uptime_s);
         out.title("Persistence");
         out.lines(&[
             ("loading", &u8::from(self.host.map().is_none())),
@@ -356,7 +357,7 @@ impl Info<'_> {
             ("tracking_total_prefixes", &pushes.names(Topic::Prefix)),
             ("total_error_replies", &self.counted.errors.values().sum::<u64>()),
         ]);
-        let events = self.clients.all().shown.since_reset(self.facts.tcp_port, self.figures.events);
+        let events = self.clients.all().shown.since_reset(self.process_info.tcp_port, self.data_stats.events);
         out.lines(&[
             ("expired_keys", &events.expired),
             ("expired_subkeys", &events.expired_fields),
@@ -372,7 +373,7 @@ impl Info<'_> {
             ("role", &"master"),
             ("connected_slaves", &0),
             ("master_failover_state", &"no-failover"),
-            ("master_replid", &self.facts.run_id),
+            ("master_replid", &self.process_info.run_id),
             ("master_replid2", &"0000000000000000000000000000000000000000"),
             ("master_repl_offset", &0),
             ("second_repl_offset", &-1),
@@ -381,13 +382,13 @@ impl Info<'_> {
             ("repl_backlog_first_byte_offset", &0),
             ("repl_backlog_histlen", &0),
         ]);
-        if let Some(reads) = self.facts.follower_reads {
+        if let Some(reads) = self.process_info.follower_reads {
             out.lines(&[("follower_reads", &reads.count), ("follower_read_age_ms_max", &reads.age_ms_max)]);
         }
     }
 
     fn cpu(&self, out: &mut Lines<'_>) {
-        let Usage { cpu_system_ms, cpu_user_ms, .. } = self.facts.usage;
+        let Usage { cpu_system_ms, cpu_user_ms, .. } = self.process_info.usage;
         let seconds = |ms: u64| format!("{}.{:06}", ms / 1000, ms % 1000 * 1000);
         out.title("CPU");
         out.lines(&[

@@ -1,12 +1,12 @@
 //! The commands of pub/sub: who may send them, and what they ask of the [hub](crate::hub).
 
 use crate::connection::Connection;
-use crate::dispatch::{Verdict, slots_of};
-use crate::hub_ops::Deed;
+use crate::dispatch::{Dispatch, slots_of};
+use crate::hub_ops::HubOp;
 use crate::session::NO_MAP;
 use crate::{Args, Host, Slots};
 use ringfort_resp::{Command, CommandSpec, Protocol};
-use ringfort_wire::watch::{LEVEL, NAME_BYTES_MAX, Topic};
+use ringfort_wire::hub::{LEVEL, NAME_BYTES_MAX, Topic};
 
 /// Memory that a message takes beside its bytes while it waits, about.
 const MESSAGE_BYTES: usize = 128;
@@ -58,26 +58,26 @@ pub(crate) fn is_subscription(spec: &CommandSpec) -> bool {
 }
 
 /// Whether the hub answers a command.
-pub(crate) fn is_deed(spec: &CommandSpec) -> bool {
+pub(crate) fn is_hub_op(spec: &CommandSpec) -> bool {
     is_publication(spec)
         || is_subscription(spec)
         || spec.command == Command::PubSub && spec.name != "pubsub|help"
 }
 
 /// Such a command, once it is judged.
-pub(crate) fn deed(spec: &CommandSpec, args: Args<'_>) -> Deed {
+pub(crate) fn hub_op(spec: &CommandSpec, args: Args<'_>) -> HubOp {
     let names = |first| args.iter().skip(first).map(<[u8]>::to_vec).collect();
     let pattern = || args.iter().nth(2).unwrap_or(b"*").to_vec();
     match spec.command {
-        Command::Publish => Deed::Publish(Message::new(false, args.get(1), args.get(2))),
-        Command::SPublish => Deed::Publish(Message::new(true, args.get(1), args.get(2))),
-        Command::Subscribe => Deed::Subscribe(Topic::Channel, names(1)),
-        Command::PSubscribe => Deed::Subscribe(Topic::Pattern, names(1)),
-        Command::SSubscribe => Deed::Subscribe(Topic::Shard, names(1)),
-        Command::Unsubscribe => Deed::Unsubscribe(Topic::Channel, names(1)),
-        Command::PUnsubscribe => Deed::Unsubscribe(Topic::Pattern, names(1)),
-        Command::SUnsubscribe => Deed::Unsubscribe(Topic::Shard, names(1)),
-        _ => Deed::Ask(match spec.short_name() {
+        Command::Publish => HubOp::Publish(Message::new(false, args.get(1), args.get(2))),
+        Command::SPublish => HubOp::Publish(Message::new(true, args.get(1), args.get(2))),
+        Command::Subscribe => HubOp::Subscribe(Topic::Channel, names(1)),
+        Command::PSubscribe => HubOp::Subscribe(Topic::Pattern, names(1)),
+        Command::SSubscribe => HubOp::Subscribe(Topic::Shard, names(1)),
+        Command::Unsubscribe => HubOp::Unsubscribe(Topic::Channel, names(1)),
+        Command::PUnsubscribe => HubOp::Unsubscribe(Topic::Pattern, names(1)),
+        Command::SUnsubscribe => HubOp::Unsubscribe(Topic::Shard, names(1)),
+        _ => HubOp::Query(match spec.short_name() {
             "channels" => Query::Channels(Topic::Channel, pattern()),
             "shardchannels" => Query::Channels(Topic::Shard, pattern()),
             "numsub" => Query::Subscribers(Topic::Channel, names(2)),
@@ -94,13 +94,13 @@ impl Connection {
     }
 
     /// The verdict on a command of pub/sub, or on one that a subscriber must not send.
-    pub(crate) fn judge_channels(
+    pub(crate) fn classify_pubsub(
         &self,
         spec: &'static CommandSpec,
         args: Args<'_>,
         host: &dyn Host,
-    ) -> Option<Verdict> {
-        let refuse = |error: &str| Some(Verdict::Error(Some(spec), error.to_owned()));
+    ) -> Option<Dispatch> {
+        let refuse = |error: &str| Some(Dispatch::Error(Some(spec), error.to_owned()));
         if self.is_in_subscriber_mode()
             && !is_subscription(spec)
             && !matches!(spec.command, Command::Ping | Command::Quit | Command::Reset)
@@ -111,7 +111,7 @@ impl Connection {
                 spec.name
             ));
         }
-        if !is_deed(spec) {
+        if !is_hub_op(spec) {
             return None;
         }
         let Some(map) = host.map() else { return refuse(NO_MAP) };
@@ -129,7 +129,7 @@ impl Connection {
             let word = String::from_utf8_lossy(args.get(1));
             let error =
                 format!("ERR unknown subcommand or wrong number of arguments for '{word}'. Try PUBSUB HELP.");
-            return Some(Verdict::Fails(spec, error));
+            return Some(Dispatch::Fails(spec, error));
         }
         match host.my_node().map(|me| (me, slots_of(spec, args))) {
             Some((_, Slots::Many)) => return refuse(crate::dispatch::CROSSSLOT),
@@ -144,6 +144,6 @@ impl Connection {
             }
             _ => {}
         }
-        Some(Verdict::Connection(spec))
+        Some(Dispatch::Connection(spec))
     }
 }

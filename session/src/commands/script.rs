@@ -7,10 +7,10 @@ mod job;
 
 pub(crate) use job::{Job, Request};
 
-use crate::dispatch::{Verdict, slots_of};
-use crate::script_cache::{Fact, Traits};
+use crate::dispatch::{Dispatch, slots_of};
+use crate::script_cache::{ScriptKey, Traits};
 use crate::session::{Due, NAMES_MAX, Next, Pending};
-use crate::{Answer, Args, Ask, Host, Mode, Session, Slots, Ticket};
+use crate::{Answer, Args, ClientCommand, Host, Mode, Session, Slots, Ticket};
 use job::Progress;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_script::{Flags, Sha};
@@ -29,7 +29,7 @@ static WRITING: LazyLock<[CommandSpec; 3]> = LazyLock::new(|| {
 });
 
 /// Judges a command that [runs Lua](Command::is_script). It counts as a write until its flags are known.
-pub(crate) fn judge_run(spec: &'static CommandSpec, args: Args<'_>) -> Verdict {
+pub(crate) fn classify_run(spec: &'static CommandSpec, args: Args<'_>) -> Dispatch {
     let checked = match (spec.command, args.get(1).len()) {
         (Command::EvalSha | Command::EvalShaRo, len) if len != 40 => Err(NO_SCRIPT),
         (Command::Eval | Command::EvalRo, len) if BODY_BYTES_MAX < len => Err(BODY_TOO_LONG),
@@ -37,18 +37,18 @@ pub(crate) fn judge_run(spec: &'static CommandSpec, args: Args<'_>) -> Verdict {
     };
     let spec = WRITING.iter().find(|writing| writing.command == spec.command).unwrap_or(spec);
     match checked.map(|_| slots_of(spec, args)) {
-        Err(error) => Verdict::Fails(spec, error.to_owned()),
-        Ok(Slots::Many) => Verdict::CrossSlot(spec),
-        Ok(slots) => Verdict::Host(spec, slots),
+        Err(error) => Dispatch::Fails(spec, error.to_owned()),
+        Ok(Slots::Many) => Dispatch::CrossSlot(spec),
+        Ok(slots) => Dispatch::Host(spec, slots),
     }
 }
 
 /// Judges SCRIPT.
-pub(crate) fn judge_script(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Verdict {
+pub(crate) fn classify_script(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     let is = |word: &str| args.len() == 3 && args.get(2).eq_ignore_ascii_case(word.as_bytes());
     let error = match spec.short_name() {
-        "help" => return Verdict::Connection(spec),
-        "debug" if is("no") => return Verdict::Reply(spec, b"+OK\r\n"),
+        "help" => return Dispatch::Connection(spec),
+        "debug" if is("no") => return Dispatch::Reply(spec, b"+OK\r\n"),
         "debug" if is("yes") || is("sync") => "ERR Ringfort has no Lua debugger; use redis.log",
         "debug" => "ERR Use SCRIPT DEBUG YES/SYNC/NO",
         "flush" if 2 < args.len() && !is("sync") && !is("async") => {
@@ -57,9 +57,9 @@ pub(crate) fn judge_script(spec: &'static CommandSpec, args: Args<'_>, host: &dy
         "load" if BODY_BYTES_MAX < args.get(2).len() => BODY_TOO_LONG,
         "exists" if NAMES_MAX < args.len() - 2 => "ERR too many scripts; ask for at most 1024 at once",
         _ if host.map().is_none() => crate::session::NO_MAP,
-        _ => return Verdict::Host(spec, Slots::None),
+        _ => return Dispatch::Host(spec, Slots::None),
     };
-    Verdict::Fails(spec, error.to_owned())
+    Dispatch::Fails(spec, error.to_owned())
 }
 
 /// The row under which a script with these traits is sent.
@@ -90,13 +90,13 @@ impl Session {
                 "stats" => Job::stats(self.protocol(), super::function::counts(host)),
                 _ => Job::of_script(spec, args),
             };
-            return Some(self.begin_job(Box::new(job), spec, start));
+            return Some(self.start_job(Box::new(job), spec, start));
         }
         let job = match self.prepare(spec, slots, args, host) {
             Err(job) => job.before(Request::copy(spec, slots, args)),
             Ok(traits) => match row_for(spec, traits, self.mode) {
                 Ok(spec) if spec.command.is_function_call() => {
-                    let next = self.begin_job(
+                    let next = self.start_job(
                         Box::new(Job::run(Request::call(spec, slots, args, host))),
                         spec,
                         start,
@@ -115,7 +115,7 @@ impl Session {
                 }
             },
         };
-        Some(self.begin_job(Box::new(job), spec, start))
+        Some(self.start_job(Box::new(job), spec, start))
     }
 
     /// Sees to it that EXEC will find the script that was just queued, if that is one.
@@ -127,9 +127,9 @@ impl Session {
     ) -> Option<Next> {
         let multi = self.multi.as_ref().filter(|multi| spec.command.is_script() && !multi.is_spoiled)?;
         let args = Args::new(&self.decoder, &self.input[start..], 0);
-        judge_run(spec, args).executes()?;
+        classify_run(spec, args).executes()?;
         let job = self.prepare(spec, multi.slots(), args, host).err()?;
-        Some(self.begin_job(job, spec, start))
+        Some(self.start_job(job, spec, start))
     }
 
     /// Returns the traits of a script that can be sent now, or else what has to be done first.
@@ -147,8 +147,8 @@ impl Session {
                     Slots::One(slot) => host.map().map(|map| map.partitions.of(slot)),
                     Slots::None | Slots::Many => None,
                 };
-                let fact = Fact::loaded(script, partition);
-                known.get(fact).ok_or_else(|| Box::new(Job::probe(script, slots, fact)))
+                let script_key = ScriptKey::loaded(script, partition);
+                known.get(script_key).ok_or_else(|| Box::new(Job::probe(script, slots, script_key)))
             }
             Command::Eval | Command::EvalRo => {
                 let traits =
@@ -157,11 +157,11 @@ impl Session {
                     return Ok(traits);
                 }
                 // A read leaves no body behind for EVALSHA.
-                let fact = Fact::kept(&Sha::of(script).hex());
+                let script_key = ScriptKey::kept(&Sha::of(script).hex());
                 known
-                    .get(fact)
+                    .get(script_key)
                     .map(|_| traits)
-                    .ok_or_else(|| Box::new(Job::keep(script, slots, fact, traits)))
+                    .ok_or_else(|| Box::new(Job::keep(script, slots, script_key, traits)))
             }
             _ => {
                 let function = host.map().and_then(|map| map.functions().find(script));
@@ -170,7 +170,7 @@ impl Session {
         }
     }
 
-    fn begin_job(&mut self, job: Box<Job>, spec: &'static CommandSpec, start: usize) -> Next {
+    fn start_job(&mut self, job: Box<Job>, spec: &'static CommandSpec, start: usize) -> Next {
         let ticket = self.expect(spec, start);
         self.awaited = Some(ticket);
         self.keep_job(ticket, job);
@@ -183,9 +183,9 @@ impl Session {
     }
 
     /// The request of a job that is pending.
-    pub(crate) fn job_ask(&self, ticket: Ticket) -> Option<Ask<'_>> {
+    pub(crate) fn job_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
         let Pending::Script(job) = self.pending.get(&ticket)? else { return None };
-        Some(self.ask(ticket, job.request.spec, job.request.slots, job.request.args()))
+        Some(self.client_command(ticket, job.request.spec, job.request.slots, job.request.args()))
     }
 
     /// Takes the answer to a job's request.

@@ -3,12 +3,12 @@
 use super::client::on_or_off;
 use crate::cache::Tracking;
 use crate::connection::{Connection, Outcome, integer};
-use crate::hub_ops::Deed;
+use crate::hub_ops::HubOp;
 use crate::session::NO_MAP;
 use crate::{Args, Host, Session};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{CommandSpec, ReplyWriter};
-use ringfort_wire::watch::{LEVEL, NAME_BYTES_MAX};
+use ringfort_wire::hub::{LEVEL, NAME_BYTES_MAX};
 
 /// Most prefixes of one client: each is compared with all others.
 const PREFIXES_MAX: usize = 1024;
@@ -115,7 +115,7 @@ impl Session {
         match options.and_then(|options| options.check(self.tracking()).map(|()| options)) {
             Ok(options) => {
                 let ticket = self.expect(spec, start);
-                self.add_deed(ticket, Deed::Track(options));
+                self.add_hub_op(ticket, HubOp::Track(options));
             }
             Err(error) => self.refuse(Some(spec), &error),
         }

@@ -11,15 +11,15 @@
 
 mod cached_keys;
 
-use super::{Audience, Caller, Hub};
+use super::{Caller, Hub, HubClients};
 use crate::Session;
 use crate::commands::tracking::TrackingOptions;
 use crate::link::LinkId;
 use cached_keys::{CachedKey, CachedKeys, KeyId};
 use core::mem::{replace, take};
 use ringfort_wire::frame::Reader;
-use ringfort_wire::leads::Office;
-use ringfort_wire::watch::{Note, Topic, Watch, key_hash};
+use ringfort_wire::hub::{HubEvent, HubRequest, Topic, key_hash};
+use ringfort_wire::leads::LeaderTerm;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time for which an answered probe counts, µs. With the wait for a sweep and a slow clock that stays below a second.
@@ -82,7 +82,7 @@ impl Hub {
     }
 
     /// A request of a NOLOOP client is answered; the notes of its changes follow.
-    pub fn note_author(&mut self, link: LinkId, request: u64, client: u64) {
+    pub fn record_author(&mut self, link: LinkId, request: u64, client: u64) {
         self.caches.authors.insert((link, request), client);
     }
 
@@ -95,7 +95,7 @@ impl Hub {
         let mut keys = Reader::new(&keys, "keys");
         while let Ok(key) = keys.bytes() {
             let (partition, hash) = (self.partition_of(key), key_hash(key));
-            let Some((link, office)) = self.teller(partition) else {
+            let Some((link, office)) = self.tracking_leader(partition) else {
                 session.invalidate_later(Some(key));
                 self.caches.owed.insert(client);
                 continue;
@@ -108,20 +108,20 @@ impl Hub {
                 self.caches.evicted.extend(evicted);
             }
             if self.caches.keys.add((partition, hash), key, client, session.cache_generation()) {
-                self.links.send(link, &Watch::Track { partition, office, hash });
+                self.links.send(link, &HubRequest::Track { partition, office, hash });
             }
         }
     }
 
     /// The office that tells of a partition's keys: on a node's port, only one of that node.
-    fn teller(&self, partition: u16) -> Option<(LinkId, Office)> {
+    fn tracking_leader(&self, partition: u16) -> Option<(LinkId, LeaderTerm)> {
         self.leader(partition)
             .filter(|(link, _)| self.home.is_none() || self.links.node(*link) == self.home.as_ref())
     }
 
     fn untrack(&mut self, (partition, hash): KeyId) -> Option<CachedKey> {
-        if let Some((link, _)) = self.teller(partition) {
-            self.links.send(link, &Watch::Untrack { partition, hash });
+        if let Some((link, _)) = self.tracking_leader(partition) {
+            self.links.send(link, &HubRequest::Untrack { partition, hash });
         }
         self.caches.keys.remove((partition, hash))
     }
@@ -130,13 +130,13 @@ impl Hub {
         &mut self,
         caller: Caller,
         options: TrackingOptions,
-        audience: &mut impl Audience,
+        clients: &mut impl HubClients,
     ) {
         let names: Vec<_> = options.prefixes.clone();
-        if !self.subjects.has_room(&names) {
-            return caller.fail(super::pubsub::subscriptions::TOO_MANY, audience);
+        if !self.subscribed_names.has_room(&names) {
+            return caller.fail(super::pubsub::subscriptions::TOO_MANY, clients);
         }
-        let Some(session) = audience.session(caller.client) else { return };
+        let Some(session) = clients.session(caller.client) else { return };
         session.start_tracking(options);
         self.caches.clients.insert(caller.client);
         let joined = names.iter().filter_map(|name| self.join(caller.client, Topic::Prefix, name));
@@ -144,13 +144,15 @@ impl Hub {
         // Without prefixes the links only have to be attached.
         let serial = if prefixes.is_empty() { 1 } else { self.links.serial() };
         self.caches.starts.push(Start { caller, prefixes, serial, deadline_us: self.now_us + TRUST_US });
-        self.is_stirred = true;
+        self.has_changes = true;
     }
 
-    pub(super) fn settle_starts(&mut self, audience: &mut impl Audience) {
+    pub(super) fn settle_starts(&mut self, clients: &mut impl HubClients) {
         for start in take(&mut self.caches.starts) {
-            let unaware_us = self.links.last_heard_without(start.serial);
-            if unaware_us.is_some_and(|heard_us| self.now_us < start.deadline_us.min(heard_us + TRUST_US)) {
+            let unaware_us = self.links.last_received_without(start.serial);
+            if unaware_us
+                .is_some_and(|received_us| self.now_us < start.deadline_us.min(received_us + TRUST_US))
+            {
                 self.caches.starts.push(start);
                 continue;
             }
@@ -158,11 +160,11 @@ impl Hub {
                 self.caches.trusts.values_mut().for_each(|trust| trust.is_doubted = true);
             }
             for id in start.prefixes {
-                if let Some(subject) = self.subjects.by_id.get_mut(id) {
-                    subject.members.insert(start.caller.client);
+                if let Some(subscribed) = self.subscribed_names.by_id.get_mut(id) {
+                    subscribed.members.insert(start.caller.client);
                 }
             }
-            start.caller.answer(b"+OK\r\n", audience);
+            start.caller.answer(b"+OK\r\n", clients);
         }
     }
 
@@ -171,32 +173,32 @@ impl Hub {
             return;
         }
         self.caches.starts.retain(|start| start.caller.client != client);
-        for name in self.subjects.names_of(client, Topic::Prefix) {
-            if let Some(id) = self.subjects.find(Topic::Prefix, &name) {
+        for name in self.subscribed_names.names_of(client, Topic::Prefix) {
+            if let Some(id) = self.subscribed_names.find(Topic::Prefix, &name) {
                 self.leave(client, id);
             }
         }
     }
 
-    pub(super) fn take_change(&mut self, note: &Note<'_>, audience: &mut impl Audience) {
-        match *note {
-            Note::Changed { partition, hash, author } => self.changed((partition, hash), author, audience),
-            Note::Prefixed { partition, author, ids, key } => {
+    pub(super) fn take_change(&mut self, event: &HubEvent<'_>, clients: &mut impl HubClients) {
+        match *event {
+            HubEvent::Changed { partition, hash, author } => self.changed((partition, hash), author, clients),
+            HubEvent::Prefixed { partition, author, ids, key } => {
                 let author = self.client_of(partition, author);
                 for id in ids {
                     let keys = self.caches.broadcasts.entry(u64::from_le_bytes(*id)).or_default();
                     keys.entry(key.to_vec()).or_insert(author).take_if(|first| Some(*first) != author);
                 }
             }
-            Note::Flushed { partition } => {
+            HubEvent::Flushed { partition } => {
                 self.caches.is_flush_due |= self.caches.trust(partition).is_served;
                 while let Some(cached) =
                     self.caches.keys.first_of(partition).and_then(|id| self.caches.keys.remove(id))
                 {
-                    self.caches.invalidate(&cached.readers, None, audience);
+                    self.caches.invalidate(&cached.readers, None, clients);
                 }
             }
-            Note::Vouched { partition, asked_us } => {
+            HubEvent::Vouched { partition, asked_us } => {
                 let trust = self.caches.trust(partition);
                 if trust.vouched_us <= asked_us {
                     trust.vouched_us = asked_us;
@@ -207,13 +209,13 @@ impl Hub {
         }
     }
 
-    fn changed(&mut self, id: KeyId, author: u64, audience: &mut impl Audience) {
+    fn changed(&mut self, id: KeyId, author: u64, clients: &mut impl HubClients) {
         if let Some(CachedKey { key, mut readers }) = self.caches.keys.remove(id) {
             let spared = self
                 .client_of(id.0, author)
-                .filter(|client| audience.session(*client).is_some_and(|s| s.is_no_loop()));
+                .filter(|client| clients.session(*client).is_some_and(|s| s.is_no_loop()));
             let spared = readers.extract_if(.., |(client, _)| Some(*client) == spared).next();
-            self.caches.invalidate(&readers, Some(&key), audience);
+            self.caches.invalidate(&readers, Some(&key), clients);
             if let Some((client, generation)) = spared {
                 self.caches.keys.add(id, &key, client, generation);
                 return;
@@ -234,8 +236,10 @@ impl Hub {
 
     /// Another office is followed, or none.
     pub(super) fn renew_trust(&mut self, partition: u16) {
-        let (is_served, is_broadcast) =
-            (self.teller(partition).is_some(), self.subjects.prefix_members().next().is_some());
+        let (is_served, is_broadcast) = (
+            self.tracking_leader(partition).is_some(),
+            self.subscribed_names.prefix_members().next().is_some(),
+        );
         let trust = self.caches.trust(partition);
         trust.is_doubted |= is_broadcast;
         trust.is_lost |= replace(&mut trust.is_served, is_served);
@@ -249,9 +253,10 @@ impl Hub {
                 self.untrack(id);
             }
         }
-        let (now_us, is_broadcast) = (self.now_us, self.subjects.prefix_members().next().is_some());
+        let (now_us, is_broadcast) = (self.now_us, self.subscribed_names.prefix_members().next().is_some());
         for partition in self.all_partitions() {
-            let (teller, has_keys) = (self.teller(partition), self.caches.keys.first_of(partition).is_some());
+            let (tracking_leader, has_keys) =
+                (self.tracking_leader(partition), self.caches.keys.first_of(partition).is_some());
             let trust = self.caches.trusts.entry(partition).or_default();
             trust.is_doubted &= is_broadcast;
             let is_cached = has_keys || is_broadcast && (trust.is_served || self.home.is_none());
@@ -261,28 +266,30 @@ impl Hub {
             }
             if trust.vouched_us + TRUST_US <= now_us {
                 (trust.is_lost, self.caches.has_lost) = (true, true);
-            } else if let Some((link, office)) = teller.filter(|_| trust.probed_us + PROBE_US <= now_us) {
+            } else if let Some((link, office)) =
+                tracking_leader.filter(|_| trust.probed_us + PROBE_US <= now_us)
+            {
                 trust.probed_us = now_us;
-                self.links.send(link, &Watch::Probe { partition, office, asked_us: now_us });
+                self.links.send(link, &HubRequest::Probe { partition, office, asked_us: now_us });
             }
         }
     }
 
     /// Ends a turn: invalidates what is lost, evicted, broadcast or owed.
-    pub(super) fn settle_caches(&mut self, audience: &mut impl Audience) {
+    pub(super) fn settle_caches(&mut self, clients: &mut impl HubClients) {
         if take(&mut self.caches.has_lost) {
             self.all_partitions().for_each(|partition| self.evict_if_lost(partition));
         }
         let caches = &mut self.caches;
         for CachedKey { key, readers } in take(&mut caches.evicted) {
-            caches.invalidate(&readers, Some(&key), audience);
+            caches.invalidate(&readers, Some(&key), clients);
         }
         if !caches.broadcasts.is_empty() || caches.is_flush_due {
-            self.broadcast(audience);
+            self.broadcast(clients);
         }
         let Caches { owed, authors, keys, counted, .. } = &mut self.caches;
         if !owed.is_empty() {
-            owed.retain(|client| audience.session(*client).is_some_and(Session::repeat_invalidations));
+            owed.retain(|client| clients.session(*client).is_some_and(Session::repeat_invalidations));
         }
         if AUTHORS_KEPT < authors.len() {
             authors.clear();
@@ -296,7 +303,7 @@ impl Hub {
         let trust = self.caches.trust(partition);
         if take(&mut trust.is_lost) {
             trust.vouched_us = self.now_us;
-            trust.is_doubted = self.subjects.prefix_members().next().is_some();
+            trust.is_doubted = self.subscribed_names.prefix_members().next().is_some();
             self.caches.is_flush_due = true;
             while let Some(cached) = self.caches.keys.first_of(partition).and_then(|id| self.untrack(id)) {
                 self.caches.evicted.push(cached);
@@ -304,11 +311,13 @@ impl Hub {
         }
     }
 
-    fn broadcast(&mut self, audience: &mut impl Audience) {
+    fn broadcast(&mut self, clients: &mut impl HubClients) {
         let Caches { broadcasts, is_flush_due, owed, .. } = &mut self.caches;
         for (id, changed) in take(broadcasts) {
-            for &client in self.subjects.by_id.get(id).into_iter().flat_map(|subject| &subject.members) {
-                let Some(session) = audience.session(client) else { continue };
+            for &client in
+                self.subscribed_names.by_id.get(id).into_iter().flat_map(|subscribed| &subscribed.members)
+            {
+                let Some(session) = clients.session(client) else { continue };
                 let others =
                     changed.iter().filter(|(_, author)| **author != Some(client) || !session.is_no_loop());
                 let keys: Vec<&[u8]> = others.map(|(key, _)| &key[..]).collect();
@@ -318,8 +327,8 @@ impl Hub {
             }
         }
         if take(is_flush_due) {
-            for client in self.subjects.prefix_members().collect::<BTreeSet<_>>() {
-                if audience.session(client).is_some_and(|session| session.invalidate(None)) {
+            for client in self.subscribed_names.prefix_members().collect::<BTreeSet<_>>() {
+                if clients.session(client).is_some_and(|session| session.invalidate(None)) {
                     owed.insert(client);
                 }
             }
@@ -333,9 +342,9 @@ impl Caches {
     }
 
     /// Has the readers of a key drop it; without a key, everything.
-    fn invalidate(&mut self, readers: &[(u64, u64)], key: Option<&[u8]>, audience: &mut impl Audience) {
+    fn invalidate(&mut self, readers: &[(u64, u64)], key: Option<&[u8]>, clients: &mut impl HubClients) {
         for &(client, generation) in readers {
-            let session = audience.session(client).filter(|session| session.cache_generation() == generation);
+            let session = clients.session(client).filter(|session| session.cache_generation() == generation);
             if session.is_some_and(|session| session.invalidate(key.as_ref().map(core::slice::from_ref))) {
                 self.owed.insert(client);
             }

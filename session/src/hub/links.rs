@@ -11,11 +11,11 @@ use crate::link::LinkId;
 use core::mem::take;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::watch::{Note, Watch};
+use ringfort_wire::hub::{HubEvent, HubRequest};
 use std::collections::BTreeMap;
 
 /// Silence after which nothing more is sent on a link until it speaks again, µs. That bounds its output.
-const MUTE_US: u64 = 5_000_000;
+const SILENT_US: u64 = 5_000_000;
 /// Capacity of a link's output that is kept, bytes.
 const KEPT_BYTES: usize = 64 << 10;
 
@@ -26,7 +26,7 @@ enum State {
     /// What comes before the answer to this serial belongs to an earlier attachment.
     Attaching(u64),
     Attached,
-    Mute,
+    Silent,
 }
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ struct Link {
     carries: BTreeMap<u16, u64>,
     needs_sync: bool,
     synced: u64,
-    heard_us: u64,
+    received_us: u64,
 }
 
 #[derive(Debug, Default)]
@@ -56,16 +56,16 @@ impl Links {
         self.last_serial + 1
     }
 
-    pub(super) fn send(&mut self, link: LinkId, watch: &Watch<'_>) {
+    pub(super) fn send(&mut self, link: LinkId, request: &HubRequest<'_>) {
         if let Some(link) = self.up.get_mut(&link) {
-            watch.encode(&mut link.output);
+            request.encode(&mut link.output);
         }
     }
 
     /// Sends a change on all links that carry its place.
-    pub(super) fn spread(&mut self, place: u16, watch: &Watch<'_>) {
+    pub(super) fn spread(&mut self, place: u16, request: &HubRequest<'_>) {
         for link in self.up.values_mut().filter(|link| link.carries.contains_key(&place)) {
-            watch.encode(&mut link.output);
+            request.encode(&mut link.output);
             link.needs_sync = true;
         }
     }
@@ -75,28 +75,29 @@ impl Links {
         self.last_serial += 1;
         for link in self.up.values_mut() {
             if take(&mut link.needs_sync) {
-                Watch::Sync { serial: self.last_serial }.encode(&mut link.output);
+                HubRequest::Sync { serial: self.last_serial }.encode(&mut link.output);
             }
         }
     }
 
     /// The serial up to which the worker behind a link is known to have the subscriptions of a place.
     pub(super) fn synced(&self, link: LinkId, place: u16) -> u64 {
-        let has_place = |link: &&Link| link.carries.get(&place).is_some_and(|since| *since <= link.synced);
-        self.up.get(&link).filter(has_place).map_or(0, |link| link.synced)
+        let has_partition =
+            |link: &&Link| link.carries.get(&place).is_some_and(|since| *since <= link.synced);
+        self.up.get(&link).filter(has_partition).map_or(0, |link| link.synced)
     }
 
     /// When a worker was last heard that lacks the patterns and prefixes up to a serial; `None`: all have them.
-    pub(super) fn last_heard_without(&self, serial: u64) -> Option<u64> {
+    pub(super) fn last_received_without(&self, serial: u64) -> Option<u64> {
         self.up
             .iter()
             .filter(|(id, _)| self.synced(**id, EVERYWHERE) < serial)
-            .map(|(_, link)| link.heard_us)
+            .map(|(_, link)| link.received_us)
             .max()
     }
 
-    pub(super) fn heard_us(&self, link: LinkId) -> u64 {
-        self.up.get(&link).map_or(0, |link| link.heard_us)
+    pub(super) fn received_us(&self, link: LinkId) -> u64 {
+        self.up.get(&link).map_or(0, |link| link.received_us)
     }
 
     pub(super) fn node(&self, link: LinkId) -> Option<&NodeId> {
@@ -124,7 +125,7 @@ impl Hub {
             carries: BTreeMap::new(),
             needs_sync: false,
             synced: 0,
-            heard_us: 0,
+            received_us: 0,
         };
         self.links.up.insert(id, link);
     }
@@ -132,7 +133,7 @@ impl Hub {
     /// A link is lost.
     pub fn link_down(&mut self, id: LinkId) {
         if self.links.up.remove(&id).is_some() {
-            self.close_offices(id);
+            self.close_terms(id);
         }
     }
 
@@ -146,15 +147,15 @@ impl Hub {
     }
 
     /// Takes what a note says of its link. Returns whether the note counts.
-    pub(super) fn hear(&mut self, id: LinkId, note: &Note<'_>) -> bool {
+    pub(super) fn receive(&mut self, id: LinkId, event: &HubEvent<'_>) -> bool {
         let Some(link) = self.links.up.get_mut(&id) else { return false };
-        link.heard_us = self.now_us;
-        match (link.state, *note) {
-            (State::Attaching(first), Note::Synced { serial }) if serial < first => {}
-            (State::Attaching(_) | State::Attached, Note::Synced { serial }) => {
-                (link.state, link.synced, self.is_stirred) = (State::Attached, serial, true);
+        link.received_us = self.now_us;
+        match (link.state, *event) {
+            (State::Attaching(first), HubEvent::Synced { serial }) if serial < first => {}
+            (State::Attaching(_) | State::Attached, HubEvent::Synced { serial }) => {
+                (link.state, link.synced, self.has_changes) = (State::Attached, serial, true);
             }
-            (State::Attached, Note::Forgot {}) | (State::Mute, _) => self.detach(id, State::Fresh),
+            (State::Attached, HubEvent::Forgot {}) | (State::Silent, _) => self.detach(id, State::Fresh),
             (state, _) => return state == State::Attached,
         }
         false
@@ -164,7 +165,7 @@ impl Hub {
         if let Some(link) = self.links.up.get_mut(&id) {
             (link.state, link.needs_sync, link.synced) = (state, false, 0);
             link.carries.clear();
-            self.close_offices(id);
+            self.close_terms(id);
         }
     }
 
@@ -172,9 +173,9 @@ impl Hub {
         for id in self.links.select(|link| link.state == State::Fresh) {
             let serial = self.links.serial();
             let Some(link) = self.links.up.get_mut(&id) else { continue };
-            (link.state, link.heard_us) = (State::Attaching(serial), self.now_us);
+            (link.state, link.received_us) = (State::Attaching(serial), self.now_us);
             let is_foreign = self.home.as_ref().is_some_and(|home| *home != link.node);
-            Watch::Attach { hub: self.id, serial, is_foreign }.encode(&mut link.output);
+            HubRequest::Attach { hub: self.id, serial, is_foreign }.encode(&mut link.output);
             self.events.setting().encode(&mut link.output);
             self.carry(id, EVERYWHERE);
             self.carry_seated(id);
@@ -202,16 +203,17 @@ impl Hub {
         if let Some(link) = self.links.up.get_mut(&id).filter(|link| !link.carries.contains_key(&place)) {
             link.carries.insert(place, serial);
             link.needs_sync = true;
-            for (id, subject) in self.subjects.at(place) {
-                subject.watch(id).encode(&mut link.output);
+            for (id, subscribed) in self.subscribed_names.at(place) {
+                subscribed.request(id).encode(&mut link.output);
             }
         }
     }
 
     pub(super) fn sweep_links(&mut self) {
-        for id in self.links.select(|link| !link.carries.is_empty() && link.heard_us + MUTE_US <= self.now_us)
+        for id in
+            self.links.select(|link| !link.carries.is_empty() && link.received_us + SILENT_US <= self.now_us)
         {
-            self.detach(id, State::Mute);
+            self.detach(id, State::Silent);
         }
     }
 }

@@ -8,24 +8,24 @@
 //! - no office was heard for [`LAPSE_US`];
 //! - a publisher has a [receipt](super::pubsub::publications) for a message that never came.
 
-use super::pubsub::subscribed_names::{EVERYWHERE, Subject};
-use super::{Audience, Hub};
+use super::pubsub::subscribed_names::{EVERYWHERE, SubscribedName};
+use super::{Hub, HubClients};
 use crate::link::{LANE_SILENCE_US, LinkId};
 use ringfort_wire::frame;
-use ringfort_wire::leads::Office;
-use ringfort_wire::watch::Note;
+use ringfort_wire::hub::HubEvent;
+use ringfort_wire::leads::LeaderTerm;
 
 /// Time without a word of any leader after which a partition's subscribers are cut, µs.
 const LAPSE_US: u64 = 5_000_000;
 /// Longest that an office waits for those before it, µs; most bytes of notes that wait, and most offices.
 const WAIT_US: u64 = 1_000_000;
 const WAITING_BYTES_MAX: usize = 4 << 20;
-const WAITING_OFFICES_MAX: usize = 8;
+const WAITING_TERMS_MAX: usize = 8;
 
 /// An office, as one attachment of one link tells of it.
 #[derive(Debug)]
-struct Tenure {
-    office: Office,
+struct TermFeed {
+    office: LeaderTerm,
     previous_term: u64,
     link: LinkId,
     /// Whether more notes may come.
@@ -34,10 +34,10 @@ struct Tenure {
     covers: (u64, u64),
     since_us: u64,
     /// Its frames, while it waits.
-    notes: Vec<u8>,
+    events: Vec<u8>,
 }
 
-impl Tenure {
+impl TermFeed {
     fn is_on(&self, link: LinkId) -> bool {
         self.is_open && self.link == link
     }
@@ -47,126 +47,130 @@ impl Tenure {
         self.office.incarnation == earlier.office.incarnation && self.previous_term <= earlier.office.term
     }
 
-    fn has_covered(&self, subject: &Subject) -> bool {
-        subject.serial <= if subject.place == EVERYWHERE { self.covers.1 } else { self.covers.0 }
+    fn has_covered(&self, subscribed: &SubscribedName) -> bool {
+        subscribed.serial <= if subscribed.place == EVERYWHERE { self.covers.1 } else { self.covers.0 }
     }
 }
 
 /// The offices of one partition.
 #[derive(Debug, Default)]
-pub(super) struct Succession {
-    followed: Option<Tenure>,
+pub(super) struct TermFeeds {
+    followed: Option<TermFeed>,
     /// Later ones, in their order.
-    waiting: Vec<Tenure>,
+    waiting: Vec<TermFeed>,
     /// When an office that was followed was last heard.
-    heard_us: u64,
+    received_us: u64,
 }
 
 impl Hub {
     /// The office that is followed and its link, unless it is known to be over.
-    pub(super) fn leader(&self, partition: u16) -> Option<(LinkId, Office)> {
-        let succession = self.successions.get(usize::from(partition))?;
-        let tenure = succession.followed.as_ref()?;
-        (tenure.is_open && succession.waiting.is_empty()).then_some((tenure.link, tenure.office))
+    pub(super) fn leader(&self, partition: u16) -> Option<(LinkId, LeaderTerm)> {
+        let feeds = self.term_feeds.get(usize::from(partition))?;
+        let feed = feeds.followed.as_ref()?;
+        (feed.is_open && feeds.waiting.is_empty()).then_some((feed.link, feed.office))
     }
 
     /// Takes a note now, keeps it for its office's turn, or drops it because that is past.
-    pub(super) fn sort_note(&mut self, link: LinkId, note: &Note<'_>, audience: &mut impl Audience) {
-        let Some(partition) = note.partition() else { return };
-        let Some(succession) = self.successions.get_mut(usize::from(partition)) else { return };
-        match *note {
-            Note::Office { office, .. }
-                if succession.followed.as_ref().is_some_and(|t| office < t.office) => {}
-            Note::Office { office, previous_term, has_told, .. } => {
+    pub(super) fn route_event(&mut self, link: LinkId, event: &HubEvent<'_>, clients: &mut impl HubClients) {
+        let Some(partition) = event.partition() else { return };
+        let Some(feeds) = self.term_feeds.get_mut(usize::from(partition)) else { return };
+        match *event {
+            HubEvent::Office { office, .. } if feeds.followed.as_ref().is_some_and(|t| office < t.office) => {
+            }
+            HubEvent::Office { office, previous_term, has_told, .. } => {
                 let synced = |place| if has_told { 0 } else { self.links.synced(link, place) };
-                let (covers, since_us, notes) =
+                let (covers, since_us, events) =
                     ((synced(partition), synced(EVERYWHERE)), self.now_us, Vec::new());
-                succession.waiting.push(Tenure {
+                feeds.waiting.push(TermFeed {
                     office,
                     previous_term,
                     link,
                     is_open: true,
                     covers,
                     since_us,
-                    notes,
+                    events,
                 });
-                succession.waiting.sort_by_key(|tenure| tenure.office);
+                feeds.waiting.sort_by_key(|feed| feed.office);
                 // The map may not show its replica yet.
                 self.carry(link, partition);
             }
-            Note::Farewell { .. } => self.close_office(partition, link),
-            _ if succession.followed.as_ref().is_some_and(|tenure| tenure.is_on(link)) => {
-                return self.take_note(note, audience);
+            HubEvent::Farewell { .. } => self.close_term(partition, link),
+            _ if feeds.followed.as_ref().is_some_and(|feed| feed.is_on(link)) => {
+                return self.apply_event(event, clients);
             }
             _ => {
-                if let Some(tenure) = succession.waiting.iter_mut().find(|tenure| tenure.is_on(link)) {
-                    note.encode(&mut tenure.notes);
+                if let Some(feed) = feeds.waiting.iter_mut().find(|feed| feed.is_on(link)) {
+                    event.encode(&mut feed.events);
                 }
             }
         }
-        self.advance(partition, audience);
+        self.advance(partition, clients);
     }
 
-    pub(super) fn close_offices(&mut self, link: LinkId) {
-        self.all_partitions().for_each(|partition| self.close_office(partition, link));
+    pub(super) fn close_terms(&mut self, link: LinkId) {
+        self.all_partitions().for_each(|partition| self.close_term(partition, link));
     }
 
-    fn close_office(&mut self, partition: u16, link: LinkId) {
-        let succession = &mut self.successions[usize::from(partition)];
-        succession.waiting.iter_mut().for_each(|tenure| tenure.is_open &= tenure.link != link);
-        if let Some(tenure) = succession.followed.as_mut().filter(|tenure| tenure.is_on(link)) {
-            tenure.is_open = false;
-            self.office_ended(partition);
+    fn close_term(&mut self, partition: u16, link: LinkId) {
+        let feeds = &mut self.term_feeds[usize::from(partition)];
+        feeds.waiting.iter_mut().for_each(|feed| feed.is_open &= feed.link != link);
+        if let Some(feed) = feeds.followed.as_mut().filter(|feed| feed.is_on(link)) {
+            feed.is_open = false;
+            self.term_ended(partition);
         }
     }
 
     fn is_next_due(&self, partition: u16) -> bool {
-        let Succession { followed, waiting, .. } = &self.successions[usize::from(partition)];
+        let TermFeeds { followed, waiting, .. } = &self.term_feeds[usize::from(partition)];
         let (Some(last), Some(next)) = (followed, waiting.first()) else { return !waiting.is_empty() };
-        let is_over = !last.is_open || self.links.heard_us(last.link) + LANE_SILENCE_US <= self.now_us;
+        let is_over = !last.is_open || self.links.received_us(last.link) + LANE_SILENCE_US <= self.now_us;
         is_over && next.succeeds(last)
-            || self.subjects.concerned(partition).next().is_none()
+            || self.subscribed_names.concerned(partition).next().is_none()
             || next.since_us + WAIT_US <= self.now_us
-            || WAITING_OFFICES_MAX < waiting.len()
-            || WAITING_BYTES_MAX < waiting.iter().map(|tenure| tenure.notes.len()).sum()
+            || WAITING_TERMS_MAX < waiting.len()
+            || WAITING_BYTES_MAX < waiting.iter().map(|feed| feed.events.len()).sum()
     }
 
     /// Follows the offices whose turn has come.
-    fn advance(&mut self, partition: u16, audience: &mut impl Audience) {
+    fn advance(&mut self, partition: u16, clients: &mut impl HubClients) {
         while self.is_next_due(partition) {
-            let succession = &mut self.successions[usize::from(partition)];
-            let (last, mut next) = (succession.followed.take(), succession.waiting.remove(0));
-            succession.heard_us = succession.heard_us.max(next.since_us);
+            let feeds = &mut self.term_feeds[usize::from(partition)];
+            let (last, mut next) = (feeds.followed.take(), feeds.waiting.remove(0));
+            feeds.received_us = feeds.received_us.max(next.since_us);
             let is_seamless = last.as_ref().is_some_and(|last| next.succeeds(last));
             if last.is_some_and(|last| last.is_open) {
-                self.office_ended(partition);
+                self.term_ended(partition);
             }
-            self.cut_subscribers(partition, |subject| !is_seamless || !next.has_covered(subject), audience);
-            let notes = core::mem::take(&mut next.notes);
-            self.successions[usize::from(partition)].followed = Some(next);
+            self.disconnect_subscribers(
+                partition,
+                |subscribed| !is_seamless || !next.has_covered(subscribed),
+                clients,
+            );
+            let events = core::mem::take(&mut next.events);
+            self.term_feeds[usize::from(partition)].followed = Some(next);
             if self.leader(partition).is_some() {
-                self.office_begun(partition, audience);
+                self.term_started(partition, clients);
             }
-            let mut rest = &notes[..];
+            let mut rest = &events[..];
             while let Ok(Some(frame)) = frame::next(rest)
-                && let Ok(note) = Note::decode(frame.body)
+                && let Ok(event) = HubEvent::decode(frame.body)
             {
-                self.take_note(&note, audience);
+                self.apply_event(&event, clients);
                 rest = &rest[frame.consumed..];
             }
         }
     }
 
-    pub(super) fn sweep_offices(&mut self, audience: &mut impl Audience) {
+    pub(super) fn sweep_terms(&mut self, clients: &mut impl HubClients) {
         for partition in self.all_partitions() {
-            let succession = &mut self.successions[usize::from(partition)];
-            if let Some(tenure) = succession.followed.as_ref().filter(|tenure| tenure.is_open) {
-                succession.heard_us = self.links.heard_us(tenure.link);
+            let feeds = &mut self.term_feeds[usize::from(partition)];
+            if let Some(feed) = feeds.followed.as_ref().filter(|feed| feed.is_open) {
+                feeds.received_us = self.links.received_us(feed.link);
             }
-            if succession.heard_us + LAPSE_US <= self.now_us {
-                self.cut_subscribers(partition, |_| true, audience);
+            if feeds.received_us + LAPSE_US <= self.now_us {
+                self.disconnect_subscribers(partition, |_| true, clients);
             }
-            self.advance(partition, audience);
+            self.advance(partition, clients);
         }
     }
 }

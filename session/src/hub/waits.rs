@@ -13,15 +13,15 @@
 mod claims;
 mod waiter;
 
-pub use claims::{HUB_CLIENT, Order};
+pub use claims::{HUB_CLIENT, InternalCommand};
 
-use super::{Audience, Caller, Hub};
+use super::{Caller, Hub, HubClients};
 use crate::clients::Unblock;
 use crate::commands::blocking::{Goal, Timeout, Wait};
 use core::mem::take;
-use ringfort_wire::watch::{Note, PLACES_BYTES_MAX, Watch};
+use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
-use waiter::{Place, Waiter};
+use waiter::{WaitEntry, Waiter};
 
 /// How long a partition that does not answer holds up a waiter's other keys and its timeout, µs. A failover takes less.
 const PATIENCE_US: u64 = 1_000_000;
@@ -54,7 +54,7 @@ pub(super) struct Waits {
     last_offer: u64,
     bytes: usize,
     /// Those to look at.
-    stirred: Vec<u64>,
+    woken: Vec<u64>,
     timers: BTreeSet<(u64, u64)>,
     /// Those whose offers wait for the end of CLIENT PAUSE. Meanwhile the offers lapse, and others get them.
     paused: BTreeSet<u64>,
@@ -72,26 +72,26 @@ impl Waits {
         self.timers.first().map_or(u64::MAX, |(at_us, _)| *at_us)
     }
 
-    pub(super) fn office_changed(&mut self, partition: u16) {
+    pub(super) fn term_changed(&mut self, partition: u16) {
         self.moved.insert(partition);
         self.unled_us.remove(&partition);
     }
 
     /// Takes what a leader tells of a place.
-    pub(super) fn take_note(&mut self, id: u64, note: &Note<'_>, now_us: u64) {
+    pub(super) fn apply_event(&mut self, id: u64, event: &HubEvent<'_>, now_us: u64) {
         let (number, position) = (id >> POSITION_BITS, (id % (1 << POSITION_BITS)) as usize);
         if let Some(waiter) = self.waiters.get_mut(&number) {
             self.last_offer += 1;
-            waiter.hear(position, note, self.last_offer, now_us);
-            self.stirred.push(number);
+            waiter.receive(position, event, self.last_offer, now_us);
+            self.woken.push(number);
         }
     }
 
-    fn stir_moved(&mut self) {
+    fn wake_moved(&mut self) {
         let moved = take(&mut self.moved);
         for (number, waiter) in &mut self.waiters {
-            if waiter.lose_places(&moved) {
-                self.stirred.push(*number);
+            if waiter.lose_entries(&moved) {
+                self.woken.push(*number);
             }
         }
     }
@@ -99,8 +99,8 @@ impl Waits {
 
 impl Hub {
     /// Has the next turn look at a client's blocking command, if it has one: somebody may have ended it.
-    pub fn stir_waiter(&mut self, client: u64) {
-        self.waits.stirred.extend(self.waits.by_client.get(&client));
+    pub fn wake_waiter(&mut self, client: u64) {
+        self.waits.woken.extend(self.waits.by_client.get(&client));
     }
 
     /// Pops nothing from now on, so that the process can end once it [has no claims](Hub::has_claims).
@@ -108,43 +108,42 @@ impl Hub {
         self.waits.is_stopping = true;
     }
 
-    pub(super) fn wait(&mut self, caller: Caller, wait: Wait, audience: &mut impl Audience) {
-        let Some(partitions) = self.partitions else { return caller.fail(NO_LEADER, audience) };
+    pub(super) fn wait(&mut self, caller: Caller, wait: Wait, clients: &mut impl HubClients) {
+        let Some(partitions) = self.partitions else { return caller.fail(NO_LEADER, clients) };
         let waits = &mut self.waits;
         waits.last_waiter += 1;
         let waiter = Waiter::new(waits.last_waiter, caller, wait, partitions, self.now_us);
-        if PLACES_BYTES_MAX < waits.bytes + waiter.bytes {
-            return caller.fail(TOO_MANY, audience);
+        if WAIT_ENTRIES_BYTES_MAX < waits.bytes + waiter.bytes {
+            return caller.fail(TOO_MANY, clients);
         }
         waits.bytes += waiter.bytes;
         waits.by_client.insert(caller.client, waiter.number);
-        waits.stirred.push(waiter.number);
+        waits.woken.push(waiter.number);
         waits.waiters.insert(waiter.number, Box::new(waiter));
     }
 
-    pub(super) fn serve_waiters(&mut self, audience: &mut impl Audience) {
+    pub(super) fn serve_waiters(&mut self, clients: &mut impl HubClients) {
         if !self.waits.moved.is_empty() {
-            self.waits.stir_moved();
+            self.waits.wake_moved();
         }
-        self.settle_claims(audience);
+        self.settle_claims(clients);
         let waits = &mut self.waits;
         let due = waits.timers.iter().take_while(|(at_us, _)| *at_us <= self.now_us);
-        waits.stirred.extend(due.map(|(_, number)| number));
+        waits.woken.extend(due.map(|(_, number)| number));
         if !waits.paused.is_empty() && !self.shared.is_paused() {
-            waits.stirred.extend(take(&mut waits.paused));
+            waits.woken.extend(take(&mut waits.paused));
         }
         // The oldest enters and claims first.
-        let mut stirred = take(&mut waits.stirred);
-        stirred.sort_unstable();
-        stirred.dedup();
-        stirred.into_iter().for_each(|number| self.look_at(number, audience));
+        let mut woken = take(&mut waits.woken);
+        woken.sort_unstable();
+        woken.dedup();
+        woken.into_iter().for_each(|number| self.process_waiter(number, clients));
     }
 
-    fn look_at(&mut self, number: u64, audience: &mut impl Audience) {
+    fn process_waiter(&mut self, number: u64, clients: &mut impl HubClients) {
         let Some(mut waiter) = self.waits.waiters.remove(&number) else { return };
         self.waits.timers.remove(&(waiter.timer_us, number));
-        let Some(session) = audience.session(waiter.caller.client).filter(|session| !session.is_gone())
-        else {
+        let Some(session) = clients.session(waiter.caller.client).filter(|session| !session.is_gone()) else {
             return self.dismiss(&waiter);
         };
         match self.decide(&mut waiter, session.blocking().unblocked()) {
@@ -159,7 +158,7 @@ impl Hub {
             Next::Reply(reply) => {
                 session.end_wait();
                 self.dismiss(&waiter);
-                waiter.caller.answer(&reply, audience);
+                waiter.caller.answer(&reply, clients);
             }
         }
     }
@@ -175,44 +174,44 @@ impl Hub {
             _ => waiter.claim = None,
         }
         match unblocked {
-            Some(Unblock::Error) if !waiter.has_entries() => return Next::error(UNBLOCKED),
+            Some(Unblock::Error) if !waiter.has_stream_entries() => return Next::error(UNBLOCKED),
             Some(_) => return Next::Reply(waiter.last_reply()),
             None => {}
         }
-        let awaited_until_us = |place: &Place| {
-            let unled_us = self.waits.unled_us.get(&place.partition).copied().unwrap_or(u64::MAX);
+        let awaited_until_us = |entry: &WaitEntry| {
+            let unled_us = self.waits.unled_us.get(&entry.partition).copied().unwrap_or(u64::MAX);
             match waiter.wait.timeout {
-                _ if place.is_known => 0,
+                _ if entry.is_known => 0,
                 Timeout::AtOnce => waiter.since_us + self.deadline_us,
                 _ => waiter.since_us.min(unled_us) + PATIENCE_US,
             }
         };
         // Elements are taken by the order of the keys; streams are read when all are known to be sound.
         let choice = waiter.choice();
-        let ahead = choice.filter(|_| !waiter.wait.is_of_streams()).unwrap_or(waiter.places.len());
-        let until_us = waiter.places[..ahead].iter().map(awaited_until_us).max().unwrap_or(0);
+        let ahead = choice.filter(|_| !waiter.wait.is_of_streams()).unwrap_or(waiter.entries.len());
+        let until_us = waiter.entries[..ahead].iter().map(awaited_until_us).max().unwrap_or(0);
         let misplaced =
-            waiter.places.iter().position(|place| !place.is_entered).filter(|_| self.home.is_some());
+            waiter.entries.iter().position(|entry| !entry.is_entered).filter(|_| self.home.is_some());
         if let Some(position) = misplaced {
-            return self.ask_the_way(waiter, position);
+            return self.probe_for_redirect(waiter, position);
         }
         waiter.probes = 0;
         if self.now_us < until_us {
             return Next::Until(until_us);
         }
-        if waiter.wait.timeout == Timeout::AtOnce && waiter.places.iter().any(|place| !place.is_known) {
+        if waiter.wait.timeout == Timeout::AtOnce && waiter.entries.iter().any(|entry| !entry.is_known) {
             return Next::error(NO_LEADER);
         }
         let is_stopped = self.waits.is_stopping && matches!(waiter.wait.goal, Goal::Pop(_));
         if let Some(position) = choice.filter(|_| !is_stopped) {
             let is_paused = self.shared.all().pause().holds(waiter.wait.goal != Goal::Read, self.now_us);
-            if !is_paused || !waiter.is_settled || waiter.has_entries() {
+            if !is_paused || !waiter.is_settled || waiter.has_stream_entries() {
                 return self.claim(waiter, position);
             }
             self.waits.paused.insert(waiter.number);
         }
         waiter.is_settled = true;
-        match waiter.end_us <= self.now_us || waiter.has_entries() {
+        match waiter.end_us <= self.now_us || waiter.has_stream_entries() {
             true => Next::Reply(waiter.last_reply()),
             false => Next::Until(waiter.end_us),
         }
@@ -220,30 +219,31 @@ impl Hub {
 
     /// Takes the places that it lacks, and gives back the offers that it has tried.
     fn enter(&mut self, waiter: &mut Waiter) {
-        let Waiter { number, wait, places, since_us, .. } = waiter;
-        for (i, place) in places.iter_mut().enumerate().filter(|(_, place)| !place.is_entered || place.passes)
+        let Waiter { number, wait, entries, since_us, .. } = waiter;
+        for (i, entry) in
+            entries.iter_mut().enumerate().filter(|(_, entry)| !entry.is_entered || entry.passes)
         {
-            let (partition, id) = (place.partition, *number << POSITION_BITS | i as u64);
+            let (partition, id) = (entry.partition, *number << POSITION_BITS | i as u64);
             // A node's port serves only what the node leads.
             let is_near = |link| self.home.is_none() || self.links.node(link) == self.home.as_ref();
             let Some((link, office)) = self.leader(partition).filter(|(link, _)| is_near(*link)) else {
                 self.waits.unled_us.entry(partition).or_insert(self.now_us);
                 continue;
             };
-            let enter = Watch::Enter {
+            let enter = HubRequest::Enter {
                 partition,
                 office,
                 id,
                 waited_us: self.now_us - *since_us,
-                is_first: !place.is_known,
+                is_first: !entry.is_known,
                 need: wait.need(),
                 database: wait.database,
                 key: wait.key(i),
                 group: wait.group(),
                 after: wait.after(i),
             };
-            self.links.send(link, &if place.is_entered { Watch::Pass { partition, id } } else { enter });
-            (place.is_entered, place.passes) = (true, false);
+            self.links.send(link, &if entry.is_entered { HubRequest::Pass { partition, id } } else { enter });
+            (entry.is_entered, entry.passes) = (true, false);
         }
     }
 
@@ -251,9 +251,12 @@ impl Hub {
         self.waits.bytes -= waiter.bytes;
         self.waits.by_client.remove(&waiter.caller.client);
         self.waits.paused.remove(&waiter.number);
-        for (i, &Place { partition, .. }) in (0..).zip(&waiter.places).filter(|(_, place)| place.is_entered) {
+        for (i, &WaitEntry { partition, .. }) in
+            (0..).zip(&waiter.entries).filter(|(_, entry)| entry.is_entered)
+        {
             if let Some((link, _)) = self.leader(partition) {
-                self.links.send(link, &Watch::Leave { partition, id: waiter.number << POSITION_BITS | i });
+                self.links
+                    .send(link, &HubRequest::Leave { partition, id: waiter.number << POSITION_BITS | i });
             }
         }
     }

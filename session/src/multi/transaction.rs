@@ -140,15 +140,15 @@ impl Transaction {
         partitions: Option<PartitionCount>,
     ) -> Result<bool, String> {
         let commands_end = self.bytes.len();
-        for look in watched.looks() {
-            self.join(look.key, |slot| partitions.map_or(slot.0, |all| all.of(slot).0))?;
-            look.encode(&mut self.bytes);
+        for watched_key in watched.watched_keys() {
+            self.join(watched_key.key, |slot| partitions.map_or(slot.0, |all| all.of(slot).0))?;
+            watched_key.encode(&mut self.bytes);
         }
-        let looks_end = self.bytes.len();
+        let watched_keys_end = self.bytes.len();
         self.bytes.extend_from_slice(b"EXEC");
-        self.args = [looks_end..self.bytes.len(), commands_end..looks_end, 0..commands_end];
-        self.held_bytes += looks_end - commands_end;
-        Ok(looks_end != 0)
+        self.args = [watched_keys_end..self.bytes.len(), commands_end..watched_keys_end, 0..commands_end];
+        self.held_bytes += watched_keys_end - commands_end;
+        Ok(watched_keys_end != 0)
     }
 
     /// The row of its EXEC.
@@ -165,7 +165,7 @@ impl Transaction {
         Args { buf: &self.bytes, ranges: &self.args, database: 0 }
     }
 
-    pub(crate) fn has_looks(&self) -> bool {
+    pub(crate) fn has_watched_keys(&self) -> bool {
         !self.args[1].is_empty()
     }
 

@@ -2,7 +2,7 @@
 
 use crate::Args;
 use ringfort_resp::reply;
-use ringfort_wire::transaction::{Look, Seen};
+use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 use std::collections::BTreeMap;
 
 /// Most bytes of the keys that one connection watches; each counts [`KEY_COST_BYTES`] more than its length.
@@ -14,7 +14,7 @@ const TOO_MANY: &str = "ERR too many keys are watched; end the transaction with 
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     /// By database and key.
-    keys: BTreeMap<(u8, Vec<u8>), Seen>,
+    keys: BTreeMap<(u8, Vec<u8>), WatchedVersion>,
     pub(crate) bytes: usize,
     /// Whether a WATCH has failed. A client that pipelines has sent its EXEC already, and relies on it.
     pub(crate) is_blind: bool,
@@ -46,13 +46,13 @@ impl Watched {
             let bytes = key.len() + KEY_COST_BYTES;
             self.keys.entry((database, key)).or_insert_with(|| {
                 self.bytes += bytes;
-                Seen::from_number(number.cast_unsigned())
+                WatchedVersion::from_number(number.cast_unsigned())
             });
         }
         b"+OK\r\n"
     }
 
-    pub(crate) fn looks(&self) -> impl Iterator<Item = Look<'_>> {
-        self.keys.iter().map(|((database, key), seen)| Look { seen: *seen, database: *database, key })
+    pub(crate) fn watched_keys(&self) -> impl Iterator<Item = WatchedKey<'_>> {
+        self.keys.iter().map(|((database, key), seen)| WatchedKey { seen: *seen, database: *database, key })
     }
 }

@@ -1,6 +1,6 @@
 //! What a client is sent unasked: between two replies, past those that are not ready.
 
-use crate::clients::Cut;
+use crate::clients::DisconnectReason;
 use crate::{Session, Ticket};
 use bytes::Bytes;
 
@@ -44,37 +44,38 @@ impl Session {
     #[inline]
     pub(crate) fn takes_push(&mut self, bytes: usize) -> bool {
         self.buffers = crate::session::Buffers::Used;
-        self.cut_if_slow(bytes);
-        !self.is_closing && !self.is_cut
+        self.disconnect_if_slow(bytes);
+        !self.is_closing && !self.is_disconnected
     }
 
     #[inline]
-    pub(crate) fn cut_if_slow(&mut self, coming_bytes: usize) {
+    pub(crate) fn disconnect_if_slow(&mut self, coming_bytes: usize) {
         let unsent =
             self.replies.output_bytes() + self.pushes.held.as_ref().map_or(0, |(_, held)| held.len());
         if unsent < SLOW_BYTES {
             self.pushes.slow_since_us = None;
         }
         if SLOW_BYTES <= unsent + coming_bytes {
-            self.judge_slow(unsent + coming_bytes);
+            self.check_slow(unsent + coming_bytes);
         }
     }
 
     #[cold]
-    fn judge_slow(&mut self, unsent: usize) {
+    fn check_slow(&mut self, unsent: usize) {
         let now_us = self.connection.clients.now_us();
         let since_us = *self.pushes.slow_since_us.get_or_insert(now_us);
         let is_limited = self.is_subscriber() || self.connection.is_monitor || self.pushes.held.is_some();
-        if is_limited && !self.is_cut && (PUSHED_BYTES_MAX < unsent || since_us + SLOW_US <= now_us) {
+        if is_limited && !self.is_disconnected && (PUSHED_BYTES_MAX < unsent || since_us + SLOW_US <= now_us)
+        {
             let client = &self.connection.record.address.peer;
             tracing::warn!(%client, unsent, "a subscriber or monitor reads too slowly and is disconnected");
-            self.cut_for(Cut::Slow);
+            self.disconnect_for(DisconnectReason::Slow);
         }
     }
 
-    pub(crate) fn cut_for(&mut self, why: Cut) {
-        if !core::mem::replace(&mut self.is_cut, true) {
-            self.connection.clients.all().pushes().count_cut(why);
+    pub(crate) fn disconnect_for(&mut self, why: DisconnectReason) {
+        if !core::mem::replace(&mut self.is_disconnected, true) {
+            self.connection.clients.all().pushes().count_disconnect(why);
         }
     }
 
@@ -86,7 +87,7 @@ impl Session {
     }
 
     /// A command is answered for which pushes may be held.
-    pub(crate) fn deed_done(&mut self) {
+    pub(crate) fn hub_op_done(&mut self) {
         if let Some((_, held)) = self.pushes.held.take_if(|(last, _)| *last < self.replies.first_ticket()) {
             self.push(&held);
         }

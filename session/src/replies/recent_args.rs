@@ -17,7 +17,7 @@ pub(crate) const WHOLE_BYTES_MAX: usize = 512;
 
 /// Where the arguments of one command are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Place {
+pub(crate) struct ArgsRange {
     at: u64,
     len: u32,
     /// Whether it is the command as it came.
@@ -37,10 +37,10 @@ pub(crate) struct RecentArgs {
 
 impl RecentArgs {
     /// Keeps the arguments of a command.
-    pub(crate) fn push<'a>(&mut self, args: impl ExactSizeIterator<Item = &'a [u8]>) -> Place {
-        let mut place = self.next_place();
+    pub(crate) fn push<'a>(&mut self, args: impl ExactSizeIterator<Item = &'a [u8]>) -> ArgsRange {
+        let mut range = self.next_range();
         if !self.has_room() {
-            return place;
+            return range;
         }
         let before = self.bytes.len();
         let count = args.len();
@@ -49,27 +49,27 @@ impl RecentArgs {
             self.bytes.extend_from_slice(&(arg.len() as u32).to_le_bytes());
             self.bytes.extend_from_slice(&arg[..arg.len().min(ARG_BYTES_MAX)]);
         }
-        place.len = (self.bytes.len() - before) as u32;
-        place
+        range.len = (self.bytes.len() - before) as u32;
+        range
     }
 
     /// Keeps the arguments of a command by its bytes, [`WHOLE_BYTES_MAX`] at most.
-    pub(crate) fn push_whole(&mut self, command: &[u8]) -> Place {
-        let place = self.next_place();
+    pub(crate) fn push_whole(&mut self, command: &[u8]) -> ArgsRange {
+        let range = self.next_range();
         if !self.has_room() {
-            return place;
+            return range;
         }
         self.bytes.extend_from_slice(command);
-        Place { len: command.len() as u32, is_whole: true, ..place }
+        ArgsRange { len: command.len() as u32, is_whole: true, ..range }
     }
 
-    fn next_place(&mut self) -> Place {
+    fn next_range(&mut self) -> ArgsRange {
         if self.forgotten > KEPT_BYTES_MAX {
             self.bytes.drain(..self.forgotten);
             self.start += self.forgotten as u64;
             self.forgotten = 0;
         }
-        Place { at: self.start + self.bytes.len() as u64, ..Place::default() }
+        ArgsRange { at: self.start + self.bytes.len() as u64, ..ArgsRange::default() }
     }
 
     fn has_room(&self) -> bool {
@@ -77,14 +77,14 @@ impl RecentArgs {
     }
 
     /// The arguments as the slow log shows them; `None` when they were not kept.
-    pub(crate) fn get(&self, place: Place) -> Option<Vec<Vec<u8>>> {
-        let from = usize::try_from(place.at.checked_sub(self.start)?).ok()?;
-        let to = from + place.len as usize;
-        if place.len == 0 || from < self.forgotten {
+    pub(crate) fn get(&self, range: ArgsRange) -> Option<Vec<Vec<u8>>> {
+        let from = usize::try_from(range.at.checked_sub(self.start)?).ok()?;
+        let to = from + range.len as usize;
+        if range.len == 0 || from < self.forgotten {
             return None;
         }
         let mut rest = self.bytes.get(from..to)?;
-        if place.is_whole {
+        if range.is_whole {
             let mut decoder = CommandDecoder::new(Limits::default());
             decoder.decode(rest).ok()?;
             return Some(as_shown(decoder.iter(rest)));
@@ -101,8 +101,8 @@ impl RecentArgs {
     }
 
     /// Forgets what was kept before a command.
-    pub(crate) fn forget_before(&mut self, place: Place) {
-        let before = place.at.saturating_sub(self.start).min(self.bytes.len() as u64);
+    pub(crate) fn forget_before(&mut self, range: ArgsRange) {
+        let before = range.at.saturating_sub(self.start).min(self.bytes.len() as u64);
         self.forgotten = self.forgotten.max(before as usize);
     }
 
@@ -114,7 +114,7 @@ impl RecentArgs {
     }
 
     /// Forgets everything and gives the memory back.
-    pub(crate) fn give_back_buffer(&mut self) {
+    pub(crate) fn free_buffer(&mut self) {
         self.clear();
         self.bytes = Vec::new();
     }
@@ -200,7 +200,7 @@ mod tests {
         for (whole, args) in commands {
             assert!(whole.len() <= WHOLE_BYTES_MAX);
             let places = [recent.push_whole(&whole), recent.push(args.iter().copied())];
-            let [as_whole, by_args] = places.map(|place| recent.get(place).unwrap());
+            let [as_whole, by_args] = places.map(|range| recent.get(range).unwrap());
             assert_eq!(as_whole, by_args);
         }
     }
@@ -219,12 +219,12 @@ mod tests {
         let mut recent = RecentArgs::default();
         let mut before = recent.push([&b"first"[..]].into_iter());
         for i in 0..10_000_u32 {
-            let place = recent.push([&i.to_le_bytes()[..], &[b'x'; 100]].into_iter());
-            recent.forget_before(place);
+            let range = recent.push([&i.to_le_bytes()[..], &[b'x'; 100]].into_iter());
+            recent.forget_before(range);
             assert_eq!(recent.get(before), None);
-            assert_eq!(recent.get(place).unwrap()[0], i.to_le_bytes());
+            assert_eq!(recent.get(range).unwrap()[0], i.to_le_bytes());
             assert!(recent.bytes.len() <= KEPT_BYTES_MAX + 300);
-            before = place;
+            before = range;
         }
     }
 }

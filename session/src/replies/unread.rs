@@ -64,7 +64,7 @@ impl Session {
     fn is_backed_up(&self) -> bool {
         OUTPUT_PAUSE_BYTES <= self.replies.output_bytes()
             && self.connection.is_authenticated()
-            && !self.is_cut
+            && !self.is_disconnected
     }
 
     pub(crate) fn dismiss_if_deadlocked(&mut self) {
@@ -73,7 +73,7 @@ impl Session {
         let here = (self.replies.first_ticket(), unsent);
         match self.flow {
             Flow::Dismissed { since_us, unsent: then } if then == unsent => {
-                self.is_cut |= since_us + DISMISSED_US <= now_us
+                self.is_disconnected |= since_us + DISMISSED_US <= now_us
             }
             Flow::Dismissed { .. } => self.flow = Flow::Dismissed { since_us: now_us, unsent },
             _ if !waits_for_client || self.wants_input() || self.is_input_ended => self.flow = Flow::Moving,
@@ -93,7 +93,7 @@ impl Session {
             // The memory is needed now, and no error can follow a reply that is half sent.
             let client = &self.connection.record.address.peer;
             tracing::warn!(%client, held, "clients hold too much memory: one that holds more than its share is cut");
-            (self.is_cut, self.start, self.input) = (true, 0, Vec::new());
+            (self.is_disconnected, self.start, self.input) = (true, 0, Vec::new());
             self.replies.drop_all();
             self.connection.clients.all().count_held(&mut self.counted, 0);
         } else if OUTPUT_BYTES_MAX < self.replies.output_bytes() + self.replies.waiting_bytes()

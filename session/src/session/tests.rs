@@ -31,13 +31,13 @@ impl Host for Fake {
         self.me.as_ref()
     }
 
-    fn facts(&self) -> Facts {
-        Facts {
+    fn facts(&self) -> ProcessInfo {
+        ProcessInfo {
             run_id: "r".repeat(40),
             tcp_port: 6379,
             keyspace: self.me.as_ref().map(|_| Keyspace { keys: 5, expires: 1, ..Keyspace::default() }),
             follower_reads: None,
-            ..Facts::default()
+            ..ProcessInfo::default()
         }
     }
 
@@ -63,8 +63,8 @@ fn address() -> Address {
 
 fn session(mode: Mode) -> Session {
     let clients = Clients::new(1);
-    let place = clients.accept(u64::MAX).unwrap();
-    Session::new(mode, place, &address(), clients.worker(0))
+    let permit = clients.accept(u64::MAX).unwrap();
+    Session::new(mode, permit, &address(), clients.worker(0))
 }
 
 /// Feeds `input`; answers each ask with its arguments joined by blanks; returns the output and whether it is over.
@@ -74,9 +74,9 @@ fn talk(mode: Mode, host: &Fake, input: &[u8], piece: usize) -> (String, bool) {
     for piece in input.chunks(piece) {
         session.push_input(piece);
         let mut answers = Vec::new();
-        while let Some(ask) = session.next(host) {
-            let words: Vec<_> = ask.args.iter().map(String::from_utf8_lossy).collect();
-            answers.push((ask.ticket, format!("+{}\r\n", words.join(" "))));
+        while let Some(command) = session.next(host) {
+            let words: Vec<_> = command.args.iter().map(String::from_utf8_lossy).collect();
+            answers.push((command.ticket, format!("+{}\r\n", words.join(" "))));
         }
         for (ticket, answer) in answers.into_iter().rev() {
             session.answer(ticket, answer.as_bytes());
@@ -404,8 +404,8 @@ fn keys_of_several_slots_are_refused_where_they_cannot_be_split() {
     let mut session = session(Mode::Proxy);
     session.push_input(b"GET foo\r\nMGET a b\r\nDBSIZE\r\n");
     let mut slots = Vec::new();
-    while let Some(ask) = session.next(&proxy()) {
-        slots.push(ask.slots);
+    while let Some(command) = session.next(&proxy()) {
+        slots.push(command.slots);
     }
     assert_eq!(slots, [Slots::One(Slot(12182)), Slots::Many, Slots::None]);
 }
@@ -553,8 +553,8 @@ fn full_pipeline_stops_decoding_until_an_answer_comes() {
     see_replies(&mut session, 300, b"$-1\r\n");
     session.push_input(&b"GET a\r\n".repeat(PIPELINE_MAX + 5));
     let mut tickets = Vec::new();
-    while let Some(ask) = session.next(&proxy()) {
-        tickets.push(ask.ticket);
+    while let Some(command) = session.next(&proxy()) {
+        tickets.push(command.ticket);
     }
     assert_eq!(tickets.len(), PIPELINE_MAX);
     assert!(!session.wants_input() && !session.wants_next());
@@ -587,8 +587,8 @@ fn large_replies_shorten_the_pipeline_so_that_the_client_is_not_cut() {
     session.push_input(&b"GET a\r\n".repeat(100));
     let (mut tickets, mut answered) = (Vec::new(), 0);
     while answered < 100 {
-        while let Some(ask) = session.next(&proxy()) {
-            tickets.push(ask.ticket);
+        while let Some(command) = session.next(&proxy()) {
+            tickets.push(command.ticket);
         }
         // All answers come at once, the last one first, and then the client reads.
         assert!(!tickets.is_empty());
@@ -699,10 +699,10 @@ fn what_follows_a_change_of_settings_waits_for_it() {
     let mut session = session(Mode::Proxy);
     session.push_input(b"config set timeout 5 slowlog-max-len 7\r\nCONFIG GET timeout\r\nGET k\r\n");
     assert!(session.next(&host).is_none());
-    let (ticket, write) = session.take_errand().unwrap();
+    let (ticket, write) = session.take_meta_request().unwrap();
     let pairs = [("timeout", "5"), ("slowlog-max-len", "7")].map(|(n, v)| (n.to_owned(), v.to_owned()));
     assert_eq!(write, MetaWrite::Set(pairs.clone().into()));
-    assert!(session.take_errand().is_none() && !session.wants_next() && !session.wants_input());
+    assert!(session.take_meta_request().is_none() && !session.wants_next() && !session.wants_input());
     assert!(session.next(&host).is_none() && session.output().is_empty());
 
     host.map.as_mut().unwrap().settings = pairs.into();
@@ -724,7 +724,7 @@ fn scans_and_questions_of_slots_go_to_the_slot() {
     let slots = |host: &Fake, line: &str| {
         let mut session = session(if host.me.is_some() { Mode::Node } else { Mode::Proxy });
         session.push_input(format!("{line}\r\n").as_bytes());
-        session.next(host).map(|ask| (ask.spec.command, ask.slots))
+        session.next(host).map(|command| (command.spec.command, command.slots))
     };
     let at = ringfort_resp::Cursor::new(77, 5).number();
     assert_eq!(slots(&proxy(), &format!("SCAN {at}")), Some((Command::Scan, Slots::One(Slot(77)))));
@@ -740,9 +740,9 @@ fn a_write_waits_for_a_scan() {
     let mut session = session(Mode::Proxy);
     session.push_input(b"SCAN 0\r\nSET k v\r\n");
     let mut reads = PendingReads::default();
-    let scan = session.next(&proxy()).map(|ask| {
-        reads.add(&ask);
-        ask.ticket
+    let scan = session.next(&proxy()).map(|command| {
+        reads.add(&command);
+        command.ticket
     });
     assert!(session.next(&proxy()).is_some_and(|write| reads.conflicts_with(&write)));
     reads.remove(scan.unwrap());
@@ -796,11 +796,13 @@ impl Pair {
 
     fn go_on(&mut self, who: usize) -> String {
         let session = &mut self.sessions[who];
-        for key in self.clients.worker(who).take_noted() {
+        for key in self.clients.worker(who).take_signalled() {
             assert_eq!(key, 100 + who as u64);
-            session.attend();
+            session.process_signals();
         }
-        while let Some((ticket, name)) = session.next(&self.host).map(|ask| (ask.ticket, ask.spec.name)) {
+        while let Some((ticket, name)) =
+            session.next(&self.host).map(|command| (command.ticket, command.spec.name))
+        {
             session.answer(ticket, format!("+{name}\r\n").as_bytes());
         }
         let output = String::from_utf8(session.output().to_vec()).unwrap();
@@ -1101,16 +1103,16 @@ fn latencies_are_told_as_redis_tells_them() {
 fn silent_clients_are_cut_after_the_timeout() {
     let mut pair = Pair::new();
     pair.set_now(60_000_000);
-    pair.sessions.iter_mut().for_each(Session::cut_if_idle);
+    pair.sessions.iter_mut().for_each(Session::disconnect_if_idle);
     assert!(!pair.sessions[0].is_over(), "there is no timeout");
     pair.set("timeout", "59");
     pair.say(0, "MONITOR");
     pair.say(1, "PING");
     pair.set_now(119_999_999);
-    pair.sessions.iter_mut().for_each(Session::cut_if_idle);
+    pair.sessions.iter_mut().for_each(Session::disconnect_if_idle);
     assert!(!pair.sessions[1].is_over());
     pair.set_now(120_000_000);
-    pair.sessions.iter_mut().for_each(Session::cut_if_idle);
+    pair.sessions.iter_mut().for_each(Session::disconnect_if_idle);
     assert_eq!(
         [pair.sessions[0].is_over(), pair.sessions[1].is_over()],
         [false, true],
@@ -1125,10 +1127,13 @@ fn info_of_a_proxy_waits_for_the_number_of_keys() {
     let mut session = session(Mode::Proxy);
     session.push_input(b"INFO keyspace\r\nINFO server\r\nINFO\r\nINFO\r\n");
     let asks: Vec<_> = core::iter::from_fn(|| {
-        session.next(&proxy()).map(|ask| (ask.ticket, ask.spec.command, ask.args.len()))
+        session.next(&proxy()).map(|command| (command.ticket, command.spec.command, command.args.len()))
     })
     .collect();
-    assert_eq!(asks.iter().map(|ask| (ask.1, ask.2)).collect::<Vec<_>>(), [(Command::DbSize, 1); 3]);
+    assert_eq!(
+        asks.iter().map(|command| (command.1, command.2)).collect::<Vec<_>>(),
+        [(Command::DbSize, 1); 3]
+    );
     session.answer(asks[0].0, b":7\r\n");
     let first = String::from_utf8_lossy(session.output()).into_owned();
     assert!(first.starts_with("$44\r\n# Keyspace\r\ndb0:keys=7,expires=0,avg_ttl=0\r\n\r\n$"), "{first}");
@@ -1155,18 +1160,18 @@ fn buffers_of_a_session_that_rests_are_given_back() {
     let kept = session.buffer_bytes();
     assert!(100_000 < kept, "{kept}: what is kept from one command to the next");
     // Used since the last look: they stay.
-    assert!(!session.give_back_buffers());
+    assert!(!session.free_buffers());
     run(&mut session, b"PING\r\n");
-    assert!(!session.give_back_buffers() && session.buffer_bytes() == kept);
-    assert!(session.give_back_buffers() && session.buffer_bytes() == 0);
-    assert!(!session.give_back_buffers(), "there is nothing more to give");
+    assert!(!session.free_buffers() && session.buffer_bytes() == kept);
+    assert!(session.free_buffers() && session.buffer_bytes() == 0);
+    assert!(!session.free_buffers(), "there is nothing more to give");
 
     // What is not whole, not answered or not sent stays, however long the client is silent.
     for bytes in [&b"*2\r\n$4\r\nECHO\r\n$"[..], b"1\r\nx\r\nGET k\r\n", b"PING\r\n"] {
         session.push_input(bytes);
-        let ticket = session.next(&host).map(|ask| ask.ticket);
+        let ticket = session.next(&host).map(|command| command.ticket);
         for _ in 0..3 {
-            assert!(!session.give_back_buffers());
+            assert!(!session.free_buffers());
         }
         if let Some(ticket) = ticket {
             session.answer(ticket, b"$1\r\nv\r\n");
@@ -1174,7 +1179,7 @@ fn buffers_of_a_session_that_rests_are_given_back() {
     }
     assert_eq!(session.output(), b"$1\r\nx\r\n$1\r\nv\r\n+PONG\r\n");
     session.sent(session.output().len());
-    assert!(session.give_back_buffers());
+    assert!(session.free_buffers());
 }
 
 #[test]
@@ -1183,11 +1188,11 @@ fn a_change_of_the_functions_waits_for_all_commands_before_it() {
     session.push_input(b"GET a\r\nGET b\r\nPING\r\nFUNCTION LOAD \"#!lua name=lib\\n\"\r\n");
     let [a, b] = [(); 2].map(|()| session.next(&host).unwrap().ticket);
     for ticket in [b, a] {
-        assert!(session.next(&host).is_none() && session.take_errand().is_none());
+        assert!(session.next(&host).is_none() && session.take_meta_request().is_none());
         session.answer(ticket, b"+OK\r\n");
     }
     assert!(session.next(&host).is_none());
-    let (ticket, _) = session.take_errand().unwrap();
+    let (ticket, _) = session.take_meta_request().unwrap();
     session.answer(ticket, b"+OK\r\n");
     assert_eq!(session.output(), b"+OK\r\n+OK\r\n+PONG\r\n$3\r\nlib\r\n");
 }

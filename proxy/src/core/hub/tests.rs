@@ -7,8 +7,8 @@ use crate::testing;
 use crate::{ClientId, Proxy};
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::link::LinkId;
-use ringfort_wire::leads::Office;
-use ringfort_wire::watch::{Note, Watch};
+use ringfort_wire::hub::{HubEvent, HubRequest};
+use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, Reply, Request, RequestKind, Status, carried, frame};
 use std::sync::Arc;
 
@@ -32,16 +32,16 @@ fn link(node: usize) -> LinkId {
     LinkId { node, worker: 0 }
 }
 
-fn office(term: u64, previous_term: u64, has_told: bool) -> Note<'static> {
-    Note::Office { partition: P, office: Office { incarnation: 1, term }, previous_term, has_told }
+fn new_term(term: u64, previous_term: u64, has_told: bool) -> HubEvent<'static> {
+    HubEvent::Office { partition: P, office: LeaderTerm { incarnation: 1, term }, previous_term, has_told }
 }
 
-fn message(publisher: u64, number: u64, payload: &[u8]) -> Note<'_> {
-    Note::Message { partition: P, publisher, number, ids: FIRST, channel: b"c", payload }
+fn message(publisher: u64, number: u64, payload: &[u8]) -> HubEvent<'_> {
+    HubEvent::Message { partition: P, publisher, number, ids: FIRST, channel: b"c", payload }
 }
 
-fn published(number: u64) -> Note<'static> {
-    Note::Published { partition: P, number, subscribers: 1, hubs: &[[9; 8]] }
+fn published(number: u64) -> HubEvent<'static> {
+    HubEvent::Published { partition: P, number, subscribers: 1, hubs: &[[9; 8]] }
 }
 
 impl Bench {
@@ -54,8 +54,8 @@ impl Bench {
             Self { proxy, clients, now_us: 0, unread: Default::default(), subscriber: ClientId(0) };
         bench.subscriber = bench.open("SUBSCRIBE c");
         (0..3).for_each(|node| drop(bench.serve(node)));
-        bench.tell(0, &[office(1, 0, false)]);
-        assert_eq!(bench.heard(), "subscribe c :1");
+        bench.send_events(0, &[new_term(1, 0, false)]);
+        assert_eq!(bench.received(), "subscribe c :1");
         bench
     }
 
@@ -82,11 +82,11 @@ impl Bench {
         self.turn();
     }
 
-    fn tell(&mut self, node: usize, notes: &[Note<'_>]) {
-        for note in notes {
+    fn send_events(&mut self, node: usize, events: &[HubEvent<'_>]) {
+        for event in events {
             let mut bytes = Vec::new();
-            note.encode(&mut bytes);
-            self.proxy.link_note(link(node), &bytes[frame::FRAME_HEADER_BYTES..], self.now_us).unwrap();
+            event.encode(&mut bytes);
+            self.proxy.link_hub_event(link(node), &bytes[frame::FRAME_HEADER_BYTES..], self.now_us).unwrap();
         }
         self.turn();
     }
@@ -99,12 +99,14 @@ impl Bench {
     fn serve(&mut self, node: usize) -> Vec<String> {
         let mut seen = Vec::new();
         for body in self.take(node, Kind::Watch) {
-            match Watch::decode(&body).unwrap() {
-                Watch::Sync { serial } => self.tell(node, &[Note::Synced { serial }]),
-                Watch::Publish { number, payload, .. } => {
+            match HubRequest::decode(&body).unwrap() {
+                HubRequest::Sync { serial } => self.send_events(node, &[HubEvent::Synced { serial }]),
+                HubRequest::Publish { number, payload, .. } => {
                     seen.push(format!("{number} {}", payload.escape_ascii()))
                 }
-                Watch::Resume { receipts: [_, number], .. } => seen.push(format!("receipt {}", number[0])),
+                HubRequest::Resume { receipts: [_, number], .. } => {
+                    seen.push(format!("receipt {}", number[0]))
+                }
                 _ => {}
             }
         }
@@ -126,7 +128,7 @@ impl Bench {
     fn wait(&mut self, us: u64, alive: &[usize]) {
         for _ in 0..us / 100_000 {
             self.now_us += 100_000;
-            alive.iter().for_each(|node| self.tell(*node, &[Note::Beat {}]));
+            alive.iter().for_each(|node| self.send_events(*node, &[HubEvent::Beat {}]));
         }
     }
 
@@ -138,7 +140,7 @@ impl Bench {
         words.chain(self.proxy.client_is_over(client).then_some("cut")).collect::<Vec<_>>().join(" ")
     }
 
-    fn heard(&mut self) -> String {
+    fn received(&mut self) -> String {
         self.read(self.subscriber)
     }
 }
@@ -148,7 +150,7 @@ fn a_subscription_is_confirmed_when_the_leader_has_it() {
     let mut bench = Bench::new();
     let second = bench.open("SUBSCRIBE c\nPING");
     bench.serve(1);
-    bench.tell(0, &[message(5, 1, b"early")]);
+    bench.send_events(0, &[message(5, 1, b"early")]);
     assert_eq!(bench.read(second), "");
     bench.serve(0);
     assert_eq!(bench.read(second), "subscribe c :1 pong ");
@@ -160,17 +162,17 @@ fn a_subscription_is_confirmed_when_the_leader_has_it() {
 
 #[test]
 fn what_a_leader_has_counted_follows_the_confirmation_unless_there_is_a_gap() {
-    let due = Note::Due { partition: P, publisher: 5, number: 3 };
-    for (between, first) in [(Note::Beat {}, " message c b"), (due, "")] {
+    let due = HubEvent::Due { partition: P, publisher: 5, number: 3 };
+    for (between, first) in [(HubEvent::Beat {}, " message c b"), (due, "")] {
         let mut bench = Bench::new();
         let client = bench.open("SUBSCRIBE c a");
-        bench.tell(0, &[message(5, 1, b"uncounted")]);
+        bench.send_events(0, &[message(5, 1, b"uncounted")]);
         bench.serve(0);
-        bench.tell(0, &[message(5, 2, b"b"), between, message(5, 4, b"d")]);
+        bench.send_events(0, &[message(5, 2, b"b"), between, message(5, 4, b"d")]);
         assert_eq!(bench.read(client), "");
         // That of the channel `a`.
-        let (partition, office) = (15, Office { incarnation: 1, term: 1 });
-        bench.tell(0, &[Note::Office { partition, office, previous_term: 0, has_told: false }]);
+        let (partition, office) = (15, LeaderTerm { incarnation: 1, term: 1 });
+        bench.send_events(0, &[HubEvent::Office { partition, office, previous_term: 0, has_told: false }]);
         bench.serve(0);
         assert_eq!(bench.read(client), format!("subscribe c :1 subscribe a :2{first} message c d"));
     }
@@ -189,49 +191,50 @@ fn names_that_wait_for_a_leader_count_among_what_clients_hold() {
 #[test]
 fn a_new_leader_neither_overtakes_nor_repeats() {
     let mut bench = Bench::new();
-    let due = Note::Due { partition: P, publisher: 5, number: 1 };
-    bench.tell(1, &[office(3, 1, false), due, message(5, 2, b"b"), message(6, 1, b"c")]);
-    bench.tell(0, &[message(5, 1, b"a"), message(5, 2, b"b"), Note::Farewell { partition: P }]);
-    assert_eq!(bench.heard(), "message c a message c b message c c");
+    let due = HubEvent::Due { partition: P, publisher: 5, number: 1 };
+    bench.send_events(1, &[new_term(3, 1, false), due, message(5, 2, b"b"), message(6, 1, b"c")]);
+    bench.send_events(0, &[message(5, 1, b"a"), message(5, 2, b"b"), HubEvent::Farewell { partition: P }]);
+    assert_eq!(bench.received(), "message c a message c b message c c");
     // One that stands still says no farewell, and is not listened to when it wakes.
-    bench.tell(2, &[office(4, 3, false), message(5, 3, b"d")]);
+    bench.send_events(2, &[new_term(4, 3, false), message(5, 3, b"d")]);
     bench.wait(600_000, &[2]);
-    bench.tell(1, &[message(7, 1, b"late")]);
-    assert_eq!(bench.heard(), "message c d");
+    bench.send_events(1, &[message(7, 1, b"late")]);
+    assert_eq!(bench.received(), "message c d");
 }
 
 #[test]
 fn who_may_have_missed_something_is_cut() {
-    let due = Note::Due { partition: P, publisher: 5, number: 1 };
-    let table: [(&[Note<'_>], u64, &str); 6] = [
-        (&[office(2, 1, false)], 6, ""),
-        (&[office(2, 1, false), due], 0, "cut"),
-        (&[office(2, 1, true)], 0, "cut"),
-        (&[office(3, 2, false)], 1, "cut"),
+    let due = HubEvent::Due { partition: P, publisher: 5, number: 1 };
+    let table: [(&[HubEvent<'_>], u64, &str); 6] = [
+        (&[new_term(2, 1, false)], 6, ""),
+        (&[new_term(2, 1, false), due], 0, "cut"),
+        (&[new_term(2, 1, true)], 0, "cut"),
+        (&[new_term(3, 2, false)], 1, "cut"),
         (&[], 4, ""),
         (&[], 5, "cut"),
     ];
-    for (notes, seconds, expected) in table {
+    for (events, seconds, expected) in table {
         let mut bench = Bench::new();
         bench.proxy.link_down(link(0), 0);
-        bench.tell(1, notes);
+        bench.send_events(1, events);
         bench.wait(seconds * SECOND_US, &[1]);
-        assert_eq!(bench.heard(), expected, "{notes:?}");
+        assert_eq!(bench.received(), expected, "{events:?}");
     }
     let mut bench = Bench::new();
     let newer = bench.open("SUBSCRIBE {c}2");
     bench.serve(0);
-    bench.tell(0, &[Note::Farewell { partition: P }]);
-    bench.tell(1, &[office(2, 1, false)]);
-    assert_eq!([bench.heard(), bench.read(newer)], ["", "cut"], "the office began without it");
+    bench.send_events(0, &[HubEvent::Farewell { partition: P }]);
+    bench.send_events(1, &[new_term(2, 1, false)]);
+    assert_eq!([bench.received(), bench.read(newer)], ["", "cut"], "the office began without it");
 }
 
 #[test]
 fn watches_are_set_again_when_a_node_has_forgotten_them() {
     let mut bench = Bench::new();
-    bench.tell(1, &[Note::Forgot {}]);
-    let is_set =
-        |(_, body): &(Kind, Vec<u8>)| matches!(Watch::decode(body), Ok(Watch::Subscribe { name: b"c", .. }));
+    bench.send_events(1, &[HubEvent::Forgot {}]);
+    let is_set = |(_, body): &(Kind, Vec<u8>)| {
+        matches!(HubRequest::decode(body), Ok(HubRequest::Subscribe { name: b"c", .. }))
+    };
     assert!(bench.unread[1].iter().any(is_set));
 }
 
@@ -240,8 +243,8 @@ fn the_next_leader_gets_the_receipts_and_what_is_unanswered() {
     let mut bench = Bench::new();
     let publisher = bench.open("PUBLISH c a\nPUBLISH c b");
     assert_eq!(bench.serve(0), ["1 a", "2 b"]);
-    bench.tell(0, &[published(1), Note::Farewell { partition: P }]);
-    bench.tell(2, &[office(2, 1, false)]);
+    bench.send_events(0, &[published(1), HubEvent::Farewell { partition: P }]);
+    bench.send_events(2, &[new_term(2, 1, false)]);
     assert_eq!(bench.serve(2), ["receipt 1", "2 b"]);
     bench.wait(2 * SECOND_US, &[2]);
     assert!(bench.read(publisher).starts_with(":1 -ERR outcome unknown"));
@@ -266,7 +269,7 @@ fn a_publication_follows_its_write_even_when_the_client_is_gone() {
         assert!(bench.serve(0).is_empty());
         bench.commit(reply);
         assert_eq!(bench.serve(0), ["1 a"], "{lines}");
-        bench.tell(0, &[published(1)]);
+        bench.send_events(0, &[published(1)]);
         assert_eq!(bench.read(client), if is_gone { "cut" } else { expected });
         assert_eq!(bench.proxy.clients(), if is_gone { 1 } else { 2 });
     }
@@ -287,7 +290,7 @@ fn what_a_reply_carries_keeps_its_place_among_the_publications() {
     }
     bench.turn();
     assert_eq!(bench.serve(0), ["1 a", "2 b", "3 c"]);
-    bench.tell(0, &[1, 2, 3].map(published));
+    bench.send_events(0, &[1, 2, 3].map(published));
     assert_eq!(bench.read(client), "+OK +OK :1 +OK :1");
 }
 
@@ -297,9 +300,9 @@ fn a_push_passes_a_reply_that_waits_and_splits_none() {
     let client = bench.open("HELLO 3\nSUBSCRIBE c\nMULTI\nSET c v\nPUBLISH c b\nEXEC");
     bench.serve(0);
     bench.read(client);
-    bench.tell(0, &[message(5, 1, b"a")]);
+    bench.send_events(0, &[message(5, 1, b"a")]);
     bench.commit(b"*1\r\n+OK\r\n");
-    bench.tell(0, &[message(1, 1, b"b"), published(1)]);
+    bench.send_events(0, &[message(1, 1, b"b"), published(1)]);
     assert_eq!(bench.read(client), "message c a +OK :1 message c b");
 }
 
@@ -308,7 +311,7 @@ fn a_slow_subscriber_is_cut_at_either_limit() {
     let payload = vec![b'x'; 9 << 20];
     for (messages, seconds, is_cut) in [(3, 59, false), (4, 0, true), (1, 61, true)] {
         let mut bench = Bench::new();
-        (1..=messages).for_each(|number| bench.tell(0, &[message(5, number, &payload)]));
+        (1..=messages).for_each(|number| bench.send_events(0, &[message(5, number, &payload)]));
         bench.wait(seconds * SECOND_US, &[0]);
         assert_eq!(bench.proxy.client_is_over(bench.subscriber), is_cut, "{messages} messages, {seconds} s");
     }
@@ -321,12 +324,12 @@ fn many_subscribers_are_written_to_at_once_except_just_after_a_burst() {
     bench.serve(0);
     bench.proxy.take_touched();
     let written_after = |bench: &mut Bench, numbers: core::ops::Range<u64>| {
-        bench.tell(0, &numbers.map(|number| message(5, number, b"m")).collect::<Vec<_>>());
+        bench.send_events(0, &numbers.map(|number| message(5, number, b"m")).collect::<Vec<_>>());
         bench.proxy.take_touched().len()
     };
     assert_eq!([1..2, 2..3, 3..9, 9..10].map(|numbers| written_after(&mut bench, numbers)), [10, 10, 10, 0]);
     bench.now_us = bench.proxy.next_wakeup_us().unwrap();
     assert_eq!(bench.now_us, 250);
     assert_eq!([10..10, 10..11].map(|numbers| written_after(&mut bench, numbers)), [10, 10]);
-    assert_eq!(bench.heard(), ["message c m"; 10].join(" "));
+    assert_eq!(bench.received(), ["message c m"; 10].join(" "));
 }

@@ -9,7 +9,7 @@
 use super::row_for;
 use crate::clients::WorkerClients;
 use crate::commands::function;
-use crate::script_cache::{Fact, Traits};
+use crate::script_cache::{ScriptKey, Traits};
 use crate::{Args, Host, Mode, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, reply};
@@ -64,10 +64,10 @@ impl Request {
 /// What a job's request is for.
 #[derive(Debug, Clone, Copy)]
 enum Stage {
-    Probe(Fact),
+    Probe(ScriptKey),
     /// With what the probe has found: a follower may have answered that, and is not asked now.
-    Find(Fact, Option<Traits>),
-    Keep(Fact, Traits),
+    Find(ScriptKey, Option<Traits>),
+    Keep(ScriptKey, Traits),
     /// With the redirections so far.
     Run(u8),
     Check(Sha),
@@ -97,7 +97,7 @@ pub(crate) struct Job {
     /// The request for which the others prepare; `None` for a script that is queued.
     last: Option<Request>,
     /// What was learned although some partition could not be reached. It is forgotten if the script fails too.
-    doubted: Option<Fact>,
+    doubted: Option<ScriptKey>,
 }
 
 impl Job {
@@ -132,13 +132,16 @@ impl Job {
     }
 
     /// Makes sure that a script is loaded where it will run.
-    pub(super) fn probe(name: &[u8], slots: Slots, fact: Fact) -> Self {
-        Self::new(Stage::Probe(fact), Request::new(Command::ScriptCount, slots, [name]))
+    pub(super) fn probe(name: &[u8], slots: Slots, script_key: ScriptKey) -> Self {
+        Self::new(Stage::Probe(script_key), Request::new(Command::ScriptCount, slots, [name]))
     }
 
     /// Leaves a body where it will run.
-    pub(super) fn keep(body: &[u8], slots: Slots, fact: Fact, traits: Traits) -> Self {
-        Self::new(Stage::Keep(fact, traits), Request::new(Command::ScriptKeep, slots, [EVALUATED, body]))
+    pub(super) fn keep(body: &[u8], slots: Slots, script_key: ScriptKey, traits: Traits) -> Self {
+        Self::new(
+            Stage::Keep(script_key, traits),
+            Request::new(Command::ScriptKeep, slots, [EVALUATED, body]),
+        )
     }
 
     /// Runs a script, and follows it to the partition of its first key.
@@ -165,35 +168,37 @@ impl Job {
         match self.stage {
             Stage::Probe(_) if is_error && self.last.is_none() => Progress::Answers(Vec::new()),
             Stage::Probe(_) | Stage::Load(_) | Stage::Exists(_) | Stage::Kill if is_error => Progress::Passes,
-            Stage::Probe(fact) => match Traits::from_counts(&integers(answer)) {
-                Some((traits, true)) => self.run_last(fact, traits, mode, clients),
+            Stage::Probe(script_key) => match Traits::from_counts(&integers(answer)) {
+                Some((traits, true)) => self.run_last(script_key, traits, mode, clients),
                 found => {
                     let find = Request::new(Command::ScriptBody, Slots::None, self.request.args().rest());
-                    self.ask(Stage::Find(fact, found.map(|(traits, _)| traits)), find)
+                    self.send(Stage::Find(script_key, found.map(|(traits, _)| traits)), find)
                 }
             },
-            Stage::Find(fact, probed) => match (bulk(answer), probed) {
+            Stage::Find(script_key, probed) => match (bulk(answer), probed) {
                 (Some(body), _) => {
                     let spread = Request::new(Command::ScriptKeep, Slots::None, [LOADED, body]);
-                    self.ask(Stage::Keep(fact, Traits::of(body)), spread)
+                    self.send(Stage::Keep(script_key, Traits::of(body)), spread)
                 }
-                (None, Some(traits)) => self.run_last(fact, traits, mode, clients),
+                (None, Some(traits)) => self.run_last(script_key, traits, mode, clients),
                 (None, None) => {
-                    clients.scripts().forget(Fact::kept(&self.request.args().get(1).to_ascii_lowercase()));
+                    clients
+                        .scripts()
+                        .forget(ScriptKey::kept(&self.request.args().get(1).to_ascii_lowercase()));
                     answers(|reply| self.last.iter().for_each(|_| reply.error(NO_SCRIPT)))
                 }
             },
             // Also after an error, which may be that of another partition. The script's own will tell.
-            Stage::Keep(fact, traits) => {
+            Stage::Keep(script_key, traits) => {
                 let is_final = answer.starts_with(b"-ERR") && !answer.starts_with(b"-ERR outcome unknown");
-                self.doubted = (is_error && !is_final).then_some(fact);
-                self.run_last(fact, traits, mode, clients)
+                self.doubted = (is_error && !is_final).then_some(script_key);
+                self.run_last(script_key, traits, mode, clients)
             }
             Stage::Run(redirects) => {
                 let is_keyless = self.request.args().get(2) == b"0";
                 let Some(slot) = elsewhere(answer).filter(|_| is_keyless && redirects < REDIRECTS_MAX) else {
-                    if is_error && let Some(fact) = self.doubted {
-                        clients.scripts().forget(fact);
+                    if is_error && let Some(script_key) = self.doubted {
+                        clients.scripts().forget(script_key);
                     }
                     return Progress::Passes;
                 };
@@ -202,7 +207,7 @@ impl Job {
             }
             // Also after an error: the partitions that answer are to have it.
             Stage::Check(sha) => match (Traits::from_counts(&integers(answer)), self.last.take()) {
-                (None | Some((_, false)), Some(load)) => self.ask(Stage::Load(sha), load),
+                (None | Some((_, false)), Some(load)) => self.send(Stage::Load(sha), load),
                 _ => answers(|reply| reply.bulk(&sha.hex())),
             },
             Stage::Load(sha) => answers(|reply| reply.bulk(&sha.hex())),
@@ -228,17 +233,23 @@ impl Job {
         }
     }
 
-    fn ask(&mut self, stage: Stage, request: Request) -> Progress {
+    fn send(&mut self, stage: Stage, request: Request) -> Progress {
         (self.stage, self.request) = (stage, request);
         Progress::Asks
     }
 
     /// The body is where it has to be.
-    fn run_last(&mut self, fact: Fact, traits: Traits, mode: Mode, clients: &WorkerClients) -> Progress {
-        clients.scripts().learn(fact, traits);
+    fn run_last(
+        &mut self,
+        script_key: ScriptKey,
+        traits: Traits,
+        mode: Mode,
+        clients: &WorkerClients,
+    ) -> Progress {
+        clients.scripts().learn(script_key, traits);
         let Some(script) = self.last.take() else { return Progress::Answers(Vec::new()) };
         match row_for(script.spec, traits, mode) {
-            Ok(spec) => self.ask(Stage::Run(0), Request { spec, ..script }),
+            Ok(spec) => self.send(Stage::Run(0), Request { spec, ..script }),
             Err(error) => answers(|reply| reply.error(error)),
         }
     }

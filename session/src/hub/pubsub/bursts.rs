@@ -3,7 +3,7 @@
 //! A write to a socket costs as much as a hundred messages in it, and each turn would make one for each subscriber.
 //! A message that comes alone leaves at once.
 
-use crate::hub::{Audience, Hub};
+use crate::hub::{Hub, HubClients};
 use core::mem::take;
 use std::collections::BTreeMap;
 
@@ -24,9 +24,9 @@ pub(in crate::hub) struct Bursts {
 
 impl Bursts {
     /// Whether a message for a subject waits for [`Hub::send_bursts`].
-    pub(in crate::hub) fn hold(&mut self, subject: u64, members: usize) -> bool {
+    pub(in crate::hub) fn hold(&mut self, subscribed: u64, members: usize) -> bool {
         if MEMBERS_MIN <= members {
-            *self.held.entry(subject).or_default() += 1;
+            *self.held.entry(subscribed).or_default() += 1;
         }
         MEMBERS_MIN <= members
     }
@@ -37,16 +37,16 @@ impl Bursts {
 }
 
 impl Hub {
-    pub(in crate::hub) fn send_bursts(&mut self, audience: &mut impl Audience) {
+    pub(in crate::hub) fn send_bursts(&mut self, clients: &mut impl HubClients) {
         if self.now_us < self.bursts.next_timer_us() {
             return;
         }
         let mut pause_us = 0;
         for (id, messages) in take(&mut self.bursts.held) {
-            let Some(subject) = self.subjects.by_id.get(id) else { continue };
-            subject.members.iter().for_each(|&client| _ = audience.session(client));
+            let Some(subscribed) = self.subscribed_names.by_id.get(id) else { continue };
+            subscribed.members.iter().for_each(|&client| _ = clients.session(client));
             if BURST_MESSAGES <= messages {
-                pause_us += PAUSE_US * subject.members.len() as u64;
+                pause_us += PAUSE_US * subscribed.members.len() as u64;
             }
         }
         self.bursts.paused_until_us = self.now_us + pause_us.min(PAUSE_MAX_US);

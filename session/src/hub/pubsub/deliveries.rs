@@ -1,11 +1,11 @@
 //! From a note to its subscribers: encoded once for each protocol, copied once for each client, never twice.
 
-use super::subscribed_names::Subject;
-use crate::hub::{Audience, Hub, SWEEP_US};
+use super::subscribed_names::SubscribedName;
+use crate::hub::{Hub, HubClients, SWEEP_US};
 use bytes::Bytes;
 use core::mem::take;
 use ringfort_resp::{Protocol, ReplyWriter};
-use ringfort_wire::watch::{Numbers, Topic};
+use ringfort_wire::hub::{Numbers, Topic};
 use std::collections::BTreeMap;
 
 /// Size from which on subscribers share a message.
@@ -49,21 +49,20 @@ impl Hub {
         ids: Numbers<'_>,
         channel: &[u8],
         payload: &[u8],
-        audience: &mut impl Audience,
+        clients: &mut impl HubClients,
     ) {
-        self.keep_early(partition, ids, channel, payload);
+        self.keep_unconfirmed(partition, ids, channel, payload);
         let Deliveries { encoded, count, .. } = &mut self.deliveries;
         for id in ids.iter().map(|id| u64::from_le_bytes(*id)) {
-            let Some(subject) = self.subjects.by_id.get(id) else { continue };
+            let Some(subscribed) = self.subscribed_names.by_id.get(id) else { continue };
             // A node's worker has no timer that is fine enough.
             let is_held = self.home.is_none()
                 && payload.len() < SHARED_BYTES
-                && self.bursts.hold(id, subject.members.len());
+                && self.bursts.hold(id, subscribed.members.len());
             let mut shared: [Option<Bytes>; 2] = [None, None];
             encoded.iter_mut().for_each(Vec::clear);
-            for &client in &subject.members {
-                let session =
-                    if is_held { audience.session_quietly(client) } else { audience.session(client) };
+            for &client in &subscribed.members {
+                let session = if is_held { clients.session_quietly(client) } else { clients.session(client) };
                 // After RESET it is a member until the next turn.
                 let Some(session) = session.filter(|session| session.is_subscriber()) else {
                     continue;
@@ -71,7 +70,7 @@ impl Hub {
                 let form = usize::from(session.protocol() == Protocol::Resp3);
                 let (bytes, shared) = (&mut encoded[form], &mut shared[form]);
                 if bytes.is_empty() && shared.is_none() {
-                    encode(subject, channel, payload, &mut ReplyWriter::new(bytes, session.protocol()));
+                    encode(subscribed, channel, payload, &mut ReplyWriter::new(bytes, session.protocol()));
                     *shared = (SHARED_BYTES <= bytes.len()).then(|| take(bytes).into());
                 }
                 match shared {
@@ -84,14 +83,19 @@ impl Hub {
     }
 }
 
-pub(in crate::hub) fn encode(subject: &Subject, channel: &[u8], payload: &[u8], out: &mut ReplyWriter<'_>) {
-    if subject.topic == Topic::Pattern {
+pub(in crate::hub) fn encode(
+    subscribed: &SubscribedName,
+    channel: &[u8],
+    payload: &[u8],
+    out: &mut ReplyWriter<'_>,
+) {
+    if subscribed.topic == Topic::Pattern {
         out.push(4);
         out.bulk(b"pmessage");
-        out.bulk(&subject.name);
+        out.bulk(&subscribed.name);
     } else {
         out.push(3);
-        out.bulk(if subject.topic == Topic::Shard { b"smessage" } else { b"message" });
+        out.bulk(if subscribed.topic == Topic::Shard { b"smessage" } else { b"message" });
     }
     out.bulk(channel);
     out.bulk(payload);

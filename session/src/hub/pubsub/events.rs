@@ -4,10 +4,10 @@
 //! at every node, gets each once too.
 
 use super::subscribed_names::EVERYWHERE;
-use crate::hub::{Audience, Hub};
+use crate::hub::{Hub, HubClients};
 use ringfort_wire::ClusterMap;
+use ringfort_wire::hub::{HubEvent, HubRequest};
 use ringfort_wire::settings::EventLetters;
-use ringfort_wire::watch::{Note, Watch};
 
 #[derive(Debug, Default)]
 pub(in crate::hub) struct Events {
@@ -18,8 +18,8 @@ pub(in crate::hub) struct Events {
 }
 
 impl Events {
-    pub(in crate::hub) fn setting(&self) -> Watch<'static> {
-        Watch::Notify { epoch: self.epoch, letters: self.letters.0 }
+    pub(in crate::hub) fn setting(&self) -> HubRequest<'static> {
+        HubRequest::Notify { epoch: self.epoch, letters: self.letters.0 }
     }
 }
 
@@ -34,23 +34,23 @@ impl Hub {
         }
     }
 
-    pub(in crate::hub) fn take_event(&mut self, note: &Note<'_>, audience: &mut impl Audience) {
-        let Some(next) = note.partition().and_then(|p| self.events.next.get_mut(usize::from(p))) else {
+    pub(in crate::hub) fn take_event(&mut self, event: &HubEvent<'_>, clients: &mut impl HubClients) {
+        let Some(next) = event.partition().and_then(|p| self.events.next.get_mut(usize::from(p))) else {
             return;
         };
         let mut advances = |to: (u64, u64)| core::mem::replace(next, to.max(*next)) < to;
-        match *note {
-            Note::Event { partition, index, number, ids, channel, payload }
+        match *event {
+            HubEvent::Event { partition, index, number, ids, channel, payload }
                 if advances((index, number.saturating_add(1))) =>
             {
-                self.deliver(partition, ids, channel, payload, audience);
+                self.deliver(partition, ids, channel, payload, clients);
             }
-            Note::Told { index, .. } => _ = advances((index.saturating_add(1), 0)),
-            Note::Untold { partition, index } if advances((index.saturating_add(1), 0)) => {
-                self.cut_subscribers(
+            HubEvent::Told { index, .. } => _ = advances((index.saturating_add(1), 0)),
+            HubEvent::Untold { partition, index } if advances((index.saturating_add(1), 0)) => {
+                self.disconnect_subscribers(
                     partition,
-                    |subject| subject.topic.may_hear_events(&subject.name),
-                    audience,
+                    |subscribed| subscribed.topic.may_receive_events(&subscribed.name),
+                    clients,
                 );
             }
             _ => {}

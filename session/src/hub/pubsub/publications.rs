@@ -6,12 +6,12 @@
 
 use crate::Ticket;
 use crate::commands::pubsub::Message;
-use crate::hub::{Audience, Caller, Hub, SWEEP_US};
+use crate::hub::{Caller, Hub, HubClients, SWEEP_US};
 use crate::link::Failure;
 use crate::slab::Slab;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::carried;
-use ringfort_wire::watch::{Numbers, Watch};
+use ringfort_wire::hub::{HubRequest, Numbers};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Unanswered bytes of one partition at which no more are sent.
@@ -26,7 +26,7 @@ const TOO_MANY: &str = "TRYAGAIN Too many messages wait to be published; the com
 #[derive(Debug, Clone, Copy)]
 enum Publisher {
     Client(Caller),
-    /// A key of [`Publications::carriers`].
+    /// A key of [`Publications::script_replies`].
     Script(u64),
 }
 
@@ -41,7 +41,7 @@ struct Publication {
 
 /// A script's reply, which waits for what it has carried.
 #[derive(Debug)]
-struct Carrier {
+struct ScriptReply {
     caller: Caller,
     reply: Vec<u8>,
     missing: usize,
@@ -49,7 +49,7 @@ struct Carrier {
 
 /// The publications for one partition.
 #[derive(Debug, Default)]
-struct Outlet {
+struct Outbox {
     queue: VecDeque<Publication>,
     /// How many of them were sent to the office that is followed, and their bytes.
     sent: usize,
@@ -60,8 +60,8 @@ struct Outlet {
 
 #[derive(Debug, Default)]
 pub(in crate::hub) struct Publications {
-    outlets: BTreeMap<u16, Outlet>,
-    carriers: Slab<Carrier>,
+    outboxes: BTreeMap<u16, Outbox>,
+    script_replies: Slab<ScriptReply>,
     last_number: u64,
     queued_bytes: usize,
     reply: Vec<u8>,
@@ -69,13 +69,13 @@ pub(in crate::hub) struct Publications {
 
 impl Publications {
     fn pop_if(&mut self, partition: u16, is_it: impl FnOnce(&Publication) -> bool) -> Option<Publication> {
-        let outlet =
-            self.outlets.get_mut(&partition).filter(|outlet| outlet.queue.front().is_some_and(is_it))?;
-        let first = outlet.queue.pop_front()?;
+        let outbox =
+            self.outboxes.get_mut(&partition).filter(|outbox| outbox.queue.front().is_some_and(is_it))?;
+        let first = outbox.queue.pop_front()?;
         self.queued_bytes -= first.message.held_bytes();
-        if outlet.sent != 0 {
-            outlet.sent -= 1;
-            outlet.sent_bytes -= first.message.held_bytes();
+        if outbox.sent != 0 {
+            outbox.sent -= 1;
+            outbox.sent_bytes -= first.message.held_bytes();
         }
         Some(first)
     }
@@ -86,11 +86,11 @@ impl Publications {
         publisher: Publisher,
         message: &Message,
         outcome: Result<u64, &str>,
-        audience: &mut impl Audience,
+        clients: &mut impl HubClients,
     ) {
         match publisher {
             Publisher::Client(caller) => {
-                if let Some(session) = audience.session(caller.client) {
+                if let Some(session) = clients.session(caller.client) {
                     session.published(message);
                 }
                 self.reply.clear();
@@ -99,16 +99,16 @@ impl Publications {
                     Ok(subscribers) => out.integer(subscribers.cast_signed()),
                     Err(error) => out.error(error),
                 }
-                caller.answer(&self.reply, audience);
+                caller.answer(&self.reply, clients);
             }
             Publisher::Script(key) => {
-                let Some(carrier) = self.carriers.get_mut(key) else { return };
-                carrier.missing -= 1;
-                if carrier.missing == 0 {
+                let Some(script_reply) = self.script_replies.get_mut(key) else { return };
+                script_reply.missing -= 1;
+                if script_reply.missing == 0 {
                     // The script has run, whatever became of its messages.
-                    carrier.caller.answer(&carrier.reply, audience);
-                    self.queued_bytes -= carrier.reply.len();
-                    self.carriers.remove(key);
+                    script_reply.caller.answer(&script_reply.reply, clients);
+                    self.queued_bytes -= script_reply.reply.len();
+                    self.script_replies.remove(key);
                 }
             }
         }
@@ -123,15 +123,15 @@ impl Hub {
         ticket: Ticket,
         wrapped: &[u8],
         now_us: u64,
-        audience: &mut impl Audience,
+        clients: &mut impl HubClients,
     ) {
         (self.is_awake, self.now_us) = (true, self.now_us.max(now_us));
-        match audience.session(client) {
+        match clients.session(client) {
             Some(session) => {
                 session.add_carried(ticket, wrapped);
-                self.attend(client);
+                self.schedule(client);
             }
-            None => self.unwrap_carried(Caller { client, ticket }, wrapped, audience),
+            None => self.unwrap_carried(Caller { client, ticket }, wrapped, clients),
         }
     }
 
@@ -139,61 +139,68 @@ impl Hub {
         &mut self,
         caller: Caller,
         wrapped: &[u8],
-        audience: &mut impl Audience,
+        clients: &mut impl HubClients,
     ) {
         let (list, reply) = carried::split(wrapped).unwrap_or_default();
         let missing = carried::publications(list).count();
         if missing == 0 {
-            return caller.fail("ERR a node sent a malformed reply", audience);
+            return caller.fail("ERR a node sent a malformed reply", clients);
         }
         self.publications.queued_bytes += reply.len();
-        let key = self.publications.carriers.insert(Carrier { caller, reply: reply.to_vec(), missing });
+        let key =
+            self.publications.script_replies.insert(ScriptReply { caller, reply: reply.to_vec(), missing });
         for (is_shard, channel, payload) in carried::publications(list) {
-            self.enqueue(Publisher::Script(key), Message::new(is_shard, channel, payload), audience);
+            self.enqueue(Publisher::Script(key), Message::new(is_shard, channel, payload), clients);
         }
     }
 
-    pub(in crate::hub) fn publish(&mut self, caller: Caller, message: Message, audience: &mut impl Audience) {
-        self.enqueue(Publisher::Client(caller), message, audience);
+    pub(in crate::hub) fn publish(
+        &mut self,
+        caller: Caller,
+        message: Message,
+        clients: &mut impl HubClients,
+    ) {
+        self.enqueue(Publisher::Client(caller), message, clients);
     }
 
-    fn enqueue(&mut self, publisher: Publisher, message: Message, audience: &mut impl Audience) {
+    fn enqueue(&mut self, publisher: Publisher, message: Message, clients: &mut impl HubClients) {
         self.has_channels = true;
         let (partition, all) = (self.partition_of(message.channel()), &mut self.publications);
         if QUEUED_BYTES_MAX <= all.queued_bytes {
             self.shared.all().pushes().count_unpublished();
-            return all.finish(publisher, &message, Err(TOO_MANY), audience);
+            return all.finish(publisher, &message, Err(TOO_MANY), clients);
         }
         all.queued_bytes += message.held_bytes();
         all.last_number += 1;
         let (number, deadline_us) = (all.last_number, self.now_us + self.deadline_us);
         let publication = Publication { publisher, number, message, deadline_us, was_sent: false };
-        all.outlets.entry(partition).or_default().queue.push_back(publication);
+        all.outboxes.entry(partition).or_default().queue.push_back(publication);
         self.send_publications(partition);
     }
 
     fn send_publications(&mut self, partition: u16) {
         let Some((link, office)) = self.leader(partition) else { return };
-        let Some(outlet) = self.publications.outlets.get_mut(&partition) else { return };
-        while outlet.sent_bytes < WINDOW_BYTES
-            && let Some(Publication { number, message, was_sent, .. }) = outlet.queue.get_mut(outlet.sent)
+        let Some(outbox) = self.publications.outboxes.get_mut(&partition) else { return };
+        while outbox.sent_bytes < WINDOW_BYTES
+            && let Some(Publication { number, message, was_sent, .. }) = outbox.queue.get_mut(outbox.sent)
         {
             let (number, topic, channel, payload) =
                 (*number, message.topic, message.channel(), message.payload());
-            self.links.send(link, &Watch::Publish { partition, office, number, topic, channel, payload });
+            self.links
+                .send(link, &HubRequest::Publish { partition, office, number, topic, channel, payload });
             *was_sent = true;
-            outlet.sent += 1;
-            outlet.sent_bytes += message.held_bytes();
+            outbox.sent += 1;
+            outbox.sent_bytes += message.held_bytes();
         }
     }
 
     pub(in crate::hub) fn resume_publications(&mut self, partition: u16) {
         let Some((link, office)) = self.leader(partition) else { return };
-        let Some(outlet) = self.publications.outlets.get_mut(&partition) else { return };
-        let pairs = outlet.receipts.iter().flat_map(|(hub, (number, _))| [*hub, *number]);
+        let Some(outbox) = self.publications.outboxes.get_mut(&partition) else { return };
+        let pairs = outbox.receipts.iter().flat_map(|(hub, (number, _))| [*hub, *number]);
         let receipts: Vec<_> = pairs.map(u64::to_le_bytes).collect();
-        self.links.send(link, &Watch::Resume { partition, office, receipts: &receipts });
-        (outlet.sent, outlet.sent_bytes) = (0, 0);
+        self.links.send(link, &HubRequest::Resume { partition, office, receipts: &receipts });
+        (outbox.sent, outbox.sent_bytes) = (0, 0);
         self.send_publications(partition);
     }
 
@@ -203,18 +210,18 @@ impl Hub {
         number: u64,
         subscribers: u64,
         hubs: Numbers<'_>,
-        audience: &mut impl Audience,
+        clients: &mut impl HubClients,
     ) {
         let all = &mut self.publications;
         let Some(done) = all.pop_if(partition, |first| first.number == number) else { return };
         let receipts = hubs.iter().map(|hub| (u64::from_le_bytes(*hub), (number, RECEIPT_SWEEPS)));
-        all.outlets.entry(partition).or_default().receipts.extend(receipts);
-        all.finish(done.publisher, &done.message, Ok(subscribers), audience);
+        all.outboxes.entry(partition).or_default().receipts.extend(receipts);
+        all.finish(done.publisher, &done.message, Ok(subscribers), clients);
         self.send_publications(partition);
     }
 
-    pub(in crate::hub) fn sweep_publications(&mut self, audience: &mut impl Audience) {
-        for partition in self.publications.outlets.keys().copied().collect::<Vec<_>>() {
+    pub(in crate::hub) fn sweep_publications(&mut self, clients: &mut impl HubClients) {
+        for partition in self.publications.outboxes.keys().copied().collect::<Vec<_>>() {
             while let Some(late) =
                 self.publications.pop_if(partition, |first| first.deadline_us <= self.now_us)
             {
@@ -224,16 +231,18 @@ impl Hub {
                     late.publisher,
                     &late.message,
                     Err(&failure.text(partition)),
-                    audience,
+                    clients,
                 );
             }
             self.send_publications(partition);
             let aging = u64::from(self.leader(partition).is_some());
-            self.publications.outlets.entry(partition).or_default().receipts.retain(|_, (_, left)| {
+            self.publications.outboxes.entry(partition).or_default().receipts.retain(|_, (_, left)| {
                 *left -= aging;
                 *left != 0
             });
         }
-        self.publications.outlets.retain(|_, outlet| !outlet.queue.is_empty() || !outlet.receipts.is_empty());
+        self.publications
+            .outboxes
+            .retain(|_, outbox| !outbox.queue.is_empty() || !outbox.receipts.is_empty());
     }
 }

@@ -1,17 +1,17 @@
 //! PUBSUB: the leaders are asked, and asked again if one of them changes meanwhile.
 
 use crate::commands::pubsub::Query;
-use crate::hub::{Audience, Caller, Hub};
+use crate::hub::{Caller, Hub, HubClients};
 use crate::link::Failure;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::frame::Reader;
-use ringfort_wire::watch::{NAMES_BYTES_MAX, Topic, Watch};
+use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 
 const TOO_MANY: &str = "ERR too many channels match; use a narrower pattern";
 
 #[derive(Debug)]
-struct Question {
+struct PendingQuery {
     caller: Caller,
     query: Query,
     partitions: BTreeSet<u16>,
@@ -28,17 +28,17 @@ struct Answers {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::hub) struct Questions {
-    unasked: Vec<Question>,
-    asked: BTreeMap<u64, (Question, Answers)>,
+pub(in crate::hub) struct Queries {
+    unsent: Vec<PendingQuery>,
+    asked: BTreeMap<u64, (PendingQuery, Answers)>,
     last_number: u64,
 }
 
-impl Questions {
-    pub(in crate::hub) fn ask_again(&mut self, partition: u16) {
+impl Queries {
+    pub(in crate::hub) fn resend(&mut self, partition: u16) {
         for (number, (question, answers)) in core::mem::take(&mut self.asked) {
             if question.partitions.contains(&partition) {
-                self.unasked.push(question);
+                self.unsent.push(question);
             } else {
                 self.asked.insert(number, (question, answers));
             }
@@ -47,7 +47,7 @@ impl Questions {
 }
 
 impl Hub {
-    pub(in crate::hub) fn ask(&mut self, caller: Caller, query: Query) {
+    pub(in crate::hub) fn query(&mut self, caller: Caller, query: Query) {
         let partitions = match &query {
             Query::Subscribers(_, names) => names.iter().map(|name| self.partition_of(name)).collect(),
             Query::Channels(..) => self.all_partitions().collect(),
@@ -57,14 +57,14 @@ impl Hub {
             }
         };
         let deadline_us = self.now_us + self.deadline_us;
-        self.questions.unasked.push(Question { caller, query, partitions, deadline_us });
-        (self.has_channels, self.is_stirred) = (true, true);
+        self.queries.unsent.push(PendingQuery { caller, query, partitions, deadline_us });
+        (self.has_channels, self.has_changes) = (true, true);
     }
 
     pub(in crate::hub) fn take_answer(&mut self, question: u64, part: u32, count: u64, names: &[u8]) {
-        let Some((_, answers)) = self.questions.asked.get_mut(&question) else { return };
+        let Some((_, answers)) = self.queries.asked.get_mut(&question) else { return };
         answers.missing = answers.missing.saturating_sub(1);
-        self.is_stirred |= answers.missing == 0;
+        self.has_changes |= answers.missing == 0;
         if let Some(counted) = answers.counts.get_mut(part as usize) {
             *counted = count;
             return;
@@ -75,50 +75,50 @@ impl Hub {
             !(0..count).all(|_| r.bytes().map(|name| answers.names.insert(name.to_vec())).is_ok());
     }
 
-    pub(in crate::hub) fn settle_questions(&mut self, audience: &mut impl Audience) {
-        for question in core::mem::take(&mut self.questions.unasked) {
+    pub(in crate::hub) fn settle_queries(&mut self, clients: &mut impl HubClients) {
+        for question in core::mem::take(&mut self.queries.unsent) {
             match question.partitions.iter().find(|p| self.leader(**p).is_none()) {
-                None => self.send_question(question),
-                Some(_) if self.now_us < question.deadline_us => self.questions.unasked.push(question),
-                Some(&partition) => question.caller.fail(&Failure::NotExecuted.text(partition), audience),
+                None => self.send_query(question),
+                Some(_) if self.now_us < question.deadline_us => self.queries.unsent.push(question),
+                Some(&partition) => question.caller.fail(&Failure::NotExecuted.text(partition), clients),
             }
         }
-        self.questions.asked.retain(|_, (Question { caller, query, deadline_us, .. }, answers)| {
+        self.queries.asked.retain(|_, (PendingQuery { caller, query, deadline_us, .. }, answers)| {
             match answers.missing {
-                0 if answers.is_cut_short => caller.fail(TOO_MANY, audience),
-                0 => caller.answer(&reply(query, answers), audience),
+                0 if answers.is_cut_short => caller.fail(TOO_MANY, clients),
+                0 => caller.answer(&reply(query, answers), clients),
                 _ if self.now_us < *deadline_us => return true,
-                _ => caller.fail("CLUSTERDOWN a node did not answer in time", audience),
+                _ => caller.fail("CLUSTERDOWN a node did not answer in time", clients),
             }
             false
         });
     }
 
-    fn send_question(&mut self, asked: Question) {
-        self.questions.last_number += 1;
-        let question = self.questions.last_number;
+    fn send_query(&mut self, asked: PendingQuery) {
+        self.queries.last_number += 1;
+        let question = self.queries.last_number;
         let links: BTreeSet<_> = asked.partitions.iter().filter_map(|p| Some(self.leader(*p)?.0)).collect();
-        let mut send_to_all = |watch| links.iter().for_each(|link| self.links.send(*link, &watch));
+        let mut send_to_all = |request| links.iter().for_each(|link| self.links.send(*link, &request));
         let (missing, counts) = match &asked.query {
             Query::Channels(topic, pattern) => {
-                send_to_all(Watch::List { question, topic: *topic, pattern });
+                send_to_all(HubRequest::List { question, topic: *topic, pattern });
                 (links.len(), 0)
             }
             Query::Patterns => {
-                send_to_all(Watch::Count { question, part: 0, topic: Topic::Pattern, name: b"" });
+                send_to_all(HubRequest::Count { question, part: 0, topic: Topic::Pattern, name: b"" });
                 (1, 1)
             }
             Query::Subscribers(topic, names) => {
                 for (part, name) in (0..).zip(names) {
                     if let Some((link, _)) = self.leader(self.partition_of(name)) {
-                        self.links.send(link, &Watch::Count { question, part, topic: *topic, name });
+                        self.links.send(link, &HubRequest::Count { question, part, topic: *topic, name });
                     }
                 }
                 (names.len(), names.len())
             }
         };
         let answers = Answers { missing, counts: vec![0; counts], ..Answers::default() };
-        self.questions.asked.insert(question, (asked, answers));
+        self.queries.asked.insert(question, (asked, answers));
     }
 }
 

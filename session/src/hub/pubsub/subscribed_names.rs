@@ -2,7 +2,7 @@
 
 use crate::hub::Hub;
 use crate::slab::Slab;
-use ringfort_wire::watch::{NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic, Watch};
+use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub(in crate::hub) const EVERYWHERE: u16 = u16::MAX;
 
 #[derive(Debug)]
-pub(in crate::hub) struct Subject {
+pub(in crate::hub) struct SubscribedName {
     pub(in crate::hub) topic: Topic,
     pub(in crate::hub) name: Arc<[u8]>,
     /// Its partition, or [`EVERYWHERE`].
@@ -23,45 +23,45 @@ pub(in crate::hub) struct Subject {
     subscribers: u32,
 }
 
-impl Subject {
+impl SubscribedName {
     /// Whether a client waits for its confirmation.
-    pub(in crate::hub) fn has_newcomers(&self) -> bool {
+    pub(in crate::hub) fn has_unconfirmed(&self) -> bool {
         self.members.len() < self.subscribers as usize
     }
 
-    pub(in crate::hub) fn watch(&self, id: u64) -> Watch<'_> {
-        Watch::Subscribe { id, topic: self.topic, subscribers: self.subscribers, name: &self.name }
+    pub(in crate::hub) fn request(&self, id: u64) -> HubRequest<'_> {
+        HubRequest::Subscribe { id, topic: self.topic, subscribers: self.subscribers, name: &self.name }
     }
 }
 
 #[derive(Debug, Default)]
-pub(in crate::hub) struct Subjects {
-    pub(in crate::hub) by_id: Slab<Subject>,
+pub(in crate::hub) struct SubscribedNames {
+    pub(in crate::hub) by_id: Slab<SubscribedName>,
     by_name: [BTreeMap<Arc<[u8]>, u64>; Topic::ALL.len()],
-    by_place: BTreeSet<(u16, u64)>,
+    by_partition: BTreeSet<(u16, u64)>,
     by_client: BTreeMap<u64, [BTreeSet<u64>; Topic::ALL.len()]>,
     subscriptions: usize,
     name_bytes: usize,
 }
 
-impl Subjects {
-    pub(in crate::hub) fn at(&self, place: u16) -> impl Iterator<Item = (u64, &Subject)> {
-        let ids = self.by_place.range((place, 0)..=(place, u64::MAX));
+impl SubscribedNames {
+    pub(in crate::hub) fn at(&self, place: u16) -> impl Iterator<Item = (u64, &SubscribedName)> {
+        let ids = self.by_partition.range((place, 0)..=(place, u64::MAX));
         ids.filter_map(|&(_, id)| Some((id, self.by_id.get(id)?)))
     }
 
     /// Those to which a partition may publish.
-    pub(in crate::hub) fn concerned(&self, partition: u16) -> impl Iterator<Item = &Subject> {
+    pub(in crate::hub) fn concerned(&self, partition: u16) -> impl Iterator<Item = &SubscribedName> {
         self.at(partition)
             .chain(self.at(EVERYWHERE))
-            .map(|(_, subject)| subject)
-            .filter(|subject| subject.topic != Topic::Prefix)
+            .map(|(_, subscribed)| subscribed)
+            .filter(|subscribed| subscribed.topic != Topic::Prefix)
     }
 
     /// The clients of CLIENT TRACKING with BCAST, once for each of their prefixes.
     pub(in crate::hub) fn prefix_members(&self) -> impl Iterator<Item = u64> {
         let prefixes = self.by_name[Topic::Prefix as usize].values().filter_map(|id| self.by_id.get(*id));
-        prefixes.flat_map(|subject| &subject.members).copied()
+        prefixes.flat_map(|subscribed| &subscribed.members).copied()
     }
 
     pub(in crate::hub) fn find(&self, topic: Topic, name: &[u8]) -> Option<u64> {
@@ -87,26 +87,27 @@ impl Subjects {
 impl Hub {
     /// Subscribes a client, which is no member yet. Returns the subject's id and place, unless it had subscribed before.
     pub(in crate::hub) fn join(&mut self, client: u64, topic: Topic, name: &[u8]) -> Option<(u64, u16)> {
-        let id = self.subjects.find(topic, name).unwrap_or_else(|| self.add_subject(topic, name));
-        let subjects = &mut self.subjects;
-        let is_new = subjects.by_client.entry(client).or_default()[topic as usize].insert(id);
-        let subject = subjects.by_id.get_mut(id).filter(|_| is_new)?;
-        subject.subscribers += 1;
-        subjects.subscriptions += 1;
-        self.links.spread(subject.place, &subject.watch(id));
-        Some((id, subject.place))
+        let id = self.subscribed_names.find(topic, name).unwrap_or_else(|| self.add_name(topic, name));
+        let subscribed_names = &mut self.subscribed_names;
+        let is_new = subscribed_names.by_client.entry(client).or_default()[topic as usize].insert(id);
+        let subscribed = subscribed_names.by_id.get_mut(id).filter(|_| is_new)?;
+        subscribed.subscribers += 1;
+        subscribed_names.subscriptions += 1;
+        self.links.spread(subscribed.place, &subscribed.request(id));
+        Some((id, subscribed.place))
     }
 
-    fn add_subject(&mut self, topic: Topic, name: &[u8]) -> u64 {
+    fn add_name(&mut self, topic: Topic, name: &[u8]) -> u64 {
         let place = match topic {
             Topic::Pattern | Topic::Prefix => EVERYWHERE,
             // Keyspace events come from the partitions of their keys.
-            Topic::Channel if topic.may_hear_events(name) => EVERYWHERE,
+            Topic::Channel if topic.may_receive_events(name) => EVERYWHERE,
             Topic::Channel | Topic::Shard => self.partition_of(name),
         };
-        let (subjects, name, serial) = (&mut self.subjects, Arc::<[u8]>::from(name), self.links.serial());
+        let (subscribed_names, name, serial) =
+            (&mut self.subscribed_names, Arc::<[u8]>::from(name), self.links.serial());
         self.shared.all().pushes().add_name(topic, &name);
-        let subject = Subject {
+        let subscribed = SubscribedName {
             topic,
             name: Arc::clone(&name),
             place,
@@ -114,37 +115,37 @@ impl Hub {
             members: BTreeSet::new(),
             subscribers: 0,
         };
-        let id = subjects.by_id.insert(subject);
-        subjects.name_bytes += name.len();
-        subjects.by_name[topic as usize].insert(name, id);
-        subjects.by_place.insert((place, id));
+        let id = subscribed_names.by_id.insert(subscribed);
+        subscribed_names.name_bytes += name.len();
+        subscribed_names.by_name[topic as usize].insert(name, id);
+        subscribed_names.by_partition.insert((place, id));
         id
     }
 
     /// Ends a client's subscription; returns the subject's place if it had one.
     pub(in crate::hub) fn leave(&mut self, client: u64, id: u64) -> Option<u16> {
-        let subjects = &mut self.subjects;
-        let subject = subjects.by_id.get_mut(id)?;
-        subjects.by_client.get_mut(&client)?[subject.topic as usize].take(&id)?;
-        subject.members.remove(&client);
-        subject.subscribers -= 1;
-        subjects.subscriptions -= 1;
-        let place = subject.place;
-        self.links.spread(place, &subject.watch(id));
-        if subject.subscribers == 0 {
-            self.shared.all().pushes().remove_name(subject.topic, &subject.name);
-            subjects.name_bytes -= subject.name.len();
-            subjects.by_name[subject.topic as usize].remove(&subject.name);
-            subjects.by_place.remove(&(place, id));
-            subjects.by_id.remove(id);
+        let subscribed_names = &mut self.subscribed_names;
+        let subscribed = subscribed_names.by_id.get_mut(id)?;
+        subscribed_names.by_client.get_mut(&client)?[subscribed.topic as usize].take(&id)?;
+        subscribed.members.remove(&client);
+        subscribed.subscribers -= 1;
+        subscribed_names.subscriptions -= 1;
+        let place = subscribed.place;
+        self.links.spread(place, &subscribed.request(id));
+        if subscribed.subscribers == 0 {
+            self.shared.all().pushes().remove_name(subscribed.topic, &subscribed.name);
+            subscribed_names.name_bytes -= subscribed.name.len();
+            subscribed_names.by_name[subscribed.topic as usize].remove(&subscribed.name);
+            subscribed_names.by_partition.remove(&(place, id));
+            subscribed_names.by_id.remove(id);
         }
         Some(place)
     }
 
     pub(in crate::hub) fn leave_all(&mut self, client: u64) {
-        for id in self.subjects.by_client.get(&client).cloned().into_iter().flatten().flatten() {
+        for id in self.subscribed_names.by_client.get(&client).cloned().into_iter().flatten().flatten() {
             self.leave(client, id);
         }
-        self.subjects.by_client.remove(&client);
+        self.subscribed_names.by_client.remove(&client);
     }
 }

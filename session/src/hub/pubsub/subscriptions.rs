@@ -1,11 +1,11 @@
 //! SUBSCRIBE, UNSUBSCRIBE and their kin. They are confirmed when the leaders know, so whoever publishes next counts right.
 
-use super::subscribed_names::{EVERYWHERE, Subject};
-use crate::clients::Cut;
-use crate::hub::{Audience, Caller, Hub};
+use super::subscribed_names::{EVERYWHERE, SubscribedName};
+use crate::clients::DisconnectReason;
+use crate::hub::{Caller, Hub, HubClients};
 use crate::link::{Failure, LANE_SILENCE_US};
 use ringfort_resp::ReplyWriter;
-use ringfort_wire::watch::Topic;
+use ringfort_wire::hub::Topic;
 use std::collections::BTreeSet;
 
 pub(in crate::hub) const TOO_MANY: &str =
@@ -25,7 +25,7 @@ pub(in crate::hub) struct Change {
 
 impl Hub {
     fn change(&mut self, caller: Caller, patience_us: u64) -> Change {
-        self.is_stirred = true;
+        self.has_changes = true;
         let (serial, deadline_us) = (self.links.serial(), self.now_us + patience_us);
         Change { caller, joined: Vec::new(), places: BTreeSet::new(), serial, deadline_us, reply: Vec::new() }
     }
@@ -35,12 +35,12 @@ impl Hub {
         caller: Caller,
         topic: Topic,
         names: &[Vec<u8>],
-        audience: &mut impl Audience,
+        clients: &mut impl HubClients,
     ) {
-        if !self.subjects.has_room(names) {
-            return caller.fail(TOO_MANY, audience);
+        if !self.subscribed_names.has_room(names) {
+            return caller.fail(TOO_MANY, clients);
         }
-        let Some(session) = audience.session(caller.client) else { return };
+        let Some(session) = clients.session(caller.client) else { return };
         self.has_channels = true;
         let mut change = self.change(caller, self.deadline_us);
         let out = &mut ReplyWriter::new(&mut change.reply, session.protocol());
@@ -60,16 +60,17 @@ impl Hub {
         caller: Caller,
         topic: Topic,
         names: Vec<Vec<u8>>,
-        audience: &mut impl Audience,
+        clients: &mut impl HubClients,
     ) {
-        let Some(session) = audience.session(caller.client) else { return };
-        let names = if names.is_empty() { self.subjects.names_of(caller.client, topic) } else { names };
+        let Some(session) = clients.session(caller.client) else { return };
+        let names =
+            if names.is_empty() { self.subscribed_names.names_of(caller.client, topic) } else { names };
         let mut change = self.change(caller, LANE_SILENCE_US);
         let out = &mut ReplyWriter::new(&mut change.reply, session.protocol());
         for name in &names {
             change
                 .places
-                .extend(self.subjects.find(topic, name).and_then(|id| self.leave(caller.client, id)));
+                .extend(self.subscribed_names.find(topic, name).and_then(|id| self.leave(caller.client, id)));
             self.confirm(caller.client, topic, "unsubscribe", Some(name), out);
         }
         if names.is_empty() {
@@ -79,7 +80,7 @@ impl Hub {
     }
 
     fn confirm(&self, client: u64, topic: Topic, verb: &str, name: Option<&[u8]>, out: &mut ReplyWriter<'_>) {
-        let [channels, patterns, shards] = self.subjects.counts_of(client);
+        let [channels, patterns, shards] = self.subscribed_names.counts_of(client);
         let (prefix, count) = match topic {
             Topic::Shard => ("s", shards),
             Topic::Pattern => ("p", channels + patterns),
@@ -104,12 +105,12 @@ impl Hub {
         })
     }
 
-    pub(in crate::hub) fn settle_changes(&mut self, audience: &mut impl Audience) {
+    pub(in crate::hub) fn settle_changes(&mut self, clients: &mut impl HubClients) {
         for change in core::mem::take(&mut self.changes) {
             let client = change.caller.client;
-            let Some(session) = audience.session(client).filter(|session| !session.is_over()) else {
+            let Some(session) = clients.session(client).filter(|session| !session.is_over()) else {
                 self.leave_all(client);
-                change.caller.answer(b"", audience);
+                change.caller.answer(b"", clients);
                 continue;
             };
             match self.unaware_of(&change) {
@@ -118,69 +119,73 @@ impl Hub {
                     for id in change.joined {
                         self.leave(client, id);
                     }
-                    session.set_subscriptions(self.subjects.counts_of(client));
-                    change.caller.fail(&Failure::NotExecuted.text(partition), audience);
+                    session.set_subscriptions(self.subscribed_names.counts_of(client));
+                    change.caller.fail(&Failure::NotExecuted.text(partition), clients);
                 }
                 _ => {
                     for &id in &change.joined {
-                        if let Some(subject) = self.subjects.by_id.get_mut(id) {
-                            subject.members.insert(client);
+                        if let Some(subscribed) = self.subscribed_names.by_id.get_mut(id) {
+                            subscribed.members.insert(client);
                         }
                     }
-                    session.set_subscriptions(self.subjects.counts_of(client));
-                    change.caller.answer(&change.reply, audience);
-                    self.deliver_early(client, change.joined, change.serial, audience);
+                    session.set_subscriptions(self.subscribed_names.counts_of(client));
+                    change.caller.answer(&change.reply, clients);
+                    self.deliver_unconfirmed(client, change.joined, change.serial, clients);
                 }
             }
         }
         if self.changes.is_empty() {
-            self.early = Default::default();
+            self.unconfirmed = Default::default();
         }
     }
 
     /// Disconnects the members of those subjects of a partition that may have missed something.
-    pub(in crate::hub) fn cut_subscribers(
+    pub(in crate::hub) fn disconnect_subscribers(
         &mut self,
         partition: u16,
-        has_missed: impl Fn(&Subject) -> bool,
-        audience: &mut impl Audience,
+        has_missed: impl Fn(&SubscribedName) -> bool,
+        clients: &mut impl HubClients,
     ) {
-        self.early.forget(partition);
-        let subjects = self.subjects.concerned(partition).filter(|subject| has_missed(subject));
-        let clients: BTreeSet<u64> = subjects.flat_map(|subject| &subject.members).copied().collect();
-        if !clients.is_empty() {
+        self.unconfirmed.forget(partition);
+        let subscribed_names =
+            self.subscribed_names.concerned(partition).filter(|subscribed| has_missed(subscribed));
+        let affected: BTreeSet<u64> =
+            subscribed_names.flat_map(|subscribed| &subscribed.members).copied().collect();
+        if !affected.is_empty() {
             tracing::warn!(
                 partition,
-                clients = clients.len(),
+                clients = affected.len(),
                 "subscribers may have missed messages and are disconnected"
             );
         }
-        for client in clients {
+        for client in affected {
             self.leave_all(client);
-            if let Some(session) = audience.session(client) {
-                session.cut_for(Cut::Missed);
+            if let Some(session) = clients.session(client) {
+                session.disconnect_for(DisconnectReason::Missed);
             }
         }
     }
 
     /// On a node's port, as in Redis Cluster: subscriptions to shard channels end when another node has their slot.
-    pub(in crate::hub) fn end_moved_shard_channels(&mut self, partition: u16, audience: &mut impl Audience) {
+    pub(in crate::hub) fn end_moved_shard_channels(&mut self, partition: u16, clients: &mut impl HubClients) {
         let leader = self.leader(partition).and_then(|(link, _)| self.links.node(link));
         if self.home.is_none() || leader == self.home.as_ref() {
             return;
         }
-        let shards = self.subjects.at(partition).filter(|(_, subject)| subject.topic == Topic::Shard);
-        let shards: Vec<_> =
-            shards.map(|(id, subject)| (id, subject.name.to_vec(), subject.members.clone())).collect();
+        let shards =
+            self.subscribed_names.at(partition).filter(|(_, subscribed)| subscribed.topic == Topic::Shard);
+        let shards: Vec<_> = shards
+            .map(|(id, subscribed)| (id, subscribed.name.to_vec(), subscribed.members.clone()))
+            .collect();
         for (id, name, members) in shards {
             for client in members {
                 self.leave(client, id);
-                let Some(session) = audience.session(client) else { continue };
+                let Some(session) = clients.session(client) else { continue };
                 let mut push = Vec::new();
                 let out = &mut ReplyWriter::new(&mut push, session.protocol());
                 self.confirm(client, Topic::Shard, "unsubscribe", Some(&name), out);
                 session.push(&push);
-                session.set_subscriptions(self.subjects.counts_of(client));
+                session.set_subscriptions(self.subscribed_names.counts_of(client));
             }
         }
     }

@@ -5,9 +5,9 @@
 //! partition: a subscriber may begin later, but has no gap.
 
 use super::deliveries::encode;
-use crate::hub::{Audience, Hub};
+use crate::hub::{Hub, HubClients};
 use ringfort_resp::ReplyWriter;
-use ringfort_wire::watch::Numbers;
+use ringfort_wire::hub::Numbers;
 use std::collections::VecDeque;
 
 /// Most messages that are kept, and their bytes.
@@ -17,7 +17,7 @@ const KEPT_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug)]
 struct Kept {
     partition: u16,
-    subject: u64,
+    subscribed: u64,
     /// Up to this serial its leader knew the subscriptions.
     synced: u64,
     channel_len: usize,
@@ -25,12 +25,12 @@ struct Kept {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::hub) struct Early {
+pub(in crate::hub) struct Unconfirmed {
     kept: VecDeque<Kept>,
     bytes: usize,
 }
 
-impl Early {
+impl Unconfirmed {
     fn add(&mut self, kept: Kept) {
         self.bytes += kept.bytes.len();
         self.kept.push_back(kept);
@@ -50,7 +50,7 @@ impl Early {
 
 impl Hub {
     /// Keeps a message for those of its subjects that clients are joining.
-    pub(in crate::hub) fn keep_early(
+    pub(in crate::hub) fn keep_unconfirmed(
         &mut self,
         partition: u16,
         ids: Numbers<'_>,
@@ -60,32 +60,41 @@ impl Hub {
         if self.changes.is_empty() {
             return;
         }
-        let Some((link, _)) = self.leader(partition) else { return self.early.forget(partition) };
+        let Some((link, _)) = self.leader(partition) else { return self.unconfirmed.forget(partition) };
         for id in ids.iter().map(|id| u64::from_le_bytes(*id)) {
-            if let Some(subject) = self.subjects.by_id.get(id).filter(|subject| subject.has_newcomers()) {
-                let (synced, bytes) = (self.links.synced(link, subject.place), [channel, payload].concat());
-                self.early.add(Kept { partition, subject: id, synced, channel_len: channel.len(), bytes });
+            if let Some(subscribed) =
+                self.subscribed_names.by_id.get(id).filter(|subscribed| subscribed.has_unconfirmed())
+            {
+                let (synced, bytes) =
+                    (self.links.synced(link, subscribed.place), [channel, payload].concat());
+                self.unconfirmed.add(Kept {
+                    partition,
+                    subscribed: id,
+                    synced,
+                    channel_len: channel.len(),
+                    bytes,
+                });
             }
         }
     }
 
     /// Pushes what was kept for the subjects that a client has joined under `serial`.
-    pub(in crate::hub) fn deliver_early(
+    pub(in crate::hub) fn deliver_unconfirmed(
         &mut self,
         client: u64,
         mut joined: Vec<u64>,
         serial: u64,
-        audience: &mut impl Audience,
+        clients: &mut impl HubClients,
     ) {
-        let Some(session) = audience.session(client) else { return };
+        let Some(session) = clients.session(client) else { return };
         joined.sort_unstable();
-        for kept in &self.early.kept {
+        for kept in &self.unconfirmed.kept {
             if serial <= kept.synced
-                && joined.binary_search(&kept.subject).is_ok()
-                && let Some(subject) = self.subjects.by_id.get(kept.subject)
+                && joined.binary_search(&kept.subscribed).is_ok()
+                && let Some(subscribed) = self.subscribed_names.by_id.get(kept.subscribed)
             {
                 let ((channel, payload), mut push) = (kept.bytes.split_at(kept.channel_len), Vec::new());
-                encode(subject, channel, payload, &mut ReplyWriter::new(&mut push, session.protocol()));
+                encode(subscribed, channel, payload, &mut ReplyWriter::new(&mut push, session.protocol()));
                 session.push(&push);
                 self.deliveries.count += 1;
             }

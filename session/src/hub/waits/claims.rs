@@ -6,7 +6,7 @@ use super::waiter::Waiter;
 use super::{NO_LEADER, Next, PATIENCE_US, TOO_MANY};
 use crate::Ticket;
 use crate::commands::blocking::Goal;
-use crate::hub::{Audience, Hub, SWEEP_US};
+use crate::hub::{Hub, HubClients, SWEEP_US};
 use crate::slab::Slab;
 use core::mem::take;
 use core::ops::Range;
@@ -14,7 +14,7 @@ use ringfort_resp::{Command, Protocol, Value, reply};
 use ringfort_ring::Slot;
 use ringfort_wire::request::CommandBody;
 
-/// The client in whose name a host executes [`Order`]s; no [`Slab`] has this key.
+/// The client in whose name a host executes [`InternalCommand`]s; no [`Slab`] has this key.
 pub const HUB_CLIENT: u64 = 0;
 
 /// Most claims and put-backs that are under way, beyond one for each waiter.
@@ -22,9 +22,9 @@ const ORPHANS_MAX: usize = 65_536;
 /// How often a put-back that is refused is tried: for a minute.
 const PUT_BACK_TRIES: u64 = 60_000_000 / SWEEP_US;
 
-/// A command for a partition. Its reply goes to [`Hub::order_done`].
+/// A command for a partition. Its reply goes to [`Hub::internal_command_done`].
 #[derive(Debug)]
-pub struct Order {
+pub struct InternalCommand {
     /// Names it.
     pub ticket: Ticket,
     /// That of its keys.
@@ -55,8 +55,8 @@ enum Purpose {
 
 #[derive(Debug, Default)]
 pub(super) struct Claims {
-    under_way: Slab<Purpose>,
-    orders: Vec<Order>,
+    in_flight: Slab<Purpose>,
+    commands: Vec<InternalCommand>,
     answers: Vec<(u64, Vec<u8>)>,
     refused: Vec<PutBack>,
     retry_us: u64,
@@ -64,20 +64,20 @@ pub(super) struct Claims {
 
 impl Claims {
     fn len(&self) -> usize {
-        self.under_way.len() + self.refused.len()
+        self.in_flight.len() + self.refused.len()
     }
 
-    fn order(&mut self, purpose: Purpose, slot: Slot, is_tls: bool, body: Vec<u8>) -> u64 {
+    fn submit(&mut self, purpose: Purpose, slot: Slot, is_tls: bool, body: Vec<u8>) -> u64 {
         let is_write = !matches!(purpose, Purpose::Claim { goal: Goal::Read, .. } | Purpose::Probe { .. });
         let is_patient = matches!(purpose, Purpose::Claim { goal: Goal::Pop(_), .. } | Purpose::PutBack(_));
-        let id = self.under_way.insert(purpose);
-        self.orders.push(Order { ticket: Ticket(id), slot, is_write, is_patient, is_tls, body });
+        let id = self.in_flight.insert(purpose);
+        self.commands.push(InternalCommand { ticket: Ticket(id), slot, is_write, is_patient, is_tls, body });
         id
     }
 
     fn put_back(&mut self, put_back: PutBack) {
         let (slot, body) = (put_back.slot, put_back.body.clone());
-        self.order(Purpose::PutBack(put_back), slot, false, body);
+        self.submit(Purpose::PutBack(put_back), slot, false, body);
     }
 
     fn settle_put_back(&mut self, put_back: PutBack, answer: &[u8]) {
@@ -94,12 +94,12 @@ impl Claims {
 
 impl Hub {
     /// What the host is to execute, in this order.
-    pub fn take_orders(&mut self) -> Vec<Order> {
-        take(&mut self.waits.claims.orders)
+    pub fn take_internal_commands(&mut self) -> Vec<InternalCommand> {
+        take(&mut self.waits.claims.commands)
     }
 
     /// Takes the reply to an order. It waits for the turn, by which it is known who has hung up.
-    pub fn order_done(&mut self, ticket: Ticket, reply: Vec<u8>) {
+    pub fn internal_command_done(&mut self, ticket: Ticket, reply: Vec<u8>) {
         self.waits.claims.answers.push((ticket.0, reply));
     }
 
@@ -109,13 +109,13 @@ impl Hub {
     }
 
     pub(super) fn claim(&mut self, waiter: &mut Waiter, position: usize) -> Next {
-        if self.waits.waiters.len() + ORPHANS_MAX <= self.waits.claims.len() && !waiter.has_entries() {
+        if self.waits.waiters.len() + ORPHANS_MAX <= self.waits.claims.len() && !waiter.has_stream_entries() {
             return Next::error(TOO_MANY);
         }
         let (keys, wait) = (waiter.use_offer(position), &waiter.wait);
         let (goal, slot, body) = (wait.goal, wait.slots[position], wait.claim(keys.clone()));
         let purpose = Purpose::Claim { waiter: waiter.number, keys, goal, slot, database: wait.database };
-        let id = self.waits.claims.order(purpose, slot, wait.is_tls, body);
+        let id = self.waits.claims.submit(purpose, slot, wait.is_tls, body);
         // Any other claim is answered by its host in time, and could not be undone.
         let until_us = match goal {
             Goal::Pop(_) => {
@@ -128,7 +128,7 @@ impl Hub {
     }
 
     /// On a node that seems not to lead a waiter's partition: a harmless read there is answered with MOVED once another does.
-    pub(super) fn ask_the_way(&mut self, waiter: &mut Waiter, position: usize) -> Next {
+    pub(super) fn probe_for_redirect(&mut self, waiter: &mut Waiter, position: usize) -> Next {
         if self.now_us < waiter.probe_us {
             return Next::Until(waiter.probe_us);
         }
@@ -140,7 +140,7 @@ impl Hub {
         (waiter.probes, waiter.probe_us) = (waiter.probes + 1, self.now_us + SWEEP_US);
         let (mut body, wait) = (Vec::new(), &waiter.wait);
         CommandBody::encode(&mut body, Command::DbSize as u16, Protocol::Resp2, core::iter::empty::<&[u8]>());
-        self.waits.claims.order(
+        self.waits.claims.submit(
             Purpose::Probe { waiter: waiter.number },
             wait.slots[position],
             wait.is_tls,
@@ -149,15 +149,15 @@ impl Hub {
         Next::Until(waiter.probe_us)
     }
 
-    pub(super) fn settle_claims(&mut self, audience: &mut impl Audience) {
+    pub(super) fn settle_claims(&mut self, clients: &mut impl HubClients) {
         let (waits, mut put_backs) = (&mut self.waits, Vec::new());
         for (id, answer) in take(&mut waits.claims.answers) {
-            match waits.claims.under_way.remove(id) {
+            match waits.claims.in_flight.remove(id) {
                 Some(Purpose::Claim { waiter: number, keys, goal, slot, database }) => {
-                    waits.stirred.push(number);
+                    waits.woken.push(number);
                     if let Some(waiter) = waits.waiters.get_mut(&number) {
                         let is_there =
-                            audience.session(waiter.caller.client).is_some_and(|session| !session.is_gone());
+                            clients.session(waiter.caller.client).is_some_and(|session| !session.is_gone());
                         if is_there && waiter.claim.take_if(|claim| claim.0 == id).is_some() {
                             waiter.claimed(keys, answer);
                             continue;
@@ -173,7 +173,7 @@ impl Hub {
                 Some(Purpose::Probe { waiter: number }) if answer.starts_with(b"-MOVED") => {
                     if let Some(waiter) = waits.waiters.get_mut(&number).filter(|waiter| waiter.probes != 0) {
                         waiter.send_away(answer);
-                        waits.stirred.push(number);
+                        waits.woken.push(number);
                     }
                 }
                 Some(Purpose::PutBack(put_back)) => waits.claims.settle_put_back(put_back, &answer),

@@ -6,7 +6,7 @@ use core::ops::Range;
 use ringfort_resp::reply::{self, Item, Scalar};
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::PartitionCount;
-use ringfort_wire::watch::{Note, PLACE_BYTES};
+use ringfort_wire::hub::{HubEvent, WAIT_ENTRY_BYTES};
 use std::collections::BTreeSet;
 
 /// Timeouts end at multiples of this, so that many share a turn and its frames, µs.
@@ -26,7 +26,7 @@ enum Offer {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Place {
+pub(super) struct WaitEntry {
     pub(super) partition: u16,
     /// Whether the office that is followed was told of it.
     pub(super) is_entered: bool,
@@ -43,7 +43,7 @@ pub(super) struct Waiter {
     pub(super) number: u64,
     pub(super) caller: Caller,
     pub(super) wait: Wait,
-    pub(super) places: Vec<Place>,
+    pub(super) entries: Vec<WaitEntry>,
     /// What it counts towards the hub's bound.
     pub(super) bytes: usize,
     pub(super) since_us: u64,
@@ -58,7 +58,7 @@ pub(super) struct Waiter {
     pub(super) probe_us: u64,
     reply: Option<Vec<u8>>,
     /// The streams that have had entries, how many they are, and the position behind the last.
-    entries: Vec<u8>,
+    stream_entries: Vec<u8>,
     streams: usize,
     next: usize,
 }
@@ -71,8 +71,10 @@ impl Waiter {
         partitions: PartitionCount,
         now_us: u64,
     ) -> Self {
-        let places =
-            wait.slots.iter().map(|slot| Place { partition: partitions.of(*slot).0, ..Place::default() });
+        let entries = wait
+            .slots
+            .iter()
+            .map(|slot| WaitEntry { partition: partitions.of(*slot).0, ..WaitEntry::default() });
         let end_us = match wait.timeout {
             Timeout::AtOnce => Some(now_us),
             Timeout::Ms(ms) => {
@@ -83,8 +85,8 @@ impl Waiter {
         Self {
             number,
             caller,
-            places: places.collect(),
-            bytes: wait.args_bytes() + wait.slots.len() * (PLACE_BYTES + wait.group().len()),
+            entries: entries.collect(),
+            bytes: wait.args_bytes() + wait.slots.len() * (WAIT_ENTRY_BYTES + wait.group().len()),
             wait,
             since_us: now_us,
             end_us: end_us.unwrap_or(u64::MAX),
@@ -94,40 +96,40 @@ impl Waiter {
             probes: 0,
             probe_us: 0,
             reply: None,
-            entries: Vec::new(),
+            stream_entries: Vec::new(),
             streams: 0,
             next: 0,
         }
     }
 
     /// `serial` rises from note to note.
-    pub(super) fn hear(&mut self, position: usize, note: &Note<'_>, serial: u64, now_us: u64) {
-        let Some(place) = self.places.get_mut(position) else { return };
+    pub(super) fn receive(&mut self, position: usize, event: &HubEvent<'_>, serial: u64, now_us: u64) {
+        let Some(entry) = self.entries.get_mut(position) else { return };
         let (is_first, is_of_streams) =
-            (!core::mem::replace(&mut place.is_known, true), self.wait.is_of_streams());
-        match *note {
-            Note::Held { followers, .. } => place.followers = place.followers.max(followers),
-            Note::Entered { is_offered, is_faulty, after, .. } if is_first => {
+            (!core::mem::replace(&mut entry.is_known, true), self.wait.is_of_streams());
+        match *event {
+            HubEvent::Held { followers, .. } => entry.followers = entry.followers.max(followers),
+            HubEvent::Entered { is_offered, is_faulty, after, .. } if is_first => {
                 self.wait.fix_after(position, after);
                 // XREADGROUP creates its consumer also where there is nothing to read.
                 let is_tried = is_offered || matches!(self.wait.goal, Goal::ReadGroup(_));
-                place.offer =
+                entry.offer =
                     is_tried.then_some(if is_faulty && is_of_streams { Offer::Fault } else { Offer::Found });
             }
-            Note::Entered { is_offered: true, .. } | Note::Offer { .. } if now_us < self.end_us => {
-                place.offer.get_or_insert(if is_of_streams { Offer::Found } else { Offer::Filled(serial) });
+            HubEvent::Entered { is_offered: true, .. } | HubEvent::Offer { .. } if now_us < self.end_us => {
+                entry.offer.get_or_insert(if is_of_streams { Offer::Found } else { Offer::Filled(serial) });
             }
             _ => {}
         }
     }
 
     /// Returns whether it has a place in one of these partitions.
-    pub(super) fn lose_places(&mut self, partitions: &BTreeSet<u16>) -> bool {
+    pub(super) fn lose_entries(&mut self, partitions: &BTreeSet<u16>) -> bool {
         let mut has_one = false;
-        for place in self.places.iter_mut().filter(|place| partitions.contains(&place.partition)) {
-            (place.is_entered, has_one) = (false, true);
+        for entry in self.entries.iter_mut().filter(|entry| partitions.contains(&entry.partition)) {
+            (entry.is_entered, has_one) = (false, true);
             // A reply must not lack a stream that had entries.
-            place.offer = place.offer.filter(|_| self.wait.is_of_streams());
+            entry.offer = entry.offer.filter(|_| self.wait.is_of_streams());
         }
         has_one
     }
@@ -135,8 +137,8 @@ impl Waiter {
     /// The position of the key to claim next.
     pub(super) fn choice(&self) -> Option<usize> {
         let offers =
-            self.places.iter().enumerate().skip(self.next).filter_map(|(i, place)| Some((place.offer?, i)));
-        offers.min().map(|(_, i)| i).filter(|_| self.entries.len() < ENTRIES_BYTES_MAX)
+            self.entries.iter().enumerate().skip(self.next).filter_map(|(i, entry)| Some((entry.offer?, i)));
+        offers.min().map(|(_, i)| i).filter(|_| self.stream_entries.len() < ENTRIES_BYTES_MAX)
     }
 
     /// Uses an offer, and returns the keys of its claim. Streams of one slot are read in one step.
@@ -144,12 +146,12 @@ impl Waiter {
         let slots = &self.wait.slots;
         let is_whole = self.wait.is_of_streams() && slots.iter().all(|slot| *slot == slots[0]);
         let keys = if is_whole { 0..slots.len() } else { position..position + 1 };
-        self.places[keys.clone()].iter_mut().for_each(|place| place.offer = None);
+        self.entries[keys.clone()].iter_mut().for_each(|entry| entry.offer = None);
         keys
     }
 
     pub(super) fn pass(&mut self, keys: Range<usize>) {
-        self.places[keys].iter_mut().for_each(|place| place.passes = true);
+        self.entries[keys].iter_mut().for_each(|entry| entry.passes = true);
     }
 
     /// Takes the answer to its claim of these keys.
@@ -160,11 +162,11 @@ impl Waiter {
             Some((Item::Scalar(Scalar::Null), _)) => self.pass(keys),
             _ if waits_for_leader && answer.starts_with(b"-CLUSTERDOWN") => self.pass(keys),
             Some((Item::Array(count) | Item::Map(count), start)) if self.wait.is_of_streams() => {
-                self.entries.extend_from_slice(&answer[start..]);
+                self.stream_entries.extend_from_slice(&answer[start..]);
                 (self.streams, self.next) = (self.streams + count, keys.end);
             }
             // Entries that a group has delivered must reach the consumer; its next call meets the error.
-            _ if is_of_group && self.has_entries() => self.reply = Some(self.last_reply()),
+            _ if is_of_group && self.has_stream_entries() => self.reply = Some(self.last_reply()),
             _ => self.reply = Some(answer),
         }
     }
@@ -175,15 +177,15 @@ impl Waiter {
         self.reply = Some(if is_counting { self.last_reply() } else { error });
     }
 
-    pub(super) fn has_entries(&self) -> bool {
+    pub(super) fn has_stream_entries(&self) -> bool {
         self.streams != 0
     }
 
     /// Its reply, if it has what it waits for.
     pub(super) fn take_reply(&mut self) -> Option<Vec<u8>> {
         let is_served = match self.wait.goal {
-            Goal::Followers { wanted, .. } => self.places.iter().all(|place| wanted <= place.followers),
-            _ => self.next == self.places.len(),
+            Goal::Followers { wanted, .. } => self.entries.iter().all(|entry| wanted <= entry.followers),
+            _ => self.next == self.entries.len(),
         };
         self.reply.take().or_else(|| is_served.then(|| self.last_reply()))
     }
@@ -194,14 +196,14 @@ impl Waiter {
         let mut writer = ReplyWriter::new(&mut reply, self.wait.protocol);
         match (self.wait.goal, self.wait.protocol) {
             (Goal::Followers { sure, .. }, _) => {
-                let fewest = self.places.iter().map(|place| place.followers).min();
+                let fewest = self.entries.iter().map(|entry| entry.followers).min();
                 writer.integer(fewest.unwrap_or(0).max(sure).into());
             }
-            _ if !self.has_entries() => writer.null_array(),
+            _ if !self.has_stream_entries() => writer.null_array(),
             (_, Protocol::Resp2) => writer.array(self.streams),
             (_, Protocol::Resp3) => writer.map(self.streams),
         }
-        reply.extend_from_slice(&self.entries);
+        reply.extend_from_slice(&self.stream_entries);
         reply
     }
 }

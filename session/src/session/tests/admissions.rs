@@ -58,7 +58,7 @@ impl Process {
     /// The output so far. A command for a partition is answered `+executed`.
     fn call(&self, session: &mut Session, command: &str) -> String {
         session.push_input(format!("{command}\r\n").as_bytes());
-        while let Some(ticket) = session.next(&self.host).map(|ask| ask.ticket) {
+        while let Some(ticket) = session.next(&self.host).map(|command| command.ticket) {
             session.answer(ticket, b"+executed\r\n");
         }
         let output = String::from_utf8(session.output().to_vec()).unwrap();
@@ -85,11 +85,11 @@ fn only_connections_from_after_the_change_must_authenticate() {
             process.set_with_skew("requirepass", "new", skew_ms);
             let mut after = process.connect(login);
             process.call(&mut before, login);
-            assert!(process.writes(&mut after) && after.is_plain());
+            assert!(process.writes(&mut after) && after.can_use_fast_path());
             process.catch_up();
             assert!(process.writes(&mut before), "{login} {skew_ms}");
-            assert!(!after.is_plain() && !process.writes(&mut after), "{login} {skew_ms}");
-            after.attend();
+            assert!(!after.can_use_fast_path() && !process.writes(&mut after), "{login} {skew_ms}");
+            after.process_signals();
             assert_eq!(process.call(&mut after, "AUTH new"), "+OK\r\n");
             assert!(process.writes(&mut after));
         }
@@ -133,9 +133,9 @@ fn a_revoked_connection_receives_nothing_more() {
         process.set("requirepass", "new");
         let mut after = process.connect(command);
         process.catch_up();
-        assert_eq!(process.clients.worker(0).take_noted().len(), 1);
-        before.attend();
-        after.attend();
+        assert_eq!(process.clients.worker(0).take_signalled().len(), 1);
+        before.process_signals();
+        after.process_signals();
         assert!(!before.is_over(), "{command}");
         if command.starts_with("MULTI") {
             let reply = process.call(&mut after, "EXEC");
@@ -149,16 +149,16 @@ fn a_revoked_connection_receives_nothing_more() {
 #[test]
 fn a_connection_that_never_authenticated_is_revoked_too() {
     let mut process = Process::new("a");
-    let mut stranger = process.connect_from("127.0.0.1:5");
-    assert!(!process.writes(&mut stranger));
+    let mut unauthenticated = process.connect_from("127.0.0.1:5");
+    assert!(!process.writes(&mut unauthenticated));
     process.set("requirepass", "");
     process.catch_up();
-    assert!(process.writes(&mut stranger));
+    assert!(process.writes(&mut unauthenticated));
     process.set("requirepass", "b");
-    assert_eq!(process.call(&mut stranger, "MONITOR"), "+OK\r\n");
+    assert_eq!(process.call(&mut unauthenticated, "MONITOR"), "+OK\r\n");
     process.catch_up();
-    stranger.attend();
-    assert!(stranger.is_over());
+    unauthenticated.process_signals();
+    assert!(unauthenticated.is_over());
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn write_without_reading(clients: &std::sync::Arc<Clients>) -> Session {
 fn keep_writing(session: &mut Session) {
     let (host, reply) = (proxy(), bytes::Bytes::from(vec![b'x'; 1 << 20]));
     loop {
-        while let Some(ticket) = session.next(&host).map(|ask| ask.ticket) {
+        while let Some(ticket) = session.next(&host).map(|command| command.ticket) {
             session.answer_with(ticket, Answer::Shared(vec![reply.clone()]));
         }
         if !session.wants_input() {
@@ -103,7 +103,7 @@ fn a_client_that_only_writes_gets_the_replies_that_fit_and_then_an_error() {
         for second in 0..=3 {
             assert!(!session.wants_input());
             clients.worker(0).set_now(second * 1_000_000);
-            session.cut_if_idle();
+            session.disconnect_if_idle();
         }
         assert!(session.drops_input() && session.wants_input() && !session.is_over());
         let (total, end) = read_all(&mut session);
@@ -118,7 +118,7 @@ fn a_client_that_reads_slowly_while_it_writes_is_only_held_up() {
     let mut session = write_without_reading(&clients);
     for second in 0..10 {
         clients.worker(0).set_now(second * 1_000_000);
-        session.cut_if_idle();
+        session.disconnect_if_idle();
         assert!(!session.drops_input());
         session.sent(session.output().len());
         keep_writing(&mut session);

@@ -14,15 +14,15 @@ fn run(commands: &str, answers: &[&str]) -> (Vec<String>, String) {
     session.set_pipeline_max(1);
     session.push_input(format!("{}\r\n", commands.replace(';', "\r\n")).as_bytes());
     while session.wants_next() {
-        let Some(ask) = session.next(&host) else { continue };
-        let ticket = ask.ticket;
+        let Some(command) = session.next(&host) else { continue };
+        let ticket = command.ticket;
         asked.push(format!(
             "{}{} {}",
-            ask.spec.name,
-            if ask.spec.is_write { "!" } else { "" },
-            ask.database()
+            command.spec.name,
+            if command.spec.is_write { "!" } else { "" },
+            command.database()
         ));
-        if ask.spec.is_write {
+        if command.spec.is_write {
             session.put_back();
             assert!(session.wants_next());
             assert_eq!(session.next(&host).unwrap().ticket, ticket);
@@ -53,7 +53,7 @@ fn reads_alone_stay_out_of_the_log() {
 fn nothing_overtakes_a_watch() {
     let (host, mut session) = (newest(), session(Mode::Proxy));
     session.push_input(b"READONLY\r\nWATCH k\r\nGET k\r\n");
-    let Ask { ticket, is_readonly, .. } = session.next(&host).unwrap();
+    let ClientCommand { ticket, is_readonly, .. } = session.next(&host).unwrap();
     assert!(!is_readonly && session.next(&host).is_none());
     session.answer(ticket, b"*1\r\n:4\r\n");
     assert!(!session.next(&host).unwrap().is_readonly, "a follower may be older than the watch");

@@ -13,7 +13,7 @@ fn run(session: &mut Session, commands: &str, steps: &[(&str, &str)]) -> String 
         let (mut asked, mut tickets) = (Vec::new(), Vec::new());
         while session.next(&host).is_some() {
             session.put_back();
-            let Ask { spec, slots, ticket, .. } = session.next(&host).unwrap();
+            let ClientCommand { spec, slots, ticket, .. } = session.next(&host).unwrap();
             let marks = [(spec.is_write, "!"), (slots == Slots::None, "*")]
                 .map(|(is, mark)| if is { mark } else { "" });
             asked.push(format!("{:?}{}", spec.command, marks.concat()));

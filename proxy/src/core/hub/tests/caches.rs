@@ -1,27 +1,28 @@
 //! Keyspace events and client-side caches.
 
 use super::*;
-use ringfort_wire::watch::key_hash;
+use ringfort_wire::hub::key_hash;
 
 /// The id of a hub's second subject.
 const SECOND: &[[u8; 8]] = &[(1u64 << 32 | 1).to_le_bytes()];
 
-fn changed() -> Note<'static> {
-    Note::Changed { partition: P, hash: key_hash(b"c"), author: 0 }
+fn changed() -> HubEvent<'static> {
+    HubEvent::Changed { partition: P, hash: key_hash(b"c"), author: 0 }
 }
 
-fn event(index: u64, number: u64, payload: &[u8]) -> Note<'_> {
-    Note::Event { partition: P, index, number, ids: SECOND, channel: b"__key", payload }
+fn event(index: u64, number: u64, payload: &[u8]) -> HubEvent<'_> {
+    HubEvent::Event { partition: P, index, number, ids: SECOND, channel: b"__key", payload }
 }
 
 impl Bench {
     /// Node 1 leads everything in term 2, and a client has sent these lines and read their replies.
     fn with(lines: &str) -> (Self, ClientId) {
         let mut bench = Self::new();
-        bench.tell(0, &[Note::Farewell { partition: P }]);
+        bench.send_events(0, &[HubEvent::Farewell { partition: P }]);
         for partition in 0..16 {
-            let office = Office { incarnation: 1, term: 2 };
-            bench.tell(1, &[Note::Office { partition, office, previous_term: 1, has_told: false }]);
+            let office = LeaderTerm { incarnation: 1, term: 2 };
+            bench
+                .send_events(1, &[HubEvent::Office { partition, office, previous_term: 1, has_told: false }]);
         }
         let client = bench.open(&format!("HELLO 3\n{lines}"));
         (0..3).for_each(|node| drop(bench.serve(node)));
@@ -40,8 +41,8 @@ impl Bench {
         for _ in 0..us / 100_000 {
             self.wait(100_000, &[0, 1, 2]);
             for body in self.take(1, Kind::Watch) {
-                if let Ok(Watch::Probe { partition, asked_us, .. }) = Watch::decode(&body) {
-                    self.tell(1, &[Note::Vouched { partition, asked_us: asked_us - late_us }]);
+                if let Ok(HubRequest::Probe { partition, asked_us, .. }) = HubRequest::decode(&body) {
+                    self.send_events(1, &[HubEvent::Vouched { partition, asked_us: asked_us - late_us }]);
                 }
             }
         }
@@ -60,9 +61,9 @@ fn a_key_is_named_before_its_read_also_in_a_bundle() {
 
 #[test]
 fn an_invalidation_that_passes_its_read_is_repeated_behind_it() {
-    for (note, told) in [(changed(), "invalidate c"), (Note::Flushed { partition: P }, "invalidate _")] {
+    for (event, told) in [(changed(), "invalidate c"), (HubEvent::Flushed { partition: P }, "invalidate _")] {
         let (mut bench, client) = Bench::with("CLIENT TRACKING ON\nGET c\nGET a");
-        bench.tell(1, &[note]);
+        bench.send_events(1, &[event]);
         assert_eq!(bench.read(client), told);
         bench.commit(b"+old\r\n");
         assert_eq!(bench.read(client), format!("+old {told}"));
@@ -85,7 +86,7 @@ fn a_cache_lasts_only_while_a_leader_vouches_in_time() {
 fn a_cache_ends_with_its_office_and_none_begins_without_one() {
     let (mut bench, client) = Bench::with("CLIENT TRACKING ON");
     bench.get(client);
-    bench.tell(1, &[Note::Farewell { partition: P }]);
+    bench.send_events(1, &[HubEvent::Farewell { partition: P }]);
     assert_eq!(bench.read(client), "invalidate c");
     assert_eq!(bench.get(client), "+v invalidate c");
     bench.send(client, &(0..2000).fold("EXISTS".to_owned(), |line, i| format!("{line} {{c}}{i}")));
@@ -106,11 +107,14 @@ fn the_keys_go_with_the_last_client() {
 fn an_event_is_told_once_and_a_gap_cuts_its_subscribers() {
     for (untold, expected) in [(3, "message __key c"), (4, "message __key c"), (5, "cut")] {
         let (mut bench, client) = Bench::with("SUBSCRIBE __key");
-        bench.tell(1, &[event(4, 0, b"a"), Note::Told { partition: P, index: 4 }, event(5, 0, b"b")]);
+        bench.send_events(
+            1,
+            &[event(4, 0, b"a"), HubEvent::Told { partition: P, index: 4 }, event(5, 0, b"b")],
+        );
         assert_eq!(bench.read(client), "message __key a message __key b");
         bench.proxy.link_down(link(1), 0);
-        bench.tell(2, &[office(3, 2, false), Note::Untold { partition: P, index: untold }]);
-        bench.tell(2, &[event(4, 0, b"a"), event(5, 0, b"b"), event(5, 1, b"c")]);
-        assert_eq!([bench.read(client), bench.heard()], [expected, ""]);
+        bench.send_events(2, &[new_term(3, 2, false), HubEvent::Untold { partition: P, index: untold }]);
+        bench.send_events(2, &[event(4, 0, b"a"), event(5, 0, b"b"), event(5, 1, b"c")]);
+        assert_eq!([bench.read(client), bench.received()], [expected, ""]);
     }
 }

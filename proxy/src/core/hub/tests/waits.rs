@@ -6,30 +6,30 @@ use ringfort_wire::request::CommandBody;
 
 /// The first place of a hub's first waiter.
 const PLACE: u64 = 1 << 16;
-const OFFER: Note<'static> = Note::Offer { partition: P, id: PLACE };
+const OFFER: HubEvent<'static> = HubEvent::Offer { partition: P, id: PLACE };
 const POPPED: &[u8] = b"*2\r\n$1\r\nc\r\n$1\r\nx\r\n";
 
-fn entered(id: u64, is_offered: bool, after: &[u8]) -> Note<'_> {
-    Note::Entered { partition: P, id, is_offered, is_faulty: false, after }
+fn entered(id: u64, is_offered: bool, after: &[u8]) -> HubEvent<'_> {
+    HubEvent::Entered { partition: P, id, is_offered, is_faulty: false, after }
 }
 
 impl Bench {
     fn with_waiter(lines: &str) -> (Self, ClientId) {
         let mut bench = Self::new();
         let client = bench.open(lines);
-        assert_eq!(bench.places(0).len(), 1);
-        bench.tell(0, &[entered(PLACE, false, b"7-0")]);
+        assert_eq!(bench.entries(0).len(), 1);
+        bench.send_events(0, &[entered(PLACE, false, b"7-0")]);
         (bench, client)
     }
 
     /// What a node was told of places.
-    fn places(&mut self, node: usize) -> Vec<String> {
-        let word = |body: &Vec<u8>| match Watch::decode(body).unwrap() {
-            Watch::Enter { waited_us, after, .. } => {
+    fn entries(&mut self, node: usize) -> Vec<String> {
+        let word = |body: &Vec<u8>| match HubRequest::decode(body).unwrap() {
+            HubRequest::Enter { waited_us, after, .. } => {
                 Some(format!("enter {waited_us} {}", after.escape_ascii()))
             }
-            Watch::Pass { .. } => Some("pass".to_owned()),
-            Watch::Leave { .. } => Some("leave".to_owned()),
+            HubRequest::Pass { .. } => Some("pass".to_owned()),
+            HubRequest::Leave { .. } => Some("leave".to_owned()),
             _ => None,
         };
         self.take(node, Kind::Watch).iter().filter_map(word).collect()
@@ -56,10 +56,10 @@ fn what_was_popped_for_a_client_that_is_gone_is_put_back() {
         ("BZPOPMIN c 0", b"*3\r\n$1\r\nc\r\n$1\r\nm\r\n,-inf\r\n", "zadd c NX -inf m"),
     ] {
         let (mut bench, client) = Bench::with_waiter(line);
-        bench.tell(0, &[OFFER]);
+        bench.send_events(0, &[OFFER]);
         bench.proxy.client_end_input(client);
         bench.execute(reply);
-        assert_eq!(bench.places(0), ["leave"]);
+        assert_eq!(bench.entries(0), ["leave"]);
         assert_eq!(bench.execute(b"-MISCONF full\r\n"), Some(format!("PutBack {put_back}")));
         assert!(bench.proxy.has_claims());
         bench.wait(200_000, &[0]);
@@ -71,7 +71,7 @@ fn what_was_popped_for_a_client_that_is_gone_is_put_back() {
 #[test]
 fn a_pop_outlives_its_waiter_and_holds_no_other_write_up() {
     let (mut bench, client) = Bench::with_waiter("BLPOP c 0.1");
-    bench.tell(0, &[OFFER]);
+    bench.send_events(0, &[OFFER]);
     let other = bench.open("DEL c");
     bench.wait(3 * SECOND_US, &[0]);
     assert_eq!(bench.proxy.client_output(client), b"*-1\r\n");
@@ -88,21 +88,21 @@ fn a_pop_outlives_its_waiter_and_holds_no_other_write_up() {
 fn a_waiter_enters_at_the_next_leader_with_its_time_and_its_id() {
     let (mut bench, _) = Bench::with_waiter("XREAD BLOCK 0 STREAMS c $");
     bench.wait(SECOND_US, &[0, 1]);
-    bench.tell(0, &[Note::Farewell { partition: P }]);
-    bench.tell(1, &[office(2, 1, false)]);
-    assert_eq!(bench.places(1), ["enter 1000000 7-0"]);
+    bench.send_events(0, &[HubEvent::Farewell { partition: P }]);
+    bench.send_events(1, &[new_term(2, 1, false)]);
+    assert_eq!(bench.entries(1), ["enter 1000000 7-0"]);
 }
 
 #[test]
 fn keys_are_claimed_in_their_order_and_one_at_a_time() {
     let mut bench = Bench::new();
     let client = bench.open("BLPOP {c}1 c 0\nPING");
-    bench.tell(0, &[entered(PLACE + 1, true, b"")]);
+    bench.send_events(0, &[entered(PLACE + 1, true, b"")]);
     assert_eq!(bench.execute(POPPED), None);
-    bench.tell(0, &[entered(PLACE, true, b"")]);
+    bench.send_events(0, &[entered(PLACE, true, b"")]);
     assert_eq!(bench.execute(b"*-1\r\n").unwrap(), "BLPop {c}1 0");
     assert_eq!(bench.execute(POPPED).unwrap(), "BLPop c 0");
-    assert_eq!(bench.places(0)[2..], ["pass", "leave", "leave"]);
+    assert_eq!(bench.entries(0)[2..], ["pass", "leave", "leave"]);
     assert_eq!(bench.read(client), "c x +PONG");
 }
 
@@ -111,7 +111,7 @@ fn a_pause_holds_claims_up_but_no_timeouts() {
     for (timeout, reply) in [("0.3", &b"*-1\r\n"[..]), ("0", POPPED)] {
         let (mut bench, client) = Bench::with_waiter(&format!("BLPOP c {timeout}"));
         bench.open("CLIENT PAUSE 800 WRITE");
-        bench.tell(0, &[OFFER]);
+        bench.send_events(0, &[OFFER]);
         bench.wait(700_000, &[0]);
         assert_eq!(bench.execute(POPPED), None);
         bench.wait(100_000, &[0]);

@@ -1,6 +1,6 @@
 //! What a worker holds and has counted, for a proxy's INFO: [`Kind::Tally`].
 //!
-//! The body is the fields of [`Tally`] in their order: 8 bytes for each number, 2 for each partition.
+//! The body is the fields of [`WorkerStats`] in their order: 8 bytes for each number, 2 for each partition.
 //! Expired fields come last, as if of partition 65535, and only if there are any: all proxies know that form then.
 
 use crate::frame::{self, Kind, Reader, WireError};
@@ -45,7 +45,7 @@ impl KeyEvents {
 
 /// The figures of one worker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct WorkerStats {
     /// Differs after each start of the process.
     pub run: u64,
     /// Since that start.
@@ -58,7 +58,7 @@ pub struct Tally {
     pub led_bytes: Vec<(PartitionId, u64)>,
 }
 
-impl Tally {
+impl WorkerStats {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let KeyEvents { hits, misses, expired, expired_fields, evicted } = self.events;
@@ -94,6 +94,8 @@ impl Tally {
     }
 }
 
+pub use crate::compat::worker_stats::*;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -102,10 +104,15 @@ mod tests {
     fn expired_fields_take_room_only_when_there_are_any() {
         for (expired_fields, body_bytes) in [(0, 66), (5, 76)] {
             let events = KeyEvents { expired_fields, ..KeyEvents::default() };
-            let tally = Tally { run: 1, events, led_bytes: vec![(PartitionId(3), 9)], ..Tally::default() };
+            let stats = WorkerStats {
+                run: 1,
+                events,
+                led_bytes: vec![(PartitionId(3), 9)],
+                ..WorkerStats::default()
+            };
             let mut frame = Vec::new();
-            tally.encode(&mut frame);
-            assert_eq!(Tally::decode(&frame[frame.len() - body_bytes..]).unwrap(), tally);
+            stats.encode(&mut frame);
+            assert_eq!(WorkerStats::decode(&frame[frame.len() - body_bytes..]).unwrap(), stats);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Watches: a *hub* tells a node's worker what its clients want to hear of ([`Watch`]), and is sent [`Note`]s.
+//! Watches: a *hub* tells a node's worker what its clients want to hear of ([`HubRequest`]), and is sent [`HubEvent`]s.
 //!
 //! Each worker that holds clients has a hub. Nothing of this enters a log; it ends with the link and is set again.
 //!
@@ -8,15 +8,15 @@
 //! ```
 //!
 //! A frame's body is the number of its variant (1) and the fields in their order; bytes stand behind their length (4).
-//! A note that names a partition belongs to the last [`Note::Office`] of that partition on its link.
+//! A note that names a partition belongs to the last [`HubEvent::Office`] of that partition on its link.
 
 mod codec;
 
 use crate::frame::{self, Kind, Reader, WireError};
-use crate::leads::Office;
+use crate::leads::LeaderTerm;
 use codec::{Field, messages};
 
-/// The feature level that a node must know to be sent a [`Watch`].
+/// The feature level that a node must know to be sent a [`HubRequest`].
 pub const LEVEL: u16 = crate::level::SCRIPTS;
 /// Most subscriptions of one hub; a link with more is dropped.
 pub const SUBSCRIPTIONS_MAX: usize = 1_000_000;
@@ -25,9 +25,9 @@ pub const NAMES_BYTES_MAX: usize = 64 << 20;
 /// Longest of them.
 pub const NAME_BYTES_MAX: usize = 64 << 10;
 /// Most bytes of one hub's places in lines.
-pub const PLACES_BYTES_MAX: usize = 256 << 20;
+pub const WAIT_ENTRIES_BYTES_MAX: usize = 256 << 20;
 /// What a place counts beside its key and group.
-pub const PLACE_BYTES: usize = 256;
+pub const WAIT_ENTRY_BYTES: usize = 256;
 
 /// What can be subscribed to. Each kind has its own names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +47,7 @@ impl Topic {
     pub const ALL: [Self; 4] = [Self::Channel, Self::Pattern, Self::Shard, Self::Prefix];
 
     /// Whether a subscription to a name may get keyspace events. Of patterns it errs towards yes.
-    pub fn may_hear_events(self, name: &[u8]) -> bool {
+    pub fn may_receive_events(self, name: &[u8]) -> bool {
         const HEAD: &[u8] = b"__key";
         match self {
             Self::Channel => name.starts_with(HEAD),
@@ -66,7 +66,7 @@ pub fn key_hash(key: &[u8]) -> u64 {
 
 /// What a waiter needs of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Need {
+pub enum WaitKind {
     /// An element of a list.
     List,
     /// A member of a sorted set.
@@ -79,7 +79,7 @@ pub enum Need {
     Followers,
 }
 
-impl Need {
+impl WaitKind {
     const ALL: [Self; 5] = [Self::List, Self::SortedSet, Self::Stream, Self::Group, Self::Followers];
 }
 
@@ -88,19 +88,19 @@ pub type Numbers<'a> = &'a [[u8; 8]];
 
 messages! {
     /// What a hub tells a worker. What names an office is dropped unless the worker holds that office.
-    Watch {
+    HubRequest in Watch {
         /// Begins anew, without watches. It ends what this hub has attached under a lower serial, on any link.
         /// `is_foreign`: the hub is another node's, whose clients hear nothing of keys here.
         1 Attach { hub: u64, serial: u64, is_foreign: bool }
-        /// Asks for [`Note::Synced`]. The first one ends the attaching.
+        /// Asks for [`HubEvent::Synced`]. The first one ends the attaching.
         2 Sync { serial: u64 }
         /// So many clients have subscribed to a name, which notes call `id`; 0 ends it. Followers keep it too.
         3 Subscribe { id: u64, topic: Topic, subscribers: u32, name: &'a [u8] }
         /// Comes before a hub's first publication in an office. `receipts`: pairs of a hub and the last number that was
-        /// [acknowledged](Note::Published) as sent to it.
-        4 Resume { partition: u16, office: Office, receipts: Numbers<'a> }
+        /// [acknowledged](HubEvent::Published) as sent to it.
+        4 Resume { partition: u16, office: LeaderTerm, receipts: Numbers<'a> }
         /// Numbers rise for each hub and partition, and stay when a publication is sent again.
-        5 Publish { partition: u16, office: Office, number: u64, topic: Topic, channel: &'a [u8], payload: &'a [u8] }
+        5 Publish { partition: u16, office: LeaderTerm, number: u64, topic: Topic, channel: &'a [u8], payload: &'a [u8] }
         /// Asks for the subscribers of a channel; of [`Topic::Pattern`], for the number of patterns.
         6 Count { question: u64, part: u32, topic: Topic, name: &'a [u8] }
         /// Asks for the channels that match, in the partitions that the worker leads.
@@ -108,8 +108,8 @@ messages! {
         /// A waiter takes the place `id` in the line of a key. `is_first`: no leader has answered for it yet.
         /// `after`: the ID that its command names for the stream.
         8 Enter {
-            partition: u16, office: Office, id: u64, waited_us: u64, is_first: bool,
-            need: Need, database: u8, key: &'a [u8], group: &'a [u8], after: &'a [u8]
+            partition: u16, office: LeaderTerm, id: u64, waited_us: u64, is_first: bool,
+            need: WaitKind, database: u8, key: &'a [u8], group: &'a [u8], after: &'a [u8]
         }
         /// It gives an offer back, and keeps its place.
         9 Pass { partition: u16, id: u64 }
@@ -117,23 +117,23 @@ messages! {
         10 Leave { partition: u16, id: u64 }
         /// The [`EventLetters`](crate::settings::EventLetters) in the map of that epoch, which the worker may not have yet.
         30 Notify { epoch: u64, letters: u16 }
-        /// Asks for [`Note::Changed`] of the key with this [`key_hash`].
-        31 Track { partition: u16, office: Office, hash: u64 }
+        /// Asks for [`HubEvent::Changed`] of the key with this [`key_hash`].
+        31 Track { partition: u16, office: LeaderTerm, hash: u64 }
         /// Takes that back.
         32 Untrack { partition: u16, hash: u64 }
-        /// Asks for [`Note::Vouched`]. `asked_us`: now, by the hub's clock.
-        33 Probe { partition: u16, office: Office, asked_us: u64 }
+        /// Asks for [`HubEvent::Vouched`]. `asked_us`: now, by the hub's clock.
+        33 Probe { partition: u16, office: LeaderTerm, asked_us: u64 }
     }
 }
 
 messages! {
     /// What a worker tells a hub.
-    Note {
-        /// All that came before this [`Watch::Sync`] is set.
+    HubEvent in Note {
+        /// All that came before this [`HubRequest::Sync`] is set.
         1 Synced { serial: u64 }
         /// The worker leads. No office between `previous_term` and this one has served. `has_told`: this one has, before the
         /// hub was attached.
-        2 Office { partition: u16, office: Office, previous_term: u64, has_told: bool }
+        2 Office { partition: u16, office: LeaderTerm, previous_term: u64, has_told: bool }
         /// The last note of an office.
         3 Farewell { partition: u16 }
         /// The worker lives; every 200 ms at most.
@@ -146,11 +146,11 @@ messages! {
         7 Due { partition: u16, publisher: u64, number: u64 }
         /// A publication was sent to so many subscribers. `hubs`: those that should get it.
         8 Published { partition: u16, number: u64, subscribers: u64, hubs: Numbers<'a> }
-        /// Answers [`Watch::Count`], or [`Watch::List`] with as many of `count` names (4 + n each) as fit.
+        /// Answers [`HubRequest::Count`], or [`HubRequest::List`] with as many of `count` names (4 + n each) as fit.
         9 Answer { question: u64, part: u32, count: u64, names: &'a [u8] }
-        /// Answers [`Watch::Enter`]. `is_faulty`: a claim would get an error. `after`: the ID behind which it reads.
+        /// Answers [`HubRequest::Enter`]. `is_faulty`: a claim would get an error. `after`: the ID behind which it reads.
         10 Entered { partition: u16, id: u64, is_offered: bool, is_faulty: bool, after: &'a [u8] }
-        /// So many followers hold what a place of [`Need::Followers`] asks about.
+        /// So many followers hold what a place of [`WaitKind::Followers`] asks about.
         20 Held { partition: u16, id: u64, followers: u16 }
         /// The key may have something for this waiter.
         11 Offer { partition: u16, id: u64 }
@@ -158,21 +158,21 @@ messages! {
         12 Event { partition: u16, index: u64, number: u64, ids: Numbers<'a>, channel: &'a [u8], payload: &'a [u8] }
         /// All events up to this entry have been sent, as far as they were subscribed to.
         30 Told { partition: u16, index: u64 }
-        /// Follows [`Note::Office`] while events are on: it sends none up to this entry.
+        /// Follows [`HubEvent::Office`] while events are on: it sends none up to this entry.
         31 Untold { partition: u16, index: u64 }
         /// A tracked key has changed, or has had to make room. `author`: the request on this link that did it, or this hub's
         /// client on the node's port; only then does the key stay tracked. 0: anything else.
         13 Changed { partition: u16, hash: u64, author: u64 }
         /// A key with the prefixes `ids` has changed.
         32 Prefixed { partition: u16, author: u64, ids: Numbers<'a>, key: &'a [u8] }
-        /// All changes have been sent that were acknowledged when this [`Watch::Probe`] came.
+        /// All changes have been sent that were acknowledged when this [`HubRequest::Probe`] came.
         33 Vouched { partition: u16, asked_us: u64 }
         /// Any key of the partition may have changed, and none is tracked any more.
         14 Flushed { partition: u16 }
     }
 }
 
-impl Note<'_> {
+impl HubEvent<'_> {
     /// The partition to whose office it belongs.
     pub fn partition(&self) -> Option<u16> {
         match *self {
@@ -196,6 +196,8 @@ impl Note<'_> {
     }
 }
 
+pub use crate::compat::hub::*;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -203,12 +205,13 @@ mod tests {
     #[test]
     fn a_note_is_read_back_only_when_it_is_whole() {
         let ids = &[[1; 8], [2; 8]];
-        let note = Note::Message { partition: 3, publisher: 4, number: 5, ids, channel: b"c", payload: b"" };
+        let event =
+            HubEvent::Message { partition: 3, publisher: 4, number: 5, ids, channel: b"c", payload: b"" };
         let mut bytes = Vec::new();
-        note.encode(&mut bytes);
+        event.encode(&mut bytes);
         let body = frame::next(&bytes).unwrap().unwrap().body;
-        assert_eq!(Note::decode(body), Ok(note));
-        assert!((0..body.len()).all(|end| Note::decode(&body[..end]).is_err()));
-        assert!(Note::decode(&[body, &[0]].concat()).is_err());
+        assert_eq!(HubEvent::decode(body), Ok(event));
+        assert!((0..body.len()).all(|end| HubEvent::decode(&body[..end]).is_err()));
+        assert!(HubEvent::decode(&[body, &[0]].concat()).is_err());
     }
 }

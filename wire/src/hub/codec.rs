@@ -1,8 +1,8 @@
 //! Derives the bytes of watches and notes from their declarations.
 
-use super::{Need, Numbers, Topic};
+use super::{Numbers, Topic, WaitKind};
 use crate::frame::{Reader, WireError, put_bytes};
-use crate::leads::Office;
+use crate::leads::LeaderTerm;
 
 pub(super) trait Field<'a>: Sized {
     fn put(self, out: &mut Vec<u8>);
@@ -37,9 +37,9 @@ macro_rules! choices {
         }
     )*};
 }
-choices!(bool: [false, true], Topic: Self::ALL, Need: Self::ALL);
+choices!(bool: [false, true], Topic: Self::ALL, WaitKind: Self::ALL);
 
-impl Field<'_> for Office {
+impl Field<'_> for LeaderTerm {
     fn put(self, out: &mut Vec<u8>) {
         self.incarnation.put(out);
         self.term.put(out);
@@ -73,9 +73,9 @@ impl<'a> Field<'a> for Numbers<'a> {
     }
 }
 
-/// Declares the enum that frames of the kind of its name hold.
+/// Declares the enum that frames of one [`Kind`](crate::Kind) hold.
 macro_rules! messages {
-    ($(#[$doc:meta])* $name:ident {
+    ($(#[$doc:meta])* $name:ident in $kind:ident {
         $($(#[$about:meta])* $number:literal $variant:ident { $($field:ident: $type:ty),* })*
     }) => {
         $(#[$doc])*
@@ -88,7 +88,7 @@ macro_rules! messages {
         impl<'a> $name<'a> {
             /// Appends the frame.
             pub fn encode(&self, out: &mut Vec<u8>) {
-                frame::put(out, Kind::$name, |out| match *self {
+                frame::put(out, Kind::$kind, |out| match *self {
                     $(Self::$variant { $($field),* } => {
                         out.push($number);
                         $(Field::put($field, out);)*
@@ -101,7 +101,7 @@ macro_rules! messages {
             /// # Errors
             /// It is malformed: drop the link.
             pub fn decode(body: &'a [u8]) -> Result<Self, WireError> {
-                let mut r = Reader::new(body, concat!(stringify!($name), " frame"));
+                let mut r = Reader::new(body, concat!(stringify!($kind), " frame"));
                 let message = match r.u8()? {
                     $($number => Self::$variant { $($field: Field::get(&mut r)?),* },)*
                     _ => return Err(r.malformed()),
