@@ -1,22 +1,30 @@
-//! The worker without its sockets: partitions, their log, the links' and clients' buffers. No I/O but the log's write.
+//! The worker without its sockets: its Raft groups, their shared log, and the buffers of its peers, links and clients.
+//!
+//! A worker runs many groups on one thread. If each group wrote and sent for itself, the cost of I/O would grow with the number of
+//! partitions. So inputs are only queued as they arrive ([`WorkerCore::link_data`], [`WorkerCore::client_data`],
+//! [`WorkerCore::peer_frame`]), and a *turn* then does the work of all groups together. The core opens no socket and starts no
+//! thread. It reaches files only through [`Disk`], and hands syncs and other slow work to the shell as [`Job`]s.
 //!
 //! # The turn
-//! Inputs are taken as they come ([`WorkerCore::link_data`], [`WorkerCore::client_data`], Raft frames);
-//! then one [`WorkerCore::turn`]
+//! [`WorkerCore::turn`] has these steps:
 //!
-//! 1. makes **one** log entry of all writes of each partition touched;
-//! 2. takes what every touched group wants persisted, sent and applied - a leader's messages leave before its own disk
-//!    has them (Ongaro's thesis, 10.2.1), replies follow the apply;
-//! 3. appends the records of all groups with **one** write;
-//! 4. lets go of votes and acknowledgements: at once (`buffered`), or when the log thread has synced (`fsync`, and the
-//!    meta group always); what only waited for that write, as all entries of a single replica do, is applied at once;
-//! 5. executes the reads that waited for that, looks at the clock **again**, and answers those that the lease still covers.
+//! 1. **Follow the cluster map**, if there is a newer one: replicas start and end.
+//! 2. **Execute the queued input.** Writes join their partition's next log entry. Reads that wait for nothing are executed
+//!    before this turn applies anything, and those of one key are answered at once on the [fast path](crate::shard::fast_path).
+//! 3. **Resume long work**: a slice of log replay or of long commands, and one batch of expired keys.
+//! 4. **Run Raft rounds** for the groups that have work, a bounded number of times:
+//!    - *Propose* **one** log entry with all queued writes of a partition.
+//!    - *Send* a leader's messages, before its own disk has the entries (Ongaro's thesis, 10.2.1).
+//!    - *Apply* committed entries. The leader replies to the writes in them.
+//!    - *Append* the records of all groups to the log with **one** write.
+//!    - *Release* votes and acknowledgements: at once (`buffered`), or when the log thread has synced (`fsync`, and always in the
+//!      meta group). Entries that waited only for this write, as all entries of a single replica do, are applied at once.
+//! 5. **Execute the reads that waited** for those rounds.
+//! 6. **Read the clock again**, and answer the executed reads that the lease still covers or that a ReadIndex round confirmed.
+//! 7. **Serve the hubs**: publications, cache probes and blocked clients.
+//! 8. **Do background work**: announcements, a step of a snapshot, and the recovery of a quarantined group.
 //!
-//! Reads that wait for nothing are executed together at the turn's start, before anything of it is applied; those of one
-//! key are [answered at once](crate::shard::fast_path). Then long commands get their slices.
-//!
-//! The shell then sends one buffer to each peer, link and client. The cost of I/O does not depend on the number of
-//! partitions.
+//! The shell then sends one buffer to each peer, link and client.
 
 mod announcements;
 mod clients;
@@ -28,8 +36,10 @@ mod groups;
 mod hubs;
 mod jobs;
 mod kept_replies;
+mod lifecycle;
 mod links;
 mod local_hub;
+mod log_writer;
 mod long;
 mod members;
 mod meta;
@@ -37,17 +47,21 @@ mod quarantine;
 mod reads;
 mod replay;
 mod rounds;
+mod run_queue;
 mod script_memory;
 mod snapshots;
 mod start;
 mod time;
 
-use disk_health::DiskHealth;
 use groups::Groups;
 pub use jobs::{Job, JobDone};
+use lifecycle::Lifecycle;
+use log_writer::LogWriter;
+use quarantine::Quarantine;
 use reads::ReadBatch;
 pub(crate) use replay::ReplayFailed;
-use snapshots::Received;
+use run_queue::RunQueue;
+use snapshots::Snapshots;
 pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
 
 use super::hubs::HubService;
@@ -55,10 +69,8 @@ use super::ports::PortTable;
 use super::shared::{Shared, View};
 use super::status::WorkerStatus;
 use crate::clock::{Clock, Now};
-use crate::failpoint::{self, Point};
-use crate::log::{Disk, Log, LogEntry, LogError, LogOptions, SnapshotFiles, SnapshotPoint, SyncJob};
+use crate::log::{Disk, Log, LogEntry, LogError, LogOptions, SyncJob};
 use crate::shard::limits::Limits;
-use crate::shard::membership::Membership;
 use crate::shard::raft::{EntryReader, Message, TICK_MS};
 use crate::shard::reads::ExecutedReads;
 use crate::shard::scripts::ScriptSettings;
@@ -72,7 +84,6 @@ use ringfort_wire::frame::{Kind, Reader, WireError};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::{ClusterMap, GroupId, settings};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -85,8 +96,6 @@ pub const COMPACT_BYTES_MIN: u64 = 64 << 20;
 const HOUSEKEEPING_TICKS: u64 = 1000 / TICK_MS;
 /// Ticks between two campaigns of the first leader of a new group (30 ms).
 const FIRST_CAMPAIGN_TICKS: u64 = 30 / TICK_MS;
-/// Ticks between two attempts to write while the disk is full (500 ms): each may cost as much as all that is staged.
-const WRITE_RETRY_TICKS: u64 = 500 / TICK_MS;
 /// Ticks between two attempts to hand leaderships over (50 ms).
 const HAND_OVER_TICKS: u64 = 50 / TICK_MS;
 /// Ticks between two looks at expired keys and at the memory limit (100 ms).
@@ -134,102 +143,73 @@ impl<D: Disk> EntryReader for LogReader<D> {
     }
 }
 
-/// Work of a group that waits for the disk.
-#[derive(Debug, Clone, Copy)]
-struct PendingWrite {
-    group: u16,
-    number: u64,
-    /// The write that must be durable; `None` until it has reached the file.
-    write: Option<u64>,
+/// The node's command count at one moment, from which the next rate is computed.
+#[derive(Debug, Default)]
+struct RateSample {
+    at_us: u64,
+    commands: u64,
 }
 
-/// A group whose replica here has ended; another one may begin when that is durable.
-#[derive(Debug)]
-struct Removal {
-    group: u16,
-    /// The epoch of the map that must be in the data folder before the log goes; `None`: its removal is staged.
-    awaits_epoch: Option<u64>,
-    /// The write that must be durable; `None` until it has reached the file.
-    write: Option<u64>,
-    /// Whether the snapshot is the next replica's; if not, it goes.
-    keeps_snapshot: bool,
-}
-
-/// One worker.
+/// One worker: the replicas of its partitions, and everything that drives them.
 pub struct WorkerCore<D: Disk> {
     options: WorkerOptions,
     shared: Arc<Shared>,
     view: View,
+    /// Buffers towards peers, proxies, clients and the node's other workers.
+    ports: PortTable,
+    random: Random,
+    /// Ticks since the start, which schedule periodic work. The count may jump while the worker is idle ([`time`]), so replicas
+    /// count their own ticks.
+    ticks: u64,
+    time: time::Time,
+
+    // Replicas.
+    groups: Groups,
+    run_queue: RunQueue,
+    lifecycle: Lifecycle,
+    quarantine: Quarantine,
+    failure_detector: failure_detector::FailureDetector,
+    /// Whether the node is about to stop, and is handing its leaderships over.
+    is_leaving: bool,
+
+    // The disk.
+    log: Rc<RefCell<Log<D>>>,
+    log_writer: LogWriter,
+    snapshots: Snapshots<D>,
+    /// Blocking work that the shell has not taken yet.
+    jobs: Vec<Job<D>>,
+
+    // Commands.
     clients: WorkerClients,
     /// Clients whose next command waits for the end of CLIENT PAUSE.
     paused_clients: Vec<u64>,
-    groups: Groups,
-    log: Rc<RefCell<Log<D>>>,
-    snapshots: SnapshotFiles<D>,
-    ports: PortTable,
-    dirty: Vec<u16>,
-    is_dirty: Vec<bool>,
-    /// The groups of a turn; empty between two.
-    touched: Vec<u16>,
-    long: long::LongWork,
-    kept_replies: kept_replies::KeptReplies,
-    expiry: expiry::ExpiryQueue,
-    replays: replay::ReplayQueue,
-    /// Those of them that have taken something to apply; empty between two rounds.
-    taken: Vec<u16>,
-    pending: VecDeque<PendingWrite>,
-    jobs: Vec<Job<D>>,
-    disk: DiskHealth,
-    building: Option<snapshots::Building<D>>,
-    /// The buffer of the next snapshot: fresh memory costs a turn more than what is read into it.
-    spare_piece: Vec<u8>,
-    /// Replicas that do not run, and why their groups wait.
-    quarantined: BTreeMap<u16, quarantine::QuarantinedReplica>,
-    waits: quarantine::QuarantineTimers,
-    failure_detector: failure_detector::FailureDetector,
-    announcements: announcements::Announcements,
-    /// `None` until a hub attaches.
-    hub_service: Option<Box<HubService>>,
-    local_hub: local_hub::LocalHub,
-    /// Groups whose next incarnation begins with what is here.
-    recovery_sources: VecDeque<u16>,
-    removals: Vec<Removal>,
-    /// Whether the whole log is missing although replicas have run on it.
-    is_log_lost: bool,
-    snapshots_wanted: VecDeque<u16>,
-    /// Counts the received snapshots that are read into a state as they come.
-    restoring: Arc<()>,
-    /// Groups of which a snapshot was received and not judged by Raft yet, and itself once Raft was told of it.
-    received: BTreeMap<u16, Option<Received>>,
-    /// What the meta group was told last of replicas that vote now, and of those that take part no more.
-    arrived: Vec<(u16, Vec<u64>)>,
-    gone: Vec<(u16, Vec<u64>)>,
-    /// Whether the replicas of the map that was kept are being started.
-    is_starting: bool,
-    /// A calendar of what is due, in ticks; at rest it leaps now and then ([`time`]). Replicas count their own.
-    ticks: u64,
-    time: time::Time,
-    status: WorkerStatus,
-    /// The setting `replica-max-staleness-ms`, µs.
-    read_age_us_max: u64,
-    /// When the rate of commands was last reckoned (µs), and their count then.
-    rated: (u64, u64),
-    is_disk_low: bool,
-    is_write_failing: bool,
-    /// Tick from which on a write that found no room is tried again.
-    write_again_at: u64,
-    /// Tick from which on old segments are freed again, and the entry that was in the way last.
-    maintain_at: u64,
-    unreadable: Option<(u16, u64)>,
-    is_leaving: bool,
-    scratch: Vec<u8>,
-    batch: ReadBatch,
     fast_path: fast_path::FastPath,
+    batch: ReadBatch,
     executed: ExecutedReads,
+    /// The setting `replica-max-staleness-ms`, in µs.
+    read_age_us_max: u64,
     meta_requests: Errands,
+    /// A reusable buffer for one encoded command or reply.
+    scratch: Vec<u8>,
+
+    // Time and memory that all partitions share.
+    long: long::LongWork,
+    replays: replay::ReplayQueue,
+    expiry: expiry::ExpiryQueue,
+    kept_replies: kept_replies::KeptReplies,
     libraries_allowance: crate::shard::functions::Allowance,
-    random: Random,
-    /// The last question for digests that was answered.
+
+    // Pub/sub, client-side caching and blocking commands.
+    /// Serves the hubs of proxies and nodes. `None` until the first hub attaches.
+    hub_service: Option<Box<HubService>>,
+    /// The hub of this worker's own clients.
+    local_hub: local_hub::LocalHub,
+
+    // Reporting.
+    announcements: announcements::Announcements,
+    status: WorkerStatus,
+    rate_sample: RateSample,
+    /// Number of the last request for digests that was answered.
     digests_round: u64,
 }
 
@@ -252,7 +232,7 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Whether replicas are here that stand aside.
     pub fn has_quarantined_replicas(&self) -> bool {
-        !self.quarantined.is_empty()
+        !self.quarantine.is_empty()
     }
 
     /// The replica of a group that is here.
@@ -265,8 +245,9 @@ impl<D: Disk> WorkerCore<D> {
         self.groups.iter()
     }
 
+    /// Schedules a group for the next Raft round.
     fn schedule(&mut self, group: u16) {
-        schedule(&mut self.is_dirty, &mut self.dirty, group);
+        self.run_queue.push(group);
     }
 
     /// Number of workers of a node, 1 while it is not known.
@@ -324,7 +305,7 @@ impl<D: Disk> WorkerCore<D> {
         if message.snapshot_index().is_some() {
             return Err(r.malformed()); // snapshots come with their bytes
         }
-        if self.is_write_failing && message.is_append() {
+        if self.log_writer.is_failing() && message.is_append() {
             return Ok(()); // there is no room for it; Raft sends again
         }
         if let Some(group) = self.groups.get_mut(id)
@@ -345,7 +326,7 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Whether a turn has something to do.
     pub fn wants_turn(&self) -> bool {
-        !self.dirty.is_empty()
+        !self.run_queue.is_empty()
             || !self.batch.is_empty()
             || !self.fast_path.clients.is_empty()
             || !self.executed.is_empty()
@@ -366,12 +347,56 @@ impl<D: Disk> WorkerCore<D> {
         if let Some(failure) = self.take_failure() {
             return Err(failure);
         }
+        // 1. Follow the cluster map.
         self.view.refresh();
         if self.ports.map.as_ref().map_or(0, |m| m.epoch) != self.shared.epoch() {
             self.mark_active();
             self.follow_map()?;
         }
+
+        // 2. Execute the queued input. The fast path checks the lease only against `now`, which must therefore be read after the
+        // input arrived.
         let now = clock.now();
+        self.execute_input(now);
+
+        // 3. Resume long work.
+        self.resume_long_work(clock, now)?;
+
+        // 4. Run Raft rounds.
+        let mut driven = self.run_queue.start_turn();
+        self.run_rounds(&mut driven, clock, now)?;
+        driven.sort_unstable();
+        driven.dedup();
+
+        // 5. Execute the reads that waited.
+        self.follow_up_rounds(&driven, now);
+
+        // 6. Read the clock again and answer the reads: the lease may have ended while they were executed. One reading after the last
+        // of them serves them all.
+        let after = clock.now();
+        self.record_commit_times(&driven, after);
+        self.clients.set_now(after.boot_us);
+        let had_room = self.executed.has_room();
+        self.finish_reads(after);
+
+        // 7. Serve the hubs.
+        if self.hub_service.is_some() {
+            self.serve_hubs(&driven, after);
+        }
+        if self.local_hub.hub.is_awake() || !self.ports.carried_messages.is_empty() {
+            self.turn_hub(after);
+        }
+        self.end_turn(driven, had_room, clock, now);
+
+        // 8. Do background work.
+        self.send_announcements(now);
+        self.build_snapshot()?;
+        self.recover_next()
+    }
+
+    /// Executes the commands and hub requests that have arrived since the last turn, as far as they wait for nothing.
+    #[inline]
+    fn execute_input(&mut self, now: Now) {
         self.ports.now_us = now.boot_us;
         self.clients.set_now(now.boot_us);
         if self.hub_service.is_some() {
@@ -380,62 +405,64 @@ impl<D: Disk> WorkerCore<D> {
         self.process_client_requests(now);
         self.run_fast_path(now);
         self.execute_reads(now);
+    }
+
+    /// Gives this turn's share of time to the work that takes several turns.
+    #[inline]
+    fn resume_long_work(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
         if !self.replays.is_empty() {
             self.continue_replay(clock, now)?;
         } else if self.has_long_work() {
-            self.resume(clock, now)?;
+            self.run_long_slices(clock, now)?;
         }
         if !self.expiry.is_empty() {
             self.allow_expiry_batch();
         }
-        let mut touched = std::mem::take(&mut self.touched);
-        self.run_rounds(&mut touched, clock, now)?;
-        touched.sort_unstable();
-        touched.dedup();
-        for &id in &touched {
+        Ok(())
+    }
+
+    /// Executes the waiting reads of the groups that were `driven`, and queues the work that their rounds have left.
+    #[inline]
+    fn follow_up_rounds(&mut self, driven: &[u16], now: Now) {
+        for &id in driven {
             if let Some(group) = self.groups.get_mut(id) {
                 group.serve_reads(now, &mut self.ports, &mut self.executed);
                 self.announcements.check_leadership(group);
                 self.expiry.enqueue(group);
-                if group.take_snapshot_wanted() && !self.snapshots_wanted.contains(&id) {
-                    self.snapshots_wanted.push_back(id);
+                if group.take_snapshot_wanted() {
+                    self.snapshots.request(id);
                 }
                 if group.raft().has_ready() || group.has_proposable() {
                     self.schedule(id);
                 }
             }
         }
-        // One reading of the clock after all reads were executed serves them all.
-        let after = clock.now();
-        for &id in &touched {
+    }
+
+    /// Records the time from proposal to application of each entry that a leader among the `driven` groups has applied.
+    #[inline]
+    fn record_commit_times(&mut self, driven: &[u16], now: Now) {
+        for &id in driven {
             for proposed_us in self.groups.get_mut(id).into_iter().flat_map(Group::take_proposed) {
-                self.status.commits.record(after.boot_us.saturating_sub(proposed_us));
+                self.status.commits.record(now.boot_us.saturating_sub(proposed_us));
             }
         }
-        self.clients.set_now(after.boot_us);
-        let had_room = self.executed.has_room();
-        self.finish_reads(after);
-        if self.hub_service.is_some() {
-            self.serve_hubs(&touched, after);
-        }
-        if self.local_hub.hub.is_awake() || !self.ports.carried_messages.is_empty() {
-            self.turn_hub(after);
-        }
+    }
+
+    /// Releases what the turn that started at `started` has reserved. `had_room` is `false` if it reached its limit of executed reads.
+    #[inline]
+    fn end_turn(&mut self, mut driven: Vec<u16>, had_room: bool, clock: &dyn Clock, started: Now) {
         if !had_room {
-            // Reads may wait for nothing but that.
-            touched.retain(|&id| self.groups.get(id).is_some_and(Group::has_waiting_reads));
-            touched.iter().for_each(|&id| self.schedule(id));
+            // Some reads may wait only because of that limit, and no input would schedule their groups again.
+            driven.retain(|&id| self.groups.get(id).is_some_and(Group::has_waiting_reads));
+            driven.iter().for_each(|&id| self.schedule(id));
         }
-        touched.clear();
-        self.touched = touched;
+        self.run_queue.end_turn(driven);
         let took_us = match self.ports.is_large_taken() {
-            true => clock.now().boot_us.saturating_sub(now.boot_us),
+            true => clock.now().boot_us.saturating_sub(started.boot_us),
             false => 0,
         };
-        self.ports.end_turn(now.boot_us + took_us, took_us);
-        self.send_announcements(now);
-        self.build_snapshot()?;
-        self.recover_next()
+        self.ports.end_turn(started.boot_us + took_us, took_us);
     }
 
     /// Takes work for the log thread.
@@ -461,10 +488,10 @@ impl<D: Disk> WorkerCore<D> {
         match done {
             JobDone::Synced(result) => {
                 result?;
-                self.disk.sync_finished();
+                self.log_writer.sync_finished();
                 self.release();
                 self.finish_removals()?;
-                if !self.pending.is_empty() && self.pending.iter().any(|p| p.write.is_some()) {
+                if self.log_writer.awaits_sync() {
                     self.sync();
                 }
             }
@@ -480,56 +507,10 @@ impl<D: Disk> WorkerCore<D> {
             {
                 return Err(error);
             }
-            JobDone::Snapshot(id, header, result) => {
-                let Some(group) = self.groups.get_mut(id) else {
-                    self.snapshots.discard(id, header.index)?;
-                    return Ok(());
-                };
-                if let Err(error) = result {
-                    group.snapshot_abort();
-                    let error = format!("{:#}", anyhow::Error::from(error));
-                    tracing::warn!(group = id, error, "a snapshot could not be made durable");
-                    return Ok(());
-                }
-                if !group.needs_snapshot(header.index) {
-                    // A received one overtook it.
-                    self.snapshots.discard(id, header.index)?;
-                    return Ok(());
-                }
-                self.snapshots.complete(id, header.index)?;
-                failpoint::hit(Point::SnapshotMark)?;
-                // Only now may the log before it go.
-                let members = Membership::decode(&header.conf)?;
-                let mark = SnapshotPoint { index: header.index, term: header.term, conf: header.conf };
-                self.log.borrow_mut().stage_mark(id, &mark, true)?;
-                let garbage = group.compacted(header.index, header.term, members.unwrap_or_default());
-                self.jobs.push(Job::Free(Box::new(garbage)));
-                self.schedule(id);
-            }
+            JobDone::Snapshot(id, header, result) => self.snapshot_synced(id, header, result)?,
             JobDone::Freed => {}
             JobDone::Received(id, header, message, result) => {
-                self.received.remove(&id);
-                let machine = match result {
-                    Ok(machine) => machine,
-                    Err(error) => {
-                        let error = format!("{error:#}");
-                        tracing::warn!(
-                            group = id,
-                            error,
-                            "a received snapshot could not be read or made durable"
-                        );
-                        return Ok(());
-                    }
-                };
-                // It becomes the current one when Raft accepts it; until then the older one stays.
-                if let Some(group) = self.groups.get_mut(id) {
-                    group.step(message, &mut self.ports);
-                    self.received.insert(id, Some(Received { header, machine }));
-                    self.schedule(id);
-                } else {
-                    self.jobs.push(Job::Free(Box::new(machine)));
-                    self.snapshots.discard(id, header.index)?;
-                }
+                self.received_synced(id, header, message, result)?
             }
         }
         Ok(())
@@ -549,8 +530,9 @@ impl<D: Disk> WorkerCore<D> {
         let share = || self.view.cluster_map().map(|map| memory::share(map)).unwrap_or_default();
         let limit = self.ticks.is_multiple_of(EXPIRE_TICKS).then(share);
         let scripts = limit.and_then(|_| self.view.cluster_map()).map(|map| ScriptSettings::of(map));
-        self.check_disk_health();
-        let is_disk_degraded = self.is_full() || self.disk.is_slow();
+        let is_fsync = self.view.map().is_some_and(|map| map.fsync);
+        self.log_writer.check_sync_time(self.ticks, is_fsync);
+        let is_disk_degraded = self.log_writer.is_disk_full() || self.log_writer.is_disk_slow();
         for &id in &ids {
             let Some(group) = self.groups.get_mut(id) else { continue };
             group.set_disk_degraded(is_disk_degraded);
@@ -574,10 +556,10 @@ impl<D: Disk> WorkerCore<D> {
         }
         self.tick_announcements(is_beat, now);
         self.remove_ended()?;
-        if self.is_write_failing {
+        if self.log_writer.is_failing() {
             self.write_log()?;
         }
-        if (self.is_leaving || self.is_write_failing) && self.ticks.is_multiple_of(HAND_OVER_TICKS) {
+        if (self.is_leaving || self.log_writer.is_failing()) && self.ticks.is_multiple_of(HAND_OVER_TICKS) {
             self.hand_over();
         }
         // At rest there is little to do, and little news.
@@ -606,7 +588,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         // Frees dead segments, a small piece at a time, for commands wait meanwhile: at up to 6 MiB/s.
         for _ in 0..ticks {
-            if self.log.borrow().has_staged() || self.ticks < self.maintain_at {
+            if self.log.borrow().has_staged() || self.log_writer.is_maintenance_paused(self.ticks) {
                 break;
             }
             let maintained = self.log.borrow_mut().maintain();
@@ -627,56 +609,23 @@ impl<D: Disk> WorkerCore<D> {
             return;
         }
         let commands = self.shared.clients.executed();
-        let (then_us, before) = std::mem::replace(&mut self.rated, (now.boot_us, commands));
-        let us = now.boot_us.saturating_sub(then_us).max(1);
-        let rate = u128::from(commands - before) * 1_000_000 / u128::from(us);
+        let last = std::mem::replace(&mut self.rate_sample, RateSample { at_us: now.boot_us, commands });
+        let us = now.boot_us.saturating_sub(last.at_us).max(1);
+        let rate = u128::from(commands - last.commands) * 1_000_000 / u128::from(us);
         self.shared.commands_per_s.store(rate as u64, Ordering::Relaxed);
     }
 
-    /// Whether writes are refused for lack of room on the disk.
-    fn is_full(&self) -> bool {
-        self.is_disk_low || self.is_write_failing
-    }
-
-    /// Where each acknowledgement waits for a sync, one that takes long is a reason to have others lead.
-    fn check_disk_health(&mut self) {
-        let is_waited_for = self.view.map().is_some_and(|map| map.fsync);
-        match self.disk.update(self.ticks, is_waited_for) {
-            Some(true) => tracing::warn!(
-                longest_ms = disk_health::SLOW_MS,
-                "the disk is slow, a sync takes too long: others lead meanwhile"
-            ),
-            Some(false) => tracing::info!("the disk is quick again"),
-            None => {}
-        }
-    }
-
+    /// Does the work that is due once a second.
     fn housekeeping(&mut self) -> anyhow::Result<()> {
         let free = self.log.borrow().disk_free();
-        // Once it is low, a little more is asked for: what is near the limit would refuse and hand over again and again.
-        let least = self.options.disk_free_min;
-        let least = if self.is_disk_low { least + least / 8 } else { least };
-        let is_low = free.is_ok_and(|free| free < least);
-        if is_low != self.is_disk_low {
-            self.is_disk_low = is_low;
-            if is_low {
-                tracing::error!(
-                    "the disk is almost full, under {} MiB are free: writes are refused until there is room",
-                    least >> 20
-                );
-            } else {
-                tracing::info!("the disk has room again: writes are accepted");
-            }
-        }
+        self.log_writer.check_free_space(free.ok(), self.options.disk_free_min);
         self.process_idle_clients();
         self.run_failure_detector();
         for group in self.groups.iter() {
             let id = group.id().0;
             let bytes = self.log.borrow().group_bytes(id);
-            if group.is_compaction_due(bytes, self.options.compact_bytes_min)
-                && !self.snapshots_wanted.contains(&id)
-            {
-                self.snapshots_wanted.push_back(id);
+            if group.is_compaction_due(bytes, self.options.compact_bytes_min) {
+                self.snapshots.request(id);
             }
         }
         // `buffered` is synced every second; `fsync` has nothing left to sync.
@@ -699,8 +648,8 @@ impl<D: Disk> WorkerCore<D> {
             links: links.len() as u64,
             proxy_level: links.values().map(|link| link.level).min(),
             link_requests: links.values().map(|link| link.unanswered as u64).sum(),
-            is_disk_full: self.is_full(),
-            is_disk_slow: self.disk.is_slow(),
+            is_disk_full: self.log_writer.is_disk_full(),
+            is_disk_slow: self.log_writer.is_disk_slow(),
             ..self.status.clone()
         };
         self.shared.publish_worker(self.options.worker, status);
@@ -748,16 +697,6 @@ impl<D: Disk> WorkerCore<D> {
     /// Whether no group is led here that somebody else could lead, and no popped element depends on this worker.
     pub fn has_left(&self) -> bool {
         !self.has_claims() && !self.groups.iter().any(|g| g.raft().is_leader() && !g.raft().is_singleton())
-    }
-}
-
-/// Has the next round look at a group.
-#[inline]
-fn schedule(is_dirty: &mut [bool], dirty: &mut Vec<u16>, group: u16) {
-    if let Some(flag) = is_dirty.get_mut(usize::from(group))
-        && !std::mem::replace(flag, true)
-    {
-        dirty.push(group);
     }
 }
 

@@ -145,7 +145,8 @@ impl<D: Disk> WorkerCore<D> {
         args: &[Range<usize>],
         now: Now,
     ) -> usize {
-        let (level, is_full) = (self.view.map().map_or(0, |map| map.feature_level), self.is_full());
+        let (level, is_full) =
+            (self.view.map().map_or(0, |map| map.feature_level), self.log_writer.is_disk_full());
         let Some(state) = self.ports.clients.get_mut(client) else { return 0 };
         let (worker, is_tls) = (self.options.worker, state.session.is_tls());
         let waited_us = state.scheduled_at.map_or(0, |then| now.boot_us.saturating_sub(then.boot_us));
@@ -181,7 +182,7 @@ impl<D: Disk> WorkerCore<D> {
                     continue;
                 }
             }
-            super::schedule(&mut self.is_dirty, &mut self.dirty, *id);
+            self.run_queue.push(*id);
         }
         run.len()
     }

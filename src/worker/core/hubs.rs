@@ -1,6 +1,6 @@
 //! Joins a worker's turn to those who [watch](crate::worker::hubs) it. Until the first one comes that costs a branch.
 
-use super::{WorkerCore, schedule};
+use super::WorkerCore;
 use crate::clock::Now;
 use crate::log::Disk;
 use crate::worker::hubs::{HubRoute, HubService};
@@ -23,7 +23,7 @@ impl<D: Disk> WorkerCore<D> {
         let request = Watch::decode(body)?;
         if self.hub_service.is_none() {
             self.hub_service = Some(Box::new(HubService::new(&self.options.limits)));
-            self.check_leader_terms(0..self.is_dirty.len() as u16);
+            self.check_leader_terms(0..self.run_queue.groups_len() as u16);
         }
         self.hub_service
             .as_mut()
@@ -46,7 +46,7 @@ impl<D: Disk> WorkerCore<D> {
             let Some(group) = self.groups.get_mut(group_of(partition)) else { return u64::MAX };
             let round = group.await_round();
             if group.must_renew(now) {
-                schedule(&mut self.is_dirty, &mut self.dirty, group.id().0);
+                self.run_queue.push(group.id().0);
             }
             round
         });
@@ -54,7 +54,7 @@ impl<D: Disk> WorkerCore<D> {
             let Some(group) = self.groups.get_mut(group_of(partition)) else { continue };
             hub_service.resolve_arrivals(partition, group, now);
             if group.must_renew(now) {
-                schedule(&mut self.is_dirty, &mut self.dirty, group.id().0);
+                self.run_queue.push(group.id().0);
             }
         }
     }

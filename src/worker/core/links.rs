@@ -164,12 +164,12 @@ impl<D: Disk> WorkerCore<D> {
         let is_command = kind == OpKind::Command && id != GroupId::META;
         if is_command
             && may_call(submission.body)
-            && !self.is_full()
+            && !self.log_writer.is_disk_full()
             && self.provide_functions(id, submission.origin, submission.body).is_none()
         {
             return;
         }
-        let is_full = self.is_full();
+        let is_full = self.log_writer.is_disk_full();
         match self.groups.get_mut(id.0) {
             Some(group) if group.raft().is_leader() && is_command && level < level_of(submission.body) => {
                 self.ports.reply(submission.origin, Status::Refused(LEVEL_TOO_LOW));

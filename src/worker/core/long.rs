@@ -62,7 +62,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Does a slice of long work; under load more of them, for half as long as everything else has taken since the last one.
-    pub(super) fn resume(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
+    pub(super) fn run_long_slices(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
         let share_us = self.long.paused_us.take().map_or(0, |us| now.boot_us.saturating_sub(us) / 2);
         for _ in 0..SLICES_MAX {
             let Some(id) = self.long.take_next(&self.groups) else { break };

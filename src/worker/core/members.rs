@@ -1,7 +1,7 @@
 //! Replicas come and go as the cluster map says, and groups take them in: see [`crate::shard::membership`].
 
 use super::start::seats_of;
-use super::{Job, REPORT_TICKS, Removal, WorkerCore, read_age_us_max};
+use super::{Job, REPORT_TICKS, WorkerCore, read_age_us_max};
 use crate::log::{Disk, Identity, Recovered, Standing};
 use crate::shard::membership::{Change, Step};
 use crate::shard::{Group, Machine, Origin, Submission};
@@ -60,46 +60,29 @@ impl<D: Disk> WorkerCore<D> {
         let mut group = self.groups.remove(id)?;
         self.retire(&group);
         group.give_up_long_work(&mut self.ports);
-        self.pending.retain(|p| p.group != id);
-        self.snapshots_wanted.retain(|&wanted| wanted != id);
-        // One that the disk still makes durable is judged when that is done.
-        if self.received.get(&id).is_some_and(Option::is_some) {
-            self.jobs.extend(self.received.remove(&id).map(|received| Job::Free(Box::new(received))));
-        }
-        self.give_up_building(id);
+        self.log_writer.forget_group(id);
+        self.jobs.extend(self.snapshots.forget_group(id).map(|received| Job::Free(Box::new(received))));
         Some(group)
     }
 
     /// The map has forgotten a replica that ran here or stood aside: its log and snapshot go.
     pub(super) fn end_replica(&mut self, id: u16) -> anyhow::Result<()> {
         let epoch = self.ports.map.as_ref().map_or(0, |map| map.epoch);
-        self.removals.push(Removal {
-            group: id,
-            awaits_epoch: Some(epoch),
-            write: None,
-            keeps_snapshot: false,
-        });
+        self.lifecycle.remove(id, epoch);
         self.remove_ended()
     }
 
     /// Removes the logs of replicas that have ended, as soon as no start can have a map that still seats them: without its
     /// log such a replica would be taken for a new one, and would vote again under its old id.
     pub(super) fn remove_ended(&mut self) -> anyhow::Result<()> {
-        let kept = self.shared.kept_epoch();
-        for removal in &mut self.removals {
-            if removal.awaits_epoch.is_some_and(|epoch| epoch <= kept) {
-                self.log.borrow_mut().stage_remove_group(removal.group)?;
-                removal.awaits_epoch = None;
-            }
-        }
-        Ok(())
+        Ok(self.lifecycle.stage_removals(&mut self.log.borrow_mut(), self.shared.kept_epoch())?)
     }
 
     /// Begins the replicas that the map seats here and that are not here yet.
     fn start_missing(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
         for (id, _) in map.all_groups() {
-            let is_here = self.groups.get(id.0).is_some() || self.quarantined.contains_key(&id.0);
-            if !is_here && !self.removals.iter().any(|removal| removal.group == id.0) {
+            let is_here = self.groups.get(id.0).is_some() || self.quarantine.contains(id.0);
+            if !is_here && !self.lifecycle.is_removing(id.0) {
                 let recovered = self.log.borrow().group(id.0);
                 // When this process started, its map did not know the replica yet; now none does any more.
                 if recovered.as_ref().is_some_and(|r| has_left(map, r)) {
@@ -115,15 +98,12 @@ impl<D: Disk> WorkerCore<D> {
     /// Removes the snapshots of replicas whose end is durable; new ones may begin.
     pub(super) fn finish_removals(&mut self) -> anyhow::Result<()> {
         let synced = self.log.borrow().synced();
-        let (done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.removals)
-            .into_iter()
-            .partition(|removal| removal.write.is_some_and(|w| w <= synced));
-        self.removals = rest;
+        let done = self.lifecycle.take_durable(synced);
         if done.is_empty() {
             return Ok(());
         }
         for removal in done.iter().filter(|removal| !removal.keeps_snapshot) {
-            self.snapshots.remove(removal.group)?;
+            self.snapshots.files_mut().remove(removal.group)?;
         }
         match self.ports.map.clone() {
             Some(map) => self.start_missing(&map),
@@ -170,9 +150,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         // News is said at once, and all of it again until the map shows it.
         let is_due = self.ticks.is_multiple_of(REPORT_TICKS);
-        let (is_arrival, is_departure) = (arrived != self.arrived, gone != self.gone);
-        self.arrived.clone_from(&arrived);
-        self.gone.clone_from(&gone);
+        let (is_arrival, is_departure) = self.lifecycle.update_reports(&arrived, &gone);
         if !arrived.is_empty() && (is_due || is_arrival) {
             self.report_to_meta(&MetaWrite::Arrived(arrived));
         }
@@ -463,7 +441,7 @@ mod tests {
     }
 
     fn is_quarantined(core: &WorkerCore<MemDisk>) -> bool {
-        core.group(GROUP).is_none() && core.quarantined.contains_key(&GROUP.0)
+        core.group(GROUP).is_none() && core.quarantine.contains(GROUP.0)
     }
 
     /// Entries of the group that leave a session behind.
@@ -542,7 +520,7 @@ mod tests {
         follow(&mut core, &reseated);
         assert_eq!(replica(&core), Some(map.next_replica));
         assert_eq!(core.group(GROUP).unwrap().raft().last_index(), 0, "it begins with nothing");
-        assert!(!core.quarantined.contains_key(&GROUP.0));
+        assert!(!core.quarantine.contains(GROUP.0));
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! new replica and drops the old entries; the replica starts when that is durable. Before that write everything is done
 //! again, from the same log; after it there is nothing left to do.
 
+use super::log_writer::WRITE_RETRY_TICKS;
 use super::members::{ReplicaState, classify_replica};
 use super::start::{machine_index, new_machine};
 use super::{HOUSEKEEPING_TICKS, WorkerCore, ignore_disk_full, snapshots::Restore};
@@ -18,6 +19,7 @@ use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
 use crate::shard::{Machine, skip};
 use ringfort_wire::meta::ASIDES_MAX;
 use ringfort_wire::{Aside, ClusterMap, GroupId, MetaWrite};
+use std::collections::{BTreeMap, VecDeque};
 
 /// Ticks without a leader after which a replica of a group that cannot go on stands aside (3 s): several elections.
 const LEADERLESS_TICKS: u64 = 3_000 / TICK_MS;
@@ -28,25 +30,88 @@ const READ_BYTES: usize = 8 << 20;
 /// Bytes of the heir's snapshot that are made at a time.
 const SNAPSHOT_BYTES: usize = 256 << 10;
 
-/// A replica that stands aside.
-#[derive(Debug)]
-pub(super) struct QuarantinedReplica {
-    pub(super) identity: Identity,
-    /// Term and index of its last entry.
-    pub(super) end: (u64, u64),
-    /// The write that must be durable before it says that it stands aside; `None`: not written yet.
-    pub(super) write: Option<u64>,
+/// The quarantined replicas of one worker, and the timers that lead into and out of quarantine.
+#[derive(Debug, Default)]
+pub(super) struct Quarantine {
+    /// By group id.
+    replicas: BTreeMap<u16, QuarantinedReplica>,
+    /// Groups whose next incarnation starts from the replica on this worker, in the order in which they are recovered.
+    recovery_sources: VecDeque<u16>,
+    /// Tick from which a recovery is retried after its snapshot found the disk full.
+    recover_again_at: u64,
+    /// For each running replica whose group cannot elect a leader: the tick since which it has had none.
+    leaderless: BTreeMap<u16, u64>,
+    /// On the meta group's leader, for each group with quarantined replicas: the tick since which it has waited for the others.
+    unreported: BTreeMap<u16, u64>,
 }
 
-/// Groups whose replicas here cannot go on, and since when.
-#[derive(Debug, Default)]
-pub(super) struct QuarantineTimers {
-    /// Of replicas without a leader, in groups that cannot have one.
-    leaderless: std::collections::BTreeMap<u16, u64>,
-    /// Of the meta group's leader: groups of which some replicas stand aside.
-    unreported: std::collections::BTreeMap<u16, u64>,
-    /// Before this tick the disk is not tried again for the snapshot of an heir.
-    recover_again_at: u64,
+/// A replica that has a log but does not run.
+#[derive(Debug)]
+struct QuarantinedReplica {
+    identity: Identity,
+    /// Term and index of its last entry.
+    end: (u64, u64),
+    /// Number of the write that must be durable before the quarantine is reported. `None` until it has reached the file.
+    write: Option<u64>,
+}
+
+impl Quarantine {
+    /// Whether no replica is quarantined.
+    pub(super) fn is_empty(&self) -> bool {
+        self.replicas.is_empty()
+    }
+
+    /// Whether the replica of this group is quarantined.
+    pub(super) fn contains(&self, group: u16) -> bool {
+        self.replicas.contains_key(&group)
+    }
+
+    /// Adds a replica whose log ends at the term and index `end`. It is reported once write number `write` is durable; `None`
+    /// stands for the next write.
+    pub(super) fn insert(&mut self, group: u16, identity: Identity, end: (u64, u64), write: Option<u64>) {
+        self.replicas.insert(group, QuarantinedReplica { identity, end, write });
+    }
+
+    /// Queues a quarantined replica from which its group's next incarnation starts.
+    pub(super) fn add_recovery_source(&mut self, group: u16) {
+        self.recovery_sources.push_back(group);
+    }
+
+    /// Records that the staged identities have reached the file with write number `write`.
+    #[inline]
+    pub(super) fn write_succeeded(&mut self, write: u64) {
+        for replica in self.replicas.values_mut() {
+            replica.write.get_or_insert(write);
+        }
+    }
+
+    /// Whether a quarantine has reached the file after the last synced write, whose number is `synced`.
+    #[inline]
+    pub(super) fn awaits_sync(&self, synced: u64) -> bool {
+        self.replicas.values().any(|replica| replica.write > Some(synced))
+    }
+
+    /// Reports for the meta group about the replicas whose quarantine is durable and is not in the map yet.
+    fn reports(&self, map: &ClusterMap, synced: u64) -> Vec<Aside> {
+        let is_unreported = |id: u16, replica: &QuarantinedReplica| {
+            let spec = map.group(GroupId(id));
+            replica.write.is_some_and(|write| write <= synced)
+                && spec.is_some_and(|spec| spec.aside(replica.identity.replica).is_none())
+        };
+        self.replicas
+            .iter()
+            .filter(|(id, replica)| is_unreported(**id, replica))
+            .map(|(&group, replica)| Aside {
+                group,
+                incarnation: replica.identity.incarnation,
+                aside: recover::quarantine_report(
+                    replica.identity.replica,
+                    replica.identity.standing == Standing::Suspect,
+                    replica.end,
+                ),
+            })
+            .collect()
+    }
 }
 
 impl<D: Disk> WorkerCore<D> {
@@ -84,15 +149,14 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Keeps a replica that does not run.
     pub(super) fn keep_quarantined(&mut self, recovered: &Recovered, write: Option<u64>) {
-        let snapshot = machine_index(&self.snapshots, recovered.group);
+        let snapshot = machine_index(self.snapshots.files(), recovered.group);
         let term = recovered.terms.last().map_or(recovered.mark.term, |&(_, term)| term);
         // A crash between a snapshot and the log's mark leaves a snapshot that is ahead of all entries.
-        let end = match self.snapshots.open(recovered.group) {
+        let end = match self.snapshots.files().open(recovered.group) {
             Ok(Some(reader)) if recovered.last_index < snapshot => (reader.header().term, snapshot),
             _ => (term, recovered.last_index),
         };
-        self.quarantined
-            .insert(recovered.group, QuarantinedReplica { identity: recovered.identity, end, write });
+        self.quarantine.insert(recovered.group, recovered.identity, end, write);
     }
 
     /// Stands aside with a whole log: its group cannot go on, and is to start anew.
@@ -110,18 +174,20 @@ impl<D: Disk> WorkerCore<D> {
         let term = group.raft().term_at(group.raft().last_index()).unwrap_or(0);
         let end = (term, group.raft().last_index());
         self.log.borrow_mut().stage_identity(id, &identity)?;
-        self.quarantined.insert(id, QuarantinedReplica { identity, end, write: None });
+        self.quarantine.insert(id, identity, end, None);
         Ok(())
     }
 
     /// Follows a newer map: replicas that stand aside end when their seats are others', and the heirs take over.
     pub(super) fn follow_quarantined(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
-        let ids: Vec<u16> = self.quarantined.keys().copied().collect();
+        let ids: Vec<u16> = self.quarantine.replicas.keys().copied().collect();
         for id in ids {
-            let Some(identity) = self.quarantined.get(&id).map(|aside| aside.identity) else { continue };
+            let Some(identity) = self.quarantine.replicas.get(&id).map(|replica| replica.identity) else {
+                continue;
+            };
             match classify_replica(map, GroupId(id), &identity) {
                 ReplicaState::Left => {
-                    self.quarantined.remove(&id);
+                    self.quarantine.replicas.remove(&id);
                     tracing::info!(
                         group = id,
                         replica = identity.replica,
@@ -129,8 +195,8 @@ impl<D: Disk> WorkerCore<D> {
                     );
                     self.end_replica(id)?;
                 }
-                ReplicaState::RecoverySource if !self.recovery_sources.contains(&id) => {
-                    self.recovery_sources.push_back(id)
+                ReplicaState::RecoverySource if !self.quarantine.recovery_sources.contains(&id) => {
+                    self.quarantine.recovery_sources.push_back(id)
                 }
                 _ => {}
             }
@@ -152,14 +218,14 @@ impl<D: Disk> WorkerCore<D> {
                 reseats.extend(spec.asides.iter().map(|aside| (id, aside.replica)));
             }
             if !spec.is_given_up() || !group.raft().is_leaderless() {
-                self.waits.leaderless.remove(&id);
-            } else if ticks >= *self.waits.leaderless.entry(id).or_insert(ticks) + LEADERLESS_TICKS {
+                self.quarantine.leaderless.remove(&id);
+            } else if ticks >= *self.quarantine.leaderless.entry(id).or_insert(ticks) + LEADERLESS_TICKS {
                 withdrawn.push(id);
             }
         }
-        if !self.is_write_failing {
+        if !self.log_writer.is_failing() {
             for id in withdrawn {
-                self.waits.leaderless.remove(&id);
+                self.quarantine.leaderless.remove(&id);
                 self.withdraw(id)?;
             }
             self.write_log()?;
@@ -167,28 +233,9 @@ impl<D: Disk> WorkerCore<D> {
         if !self.ticks.is_multiple_of(HOUSEKEEPING_TICKS) {
             return Ok(());
         }
-        let synced = self.log.borrow().synced();
-        let is_unreported = |id: u16, replica: &QuarantinedReplica| {
-            let spec = map.group(GroupId(id));
-            replica.write.is_some_and(|write| write <= synced)
-                && spec.is_some_and(|spec| spec.aside(replica.identity.replica).is_none())
-        };
-        let reports: Vec<Aside> = self
-            .quarantined
-            .iter()
-            .filter(|(id, replica)| is_unreported(**id, replica))
-            .map(|(&group, replica)| Aside {
-                group,
-                incarnation: replica.identity.incarnation,
-                aside: recover::quarantine_report(
-                    replica.identity.replica,
-                    replica.identity.standing == Standing::Suspect,
-                    replica.end,
-                ),
-            })
-            .collect();
-        for reports in reports.chunks(ASIDES_MAX) {
-            self.report_to_meta(&MetaWrite::Aside(reports.to_vec()));
+        let reports = self.quarantine.reports(&map, self.log.borrow().synced());
+        for chunk in reports.chunks(ASIDES_MAX) {
+            self.report_to_meta(&MetaWrite::Aside(chunk.to_vec()));
         }
         if !reseats.is_empty() {
             self.report_to_meta(&MetaWrite::Reseat(reseats));
@@ -205,9 +252,9 @@ impl<D: Disk> WorkerCore<D> {
             .filter(|(_, group)| leads && !group.asides.is_empty())
             .map(|(id, group)| (id.0, group.incarnation, recover::has_majority_reported(group)))
             .collect();
-        self.waits.unreported.retain(|id, _| waiting.iter().any(|(waits, ..)| waits == id));
+        self.quarantine.unreported.retain(|id, _| waiting.iter().any(|(waits, ..)| waits == id));
         for (group, incarnation, has_majority_reported) in waiting {
-            let since = *self.waits.unreported.entry(group).or_insert(self.ticks);
+            let since = *self.quarantine.unreported.entry(group).or_insert(self.ticks);
             if has_majority_reported && self.ticks >= since + RECOVERY_WAIT_TICKS {
                 self.propose_meta_write(
                     &MetaWrite::Recover { group, incarnation, accept_loss: false }.to_json(),
@@ -218,43 +265,39 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Whether a state waits to go on, and there may be room for its snapshot.
     pub(super) fn can_recover(&self) -> bool {
-        !self.recovery_sources.is_empty()
-            && !self.is_write_failing
-            && self.waits.recover_again_at <= self.ticks
+        !self.quarantine.recovery_sources.is_empty()
+            && !self.log_writer.is_failing()
+            && self.quarantine.recover_again_at <= self.ticks
     }
 
     /// Turns one replica whose state goes on into the founder of the next incarnation. One at a time: between two of them
     /// the worker does its other duties.
     pub(super) fn recover_next(&mut self) -> anyhow::Result<()> {
-        let Some(id) = self.recovery_sources.front().copied().filter(|_| self.can_recover()) else {
+        let Some(id) = self.quarantine.recovery_sources.front().copied().filter(|_| self.can_recover())
+        else {
             return Ok(());
         };
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         let is_source = |replica: &QuarantinedReplica| {
             classify_replica(&map, GroupId(id), &replica.identity) == ReplicaState::RecoverySource
         };
-        if !self.quarantined.get(&id).is_some_and(is_source) {
-            self.recovery_sources.pop_front();
+        if !self.quarantine.replicas.get(&id).is_some_and(is_source) {
+            self.quarantine.recovery_sources.pop_front();
             return Ok(());
         }
         // Its last write must be in the log that is read.
         self.write_log()?;
-        if self.is_write_failing {
+        if self.log_writer.is_failing() {
             return Ok(());
         }
         let recovered = self.log.borrow().group(id);
         if let Err(error) = self.stage_next_incarnation(&map, GroupId(id), recovered.as_ref()) {
-            self.waits.recover_again_at = self.ticks + super::WRITE_RETRY_TICKS;
+            self.quarantine.recover_again_at = self.ticks + WRITE_RETRY_TICKS;
             return Ok(ignore_disk_full(error.downcast::<LogError>()?)?);
         }
-        self.recovery_sources.pop_front();
-        self.quarantined.remove(&id);
-        self.removals.push(super::Removal {
-            group: id,
-            awaits_epoch: None,
-            write: None,
-            keeps_snapshot: true,
-        });
+        self.quarantine.recovery_sources.pop_front();
+        self.quarantine.replicas.remove(&id);
+        self.lifecycle.replace(id);
         self.write_log()
     }
 
@@ -275,7 +318,7 @@ impl<D: Disk> WorkerCore<D> {
             old.terms.last().map_or(old.mark.term, |&(_, term)| term).max(old.hard_state.term).max(1)
         });
         let conf: bytes::Bytes = Membership::founded(&[replica]).encode().into();
-        let reader = self.snapshots.open(id.0)?;
+        let reader = self.snapshots.files().open(id.0)?;
         let term = match reader.as_ref().map(|reader| reader.header()) {
             // A crash came behind it.
             Some(header) if header.incarnation == incarnation => header.term,
@@ -327,7 +370,7 @@ impl<D: Disk> WorkerCore<D> {
                     term,
                     conf: conf.clone(),
                 };
-                let mut writer = self.snapshots.create(header)?;
+                let mut writer = self.snapshots.files_mut().create(header)?;
                 machine.snapshot_begin();
                 let mut is_done = false;
                 while !is_done {
@@ -336,7 +379,7 @@ impl<D: Disk> WorkerCore<D> {
                     bytes.chunks(crate::log::CHUNK_BYTES_MAX).try_for_each(|chunk| writer.chunk(chunk))?;
                 }
                 writer.finish()?.run()?;
-                self.snapshots.complete(id.0, index)?;
+                self.snapshots.files_mut().complete(id.0, index)?;
                 term
             }
         };

@@ -75,11 +75,11 @@ impl<D: Disk> WorkerCore<D> {
     /// Does the turn's share of long work, and then reads and applies at most one batch.
     #[cold]
     pub(super) fn continue_replay(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
-        self.resume(clock, now).context(ReplayFailed)?;
+        self.run_long_slices(clock, now).context(ReplayFailed)?;
         // A batch is read, applied and checked in one turn. By the next one the follower of a busy leader would always have a new
         // entry, and its replay would never end.
         if self.read_next_batch() {
-            self.resume(clock, now).context(ReplayFailed)?;
+            self.run_long_slices(clock, now).context(ReplayFailed)?;
         }
         self.end_finished_replays();
         Ok(())

@@ -1,7 +1,7 @@
-//! Steps 1 to 4 of [the turn](super): from queued writes to the log, and from there to the state.
+//! Step 4 of [the turn](super): from queued writes to the log, and from there to the state.
 
 use super::kept_replies::KeptReplies;
-use super::{Job, PendingWrite, Received, WRITE_RETRY_TICKS, WorkerCore};
+use super::{Job, WorkerCore};
 use crate::clock::{Clock, Now};
 use crate::failpoint::{self, Point};
 use crate::log::{Disk, LogError};
@@ -18,27 +18,27 @@ const FETCH_OPS: usize = 256;
 const ROUNDS_MAX: usize = 16;
 
 impl<D: Disk> WorkerCore<D> {
-    /// Drives the groups that have something to do, and adds them to `touched`.
+    /// Drives the groups that have something to do, and adds them to `driven`.
     pub(super) fn run_rounds(
         &mut self,
-        touched: &mut Vec<u16>,
+        driven: &mut Vec<u16>,
         clock: &dyn Clock,
         now: Now,
     ) -> anyhow::Result<()> {
         for _ in 0..ROUNDS_MAX {
-            if self.dirty.is_empty() {
+            if self.run_queue.is_empty() {
                 break;
             }
-            let before = touched.len();
-            touched.append(&mut self.dirty);
-            for &id in &touched[before..] {
-                self.is_dirty[usize::from(id)] = false;
+            let before = driven.len();
+            self.run_queue.start_round(driven);
+            for &id in &driven[before..] {
+                self.run_queue.start_driving(id);
                 self.drive(id, now)?;
             }
             self.apply_taken()?;
             self.write_log()?;
             self.clients.set_now(clock.now().boot_us);
-            self.apply_written(&touched[before..])?;
+            self.apply_written(&driven[before..])?;
         }
         self.execute_uncovered(now);
         Ok(())
@@ -51,12 +51,9 @@ impl<D: Disk> WorkerCore<D> {
         if let Some((index, term)) = round.and_then(|round| round.snapshot) {
             self.install(id, index, term)?;
         }
-        if let Some(Some(_)) = self.received.get(&id)
-            && let Some(Received { header, machine }) = self.received.remove(&id).flatten()
-        {
-            // Raft has seen it and did not want it: it knows better.
-            self.jobs.push(Job::Free(Box::new(machine)));
-            self.snapshots.discard(id, header.index)?;
+        if let Some(rejected) = self.snapshots.take_offered(id) {
+            // Raft has seen this received snapshot and has not installed it.
+            self.discard_received(id, rejected)?;
         }
         let (Some(round), Some(group)) = (round, self.groups.get_mut(id)) else { return Ok(()) };
         let number = round.number;
@@ -71,17 +68,16 @@ impl<D: Disk> WorkerCore<D> {
                 failpoint::hit(Point::LogHardState)?;
                 log.stage_hard_state(id, &state)?;
             }
-            self.pending.push_back(PendingWrite { group: id, number, write: None });
+            self.log_writer.add_round(id, number);
         } else if group.holds_messages() {
             // They wait only for what is ahead of them: there may be no further write for long.
-            match self.pending.iter().rfind(|pending| pending.group == id) {
-                Some(&ahead) => self.pending.push_back(PendingWrite { number, ..ahead }),
-                None => group.persisted(number, &mut self.ports),
+            if !self.log_writer.add_round_behind_last(id, number) {
+                group.persisted(number, &mut self.ports);
             }
         }
         // The map may also have come with a snapshot.
         if group.has_taken() || id == GroupId::META.0 {
-            self.taken.push(id);
+            self.run_queue.push_to_apply(id);
         } else if group.has_work() {
             self.schedule(id);
         }
@@ -93,22 +89,13 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Spares those of these groups another round that only have to apply what was just written.
     fn apply_written(&mut self, ids: &[u16]) -> anyhow::Result<()> {
-        for &id in ids {
-            if self.is_dirty[usize::from(id)] && self.groups.get_mut(id).is_some_and(Group::take_committed) {
-                self.is_dirty[usize::from(id)] = false;
-                self.taken.push(id);
-            }
-        }
-        self.dirty.retain(|&id| self.is_dirty[usize::from(id)]);
+        self.run_queue.skip_round(ids, |id| self.groups.get_mut(id).is_some_and(Group::take_committed));
         self.apply_taken()
     }
 
     /// Applies what the groups have taken.
     pub(super) fn apply_taken(&mut self) -> anyhow::Result<()> {
-        if self.taken.is_empty() {
-            return Ok(());
-        }
-        let mut taken = std::mem::take(&mut self.taken);
+        let Some(mut taken) = self.run_queue.take_to_apply() else { return Ok(()) };
         self.fetch_ahead(&taken);
         for id in taken.drain(..) {
             let Some(group) = self.groups.get_mut(id) else { continue };
@@ -132,7 +119,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.follow_meta();
             }
         }
-        self.taken = taken;
+        self.run_queue.reuse_to_apply(taken);
         Ok(())
     }
 
@@ -151,27 +138,19 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Writes what is staged, and lets go of what needs no sync.
     pub(super) fn write_log(&mut self) -> anyhow::Result<()> {
-        if !self.log.borrow().has_staged() || (self.is_write_failing && self.ticks < self.write_again_at) {
+        if !self.log.borrow().has_staged() || self.log_writer.is_backing_off(self.ticks) {
             return Ok(());
         }
         let written = self.log.borrow_mut().write();
         match written {
             Ok(write) => {
-                self.is_write_failing = false;
-                for pending in &mut self.pending {
-                    pending.write.get_or_insert(write);
-                }
-                for removal in self.removals.iter_mut().filter(|removal| removal.awaits_epoch.is_none()) {
-                    removal.write.get_or_insert(write);
-                }
-                for replica in self.quarantined.values_mut() {
-                    replica.write.get_or_insert(write);
-                }
+                self.log_writer.write_succeeded(write);
+                self.lifecycle.write_succeeded(write);
+                self.quarantine.write_succeeded(write);
             }
             // Nothing is acknowledged, the staged records stay and are tried again; others may lead meanwhile.
             Err(LogError::Full { file }) => {
-                self.write_again_at = self.ticks + WRITE_RETRY_TICKS;
-                if !std::mem::replace(&mut self.is_write_failing, true) {
+                if self.log_writer.write_failed(self.ticks) {
                     tracing::error!(file, "the disk is full: writes are refused until there is room");
                     self.hand_over();
                 }
@@ -180,10 +159,11 @@ impl<D: Disk> WorkerCore<D> {
             Err(error) => return Err(error.into()),
         }
         self.release();
-        let is_withdrawing =
-            self.quarantined.values().any(|replica| replica.write > Some(self.log.borrow().synced()));
-        let is_ending = self.removals.iter().any(|removal| removal.write.is_some());
-        if self.pending.iter().any(|p| p.write.is_some()) || is_ending || is_withdrawing {
+        let synced = self.log.borrow().synced();
+        if self.log_writer.awaits_sync()
+            || self.lifecycle.awaits_sync()
+            || self.quarantine.awaits_sync(synced)
+        {
             self.sync();
         }
         Ok(())
@@ -193,30 +173,19 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn release(&mut self) {
         let synced = self.log.borrow().synced();
         let is_fsync = self.view.map().is_some_and(|m| m.fsync);
-        let mut blocked: Vec<u16> = Vec::new();
-        for _ in 0..self.pending.len() {
-            let Some(pending) = self.pending.pop_front() else { break };
-            let needs_sync = is_fsync || pending.group == GroupId::META.0;
-            let is_durable = pending.write.is_some_and(|w| !needs_sync || w <= synced);
-            if !is_durable || blocked.contains(&pending.group) {
-                blocked.push(pending.group);
-                self.pending.push_back(pending);
-                continue;
-            }
-            if let Some(group) = self.groups.get_mut(pending.group) {
-                group.persisted(pending.number, &mut self.ports);
+        self.log_writer.release(synced, is_fsync, |id, number| {
+            if let Some(group) = self.groups.get_mut(id) {
+                group.persisted(number, &mut self.ports);
                 if group.has_work() {
-                    self.schedule(pending.group);
+                    self.run_queue.push(id);
                 }
             }
-        }
+        });
     }
 
+    /// Queues a sync for the log thread, unless one is in flight or nothing needs syncing.
     pub(super) fn sync(&mut self) {
-        if !self.disk.is_syncing()
-            && let Some(job) = self.log.borrow_mut().sync_job()
-        {
-            self.disk.sync_started(self.ticks);
+        if let Some(job) = self.log_writer.start_sync(&mut self.log.borrow_mut(), self.ticks) {
             self.jobs.push(Job::Sync(job));
         }
     }

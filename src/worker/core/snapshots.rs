@@ -1,18 +1,20 @@
 //! Snapshots: written for compaction, sent to followers, received from leaders, installed.
 
 use super::start::machine_index;
-use super::{HOUSEKEEPING_TICKS, Job, WorkerCore, ignore_disk_full};
+use super::{Job, WorkerCore, ignore_disk_full};
 use crate::failpoint::{self, Point};
 use crate::log::{
-    Disk, IncomingSnapshot, LogError, SnapshotHeader, SnapshotJob, SnapshotPoint, SnapshotReader,
-    SnapshotWriter,
+    Disk, IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob, SnapshotPoint,
+    SnapshotReader, SnapshotWriter,
 };
 use crate::meta::MetaMachine;
 use crate::shard::machine::MachineRestorer;
+use crate::shard::membership::Membership;
 use crate::shard::raft::Message;
 use crate::shard::{Group, Machine};
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// From so many groups on that wait for a snapshot, each is made as fast as it can: the log grows meanwhile.
@@ -65,14 +67,14 @@ impl<D: Disk> SnapshotReceive<D> {
 /// A snapshot that was received: what it is of, and its state.
 #[derive(Debug)]
 pub(super) struct Received {
-    pub(super) header: SnapshotHeader,
-    pub(super) machine: Machine,
+    header: SnapshotHeader,
+    machine: Machine,
 }
 
 /// A snapshot of an own group that is being made: turns read the state in small steps, and the snapshot thread writes what
 /// was read, since a file's write may wait for memory or for the disk.
 #[derive(Debug)]
-pub(super) struct Building<D: Disk> {
+struct Building<D: Disk> {
     group: u16,
     /// `None` while the thread writes.
     writer: Option<SnapshotWriter<D>>,
@@ -84,13 +86,96 @@ pub(super) struct Building<D: Disk> {
     is_given_up: bool,
 }
 
+/// The snapshots of one worker: the files on disk, the one that is being built, and those that have been received.
+pub(super) struct Snapshots<D: Disk> {
+    files: SnapshotFiles<D>,
+    /// Groups that wait for a snapshot, oldest request first. Snapshots are built one at a time.
+    wanted: VecDeque<u16>,
+    building: Option<Building<D>>,
+    /// The buffer for the next snapshot. Touching fresh memory would cost a turn more than reading the state into it.
+    spare_piece: Vec<u8>,
+    /// Its clones are the permits of the incoming snapshots that are restored as their bytes arrive.
+    restoring: RestorePermit,
+    /// By group, a received snapshot that Raft has neither installed nor rejected. `None` while it is being synced.
+    received: BTreeMap<u16, Option<Received>>,
+}
+
+impl<D: Disk> Snapshots<D> {
+    pub(super) fn new(files: SnapshotFiles<D>) -> Self {
+        Self {
+            files,
+            wanted: VecDeque::new(),
+            building: None,
+            spare_piece: Vec::new(),
+            restoring: Arc::default(),
+            received: BTreeMap::new(),
+        }
+    }
+
+    /// The snapshots on disk.
+    pub(super) fn files(&self) -> &SnapshotFiles<D> {
+        &self.files
+    }
+
+    /// The snapshots on disk, for creating and deleting them.
+    pub(super) fn files_mut(&mut self) -> &mut SnapshotFiles<D> {
+        &mut self.files
+    }
+
+    /// Queues a snapshot of a group, unless one is queued already.
+    pub(super) fn request(&mut self, group: u16) {
+        if !self.wanted.contains(&group) {
+            self.wanted.push_back(group);
+        }
+    }
+
+    /// Whether a turn could start a snapshot or read its next piece.
+    #[inline]
+    fn has_work(&self) -> bool {
+        match &self.building {
+            Some(building) => building.writer.is_some(),
+            None => !self.wanted.is_empty(),
+        }
+    }
+
+    /// Whether a received snapshot waits for its sync or for Raft.
+    pub(super) fn has_received(&self) -> bool {
+        !self.received.is_empty()
+    }
+
+    /// Takes the received snapshot of a group if it has been offered to Raft. One that is still being synced stays.
+    #[inline]
+    pub(super) fn take_offered(&mut self, group: u16) -> Option<Received> {
+        self.received.get(&group)?.as_ref()?;
+        self.received.remove(&group).flatten()
+    }
+
+    /// Drops the work for a replica that has ended. Returns its received snapshot, which the caller frees on another thread.
+    pub(super) fn forget_group(&mut self, group: u16) -> Option<Received> {
+        self.wanted.retain(|&wanted| wanted != group);
+        self.give_up_building(group);
+        self.take_offered(group)
+    }
+
+    /// Abandons the snapshot that is being built, if it is this group's.
+    fn give_up_building(&mut self, group: u16) {
+        if let Some(building) = self.building.as_mut().filter(|building| building.group == group) {
+            building.is_given_up = true;
+            // While a piece is being written, keep the state: the next snapshot must not receive the result of that write.
+            if building.writer.is_some() {
+                self.building = None;
+            }
+        }
+    }
+}
+
 impl<D: Disk> WorkerCore<D> {
     /// Takes the snapshots to be sent. Each ends with [`WorkerCore::snapshot_sent`].
     pub fn take_snapshot_sends(&mut self) -> Vec<SnapshotSend<D>> {
         let mut out = Vec::new();
         for (to, group, message) in std::mem::take(&mut self.ports.snapshots) {
             let incarnation = self.groups.get(group.0).map_or(0, Group::incarnation);
-            match self.snapshots.open(group.0) {
+            match self.snapshots.files.open(group.0) {
                 Ok(Some(reader)) if Some(reader.header().index) == message.snapshot_index() => {
                     out.push(SnapshotSend { to, group, incarnation, message, reader });
                 }
@@ -101,9 +186,7 @@ impl<D: Disk> WorkerCore<D> {
                 // Another one has replaced it meanwhile: Raft will ask again, for what is there then.
                 _ => {
                     self.snapshot_sent(group, message.to(), false);
-                    if !self.snapshots_wanted.contains(&group.0) {
-                        self.snapshots_wanted.push_back(group.0);
-                    }
+                    self.snapshots.request(group.0);
                 }
             }
         }
@@ -122,27 +205,25 @@ impl<D: Disk> WorkerCore<D> {
     /// The snapshot of a group at `index` cannot be read from the disk, or is not what was written: makes another one.
     pub fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
         let Some(state) = self.groups.get_mut(group.0) else { return };
-        if machine_index(&self.snapshots, group.0) != index {
+        if machine_index(&self.snapshots.files, group.0) != index {
             return; // another one has replaced it meanwhile
         }
         let error = cause(error);
         tracing::error!(%group, index, error, "a snapshot on disk is of no use: it is made anew");
         state.snapshot_lost();
-        if !self.snapshots_wanted.contains(&group.0) {
-            self.snapshots_wanted.push_back(group.0);
-        }
+        self.snapshots.request(group.0);
     }
 
     /// Old segments of the log were not freed. An entry that cannot be read back is not moved: once it is applied a snapshot of
     /// the state takes its place.
     pub(super) fn handle_maintenance_error(&mut self, error: LogError) -> Result<(), LogError> {
         let LogError::Unreadable { group, index, source } = error else { return ignore_disk_full(error) };
-        self.maintain_at = self.ticks + HOUSEKEEPING_TICKS;
+
         let is_applied = self.groups.get(group).is_some_and(|state| index <= state.raft().applied_index());
-        if is_applied && !self.snapshots_wanted.contains(&group) {
-            self.snapshots_wanted.push_back(group);
+        if is_applied {
+            self.snapshots.request(group);
         }
-        if self.unreadable.replace((group, index)) != Some((group, index)) {
+        if self.log_writer.pause_maintenance(group, index, self.ticks) {
             let error = cause(&source);
             tracing::error!(
                 group = %GroupId(group), index, error,
@@ -169,16 +250,17 @@ impl<D: Disk> WorkerCore<D> {
         }
         failpoint::hit(Point::SnapshotReceive)?;
         // One count is the worker's own.
-        let has_permit = Arc::strong_count(&self.restoring) <= self.options.limits.restores_at_once;
-        let restore = has_permit.then(|| (Restore::of(state.machine()), Arc::clone(&self.restoring)));
-        let file = self.snapshots.create_incoming(group)?;
+        let has_permit = Arc::strong_count(&self.snapshots.restoring) <= self.options.limits.restores_at_once;
+        let restore =
+            has_permit.then(|| (Restore::of(state.machine()), Arc::clone(&self.snapshots.restoring)));
+        let file = self.snapshots.files.create_incoming(group)?;
         Ok(Some(SnapshotReceive { group, incarnation, message, file, restore }))
     }
 
     /// The group that a snapshot is for, if its replica is here and no other snapshot of it waits for Raft.
     fn receiver_of(&self, group: u16, incarnation: u32, message: &Message) -> Option<&Group> {
         let is_ours = |g: &&Group| g.incarnation() == incarnation && g.raft().replica() == message.to();
-        self.groups.get(group).filter(is_ours).filter(|_| !self.received.contains_key(&group))
+        self.groups.get(group).filter(is_ours).filter(|_| !self.snapshots.received.contains_key(&group))
     }
 
     /// All bytes of a snapshot have come. Returns its group and index; `None` when another one of the group came just before
@@ -199,7 +281,7 @@ impl<D: Disk> WorkerCore<D> {
             Some((restore, permit)) => (restore, Some(permit)),
             None => (Restore::of(state.machine()), None),
         };
-        self.received.insert(group, None);
+        self.snapshots.received.insert(group, None);
         self.jobs.extend(whole.map(|job| Job::Received { job, message, group, restore, permit }));
         Ok(Some(id))
     }
@@ -211,7 +293,7 @@ impl<D: Disk> WorkerCore<D> {
         file: IncomingSnapshot<D>,
     ) -> anyhow::Result<SnapshotJob<D>> {
         failpoint::hit(Point::SnapshotReceived)?;
-        let job = self.snapshots.finish_incoming(file)?;
+        let job = self.snapshots.files.finish_incoming(file)?;
         let header = job.header();
         anyhow::ensure!(
             Some(header.index) == message.snapshot_index()
@@ -224,12 +306,12 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Begins a snapshot of every group that wants one, one after the other, and reads the next bytes of its state.
     pub(super) fn build_snapshot(&mut self) -> Result<(), LogError> {
-        if self.building.is_none() && !self.begin_snapshot()? {
+        if self.snapshots.building.is_none() && !self.begin_snapshot()? {
             return Ok(());
         }
         // Room on the disk comes by snapshots.
-        let is_pressing = PRESSING_GROUPS <= self.snapshots_wanted.len() || self.is_full();
-        let Some(building) = &mut self.building else { return Ok(()) };
+        let is_pressing = PRESSING_GROUPS <= self.snapshots.wanted.len() || self.log_writer.is_disk_full();
+        let Some(building) = &mut self.snapshots.building else { return Ok(()) };
         let (Some(_), Some(group)) = (&building.writer, self.groups.get_mut(building.group)) else {
             return Ok(());
         };
@@ -243,23 +325,23 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Begins a snapshot of the next group that wants one; whether there was one.
     fn begin_snapshot(&mut self) -> Result<bool, LogError> {
-        let Some(id) = self.snapshots_wanted.pop_front() else { return Ok(false) };
+        let Some(id) = self.snapshots.wanted.pop_front() else { return Ok(false) };
         let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
         if group.is_busy() {
-            self.snapshots_wanted.push_back(id);
+            self.snapshots.wanted.push_back(id);
         }
         let incarnation = group.incarnation();
         let Some((index, term)) = group.snapshot_begin() else { return Ok(false) };
         let conf = group.raft().membership().encode().into();
         let feature_level = group.machine().level();
         let header = SnapshotHeader { group: id, feature_level, incarnation, index, term, conf };
-        match self.snapshots.create(header) {
+        match self.snapshots.files.create(header) {
             Ok(writer) => {
                 self.status.snapshots_written += 1;
-                self.building = Some(Building {
+                self.snapshots.building = Some(Building {
                     group: id,
                     writer: Some(writer),
-                    piece: std::mem::take(&mut self.spare_piece),
+                    piece: std::mem::take(&mut self.snapshots.spare_piece),
                     is_read: false,
                     is_given_up: false,
                 });
@@ -277,7 +359,7 @@ impl<D: Disk> WorkerCore<D> {
         &mut self,
         result: Result<(SnapshotWriter<D>, Vec<u8>), LogError>,
     ) -> Result<(), LogError> {
-        let Some(mut building) = self.building.take() else { return Ok(()) };
+        let Some(mut building) = self.snapshots.building.take() else { return Ok(()) };
         if building.is_given_up {
             return Ok(());
         }
@@ -285,7 +367,7 @@ impl<D: Disk> WorkerCore<D> {
             if building.is_read {
                 // One that a large value has made grow is not kept.
                 if piece.capacity() <= 4 * self.options.limits.snapshot_step_bytes {
-                    self.spare_piece = piece;
+                    self.snapshots.spare_piece = piece;
                 }
                 return writer.finish().map(Some);
             }
@@ -294,7 +376,7 @@ impl<D: Disk> WorkerCore<D> {
         });
         match finished {
             Ok(Some(job)) => self.jobs.push(Job::Snapshot { job, group: building.group }),
-            Ok(None) => self.building = Some(building),
+            Ok(None) => self.snapshots.building = Some(building),
             Err(error) => {
                 if let Some(group) = self.groups.get_mut(building.group) {
                     group.snapshot_abort();
@@ -305,36 +387,95 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// The snapshot of this group that is being built, if it is one of it, is of no use any more.
-    pub(super) fn give_up_building(&mut self, id: u16) {
-        if let Some(building) = self.building.as_mut().filter(|building| building.group == id) {
-            building.is_given_up = true;
-            if building.writer.is_some() {
-                self.building = None;
-            }
+    /// Handles the sync of a snapshot that this worker has built: makes it the group's current one, and truncates the log.
+    pub(super) fn snapshot_synced(
+        &mut self,
+        id: u16,
+        header: SnapshotHeader,
+        result: Result<(), LogError>,
+    ) -> anyhow::Result<()> {
+        let Some(group) = self.groups.get_mut(id) else {
+            self.snapshots.files.discard(id, header.index)?;
+            return Ok(());
+        };
+        if let Err(error) = result {
+            group.snapshot_abort();
+            let error = format!("{:#}", anyhow::Error::from(error));
+            tracing::warn!(group = id, error, "a snapshot could not be made durable");
+            return Ok(());
         }
+        if !group.needs_snapshot(header.index) {
+            // A received one overtook it.
+            self.snapshots.files.discard(id, header.index)?;
+            return Ok(());
+        }
+        self.snapshots.files.complete(id, header.index)?;
+        failpoint::hit(Point::SnapshotMark)?;
+        // Only now may the log before it go.
+        let members = Membership::decode(&header.conf)?;
+        let mark = SnapshotPoint { index: header.index, term: header.term, conf: header.conf };
+        self.log.borrow_mut().stage_mark(id, &mark, true)?;
+        let garbage = group.compacted(header.index, header.term, members.unwrap_or_default());
+        self.jobs.push(Job::Free(Box::new(garbage)));
+        self.schedule(id);
+        Ok(())
+    }
+
+    /// Handles the sync of a received snapshot: passes its message to Raft, which decides whether to install it.
+    pub(super) fn received_synced(
+        &mut self,
+        id: u16,
+        header: SnapshotHeader,
+        message: Message,
+        result: anyhow::Result<Machine>,
+    ) -> anyhow::Result<()> {
+        self.snapshots.received.remove(&id);
+        let machine = match result {
+            Ok(machine) => machine,
+            Err(error) => {
+                let error = format!("{error:#}");
+                tracing::warn!(group = id, error, "a received snapshot could not be read or made durable");
+                return Ok(());
+            }
+        };
+        // It becomes the current one when Raft accepts it; until then the older one stays.
+        if let Some(group) = self.groups.get_mut(id) {
+            group.step(message, &mut self.ports);
+            self.snapshots.received.insert(id, Some(Received { header, machine }));
+            self.schedule(id);
+        } else {
+            self.jobs.push(Job::Free(Box::new(machine)));
+            self.snapshots.files.discard(id, header.index)?;
+        }
+        Ok(())
+    }
+
+    /// Frees a received snapshot that Raft has not installed, and deletes its file.
+    pub(super) fn discard_received(
+        &mut self,
+        id: u16,
+        Received { header, machine }: Received,
+    ) -> Result<(), LogError> {
+        self.jobs.push(Job::Free(Box::new(machine)));
+        self.snapshots.files.discard(id, header.index)
     }
 
     /// Whether there is work that no input asks for, so that turns must go on.
     pub fn has_background_work(&self) -> bool {
-        let has_snapshot_work = match &self.building {
-            Some(building) => building.writer.is_some(),
-            None => !self.snapshots_wanted.is_empty(),
-        };
-        has_snapshot_work || self.can_recover()
+        self.snapshots.has_work() || self.can_recover()
     }
 
     pub(super) fn install(&mut self, id: u16, index: u64, term: u64) -> anyhow::Result<()> {
         self.status.snapshots_installed += 1;
         failpoint::hit(Point::SnapshotInstall)?;
-        self.snapshots.complete(id, index)?;
-        let received = self.received.remove(&id).flatten();
+        self.snapshots.files.complete(id, index)?;
+        let received = self.snapshots.received.remove(&id).flatten();
         let Received { header, machine } =
             received.filter(|r| r.header.index == index && r.header.term == term).ok_or_else(|| {
                 anyhow::anyhow!("group {id}: the snapshot at {index} that Raft accepted is not here")
             })?;
         let conf = header.conf;
-        self.give_up_building(id);
+        self.snapshots.give_up_building(id);
         let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
         group.snapshot_abort();
         self.jobs.push(Job::Free(Box::new(group.install(machine))));
@@ -640,7 +781,7 @@ mod tests {
             let mut trio = Trio { is_doubled, ..Trio::new() };
             if has_snapshot {
                 trio.write(0..3);
-                (0..3).for_each(|n| trio.cores[n].snapshots_wanted.push_back(GROUP.0));
+                (0..3).for_each(|n| trio.cores[n].snapshots.wanted.push_back(GROUP.0));
                 trio.until("snapshots", |trio| (0..3).all(|n| trio.group(n).raft().mark_index() > 0));
                 trio.write(3..4);
             }
@@ -664,12 +805,12 @@ mod tests {
         let mut trio = Trio::new();
         trio.write(0..3);
         let core = &mut trio.cores[0];
-        core.snapshots_wanted.push_back(GROUP.0);
+        core.snapshots.wanted.push_back(GROUP.0);
         core.build_snapshot().unwrap();
         let jobs = core.take_jobs();
         assert!(jobs.iter().any(|job| matches!(job, Job::Write { .. })));
         assert!(!core.has_background_work(), "turns go on when the piece is in the file");
-        core.give_up_building(GROUP.0);
+        core.snapshots.give_up_building(GROUP.0);
         core.groups.get_mut(GROUP.0).unwrap().snapshot_abort();
         for job in jobs {
             core.job_done(job.run()).unwrap();
@@ -677,7 +818,7 @@ mod tests {
         assert!(core.take_jobs().is_empty(), "nothing is made durable");
         let names = trio.disks[0].list().unwrap();
         assert!(names.iter().all(|name| !name.starts_with("snap-")), "{names:?}");
-        trio.cores[0].snapshots_wanted.push_back(GROUP.0);
+        trio.cores[0].snapshots.wanted.push_back(GROUP.0);
         trio.until("the next one", |trio| trio.group(0).raft().mark_index() > 0);
     }
 
@@ -691,7 +832,7 @@ mod tests {
             trio.write(0..4);
             let others: Vec<usize> = (0..3).filter(|n| *n != absent).collect();
             for &n in &others {
-                trio.cores[n].snapshots_wanted.push_back(GROUP.0);
+                trio.cores[n].snapshots.wanted.push_back(GROUP.0);
             }
             trio.until("snapshots", |trio| others.iter().all(|&n| trio.group(n).raft().mark_index() > 0));
             others.iter().for_each(|&n| trio.damage(n, "snap-5-", damaged));
@@ -714,14 +855,18 @@ mod tests {
             trio.cut = Some(absent);
             trio.write(0..40);
             let others: Vec<usize> = (0..3).filter(|n| *n != absent).collect();
-            others.iter().for_each(|&n| trio.cores[n].snapshots_wanted.push_back(GROUP.0));
+            others.iter().for_each(|&n| trio.cores[n].snapshots.wanted.push_back(GROUP.0));
             trio.until("snapshots", |trio| others.iter().all(|&n| trio.group(n).raft().mark_index() > 0));
             trio.damaged_transfers = 2;
             trio.cut = None;
             trio.until("the follower has caught up", |trio| trio.leader().is_some() && trio.is_equal());
             assert_eq!(trio.damaged_transfers, 0);
             assert!(trio.group(absent).raft().mark_index() > 0, "by a snapshot");
-            assert_eq!(Arc::strong_count(&trio.cores[absent].restoring), 1, "all places are free again");
+            assert_eq!(
+                Arc::strong_count(&trio.cores[absent].snapshots.restoring),
+                1,
+                "all places are free again"
+            );
         }
     }
 

@@ -1,11 +1,12 @@
 //! A worker's start: its log, its snapshots, and a replica of every group that is its own.
 
-use super::disk_health::DiskHealth;
 use super::fast_path::FastPath;
 use super::groups::Groups;
+use super::lifecycle::Lifecycle;
 use super::members::{ReplicaState, classify_replica, has_left};
-use super::quarantine::QuarantinedReplica;
 use super::reads::ReadBatch;
+use super::run_queue::RunQueue;
+use super::snapshots::Snapshots;
 use super::time::Time;
 use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Restore};
 use crate::log::{Disk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing};
@@ -22,7 +23,7 @@ use ringfort_proxy::random::Random;
 use ringfort_wire::map::{MapGroup, MapSeat};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -50,46 +51,26 @@ impl<D: Disk> WorkerCore<D> {
             paused_clients: Vec::new(),
             groups: Groups::default(),
             log,
-            snapshots,
+            log_writer: Default::default(),
+            snapshots: Snapshots::new(snapshots),
             ports,
-            dirty: Vec::new(),
-            touched: Vec::new(),
+            run_queue: RunQueue::new(usize::from(map.partitions.get()) + 1),
+            lifecycle: Lifecycle::new(is_log_lost),
+            quarantine: Default::default(),
+            rate_sample: Default::default(),
             long: Default::default(),
             kept_replies: Default::default(),
             expiry: Default::default(),
             replays: Default::default(),
-            taken: Vec::new(),
-            is_dirty: vec![false; usize::from(map.partitions.get()) + 1],
-            pending: VecDeque::new(),
             jobs: Vec::new(),
-            disk: DiskHealth::default(),
-            building: None,
-            spare_piece: Vec::new(),
-            quarantined: BTreeMap::new(),
-            waits: Default::default(),
             failure_detector: Default::default(),
             announcements: Default::default(),
             hub_service: None,
             local_hub: super::local_hub::LocalHub::new(&options, &shared, map),
-            recovery_sources: VecDeque::new(),
-            removals: Vec::new(),
-            is_log_lost,
-            snapshots_wanted: VecDeque::new(),
-            restoring: Arc::default(),
-            received: BTreeMap::new(),
-            arrived: Vec::new(),
-            gone: Vec::new(),
-            is_starting: true,
             ticks: 0,
             time: Time::default(),
             status: WorkerStatus::default(),
             read_age_us_max: read_age_us_max(map),
-            rated: (0, 0),
-            is_disk_low: false,
-            is_write_failing: false,
-            write_again_at: 0,
-            maintain_at: 0,
-            unreadable: None,
             is_leaving: false,
             scratch: Vec::new(),
             batch: ReadBatch::default(),
@@ -112,7 +93,7 @@ impl<D: Disk> WorkerCore<D> {
         for (id, _) in map.all_groups() {
             core.start_seated(map, id, recovered.get(&id.0))?;
         }
-        core.is_starting = false;
+        core.lifecycle.finish_start();
         core.begin_replay();
         core.write_durably()?;
         core.publish();
@@ -127,14 +108,14 @@ impl<D: Disk> WorkerCore<D> {
             self.log.borrow_mut().stage_remove_group(r.group)?;
         }
         self.write_durably()?;
-        let snapshots: Vec<u16> = self.snapshots.current().map(|(group, _)| group).collect();
+        let snapshots: Vec<u16> = self.snapshots.files().current().map(|(group, _)| group).collect();
         for id in snapshots {
             let is_founder = map.group(GroupId(id)).is_some_and(|group| {
                 group.replica_on(&self.options.node).is_some_and(|r| group.founders().contains(&r))
             });
             // A crash came between the removal of the log and that of the snapshot; if not, the log is lost.
-            if !stays.iter().any(|r| r.group == id) && !is_founder && !self.is_log_lost {
-                self.snapshots.remove(id)?;
+            if !stays.iter().any(|r| r.group == id) && !is_founder && !self.lifecycle.is_log_lost() {
+                self.snapshots.files_mut().remove(id)?;
             }
         }
         Ok(stays)
@@ -161,7 +142,7 @@ impl<D: Disk> WorkerCore<D> {
                 }
                 ReplicaState::RecoverySource => {
                     self.keep_quarantined(r, Some(0));
-                    self.recovery_sources.push_back(id.0);
+                    self.quarantine.add_recovery_source(id.0);
                     return Ok(());
                 }
                 ReplicaState::Left | ReplicaState::Unknown => None,
@@ -169,7 +150,7 @@ impl<D: Disk> WorkerCore<D> {
             _ => map.group(id).and_then(|group| group.replica_on(&self.options.node)),
         };
         let Some(replica) = replica else { return Ok(()) };
-        let spec = map.group(id).filter(|_| recovered.is_none() && !self.is_log_lost);
+        let spec = map.group(id).filter(|_| recovered.is_none() && !self.lifecycle.is_log_lost());
         let begins_empty = |spec: &MapGroup| {
             spec.founders() == [replica]
                 && spec.recovery.as_ref().is_some_and(|r| r.is_awaited && r.from.is_none())
@@ -191,14 +172,14 @@ impl<D: Disk> WorkerCore<D> {
         }
         // Or it is a later one, whose log went so, or never became durable: what it promised is forgotten, so it stands aside
         // for a new one.
-        if spec.is_some() && self.is_starting && self.options.has_run && id != GroupId::META {
+        if spec.is_some() && self.lifecycle.is_starting() && self.options.has_run && id != GroupId::META {
             let identity = Identity {
                 replica,
                 incarnation: spec.map_or(0, |s| s.incarnation),
                 standing: Standing::Suspect,
             };
             tracing::warn!(group = %id, replica, "this replica has no log: it stands aside until a new one takes its seat");
-            self.quarantined.insert(id.0, QuarantinedReplica { identity, end: (0, 0), write: Some(0) });
+            self.quarantine.insert(id.0, identity, (0, 0), Some(0));
             return Ok(());
         }
         self.start_group(map, id, replica, recovered)
@@ -227,7 +208,7 @@ impl<D: Disk> WorkerCore<D> {
                 r.identity.replica
             ),
             Some(_) => {}
-            None if self.is_log_lost => {
+            None if self.lifecycle.is_log_lost() => {
                 anyhow::bail!(
                     "group {id}: its log is missing although it has run here: what this replica promised is lost; stop the \
                      node, remove its whole data folder and start it again, so that it is seeded from the others"
@@ -239,7 +220,7 @@ impl<D: Disk> WorkerCore<D> {
         let mut mark = recovered.map(|r| r.mark.clone()).unwrap_or_default();
         let mut last_index = recovered.map_or(0, |r| r.last_index);
         let mut terms = recovered.map(|r| r.terms.clone()).unwrap_or_default();
-        if let Some(reader) = self.snapshots.open(id.0)? {
+        if let Some(reader) = self.snapshots.files().open(id.0)? {
             let header = reader.header().clone();
             machine = Restore::of(&machine).run(reader)?;
             // A crash between the snapshot and the log's mark leaves a snapshot that is ahead of the mark.
@@ -263,7 +244,7 @@ impl<D: Disk> WorkerCore<D> {
             }
         }
         anyhow::ensure!(
-            machine_index(&self.snapshots, id.0) == mark.index,
+            machine_index(self.snapshots.files(), id.0) == mark.index,
             "group {id}: the log starts after entry {} but the snapshot at that entry is missing: this data folder is \
              damaged, and the node must not run with it",
             mark.index

@@ -83,15 +83,15 @@ fn an_answer_that_waits_for_a_sync_is_sent_though_nothing_is_written_after_it() 
         n2.turn(&Still).unwrap();
         deliver(&mut n2, &mut n1);
         held.extend(n2.take_jobs());
-        let groups: BTreeSet<u16> = n2.pending.iter().map(|p| p.group).collect();
-        has_more = groups.len() < n2.pending.len();
+        let pending = n2.log_writer.pending_groups();
+        has_more = BTreeSet::from_iter(&pending).len() < pending.len();
         assert!(n1.ticks < 1000, "n1 asks for votes until it has them");
     }
     while !held.is_empty() {
         finish(&mut n2, std::mem::take(&mut held));
         held = n2.take_jobs();
     }
-    assert!(n2.pending.is_empty(), "{:?}", n2.pending);
+    assert!(n2.log_writer.pending_groups().is_empty(), "{:?}", n2.log_writer);
 }
 
 /// A clock that stands at this time.

@@ -129,15 +129,15 @@ impl<D: Disk> WorkerCore<D> {
         let is_moving = self.ports.map.as_ref().is_none_or(|map| map.change.is_some());
         let is_active = is_moving
             || self.is_leaving
-            || self.is_full()
-            || self.disk.is_slow()
-            || self.is_starting
+            || self.log_writer.is_disk_full()
+            || self.log_writer.is_disk_slow()
+            || self.lifecycle.is_starting()
             || self.has_background_work()
             || self.has_quarantined_replicas()
             || self.log.borrow().is_rewriting()
-            || !self.removals.is_empty()
+            || self.lifecycle.has_removals()
             || !self.paused_clients.is_empty()
-            || !self.received.is_empty()
+            || self.snapshots.has_received()
             || !self.groups.iter().all(Group::is_quiescent);
         if is_active {
             self.mark_active();

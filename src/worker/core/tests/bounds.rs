@@ -7,6 +7,7 @@ use ringfort_ring::{PartitionId, slot_of};
 use ringfort_wire::frame;
 use ringfort_wire::request::{CONNECTION_SHIFT, CommandBody, Reply, ReplyPart, Request, RequestKind, Status};
 use ringfort_wire::working::Working;
+use std::collections::BTreeMap;
 
 /// Longer than one part of a reply, and than a client's room.
 const LARGE_BYTES: usize = 2 << 20;
