@@ -1,7 +1,7 @@
 //! Changes of the libraries of functions. Each is made whole or not at all, and once however often it is sent.
 
 use ringfort_wire::functions::{
-    Action, Change, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library, Receipt, TOO_LARGE,
+    Action, Change, ChangeOutcome, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library, TOO_LARGE,
 };
 use ringfort_wire::{ClusterMap, level};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ pub(super) fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'stat
     if map.feature_level < level::SCRIPTS {
         return Err(super::MALFORMED);
     }
-    if map.functions().receipt(change.id).is_some() {
+    if map.functions().outcome(change.id).is_some() {
         return Ok(());
     }
     if change.known_epoch < map.functions().forgotten_epoch {
@@ -32,7 +32,7 @@ pub(super) fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'stat
             (functions.version, functions.libraries) = (epoch, libraries);
         }
     });
-    functions.receipts.push_back(Receipt { id: change.id, epoch, error: outcome.err() });
+    functions.receipts.push_back(ChangeOutcome { id: change.id, epoch, error: outcome.err() });
     if RECEIPTS_MAX < functions.receipts.len()
         && let Some(oldest) = functions.receipts.pop_front()
     {
@@ -90,7 +90,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::meta::MetaMachine;
     use crate::meta::form::tests::sample_map;
-    use ringfort_proxy::functions::{examine, named};
+    use ringfort_session::functions::{examine, named};
 
     /// With the function `name`, which only reads, and `name_w`, which may write.
     pub(crate) fn library(name: &str, body: &str) -> Library {
@@ -117,7 +117,7 @@ pub(crate) mod tests {
             libraries: libraries.into(),
         };
         change(map, &made).unwrap();
-        let error = map.functions().receipt(made.id).unwrap().error.clone();
+        let error = map.functions().outcome(made.id).unwrap().error.clone();
         (made, error)
     }
 

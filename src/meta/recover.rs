@@ -17,8 +17,8 @@
 //! and of an incarnation whose end is decided no replica can acknowledge anything. The log that ends last - by term, then
 //! index - holds everything that was committed and is left, as in an election.
 
-use ringfort_wire::map::{MapAside, MapGroup, MapRecovery, MapSeat};
-use ringfort_wire::{Aside, ClusterMap, GroupId};
+use ringfort_wire::map::{MapGroup, MapQuarantine, MapRecovery, MapSeat};
+use ringfort_wire::{ClusterMap, GroupId, QuarantineReport};
 
 /// Time after an operator's word in which replicas can say where their logs end, ms: twice what they need to stand aside.
 pub const LOSS_ACCEPTED_MS: u64 = 15_000;
@@ -33,18 +33,18 @@ pub const fn first_index(incarnation: u32) -> u64 {
 pub const INCARNATION_SHIFT: u32 = 40;
 
 /// Notes replicas that stand aside; groups of which all have been heard start anew.
-pub fn record_quarantined(map: &mut ClusterMap, reports: &[Aside], at_ms: u64) {
-    for Aside { group: id, incarnation, aside } in reports {
+pub fn record_quarantined(map: &mut ClusterMap, reports: &[QuarantineReport], at_ms: u64) {
+    for QuarantineReport { group: id, incarnation, aside } in reports {
         // The meta group syncs everything first: its replicas are never suspect.
         let Some(partition) = GroupId(*id).partition() else { continue };
         let Some(group) = map.groups.get_mut(usize::from(partition.0)) else { continue };
-        let is_new = group.counts(aside.replica) && group.aside(aside.replica).is_none();
+        let is_new = group.counts(aside.replica) && group.quarantined(aside.replica).is_none();
         if group.incarnation != *incarnation || !is_new {
             continue;
         }
         group.asides.push(aside.clone());
         map.epoch += 1;
-        let is_whole = group.counted().all(|seat| group.aside(seat.replica).is_some());
+        let is_whole = group.counted().all(|seat| group.quarantined(seat.replica).is_some());
         if is_whole && group.lacks_majority() {
             start_next_incarnation(group, &mut map.next_replica, at_ms);
         }
@@ -57,7 +57,7 @@ pub fn reseat(map: &mut ClusterMap, replicas: &[(u16, u64)]) {
         let Some(partition) = GroupId(*id).partition() else { continue };
         let Some(group) = map.groups.get_mut(usize::from(partition.0)) else { continue };
         let seat = group.seats.iter().find(|seat| seat.replica == *replica);
-        let Some(node) = seat.filter(|_| group.aside(*replica).is_some()).map(|seat| seat.node.clone())
+        let Some(node) = seat.filter(|_| group.quarantined(*replica).is_some()).map(|seat| seat.node.clone())
         else {
             continue;
         };
@@ -144,12 +144,12 @@ pub fn mark_started(group: &mut MapGroup) -> bool {
 
 /// The replicas of a group that have not said yet where their logs end.
 pub fn unreported(group: &MapGroup) -> impl Iterator<Item = &MapSeat> {
-    group.counted().filter(|seat| group.aside(seat.replica).is_none())
+    group.counted().filter(|seat| group.quarantined(seat.replica).is_none())
 }
 
 /// Where a replica's log ends, as it is said.
-pub fn quarantine_report(replica: u64, is_suspect: bool, (term, index): (u64, u64)) -> MapAside {
-    MapAside { replica, is_suspect, term, index }
+pub fn quarantine_report(replica: u64, is_suspect: bool, (term, index): (u64, u64)) -> MapQuarantine {
+    MapQuarantine { replica, is_suspect, term, index }
 }
 
 pub use crate::compat::recover::*;
@@ -168,7 +168,7 @@ mod tests {
 
     fn quarantine(map: &mut ClusterMap, seat: usize, is_suspect: bool, end: (u64, u64)) {
         let MapGroup { incarnation, seats, .. } = group(map);
-        let reports = Aside {
+        let reports = QuarantineReport {
             group: GROUP,
             incarnation: *incarnation,
             aside: quarantine_report(seats[seat].replica, is_suspect, end),
@@ -221,10 +221,12 @@ mod tests {
         assert_eq!(after.founders(), [after.seats[2].replica]);
         assert!(after.seats.iter().all(|seat| seat.replica >= before.next_replica));
         assert!(after.asides.is_empty() && after.leaving.is_empty());
-        assert!(after.is_heir_of(group(&before).seats[2].replica, 1));
-        assert!(!after.is_heir_of(group(&before).seats[2].replica, 2) && !after.is_heir_of(1, 1));
+        assert!(after.is_recovered_from(group(&before).seats[2].replica, 1));
+        assert!(
+            !after.is_recovered_from(group(&before).seats[2].replica, 2) && !after.is_recovered_from(1, 1)
+        );
         let done = map.clone();
-        let late = Aside {
+        let late = QuarantineReport {
             group: GROUP,
             incarnation: 1,
             aside: quarantine_report(replicas(&before)[0], true, (9, 9)),
@@ -278,7 +280,7 @@ mod tests {
         map.groups[2].seats.truncate(1);
         let old = replicas(&map)[0];
         quarantine(&mut map, 0, true, (3, 9));
-        assert!(group(&map).is_heir_of(old, 1));
+        assert!(group(&map).is_recovered_from(old, 1));
         assert_eq!(group(&map).founders(), replicas(&map));
     }
 

@@ -116,7 +116,7 @@ pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
 mod tests {
     use super::*;
     use crate::meta::form::tests::sample_map;
-    use ringfort_wire::Aside;
+    use ringfort_wire::QuarantineReport;
     use ringfort_wire::map::MapNode;
 
     fn hex(id: u128) -> String {
@@ -187,8 +187,11 @@ mod tests {
     fn a_quarantined_replica_that_has_left_is_not_waited_for() {
         let (mut map, _) = moving();
         let leaving = map.groups[0].leaving[0].replica;
-        let said =
-            Aside { group: 1, incarnation: 1, aside: recover::quarantine_report(leaving, true, (0, 0)) };
+        let said = QuarantineReport {
+            group: 1,
+            incarnation: 1,
+            aside: recover::quarantine_report(leaving, true, (0, 0)),
+        };
         recover::record_quarantined(&mut map, &[said], 1);
         assert!(map.groups[0].is_recovering());
         left(&mut map, &[(1, vec![leaving])]);

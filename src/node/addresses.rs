@@ -95,7 +95,7 @@ impl Control {
                 .is_some_and(|map| map.nodes.iter().any(|node| is_from_member(&reported, node)))
             && reported.node != self.node
         {
-            self.shared.directory.note(reported.node, reported.peer);
+            self.shared.directory.add(reported.node, reported.peer);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A node that starts admits no client until it has asked the others whether the password in its map still holds.
 
 use super::control::Control;
-use ringfort_proxy::server::current_map::survey;
+use ringfort_net::current_map::survey;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;

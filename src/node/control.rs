@@ -10,10 +10,10 @@ use crate::worker::WorkerMessage;
 use crate::worker::shared::{LINKS_MAX, Links, Shared};
 use crate::worker::shell::refusals::STARTING;
 use crate::worker::shell::{Inbox, Input};
-use ringfort_proxy::server::open_files;
-use ringfort_proxy::server::peer::{self, read_frame};
-use ringfort_proxy::server::{faults, meta};
+use ringfort_net::peer::{self, read_frame};
+use ringfort_net::{faults, meta};
 use ringfort_ring::NodeId;
+use ringfort_session::open_files;
 use ringfort_wire::frame::{self, Kind, MAP_WAIT_MS_MAX};
 use ringfort_wire::hello::{self, Channel, Hello, HelloAck, ProbeAck, Responder};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaAnswer, MetaWrite, PeerSecret, level};
@@ -142,8 +142,8 @@ impl Control {
         let admitted = self.check_hello(&hello).and_then(|()| {
             self.links.admit(LINKS_MAX).ok_or_else(|| format!("{LINKS_MAX} links are open here"))
         });
-        let place = match admitted {
-            Ok(place) => place,
+        let permit = match admitted {
+            Ok(permit) => permit,
             Err(reason) => {
                 hello::refuse(&reason, &mut out);
                 stream.write_all(&out).await?;
@@ -161,12 +161,12 @@ impl Control {
         stream.write_all(&out).await?;
         if hello.channel == Channel::Control {
             let outcome = self.answer_questions(stream).await;
-            drop(place);
+            drop(permit);
             return outcome;
         }
         let inbox = self.inboxes.borrow().get(usize::from(hello.to_worker)).cloned();
         let Some(inbox) = inbox else { anyhow::bail!("worker {} does not run", hello.to_worker) };
-        inbox.push(Input::Link(stream.into_std()?, hello.channel, hello.feature_level, place));
+        inbox.push(Input::Link(stream.into_std()?, hello.channel, hello.feature_level, permit));
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use super::control::Control;
 use crate::worker::shared::NodeState;
-use ringfort_proxy::server::peer::read_frame;
+use ringfort_net::peer::read_frame;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::frame::{self, Kind};

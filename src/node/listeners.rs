@@ -5,8 +5,8 @@ use crate::config::{Config, NodeConfig};
 use crate::failpoint::{self, Point};
 use crate::worker::shared::Shared;
 use crate::worker::shell::{Inbox, Input};
-use ringfort_proxy::stream::ClientSocket;
-use ringfort_proxy::tls::{self, Tls};
+use ringfort_net::stream::ClientSocket;
+use ringfort_net::tls::{self, Tls};
 use ringfort_wire::map::WorkerPorts;
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -81,11 +81,11 @@ impl ClientAcceptor {
     }
 
     fn admit(&self, socket: ClientSocket, worker: Option<u16>) {
-        let Some(place) = self.shared.clients.accept_socket(&socket, self.shared.clients_max) else {
+        let Some(permit) = self.shared.clients.accept_socket(&socket, self.shared.clients_max) else {
             return socket.turn_away(b"-ERR max number of clients reached\r\n");
         };
         let next = worker.map_or_else(|| self.next.fetch_add(1, Ordering::Relaxed), usize::from);
-        self.inboxes[next % self.inboxes.len()].push(Input::Client(socket, place));
+        self.inboxes[next % self.inboxes.len()].push(Input::Client(socket, permit));
     }
 }
 

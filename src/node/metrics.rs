@@ -6,9 +6,9 @@ use crate::shard::GroupStatus;
 use crate::worker::shared::{NodeState, Shared};
 use crate::worker::status::{Durations, WorkerStatus};
 use crate::worker::totals::Totals;
-use ringfort_proxy::clients::Clients;
-use ringfort_proxy::http::{Response, health};
-use ringfort_proxy::metrics::{CONTENT_TYPE, Exposition, Kind, write_clients, write_process};
+use ringfort_net::http::{Response, health};
+use ringfort_session::clients::Clients;
+use ringfort_session::metrics::{CONTENT_TYPE, Exposition, Kind, write_clients, write_process};
 use ringfort_wire::GroupId;
 use std::sync::{Arc, OnceLock};
 

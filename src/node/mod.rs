@@ -26,9 +26,9 @@ use control::Control;
 use folder::Folder;
 pub(crate) use folder::{delete_data, kept_map, owner, read_map};
 use metrics::Metrics;
-use ringfort_proxy::http;
+use ringfort_net::http;
+use ringfort_net::tls::Tls;
 use ringfort_proxy::server::{ProxyOptions, TlsOptions};
-use ringfort_proxy::tls::Tls;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use std::cell::{Cell, RefCell};
@@ -107,10 +107,10 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     shared.skips = skips::read(&data_dir)?;
     let shared = Arc::new(shared.with_worker_ports(worker_ports));
     for node in &config.nodes {
-        shared.directory.note(node.id.clone(), node.told_peer());
+        shared.directory.add(node.id.clone(), node.told_peer());
     }
     // Behind NAT a node may not reach the address that others use.
-    shared.directory.note(id.clone(), addresses::local_address(node.peer).to_string());
+    shared.directory.add(id.clone(), addresses::local_address(node.peer).to_string());
     let unsettled = settle::Unsettled::new(Some(settle::LOADING.to_owned()).into());
     let metrics = Arc::new(Metrics {
         unsettled: Arc::clone(&unsettled),
@@ -185,7 +185,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     }
     if let Some(tls) = &tls {
         let tls = Arc::clone(tls);
-        spawn_local(async move { tls.watch().await });
+        spawn_local(async move { tls.reload_on_change().await });
     }
     let _tls_thread = match &tls {
         Some(tls) if !tls_listeners.is_empty() => {
@@ -363,17 +363,17 @@ async fn start_workers(
 /// Keeps what INFO shows of the process up to date.
 async fn sample_process_usage(shared: Arc<Shared>) {
     let started = SystemClock.now();
-    shared.memory_bytes.store(ringfort_proxy::process::machine_memory().unwrap_or(0), Ordering::Relaxed);
+    shared.memory_bytes.store(ringfort_net::process::machine_memory().unwrap_or(0), Ordering::Relaxed);
     loop {
         let now = SystemClock.now();
         shared.uptime_s.store((now.boot_us - started.boot_us) / 1_000_000, Ordering::Relaxed);
-        *shared.usage.lock() = ringfort_proxy::process::usage();
+        *shared.usage.lock() = ringfort_net::process::usage();
         tokio::time::sleep(USAGE_INTERVAL).await;
     }
 }
 
 async fn bind(address: SocketAddr, key: &str) -> anyhow::Result<TcpListener> {
-    let widen = |listener| ringfort_proxy::stream::widen_backlog(&listener).map(|()| listener);
+    let widen = |listener| ringfort_net::stream::widen_backlog(&listener).map(|()| listener);
     TcpListener::bind(address).await.and_then(widen).with_context(|| {
         format!("cannot listen on {address} (the node's '{key}'): stop what uses it, or change it in the config file")
     })

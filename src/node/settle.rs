@@ -6,7 +6,7 @@
 use super::control::Control;
 use crate::shard::GroupStatus;
 use parking_lot::Mutex;
-use ringfort_proxy::server::peer::read_frame;
+use ringfort_net::peer::read_frame;
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::{ClusterMap, level};

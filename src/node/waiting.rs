@@ -4,11 +4,11 @@
 use super::listeners::Listener;
 use crate::clock::{Clock as _, SystemClock};
 use crate::worker::shared::{Shared, View};
-use ringfort_proxy::clients::Address;
-use ringfort_proxy::session::{Ask, Mode, Session, Slots};
-use ringfort_proxy::stream::{self, ClientSocket, ClientStream};
-use ringfort_proxy::tls::{self, Tls};
+use ringfort_net::stream::{self, ClientSocket, ClientStream};
+use ringfort_net::tls::{self, Tls};
 use ringfort_resp::Scope;
+use ringfort_session::clients::Address;
+use ringfort_session::{ClientCommand, Mode, Session, Slots};
 use std::cell::RefCell;
 use std::convert::Infallible;
 use std::io;
@@ -73,10 +73,10 @@ async fn accept(
 /// Answers one client until it leaves; an error of its socket is its leaving.
 async fn answer(socket: ClientSocket, address: SocketAddr, shared: Arc<Shared>) -> io::Result<()> {
     // Their number is bounded above.
-    let Some(place) = shared.clients.accept_socket(&socket, u64::MAX) else { return Ok(()) };
+    let Some(permit) = shared.clients.accept_socket(&socket, u64::MAX) else { return Ok(()) };
     let (stream, worker) = (ClientStream::new(socket)?, shared.clients.worker(usize::from(shared.workers)));
     let address = Address { peer: address.to_string(), ..Address::default() };
-    let mut session = Session::new(Mode::Node, place, &address, worker.clone());
+    let mut session = Session::new(Mode::Node, permit, &address, worker.clone());
     if stream.is_tls() {
         session.set_tls();
     }
@@ -90,7 +90,7 @@ async fn answer(socket: ClientSocket, address: SocketAddr, shared: Arc<Shared>) 
             let (ticket, moved) = (ask.ticket, moved(&ask, &shared, stream.is_tls()));
             session.answer_error(ticket, moved.as_deref().unwrap_or(LOADING));
         }
-        if let Some((ticket, _)) = session.take_errand() {
+        if let Some((ticket, _)) = session.take_meta_request() {
             session.answer_error(ticket, LOADING);
         }
         while !session.output().is_empty() {
@@ -117,7 +117,7 @@ async fn answer(socket: ClientSocket, address: SocketAddr, shared: Arc<Shared>) 
 }
 
 /// The redirection of a command whose partition another node leads.
-fn moved(ask: &Ask<'_>, shared: &Shared, is_tls: bool) -> Option<String> {
+fn moved(ask: &ClientCommand<'_>, shared: &Shared, is_tls: bool) -> Option<String> {
     let (Slots::One(slot), false) = (ask.slots, ask.spec.scope == Scope::Cursor) else { return None };
     let map = shared.map()?;
     let partition = map.partitions.of(slot);
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
     use crate::meta::form::tests::sample_map;
     use ringfort_ring::slot_of;
-    use ringfort_wire::leads::{Leads, Office};
+    use ringfort_wire::leads::{LeaderTerm, Leads};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     #[tokio::test]
@@ -142,7 +142,7 @@ mod tests {
         let (map, slot) = (sample_map(), slot_of(b"a"));
         let shared = Arc::new(Shared::new(map.nodes[0].id.clone(), 1, 1, 1, 7000, 10));
         shared.set_map(&map);
-        let offices = vec![(map.partitions.of(slot), Office { incarnation: 1, term: 2 })];
+        let offices = vec![(map.partitions.of(slot), LeaderTerm { incarnation: 1, term: 2 })];
         shared.leaders.receive(&Leads { node: map.nodes[1].id.clone(), worker: 0, workers: 1, offices });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

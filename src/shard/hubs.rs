@@ -1,14 +1,14 @@
-//! What those who [watch](ringfort_wire::watch) a leader need of its group.
+//! What those who [watch](ringfort_wire::hub) a leader need of its group.
 
 use super::{Group, Machine, Origin};
 use crate::clock::Now;
 use ringfort_store::{Change, Store};
-use ringfort_wire::leads::Office;
+use ringfort_wire::leads::LeaderTerm;
 
 impl Group {
     /// Its office, from the election on.
-    pub(crate) fn leader_term(&self) -> Option<Office> {
-        self.raft.is_leader().then(|| Office { incarnation: self.incarnation, term: self.raft.term() })
+    pub(crate) fn leader_term(&self) -> Option<LeaderTerm> {
+        self.raft.is_leader().then(|| LeaderTerm { incarnation: self.incarnation, term: self.raft.term() })
     }
 
     /// The last term before this leader's that has an entry in its log. Whoever has served has one. Where the log does not

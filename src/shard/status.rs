@@ -6,7 +6,7 @@ use super::raft::Follower;
 use ringfort_ring::NodeId;
 use ringfort_store::{Lookups, MemoryLimit, Store};
 use ringfort_wire::GroupId;
-use ringfort_wire::tally::KeyEvents;
+use ringfort_wire::worker_stats::KeyEvents;
 
 /// Facts about a group for people and tools.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -75,11 +75,11 @@ use crate::shard::raft::{EntryReader, Message, TICK_MS};
 use crate::shard::reads::ExecutedReads;
 use crate::shard::scripts::ScriptSettings;
 use crate::shard::{Group, memory};
-use ringfort_proxy::clients::WorkerClients;
-use ringfort_proxy::errands::Errands;
-use ringfort_proxy::random::Random;
-use ringfort_proxy::session::Host as _;
 use ringfort_ring::NodeId;
+use ringfort_session::Host as _;
+use ringfort_session::clients::WorkerClients;
+use ringfort_session::meta_requests::MetaRequests;
+use ringfort_session::random::Random;
 use ringfort_wire::frame::{Kind, Reader, WireError};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::{ClusterMap, GroupId, settings};
@@ -188,7 +188,7 @@ pub struct WorkerCore<D: Disk> {
     executed: ExecutedReads,
     /// The setting `replica-max-staleness-ms`, in µs.
     read_age_us_max: u64,
-    meta_requests: Errands,
+    meta_requests: MetaRequests,
     /// A reusable buffer for one encoded command or reply.
     scratch: Vec<u8>,
 

@@ -4,8 +4,8 @@
 //! bounded number of commands under way, so batches are bounded.
 
 use crate::shard::{Access, Origin};
-use ringfort_proxy::session::Ticket;
 use ringfort_resp::{Command, Protocol};
+use ringfort_session::Ticket;
 use ringfort_wire::GroupId;
 
 /// A larger command or reply keeps a buffer of its own: a batch that grows would copy it again and again.

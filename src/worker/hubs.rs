@@ -1,4 +1,4 @@
-//! The leaders' end of [watches](ringfort_wire::watch): the hubs that are attached to a worker, and what they are told.
+//! The leaders' end of [watches](ringfort_wire::hub): the hubs that are attached to a worker, and what they are told.
 //!
 //! Subscriptions belong to the worker, whether it leads or not. What ends with an office belongs to its [`LeaderState`].
 
@@ -14,10 +14,10 @@ use super::ports::PortTable;
 use crate::shard::Origin;
 use crate::shard::limits::Limits;
 use leader_state::LeaderState;
-use ringfort_proxy::slab::Slab;
+use ringfort_session::slab::Slab;
 use ringfort_wire::WireError;
+use ringfort_wire::hub::{HubEvent, HubRequest, Topic};
 use ringfort_wire::settings::EventLetters;
-use ringfort_wire::watch::{Note, Topic, Watch};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -84,7 +84,7 @@ impl AttachedHubs {
     }
 
     /// Sends a note unasked, or forgets a hub that has not taken those before.
-    fn send(&mut self, hub_key: u64, event: &Note<'_>, ports: &mut PortTable) {
+    fn send(&mut self, hub_key: u64, event: &HubEvent<'_>, ports: &mut PortTable) {
         let Some(&AttachedHub { route, is_listening: true, .. }) = self.attached.get(hub_key) else { return };
         let backlog = match route {
             HubRoute::Link(id) => ports.links.get(id).map_or(0, |link| link.replies.small_bytes()),
@@ -98,7 +98,7 @@ impl AttachedHubs {
         }
     }
 
-    fn broadcast(&mut self, event: &Note<'_>, ports: &mut PortTable) {
+    fn broadcast(&mut self, event: &HubEvent<'_>, ports: &mut PortTable) {
         self.attached.keys().into_iter().for_each(|hub_key| self.send(hub_key, event, ports));
     }
 
@@ -111,7 +111,7 @@ impl AttachedHubs {
         state.is_listening = false;
         let route = state.route;
         self.forgotten.push(route);
-        self.put(route, ports, |out| Note::Forgot {}.encode(out));
+        self.put(route, ports, |out| HubEvent::Forgot {}.encode(out));
     }
 
     /// Whether a hub's clients hear of this node's keys.
@@ -168,41 +168,41 @@ impl HubService {
     pub(super) fn take(
         &mut self,
         route: HubRoute,
-        request: &Watch<'_>,
+        request: &HubRequest<'_>,
         ports: &mut PortTable,
     ) -> Result<(), WireError> {
         self.remove_forgotten(ports.now_us);
-        if let Watch::Attach { hub, serial, is_foreign } = *request {
+        if let HubRequest::Attach { hub, serial, is_foreign } = *request {
             self.attach(route, hub, serial, is_foreign, ports.now_us);
         }
         let Some(&hub_key) = self.hubs.by_route.get(&route) else { return Ok(()) };
         match *request {
-            Watch::Sync { serial } => self.sync(hub_key, serial, ports),
-            Watch::Subscribe { id, topic, subscribers, name } => {
+            HubRequest::Sync { serial } => self.sync(hub_key, serial, ports),
+            HubRequest::Subscribe { id, topic, subscribers, name } => {
                 self.subscribe(hub_key, id, topic, subscribers, name)?;
-                self.listen((hub_key, id), subscribers != 0 && topic.may_hear_events(name), ports);
+                self.listen((hub_key, id), subscribers != 0 && topic.may_receive_events(name), ports);
             }
-            Watch::Notify { epoch, letters } => self.follow_letters(epoch, EventLetters(letters), ports),
-            Watch::Track { .. } | Watch::Untrack { .. } | Watch::Probe { .. } => {
+            HubRequest::Notify { epoch, letters } => self.follow_letters(epoch, EventLetters(letters), ports),
+            HubRequest::Track { .. } | HubRequest::Untrack { .. } | HubRequest::Probe { .. } => {
                 self.handle_cache_request(hub_key, request, ports)
             }
-            Watch::Resume { partition, office: leader_term, receipts } => {
+            HubRequest::Resume { partition, office: leader_term, receipts } => {
                 self.resume(hub_key, partition, leader_term, receipts, ports)
             }
-            Watch::Publish { .. } => self.queue_publication(hub_key, request, ports),
-            Watch::Count { question, part, topic, name } => {
+            HubRequest::Publish { .. } => self.queue_publication(hub_key, request, ports),
+            HubRequest::Count { question, part, topic, name } => {
                 let answer =
-                    Note::Answer { question, part, count: self.topics.count(topic, name), names: &[] };
+                    HubEvent::Answer { question, part, count: self.topics.count(topic, name), names: &[] };
                 self.hubs.put(route, ports, |out| answer.encode(out));
             }
-            Watch::List { question, topic, pattern } => {
+            HubRequest::List { question, topic, pattern } => {
                 let (count, names) = self.list(topic, pattern, ports);
-                self.hubs.send(hub_key, &Note::Answer { question, part: 0, count, names: &names }, ports);
+                self.hubs.send(hub_key, &HubEvent::Answer { question, part: 0, count, names: &names }, ports);
             }
-            Watch::Enter { .. } | Watch::Pass { .. } | Watch::Leave { .. } => {
+            HubRequest::Enter { .. } | HubRequest::Pass { .. } | HubRequest::Leave { .. } => {
                 self.handle_blocking_request(hub_key, request, ports.now_us)?
             }
-            Watch::Attach { .. } => {}
+            HubRequest::Attach { .. } => {}
         }
         Ok(())
     }
@@ -232,7 +232,7 @@ impl HubService {
         let (route, is_first) = (state.route, !std::mem::replace(&mut state.is_listening, true));
         self.departed.remove(&state.hub);
         self.hubs.put(route, ports, |out| {
-            Note::Synced { serial }.encode(out);
+            HubEvent::Synced { serial }.encode(out);
             if is_first {
                 let initial = self
                     .leader_states
@@ -279,7 +279,7 @@ impl HubService {
         let now_us = ports.now_us;
         if self.heartbeat_us + HEARTBEAT_US <= now_us {
             self.heartbeat_us = now_us;
-            self.hubs.broadcast(&Note::Beat {}, ports);
+            self.hubs.broadcast(&HubEvent::Beat {}, ports);
             self.departed.retain(|_, until_us| now_us < *until_us);
         }
         self.remove_forgotten(now_us);

@@ -6,7 +6,7 @@
 use parking_lot::RwLock;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::leads::{self, Leads, Office};
+use ringfort_wire::leads::{self, LeaderTerm, Leads};
 
 /// Calls of [`Leaders::age`] for which an announcement holds (1.5 s).
 const LIFE: u8 = 15;
@@ -23,14 +23,14 @@ pub(crate) struct Leaders {
 
 #[derive(Debug, Default)]
 struct Known {
-    announced: Option<(Office, NodeId)>,
+    announced: Option<(LeaderTerm, NodeId)>,
     /// What is left of [`LIFE`]; 0: the announcement has lapsed.
     life: u8,
     has_replica: bool,
     /// Whether that replica still replays its log after a restart.
     is_replaying: bool,
     /// The leader of that replica.
-    followed: Option<(Office, NodeId)>,
+    followed: Option<(LeaderTerm, NodeId)>,
 }
 
 impl Known {
@@ -38,7 +38,7 @@ impl Known {
         self.announced.as_ref().is_some_and(|(_, by)| by == node)
     }
 
-    fn is_announced_after(&self, leader_term: Office) -> bool {
+    fn is_announced_after(&self, leader_term: LeaderTerm) -> bool {
         self.announced.as_ref().is_some_and(|(announced, _)| leader_term < *announced)
     }
 
@@ -99,7 +99,7 @@ impl Leaders {
     }
 
     /// Says whom the replica here follows.
-    pub(super) fn follow(&self, partition: PartitionId, leader: Option<(Office, NodeId)>) {
+    pub(super) fn follow(&self, partition: PartitionId, leader: Option<(LeaderTerm, NodeId)>) {
         if let Some(known) = self.known.write().get_mut(usize::from(partition.0)) {
             if leader.is_none() && known.announced <= known.followed {
                 known.life = 0;
@@ -179,8 +179,10 @@ mod tests {
     }
 
     fn leads(node: &str, leader_term: Option<(u32, u64)>) -> Leads {
-        let offices =
-            leader_term.into_iter().map(|(incarnation, term)| (P, Office { incarnation, term })).collect();
+        let offices = leader_term
+            .into_iter()
+            .map(|(incarnation, term)| (P, LeaderTerm { incarnation, term }))
+            .collect();
         Leads { node: NodeId(node.into()), worker: 0, workers: 1, offices }
     }
 

@@ -10,11 +10,11 @@ use crate::shard::raft::Message;
 use crate::shard::{Origin, Ports, Submission};
 use bytes::Bytes;
 use ringfort_proxy::gather::Gather;
-use ringfort_proxy::hub::HUB_CLIENT;
-use ringfort_proxy::session::{Answer, PendingReads, Session, Ticket, UnderWay};
-use ringfort_proxy::slab::Slab;
 use ringfort_resp::{Cursor, Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId, Slot};
+use ringfort_session::hub::HUB_CLIENT;
+use ringfort_session::slab::Slab;
+use ringfort_session::{Answer, InFlight, PendingReads, Session, Ticket};
 use ringfort_store::LargeValue;
 use ringfort_store::REPLY_BYTES_MAX;
 use ringfort_wire::frame::{self, Kind};
@@ -60,7 +60,7 @@ pub(super) struct Link {
 pub(super) struct Client {
     pub(super) session: Session,
     /// Its commands that are not answered; its reads wait for the writes among them.
-    pub(super) in_flight: UnderWay,
+    pub(super) in_flight: InFlight,
     /// Since when its input waits for the turn.
     pub(super) scheduled_at: Option<Now>,
     /// Its reads that are not answered; a write on their slots waits for them.

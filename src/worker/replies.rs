@@ -23,7 +23,7 @@ mod delayed;
 use crate::shard::limits::Limits;
 use bytes::Bytes;
 use delayed::DelayedReads;
-use ringfort_proxy::pace::BULK_BYTES;
+use ringfort_net::pace::BULK_BYTES;
 use ringfort_wire::GroupId;
 use ringfort_wire::request::{Reply, ReplyPart, Status};
 use ringfort_wire::working::Working;

@@ -7,12 +7,12 @@ use super::worker_of;
 use crate::shard::GroupStatus;
 use crate::shard::scripts::ScriptStatus;
 use parking_lot::{Mutex, RwLock};
-use ringfort_proxy::clients::Clients;
-use ringfort_proxy::figures::Figures;
-use ringfort_proxy::server::directory::Directory;
-use ringfort_proxy::session::{Facts, FollowerReads, Host, Keyspace, RingfortQuery, Usage, map_json};
+use ringfort_net::directory::Directory;
 use ringfort_ring::{NodeId, PartitionId, Slot};
-use ringfort_wire::leads::Office;
+use ringfort_session::clients::Clients;
+use ringfort_session::data_stats::DataStats;
+use ringfort_session::{FollowerReads, Host, Keyspace, ProcessInfo, RingfortQuery, Usage, map_json};
+use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::map::WorkerPorts;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, GroupId, level};
 use std::collections::BTreeMap;
@@ -290,7 +290,7 @@ impl Shared {
             let Some(partition) = status.id.partition() else { continue };
             let incarnation =
                 map.as_ref().and_then(|map| map.group(status.id)).map_or(0, |group| group.incarnation);
-            let leader_term = Office { incarnation, term: status.term };
+            let leader_term = LeaderTerm { incarnation, term: status.term };
             self.leaders.follow(partition, status.leader.clone().map(|node| (leader_term, node)));
         }
         if let Some(place) = self.statuses.get(usize::from(worker)) {
@@ -432,14 +432,14 @@ impl Host for View {
         Some(&self.shared.node)
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> ProcessInfo {
         let mut statuses = self.shared.statuses();
         statuses.retain(|status| self.serves(status.id));
         let worker_port = self.lone_worker().and_then(|worker| self.shared.worker_ports?.port(worker, false));
         let led = || statuses.iter().filter(|s| s.is_leader);
         let lens = || led().filter_map(|s| self.shared.first_database(s.id));
         let totals = self.shared.totals(self.lone_worker());
-        Facts {
+        ProcessInfo {
             run_id: format!("{:040x}", self.shared.run_id),
             process_id: std::process::id(),
             tcp_port: worker_port.unwrap_or(self.shared.client_port),
@@ -459,10 +459,10 @@ impl Host for View {
         }
     }
 
-    fn figures(&self) -> Option<Figures> {
+    fn figures(&self) -> Option<DataStats> {
         let (statuses, totals) = (self.shared.statuses(), self.shared.totals(self.lone_worker()));
         let led = || statuses.iter().filter(|s| s.is_leader && s.id != GroupId::META && self.serves(s.id));
-        Some(Figures {
+        Some(DataStats {
             events: totals.events,
             partitions: led().count() as u64,
             used_bytes: led().map(|s| s.bytes).sum(),
@@ -488,15 +488,15 @@ impl Host for View {
     }
 
     fn log_levels(&self) -> Option<String> {
-        ringfort_proxy::logging::levels()
+        ringfort_net::logging::levels()
     }
 
     fn set_log_levels(&self, levels: &str) -> Result<(), String> {
-        ringfort_proxy::logging::set_levels(levels)
+        ringfort_net::logging::set_levels(levels)
     }
 
     fn fault(&self, args: &[&[u8]]) -> Result<String, String> {
-        ringfort_proxy::server::faults::command(args)
+        ringfort_net::faults::command(args)
     }
 }
 
@@ -550,7 +550,7 @@ impl View {
             "store_id": format!("{:032x}", self.shared.store_id), "workers": self.shared.workers,
             "memory_bytes": memory_bytes, "is_disk_full": is_disk_full, "is_disk_slow": is_disk_slow,
             "commands_per_s": self.shared.commands_per_s.load(Ordering::Relaxed),
-            "io": ringfort_proxy::server::sockets::Io::in_use().as_str(),
+            "io": ringfort_net::sockets::Io::in_use().as_str(),
             "term_meta": term_meta, "epoch": self.shared.epoch(), "groups": groups,
         });
         for problem in ringfort_net::resolver().problems() {

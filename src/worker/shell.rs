@@ -23,8 +23,8 @@ use crate::log::{FsDisk, LogError};
 use alarm::Alarm;
 use links::Connection;
 use peers::PeerLink;
-use ringfort_proxy::pace::BulkPace;
-use ringfort_proxy::server::sockets::Sockets;
+use ringfort_net::pace::BulkPace;
+use ringfort_net::sockets::Sockets;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, MetaAnswer, PeerSecret};
 use std::cell::{Cell, RefCell};
@@ -73,7 +73,7 @@ pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
     let inbox = Arc::clone(&options.inboxes[usize::from(worker)]);
     core.set_wake({
         let inbox = Arc::clone(&inbox);
-        move || inbox.turns.ask()
+        move || inbox.turns.request()
     });
     let (syncs, sync_thread) = job_thread(format!("log-{worker}"), &inbox, || {})?;
     // Snapshots may be large: the log's syncs, for which writes wait, must not queue behind them.
@@ -197,7 +197,7 @@ impl Shell {
                 self.follow_hub();
             }
             if core.wants_turn() {
-                self.inbox.turns.ask();
+                self.inbox.turns.request();
             }
             if core.has_long_work() {
                 // This thread will not sleep for a while: whoever it has just woken on its processor goes first.

@@ -1,7 +1,7 @@
 //! What a worker tells of itself for metrics. It counts in plain fields and publishes a copy every 100 ms (at rest every
 //! second), so that counting costs an addition.
 
-use ringfort_proxy::stats::Histogram;
+use ringfort_session::stats::Histogram;
 
 /// Durations: how many, and their sum.
 #[derive(Debug, Clone, Default)]

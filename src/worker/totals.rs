@@ -1,7 +1,7 @@
 //! What a worker's replicas of partitions have counted since its start, ended replicas included: no count ever falls.
 
 use crate::shard::Group;
-use ringfort_wire::tally::KeyEvents;
+use ringfort_wire::worker_stats::KeyEvents;
 
 /// Sums of [`Activity`](crate::shard::Activity)'s counts, and more.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

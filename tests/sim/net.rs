@@ -60,7 +60,7 @@ pub(crate) struct Conn {
     /// Number that the node gave it (requests and clients).
     pub(crate) number: u64,
     /// Of a hub: its worker, and what that calls the link.
-    pub(crate) hub_link: Option<(u16, ringfort_proxy::LinkId)>,
+    pub(crate) hub_link: Option<(u16, ringfort_session::link::LinkId)>,
 }
 
 impl Conn {

@@ -17,7 +17,7 @@ use ringfort_wire::carried;
 use ringfort_wire::frame::Reader;
 use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::transaction::{Commands, Look, Seen};
+use ringfort_wire::transaction::{Commands, WatchedKey, WatchedVersion};
 
 /// Log time for which a WATCH holds at least. A `Track` keeps the marks twice as long, so that few are needed.
 const WATCH_MS: u64 = 300_000;
@@ -75,7 +75,7 @@ impl PartitionMachine {
         reply.array(keys.len());
         for key in keys {
             let exists = self.store.exists_at(Name { key, database }, now_ms);
-            reply.integer(Seen { index: self.index, exists }.number().cast_signed());
+            reply.integer(WatchedVersion { index: self.index, exists }.number().cast_signed());
         }
         ReadOutcome::Done
     }
@@ -207,7 +207,7 @@ impl PartitionMachine {
     fn is_unchanged(&self, looks: &[u8], now_ms: u64) -> Result<bool, &'static str> {
         let mut looks = Reader::new(looks, "watched keys");
         while !looks.is_empty() {
-            let Look { seen, database, key } = Look::decode(&mut looks).map_err(|_| MALFORMED)?;
+            let WatchedKey { seen, database, key } = WatchedKey::decode(&mut looks).map_err(|_| MALFORMED)?;
             // A group that has started anew may lack what the watcher has read.
             let is_of_this_log = seen.index <= self.index
                 && seen.index >> INCARNATION_SHIFT == self.index >> INCARNATION_SHIFT;

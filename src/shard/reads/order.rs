@@ -9,7 +9,7 @@
 
 use super::WaitingRead;
 use crate::shard::{Group, Machine, Origin, Ports};
-use ringfort_proxy::hub::HUB_CLIENT;
+use ringfort_session::hub::HUB_CLIENT;
 use ringfort_wire::request::connection_of;
 use std::collections::BTreeMap;
 

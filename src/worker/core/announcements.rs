@@ -1,5 +1,5 @@
 //! What a worker tells unasked: what it [leads](ringfort_wire::leads), to every node and proxy, and its
-//! [tally](ringfort_wire::tally), to proxies.
+//! [tally](ringfort_wire::worker_stats), to proxies.
 //!
 //! Both are told when they change, and on each new link. Nodes are told again with some of the heartbeats, so that they notice
 //! silence. An idle proxy is sent nothing.
@@ -9,9 +9,9 @@ use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::Group;
 use crate::worker::totals::Totals;
-use ringfort_proxy::scripts::IN_TALLY;
-use ringfort_wire::leads::{self, Leads, Office};
-use ringfort_wire::tally::Tally;
+use ringfort_session::script_cache::IN_WORKER_STATS;
+use ringfort_wire::leads::{self, LeaderTerm, Leads};
+use ringfort_wire::worker_stats::WorkerStats;
 
 /// Time after which the next heartbeats take the announcement along.
 const REPEAT_US: u64 = 450_000;
@@ -30,7 +30,7 @@ pub(super) struct Announcements {
     pub(super) is_due: bool,
     /// Links of proxies that lack the last announcement or tally.
     pub(super) stale_links: Vec<u64>,
-    stats: Tally,
+    stats: WorkerStats,
     /// Of replicas that have ended.
     past: Totals,
 }
@@ -47,10 +47,10 @@ impl Announcements {
     }
 }
 
-fn announced_term(group: &Group) -> Option<Office> {
+fn announced_term(group: &Group) -> Option<LeaderTerm> {
     let raft = group.raft();
     (raft.is_leader() && raft.is_own_term_applied())
-        .then(|| Office { incarnation: group.incarnation(), term: raft.term() })
+        .then(|| LeaderTerm { incarnation: group.incarnation(), term: raft.term() })
 }
 
 impl<D: Disk> WorkerCore<D> {
@@ -150,8 +150,10 @@ impl<D: Disk> WorkerCore<D> {
         self.shared.publish_totals(self.options.worker, totals);
         let resident_bytes = self.shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
         let scripts = self.groups.iter().filter_map(|group| Some(group.script_status()?.kept)).max();
-        led_bytes.extend(IN_TALLY.into_iter().zip(scripts.unwrap_or_default()).filter(|entry| entry.1 != 0));
-        let stats = Tally {
+        led_bytes.extend(
+            IN_WORKER_STATS.into_iter().zip(scripts.unwrap_or_default()).filter(|entry| entry.1 != 0),
+        );
+        let stats = WorkerStats {
             run: self.shared.run_id as u64,
             events: totals.events,
             resident_bytes: resident_bytes / u64::from(self.shared.workers.max(1)),

@@ -7,14 +7,14 @@ use crate::shard::{Access, Group, Origin, Ports as _, Submission};
 use crate::worker::exchange::{Batch, Item};
 use crate::worker::ports::{Client, LOADING, WorkerMessage, worker_of};
 use crate::worker::shared::View;
-use ringfort_proxy::clients;
-use ringfort_proxy::errands;
 use ringfort_proxy::gather::{Gather, Join};
-use ringfort_proxy::random::Random;
 use ringfort_proxy::route::encode_random_key;
-use ringfort_proxy::session::{Ask, Host as _, Mode, PendingReads, Session, Slots, Ticket, UnderWay};
 use ringfort_resp::{Command, CommandSpec, Cursor, Protocol, Scope};
 use ringfort_ring::Slot;
+use ringfort_session::clients;
+use ringfort_session::meta_requests;
+use ringfort_session::random::Random;
+use ringfort_session::{ClientCommand, Host as _, InFlight, Mode, PendingReads, Session, Slots, Ticket};
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::{CommandBody, Status};
@@ -27,8 +27,8 @@ const SCAN_OVER: &[u8] = b"*2\r\n$1\r\n0\r\n*0\r\n";
 
 impl<D: Disk> WorkerCore<D> {
     /// A client connected.
-    pub fn client_open(&mut self, place: clients::Place, address: &clients::Address) -> u64 {
-        let session = Session::new(Mode::Node, place, address, self.clients.clone());
+    pub fn client_open(&mut self, permit: clients::ConnectionPermit, address: &clients::Address) -> u64 {
+        let session = Session::new(Mode::Node, permit, address, self.clients.clone());
         let port = address.local.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
         let worker = self.options.worker;
         let is_own_port = self.shared.worker_ports().zip(port).is_some_and(|(ports, port)| {
@@ -36,7 +36,7 @@ impl<D: Disk> WorkerCore<D> {
         });
         let client = self.ports.clients.insert(Client {
             session,
-            in_flight: UnderWay::default(),
+            in_flight: InFlight::default(),
             scheduled_at: None,
             reads: PendingReads::default(),
             is_held: false,
@@ -109,13 +109,13 @@ impl<D: Disk> WorkerCore<D> {
             crossed_to = self.submit(client, accepted, now).or(crossed_to);
         }
         if let Some(state) = self.ports.clients.get_mut(client) {
-            if let Some((ticket, write)) = state.session.take_errand()
+            if let Some((ticket, write)) = state.session.take_meta_request()
                 && !self.meta_requests.begin(client, ticket, write)
             {
-                state.session.answer_error(ticket, errands::TOO_MANY);
+                state.session.answer_error(ticket, meta_requests::TOO_MANY);
             }
-            if state.session.has_deeds() {
-                self.local_hub.hub.attend(client);
+            if state.session.has_hub_ops() {
+                self.local_hub.hub.schedule(client);
                 self.local_hub.is_due = true;
             }
             if state.session.is_paused() {
@@ -202,10 +202,10 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Does what others asked of clients here, and lets go on who was paused.
     pub(super) fn process_client_requests(&mut self, now: Now) {
-        for client in self.clients.take_noted() {
+        for client in self.clients.take_signalled() {
             if let Some(state) = self.ports.clients.get_mut(client) {
-                state.session.attend();
-                self.local_hub.hub.stir_waiter(client);
+                state.session.process_signals();
+                self.local_hub.hub.wake_waiter(client);
                 self.ports.touched_clients.push(client);
             }
         }
@@ -224,10 +224,10 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn process_idle_clients(&mut self) {
         for client in self.ports.clients.keys() {
             if let Some(state) = self.ports.clients.get_mut(client) {
-                state.session.cut_if_idle();
-                if state.session.give_back_buffers() {
+                state.session.disconnect_if_idle();
+                if state.session.free_buffers() {
                     state.reads = PendingReads::default();
-                    state.in_flight = UnderWay::default();
+                    state.in_flight = InFlight::default();
                 }
                 if state.session.is_over() || state.session.drops_input() {
                     self.ports.touched_clients.push(client);
@@ -294,7 +294,7 @@ impl<D: Disk> WorkerCore<D> {
         Some((state.session.output(), is_over))
     }
 
-    /// Whether the client's output leaves at the [pace](ringfort_proxy::pace) of large replies.
+    /// Whether the client's output leaves at the [pace](ringfort_net::pace) of large replies.
     pub fn client_is_bulk(&mut self, client: u64) -> bool {
         self.ports.clients.get_mut(client).is_some_and(|state| state.session.is_bulk())
     }
@@ -411,12 +411,12 @@ impl AcceptedCommand {
     /// Notes it among the unanswered commands of its client.
     #[inline]
     pub(super) fn record(
-        command: &Ask<'_>,
+        command: &ClientCommand<'_>,
         target: Target,
         reads: &mut PendingReads,
-        in_flight: &mut UnderWay,
+        in_flight: &mut InFlight,
     ) -> Self {
-        let Ask { ticket, spec, protocol, .. } = *command;
+        let ClientCommand { ticket, spec, protocol, .. } = *command;
         let access = match (spec.is_write, command.is_readonly && spec.scope != Scope::Cursor) {
             (true, _) => Access::Write,
             (false, false) => Access::Read,
@@ -441,7 +441,7 @@ pub(super) enum Target {
 }
 
 /// Encodes a command into `body` (its former content goes) and says where it is executed.
-fn encode(command: &Ask<'_>, view: &View, random: &mut Random, body: &mut Vec<u8>) -> Target {
+fn encode(command: &ClientCommand<'_>, view: &View, random: &mut Random, body: &mut Vec<u8>) -> Target {
     let args = command.args.rest();
     body.clear();
     match command.slots {

@@ -11,7 +11,7 @@ use crate::log::Disk;
 use crate::shard::fast_path::FastRead;
 use crate::shard::machine::fetch_records;
 use crate::shard::{Group, Origin};
-use ringfort_proxy::session::{Host as _, OUTPUT_PAUSE_BYTES, Plain};
+use ringfort_session::{FastCommand, Host as _, OUTPUT_PAUSE_BYTES};
 use ringfort_store::{KeyLocation, PrefetchStage, Store};
 use ringfort_wire::GroupId;
 use smallvec::SmallVec;
@@ -32,7 +32,7 @@ pub(super) struct FastPath {
 
 #[derive(Debug)]
 struct DecodedCommand {
-    fast: Plain,
+    fast: FastCommand,
     group: u16,
     /// Of a read of a partition that is here.
     location: Option<KeyLocation>,
@@ -43,7 +43,7 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn schedule_client(&mut self, client: u64, now: Now) {
         match self.ports.clients.get_mut(client) {
             Some(state) if state.scheduled_at.is_some() => {}
-            Some(state) if state.wants_next() && state.session.is_plain() => {
+            Some(state) if state.wants_next() && state.session.can_use_fast_path() => {
                 state.scheduled_at = Some(now);
                 self.fast_path.clients.push(client);
             }
@@ -151,14 +151,14 @@ impl<D: Disk> WorkerCore<D> {
         let (worker, is_tls) = (self.options.worker, state.session.is_tls());
         let waited_us = state.scheduled_at.map_or(0, |then| now.boot_us.saturating_sub(then.boot_us));
         for (taken, DecodedCommand { fast, group: id, location }) in run.iter().enumerate() {
-            let Plain { spec, slot, .. } = *fast;
+            let FastCommand { spec, slot, .. } = *fast;
             let is_allowed = spec.feature_level <= level && state.session.wants_next();
             let Some(group) = self.groups.get_mut(*id).filter(|_| is_allowed) else { return taken };
             if spec.is_write {
                 if is_full || !group.takes_writes() || state.is_read(slot) {
                     return taken;
                 }
-                let command = state.session.ask_plain(fast, args);
+                let command = state.session.take_fast(fast, args);
                 state.in_flight.add(&command);
                 let origin =
                     Origin::Client { worker, client, ticket: command.ticket, slot, is_tls, is_scan: false };
@@ -166,7 +166,7 @@ impl<D: Disk> WorkerCore<D> {
             } else {
                 let is_free = self.executed.has_room() && !state.in_flight.touches(slot, &state.session);
                 let Some(location) = location.filter(|_| is_free) else { return taken };
-                let is_answered = state.session.answer_plain(fast, args, waited_us, |args, reply| {
+                let is_answered = state.session.answer_fast(fast, args, waited_us, |args, reply| {
                     let read = FastRead {
                         command: spec.command,
                         args: args.rest(),
@@ -191,7 +191,7 @@ impl<D: Disk> WorkerCore<D> {
     fn take_general_path(
         &mut self,
         client: u64,
-        fast: &Plain,
+        fast: &FastCommand,
         args: &[Range<usize>],
         now: Now,
     ) -> Option<Option<u16>> {
@@ -199,7 +199,7 @@ impl<D: Disk> WorkerCore<D> {
         if !state.session.wants_next() || fast.spec.is_write && state.is_read(fast.slot) {
             return None;
         }
-        let command = state.session.ask_plain(fast, args);
+        let command = state.session.take_fast(fast, args);
         self.scratch.clear();
         command.encode(&mut self.scratch);
         let accepted = AcceptedCommand::record(

@@ -5,7 +5,7 @@ use crate::clock::Now;
 use crate::log::Disk;
 use crate::worker::hubs::{HubRoute, HubService};
 use ringfort_ring::PartitionId;
-use ringfort_wire::watch::Watch;
+use ringfort_wire::hub::HubRequest;
 use ringfort_wire::{GroupId, WireError};
 
 fn group_of(partition: u16) -> u16 {
@@ -18,9 +18,9 @@ impl<D: Disk> WorkerCore<D> {
         self.hub_service.as_deref().is_some_and(HubService::has_blocked_clients)
     }
 
-    /// Takes the body of a [`Watch`].
+    /// Takes the body of a [`HubRequest`].
     pub(super) fn take_hub_request(&mut self, route: HubRoute, body: &[u8]) -> Result<(), WireError> {
-        let request = Watch::decode(body)?;
+        let request = HubRequest::decode(body)?;
         if self.hub_service.is_none() {
             self.hub_service = Some(Box::new(HubService::new(&self.options.limits)));
             self.check_leader_terms(0..self.run_queue.groups_len() as u16);

@@ -1,7 +1,7 @@
-//! The [hub](ringfort_proxy::hub) of the clients of a node's own port: the same as a proxy's.
+//! The [hub](ringfort_session::hub) of the clients of a node's own port: the same as a proxy's.
 //!
 //! It reaches its own worker directly, and the others of its node through their queues. Once a client uses channels it also has links to
-//! the workers of all other nodes, which take it for a proxy. Its [`Courier`] shares these links, and has those opened that it lacks.
+//! the workers of all other nodes, which take it for a proxy. Its [`Forwarder`] shares these links, and has those opened that it lacks.
 
 use super::{WorkerCore, WorkerOptions};
 use crate::clock::Now;
@@ -11,12 +11,12 @@ use crate::worker::exchange::Item;
 use crate::worker::hubs::HubRoute;
 use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::Shared;
-use ringfort_proxy::LinkId;
-use ringfort_proxy::courier::Courier;
-use ringfort_proxy::hub::{Audience, HUB_CLIENT, Hub, Order};
-use ringfort_proxy::random::Random;
-use ringfort_proxy::session::{Host as _, Session, Ticket};
+use ringfort_proxy::forwarder::Forwarder;
 use ringfort_ring::NodeId;
+use ringfort_session::hub::{HUB_CLIENT, Hub, HubClients, InternalCommand};
+use ringfort_session::link::LinkId;
+use ringfort_session::random::Random;
+use ringfort_session::{Host as _, Session, Ticket};
 use ringfort_wire::{ClusterMap, GroupId, Kind, WireError, frame};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub(super) struct LocalHub {
     /// The links that are up, each with its node's number of workers.
     up: BTreeMap<LinkId, u16>,
     /// From the first blocking pop on.
-    forwarder: Option<Box<Courier>>,
+    forwarder: Option<Box<Forwarder>>,
     /// Frames for those links.
     output: Vec<(LinkId, Vec<u8>)>,
 }
@@ -65,9 +65,9 @@ impl LocalHub {
         self.forwarder.iter_mut().for_each(|forwarder| forwarder.follow_map(map));
     }
 
-    fn forwarder(&mut self, seed: u64, map: &ClusterMap) -> &mut Courier {
+    fn forwarder(&mut self, seed: u64, map: &ClusterMap) -> &mut Forwarder {
         self.forwarder.get_or_insert_with(|| {
-            let mut forwarder = Courier::new(seed, map);
+            let mut forwarder = Forwarder::new(seed, map);
             for (link, workers) in &self.up {
                 forwarder.link_up(&self.nodes[link.node], link.worker, *workers);
             }
@@ -93,7 +93,7 @@ fn number_of(node: &NodeId, nodes: &mut Vec<NodeId>) -> usize {
     })
 }
 
-impl Audience for PortTable {
+impl HubClients for PortTable {
     #[inline]
     fn session(&mut self, client: u64) -> Option<&mut Session> {
         let state = self.clients.get_mut(client)?;
@@ -170,7 +170,7 @@ impl<D: Disk> WorkerCore<D> {
         let (LocalHub { hub, nodes, forwarder, .. }, mut start) = (&mut self.local_hub, 0);
         while let Some(frame) = frame::next(&bytes[start..])? {
             if frame.kind == Kind::Note {
-                hub.note(link, frame.body, now.boot_us, &mut self.ports)?;
+                hub.handle_event(link, frame.body, now.boot_us, &mut self.ports)?;
             } else if let Some(forwarder) = forwarder {
                 forwarder.take_frame(
                     (&nodes[link.node], link.worker),
@@ -202,11 +202,11 @@ impl<D: Disk> WorkerCore<D> {
             hub.publish_carried(client, ticket, &reply, now.boot_us, ports);
         }
         for (ticket, reply) in std::mem::take(&mut ports.internal_replies) {
-            hub.order_done(ticket, reply);
+            hub.internal_command_done(ticket, reply);
         }
         hub.turn(now.boot_us, ports);
         self.send_hub_requests(now);
-        for command in self.local_hub.hub.take_orders() {
+        for command in self.local_hub.hub.take_internal_commands() {
             self.execute_internal_command(command, now);
         }
         if self.local_hub.turn_forwarder(now) {
@@ -240,12 +240,12 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    fn execute_internal_command(&mut self, command: Order, now: Now) {
+    fn execute_internal_command(&mut self, command: InternalCommand, now: Now) {
         let Some(map) = self.view.map() else { return };
         if command.is_patient {
             return self.local_hub.forwarder(self.options.seed, map).submit(command);
         }
-        let Order { ticket, slot, is_tls, .. } = command;
+        let InternalCommand { ticket, slot, is_tls, .. } = command;
         let (group, worker) = (GroupId::of(map.partitions.of(slot)), self.options.worker);
         let origin = Origin::Client { worker, client: HUB_CLIENT, ticket, slot, is_tls, is_scan: false };
         let access = if command.is_write { Access::Write } else { Access::Read };

@@ -235,7 +235,7 @@ pub(super) fn has_left(map: &ClusterMap, recovered: &Recovered) -> bool {
 pub(super) fn classify_replica(map: &ClusterMap, id: GroupId, identity: &Identity) -> ReplicaState {
     let Identity { replica, incarnation, standing } = *identity;
     match map.group(id) {
-        Some(group) if group.is_heir_of(replica, incarnation) => ReplicaState::RecoverySource,
+        Some(group) if group.is_recovered_from(replica, incarnation) => ReplicaState::RecoverySource,
         Some(group) if standing != Standing::Active && group.counts(replica) => ReplicaState::Quarantined,
         Some(group) if standing == Standing::Active && group.node_of(replica).is_some() => {
             ReplicaState::Seated
@@ -471,8 +471,11 @@ mod tests {
         for seat in map.groups[4].seats.clone() {
             let index = if seat.node == n1() { 2 } else { 1 };
             let aside = crate::meta::recover::quarantine_report(seat.replica, true, (1, index));
-            let report =
-                ringfort_wire::Aside { group: GROUP.0, incarnation: map.groups[4].incarnation, aside };
+            let report = ringfort_wire::QuarantineReport {
+                group: GROUP.0,
+                incarnation: map.groups[4].incarnation,
+                aside,
+            };
             crate::meta::recover::record_quarantined(&mut map, &[report], 1);
         }
         assert_eq!(map.groups[4].incarnation, 2);
@@ -512,7 +515,7 @@ mod tests {
         assert!(is_quarantined(&core), "no restart forgets it");
         let mut reseated = map.clone();
         let aside = crate::meta::recover::quarantine_report(old, true, (0, 0));
-        let report = ringfort_wire::Aside { group: GROUP.0, incarnation: 1, aside };
+        let report = ringfort_wire::QuarantineReport { group: GROUP.0, incarnation: 1, aside };
         crate::meta::recover::record_quarantined(&mut reseated, &[report], 1);
         follow(&mut core, &reseated);
         assert!(is_quarantined(&core));
@@ -648,7 +651,7 @@ mod tests {
         for seat in map.groups[4].seats.clone() {
             let index = if seat.node == n1() { 2 } else { 3 };
             let aside = crate::meta::recover::quarantine_report(seat.replica, true, (1, index));
-            let report = ringfort_wire::Aside { group: GROUP.0, incarnation: 1, aside };
+            let report = ringfort_wire::QuarantineReport { group: GROUP.0, incarnation: 1, aside };
             crate::meta::recover::record_quarantined(&mut next, &[report], 1);
         }
         follow(&mut core, &next);

@@ -4,7 +4,7 @@ use super::WorkerCore;
 use crate::log::Disk;
 use crate::meta::Change;
 use crate::shard::{Machine, Origin, Submission};
-use ringfort_proxy::errands;
+use ringfort_session::meta_requests;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::settings;
 use ringfort_wire::{GroupId, MetaAnswer, MetaWrite, level};
@@ -88,7 +88,7 @@ impl<D: Disk> WorkerCore<D> {
     /// What became of one: done, or the text of an error reply. After a change this node has the map that shows it.
     pub fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
         if let Some((client, ticket)) = self.meta_requests.end(number) {
-            self.ports.client_reply(client, ticket, &errands::reply(outcome));
+            self.ports.client_reply(client, ticket, &meta_requests::reply(outcome));
         }
     }
 

@@ -17,8 +17,8 @@ use crate::meta::recover;
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
 use crate::shard::{Machine, skip};
-use ringfort_wire::meta::ASIDES_MAX;
-use ringfort_wire::{Aside, ClusterMap, GroupId, MetaWrite};
+use ringfort_wire::meta::QUARANTINE_REPORTS_MAX;
+use ringfort_wire::{ClusterMap, GroupId, MetaWrite, QuarantineReport};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Ticks without a leader after which a replica of a group that cannot go on stands aside (3 s): several elections.
@@ -92,16 +92,16 @@ impl Quarantine {
     }
 
     /// Reports for the meta group about the replicas whose quarantine is durable and is not in the map yet.
-    fn reports(&self, map: &ClusterMap, synced: u64) -> Vec<Aside> {
+    fn reports(&self, map: &ClusterMap, synced: u64) -> Vec<QuarantineReport> {
         let is_unreported = |id: u16, replica: &QuarantinedReplica| {
             let spec = map.group(GroupId(id));
             replica.write.is_some_and(|write| write <= synced)
-                && spec.is_some_and(|spec| spec.aside(replica.identity.replica).is_none())
+                && spec.is_some_and(|spec| spec.quarantined(replica.identity.replica).is_none())
         };
         self.replicas
             .iter()
             .filter(|(id, replica)| is_unreported(**id, replica))
-            .map(|(&group, replica)| Aside {
+            .map(|(&group, replica)| QuarantineReport {
                 group,
                 incarnation: replica.identity.incarnation,
                 aside: recover::quarantine_report(
@@ -234,7 +234,7 @@ impl<D: Disk> WorkerCore<D> {
             return Ok(());
         }
         let reports = self.quarantine.reports(&map, self.log.borrow().synced());
-        for chunk in reports.chunks(ASIDES_MAX) {
+        for chunk in reports.chunks(QUARANTINE_REPORTS_MAX) {
             self.report_to_meta(&MetaWrite::Aside(chunk.to_vec()));
         }
         if !reseats.is_empty() {

@@ -7,7 +7,7 @@ use crate::failpoint::{self, Point};
 use crate::log::{Disk, LogError};
 use crate::shard::Group;
 use crate::shard::machine::fetch_records;
-use ringfort_proxy::session::Host as _;
+use ringfort_session::Host as _;
 use ringfort_store::{KeyLocation, Store};
 use ringfort_wire::GroupId;
 use smallvec::SmallVec;

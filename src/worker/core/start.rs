@@ -18,8 +18,8 @@ use crate::shard::{Group, GroupStart, Machine, Seats};
 use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::{Shared, View};
 use crate::worker::status::WorkerStatus;
-use ringfort_proxy::errands::Errands;
-use ringfort_proxy::random::Random;
+use ringfort_session::meta_requests::MetaRequests;
+use ringfort_session::random::Random;
 use ringfort_wire::map::{MapGroup, MapSeat};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::RefCell;
@@ -76,7 +76,7 @@ impl<D: Disk> WorkerCore<D> {
             batch: ReadBatch::default(),
             fast_path: FastPath::default(),
             executed: ExecutedReads::default(),
-            meta_requests: Errands::default(),
+            meta_requests: MetaRequests::default(),
             libraries_allowance: Default::default(),
             random: Random::new(options.seed),
             digests_round: 0,

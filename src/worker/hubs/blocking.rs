@@ -19,8 +19,8 @@ use ack_waiters::AckWaiters;
 use condition::WaitCondition;
 use ringfort_store::{Change, Event, EventClass, Name, Store};
 use ringfort_wire::WireError;
+use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX, WAIT_ENTRY_BYTES};
 use ringfort_wire::request::DATABASES;
-use ringfort_wire::watch::{Note, PLACE_BYTES, PLACES_BYTES_MAX, Watch};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::{replace, take};
 use std::rc::Rc;
@@ -68,7 +68,7 @@ impl WaitEntry {
     }
 
     fn bytes(&self) -> usize {
-        PLACE_BYTES + self.key.len() + self.condition.group().map_or(0, <[u8]>::len)
+        WAIT_ENTRY_BYTES + self.key.len() + self.condition.group().map_or(0, <[u8]>::len)
     }
 }
 
@@ -142,7 +142,7 @@ struct BlockedKeys {
 impl BlockedKeys {
     fn enter(&mut self, id: WaitId, entry: WaitEntry, now_us: u64) -> Result<(), WireError> {
         let bytes = self.bytes.entry(id.0).or_default();
-        if PLACES_BYTES_MAX < *bytes + entry.bytes()
+        if WAIT_ENTRIES_BYTES_MAX < *bytes + entry.bytes()
             || DATABASES <= entry.database
             || self.entries.contains_key(&id)
         {
@@ -205,7 +205,7 @@ impl BlockedKeys {
         }
     }
 
-    fn serve(&mut self, group: &Group, now: Now, send: &mut impl FnMut(u64, Note<'_>)) {
+    fn serve(&mut self, group: &Group, now: Now, send: &mut impl FnMut(u64, HubEvent<'_>)) {
         let Some((store, now_ms)) = group.settled_store(now) else { return };
         let partition = self.partition;
         while let Some(&(round, id)) = self.unconfirmed.first()
@@ -222,14 +222,17 @@ impl BlockedKeys {
             self.keys.queue_of(entry).join(entry.position(id), !is_faulty);
             if is_faulty {
                 let after = entry.condition.after();
-                send(id.0, Note::Entered { partition, id: id.1, is_offered: true, is_faulty, after: &after });
+                send(
+                    id.0,
+                    HubEvent::Entered { partition, id: id.1, is_offered: true, is_faulty, after: &after },
+                );
             }
         }
         if !self.ack_waiters.is_empty() {
             let match_indexes =
                 group.raft().followers().iter().map(|follower| follower.match_index).collect();
             self.ack_waiters.follow(match_indexes, |(hub_key, id), followers| {
-                send(hub_key, Note::Held { partition, id, followers })
+                send(hub_key, HubEvent::Held { partition, id, followers })
             });
         }
         self.expire_offers(now.boot_us);
@@ -257,7 +260,7 @@ impl BlockedKeys {
         name: Name<'_>,
         (store, now_ms): (&Store, u64),
         now_us: u64,
-        send: &mut impl FnMut(u64, Note<'_>),
+        send: &mut impl FnMut(u64, HubEvent<'_>),
     ) {
         let (partition, keys) = (self.partition, &mut self.keys.by_database[usize::from(name.database)]);
         let Some(blocked_key) = keys.get_mut(name.key) else { return };
@@ -265,12 +268,17 @@ impl BlockedKeys {
         blocked_key.queues.retain(|(_, queue)| !queue.is_empty());
         for (condition, queue) in &mut blocked_key.queues {
             let (supply, after) = (condition.supply(store, name, now_ms), condition.after());
-            let entered =
-                |id, is_offered| Note::Entered { partition, id, is_offered, is_faulty: false, after: &after };
+            let entered = |id, is_offered| HubEvent::Entered {
+                partition,
+                id,
+                is_offered,
+                is_faulty: false,
+                after: &after,
+            };
             while let Some((QueuePosition { hub_key, id, .. }, is_new)) = queue.offer(supply) {
                 self.entries.entry((hub_key, id)).and_modify(|entry| entry.offered_us = now_us);
                 self.offers.push_back((now_us, (hub_key, id)));
-                send(hub_key, if is_new { entered(id, true) } else { Note::Offer { partition, id } });
+                send(hub_key, if is_new { entered(id, true) } else { HubEvent::Offer { partition, id } });
             }
             // An offer that is out may have been used already. Told that nothing is left, a newcomer would take from a key
             // of a lower priority.
@@ -339,11 +347,11 @@ impl HubService {
     pub(super) fn handle_blocking_request(
         &mut self,
         hub_key: u64,
-        request: &Watch<'_>,
+        request: &HubRequest<'_>,
         now_us: u64,
     ) -> Result<(), WireError> {
         match *request {
-            Watch::Enter {
+            HubRequest::Enter {
                 partition,
                 office: leader_term,
                 id,
@@ -378,10 +386,10 @@ impl HubService {
                 blocked.enter((hub_key, id), entry, now_us)?;
                 self.blocking.due.insert(partition);
             }
-            Watch::Pass { partition, id } => {
+            HubRequest::Pass { partition, id } => {
                 self.blocking.change(partition, |blocked| blocked.pass((hub_key, id)))
             }
-            Watch::Leave { partition, id } => {
+            HubRequest::Leave { partition, id } => {
                 self.blocking.change(partition, |blocked| blocked.leave((hub_key, id)))
             }
             _ => {}
@@ -412,7 +420,7 @@ impl HubService {
         ports: &mut PortTable,
     ) {
         let Self { blocking: Blocking { by_partition, due }, hubs, .. } = self;
-        let mut send = |hub_key, event: Note<'_>| {
+        let mut send = |hub_key, event: HubEvent<'_>| {
             if let Some(route) = hubs.attached.get(hub_key).map(|attached| attached.route) {
                 hubs.put(route, ports, |out| event.encode(out));
             }

@@ -5,8 +5,8 @@ use crate::shard::Origin;
 use crate::shard::limits::Limits;
 use crate::worker::ports::PortTable;
 use ringfort_store::{Change, Event};
-use ringfort_wire::leads::Office;
-use ringfort_wire::watch::{Note, Topic, Watch, key_hash};
+use ringfort_wire::hub::{HubEvent, HubRequest, Topic, key_hash};
+use ringfort_wire::leads::LeaderTerm;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -16,7 +16,7 @@ type Tracked = (u16, u64, u64);
 
 #[derive(Debug)]
 struct Probe {
-    leader_term: Office,
+    leader_term: LeaderTerm,
     asked_us: u64,
     /// The first ReadIndex round that was issued after it came.
     round: u64,
@@ -52,26 +52,33 @@ impl Caches {
 }
 
 impl HubService {
-    /// Takes [`Watch::Track`], [`Watch::Untrack`] or [`Watch::Probe`].
-    pub(super) fn handle_cache_request(&mut self, hub_key: u64, request: &Watch<'_>, ports: &mut PortTable) {
+    /// Takes [`HubRequest::Track`], [`HubRequest::Untrack`] or [`HubRequest::Probe`].
+    pub(super) fn handle_cache_request(
+        &mut self,
+        hub_key: u64,
+        request: &HubRequest<'_>,
+        ports: &mut PortTable,
+    ) {
         let holds = |partition, leader_term| {
             self.leader_states.get(&partition).is_some_and(|leader| leader.leader_term == leader_term)
         };
         let Caches { tracked, tracked_max, probes } = &mut self.caches;
         match *request {
-            Watch::Track { partition, office: leader_term, hash } if holds(partition, leader_term) => {
+            HubRequest::Track { partition, office: leader_term, hash } if holds(partition, leader_term) => {
                 let new = (partition, hash, hub_key);
                 // The next hash is as good as a random one.
                 if *tracked_max <= tracked.len()
                     && let Some(&(partition, hash, of)) = tracked.range(new..).chain(&*tracked).next()
                 {
                     tracked.remove(&(partition, hash, of));
-                    self.hubs.send(of, &Note::Changed { partition, hash, author: 0 }, ports);
+                    self.hubs.send(of, &HubEvent::Changed { partition, hash, author: 0 }, ports);
                 }
                 tracked.insert(new);
             }
-            Watch::Untrack { partition, hash } => _ = tracked.remove(&(partition, hash, hub_key)),
-            Watch::Probe { partition, office: leader_term, asked_us } if holds(partition, leader_term) => {
+            HubRequest::Untrack { partition, hash } => _ = tracked.remove(&(partition, hash, hub_key)),
+            HubRequest::Probe { partition, office: leader_term, asked_us }
+                if holds(partition, leader_term) =>
+            {
                 probes.entry((partition, hub_key)).or_insert(Probe {
                     leader_term,
                     asked_us,
@@ -99,7 +106,7 @@ impl HubService {
         for change in changes {
             if change.event == Event::Flush {
                 self.caches.tracked.extract_if(all_of(partition), |_| true).for_each(drop);
-                self.hubs.broadcast(&Note::Flushed { partition }, ports);
+                self.hubs.broadcast(&HubEvent::Flushed { partition }, ports);
                 continue;
             }
             let key = &change.key[..];
@@ -110,7 +117,7 @@ impl HubService {
             let hash = key_hash(key);
             let send = |&(.., hub_key): &Tracked| {
                 let author = self.hubs.author(hub_key, origin);
-                self.hubs.send(hub_key, &Note::Changed { partition, hash, author }, ports);
+                self.hubs.send(hub_key, &HubEvent::Changed { partition, hash, author }, ports);
                 // With NOLOOP the author goes on caching it.
                 author == 0
             };
@@ -123,7 +130,7 @@ impl HubService {
             for of_one in found.chunk_by(|a, b| a.0 == b.0) {
                 let ids: SmallVec<[_; 4]> = of_one.iter().map(|(_, id)| id.to_le_bytes()).collect();
                 let author = self.hubs.author(of_one[0].0, origin);
-                self.hubs.send(of_one[0].0, &Note::Prefixed { partition, author, ids: &ids, key }, ports);
+                self.hubs.send(of_one[0].0, &HubEvent::Prefixed { partition, author, ids: &ids, key }, ports);
             }
         }
     }
@@ -137,13 +144,13 @@ impl HubService {
     /// Answers the probes after which a replica is known to have led. One that is cut off hears of no writes.
     pub(in crate::worker) fn answer_probes(
         &mut self,
-        proven: impl Fn(u16, Office) -> u64,
+        proven: impl Fn(u16, LeaderTerm) -> u64,
         ports: &mut PortTable,
     ) {
         self.caches.probes.retain(|&(partition, hub_key), &mut Probe { leader_term, asked_us, round }| {
             let is_proven = round <= proven(partition, leader_term);
             if is_proven {
-                self.hubs.send(hub_key, &Note::Vouched { partition, asked_us }, ports);
+                self.hubs.send(hub_key, &HubEvent::Vouched { partition, asked_us }, ports);
             }
             !is_proven
         });

@@ -6,8 +6,8 @@ use super::HubService;
 use super::topics::Subscription;
 use crate::worker::ports::PortTable;
 use ringfort_store::{Change, Event, EventClass};
+use ringfort_wire::hub::{HubEvent, Topic};
 use ringfort_wire::settings::EventLetters;
-use ringfort_wire::watch::{Note, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
@@ -90,7 +90,7 @@ impl HubService {
     /// Tells a hub that it has missed nothing so far.
     fn send_start_index(&mut self, hub_key: u64, ports: &mut PortTable) {
         for (&partition, leader) in self.leader_states.iter().filter(|_| self.events.is_on()) {
-            self.hubs.send(hub_key, &Note::Told { partition, index: leader.started_index }, ports);
+            self.hubs.send(hub_key, &HubEvent::Told { partition, index: leader.started_index }, ports);
         }
     }
 
@@ -118,7 +118,7 @@ impl HubService {
         let Some(index) = applied else { return };
         self.events.has_unsent = true;
         for &hub_key in self.events.listeners.keys() {
-            self.hubs.send(hub_key, &Note::Told { partition, index }, ports);
+            self.hubs.send(hub_key, &HubEvent::Told { partition, index }, ports);
         }
     }
 
@@ -147,7 +147,7 @@ impl HubService {
                 ids.extend(of_one.iter().map(|(_, id)| id.to_le_bytes()));
                 self.hubs.send(
                     of_one[0].0,
-                    &Note::Event { partition, index, number, ids, channel, payload },
+                    &HubEvent::Event { partition, index, number, ids, channel, payload },
                     ports,
                 );
             }

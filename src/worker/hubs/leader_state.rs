@@ -6,13 +6,13 @@ use super::publications::PublicationQueue;
 use crate::shard::{Group, Origin};
 use crate::worker::ports::PortTable;
 use ringfort_store::Change;
-use ringfort_wire::leads::Office;
-use ringfort_wire::watch::Note;
+use ringfort_wire::hub::HubEvent;
+use ringfort_wire::leads::LeaderTerm;
 
 /// What a leader keeps for hubs while one office lasts.
 #[derive(Debug)]
 pub(in crate::worker) struct LeaderState {
-    pub(super) leader_term: Office,
+    pub(super) leader_term: LeaderTerm,
     previous_term: u64,
     /// Whether a hub that attaches now may have missed something.
     pub(super) has_published: bool,
@@ -30,10 +30,10 @@ impl LeaderState {
         &self,
         partition: u16,
         events: &KeyspaceEvents,
-    ) -> impl Iterator<Item = Note<'static>> + use<> {
+    ) -> impl Iterator<Item = HubEvent<'static>> + use<> {
         let Self { leader_term, previous_term, has_published, started_index, .. } = *self;
-        let unreported = events.is_on().then_some(Note::Untold { partition, index: started_index });
-        std::iter::once(Note::Office {
+        let unreported = events.is_on().then_some(HubEvent::Untold { partition, index: started_index });
+        std::iter::once(HubEvent::Office {
             partition,
             office: leader_term,
             previous_term,
@@ -57,7 +57,7 @@ impl HubService {
         }
         if self.leader_states.remove(&partition).is_some() {
             self.blocking.end_leader_term(partition);
-            self.hubs.broadcast(&Note::Farewell { partition }, ports);
+            self.hubs.broadcast(&HubEvent::Farewell { partition }, ports);
             self.caches.end_leader_term(partition);
         }
         if let Some((group, leader_term)) = group.zip(leader_term) {

@@ -4,8 +4,8 @@
 use super::HubService;
 use super::topics::Subscription;
 use crate::worker::ports::PortTable;
-use ringfort_wire::leads::Office;
-use ringfort_wire::watch::{NAME_BYTES_MAX, Note, Numbers, Topic, Watch};
+use ringfort_wire::hub::{HubEvent, HubRequest, NAME_BYTES_MAX, Numbers, Topic};
+use ringfort_wire::leads::LeaderTerm;
 use std::collections::VecDeque;
 use std::mem::take;
 use std::ops::Range;
@@ -55,7 +55,7 @@ impl HubService {
         &mut self,
         hub_key: u64,
         partition: u16,
-        leader_term: Office,
+        leader_term: LeaderTerm,
         receipts: Numbers<'_>,
         ports: &mut PortTable,
     ) {
@@ -68,13 +68,19 @@ impl HubService {
         for [hub, number] in receipts.as_chunks().0.iter().map(|pair| pair.map(u64::from_le_bytes)) {
             leader.has_published = true;
             if let Some((to, _)) = self.hubs.find(hub) {
-                self.hubs.send(to, &Note::Due { partition, publisher, number }, ports);
+                self.hubs.send(to, &HubEvent::Due { partition, publisher, number }, ports);
             }
         }
     }
 
-    pub(super) fn queue_publication(&mut self, hub_key: u64, request: &Watch<'_>, ports: &mut PortTable) {
-        let Watch::Publish { partition, office: leader_term, number, topic, channel, payload } = *request
+    pub(super) fn queue_publication(
+        &mut self,
+        hub_key: u64,
+        request: &HubRequest<'_>,
+        ports: &mut PortTable,
+    ) {
+        let HubRequest::Publish { partition, office: leader_term, number, topic, channel, payload } =
+            *request
         else {
             return;
         };
@@ -120,7 +126,11 @@ impl HubService {
     }
 
     /// Passes on what waits for no later round than `proven` names for its partition and office.
-    pub(in crate::worker) fn publish(&mut self, proven: impl Fn(u16, Office) -> u64, ports: &mut PortTable) {
+    pub(in crate::worker) fn publish(
+        &mut self,
+        proven: impl Fn(u16, LeaderTerm) -> u64,
+        ports: &mut PortTable,
+    ) {
         let mut partitions = take(&mut self.publishing.partitions);
         partitions.retain(|&partition| {
             let Some(leader) = self.leader_states.get_mut(&partition) else { return false };
@@ -161,12 +171,16 @@ impl HubService {
             let to = of_one[0].0;
             ids.clear();
             ids.extend(of_one.iter().map(|(_, id)| id.to_le_bytes()));
-            self.hubs.send(to, &Note::Message { partition, publisher, number, ids, channel, payload }, ports);
+            self.hubs.send(
+                to,
+                &HubEvent::Message { partition, publisher, number, ids, channel, payload },
+                ports,
+            );
             hubs.extend(self.hubs.attached.get(to).map(|attached| attached.hub.to_le_bytes()));
             *has_crossed |= to != hub_key;
         }
         let start = answers.len();
-        Note::Published { partition, number, subscribers, hubs }.encode(answers);
+        HubEvent::Published { partition, number, subscribers, hubs }.encode(answers);
         match answered.last_mut() {
             Some((last, range)) if *last == hub_key => range.end = answers.len(),
             _ => answered.push((hub_key, start..answers.len())),

@@ -6,7 +6,7 @@ use ringfort_resp::Glob;
 use ringfort_ring::slot_of;
 use ringfort_wire::WireError;
 use ringfort_wire::frame::put_bytes;
-use ringfort_wire::watch::{NAME_BYTES_MAX, NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic};
+use ringfort_wire::hub::{NAME_BYTES_MAX, NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};

@@ -5,19 +5,19 @@ use super::{Shell, WRITE_BYTES};
 use crate::clock::{Clock as _, Now, SystemClock};
 use crate::failpoint::{self, Point};
 use crate::log::FsDisk;
-use ringfort_proxy::clients::{Address, Place};
-use ringfort_proxy::server::sockets::Sessions;
-use ringfort_proxy::stream::{ClientSocket, ClientStream};
+use ringfort_net::sockets::Sessions;
+use ringfort_net::stream::{ClientSocket, ClientStream};
+use ringfort_session::clients::{Address, ConnectionPermit};
 use std::io;
 
 impl Shell {
-    pub(super) fn accept_client(&self, socket: ClientSocket, place: Place) {
+    pub(super) fn accept_client(&self, socket: ClientSocket, permit: ConnectionPermit) {
         let stream = match ClientStream::new(socket) {
             Ok(stream) => stream,
             // With its place another client can come.
             Err(error) => return tracing::debug!(%error, "a client is gone already, or cannot be watched"),
         };
-        let client = self.core.borrow_mut().client_open(place, &Address::of(stream.tcp()));
+        let client = self.core.borrow_mut().client_open(permit, &Address::of(stream.tcp()));
         if stream.is_tls() {
             self.core.borrow_mut().client_set_tls(client);
         }

@@ -3,8 +3,9 @@
 use super::peers::{PEER_TIMEOUT, RECONNECT};
 use super::{READ_BYTES, Shell};
 use crate::clock::Clock as _;
-use ringfort_proxy::{LinkId, stream};
+use ringfort_net::stream;
 use ringfort_ring::NodeId;
+use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -74,7 +75,7 @@ impl Shell {
                 let link = Rc::new(HubLink { stream, unsent: RefCell::default(), wake: Notify::new() });
                 let id = self.core.borrow_mut().hub_link_up(&key.0, key.1, ack.workers);
                 self.hub_links.borrow_mut().up.insert(id, Rc::clone(&link));
-                self.inbox.turns.ask();
+                self.inbox.turns.request();
                 let outcome = self.serve_hub_link(id, &link).await;
                 tracing::debug!(peer = %key.0, worker = key.1, ?outcome, "the link for channels and pops is lost");
                 self.hub_links.borrow_mut().up.remove(&id);
@@ -105,7 +106,7 @@ impl Shell {
             input.extend_from_slice(&buffer[..count]);
             let taken = self.core.borrow_mut().hub_link_data(id, &input, self.clock.now());
             input.drain(..taken.map_err(io::Error::other)?);
-            self.inbox.turns.ask();
+            self.inbox.turns.request();
             if input.is_empty() {
                 input.shrink_to(2 * READ_BYTES);
             }

@@ -7,10 +7,10 @@ use super::Shell;
 use crate::clock::Clock as _;
 use crate::log::FsDisk;
 use crossbeam::queue::SegQueue;
-use ringfort_proxy::clients::Place;
-use ringfort_proxy::errands::TOO_MANY;
-use ringfort_proxy::server::turns::Turns;
-use ringfort_proxy::stream::ClientSocket;
+use ringfort_net::stream::ClientSocket;
+use ringfort_net::turns::Turns;
+use ringfort_session::clients::ConnectionPermit;
+use ringfort_session::meta_requests::TOO_MANY;
 use ringfort_wire::MetaAnswer;
 use ringfort_wire::hello::Channel;
 use std::rc::Rc;
@@ -29,7 +29,7 @@ const META_WRITES_MAX: usize = 256;
 )]
 pub enum Input {
     /// A client of the node's own port.
-    Client(ClientSocket, Place),
+    Client(ClientSocket, ConnectionPermit),
     /// A link that was greeted: its first bytes are read. With the newest feature level that its other side knows.
     Link(std::net::TcpStream, Channel, u16, LinkPermit),
     /// A message of another worker. A client has at most a bounded number of commands under way, so these are bounded.
@@ -56,7 +56,7 @@ impl Inbox {
     /// Hands an input to the worker.
     pub fn push(&self, input: Input) {
         self.queue.push(input);
-        self.turns.ask();
+        self.turns.request();
     }
 
     /// Whether every leadership has been handed over since [`Input::Leave`].
@@ -70,9 +70,9 @@ impl Shell {
     pub(super) fn take_inputs(self: &Rc<Self>) -> anyhow::Result<bool> {
         while let Some(input) = self.inbox.queue.pop() {
             match input {
-                Input::Client(socket, place) => self.accept_client(socket, place),
-                Input::Link(stream, channel, level, place) => {
-                    self.accept_link(stream, channel, level, place);
+                Input::Client(socket, permit) => self.accept_client(socket, permit),
+                Input::Link(stream, channel, level, permit) => {
+                    self.accept_link(stream, channel, level, permit);
                 }
                 Input::Worker(message) => self.core.borrow_mut().worker_message(message, self.clock.now()),
                 Input::MetaWrite(body, sender) => self.take_meta_write(&body, sender),

@@ -4,8 +4,8 @@ use super::super::shared::LinkPermit;
 use super::{READ_BYTES, Shell, WRITE_BYTES};
 use crate::clock::{Clock as _, Now};
 use crate::failpoint::{self, Point};
-use ringfort_proxy::pace::Pass;
-use ringfort_proxy::stream;
+use ringfort_net::pace::Pass;
+use ringfort_net::stream;
 use ringfort_wire::hello::Channel;
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -36,7 +36,7 @@ impl Shell {
         stream: std::net::TcpStream,
         channel: Channel,
         level: u16,
-        place: LinkPermit,
+        permit: LinkPermit,
     ) {
         let stream = match TcpStream::from_std(stream) {
             Ok(stream) => stream,
@@ -51,7 +51,7 @@ impl Shell {
                 Channel::Snapshot => shell.serve_snapshot(stream).await,
                 Channel::Control => {}
             }
-            drop(place);
+            drop(permit);
         });
     }
 
@@ -103,7 +103,7 @@ impl Shell {
                             tracing::warn!(%error, "a proxy's link is dropped");
                             break;
                         }
-                        self.inbox.turns.ask();
+                        self.inbox.turns.request();
                         if n == buffer.len() {
                             tokio::task::yield_now().await;
                         }
@@ -156,7 +156,7 @@ impl Shell {
             connection.wake.notify_one();
         }
         if core.wants_turn() {
-            self.inbox.turns.ask();
+            self.inbox.turns.request();
         }
     }
 }

@@ -5,8 +5,8 @@ use super::refusals::Refusals;
 use super::{READ_BYTES, Shell};
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
-use ringfort_proxy::server::{errand, peer};
-use ringfort_proxy::stream;
+use ringfort_net::stream;
+use ringfort_net::{meta_request, peer};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
 use ringfort_wire::{FEATURE_LEVEL, MetaWrite, frame};
@@ -71,7 +71,7 @@ impl Shell {
                 wait = RECONNECT.0;
                 refusals = Refusals::default();
                 self.core.borrow_mut().peer_up_at(key.0.clone(), ack.workers, ack.feature_level);
-                self.inbox.turns.ask();
+                self.inbox.turns.request();
                 for worker in 1..ack.workers {
                     if !self.peers.borrow().contains_key(&(key.0.clone(), worker)) {
                         self.open_peer((key.0.clone(), worker));
@@ -90,7 +90,7 @@ impl Shell {
                 link.unsent.borrow_mut().clear();
                 tracing::debug!(peer = %key.0, worker = key.1, "link to peer is lost");
                 self.core.borrow_mut().peer_worker_down(&key.0, key.1);
-                self.inbox.turns.ask();
+                self.inbox.turns.request();
             }
             tokio::time::sleep(wait).await;
             wait = (wait * 2).min(RECONNECT.1);
@@ -156,9 +156,9 @@ impl Shell {
             Ok(())
         };
         let outcome =
-            errand::run(write, (&hello, self.secret.as_ref()), META_REQUEST_TIMEOUT, known, take).await;
+            meta_request::run(write, (&hello, self.secret.as_ref()), META_REQUEST_TIMEOUT, known, take).await;
         self.core.borrow_mut().meta_request_done(request, &outcome);
-        self.inbox.turns.ask();
+        self.inbox.turns.request();
     }
 
     /// Reads the Raft messages of a peer that knows feature levels up to `level`.
@@ -204,7 +204,7 @@ impl Shell {
             }
             input.drain(..start);
             failpoint::pass(Point::PeerReceived);
-            self.inbox.turns.ask();
+            self.inbox.turns.request();
             if is_full {
                 // There is more, perhaps for long: others have their turn.
                 tokio::task::yield_now().await;

@@ -9,7 +9,7 @@ use super::threads::yield_to_turns;
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError, SnapshotReader};
-use ringfort_proxy::server::peer::{is_refusal, read_frame};
+use ringfort_net::peer::{is_refusal, read_frame};
 use ringfort_wire::frame::{self, Kind, Reader, put_bytes};
 use ringfort_wire::hello::Channel;
 use std::io;
@@ -84,7 +84,7 @@ impl Shell {
             }
         }
         self.core.borrow_mut().snapshot_sent(group, replica, outcome.is_ok());
-        self.inbox.turns.ask();
+        self.inbox.turns.request();
     }
 
     async fn copy_snapshot(&self, send: SnapshotSend<FsDisk>) -> anyhow::Result<()> {
@@ -132,7 +132,7 @@ impl Shell {
         let id = id.ok_or_else(|| anyhow::anyhow!("another snapshot of the group came just before"))?;
         let (sender, durable) = oneshot::channel();
         self.received.borrow_mut().insert(id, sender);
-        self.inbox.turns.ask();
+        self.inbox.turns.request();
         // The leader goes on from the snapshot only when it is durable here; else it would send it again.
         anyhow::ensure!(durable.await.unwrap_or(false), "the snapshot could not be made durable");
         failpoint::hit(Point::SnapshotAcknowledge)?;

@@ -5,9 +5,9 @@ use crate::client::{Pending, Via, classify_reply, encode, moved_to};
 use crate::history::{Outcome, Request};
 use crate::options::SECOND;
 use crate::transaction::{self, Step, Watch};
-use ringfort_proxy::clients::{Address, Clients};
 use ringfort_resp::reply::Value;
 use ringfort_ring::slot_of;
+use ringfort_session::clients::{Address, Clients};
 
 /// A direct client gives an operation up after this time.
 const CLIENT_TIMEOUT_US: u64 = 2 * SECOND;

@@ -5,8 +5,8 @@ use super::{World, scripts};
 use crate::client::Via;
 use crate::history::Request;
 use ringfort::shard::invariants as laws;
-use ringfort_proxy::functions::{examine, named};
 use ringfort_resp::commands;
+use ringfort_session::functions::{examine, named};
 use ringfort_wire::functions::{Action, Change};
 use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite};
 

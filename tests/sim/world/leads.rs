@@ -5,10 +5,10 @@ use super::World;
 use crate::net::{Host, Use};
 use crate::options::SECOND;
 use ringfort::worker::{View, worker_of};
-use ringfort_proxy::session::Host as _;
 use ringfort_ring::PartitionId;
+use ringfort_session::Host as _;
 use ringfort_wire::GroupId;
-use ringfort_wire::leads::{LEVEL, Office};
+use ringfort_wire::leads::{LEVEL, LeaderTerm};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -18,9 +18,9 @@ const CHECK_US: u64 = 50_000;
 #[derive(Default)]
 pub(super) struct Knowledge {
     /// The latest office of each partition, and its node.
-    latest: BTreeMap<PartitionId, (Office, usize)>,
+    latest: BTreeMap<PartitionId, (LeaderTerm, usize)>,
     /// Since when a host could know of an office, by one life of its connection, and does not.
-    wrong_since: BTreeMap<(Host, PartitionId, Office, u64), u64>,
+    wrong_since: BTreeMap<(Host, PartitionId, LeaderTerm, u64), u64>,
     checks_at: u64,
 }
 
@@ -30,7 +30,7 @@ impl World {
         let groups = self.nodes[node].workers[worker].core.iter().flat_map(|core| core.groups());
         for group in groups.filter(|group| group.raft().is_leader()) {
             let Some(partition) = group.id().partition() else { continue };
-            let led = (Office { incarnation: group.incarnation(), term: group.raft().term() }, node);
+            let led = (LeaderTerm { incarnation: group.incarnation(), term: group.raft().term() }, node);
             let latest = self.knowledge.latest.entry(partition).or_default();
             *latest = led.max(*latest);
         }

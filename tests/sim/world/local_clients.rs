@@ -2,8 +2,8 @@
 
 use super::World;
 use ringfort_proxy::ClientId;
-use ringfort_proxy::clients::{Address, Clients};
 use ringfort_resp::reply::{Value, parse};
+use ringfort_session::clients::{Address, Clients};
 use std::collections::BTreeMap;
 
 /// A connection, to one life of a process.

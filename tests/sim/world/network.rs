@@ -3,7 +3,7 @@
 use super::{Event, World};
 use crate::net::{Conn, Host, Packet, Use};
 use crate::options::SECOND;
-use ringfort_proxy::clients::Address;
+use ringfort_session::clients::Address;
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::{Reply, Status};

@@ -5,8 +5,9 @@ use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::client::Via;
 use crate::net::Use;
-use ringfort_proxy::clients::Clients;
-use ringfort_proxy::{LinkId, Proxy};
+use ringfort_proxy::Proxy;
+use ringfort_session::clients::Clients;
+use ringfort_session::link::LinkId;
 use ringfort_wire::ClusterMap;
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! The scripts that a partition keeps. They are replicated state, so the bounds here change only with a feature level.
 
-use ringfort_proxy::scripts::Traits;
 use ringfort_resp::ReplyWriter;
 use ringfort_script::{Pool, Script, Sha};
+use ringfort_session::script_cache::Traits;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::script::{BODY_BYTES_MAX, BODY_TOO_LONG};
 use std::cell::RefCell;

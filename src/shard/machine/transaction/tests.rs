@@ -67,8 +67,12 @@ impl Partition {
         let seen = self.read(&command(&format!("WATCH {key}")));
         let seen = reply::integer(reply::array_elements(seen.as_bytes()).unwrap()[0]).unwrap();
         let mut look = Vec::new();
-        Look { seen: Seen::from_number(seen.cast_unsigned()), database: 0, key: key.as_bytes() }
-            .encode(&mut look);
+        WatchedKey {
+            seen: WatchedVersion::from_number(seen.cast_unsigned()),
+            database: 0,
+            key: key.as_bytes(),
+        }
+        .encode(&mut look);
         look
     }
 }

@@ -3,9 +3,9 @@ use crate::clock::Clock;
 use crate::log::MemDisk;
 use crate::meta::form::tests::sample_map;
 use crate::worker::core::tests::start;
-use ringfort_proxy::clients::Address;
 use ringfort_resp::write_command;
 use ringfort_ring::slot_of;
+use ringfort_session::clients::Address;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, frame};
 
 /// A clock that stands at so many µs.

@@ -1,9 +1,9 @@
 //! The order of a connection's reads, and the bounds on what all partitions of a worker hold.
 
 use super::*;
-use ringfort_proxy::clients::Address;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::{PartitionId, slot_of};
+use ringfort_session::clients::Address;
 use ringfort_wire::frame;
 use ringfort_wire::request::{CONNECTION_SHIFT, CommandBody, Reply, ReplyPart, Request, RequestKind, Status};
 use ringfort_wire::working::Working;

@@ -1,9 +1,9 @@
 //! What a client of a node's port sees of time, counts and restarts.
 
 use super::*;
-use ringfort_proxy::clients::Address;
 use ringfort_ring::slot_of;
-use ringfort_wire::tally::KeyEvents;
+use ringfort_session::clients::Address;
+use ringfort_wire::worker_stats::KeyEvents;
 
 impl Cluster {
     fn serving() -> Self {

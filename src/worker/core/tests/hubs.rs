@@ -4,10 +4,10 @@ mod blocking;
 
 use super::*;
 use ringfort_wire::frame;
-use ringfort_wire::watch::{Note, Topic, Watch};
+use ringfort_wire::hub::{HubEvent, HubRequest, Topic};
 
-const SUBSCRIBE: Watch<'static> =
-    Watch::Subscribe { id: 1, topic: Topic::Channel, subscribers: 3, name: b"c" };
+const SUBSCRIBE: HubRequest<'static> =
+    HubRequest::Subscribe { id: 1, topic: Topic::Channel, subscribers: 3, name: b"c" };
 
 /// The first node, with the links of hub 1, which publishes, and of hub 2, which has subscribed.
 struct HubLinks {
@@ -28,19 +28,19 @@ impl HubLinks {
 
     fn attach(&mut self, hub: u64, serial: u64) -> u64 {
         let link = self.cluster.nodes[0].link_open();
-        self.send(link, Watch::Attach { hub, serial, is_foreign: false });
-        self.send(link, Watch::Sync { serial });
+        self.send(link, HubRequest::Attach { hub, serial, is_foreign: false });
+        self.send(link, HubRequest::Sync { serial });
         link
     }
 
-    fn send(&mut self, link: u64, request: Watch<'_>) {
+    fn send(&mut self, link: u64, request: HubRequest<'_>) {
         let (mut bytes, now) = (Vec::new(), at(self.cluster.now_us));
         request.encode(&mut bytes);
         self.cluster.nodes[0].link_data(link, &bytes, now).unwrap();
         self.cluster.nodes[0].turn(&At(now)).unwrap();
     }
 
-    fn any_leader_term(&self) -> (u16, ringfort_wire::leads::Office) {
+    fn any_leader_term(&self) -> (u16, ringfort_wire::leads::LeaderTerm) {
         let led = self.cluster.nodes[0]
             .groups()
             .find_map(|group| Some((group.id().partition()?.0, group.leader_term()?)));
@@ -51,7 +51,7 @@ impl HubLinks {
         let (partition, leader_term) = self.any_leader_term();
         self.send(
             self.publisher,
-            Watch::Publish {
+            HubRequest::Publish {
                 partition,
                 office: leader_term,
                 number: 1,
@@ -67,16 +67,16 @@ impl HubLinks {
         let (mut words, output, mut start) = (Vec::new(), node.link_output(link).0, 0);
         while let Some(frame) = frame::next(&output[start..]).unwrap() {
             start += frame.consumed;
-            words.push(match Note::decode(frame.body).ok().filter(|_| frame.kind == Kind::Note) {
-                Some(Note::Entered { id, is_offered: false, .. }) => format!("{id} waits"),
-                Some(Note::Offer { id, .. }) => format!("offer {id}"),
-                Some(Note::Message { .. }) => "message".to_owned(),
-                Some(Note::Published { subscribers, hubs, .. }) => {
+            words.push(match HubEvent::decode(frame.body).ok().filter(|_| frame.kind == Kind::Note) {
+                Some(HubEvent::Entered { id, is_offered: false, .. }) => format!("{id} waits"),
+                Some(HubEvent::Offer { id, .. }) => format!("offer {id}"),
+                Some(HubEvent::Message { .. }) => "message".to_owned(),
+                Some(HubEvent::Published { subscribers, hubs, .. }) => {
                     format!("{subscribers} at {} hubs", hubs.len())
                 }
-                Some(Note::Office { has_told: true, .. }) => "has told".to_owned(),
-                Some(Note::Vouched { .. }) => "vouched".to_owned(),
-                Some(Note::Forgot {}) => "forgot".to_owned(),
+                Some(HubEvent::Office { has_told: true, .. }) => "has told".to_owned(),
+                Some(HubEvent::Vouched { .. }) => "vouched".to_owned(),
+                Some(HubEvent::Forgot {}) => "forgot".to_owned(),
                 _ => continue,
             });
         }
@@ -113,7 +113,7 @@ fn a_leader_answers_cache_probes_only_when_it_knows_that_it_leads() {
     let mut hubs = HubLinks::new();
     hubs.cluster.run(400_000, |_| false);
     let (partition, leader_term) = hubs.any_leader_term();
-    hubs.send(hubs.subscriber, Watch::Probe { partition, office: leader_term, asked_us: 1 });
+    hubs.send(hubs.subscriber, HubRequest::Probe { partition, office: leader_term, asked_us: 1 });
     assert_eq!(hubs.read_both(), ["", ""]);
     hubs.run();
     assert_eq!(hubs.read_both(), ["vouched", ""]);

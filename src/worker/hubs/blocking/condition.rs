@@ -1,7 +1,7 @@
 //! What a waiter wants of its key, and how much of it there is.
 
 use ringfort_store::{GroupState, Name, Poppable, Store, StreamId, parse_stream_id};
-use ringfort_wire::watch::Need;
+use ringfort_wire::hub::WaitKind;
 use std::rc::Rc;
 
 const FOR_ALL: usize = usize::MAX;
@@ -21,17 +21,17 @@ pub(super) enum WaitCondition {
 }
 
 impl WaitCondition {
-    pub(super) fn of(need: Need, group: &[u8], after: &[u8]) -> Self {
+    pub(super) fn of(need: WaitKind, group: &[u8], after: &[u8]) -> Self {
         // As in Redis, a zero byte ends a word.
         let word = after.split(|byte| *byte == 0).next().unwrap_or_default();
         match need {
-            Need::List => Self::List,
-            Need::SortedSet => Self::SortedSet,
-            Need::Followers => Self::Followers(0),
-            Need::Stream if word == b"$" => Self::NewEntries,
-            Need::Stream => parse_stream_id(after).map_or(Self::InvalidId, Self::EntriesAfter),
-            Need::Group if word == b">" || parse_stream_id(after).is_some() => Self::Group(group.into()),
-            Need::Group => Self::InvalidId,
+            WaitKind::List => Self::List,
+            WaitKind::SortedSet => Self::SortedSet,
+            WaitKind::Followers => Self::Followers(0),
+            WaitKind::Stream if word == b"$" => Self::NewEntries,
+            WaitKind::Stream => parse_stream_id(after).map_or(Self::InvalidId, Self::EntriesAfter),
+            WaitKind::Group if word == b">" || parse_stream_id(after).is_some() => Self::Group(group.into()),
+            WaitKind::Group => Self::InvalidId,
         }
     }
 

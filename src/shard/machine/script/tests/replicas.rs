@@ -1,7 +1,7 @@
 //! Three machines apply one random log. Each has its own thread, and so its own engines and compiled scripts.
 
 use super::*;
-use ringfort_proxy::random::Random;
+use ringfort_session::random::Random;
 
 /// Each adds to the table `r`, or fails; `N` is a number.
 const STATEMENTS: &[&str] = &[

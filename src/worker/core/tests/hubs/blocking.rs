@@ -1,15 +1,15 @@
 //! The offers that a leader makes for one list, and the pops of its own clients.
 
 use super::*;
-use ringfort_proxy::LinkId;
-use ringfort_proxy::clients::Address;
 use ringfort_ring::slot_of;
-use ringfort_wire::leads::Office;
-use ringfort_wire::watch::Need;
+use ringfort_session::clients::Address;
+use ringfort_session::link::LinkId;
+use ringfort_wire::hub::WaitKind;
+use ringfort_wire::leads::LeaderTerm;
 
 impl HubLinks {
     /// A key that the first node leads.
-    fn led(&self) -> (String, u16, Office) {
+    fn led(&self) -> (String, u16, LeaderTerm) {
         let led = (0..100).map(|n: u8| n.to_string()).find_map(|key| {
             let partition = sample_map().partitions.of(slot_of(key.as_bytes()));
             Some((key, partition.0, self.cluster.nodes[0].group(GroupId::of(partition))?.leader_term()?))
@@ -20,10 +20,10 @@ impl HubLinks {
     /// The lower its number, the longer it has waited.
     fn enter(&mut self, link: u64, id: u64) {
         let (key, partition, office) = self.led();
-        let (waited_us, need, key) = ((10 - id) * 1_000_000, Need::List, key.as_bytes());
+        let (waited_us, need, key) = ((10 - id) * 1_000_000, WaitKind::List, key.as_bytes());
         self.send(
             link,
-            Watch::Enter {
+            HubRequest::Enter {
                 partition,
                 office,
                 id,
@@ -102,12 +102,12 @@ fn an_offer_that_nobody_uses_goes_to_another_hub() {
     hubs.cluster.run(120_000, |_| false);
     hubs.cluster.nodes[0].turn(&At(at(hubs.cluster.now_us))).unwrap();
     assert_eq!(hubs.offers(), "offer 3");
-    hubs.send(lively, Watch::Pass { partition, id: 3 });
+    hubs.send(lively, HubRequest::Pass { partition, id: 3 });
     assert_eq!(hubs.offers(), "offer 3");
-    hubs.send(lively, Watch::Leave { partition, id: 3 });
+    hubs.send(lively, HubRequest::Leave { partition, id: 3 });
     assert_eq!(hubs.offers(), "offer 4");
     hubs.cluster.nodes[0].link_close(still);
-    hubs.send(lively, Watch::Leave { partition, id: 4 });
+    hubs.send(lively, HubRequest::Leave { partition, id: 4 });
     assert!(!hubs.cluster.nodes[0].has_blocked_clients());
 }
 
