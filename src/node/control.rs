@@ -444,9 +444,9 @@ impl Control {
                 Step::Rejoin { old_store, cluster } => {
                     let why = self.request_rejoin(old_store).await;
                     wait(why.unwrap_or_else(|| match old_store {
-                        0 => format!("cluster '{cluster}' has a place for node {}: it joins", self.node),
+                        0 => format!("cluster '{cluster}' expects node {}: it joins", self.node),
                         _ => format!(
-                            "cluster '{cluster}' knows node {} by another data folder: it asks to be seeded from the others",
+                            "cluster '{cluster}' knows node {} by another data folder: it will copy its data from the other nodes",
                             self.node
                         ),
                     }));
@@ -575,7 +575,7 @@ impl Control {
     pub(super) async fn report_worker_ports(self: Rc<Self>) {
         let wanted = self.shared.worker_ports();
         if wanted.is_some() && self.shared.level() < level::TRANSACTIONS {
-            tracing::info!("clients are told the workers' ports after `ringfort upgrade --finish`");
+            tracing::info!("the workers' ports are advertised to clients after `ringfort upgrade --finish`");
         }
         let write = MetaWrite::WorkerPorts(self.node.clone(), wanted);
         while let Some(map) = self.shared.map() {

@@ -131,7 +131,7 @@ pub(super) fn start_tls(
     };
     std::thread::Builder::new().name("tls".to_owned()).spawn(move || {
         if let Err(error) = LocalSet::new().block_on(&runtime, serve) {
-            tracing::error!(%error, "the TLS listener is of no use");
+            tracing::error!(%error, "the TLS listener cannot be used");
         }
     })?;
     Ok(running)

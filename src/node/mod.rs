@@ -280,7 +280,7 @@ async fn hand_over(shared: &Shared, inboxes: &[Arc<Inbox>]) {
         }
     };
     if tokio::time::timeout(LEAVE_TIMEOUT, left).await.is_err() {
-        tracing::warn!(node = %shared.node, "some leaderships could not be handed over, or a blocking pop is still under way");
+        tracing::warn!(node = %shared.node, "some leaderships could not be handed over, or a blocking pop is still in flight");
     }
 }
 

@@ -426,7 +426,7 @@ impl Group {
                 Ok(index) => {
                     tracing::debug!(group = %self.id, index, ?change, "the membership changes");
                     if let membership::Change::Enter { add, remove } = change {
-                        tracing::info!(group = %self.id, ?add, ?remove, "a replica takes the place of another");
+                        tracing::info!(group = %self.id, ?add, ?remove, "replacing a replica");
                     }
                 }
                 Err(_) => return Step::Wait,

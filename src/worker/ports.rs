@@ -27,7 +27,7 @@ use std::sync::Arc;
 /// Answers to a client when its command was not, or not surely, executed.
 const NO_LEADER: &str = "CLUSTERDOWN The partition has no leader now; the command was not executed";
 pub(super) const LOADING: &str = "LOADING Ringfort is starting: a partition replays its log";
-const UNKNOWN: &str = "ERR outcome unknown: the leader lost its office while the write was in its log";
+const UNKNOWN: &str = "ERR outcome unknown: the leader stepped down while the write was in its log";
 const BUSY: &str = "TRYAGAIN Too much is queued for the partition; the command was not executed";
 
 const REPLY_TOO_LARGE: &[u8] = b"-ERR the reply is too large; ask for fewer keys at once\r\n";

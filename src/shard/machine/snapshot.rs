@@ -140,7 +140,7 @@ impl MachineRestorer {
         machine.store.set_index(machine.index);
         match machine.store.decode_watch_versions(&self.watch_versions) {
             true => Ok(machine),
-            false => Err("the snapshot's marks of changed keys are malformed".to_owned()),
+            false => Err("the snapshot's versions of watched keys are malformed".to_owned()),
         }
     }
 }

@@ -107,7 +107,7 @@ impl<D: Disk> WorkerCore<D> {
         for node in &map.nodes {
             match (node.is_down, state.1.contains(&node.id)) {
                 (false, true) => {
-                    tracing::warn!(node = %node.id, "nothing was heard of the node for long: it counts as down");
+                    tracing::warn!(node = %node.id, "the node has been silent for too long: it counts as down");
                 }
                 (true, false) => tracing::info!(node = %node.id, "the node is back"),
                 _ => {}

@@ -195,7 +195,7 @@ impl<D: Disk> WorkerCore<D> {
         let own = LinkId { node: HOME, worker: self.options.worker };
         let events = self.hub_service.as_mut().map_or_else(Vec::new, |all| all.take_own_events(own.worker));
         let taken = self.hub_link_data(own, &events, now);
-        debug_assert_eq!(taken, Ok(events.len()), "a worker sends whole notes");
+        debug_assert_eq!(taken, Ok(events.len()), "a worker sends whole hub events");
         let (LocalHub { hub, is_due, .. }, ports) = (&mut self.local_hub, &mut self.ports);
         *is_due = false;
         for (client, ticket, reply) in std::mem::take(&mut ports.carried_messages) {
@@ -265,7 +265,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Takes notes of a worker of this node.
     pub(super) fn take_local_hub_events(&mut self, worker: u16, frames: &[u8], now: Now) {
         let taken = self.hub_link_data(LinkId { node: HOME, worker }, frames, now);
-        debug_assert_eq!(taken, Ok(frames.len()), "a worker sends whole notes");
+        debug_assert_eq!(taken, Ok(frames.len()), "a worker sends whole hub events");
         self.ports.workers.put(
             worker,
             Item::HubEventsTaken { worker: self.options.worker, bytes: frames.len() },

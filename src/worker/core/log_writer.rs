@@ -148,9 +148,9 @@ impl LogWriter {
         match self.health.update(ticks, is_fsync) {
             Some(true) => tracing::warn!(
                 longest_ms = disk_health::SLOW_MS,
-                "the disk is slow, a sync takes too long: others lead meanwhile"
+                "the disk is slow, a sync takes too long: other nodes lead until it recovers"
             ),
-            Some(false) => tracing::info!("the disk is quick again"),
+            Some(false) => tracing::info!("the disk is no longer slow"),
             None => {}
         }
     }

@@ -125,7 +125,7 @@ impl<D: Disk> WorkerCore<D> {
                 tracing::warn!(
                     group = %GroupId(r.group), replica = r.identity.replica,
                     "the machine stopped unplanned: up to a second of acknowledged writes may be missing here, so this replica \
-                     stands aside until the others, or the meta group, say how its group goes on"
+                     is quarantined until the other replicas or the meta group decide how its group continues"
                 );
             }
         }
@@ -141,7 +141,7 @@ impl<D: Disk> WorkerCore<D> {
             if self.shared.skips.iter().any(|skip| skip.replica == r.identity.replica) {
                 r.identity.standing = Standing::Suspect;
                 self.log.borrow_mut().stage_identity(r.group, &r.identity)?;
-                tracing::warn!(group = %GroupId(r.group), "this replica stands aside, as `ringfort recover --skip` has asked");
+                tracing::warn!(group = %GroupId(r.group), "this replica is quarantined, as `ringfort recover --skip` requested");
             }
         }
         Ok(())
@@ -169,7 +169,7 @@ impl<D: Disk> WorkerCore<D> {
         };
         tracing::warn!(
             group = %GroupId(id), replica = identity.replica,
-            "this replica stands aside: without the suspect or lost ones its group has no majority, and is to start anew"
+            "this replica is quarantined: its group has no majority without the suspect or lost replicas, and must restart"
         );
         let term = group.raft().term_at(group.raft().last_index()).unwrap_or(0);
         let end = (term, group.raft().last_index());
@@ -188,11 +188,7 @@ impl<D: Disk> WorkerCore<D> {
             match classify_replica(map, GroupId(id), &identity) {
                 ReplicaState::Left => {
                     self.quarantine.replicas.remove(&id);
-                    tracing::info!(
-                        group = id,
-                        replica = identity.replica,
-                        "a new replica takes the place of this one"
-                    );
+                    tracing::info!(group = id, replica = identity.replica, "a new replica replaces this one");
                     self.end_replica(id)?;
                 }
                 ReplicaState::RecoverySource if !self.quarantine.recovery_sources.contains(&id) => {
@@ -311,7 +307,7 @@ impl<D: Disk> WorkerCore<D> {
         let Some(spec) = map.group(id) else { return Ok(()) };
         let founders = spec.founders();
         let (&[replica], incarnation) = (&founders[..], spec.incarnation) else {
-            anyhow::bail!("group {id}: incarnation {} has not one founder", spec.incarnation);
+            anyhow::bail!("group {id}: incarnation {} does not have exactly one founder", spec.incarnation);
         };
         let index = recover::first_index(incarnation);
         let term = old.map_or(1, |old| {
@@ -330,7 +326,7 @@ impl<D: Disk> WorkerCore<D> {
                     machine = Restore::of(&machine).run(reader)?;
                 }
                 let Machine::Partition(machine) = &mut machine else {
-                    anyhow::bail!("the meta group does not start anew")
+                    anyhow::bail!("the meta group cannot restart from one replica")
                 };
                 if let Some(old) = old {
                     anyhow::ensure!(
@@ -391,7 +387,7 @@ impl<D: Disk> WorkerCore<D> {
         let from = old.map_or(0, |old| old.identity.replica);
         tracing::warn!(
             group = %id, incarnation, from, replica,
-            "the group starts anew with what this replica holds; what others acknowledged and it does not hold is lost"
+            "the group restarts from this replica's data; acknowledged writes that it does not hold are lost"
         );
         Ok(())
     }

@@ -209,7 +209,7 @@ impl<D: Disk> WorkerCore<D> {
             return; // another one has replaced it meanwhile
         }
         let error = cause(error);
-        tracing::error!(%group, index, error, "a snapshot on disk is of no use: it is made anew");
+        tracing::error!(%group, index, error, "a snapshot on disk is unusable: it will be rebuilt");
         state.snapshot_lost();
         self.snapshots.request(group.0);
     }

@@ -178,7 +178,7 @@ impl<D: Disk> WorkerCore<D> {
                 incarnation: spec.map_or(0, |s| s.incarnation),
                 standing: Standing::Suspect,
             };
-            tracing::warn!(group = %id, replica, "this replica has no log: it stands aside until a new one takes its seat");
+            tracing::warn!(group = %id, replica, "this replica has no log: it is quarantined until a new one takes its seat");
             self.quarantine.insert(id.0, identity, (0, 0), Some(0));
             return Ok(());
         }

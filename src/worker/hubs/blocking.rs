@@ -146,7 +146,7 @@ impl BlockedKeys {
             || DATABASES <= entry.database
             || self.entries.contains_key(&id)
         {
-            return Err(WireError::Malformed("place in a line"));
+            return Err(WireError::Malformed("wait queue entry"));
         }
         *bytes += entry.bytes();
         self.consumers += usize::from(entry.condition.group().is_some());

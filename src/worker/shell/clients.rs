@@ -15,7 +15,9 @@ impl Shell {
         let stream = match ClientStream::new(socket) {
             Ok(stream) => stream,
             // With its place another client can come.
-            Err(error) => return tracing::debug!(%error, "a client is gone already, or cannot be watched"),
+            Err(error) => {
+                return tracing::debug!(%error, "a client has disconnected already, or its socket cannot be polled");
+            }
         };
         let client = self.core.borrow_mut().client_open(permit, &Address::of(stream.tcp()));
         if stream.is_tls() {

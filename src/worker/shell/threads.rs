@@ -47,6 +47,6 @@ pub(super) fn yield_to_turns() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), BACKGROUND_NICE)
     {
-        tracing::debug!(%error, "a thread keeps its priority");
+        tracing::debug!(%error, "the priority of a background thread could not be lowered");
     }
 }

@@ -208,8 +208,9 @@ fn a_decayed_snapshot_is_not_sent_but_made_anew() {
     }
     cluster.start_node(2);
     eventually("a decayed snapshot that is noticed", START, || {
-        let said =
-            |n: usize| cluster.node(n).output().contains("a snapshot on disk is of no use: it is made anew");
+        let said = |n: usize| {
+            cluster.node(n).output().contains("a snapshot on disk is unusable: it will be rebuilt")
+        };
         let has_said = (0..2).any(said);
         if has_said { Ok(()) } else { Err("nothing was said".to_owned()) }
     });
