@@ -1,0 +1,91 @@
+//! Leadership transfers, above all to and from replicas whose disks are full.
+
+use super::*;
+
+#[test]
+fn waiting_clients_are_redirected_to_the_transferee_before_the_new_leader_is_known() {
+    let mut trio = Trio::new();
+    assert!(trio.groups[0].transfer(Some(3)));
+    trio.write(1, 1, &[b"k", b"v"], Command::Set);
+    trio.settle();
+    assert_eq!(trio.answers(1), [r#"NotLeader("n3")"#]);
+    assert!(trio.groups[2].raft().is_leader());
+}
+
+#[test]
+fn a_preferred_replica_without_room_does_not_keep_writes_waiting() {
+    let mut trio = Trio::new();
+    assert!(trio.groups[0].transfer(Some(2)));
+    trio.tick(1);
+    assert!(trio.groups[1].raft().is_leader());
+    trio.full.push(1);
+    trio.write(2, 1, &[b"k", b"v"], Command::Set);
+    trio.settle();
+    let mut attempts = 0;
+    for _ in 0..2 * RETURN_TICKS {
+        attempts += u32::from(trio.groups[1].transfer_to_preferred());
+        trio.tick(1);
+    }
+    assert!((1..=2).contains(&attempts), "asked {attempts} times");
+    assert!(trio.groups[1].raft().is_leader());
+}
+
+#[test]
+fn a_leader_that_is_to_leave_does_not_keep_writes_waiting_for_one_without_room() {
+    let mut trio = Trio::new();
+    trio.full.push(2);
+    trio.write(1, 1, &[b"k", b"v"], Command::Set);
+    trio.settle();
+    trio.groups.iter_mut().for_each(|group| group.set_seats(seats(2, &[2])));
+    let mut waiting = 0;
+    for _ in 0..2 * RETURN_TICKS {
+        trio.tick(1);
+        waiting += u64::from(trio.groups[0].raft().is_transferring());
+    }
+    assert!(trio.groups[0].raft().is_leader());
+    assert!((1..RETURN_TICKS / 2).contains(&waiting), "{waiting} ticks of {}", 2 * RETURN_TICKS);
+}
+
+#[test]
+fn a_leader_without_room_hands_over_to_one_that_has_some_and_gets_it_back_when_it_has_some_too() {
+    let mut trio = Trio::new();
+    trio.groups[0].set_disk_degraded(true);
+    trio.groups[1].set_disk_degraded(true);
+    trio.tick(2 * HEARTBEAT_TICKS);
+    assert!(trio.groups[2].raft().is_leader(), "replica 3 alone has room");
+    trio.preferring(2 * RETURN_TICKS);
+    assert!(trio.groups[2].raft().is_leader(), "it went back to one without room");
+    trio.groups[0].set_disk_degraded(false);
+    trio.preferring(RETURN_TICKS);
+    assert!(trio.groups[0].raft().is_leader(), "the preferred replica has room again");
+}
+
+#[test]
+fn leadership_stays_where_it_is_while_nobody_has_room() {
+    let mut trio = Trio::new();
+    trio.groups.iter_mut().for_each(|group| group.set_disk_degraded(true));
+    let term = trio.groups[0].raft().term();
+    trio.preferring(2 * RETURN_TICKS);
+    assert!(trio.groups[0].raft().is_leader() && trio.groups[0].raft().term() == term);
+    // One that has room, but is not heard or lacks too much, does not get it either.
+    trio.cut.push(3);
+    trio.groups[2].set_disk_degraded(false);
+    trio.preferring(2 * RETURN_TICKS);
+    assert!(trio.groups[0].raft().is_leader());
+}
+
+#[test]
+fn a_hand_over_for_lack_of_room_that_fails_is_not_tried_all_the_time() {
+    let mut trio = Trio::new();
+    trio.tick(2 * HEARTBEAT_TICKS);
+    trio.full = vec![2, 3];
+    trio.write(1, 1, &[b"k", b"v"], Command::Set);
+    trio.settle();
+    trio.groups[0].set_disk_degraded(true);
+    let mut waiting = 0;
+    for _ in 0..2 * RETURN_TICKS {
+        trio.tick(1);
+        waiting += u64::from(trio.groups[0].raft().is_transferring());
+    }
+    assert!((1..RETURN_TICKS / 2).contains(&waiting), "{waiting} ticks of {}", 2 * RETURN_TICKS);
+}
