@@ -167,8 +167,8 @@ impl World {
                     let taken = match f.kind {
                         Kind::Working => core.link_working(link, f.body, self.now),
                         Kind::Leads => core.link_leads(link, f.body, self.now),
-                        Kind::Note => core.link_note(link, f.body, self.now),
-                        Kind::Tally => core.link_tally(link, f.body),
+                        Kind::Note => core.link_hub_event(link, f.body, self.now),
+                        Kind::Tally => core.link_worker_stats(link, f.body),
                         _ => Ok(()),
                     };
                     taken.map_err(|e| e.to_string())?;
