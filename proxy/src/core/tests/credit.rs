@@ -1,0 +1,154 @@
+//! Limits on the requests in flight: one stuck partition or node must not hold up the others.
+
+use super::*;
+
+#[test]
+fn lane_without_leader_holds_up_only_who_asks_it() {
+    use ringfort_session::PIPELINE_MAX;
+    let crowd = LANE_REQUESTS_MAX / PIPELINE_MAX + 2;
+    let mut quiet = Quiet::new(crowd + 1);
+    let leader = quiet.group().leader.take();
+    for client in 0..crowd {
+        quiet.say(client, &"APPEND k1 <x>\r\n".repeat(PIPELINE_MAX));
+    }
+    assert_eq!(quiet.replies(0, 100_000), [""; 0]);
+    let held_up = (0..crowd).filter(|c| !quiet.0.proxy.client_wants_input(quiet.0.clients[*c].id)).count();
+    assert_eq!(held_up, crowd);
+    assert!(quiet.0.proxy.unanswered() <= LANE_REQUESTS_MAX + crowd, "{}", quiet.0.proxy.unanswered());
+    // Another partition, another client: no delay.
+    quiet.say(crowd, "APPEND k2 <y>\r\n");
+    assert_eq!(quiet.replies(crowd, 5_000), [":6\r\n"]);
+    quiet.group().leader = leader;
+    for client in 0..crowd {
+        let replies = quiet.replies(client, if client == 0 { 2_000_000 } else { 0 });
+        assert_eq!(replies.len(), PIPELINE_MAX);
+        assert!(replies.iter().all(|reply| reply.starts_with(':')), "{replies:?}");
+    }
+    assert_eq!(quiet.0.executed["<x>"].0 as usize, crowd * PIPELINE_MAX);
+}
+
+#[test]
+fn a_stuck_partition_leaves_the_credit_of_its_link_to_others() {
+    use ringfort_session::PIPELINE_MAX;
+    // Reads, of which a lane has as many under way as it may; and writes with as many bytes.
+    let long = "x".repeat(60_000);
+    for (command, count) in [
+        ("GET k1\r\n".to_owned(), PIPELINE_MAX),
+        (format!("APPEND k1 {long}\r\n"), 2 * CREDIT_BYTES / 9 / 60_000),
+    ] {
+        let crowd = CREDIT_REQUESTS / PIPELINE_MAX + 1;
+        let mut quiet = Quiet::new(crowd + 1);
+        // Another partition that the same worker of the same node leads.
+        let partitions = quiet.0.proxy.map().unwrap().partitions;
+        let stuck = usize::from(partitions.of(slot_of(KEY.as_bytes())).0);
+        let leader = quiet.group().leader.unwrap();
+        let workers = usize::from(quiet.0.workers[leader]);
+        let other = (0..1000).map(|n| format!("other{n}")).find(|key| {
+            let p = usize::from(partitions.of(slot_of(key.as_bytes())).0);
+            p != stuck && p % workers == stuck % workers && quiet.0.groups[p].leader == Some(leader)
+        });
+        let get = format!("GET {}\r\n", other.unwrap());
+        quiet.say(crowd, &get);
+        assert_eq!(quiet.replies(crowd, 100_000), ["$-1\r\n"]);
+        // Their sessions learn that replies are short, and ask for many at a time.
+        for client in 0..crowd {
+            quiet.say(client, &"APPEND k1 a\r\n".repeat(PIPELINE_MAX));
+            assert_eq!(quiet.replies(client, 1_000_000).len(), PIPELINE_MAX);
+        }
+
+        quiet.group().is_stuck = true;
+        for client in 0..crowd {
+            quiet.say(client, &command.repeat(count));
+        }
+        for _ in 0..100 {
+            quiet.say(crowd, &get);
+            assert_eq!(quiet.replies(crowd, 10_000), ["$-1\r\n"], "beside {count} commands");
+        }
+        let held = quiet.0.proxy.unanswered();
+        assert!(held <= LANE_REQUESTS_MAX + CREDIT_REQUESTS, "{held}");
+        // Whoever asks it is told so.
+        for client in 0..crowd {
+            let replies = quiet.replies(client, if client == 0 { 12 * DEADLINE_US } else { 0 });
+            assert_eq!(replies.len(), count);
+            assert!(
+                replies
+                    .iter()
+                    .all(|r| r.starts_with("-CLUSTERDOWN ") || r.starts_with("-ERR outcome unknown"))
+            );
+        }
+        quiet.0.proxy.check_invariants();
+    }
+}
+
+/// A proxy with every queue at capacity 1.
+fn narrow(clients: usize) -> Quiet {
+    let mut sim = Sim::new(1, Chaos::default(), 0);
+    sim.proxy.set_limits(Limits {
+        pipeline: 1,
+        lane_requests: 1,
+        lane_bytes: 1,
+        write_window: 1,
+        credit_requests: 1,
+        credit_bytes: 1,
+    });
+    // Limits are for the map that comes next.
+    let map = sim.proxy.map().unwrap().clone();
+    assert!(sim.proxy.update_map(ClusterMap { epoch: map.epoch + 1, ..map }));
+    (0..clients).for_each(|_| sim.add_client());
+    sim.connect();
+    sim.run_until(100_000);
+    Quiet(sim)
+}
+
+#[test]
+fn with_every_queue_at_capacity_one_all_is_answered_in_turn() {
+    let mut quiet = narrow(8);
+    for client in 0..8 {
+        quiet.say(client, &"APPEND k1 <x>\r\nMGET k1 k2 k3 k4\r\nGET k1\r\nDBSIZE\r\n".repeat(20));
+    }
+    for client in 0..8 {
+        let replies = quiet.replies(client, if client == 0 { 4_000_000 } else { 0 });
+        assert_eq!(replies.len(), 80);
+        assert!(replies.iter().all(|reply| !reply.starts_with('-')), "{replies:?}");
+    }
+    quiet.0.proxy.check_invariants();
+}
+
+#[test]
+fn who_waits_for_credit_of_a_node_that_answers_nothing_asks_another_one() {
+    let mut quiet = narrow(8);
+    quiet.0.groups.iter_mut().for_each(|group| group.leader = Some(0));
+    let ask_all = |quiet: &mut Quiet| {
+        for client in 0..8 {
+            quiet.say(client, &format!("GET k{client}\r\nAPPEND k{client} <x>\r\n"));
+        }
+        for client in 0..8 {
+            let replies = quiet.replies(client, if client == 0 { DEADLINE_US } else { 0 });
+            assert!(
+                replies.len() == 2 && replies.iter().all(|r| !r.starts_with('-')),
+                "{client}: {replies:?}"
+            );
+        }
+    };
+    ask_all(&mut quiet);
+    quiet.0.paused_until_us[0] = 1_000_000_000;
+    quiet.0.groups.iter_mut().for_each(|group| group.leader = Some(1));
+    ask_all(&mut quiet);
+    quiet.0.proxy.check_invariants();
+}
+
+#[test]
+fn more_reads_than_credit_are_answered_in_turn() {
+    use ringfort_session::PIPELINE_MAX;
+    let clients = CREDIT_REQUESTS / PIPELINE_MAX + 3;
+    let mut quiet = Quiet::new(clients);
+    quiet.0.paused_until_us = vec![400_000; 3];
+    for client in 0..clients {
+        quiet.say(client, &"GET k1\r\n".repeat(PIPELINE_MAX));
+    }
+    // The model asserts that no link has more than its credit.
+    for client in 0..clients {
+        let replies = quiet.replies(client, if client == 0 { 1_000_000 } else { 0 });
+        assert_eq!(replies, vec!["$-1\r\n"; PIPELINE_MAX]);
+    }
+}
