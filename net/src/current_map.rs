@@ -64,7 +64,9 @@ pub async fn survey(
                 answered.insert(node);
                 map = newer.filter(|newer| newer.epoch > map.epoch).unwrap_or(map);
             }
-            Ok(Some((Err(error), node))) => tracing::debug!(%node, %error, "this node gives no map"),
+            Ok(Some((Err(error), node))) => {
+                tracing::debug!(%node, %error, "cannot fetch the cluster map from this node")
+            }
             Ok(None) | Err(_) => return Survey { map, has_majority },
         }
     }

@@ -245,7 +245,7 @@ impl Faults {
         self.is_disk_slow.store(state.disk_slow.is_some(), Ordering::Relaxed);
         self.quick.notify_all();
         if let Err(error) = cut_open_sockets(state) {
-            tracing::error!(%error, "links cannot be cut");
+            tracing::error!(%error, "cannot cut links");
         }
         self.wake.notify_one();
         self.changed.send_replace(());

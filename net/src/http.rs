@@ -96,7 +96,7 @@ fn end_of_head(bytes: &[u8]) -> Option<usize> {
 
 /// The answer, and whether it is sent without its body.
 fn respond(head: &[u8], handler: &dyn Fn(&str) -> Option<Response>) -> (Response, bool) {
-    let bad = || (Response::text(400, "this is no HTTP/1.1 request"), false);
+    let bad = || (Response::text(400, "this is not an HTTP/1.1 request"), false);
     let line = head.split(|byte| *byte == b'\r').next().unwrap_or_default();
     let Ok(line) = core::str::from_utf8(line) else { return bad() };
     let words: Vec<&str> = line.split(' ').collect();
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_and_long_requests_are_cut() {
+    fn slow_and_long_requests_are_disconnected() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let ask = async |limit, request: &[u8]| {

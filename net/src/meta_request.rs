@@ -11,7 +11,7 @@ use ringfort_wire::map::ACCESS_SETTINGS;
 use ringfort_wire::{ClusterMap, MetaWrite, PeerSecret};
 use tokio::sync::Mutex;
 
-const QUEUED: &str = "TRYAGAIN other changes of the functions are under way; nothing was changed";
+const QUEUED: &str = "TRYAGAIN other changes of the functions are in progress; nothing was changed";
 const FORGOTTEN: &str =
     "ERR outcome unknown: too many changes of the functions were made at once; see FUNCTION LIST";
 

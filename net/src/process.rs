@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn linux_tells_of_this_process() {
+    fn usage_is_read_from_procfs() {
         let status = "Name:\ta\nVmHWM:\t     300 kB\nVmRSS:\t     200 kB\n";
         let stat = "1 (a ) b) S 0 1 1 0 -1 4194560 1 2 3 4 7 9 0 0 20 0 1 0 1 2 3";
         let usage = Usage { rss_bytes: 204_800, rss_peak_bytes: 307_200, cpu_system_ms: 90, cpu_user_ms: 70 };

@@ -225,7 +225,7 @@ pub fn run_with(options: ProxyOptions, front: Front) -> Result<(), ServerError> 
             _ = interrupt.recv() => {}
             never = watch_files => match never {},
         }
-        tracing::info!("stopping: what was read is still answered");
+        tracing::info!("stopping: answering the commands that were already read");
         tokio::select! {
             () = running.finish() => tracing::info!("stopped"),
             _ = terminate.recv() => {}

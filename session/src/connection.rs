@@ -88,7 +88,7 @@ impl Connection {
         if self.clients.takes_http_warning() {
             tracing::warn!(
                 client = %self.record.address.peer,
-                "an HTTP request came to a port for Redis clients and was cut off: a web page may be trying to send \
+                "disconnected a client that sent an HTTP request to a Redis port: a web page may be trying to send \
                  commands through a browser"
             );
         }

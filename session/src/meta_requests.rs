@@ -10,7 +10,7 @@ use ringfort_wire::MetaWrite;
 pub const META_REQUESTS_MAX: usize = 64;
 /// What a client is told beyond [`META_REQUESTS_MAX`].
 pub const TOO_MANY: &str =
-    "TRYAGAIN too many changes of the cluster's settings are under way; nothing was changed";
+    "TRYAGAIN too many changes of the cluster's settings are in progress; nothing was changed";
 
 /// The errands of one worker.
 #[derive(Debug, Default)]

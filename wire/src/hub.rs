@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_is_read_back_only_when_it_is_whole() {
+    fn a_hub_event_is_decoded_only_when_it_is_complete() {
         let ids = &[[1; 8], [2; 8]];
         let event =
             HubEvent::Message { partition: 3, publisher: 4, number: 5, ids, channel: b"c", payload: b"" };

@@ -80,7 +80,7 @@ impl WorkerStats {
     /// # Errors
     /// It is malformed.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
-        let mut r = Reader::new(body, "tally");
+        let mut r = Reader::new(body, "worker stats");
         let run = r.u64()?;
         let (hits, misses, expired, evicted) = (r.u64()?, r.u64()?, r.u64()?, r.u64()?);
         let (resident_bytes, replica_bytes, mut led_bytes) = (r.u64()?, r.u64()?, Vec::new());

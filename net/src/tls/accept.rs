@@ -83,9 +83,9 @@ enum Failure {
     Tls(rustls::Error),
     #[error("its handshake was not done within {} s", HANDSHAKE_TIMEOUT.as_secs())]
     Slow,
-    #[error("too many handshakes are under way, and its is the oldest")]
+    #[error("too many handshakes are in progress, and this one is the oldest")]
     Crowded,
-    #[error("it went away: {0}")]
+    #[error("it disconnected: {0}")]
     Gone(#[from] io::Error),
 }
 

@@ -110,7 +110,7 @@ impl Tls {
     pub async fn reload_on_change(&self) -> Infallible {
         use tokio::signal::unix::{SignalKind, signal};
         let mut hang_up = signal(SignalKind::hangup())
-            .inspect_err(|error| tracing::warn!(%error, "SIGHUP is not watched for"))
+            .inspect_err(|error| tracing::warn!(%error, "cannot install a handler for SIGHUP"))
             .ok();
         let mut loaded = self.loaded;
         let mut seen = loaded;
@@ -134,10 +134,10 @@ impl Tls {
         match self.files.read() {
             Ok(config) => {
                 *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
-                tracing::info!(cert = %self.files.cert.display(), "new TLS connections get the certificate read now");
+                tracing::info!(cert = %self.files.cert.display(), "reloaded the TLS certificate for new connections");
             }
             Err(error) => {
-                tracing::error!(%error, "TLS goes on with the certificate from before: this one cannot be used");
+                tracing::error!(%error, "cannot use the new TLS certificate: keeping the previous one");
             }
         }
     }

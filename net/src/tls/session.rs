@@ -41,7 +41,11 @@ impl TlsSession {
             match self.connection.read_tls(&mut bytes) {
                 Ok(1..) => self.is_ended |= self.connection.process_new_packets()?.peer_has_closed(),
                 // Nothing more is taken after the client's farewell, nor beyond the library's own bound.
-                Ok(0) | Err(_) => return Err(rustls::Error::General("too much, or a farewell".to_owned())),
+                Ok(0) | Err(_) => {
+                    return Err(rustls::Error::General(
+                        "the TLS record is too large, or the connection is closing".to_owned(),
+                    ));
+                }
             }
         }
         Ok(())

@@ -232,7 +232,7 @@ fn the_end_does_not_wait_for_a_client_that_does_not_read() {
 #[test]
 fn clients_are_asked_for_certificates_as_told() {
     let authority = Authority::new("auth");
-    let unauthenticated = Authority::new("stranger");
+    let other_authority = Authority::new("stranger");
     for (auth, without, with_wrong, with_right) in [
         (AuthClients::No, true, true, true),
         (AuthClients::Optional, true, false, true),
@@ -243,7 +243,7 @@ fn clients_are_asked_for_certificates_as_told() {
             let outcome = |config| ping(&mut connect(address, config, "localhost")).is_ok();
             assert_eq!(outcome(authority.client(&[version], false)), without, "{auth:?} {version:?}");
             assert_eq!(outcome(authority.client(&[version], true)), with_right, "{auth:?} {version:?}");
-            let mut wrong = unauthenticated.client(&[version], true);
+            let mut wrong = other_authority.client(&[version], true);
             let own = authority.client(&[version], false);
             // It trusts the server, and shows a certificate of its own authority.
             wrong.dangerous().set_certificate_verifier(verifier_of(&own, &authority));

@@ -48,7 +48,7 @@ pub(super) async fn fetch_maps(shared: &Shared) {
         } else if is_news && shared.maps.borrow().is_none() {
             tracing::info!(node = %address, %error, "no cluster map yet");
         } else {
-            tracing::debug!(node = %address, %error, "this node gives no map");
+            tracing::debug!(node = %address, %error, "cannot fetch the cluster map from this node");
         }
         tokio::time::sleep(MAP_INTERVAL_MIN).await;
     }
@@ -100,7 +100,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         let kind = tokio::select! {
             kind = timeout(time, peer::read_frame(&mut stream, &mut body)) => kind??,
             () = shared.map_wanted.notified(), if wait_ms != 0 => {
-                return Err(io::Error::other("another node knows more than this one"));
+                return Err(io::Error::other("another node has a newer cluster map than this one"));
             }
         };
         if kind != Kind::Map {

@@ -202,7 +202,7 @@ async fn serve(worker: &Worker, link: &LinkShell, mut read: OwnedReadHalf) -> io
             () = link.wake.notified() => {}
         }
         if link.is_ended.get() {
-            return io::Error::other("the map does not name it any more");
+            return io::Error::other("the node is no longer in the cluster map");
         }
     }
 }

@@ -45,7 +45,7 @@ pub(super) async fn serve_each<F: Future>(
     for listener in listeners {
         match tokio::net::TcpListener::from_std(listener) {
             Ok(listener) => services.push(Box::pin(serve(listener))),
-            Err(error) => return tracing::error!(%error, "a listener is of no use"),
+            Err(error) => return tracing::error!(%error, "cannot use a listener"),
         }
     }
     core::future::poll_fn(|context| {

@@ -141,7 +141,7 @@ impl Worker {
         let Some(stop_at_us) = self.stop_at_us.get() else { return false };
         let (clients, is_late) = (self.clients.count(), stop_at_us <= now_us);
         if is_late && clients > 0 {
-            tracing::warn!(clients, "these clients did not get or take all their replies in time");
+            tracing::warn!(clients, "some clients did not receive all their replies before the shutdown");
         }
         is_late || clients == 0 && !self.core.borrow().has_claims()
     }

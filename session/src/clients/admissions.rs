@@ -119,7 +119,7 @@ impl Clients {
         if revoked > 0 {
             tracing::warn!(
                 connections = revoked,
-                "this process learnt late that requirepass or protected-mode has changed: connections that it admitted \
+                "this process learned late that requirepass or protected-mode has changed: connections that it admitted \
                  meanwhile must authenticate"
             );
         }

@@ -6,7 +6,7 @@ use crate::connection::{Outcome, text};
 use crate::stats::{CommandSnapshot, bucket_end_us};
 use ringfort_resp::{CommandSpec, ReplyWriter};
 
-const DOCTOR: &str = "Ringfort watches no latency events. LATENCY HISTOGRAM and INFO latencystats show how long commands \
+const DOCTOR: &str = "Ringfort records no latency events. LATENCY HISTOGRAM and INFO latencystats show how long commands \
                       took, SLOWLOG GET which were slow.\n";
 
 pub(crate) fn execute(

@@ -28,7 +28,7 @@ const PATIENCE_US: u64 = 1_000_000;
 /// A place's number is its waiter's, followed by so many bits of its position.
 const POSITION_BITS: u32 = 16;
 
-const TOO_MANY: &str = "TRYAGAIN Too much is waiting here; the command was not executed";
+const TOO_MANY: &str = "TRYAGAIN Too many clients are blocked; the command was not executed";
 const NO_LEADER: &str = "CLUSTERDOWN A partition has no leader now; the command was not executed";
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 

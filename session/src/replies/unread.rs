@@ -92,7 +92,7 @@ impl Session {
         if self.connection.clients.all().count_held(&mut self.counted, held) {
             // The memory is needed now, and no error can follow a reply that is half sent.
             let client = &self.connection.record.address.peer;
-            tracing::warn!(%client, held, "clients hold too much memory: one that holds more than its share is cut");
+            tracing::warn!(%client, held, "clients use too much memory: disconnecting one that uses more than its share");
             (self.is_disconnected, self.start, self.input) = (true, 0, Vec::new());
             self.replies.drop_all();
             self.connection.clients.all().count_held(&mut self.counted, 0);

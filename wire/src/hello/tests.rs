@@ -104,7 +104,7 @@ fn the_same_secret_or_none_opens_a_link() {
 }
 
 #[test]
-fn who_lacks_the_secret_or_has_another_one_is_told() {
+fn a_missing_or_different_secret_is_reported() {
     let (one, other) = (secret("0123456789abcdef"), secret("fedcba9876543210"));
     for (secrets, why) in
         [([None, Some(&one)], LACKS), ([Some(&one), None], HAS), ([Some(&one), Some(&other)], DIFFERS)]

@@ -203,7 +203,7 @@ fn a_new_leader_neither_overtakes_nor_repeats() {
 }
 
 #[test]
-fn who_may_have_missed_something_is_cut() {
+fn a_subscriber_that_may_have_missed_a_message_is_disconnected() {
     let due = HubEvent::Due { partition: P, publisher: 5, number: 1 };
     let table: [(&[HubEvent<'_>], u64, &str); 6] = [
         (&[new_term(2, 1, false)], 6, ""),
@@ -229,7 +229,7 @@ fn who_may_have_missed_something_is_cut() {
 }
 
 #[test]
-fn watches_are_set_again_when_a_node_has_forgotten_them() {
+fn subscriptions_are_sent_again_when_a_node_has_forgotten_them() {
     let mut bench = Bench::new();
     bench.send_events(1, &[HubEvent::Forgot {}]);
     let is_set = |(_, body): &(Kind, Vec<u8>)| {
@@ -307,7 +307,7 @@ fn a_push_passes_a_reply_that_waits_and_splits_none() {
 }
 
 #[test]
-fn a_slow_subscriber_is_cut_at_either_limit() {
+fn a_slow_subscriber_is_disconnected_at_either_limit() {
     let payload = vec![b'x'; 9 << 20];
     for (messages, seconds, is_cut) in [(3, 59, false), (4, 0, true), (1, 61, true)] {
         let mut bench = Bench::new();

@@ -86,7 +86,7 @@ fn maps_only_grow() {
 }
 
 #[test]
-fn an_errand_is_answered_when_it_is_over() {
+fn a_meta_request_is_answered_when_it_completes() {
     let clients = Clients::new(1);
     let permit = || clients.accept(u64::MAX).unwrap();
     let mut proxy = Proxy::new(1, DEADLINE_US, clients.worker(0));

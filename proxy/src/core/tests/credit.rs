@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn lane_without_leader_holds_up_only_who_asks_it() {
+fn a_lane_without_a_leader_holds_up_only_its_own_clients() {
     use ringfort_session::PIPELINE_MAX;
     let crowd = LANE_REQUESTS_MAX / PIPELINE_MAX + 2;
     let mut quiet = Quiet::new(crowd + 1);
@@ -115,7 +115,7 @@ fn with_every_queue_at_capacity_one_all_is_answered_in_turn() {
 }
 
 #[test]
-fn who_waits_for_credit_of_a_node_that_answers_nothing_asks_another_one() {
+fn a_lane_waiting_for_credit_of_a_silent_node_tries_another_node() {
     let mut quiet = narrow(8);
     quiet.0.groups.iter_mut().for_each(|group| group.leader = Some(0));
     let ask_all = |quiet: &mut Quiet| {

@@ -40,7 +40,7 @@ fn write_that_may_be_executed_is_reported_as_unknown() {
 }
 
 #[test]
-fn full_disk_is_told_at_once_and_reads_go_on() {
+fn a_full_disk_is_reported_at_once_and_reads_continue() {
     let mut quiet = Quiet::new(1);
     quiet.say(0, "APPEND k1 <a>\r\n");
     assert_eq!(quiet.replies(0, 100_000), [":6\r\n"]);

@@ -5,13 +5,15 @@ use super::*;
 #[test]
 fn reads_behind_a_large_reply_wait_for_it_and_are_not_asked_again() {
     // Pieces of somebody's reply come all the while.
-    is_asked_once_while_signs_come("GET k1\r\n", |sim, link| sim.proxy.link_received(link, sim.now_us));
+    assert_sent_once_while_progress_is_reported("GET k1\r\n", |sim, link| {
+        sim.proxy.link_received(link, sim.now_us)
+    });
 }
 
 #[test]
 fn a_leader_that_is_at_a_long_command_is_not_asked_again() {
     for command in ["GET k1\r\n", "APPEND k1 <b>\r\n"] {
-        is_asked_once_while_signs_come(command, |sim, link| {
+        assert_sent_once_while_progress_is_reported(command, |sim, link| {
             let partition = sim.proxy.map().unwrap().partitions.of(slot_of(KEY.as_bytes()));
             sim.proxy.link_working(link, &partition.0.to_le_bytes(), sim.now_us).unwrap();
         });
@@ -62,7 +64,7 @@ fn a_proxy_that_stops_waits_one_more_deadline_for_a_leader_that_works() {
     assert!(replies[0].starts_with("-ERR outcome unknown"));
 }
 
-fn is_asked_once_while_signs_come(command: &str, sign: impl Fn(&mut Sim, LinkId)) {
+fn assert_sent_once_while_progress_is_reported(command: &str, sign: impl Fn(&mut Sim, LinkId)) {
     let mut quiet = Quiet::new(1);
     quiet.say(0, "APPEND k1 <a>\r\n");
     assert_eq!(quiet.replies(0, 100_000).len(), 1);

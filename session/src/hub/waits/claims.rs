@@ -85,7 +85,7 @@ impl Claims {
         let is_final = error.starts_with(b"WRONGTYPE") || error.starts_with(b"ERR outcome unknown");
         if is_final || PUT_BACK_TRIES <= put_back.tries {
             let (slot, error) = (put_back.slot.0, String::from_utf8_lossy(error.trim_ascii_end()));
-            tracing::warn!(slot, %error, "what was popped for a client that has gone could not be put back");
+            tracing::warn!(slot, %error, "could not put back an element that was popped for a disconnected client");
         } else {
             self.refused.push(PutBack { tries: put_back.tries + 1, ..put_back });
         }

@@ -257,7 +257,7 @@ fn slow_commands_are_kept() {
 }
 
 #[test]
-fn latencies_are_told_as_redis_tells_them() {
+fn latencies_are_reported_as_in_redis() {
     let mut pair = Pair::new();
     for us in [1u64, 3, 3, 100] {
         pair.set_now(0);
@@ -288,7 +288,7 @@ fn latencies_are_told_as_redis_tells_them() {
 }
 
 #[test]
-fn silent_clients_are_cut_after_the_timeout() {
+fn idle_clients_are_disconnected_after_the_timeout() {
     let mut pair = Pair::new();
     pair.set_now(60_000_000);
     pair.sessions.iter_mut().for_each(Session::disconnect_if_idle);

@@ -406,7 +406,7 @@ fn settings_need_a_map_to_be_set_but_not_to_be_seen() {
 }
 
 #[test]
-fn scans_and_questions_of_slots_go_to_the_slot() {
+fn scans_and_slot_queries_go_to_the_slot() {
     let slots = |host: &Fake, line: &str| {
         let mut session = session(if host.me.is_some() { Mode::Node } else { Mode::Proxy });
         session.push_input(format!("{line}\r\n").as_bytes());

@@ -114,7 +114,7 @@ fn full_pipeline_stops_decoding_until_an_answer_comes() {
 }
 
 #[test]
-fn large_replies_shorten_the_pipeline_so_that_the_client_is_not_cut() {
+fn large_replies_shorten_the_pipeline_so_that_the_client_stays_connected() {
     let mut session = session(Mode::Proxy);
     let reply = vec![b'x'; 3 << 20];
     see_replies(&mut session, 1, &reply);
@@ -152,7 +152,7 @@ fn unread_output_stops_decoding() {
 }
 
 #[test]
-fn who_holds_more_than_a_share_is_cut_when_all_hold_too_much() {
+fn a_client_above_its_share_is_disconnected_when_all_hold_too_much() {
     const MAX: usize = 1 << 20;
     let clients = Clients::with_held_max(1, MAX);
     let mut sessions: Vec<_> = (0..4)
@@ -190,7 +190,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn buffers_of_a_session_that_rests_are_given_back() {
+fn buffers_of_an_idle_session_are_freed() {
     let host = node();
     let mut session = session(Mode::Node);
     let burst = b"PING 0123456789012345678901234567890123456789\r\n".repeat(4000);

@@ -142,7 +142,7 @@ fn replies_beyond_the_limit_give_way_to_an_error() {
 }
 
 #[test]
-fn a_stranger_cannot_pile_up_replies() {
+fn an_unauthenticated_client_cannot_pile_up_replies() {
     let (host, mut session) = (with(&[PASSWORD]), session(Mode::Proxy));
     while session.wants_input() {
         session.push_input(&b"PING\r\n".repeat(20_000));

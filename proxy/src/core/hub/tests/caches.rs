@@ -83,7 +83,7 @@ fn a_cache_lasts_only_while_a_leader_vouches_in_time() {
 }
 
 #[test]
-fn a_cache_ends_with_its_office_and_none_begins_without_one() {
+fn a_cache_ends_with_its_leader_term_and_none_starts_without_one() {
     let (mut bench, client) = Bench::with("CLIENT TRACKING ON");
     bench.get(client);
     bench.send_events(1, &[HubEvent::Farewell { partition: P }]);
@@ -104,7 +104,7 @@ fn the_keys_go_with_the_last_client() {
 }
 
 #[test]
-fn an_event_is_told_once_and_a_gap_cuts_its_subscribers() {
+fn an_event_is_sent_once_and_a_gap_disconnects_its_subscribers() {
     for (untold, expected) in [(3, "message __key c"), (4, "message __key c"), (5, "cut")] {
         let (mut bench, client) = Bench::with("SUBSCRIBE __key");
         bench.send_events(
