@@ -95,5 +95,5 @@ fn a_second_signal_ends_a_proxy_that_waits_for_its_clients() {
     assert!(cluster.proxy().is_running(), "it does not wait for its client");
     cluster.proxy().stop();
     let said = cluster.proxy().output();
-    assert!(!said.contains("did not get or take all their replies"), "it waited to the end:\n{said}");
+    assert!(!said.contains("did not receive all their replies"), "it waited to the end:\n{said}");
 }

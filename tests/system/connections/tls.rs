@@ -417,7 +417,7 @@ fn a_renewed_certificate_serves_without_a_restart() {
     }
     // A broken certificate is logged, and the old one stays in use.
     fs::write(folder.join("server.crt"), "broken").expect("written");
-    let told = "TLS goes on with the certificate from before";
+    let told = "cannot use the new TLS certificate";
     eventually("the error of the proxy", START, || {
         if tls.cluster.proxy().output().contains(told) { Ok(()) } else { Err("not told".to_owned()) }
     });
