@@ -317,6 +317,20 @@ impl Command {
         (Self::Eval..=Self::FCallRo).contains(&self)
     }
 
+    /// Whether the command may write, and also have a reply that is far larger than its arguments. SET is not counted,
+    /// although its option GET makes it such a command.
+    #[inline]
+    pub fn may_return_data(self) -> bool {
+        !matches!(self, Self::Get | Self::Set)
+            && (matches!(self, Self::Exec | Self::Eval | Self::EvalSha | Self::FCall)
+                || matches!(self, Self::GetEx | Self::GetDel | Self::GetSet | Self::HGetDel | Self::HGetEx)
+                || matches!(self, Self::LPop | Self::RPop | Self::LMPop | Self::LMove | Self::RPopLPush)
+                || matches!(self, Self::SPop | Self::ZPopMin | Self::ZPopMax | Self::ZMPop)
+                || matches!(self, Self::XReadGroup | Self::XClaim | Self::XAutoClaim)
+                || matches!(self, Self::Sort | Self::GeoRadius | Self::GeoRadiusByMember)
+                || (Self::BLMove..=Self::BZPopMin).contains(&self))
+    }
+
     /// Whether it is FCALL or FCALL_RO.
     #[inline]
     pub fn is_function_call(self) -> bool {

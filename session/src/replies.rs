@@ -9,7 +9,7 @@ use crate::Ticket;
 use bytes::Bytes;
 use output::Output;
 use recent_args::ArgsRange;
-use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
+use ringfort_resp::{CommandSpec, Protocol, ReplyWriter};
 use ringfort_wire::carried;
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -133,19 +133,6 @@ impl Default for ReplyQueue {
     }
 }
 
-/// Whether a command may write, and have a reply that is far larger than its arguments.
-#[inline]
-fn may_return_data(command: Command) -> bool {
-    use Command as C;
-    !matches!(command, C::Get | C::Set)
-        && (matches!(command, C::GetEx | C::GetDel | C::GetSet | C::Exec | C::Eval | C::EvalSha | C::FCall)
-            || matches!(command, C::LPop | C::RPop | C::LMPop | C::LMove | C::RPopLPush | C::SPop)
-            || matches!(
-                command,
-                C::ZPopMin | C::ZPopMax | C::ZMPop | C::XReadGroup | C::XClaim | C::XAutoClaim
-            ))
-}
-
 /// Where a reply goes that is known at once and has to wait. Small ones that follow each other share one place.
 fn last_buffer<'a>(waiting: &'a mut VecDeque<Waiting>, spares: &mut Vec<Vec<u8>>) -> &'a mut Vec<u8> {
     let is_open = |last: &Waiting| {
@@ -211,7 +198,7 @@ impl ReplyQueue {
     /// Makes room for a reply that comes later.
     #[inline]
     pub(crate) fn expect_one(&mut self, asked: CommandInfo) -> Ticket {
-        if may_return_data(asked.spec.command) {
+        if asked.spec.command.may_return_data() {
             self.large_reply_bytes = self.large_reply_bytes.max(EXPECTED_BYTES_MAX / RETURNING_WRITES_MAX);
         }
         self.waiting.push_back(Waiting { asked: Some(asked), reply: None });
@@ -384,6 +371,7 @@ impl ReplyQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringfort_resp::Command;
 
     fn asked() -> CommandInfo {
         CommandInfo { spec: Command::Get.spec(), at_us: 0, args: ArgsRange::default(), is_silent: false }

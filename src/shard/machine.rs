@@ -19,6 +19,7 @@ pub(crate) use sessions::PARTITION_REPLY_BYTES_MAX;
 pub use sessions::SessionBytes;
 pub use snapshot::MachineRestorer;
 
+use super::backpressure::may_return_data;
 use prefetch::PrefetchedKeys;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{
@@ -81,6 +82,10 @@ pub struct Turns {
     pub(super) may_start_script: bool,
     /// Whether the last stop was for lack of that memory.
     pub(super) waits_to_start_script: bool,
+    /// Whether the links that wait for this replica's replies have room for a large one.
+    pub(super) may_return_data: bool,
+    /// Whether the last stop was for lack of that room.
+    pub(super) waits_for_link: bool,
 }
 
 /// Where an entry goes on that is not whole yet.
@@ -104,6 +109,8 @@ impl Turns {
             prefetched: RefCell::default(),
             may_start_script: true,
             waits_to_start_script: false,
+            may_return_data: true,
+            waits_for_link: false,
         }
     }
 
@@ -360,6 +367,11 @@ impl PartitionMachine {
             return Ok(()); // a new leader's first entry
         }
         if let Some(Stopped { position, running: Some((task, session, seq)), .. }) = &mut turns.stopped {
+            // Any slice may be the last one and produce the reply, so a started write waits for the link too.
+            turns.waits_for_link = !turns.may_return_data;
+            if turns.waits_for_link {
+                return Ok(());
+            }
             super::skip::reach(*position - 1);
             let Some(reply) = self.resume(task) else { return Ok(()) };
             answer(*position - 1, Status::Done(&reply));
@@ -374,7 +386,7 @@ impl PartitionMachine {
                 return Err(WireError::Malformed("memory limit"));
             }
         }
-        turns.waits_to_start_script = false;
+        (turns.waits_to_start_script, turns.waits_for_link) = (false, false);
         let Stopped { position: first, mut seed, .. } = turns.stopped.take().unwrap_or_else(|| {
             self.follow(index, &entry);
             Stopped { position: 0, seed: entry.seed, running: None }
@@ -386,8 +398,9 @@ impl PartitionMachine {
             let from_here = ops.clone();
             let Some(op) = ops.next() else { break };
             let lacks_memory = !turns.may_start_script && may_run_script(op.body);
-            if lacks_memory || steps < turns.spent / SLICES_PER_TURN {
-                turns.waits_to_start_script = lacks_memory;
+            let lacks_room = !turns.may_return_data && op.kind == OpKind::Command && may_return_data(op.body);
+            if lacks_memory || lacks_room || steps < turns.spent / SLICES_PER_TURN {
+                (turns.waits_to_start_script, turns.waits_for_link) = (lacks_memory, lacks_room);
                 turns.stopped = Some(Stopped { position, seed, running: None });
                 return Ok(());
             }

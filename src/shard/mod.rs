@@ -17,6 +17,7 @@
 //! - A reply is given at most once for each [`Origin`], and for a write only after its entry is applied.
 //! - A read that is answered saw the state of a moment, after it came, at which nobody else could lead.
 
+mod backpressure;
 mod expiry;
 pub mod fast_path;
 pub(crate) mod functions;

@@ -333,7 +333,7 @@ impl<D: Disk> WorkerCore<D> {
             || !self.ports.workers.is_empty()
             || self.local_hub.is_due
             || self.hub_service.as_deref().is_some_and(HubService::owes_answers)
-            || self.has_long_work()
+            || self.can_run_long_work()
             || !self.expiry.is_empty()
             || !self.replays.is_empty()
             || self.has_background_work()
@@ -580,6 +580,7 @@ impl<D: Disk> WorkerCore<D> {
         if self.ticks.is_multiple_of(PUBLISH_TICKS) {
             self.process_quarantined()?;
             self.report_working();
+            self.ports.check_progress();
             self.publish_digests();
         }
         if publishes {

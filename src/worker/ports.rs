@@ -7,7 +7,7 @@ use super::replies::{LargeReply, LinkReplies, ParkedRead};
 use crate::clock::Now;
 use crate::shard::limits::Limits;
 use crate::shard::raft::Message;
-use crate::shard::{Origin, Ports, Submission};
+use crate::shard::{Group, Origin, Ports, Submission};
 use bytes::Bytes;
 use ringfort_proxy::gather::Gather;
 use ringfort_resp::{Cursor, Protocol, ReplyWriter};
@@ -122,7 +122,7 @@ impl Peer {
 #[derive(Debug)]
 pub(super) struct PortTable {
     pub(super) worker: u16,
-    limits: Limits,
+    pub(super) limits: Limits,
     pub(super) map: Option<Arc<ClusterMap>>,
     leaders: Arc<Leaders>,
     pub(super) links: Slab<Link>,
@@ -142,6 +142,8 @@ pub(super) struct PortTable {
     /// Links and clients that have something to send.
     pub(super) touched_links: Vec<u64>,
     pub(super) touched_clients: Vec<u64>,
+    /// Links that have been congested since the last progress check.
+    congested_links: Vec<u64>,
     /// Links with room that is reserved in this turn.
     reserved_links: Vec<u64>,
     /// Whether a read with a large reply was executed in this turn.
@@ -169,6 +171,7 @@ impl PortTable {
             workers: Outbox::default(),
             touched_links: Vec::new(),
             touched_clients: Vec::new(),
+            congested_links: Vec::new(),
             reserved_links: Vec::new(),
             is_large_taken: false,
             next_large_us: 0,
@@ -359,6 +362,29 @@ impl PortTable {
             _ => state.replies.put(reply, &self.limits),
         }
         state.unanswered = state.unanswered.saturating_sub(1);
+        if state.replies.is_congested(&self.limits) && !self.congested_links.contains(&link) {
+            self.congested_links.push(link);
+        }
+    }
+
+    /// Whether `group` owes a reply on a congested link that is worth waiting for; see [`Group::admit_large_replies`].
+    #[inline]
+    pub(super) fn is_congested_for(&self, group: &Group) -> bool {
+        self.congested_links.iter().any(|&link| {
+            let replies = self.links.get(link).map(|state| &state.replies);
+            replies.is_some_and(|replies| replies.is_congested(&self.limits) && replies.is_progressing())
+                && group.owes_reply_on(link)
+        })
+    }
+
+    /// Measures the progress of every link, and forgets the links that are no longer congested.
+    pub(super) fn check_progress(&mut self) {
+        self.congested_links.clear();
+        for link in self.links.keys() {
+            let Some(state) = self.links.get_mut(link) else { continue };
+            state.replies.check_progress();
+            self.congested_links.extend(state.replies.is_congested(&self.limits).then_some(link));
+        }
     }
 
     /// Tells the proxies that a partition is at a long command.

@@ -15,8 +15,9 @@
 //! - Replies to reads have at most `reply_room_bytes` and one small reply more, and one large reply; beside them those of the
 //!   worker's few [long reads](crate::shard::long), which begin only when there is room.
 //! - What is parked is within the link's credit, and waits as long as the link lasts.
-//! - Replies to writes never wait for room. Each session bounds its own, and beyond a bound for the link a write is answered
-//!   `Retry`, so that the proxy asks for the reply again.
+//! - Replies to writes are never parked. While a link is [congested](LinkReplies::is_congested), leaders pause the writes that
+//!   would add to it. A link that is too slow to be waited for has a bound beyond which a write is answered `Retry`, so that
+//!   the proxy asks the partition for the reply again.
 
 mod delayed;
 
@@ -34,6 +35,12 @@ use std::collections::{BTreeSet, VecDeque};
 pub(super) const PARKED_LARGE_MAX: usize = 1024;
 /// Most bytes of large replies that wait on one link: one of some megabytes from each of 64 partitions.
 const LARGE_BYTES_MAX: usize = 512 << 20;
+/// A link is congested when its large replies are this many times `reply_room_bytes`: 256 MiB by default.
+const CONGESTED_ROOMS: usize = 32;
+/// Leaders wait only for a link that carries [`PROGRESS_PARTS`] parts within this many progress checks: 4 MiB in 2 s by default.
+/// Otherwise one stalled proxy would stop the partitions for everybody.
+const PROGRESS_CHECKS: u32 = 20;
+const PROGRESS_PARTS: u32 = 64;
 /// Capacity of a buffer that is kept when it is empty, bytes.
 const KEPT_BYTES: usize = 1 << 20;
 /// Parts of a reply from which on it is a bulk reply: as many bytes as for a client, with the limits of a process.
@@ -107,6 +114,14 @@ pub(super) struct LinkReplies {
     parked_small: VecDeque<ParkedRead>,
     parked_large: VecDeque<ParkedRead>,
     delayed: DelayedReads,
+    progress: Progress,
+}
+
+/// How fast the proxy takes the parts of large replies, since it last showed enough progress.
+#[derive(Debug, Default)]
+struct Progress {
+    parts: u32,
+    checks: u32,
 }
 
 impl LinkReplies {
@@ -148,6 +163,25 @@ impl LinkReplies {
             _ => reply.encode(&mut self.small),
         }
         self.delayed.release(reply.id);
+    }
+
+    /// Whether so many bytes of large replies wait that no more should be produced.
+    #[inline]
+    pub(super) fn is_congested(&self, limits: &Limits) -> bool {
+        self.large_bytes / CONGESTED_ROOMS >= limits.reply_room_bytes
+    }
+
+    /// Whether the proxy takes large replies fast enough that leaders may wait for it.
+    pub(super) fn is_progressing(&self) -> bool {
+        self.progress.checks < PROGRESS_CHECKS
+    }
+
+    /// Counts the time for which large replies have waited. It is called every 100 ms.
+    pub(super) fn check_progress(&mut self) {
+        match self.large.is_empty() || self.progress.parts >= PROGRESS_PARTS {
+            true => self.progress = Progress::default(),
+            false => self.progress.checks = self.progress.checks.saturating_add(1),
+        }
     }
 
     /// Takes a reply that is made of small ones.
@@ -249,6 +283,7 @@ impl LinkReplies {
     /// The proxy has taken a part. One that says so too often may have more ahead of it: that is its own loss.
     pub(super) fn part_taken(&mut self) {
         self.parts_ahead = self.parts_ahead.saturating_sub(1);
+        self.progress.parts = self.progress.parts.saturating_add(1);
     }
 
     /// Nobody waits for the rest of a large reply that is under way; one that is all sent already stays so.

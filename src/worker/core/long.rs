@@ -7,6 +7,7 @@ use super::script_memory::ScriptMemory;
 use crate::clock::{Clock, Now};
 use crate::log::Disk;
 use crate::shard::Group;
+use crate::worker::ports::PortTable;
 use std::collections::VecDeque;
 
 /// Most slices of one turn.
@@ -38,12 +39,18 @@ impl LongWork {
         self.scripts.update();
     }
 
-    /// Takes the next group that may have a slice. Groups that wait for the memory of scripts keep their places.
-    fn take_next(&mut self, groups: &Groups) -> Option<u16> {
+    /// Takes the next group that may have a slice. Paused groups keep their places.
+    fn take_next(&mut self, groups: &Groups, ports: &PortTable) -> Option<u16> {
         self.scripts.update();
-        let is_paused = |id: u16| groups.get(id).is_some_and(|group| self.scripts.pauses(group));
-        let position = self.groups.iter().position(|&id| !is_paused(id))?;
+        let position = self.groups.iter().position(|&id| !self.is_paused(id, groups, ports))?;
         self.groups.remove(position)
+    }
+
+    /// Whether a group waits for the memory of scripts, or for room on a proxy's link.
+    fn is_paused(&self, id: u16, groups: &Groups, ports: &PortTable) -> bool {
+        groups.get(id).is_some_and(|group| {
+            self.scripts.pauses(group) || group.waits_for_link() && ports.is_congested_for(group)
+        })
     }
 
     /// Notes that a group has long work, if it has, and gives it the next slice.
@@ -61,16 +68,23 @@ impl<D: Disk> WorkerCore<D> {
         !self.long.groups.is_empty()
     }
 
+    /// Whether a long command can run now. A worker whose groups all wait for a link sleeps until that link makes progress.
+    #[inline]
+    pub(super) fn can_run_long_work(&self) -> bool {
+        self.long.groups.iter().any(|&id| !self.long.is_paused(id, &self.groups, &self.ports))
+    }
+
     /// Does a slice of long work; under load more of them, for half as long as everything else has taken since the last one.
     pub(super) fn run_long_slices(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
         let share_us = self.long.paused_us.take().map_or(0, |us| now.boot_us.saturating_sub(us) / 2);
         for _ in 0..SLICES_MAX {
-            let Some(id) = self.long.take_next(&self.groups) else { break };
+            let Some(id) = self.long.take_next(&self.groups, &self.ports) else { break };
             let Some(group) = self.groups.get_mut(id) else { continue };
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.before_apply(group, &mut self.ports);
             }
             group.admit_scripts(self.long.scripts.admits_new_runs());
+            group.admit_large_replies(!self.ports.is_congested_for(group));
             let has_finished = group.resume(&mut self.ports).map_err(anyhow::Error::msg)?;
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.after_apply(group, &mut self.ports);

@@ -103,6 +103,7 @@ impl<D: Disk> WorkerCore<D> {
                 hub_service.before_apply(group, &mut self.ports);
             }
             group.admit_scripts(self.long.scripts.admits_new_runs());
+            group.admit_large_replies(!self.ports.is_congested_for(group));
             group.apply_taken(&mut self.ports).map_err(anyhow::Error::msg)?;
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.after_apply(group, &mut self.ports);

@@ -235,6 +235,50 @@ fn a_worker_drops_the_oldest_replies_when_its_partitions_keep_too_many() {
     }
 }
 
+/// A leader whose link is congested from 250,000 bytes on, after one write with a reply of 100,000 bytes was sent to each of
+/// its partitions and nothing was read. Also returns the keys of these writes.
+fn congested_leader(command: Command, args: impl Fn(&str) -> Vec<&str>) -> (Leader, Vec<String>) {
+    let mut leader = Leader::new(&sample_map());
+    let keys = leader.led_keys();
+    keys.iter().for_each(|key| leader.set(&[key, &"v".repeat(100_000)]));
+    leader.drain();
+    leader.node().ports.limits.reply_room_bytes = 250_000 / 32;
+    for (id, key) in (1..).zip(&keys) {
+        leader.submit(id, key, RequestKind::Write, &encode(command, &args(key)));
+    }
+    leader.run(500_000);
+    (leader, keys)
+}
+
+fn paused_groups(leader: &mut Leader) -> usize {
+    leader.node().groups().filter(|group| group.waits_for_link()).count()
+}
+
+#[test]
+fn writes_that_return_data_wait_until_their_link_has_room() {
+    const SLICED: &str = "for i = 1, 1e5 do end return redis.call('GETDEL', KEYS[1])";
+    let cases = [
+        congested_leader(Command::GetDel, |key| vec![key]),
+        congested_leader(Command::Set, |key| vec![key, "new", "get"]),
+        congested_leader(Command::Eval, |key| vec![SLICED, "1", key]),
+    ];
+    for (mut leader, keys) in cases {
+        assert!(keys.len() > 3);
+        assert_eq!(paused_groups(&mut leader), keys.len() - 3, "three replies congest the link");
+        assert!(!leader.node().wants_turn(), "a worker that waits for a link sleeps");
+        let replies = leader.take_replies();
+        assert_eq!(replies.iter().filter(|(_, reply)| reply == "large").count(), keys.len());
+    }
+}
+
+#[test]
+fn a_leader_does_not_wait_for_a_proxy_that_has_stalled() {
+    let (mut leader, _) = congested_leader(Command::GetDel, |key| vec![key]);
+    assert_ne!(paused_groups(&mut leader), 0);
+    leader.run(2_000_000);
+    assert_eq!(paused_groups(&mut leader), 0);
+}
+
 #[test]
 fn scripts_in_many_partitions_share_one_bound_on_memory() {
     const SCRIPT_BYTES: usize = 16 << 20;
