@@ -1,33 +1,34 @@
-//! What the workers of a node send each other: one [`Batch`] for each receiver and turn.
+//! Messages between the workers of a node, sent as one [`Batch`] per receiver and turn.
 //!
-//! A message for each command would cost an allocation, a push and a wake, and its reply as much again. A client has a
-//! bounded number of commands under way, so batches are bounded.
+//! A message per command would cost an allocation, a queue push and a wake-up, and its reply the same again. Batches
+//! are bounded because each client has a bounded number of commands in flight.
 
 use crate::shard::{Access, Origin};
 use ringfort_resp::{Command, Protocol};
 use ringfort_session::Ticket;
 use ringfort_wire::GroupId;
 
-/// A larger command or reply keeps a buffer of its own: a batch that grows would copy it again and again.
+/// Largest command or reply that is copied into a batch. A larger one gets its own buffer, because a growing batch
+/// would copy it repeatedly.
 const INLINE_BYTES_MAX: usize = 16 << 10;
-/// Most emptied batches that a worker keeps to send them again.
+/// Most emptied batches that a worker keeps for reuse.
 const SPARES_MAX: usize = 16;
-/// Room that each of them keeps.
+/// Capacity that a spare batch keeps.
 const SPARE_BYTES: usize = 128 << 10;
 const SPARE_ITEMS: usize = 2048;
 
-/// What one worker asks of another one of its node.
+/// A message from one worker to another of the same node.
 #[derive(Debug)]
 pub enum WorkerMessage {
-    /// All that the sender has for the receiver after a turn.
+    /// Everything that the sender has for the receiver after one turn.
     Batch(Batch),
     /// Execute a command of a client that is connected to the sender.
     Command {
         /// Where the answer goes.
         origin: Origin,
-        /// The group.
+        /// The Raft group that executes the command.
         group: GroupId,
-        /// What it does, and whose client it is.
+        /// Whether the command reads or writes, and its client's context.
         access: Access,
         /// Whether a read must see the writes queued before it.
         is_after_queued: bool,
@@ -40,7 +41,7 @@ pub enum WorkerMessage {
         origin: Origin,
         /// The command.
         command: Command,
-        /// The form of its reply.
+        /// The protocol version of the reply.
         protocol: Protocol,
         /// The encoded command.
         body: Vec<u8>,
@@ -51,14 +52,14 @@ pub enum WorkerMessage {
     ClientReply {
         /// The client.
         client: u64,
-        /// Its command.
+        /// The command's position among the client's replies.
         ticket: Ticket,
         /// The reply.
         reply: Vec<u8>,
     },
-    /// An answer for a command that the receiver gathers.
+    /// A partial reply to a command whose replies the receiver gathers.
     GatherReply {
-        /// The command.
+        /// The id of the gather.
         gather: u64,
         /// The reply.
         reply: Vec<u8>,
@@ -68,7 +69,7 @@ pub enum WorkerMessage {
 /// Commands, replies and other messages, in the order in which they were sent.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// Each with the number of its bytes.
+    /// The items, each with the length of its part of `bytes`.
     items: Vec<(Item, usize)>,
     bytes: Vec<u8>,
 }
@@ -76,26 +77,27 @@ pub struct Batch {
 /// One part of a [`Batch`].
 #[derive(Debug)]
 pub(super) enum Item {
-    /// As [`WorkerMessage::Command`]; its bytes are the body.
+    /// The inline form of [`WorkerMessage::Command`]. Its bytes are the body.
     Command { origin: Origin, group: GroupId, access: Access, is_after_queued: bool },
-    /// As [`WorkerMessage::ClientReply`]; its bytes are the reply.
+    /// The inline form of [`WorkerMessage::ClientReply`]. Its bytes are the reply.
     Reply { client: u64, ticket: Ticket },
-    /// Asks for an [`Item::FlushAck`] for this client of that worker.
+    /// Requests an [`Item::FlushAck`] for `client` of `worker`.
     FlushRequest { worker: u16, client: u64 },
-    /// The sender has had a turn with the client's commands: what it could answer at once is in this batch.
+    /// The sender has run a turn with the client's commands. Every reply that it could give at once is in this batch.
     FlushAck { client: u64 },
-    /// Its bytes are frames of that worker's hub.
+    /// Its bytes are encoded requests from the hub of `worker`.
     HubRequests { worker: u16 },
-    /// Its bytes are frames of that worker for the receiver's hub.
+    /// Its bytes are encoded events from `worker` for the receiver's hub.
     HubEvents { worker: u16 },
-    /// That worker's hub has taken so many of them.
+    /// The hub of `worker` has consumed `bytes` of the receiver's events.
     HubEventsTaken { worker: u16, bytes: usize },
-    /// What is rare, or large.
+    /// A rare or large message.
     Message(Box<WorkerMessage>),
 }
 
 impl Batch {
-    /// Whether it is no reason for a worker to end its rest: notes go on for ever, as beats.
+    /// Whether the batch holds only hub events and their acknowledgements. These must not end idle mode, because
+    /// heartbeats never stop.
     pub(super) fn is_quiet(&self) -> bool {
         self.items
             .iter()
@@ -113,12 +115,12 @@ impl Batch {
     }
 }
 
-/// What a worker has for the others.
+/// The batches that a worker is filling for the node's other workers.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    /// By receiver.
+    /// One batch per receiver, indexed by worker number.
     batches: Vec<Batch>,
-    /// Those whose batch is not empty.
+    /// The workers whose batch is not empty.
     receivers: Vec<u16>,
     spares: Vec<Batch>,
 }
@@ -158,7 +160,7 @@ impl Outbox {
         self.receivers.drain(..).map(take).collect()
     }
 
-    /// Keeps the buffers of a batch that was received: about as many go as come.
+    /// Keeps the buffers of a received batch for reuse. A worker sends about as many batches as it receives.
     pub(super) fn reuse(&mut self, mut batch: Batch) {
         if self.spares.len() < SPARES_MAX {
             batch.items.clear();
@@ -169,7 +171,7 @@ impl Outbox {
         }
     }
 
-    /// The batch to which the caller adds an item.
+    /// The batch for worker `to`. The caller must add an item to it.
     fn batch(&mut self, to: u16) -> &mut Batch {
         let at = usize::from(to);
         if self.batches.len() <= at {

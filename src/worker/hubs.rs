@@ -1,6 +1,11 @@
-//! The leaders' end of [watches](ringfort_wire::hub): the hubs that are attached to a worker, and what they are told.
+//! The leader's side of the [hub protocol](ringfort_wire::hub), which serves pub/sub, blocking commands and client-side
+//! caching.
 //!
-//! Subscriptions belong to the worker, whether it leads or not. What ends with an office belongs to its [`LeaderState`].
+//! A client is connected to a proxy or to any node, so it is rarely on the worker that leads its keys. Its hub attaches
+//! to that worker and sends hub requests; the worker sends hub events back. None of this is logged.
+//!
+//! Subscriptions belong to the worker, whether it leads or not. State that ends with a leader term belongs to that
+//! term's [`LeaderState`].
 
 mod blocking;
 mod caches;
@@ -21,12 +26,13 @@ use ringfort_wire::settings::EventLetters;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Time after which the next turn sends a beat, µs; a worker that rests has one each 100 ms.
+/// Time after which the next turn sends a heartbeat to the hubs, µs. An idle worker runs a turn every 100 ms.
 const HEARTBEAT_US: u64 = 150_000;
-/// How long a hub that went with subscriptions is named in receipts, µs: by then it has cut its subscribers by itself.
+/// How long receipts keep naming a hub that detached with subscriptions, µs. By then it has disconnected its
+/// subscribers itself.
 const DEPARTED_US: u64 = 20_000_000;
 
-/// The way to a hub.
+/// The path by which events reach a hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum HubRoute {
     /// A link of a proxy or of another node.
@@ -41,35 +47,35 @@ struct AttachedHub {
     route: HubRoute,
     hub: u64,
     serial: u64,
-    /// From its first `Sync` until it is forgotten.
+    /// True from the hub's first `Sync` until it is forgotten. Only a listening hub gets unsolicited events.
     is_listening: bool,
-    /// Whether it is another node's.
+    /// Whether the hub belongs to another node.
     is_foreign: bool,
     subscriptions: BTreeMap<u64, (Topic, Rc<[u8]>)>,
     name_bytes: usize,
 }
 
-/// Notes for a worker of this node.
+/// Encoded hub events for a worker of this node.
 #[derive(Debug, Default)]
 struct LocalOutbox {
     frames: Vec<u8>,
-    /// Sent, and not said to be taken.
+    /// Bytes that were sent and that the receiver has not acknowledged yet.
     ahead_bytes: usize,
 }
 
-/// The hubs, and how notes reach them.
+/// The attached hubs, and the routes by which events reach them.
 #[derive(Debug, Default)]
 struct AttachedHubs {
     attached: Slab<AttachedHub>,
     by_route: BTreeMap<HubRoute, u64>,
     outboxes: BTreeMap<u16, LocalOutbox>,
-    /// Those that have not kept up, and are still to be removed.
+    /// Hubs that fell behind and have yet to be detached.
     forgotten: Vec<HubRoute>,
     backlog_bytes_max: usize,
 }
 
 impl AttachedHubs {
-    /// Sends frames that a hub has asked for.
+    /// Sends frames that a hub has requested, without checking its backlog.
     fn put(&mut self, route: HubRoute, ports: &mut PortTable, encode: impl FnOnce(&mut Vec<u8>)) {
         match route {
             HubRoute::Worker(worker) => encode(&mut self.outboxes.entry(worker).or_default().frames),
@@ -83,7 +89,7 @@ impl AttachedHubs {
         }
     }
 
-    /// Sends a note unasked, or forgets a hub that has not taken those before.
+    /// Sends an unsolicited event, or forgets the hub if its backlog is over the limit.
     fn send(&mut self, hub_key: u64, event: &HubEvent<'_>, ports: &mut PortTable) {
         let Some(&AttachedHub { route, is_listening: true, .. }) = self.attached.get(hub_key) else { return };
         let backlog = match route {
@@ -114,12 +120,12 @@ impl AttachedHubs {
         self.put(route, ports, |out| HubEvent::Forgot {}.encode(out));
     }
 
-    /// Whether a hub's clients hear of this node's keys.
+    /// Whether a hub gets keyspace events and prefix invalidations from this node. Hubs of other nodes do not.
     fn receives_key_events(&self, hub_key: u64) -> bool {
         self.attached.get(hub_key).is_some_and(|attached| !attached.is_foreign)
     }
 
-    /// What a hub calls the origin of a write; 0: it is not one of its own.
+    /// The id by which a hub knows the origin of a write, or 0 if the write did not come from that hub.
     fn author(&self, hub_key: u64, origin: Origin) -> u64 {
         match (self.attached.get(hub_key).map(|attached| attached.route), origin) {
             (Some(HubRoute::Link(own)), Origin::Link { link, id }) if own == link => id,
@@ -134,17 +140,18 @@ impl AttachedHubs {
     }
 }
 
-/// Who watches one worker.
+/// One worker's service to the hubs that are attached to it.
 #[derive(Debug, Default)]
 pub(super) struct HubService {
     hubs: AttachedHubs,
-    /// Hubs that went with subscriptions, and until when they count as missing all that is published.
+    /// Hubs that detached with subscriptions, each with the time (µs) until which it counts as missing every
+    /// publication.
     departed: BTreeMap<u64, u64>,
     blocking: blocking::Blocking,
     topics: topics::Topics,
     events: events::KeyspaceEvents,
     caches: caches::Caches,
-    /// By partition.
+    /// The current leader term of each partition that this worker leads.
     leader_states: BTreeMap<u16, LeaderState>,
     publishing: publications::Publishing,
     heartbeat_us: u64,
@@ -152,7 +159,7 @@ pub(super) struct HubService {
 
 impl HubService {
     pub(super) fn new(limits: &Limits) -> Self {
-        // 64 MiB in a process: a message of the largest size may follow another.
+        // 64 MiB with the production limits, so that one message of the largest size may follow another.
         let backlog_bytes_max = limits.reply_room_bytes.saturating_mul(8).max(256);
         Self {
             hubs: AttachedHubs { backlog_bytes_max, ..AttachedHubs::default() },
@@ -161,10 +168,10 @@ impl HubService {
         }
     }
 
-    /// Takes what a hub tells.
+    /// Handles a request of the hub at `route`.
     ///
     /// # Errors
-    /// It is beyond the bounds that hubs keep: drop the link.
+    /// The request exceeds the limits that a hub must keep. The caller drops the link.
     pub(super) fn take(
         &mut self,
         route: HubRoute,
@@ -210,7 +217,7 @@ impl HubService {
     fn attach(&mut self, route: HubRoute, hub: u64, serial: u64, is_foreign: bool, now_us: u64) {
         self.detach(route, now_us);
         match self.hubs.find(hub) {
-            // What a broken link left behind may be read after its successor.
+            // An `Attach` left over from a broken link may be read after that of the link which replaced it.
             Some((_, other)) if serial < other.serial => return,
             Some((_, other)) => self.detach(other.route, now_us),
             None => {}
@@ -233,6 +240,7 @@ impl HubService {
         self.departed.remove(&state.hub);
         self.hubs.put(route, ports, |out| {
             HubEvent::Synced { serial }.encode(out);
+            // A hub that starts listening has missed the announcements of the current leader terms.
             if is_first {
                 let initial = self
                     .leader_states
@@ -243,7 +251,7 @@ impl HubService {
         });
     }
 
-    /// Ends all watches that came this way.
+    /// Detaches the hub at `route`, and drops its subscriptions, wait entries and tracked keys.
     pub(super) fn detach(&mut self, route: HubRoute, now_us: u64) {
         let Some(key) = self.hubs.by_route.remove(&route) else { return };
         let Some(attached) = self.hubs.attached.remove(key) else { return };
@@ -264,17 +272,17 @@ impl HubService {
         }
     }
 
-    /// A worker of this node has taken so many bytes of notes.
+    /// Records that a worker of this node has consumed `bytes` of hub events.
     pub(super) fn taken(&mut self, worker: u16, bytes: usize) {
         self.hubs.outboxes.entry(worker).or_default().ahead_bytes -= bytes;
     }
 
-    /// Takes the notes for this worker's own hub.
+    /// Takes the encoded events for this worker's own hub.
     pub(super) fn take_own_events(&mut self, worker: u16) -> Vec<u8> {
         self.hubs.outboxes.get_mut(&worker).map_or_else(Vec::new, |outbox| std::mem::take(&mut outbox.frames))
     }
 
-    /// Sends the beats that are due, and the notes for this node's other workers.
+    /// Sends a heartbeat if one is due, and the queued events for the node's other workers.
     pub(super) fn end_turn(&mut self, ports: &mut PortTable) {
         let now_us = ports.now_us;
         if self.heartbeat_us + HEARTBEAT_US <= now_us {

@@ -1,4 +1,7 @@
-//! A worker: one thread that owns the partitions p with p mod workers = its number.
+//! A worker: one thread that owns the replicas of every partition p for which p mod workers is its number.
+//!
+//! [`WorkerCore`] is the state machine, which the simulator also runs. [`shell`] gives it a thread, sockets and a
+//! clock.
 
 pub mod core;
 mod exchange;

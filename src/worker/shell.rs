@@ -1,7 +1,8 @@
 //! A worker's thread: moves bytes between sockets and the [`WorkerCore`], and runs its turns.
 //!
-//! Tasks of links only read into the core and ask for a turn, which runs after them and reads the clients that are ready. Nobody
-//! awaits a send: what a socket does not take at once stays in a bounded buffer, and a task sends it when there is room.
+//! A link's task only feeds its input to the core and requests a turn. The turn runs after those tasks, and itself
+//! reads the clients that are ready. No send is awaited: bytes that a socket does not accept stay in a bounded buffer,
+//! and a task sends them when there is room.
 
 mod alarm;
 mod clients;
@@ -38,33 +39,33 @@ use threads::{job_thread, yield_to_turns};
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 
-/// Most bytes read from one link at a time, so that none holds up the others.
+/// Most bytes read from one link at a time, so that no link starves the others.
 const READ_BYTES: usize = 64 << 10;
-/// Most bytes written to one socket before the others have their turn.
+/// Most bytes written to one socket before the other sockets are served.
 const WRITE_BYTES: usize = 128 << 10;
 
-/// How a worker's thread is started.
+/// Options for starting a worker's thread.
 #[derive(Debug)]
 pub struct ShellOptions {
-    /// For the core.
+    /// Options of the worker's core.
     pub core: WorkerOptions,
-    /// Folder of its log.
+    /// Folder of the worker's log.
     pub folder: PathBuf,
     /// The map to start from.
     pub map: Arc<ClusterMap>,
-    /// What all workers share.
+    /// State shared by all workers of the node.
     pub shared: Arc<Shared>,
-    /// What is proven on every link to another node.
+    /// The secret that authenticates every link to another node, if there is one.
     pub secret: Option<PeerSecret>,
     /// The queues of all workers of the node, this one's included.
     pub inboxes: Vec<Arc<Inbox>>,
 }
 
-/// Runs a worker until [`Input::Stop`]; `ready` is called when its snapshots are loaded, and it works when that returns.
-/// The worker's first turns replay the logs of its partitions.
+/// Runs a worker until [`Input::Stop`]. Calls `ready` once the snapshots are loaded, and starts running turns when it
+/// returns. The first turns replay the logs of the worker's partitions.
 ///
 /// # Errors
-/// Its data cannot be read, or it cannot go on: the process must stop.
+/// The worker's data cannot be read, or the worker cannot continue. The process must stop.
 pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
     let disk = FsDisk::open(&options.folder)?;
     let core = WorkerCore::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk)?;
@@ -107,16 +108,19 @@ pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
     let result = shell.main(&runtime);
     let last_sync = shell.core.borrow_mut().last_sync();
     let inbox = Arc::clone(&shell.inbox);
+    // Drop the shell, and the tasks that hold it, before joining: the job threads end when their senders are gone.
     drop(shell);
     drop(runtime);
     let _ = (sync_thread.join(), snapshot_thread.join());
     result.map_err(|error| first_cause(error, &inbox))?;
+    // Check for a failed sync before the final one, which might succeed although data was lost.
     late_failure(&inbox)?;
     failpoint::hit(Point::StopSync)?;
     last_sync.run().map_err(|error| first_cause(error.into(), &inbox))
 }
 
-/// Once a sync has failed the log refuses everything; why it has may still be on its way from the log's thread.
+/// Replaces [`LogError::Failed`] with its cause. After a failed sync the log refuses everything, and the log thread's
+/// report of the real error may still be in the inbox.
 fn first_cause(error: anyhow::Error, inbox: &Inbox) -> anyhow::Error {
     if !matches!(error.downcast_ref(), Some(LogError::Failed)) {
         return error;
@@ -129,7 +133,8 @@ fn first_cause(error: anyhow::Error, inbox: &Inbox) -> anyhow::Error {
     error
 }
 
-/// What was under way when the worker stopped may have met a failed sync, after which the stop is none as planned.
+/// Returns the error of any job that hit a failed sync while the worker was stopping. Such a stop must not count as
+/// clean.
 fn late_failure(inbox: &Inbox) -> anyhow::Result<()> {
     while let Some(input) = inbox.queue.pop() {
         match input {
@@ -158,9 +163,9 @@ struct Shell {
     syncs: crossbeam::channel::Sender<Job<FsDisk>>,
     snapshots: crossbeam::channel::Sender<Job<FsDisk>>,
     transfers: snapshots::Transfers,
-    /// Received snapshots (group, index) whose sender waits to hear that they are durable.
+    /// Received snapshots, by group and index, whose sender waits for them to become durable.
     received: RefCell<BTreeMap<(u16, u64), oneshot::Sender<bool>>>,
-    /// Changes of the cluster map, by their numbers, whose sender waits.
+    /// Cluster map changes whose sender waits for the answer, by number.
     meta_writes: RefCell<BTreeMap<u64, oneshot::Sender<MetaAnswer>>>,
     meta_number: Cell<u64>,
     node: NodeId,
@@ -170,7 +175,7 @@ struct Shell {
     clients: Rc<Sockets<WorkerCore<FsDisk>>>,
     hub_links: RefCell<hub::HubLinks>,
     is_leaving: Cell<bool>,
-    /// For replies of megabytes to clients and proxies.
+    /// Paces multi-megabyte replies to clients and proxies.
     pace: Rc<BulkPace>,
 }
 
@@ -182,6 +187,7 @@ impl Shell {
         self.inbox.turns.run(runtime, LocalSet::new(), |cx| {
             self.clients.receive();
             let now = self.clock.now();
+            // Advance the core's time before it sees the inputs of other threads.
             self.core.borrow_mut().pass_time(now);
             if self.take_inputs()? {
                 return Poll::Ready(Ok(()));
@@ -190,6 +196,7 @@ impl Shell {
             self.flush();
             let core = self.core.borrow();
             let next_us = core.next_tick_us();
+            // Re-arm the alarm if the deadline has moved or passed, and use the occasion to open missing links.
             if next_us != alarm_us || alarm_us <= now.boot_us {
                 alarm.set(next_us, cx)?;
                 alarm_us = next_us;
@@ -200,7 +207,8 @@ impl Shell {
                 self.inbox.turns.request();
             }
             if core.has_long_work() {
-                // This thread will not sleep for a while: whoever it has just woken on its processor goes first.
+                // This thread will not sleep for a while, so let any thread that it has just woken on this CPU run
+                // first.
                 std::thread::yield_now();
             }
             Poll::Pending
@@ -236,7 +244,7 @@ impl Shell {
         self.clients.send(clients.into_iter(), now);
         for (number, answer) in self.core.borrow_mut().take_meta_answers() {
             if let Some(sender) = self.meta_writes.borrow_mut().remove(&number) {
-                // Nobody waits any more when the link broke.
+                // The receiver is gone if the link broke.
                 let _ = sender.send(answer);
             }
         }

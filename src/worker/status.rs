@@ -1,14 +1,14 @@
-//! What a worker tells of itself for metrics. It counts in plain fields and publishes a copy every 100 ms (at rest every
-//! second), so that counting costs an addition.
+//! A worker's metrics. The worker counts in ordinary fields and publishes a copy every 100 ms (every second when idle),
+//! so counting costs only an addition.
 
 use ringfort_session::stats::Histogram;
 
-/// Durations: how many, and their sum.
+/// A histogram of durations, and their sum.
 #[derive(Debug, Clone, Default)]
 pub struct Durations {
-    /// By their length.
+    /// Number of durations in each bucket.
     pub histogram: Histogram,
-    /// Their sum, µs.
+    /// Sum of the durations, µs.
     pub micros: u64,
 }
 
@@ -19,7 +19,7 @@ impl Durations {
         self.micros += us;
     }
 
-    /// Counts so many durations of one length.
+    /// Counts `count` durations of `us` each.
     pub fn record_many(&mut self, us: u64, count: u64) {
         self.histogram.record_many(us, count);
         self.micros += us * count;
@@ -34,35 +34,35 @@ impl Durations {
     }
 }
 
-/// A worker's counts since its start, and its sizes now.
+/// A worker's counters since it started, and its current gauges.
 #[derive(Debug, Clone, Default)]
 pub struct WorkerStatus {
-    /// When it was published, µs since the machine's boot; 0 = the worker does not run yet.
+    /// When this copy was published, µs since the machine booted; 0 until the worker runs.
     pub published_us: u64,
     /// From the proposal of an entry to its application by the leader.
     pub commits: Durations,
-    /// The ages at which followers answered reads at once.
+    /// How stale followers were when they answered reads without waiting.
     pub follower_reads: Durations,
-    /// Syncs of the log.
+    /// Durations of log syncs.
     pub syncs: Durations,
-    /// Snapshots of own groups that were begun.
+    /// Snapshots of local replicas that were started.
     pub snapshots_written: u64,
     /// Snapshots delivered to other nodes.
     pub snapshots_sent: u64,
-    /// Snapshots of other nodes that were taken over.
+    /// Snapshots from other nodes that were installed.
     pub snapshots_installed: u64,
     /// Bytes of all log segments.
     pub log_bytes: u64,
-    /// Log segments.
+    /// Number of log segments.
     pub log_segments: u64,
-    /// Links of proxies.
+    /// Number of open proxy links.
     pub links: u64,
     /// The newest feature level that all linked proxies know; `None` without any.
     pub proxy_level: Option<u16>,
-    /// Requests of proxies that are not answered: the credit in use.
+    /// Unanswered requests of proxies, which is the credit in use.
     pub link_requests: u64,
     /// Whether the disk is so full that writes are refused.
     pub is_disk_full: bool,
-    /// Whether the disk is so slow that others are to lead.
+    /// Whether the disk is so slow that other nodes should lead.
     pub is_disk_slow: bool,
 }

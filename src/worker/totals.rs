@@ -1,9 +1,10 @@
-//! What a worker's replicas of partitions have counted since its start, ended replicas included: no count ever falls.
+//! Counters summed over a worker's partition replicas since it started. Removed replicas are included, so no counter
+//! ever decreases.
 
 use crate::shard::Group;
 use ringfort_wire::worker_stats::KeyEvents;
 
-/// Sums of [`Activity`](crate::shard::Activity)'s counts, and more.
+/// Sums of the counters of [`Activity`](crate::shard::Activity) and of key events.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
     pub(crate) events: KeyEvents,
@@ -19,7 +20,7 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    /// Those of one replica.
+    /// The counters of one replica.
     pub(super) fn of(group: &Group) -> Self {
         let (activity, events) = group.counts();
         Self {

@@ -1,11 +1,12 @@
-//! The lines in which the waiters of one office stand. A leader takes nothing for them: it makes *offers*.
+//! The leader's wait queues for blocking commands. The leader never pops for a blocked client: it sends an *offer* to
+//! the client's hub, which then pops with an ordinary write.
 //!
 //! ```text
-//!  Enter --> arrived --state readable--> unproven --lease or round--> in its line <--Pass--> offered
+//!  Enter --> arrived --state readable--> unconfirmed --lease or round--> queued <--Pass--> offered
 //! ```
 //!
-//! The first answer is a read: that a key is empty, or what `$` stands for, must not come from a deposed leader.
-//! A line is looked at only when its key or its waiters have changed.
+//! The first answer to an `Enter` is a linearizable read: a deposed leader must not say that a key is empty, or what
+//! `$` stands for. A queue is checked only when its key or its waiters have changed.
 
 mod ack_waiters;
 mod condition;
@@ -26,23 +27,24 @@ use std::mem::{replace, take};
 use std::rc::Rc;
 use wait_queue::{QueuePosition, WaitQueue};
 
-/// Time after which an offer that is neither used nor passed holds no element back any more, µs.
+/// Time after which an unanswered offer stops reserving an element, µs.
 const OFFER_US: u64 = 100_000;
-/// Time that the waiters of all hubs get to come over from the last office, so that they keep their order, µs.
+/// Time for which a new leader holds offers back, µs, so that the waiters of all hubs can re-enter and keep their
+/// order.
 const GATHER_US: u64 = 20_000;
 
-/// Changes that can fill a key.
+/// Event classes that can give a key something to pop.
 const FILLING: u16 = EventClass::Generic as u16
     | EventClass::List as u16
     | EventClass::SortedSet as u16
     | EventClass::Stream as u16;
-/// Others that can end a stream, and so the wait of its groups.
+/// Further event classes that can remove a stream, which ends the wait of its consumer groups.
 const ENDING: u16 = EventClass::String as u16
     | EventClass::Set as u16
     | EventClass::Expired as u16
     | EventClass::Evicted as u16;
 
-/// A watcher, and its number of a place.
+/// A hub's key, and that hub's id for a wait entry.
 type WaitId = (u64, u64);
 
 #[derive(Debug)]
@@ -50,10 +52,10 @@ struct WaitEntry {
     database: u8,
     key: Rc<[u8]>,
     condition: WaitCondition,
-    /// May be before this machine started.
+    /// When the client blocked, µs since boot. Negative if that was before this machine booted.
     since_us: i64,
     is_first: bool,
-    /// The ReadIndex round that its first answer waits for.
+    /// The ReadIndex round that the entry's first answer waits for.
     round: u64,
     offered_us: u64,
 }
@@ -72,7 +74,7 @@ impl WaitEntry {
     }
 }
 
-/// The lines of one key.
+/// The wait queues of one key, sorted by condition.
 #[derive(Debug, Default)]
 struct BlockedKey {
     queues: Vec<(WaitCondition, WaitQueue)>,
@@ -82,12 +84,13 @@ struct BlockedKey {
 #[derive(Debug, Default)]
 struct KeyIndex {
     by_database: [BTreeMap<Rc<[u8]>, BlockedKey>; DATABASES as usize],
-    /// Those to look at, in the order in which their keys changed.
+    /// Keys whose queues must be checked, in the order in which they changed.
     ready: Vec<(u8, Rc<[u8]>)>,
 }
 
 impl KeyIndex {
-    /// The line of a place, which will be looked at, and dropped if it is empty then.
+    /// The queue of a wait entry, created if needed. Marks the key as ready, so the next check drops the queue if it is
+    /// empty.
     fn queue_of(&mut self, entry: &WaitEntry) -> &mut WaitQueue {
         let blocked_key =
             self.by_database[usize::from(entry.database)].entry(Rc::clone(&entry.key)).or_default();
@@ -120,17 +123,17 @@ impl KeyIndex {
     }
 }
 
-/// Who waits in one office.
+/// The blocked clients of one partition, during one leader term.
 #[derive(Debug, Default)]
 struct BlockedKeys {
     partition: u16,
     entries: BTreeMap<WaitId, WaitEntry>,
-    /// Of each watcher's places.
+    /// Total size of each hub's wait entries, by hub key.
     bytes: BTreeMap<u64, usize>,
-    /// Places of consumers of groups.
+    /// Number of wait entries that belong to consumer groups.
     consumers: usize,
     arrived: BTreeSet<WaitId>,
-    /// By their rounds.
+    /// Entries that wait for leadership to be confirmed, ordered by ReadIndex round.
     unconfirmed: BTreeSet<(u64, WaitId)>,
     keys: KeyIndex,
     ack_waiters: AckWaiters,
@@ -150,6 +153,7 @@ impl BlockedKeys {
         }
         *bytes += entry.bytes();
         self.consumers += usize::from(entry.condition.group().is_some());
+        // This client was already blocked under an earlier leader, so others that waited longer may still be coming.
         if !entry.is_first {
             self.gathers_until_us.get_or_insert(now_us + GATHER_US);
         }
@@ -168,6 +172,7 @@ impl BlockedKeys {
         let Some(entry) = self.entries.remove(&id) else { return };
         self.bytes.entry(id.0).and_modify(|bytes| *bytes -= entry.bytes());
         self.consumers -= usize::from(entry.condition.group().is_some());
+        // An entry that has had no first answer is in no queue yet.
         if self.arrived.remove(&id) || self.unconfirmed.remove(&(entry.round, id)) {
             return;
         }
@@ -185,7 +190,8 @@ impl BlockedKeys {
             && self.ack_waiters.is_empty())
     }
 
-    /// Fixes what newcomers mean by "now", before the turn applies what came after them.
+    /// Resolves `$` and WAIT's log index for new entries. Must run before the turn applies writes that arrived after
+    /// them.
     fn resolve_arrivals(&mut self, group: &mut Group, now: Now) {
         let round = group.await_round();
         let Some((store, now_ms)) = group.settled_store(now) else { return };
@@ -208,6 +214,7 @@ impl BlockedKeys {
     fn serve(&mut self, group: &Group, now: Now, send: &mut impl FnMut(u64, HubEvent<'_>)) {
         let Some((store, now_ms)) = group.settled_store(now) else { return };
         let partition = self.partition;
+        // Queue the new entries for which leadership has been confirmed.
         while let Some(&(round, id)) = self.unconfirmed.first()
             && round <= group.proven_round(now)
         {
@@ -217,7 +224,8 @@ impl BlockedKeys {
                 self.ack_waiters.add(index, id);
                 continue;
             }
-            // Who waits already waits on when its key gets another type.
+            // Only a client that has just blocked gets a type error. One that was already waiting keeps waiting when
+            // the key changes type.
             let is_faulty = entry.is_first && entry.condition.is_faulty(store, entry.name(), now_ms);
             self.keys.queue_of(entry).join(entry.position(id), !is_faulty);
             if is_faulty {
@@ -254,7 +262,7 @@ impl BlockedKeys {
         }
     }
 
-    /// While fewer offers are out than a key has elements, the next in line gets one.
+    /// Sends offers to the waiters of a key, in order, until as many are outstanding as the key has elements.
     fn offer(
         &mut self,
         name: Name<'_>,
@@ -280,8 +288,8 @@ impl BlockedKeys {
                 self.offers.push_back((now_us, (hub_key, id)));
                 send(hub_key, if is_new { entered(id, true) } else { HubEvent::Offer { partition, id } });
             }
-            // An offer that is out may have been used already. Told that nothing is left, a newcomer would take from a key
-            // of a lower priority.
+            // Report "nothing for you" to new waiters only if that is certain. An outstanding offer may have been used
+            // already, and a new waiter that is wrongly turned down would pop from a key of lower priority.
             if !matches!(condition, WaitCondition::List | WaitCondition::SortedSet)
                 || supply < queue.waiting()
             {
@@ -297,17 +305,16 @@ impl BlockedKeys {
     }
 }
 
-/// The halls of one worker.
+/// The blocked clients of all partitions that one worker leads.
 #[derive(Debug, Default)]
 pub(super) struct Blocking {
-    /// By partition.
     by_partition: BTreeMap<u16, BlockedKeys>,
-    /// Those that need turns.
+    /// Partitions that the next turn must serve.
     due: BTreeSet<u16>,
 }
 
 impl Blocking {
-    /// The classes of changes that a partition's lines need.
+    /// The event classes that the store must record for a partition's wait queues.
     pub(super) fn wanted_changes(&self, partition: u16) -> u16 {
         let blocked = self.by_partition.get(&partition).filter(|blocked| !blocked.entries.is_empty());
         blocked.map_or(0, |blocked| if blocked.consumers == 0 { FILLING } else { FILLING | ENDING })
@@ -343,7 +350,7 @@ impl Blocking {
 }
 
 impl HubService {
-    /// Takes what a hub tells of a place.
+    /// Handles [`HubRequest::Enter`], [`HubRequest::Pass`] or [`HubRequest::Leave`].
     pub(super) fn handle_blocking_request(
         &mut self,
         hub_key: u64,
@@ -397,7 +404,7 @@ impl HubService {
         Ok(())
     }
 
-    /// The partitions in which newcomers wait for their first answer.
+    /// The partitions in which new wait entries have had no first answer yet.
     pub(in crate::worker) fn partitions_with_arrivals(&self) -> Vec<u16> {
         let by_partition =
             self.blocking.due.iter().filter_map(|partition| self.blocking.by_partition.get(partition));
@@ -407,12 +414,13 @@ impl HubService {
             .collect()
     }
 
-    /// Has one of them use its lease or ask for a round.
+    /// Resolves a partition's new wait entries, and confirms leadership for them by the lease or a ReadIndex round.
     pub(in crate::worker) fn resolve_arrivals(&mut self, partition: u16, group: &mut Group, now: Now) {
         self.blocking.change(partition, |blocked| blocked.resolve_arrivals(group, now));
     }
 
-    /// Answers newcomers and makes offers. Each note answers an `Enter` or a `Pass`, which bounds them.
+    /// Answers new wait entries and sends offers. The backlog is not checked: each event answers an `Enter` or a
+    /// `Pass`, which bounds their number.
     pub(in crate::worker) fn serve_blocked_clients<'g>(
         &mut self,
         group_of: impl Fn(u16) -> Option<&'g Group>,

@@ -1,4 +1,7 @@
-//! Which hubs have clients that cache which keys, and the proof that they have been told of every change.
+//! Client-side caching on the leader: tracks which hubs cache which keys, and sends them invalidations.
+//!
+//! Silence does not prove that a cache is fresh, because a deposed leader sees no writes. So a hub sends probes, and
+//! the leader answers each only once it knows that it still led after the probe arrived.
 
 use super::HubService;
 use crate::shard::Origin;
@@ -11,14 +14,14 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-/// A partition, the hash of a key, and a watcher.
+/// A tracked key: its partition, its hash, and the key of the hub that caches it.
 type Tracked = (u16, u64, u64);
 
 #[derive(Debug)]
 struct Probe {
     leader_term: LeaderTerm,
     asked_us: u64,
-    /// The first ReadIndex round that was issued after it came.
+    /// The first ReadIndex round that was issued after the probe arrived; `u64::MAX` until a turn has seen it.
     round: u64,
 }
 
@@ -26,7 +29,7 @@ struct Probe {
 pub(super) struct Caches {
     tracked: BTreeSet<Tracked>,
     tracked_max: usize,
-    /// By partition and watcher.
+    /// Unanswered probes, by partition and hub key.
     probes: BTreeMap<(u16, u64), Probe>,
 }
 
@@ -36,7 +39,7 @@ fn all_of(partition: u16) -> RangeInclusive<Tracked> {
 
 impl Caches {
     pub(super) fn new(limits: &Limits) -> Self {
-        // 2^20 in a process.
+        // 2^20 with the production limits.
         Self { tracked_max: (limits.reply_room_bytes / 8).max(1), ..Self::default() }
     }
 
@@ -52,7 +55,7 @@ impl Caches {
 }
 
 impl HubService {
-    /// Takes [`HubRequest::Track`], [`HubRequest::Untrack`] or [`HubRequest::Probe`].
+    /// Handles [`HubRequest::Track`], [`HubRequest::Untrack`] or [`HubRequest::Probe`].
     pub(super) fn handle_cache_request(
         &mut self,
         hub_key: u64,
@@ -66,7 +69,8 @@ impl HubService {
         match *request {
             HubRequest::Track { partition, office: leader_term, hash } if holds(partition, leader_term) => {
                 let new = (partition, hash, hub_key);
-                // The next hash is as good as a random one.
+                // If the table is full, evict a key and invalidate it. The next hash in order is as good as a random
+                // one.
                 if *tracked_max <= tracked.len()
                     && let Some(&(partition, hash, of)) = tracked.range(new..).chain(&*tracked).next()
                 {
@@ -94,7 +98,7 @@ impl HubService {
         self.topics.has_any(Topic::Prefix) || self.caches.tracked.range(all_of(partition)).next().is_some()
     }
 
-    /// Tells hubs of changes; `origin_of` knows who asked for one.
+    /// Sends invalidations for `changes` to the hubs. `origin_of` returns who requested a change.
     pub(super) fn invalidate(
         &mut self,
         partition: u16,
@@ -118,7 +122,7 @@ impl HubService {
             let send = |&(.., hub_key): &Tracked| {
                 let author = self.hubs.author(hub_key, origin);
                 self.hubs.send(hub_key, &HubEvent::Changed { partition, hash, author }, ports);
-                // With NOLOOP the author goes on caching it.
+                // Stop tracking the key, except for the author's hub: with NOLOOP the author keeps caching it.
                 author == 0
             };
             self.caches
@@ -141,7 +145,8 @@ impl HubService {
         }
     }
 
-    /// Answers the probes after which a replica is known to have led. One that is cut off hears of no writes.
+    /// Answers each probe after whose arrival the replica is known to have still led. A partitioned leader must stay
+    /// silent, because it does not see new writes.
     pub(in crate::worker) fn answer_probes(
         &mut self,
         proven: impl Fn(u16, LeaderTerm) -> u64,

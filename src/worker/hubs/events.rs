@@ -1,6 +1,8 @@
-//! Keyspace events. A leader tells what it applies while it leads, entries of its predecessor too.
+//! Keyspace notifications. A leader publishes the changes that it applies while it leads, including those of its
+//! predecessor's entries.
 //!
-//! Hubs also learn where an office began and how far it has got. By that they drop what is repeated, and notice a gap.
+//! It also reports the log index at which it started publishing, and how far it has got. Hubs use these indexes to drop
+//! duplicates and to detect gaps.
 
 use super::HubService;
 use super::topics::Subscription;
@@ -11,17 +13,17 @@ use ringfort_wire::settings::EventLetters;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
-/// The notes that one change can make: `new` and its own event, each on two channels.
+/// Most events that one change can produce: `new` and the change's own event, each on two channels.
 const EVENTS_PER_CHANGE: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct KeyspaceEvents {
-    /// The setting, and the epoch of the newest map in which it was seen, here or by a hub.
+    /// The `notify-keyspace-events` setting, and the epoch of the newest map in which this node or a hub has seen it.
     letters: EventLetters,
     epoch: u64,
-    /// The classes of changes that it needs.
+    /// Bit set of the event classes that the setting needs.
     classes: u16,
-    /// By watcher, its subscriptions that may hear events.
+    /// By hub key, the ids of the subscriptions that may receive keyspace events.
     listeners: BTreeMap<u64, BTreeSet<u64>>,
     has_unsent: bool,
     channel: Vec<u8>,
@@ -44,7 +46,7 @@ impl KeyspaceEvents {
 }
 
 impl HubService {
-    /// Takes the setting of this node's map, if that is news.
+    /// Adopts the setting from this node's cluster map, if that map is newer than the last one seen.
     pub(in crate::worker) fn follow_map(&mut self, ports: &mut PortTable) {
         if let Some(map) = ports.map.as_ref().filter(|map| self.events.epoch < map.epoch) {
             self.follow_letters(map.epoch, EventLetters::of(map), ports);
@@ -67,7 +69,7 @@ impl HubService {
         }
     }
 
-    /// Takes whether a subscription may hear events from now on.
+    /// Records whether a subscription may receive keyspace events from now on.
     pub(super) fn listen(
         &mut self,
         (hub_key, id): Subscription,
@@ -87,14 +89,15 @@ impl HubService {
         }
     }
 
-    /// Tells a hub that it has missed nothing so far.
+    /// Sends a hub the current log index of each led partition, so that it does not take earlier entries for a gap.
     fn send_start_index(&mut self, hub_key: u64, ports: &mut PortTable) {
         for (&partition, leader) in self.leader_states.iter().filter(|_| self.events.is_on()) {
             self.hubs.send(hub_key, &HubEvent::Told { partition, index: leader.started_index }, ports);
         }
     }
 
-    /// Publishes changes. `applied`: the last entry that is whole now, if that is news.
+    /// Publishes the keyspace events of `changes`. `applied` is the last fully applied entry, or `None` if that has not
+    /// advanced.
     pub(super) fn publish_changes(
         &mut self,
         partition: u16,
@@ -154,7 +157,7 @@ impl HubService {
         }
     }
 
-    /// Whether events were told since this was asked last.
+    /// Whether keyspace events were queued since the last call.
     pub(in crate::worker) fn take_unsent_events(&mut self) -> bool {
         std::mem::take(&mut self.events.has_unsent)
     }

@@ -1,4 +1,4 @@
-//! The offices that a worker holds, as hubs know them: from the election to the farewell.
+//! Tracks the leader terms of a worker's replicas for the hubs, and announces the start and end of each.
 
 use super::HubService;
 use super::events::KeyspaceEvents;
@@ -9,23 +9,23 @@ use ringfort_store::Change;
 use ringfort_wire::hub::HubEvent;
 use ringfort_wire::leads::LeaderTerm;
 
-/// What a leader keeps for hubs while one office lasts.
+/// The state that a leader keeps for hubs during one leader term.
 #[derive(Debug)]
 pub(in crate::worker) struct LeaderState {
     pub(super) leader_term: LeaderTerm,
     previous_term: u64,
-    /// Whether a hub that attaches now may have missed something.
+    /// Whether anything was published in this term, which a hub that attaches now may have missed.
     pub(super) has_published: bool,
     pub(super) publications: PublicationQueue,
-    /// The last entry that is applied whole, and the last of which anything is.
+    /// The last entry that is fully applied. `started_index` is the last that is at least partly applied.
     applied: u64,
     pub(super) started_index: u64,
-    /// While keys are cached: by the indexes of the entries that are being applied, who has asked for their operations.
+    /// For the entries being applied, by log index, the origin of each operation. Filled only while clients cache keys.
     origins: Vec<(u64, Vec<Origin>)>,
 }
 
 impl LeaderState {
-    /// What a hub is told first of it.
+    /// The events that announce this leader term to a hub.
     pub(super) fn initial_events(
         &self,
         partition: u16,
@@ -44,7 +44,8 @@ impl LeaderState {
 }
 
 impl HubService {
-    /// Looks whether a partition's replica has come to lead, leads no more, or has ended.
+    /// Checks whether a partition's replica has gained or lost leadership, and notifies the hubs. `group` is `None` if
+    /// the replica was removed.
     pub(in crate::worker) fn check_leader_term(
         &mut self,
         partition: u16,
@@ -55,6 +56,7 @@ impl HubService {
         if leader_term == self.leader_states.get(&partition).map(|leader| leader.leader_term) {
             return;
         }
+        // End the old term first: the replica may have lost and regained leadership since the last check.
         if self.leader_states.remove(&partition).is_some() {
             self.blocking.end_leader_term(partition);
             self.hubs.broadcast(&HubEvent::Farewell { partition }, ports);
@@ -77,7 +79,8 @@ impl HubService {
         }
     }
 
-    /// Comes before a replica applies anything: a leader tells also of what its predecessor has logged.
+    /// Selects which changes the store records. Call it before the replica applies anything, because a leader also
+    /// publishes the changes of its predecessor's entries.
     #[inline(never)]
     pub(in crate::worker) fn before_apply(&mut self, group: &mut Group, ports: &mut PortTable) {
         let Some(partition) = group.id().partition() else { return };
@@ -93,7 +96,8 @@ impl HubService {
         group.record_changes(if is_cached { u16::MAX } else { classes });
     }
 
-    /// Comes after it: the one place that takes the store's changes.
+    /// Hands the changes of the applied entries to blocked clients, caches and keyspace events. Nothing else takes the
+    /// store's changes.
     #[inline(never)]
     pub(in crate::worker) fn after_apply(&mut self, group: &mut Group, ports: &mut PortTable) {
         let changes = group.take_changes();

@@ -1,5 +1,7 @@
-//! A leader passes publications on in their order, each when it knows that it led after that one came: a leader that is cut
-//! off does not know the newest subscribers.
+//! Delivers published messages to the hubs that have subscribers, in order of arrival.
+//!
+//! A message waits until the leader knows that it still led after the message arrived, like a read. A deposed leader
+//! would not know the newest subscribers.
 
 use super::HubService;
 use super::topics::Subscription;
@@ -10,11 +12,12 @@ use std::collections::VecDeque;
 use std::mem::take;
 use std::ops::Range;
 
-/// Bytes that wait in one partition at which a hub that sends more is forgotten. Each keeps to 1 MiB and one message.
+/// Size of a partition's queue at which a hub that publishes more is forgotten. A hub keeps to 1 MiB plus one message
+/// in flight.
 const QUEUED_BYTES_MAX: usize = 128 << 20;
-/// No client can send more, and with its ids it fits a frame.
+/// Largest payload. No client can send more, and together with its subscription ids it fits in a frame.
 const PAYLOAD_BYTES_MAX: usize = 48 << 20;
-/// Capacity of a queue that is kept.
+/// Capacity that an emptied buffer keeps.
 const KEPT_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
@@ -24,11 +27,11 @@ struct QueuedPublication {
     topic: Topic,
     channel_len: usize,
     len: usize,
-    /// The first ReadIndex round that was issued after it came; 0 until a turn has seen it.
+    /// The first ReadIndex round that was issued after the message arrived; 0 until a turn has seen it.
     round: u64,
 }
 
-/// The publications that wait in one office.
+/// The publications that await delivery in one leader term.
 #[derive(Debug, Default)]
 pub(super) struct PublicationQueue {
     waiting: VecDeque<QueuedPublication>,
@@ -37,12 +40,12 @@ pub(super) struct PublicationQueue {
 
 #[derive(Debug, Default)]
 pub(super) struct Publishing {
-    /// Partitions in which some wait.
+    /// Partitions that have queued publications.
     partitions: Vec<u16>,
-    /// Frames of `Published`, and the watchers whose they are.
+    /// Encoded `Published` events. `answered` says which range of them goes to which hub.
     answers: Vec<u8>,
     answered: Vec<(u64, Range<usize>)>,
-    /// Whether one of those messages went another way than its answer will.
+    /// Whether a message went to a hub other than its publisher's, and so by another route than its acknowledgement.
     has_crossed: bool,
     found: Vec<Subscription>,
     ids: Vec<[u8; 8]>,
@@ -50,7 +53,8 @@ pub(super) struct Publishing {
 }
 
 impl HubService {
-    /// Shows each hub what a publisher knows to have been sent to it.
+    /// Forwards a publisher's receipts: each hub learns the number of a message that was sent to it, and so can detect
+    /// a loss.
     pub(super) fn resume(
         &mut self,
         hub_key: u64,
@@ -111,7 +115,8 @@ impl HubService {
         bytes.extend_from_slice(payload);
     }
 
-    /// Asks each partition in which publications or probes wait for its next round.
+    /// Assigns a ReadIndex round to the new publications and probes. `next_round` returns the next round of a
+    /// partition.
     pub(in crate::worker) fn await_rounds(&mut self, mut next_round: impl FnMut(u16) -> u64) {
         self.await_rounds_of_probes(&mut next_round);
         for partition in &self.publishing.partitions {
@@ -125,7 +130,8 @@ impl HubService {
         }
     }
 
-    /// Passes on what waits for no later round than `proven` names for its partition and office.
+    /// Delivers the publications whose round is confirmed. `proven` returns the last confirmed round of a partition and
+    /// leader term.
     pub(in crate::worker) fn publish(
         &mut self,
         proven: impl Fn(u16, LeaderTerm) -> u64,
@@ -152,8 +158,9 @@ impl HubService {
             has_more
         });
         self.publishing.partitions = partitions;
-        // Else they wait for the next turn: a process that is killed between two writes must not have acknowledged what it
-        // has not sent, or its subscribers would be cut.
+        // If a message went to another hub, acknowledge it only in the next turn. A process that is killed between two
+        // socket writes must not have acknowledged a message that it has not sent: the subscribers would be
+        // disconnected.
         if !take(&mut self.publishing.has_crossed) {
             self.answer_publishers(ports);
         }
@@ -166,6 +173,7 @@ impl HubService {
         let (channel, payload) = bytes.split_at(channel_len);
         let subscribers = self.topics.find(topic, channel, found);
         hubs.clear();
+        // A departed hub may still have subscribers, so the receipt names it although it gets no message.
         hubs.extend(self.departed.keys().map(|hub| hub.to_le_bytes()));
         for of_one in found.chunk_by(|a, b| a.0 == b.0) {
             let to = of_one[0].0;

@@ -1,4 +1,4 @@
-//! Which hubs have subscribers of which names.
+//! The subscription table: which hubs have subscribers for which channels, patterns and key prefixes.
 
 use super::HubService;
 use crate::worker::ports::PortTable;
@@ -15,14 +15,14 @@ use std::rc::Rc;
 /// Most bytes of names in one answer to PUBSUB CHANNELS.
 const LISTED_BYTES_MAX: usize = 16 << 20;
 
-/// A watcher, and its id of a name.
+/// A hub's key, and the id that this hub gave to the subscribed name.
 pub(super) type Subscription = (u64, u64);
 
 #[derive(Debug)]
 struct TopicEntry {
-    /// Of a pattern.
+    /// The compiled pattern; `None` for other topics.
     glob: Option<Box<Glob>>,
-    /// Each with its number of clients.
+    /// The subscriptions to this name, each with its number of clients.
     subscriptions: SmallVec<[(Subscription, u32); 1]>,
 }
 
@@ -59,10 +59,12 @@ impl Topics {
         !self.0[topic as usize].is_empty()
     }
 
-    /// Fills `found` with the subscriptions to prefixes of a key, by watcher.
+    /// Fills `found` with the subscriptions to prefixes of `key`, sorted by hub.
     pub(super) fn find_prefixes(&self, key: &[u8], found: &mut Vec<Subscription>) {
         let (prefixes, mut end) = (&self.0[Topic::Prefix as usize], Included(key));
         found.clear();
+        // Walk the sorted names backwards. Any remaining prefix of the key is also a prefix of what the key shares with
+        // the current name, so the search can jump there.
         while let Some((name, subject)) = prefixes.range::<[u8], _>((Unbounded, end)).next_back() {
             let common = &key[..name.iter().zip(key).take_while(|(a, b)| a == b).count()];
             end = Included(common);
@@ -74,8 +76,8 @@ impl Topics {
         found.sort_unstable();
     }
 
-    /// Fills `found` with the subscriptions that hear a channel, by watcher, and returns the number of their clients.
-    /// O(patterns), as in Redis.
+    /// Fills `found` with the subscriptions that match a channel, sorted by hub, and returns the number of their
+    /// clients. O(patterns), as in Redis.
     pub(super) fn find(&self, topic: Topic, channel: &[u8], found: &mut Vec<Subscription>) -> u64 {
         let patterns = self.0[Topic::Pattern as usize].values().take_while(|_| topic == Topic::Channel);
         let patterns =
@@ -86,7 +88,7 @@ impl Topics {
             subscribers += subject.subscribers();
             found.extend(subject.subscriptions.iter().map(|(subscription, _)| *subscription));
         }
-        // Stable: a client gets `message` before `pmessage`.
+        // The sort must be stable, so that a client gets `message` before `pmessage`.
         found.sort_by_key(|(hub_key, _)| *hub_key);
         subscribers
     }
@@ -123,7 +125,8 @@ impl HubService {
         Ok(())
     }
 
-    /// How many channels of the partitions that are led here match, and as many of them as an answer holds.
+    /// Counts the matching channels of the partitions led here, and encodes as many of their names as fit in one
+    /// answer.
     pub(super) fn list(&self, topic: Topic, pattern: &[u8], ports: &PortTable) -> (u64, Vec<u8>) {
         let (glob, mut count, mut names) = (Glob::new(pattern), 0, Vec::new());
         let is_led = |name: &[u8]| {

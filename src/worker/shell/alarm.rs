@@ -1,7 +1,7 @@
-//! The time at which a worker runs a turn unasked.
+//! The timer that wakes a worker for a turn when no input does.
 //!
-//! The runtime's own timers wake a thread once more on the way to a time that is more than some ten milliseconds off, to sort
-//! them anew: at rest that would be two wakes in five.
+//! On Linux this is a timerfd. For a deadline more than some tens of milliseconds away, tokio's timer wheel wakes the
+//! thread an extra time to re-sort its timers, which would be two in five wake-ups of an idle worker.
 
 use std::io;
 use std::task::Context;
@@ -18,12 +18,12 @@ mod system {
     use tokio::io::Interest;
     use tokio::io::unix::AsyncFd;
 
-    /// A timer of the system.
+    /// A one-shot timerfd.
     #[derive(Debug)]
     pub(in super::super) struct Alarm(AsyncFd<OwnedFd>);
 
     impl Alarm {
-        /// Makes one that is not set. To be called within a runtime.
+        /// Creates an unarmed alarm. Must be called within a runtime.
         pub(in super::super) fn new() -> io::Result<Self> {
             let timer =
                 timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
@@ -35,16 +35,16 @@ mod system {
             Ok(Self(timer))
         }
 
-        /// Has it wake `cx` at a time in µs since boot, instead of the one that it was set to.
+        /// Arms the alarm to wake `cx` at `at_us`, µs since boot, replacing any earlier deadline.
         pub(in super::super) fn set(&mut self, at_us: u64, cx: &mut Context<'_>) -> io::Result<()> {
-            let at_us = at_us.max(1); // 0 would be never
+            let at_us = at_us.max(1); // 0 would disarm the timer
             let at = Timespec {
                 tv_sec: i64::try_from(at_us / 1_000_000).unwrap_or(i64::MAX),
                 tv_nsec: (at_us % 1_000_000 * 1_000) as _,
             };
             let once = Itimerspec { it_interval: Timespec::default(), it_value: at };
             timerfd_settime(self.0.get_ref(), TimerfdTimerFlags::ABSTIME, &once)?;
-            // Nothing is read: the next time is told whether or not the last one was.
+            // Clear stale readiness and register the waker. The timer needs no read: it signals the next expiry anyway.
             while let Poll::Ready(ready) = self.0.poll_read_ready(cx) {
                 ready?.clear_ready();
             }
@@ -61,17 +61,17 @@ mod system {
     use std::time::Duration;
     use tokio::time::{Sleep, sleep};
 
-    /// A timer of the runtime.
+    /// A tokio timer.
     #[derive(Debug)]
     pub(in super::super) struct Alarm(Pin<Box<Sleep>>);
 
     impl Alarm {
-        /// Makes one that is set to now.
+        /// Creates an alarm that is due now.
         pub(in super::super) fn new() -> io::Result<Self> {
             Ok(Self(Box::pin(sleep(Duration::ZERO))))
         }
 
-        /// Has it wake `cx` at a time in µs since boot, instead of the one that it was set to.
+        /// Arms the alarm to wake `cx` at `at_us`, µs since boot, replacing any earlier deadline.
         pub(in super::super) fn set(&mut self, at_us: u64, cx: &mut Context<'_>) -> io::Result<()> {
             self.0.set(sleep(Duration::from_micros(at_us.saturating_sub(SystemClock.now().boot_us))));
             if self.0.as_mut().poll(cx).is_ready() {

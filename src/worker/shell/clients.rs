@@ -1,4 +1,4 @@
-//! Joins a worker's core to the sockets of the node's own clients.
+//! Connects a worker's core to the sockets of the clients on the node's own port.
 
 use super::super::core::WorkerCore;
 use super::{Shell, WRITE_BYTES};
@@ -14,7 +14,7 @@ impl Shell {
     pub(super) fn accept_client(&self, socket: ClientSocket, permit: ConnectionPermit) {
         let stream = match ClientStream::new(socket) {
             Ok(stream) => stream,
-            // With its place another client can come.
+            // Returning drops the permit, which makes room for another client.
             Err(error) => {
                 return tracing::debug!(%error, "a client has disconnected already, or its socket cannot be polled");
             }

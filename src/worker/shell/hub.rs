@@ -18,7 +18,7 @@ use tokio::task::spawn_local;
 
 #[derive(Debug, Default)]
 pub(super) struct HubLinks {
-    /// Those that have a task.
+    /// The remote workers for which a task maintains a link.
     kept: BTreeSet<(NodeId, u16)>,
     up: BTreeMap<LinkId, Rc<HubLink>>,
 }
@@ -26,13 +26,13 @@ pub(super) struct HubLinks {
 #[derive(Debug)]
 struct HubLink {
     stream: TcpStream,
-    /// The hub bounds it.
+    /// Bytes that the socket has not accepted yet. The hub bounds their number.
     unsent: RefCell<VecDeque<u8>>,
     wake: Notify,
 }
 
 impl HubLink {
-    /// Sends what the socket takes.
+    /// Writes as much as the socket accepts.
     fn flush(&self) -> io::Result<()> {
         let mut unsent = self.unsent.borrow_mut();
         while !unsent.is_empty() {
@@ -45,7 +45,7 @@ impl HubLink {
 }
 
 impl Shell {
-    /// Opens the links that are wanted and have no task.
+    /// Starts a task for each link that the hub needs and that has none.
     pub(super) fn follow_hub(self: &Rc<Self>) {
         for key in self.core.borrow().wanted_hub_links() {
             if self.hub_links.borrow_mut().kept.insert(key.clone()) {
@@ -70,7 +70,7 @@ impl Shell {
         while self.core.borrow().wanted_hub_links().contains(&key) {
             if let Ok((stream, ack)) = self.connect(&key.0, Channel::Requests, key.1).await {
                 wait = RECONNECT.0;
-                // Without it the link only takes longer to be given up.
+                // If this fails, a dead link only takes longer to be noticed.
                 let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(PEER_TIMEOUT));
                 let link = Rc::new(HubLink { stream, unsent: RefCell::default(), wake: Notify::new() });
                 let id = self.core.borrow_mut().hub_link_up(&key.0, key.1, ack.workers);
@@ -90,7 +90,8 @@ impl Shell {
     async fn serve_hub_link(&self, id: LinkId, link: &HubLink) -> io::Result<()> {
         let (mut input, mut buffer) = (Vec::new(), vec![0; READ_BYTES]);
         loop {
-            // A broken connection shows when it is read to its end: the notes before that still count.
+            // Ignore a fatal write error and read to the end instead: events that arrived before the failure still
+            // count.
             let has_unsent = link.flush().is_err_and(|error| !stream::is_fatal(&error));
             let interest =
                 if has_unsent { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };

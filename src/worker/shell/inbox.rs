@@ -1,4 +1,4 @@
-//! What passes between a worker's thread and the others.
+//! The queue through which other threads send input to a worker.
 
 use super::super::core::JobDone;
 use super::super::ports::WorkerMessage;
@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
-/// Most changes of the cluster map that wait for the meta group here; the next is refused.
+/// Most cluster map changes that may wait for the meta group here. Further ones are refused.
 const META_WRITES_MAX: usize = 256;
 
-/// What reaches a worker from other threads.
+/// An input that another thread sends to a worker.
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
@@ -30,17 +30,18 @@ const META_WRITES_MAX: usize = 256;
 pub enum Input {
     /// A client of the node's own port.
     Client(ClientSocket, ConnectionPermit),
-    /// A link that was greeted: its first bytes are read. With the newest feature level that its other side knows.
+    /// A link whose handshake is done, with the newest feature level that the other side knows.
     Link(std::net::TcpStream, Channel, u16, LinkPermit),
-    /// A message of another worker. A client has at most a bounded number of commands under way, so these are bounded.
+    /// A message from another worker. These are bounded, because each client has a bounded number of commands in
+    /// flight.
     Worker(WorkerMessage),
     /// A change of the cluster map, and where its answer goes. It waits for the meta group, whose queue is bounded.
     MetaWrite(Vec<u8>, oneshot::Sender<MetaAnswer>),
-    /// The log thread is done, and has taken so many µs.
+    /// A background job has finished, with its duration in µs.
     Job(JobDone<FsDisk>, u64),
-    /// Hand every leadership over; the flag of [`Inbox`] tells when it is done.
+    /// Transfer every leadership. [`Inbox::has_left`] reports when that is done.
     Leave,
-    /// Make the log durable and end.
+    /// Sync the log and stop.
     Stop,
 }
 
@@ -66,7 +67,7 @@ impl Inbox {
 }
 
 impl Shell {
-    /// Takes what other threads have sent. Returns whether to stop.
+    /// Handles the inputs from other threads. Returns whether the worker must stop.
     pub(super) fn take_inputs(self: &Rc<Self>) -> anyhow::Result<bool> {
         while let Some(input) = self.inbox.queue.pop() {
             match input {
@@ -100,7 +101,7 @@ impl Shell {
     fn take_meta_write(&self, body: &[u8], sender: oneshot::Sender<MetaAnswer>) {
         let waiting = &mut *self.meta_writes.borrow_mut();
         if waiting.len() >= META_WRITES_MAX {
-            // An error means that nobody waits any more.
+            // An error only means that the receiver is gone.
             let _ = sender.send(MetaAnswer::Refused(TOO_MANY.to_owned()));
             return;
         }
@@ -110,7 +111,7 @@ impl Shell {
         self.core.borrow_mut().meta_write(number, body);
     }
 
-    /// Hands what the turn has for other workers to them.
+    /// Sends the turn's batches to the node's other workers.
     pub(super) fn flush_workers(&self) {
         let messages = self.core.borrow_mut().take_worker_output();
         for (worker, message) in messages {

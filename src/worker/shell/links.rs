@@ -1,4 +1,4 @@
-//! Links that others have opened, and among them those of proxies: requests in, replies out.
+//! Accepts incoming links, and serves those of proxies: requests in, replies out.
 
 use super::super::shared::LinkPermit;
 use super::{READ_BYTES, Shell, WRITE_BYTES};
@@ -18,14 +18,14 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
-/// What the system keeps of replies that a proxy has not taken: what a small one finds before it.
+/// Size of a link's kernel send buffer. It bounds the bytes that a small reply can be stuck behind.
 const REPLY_BUFFER_BYTES: usize = 256 << 10;
 
-/// A proxy's link, whose output the turn sends; what the socket does not take stays in the core.
+/// A proxy's link. The turn writes its output; bytes that the socket does not accept stay in the core.
 #[derive(Debug)]
 pub(super) struct Connection {
     stream: TcpStream,
-    /// Whether the socket failed: its task ends.
+    /// Set when a write has failed, to end the link's task.
     is_broken: Cell<bool>,
     wake: Notify,
 }
@@ -40,7 +40,7 @@ impl Shell {
     ) {
         let stream = match TcpStream::from_std(stream) {
             Ok(stream) => stream,
-            // One socket that the system does not watch is no reason to stop serving the others.
+            // Failing to register one socket is no reason to stop serving the others.
             Err(error) => return tracing::warn!(%error, "a link is dropped"),
         };
         let shell = Rc::clone(self);
@@ -65,7 +65,7 @@ impl Shell {
         let connection = Rc::new(Connection { stream, is_broken: Cell::new(false), wake: Notify::new() });
         self.links.borrow_mut().insert(id, Rc::clone(&connection));
         let mut buffer = vec![0; READ_BYTES];
-        // While a bulk reply waits for its pass.
+        // `Some` while a bulk reply waits for a pass from the pacer.
         let mut next_pass = None;
         while !connection.is_broken.get() {
             let (wants_input, has_output, has_bulk) = {
@@ -94,6 +94,8 @@ impl Shell {
                     Ok(0) => break,
                     Ok(n) => {
                         failpoint::pass(Point::LinkReceive);
+                        // Check on every read: the cluster's feature level may have risen past this proxy's since it
+                        // connected.
                         if let Err(error) = self.shared.admit("the proxy", level) {
                             tracing::warn!(error, "a proxy's link is dropped");
                             break;
@@ -117,7 +119,8 @@ impl Shell {
         self.core.borrow_mut().link_close(id);
     }
 
-    /// Sends the next bytes of a link's output, those of bulk replies only with a pass; its task sends the rest.
+    /// Writes up to [`WRITE_BYTES`] of a link's output, and wakes its task to send the rest. Bulk replies are sent only
+    /// with a `pass`.
     pub(super) fn flush_link(&self, id: u64, pass: Option<&Pass>, now: Now) {
         let Some(connection) = self.links.borrow().get(&id).cloned() else { return };
         let mut core = self.core.borrow_mut();
@@ -161,7 +164,7 @@ impl Shell {
     }
 }
 
-/// The pass that a task waits for, if it waits for one.
+/// Polls the pending request for a pass. Stays pending if there is none.
 fn poll_pass<F: Future<Output = Pass>>(
     next_pass: &mut Option<Pin<Box<F>>>,
     context: &mut Context<'_>,
@@ -172,7 +175,7 @@ fn poll_pass<F: Future<Output = Pass>>(
     Poll::Ready(pass)
 }
 
-/// What a socket took; an error when it is of no use any more.
+/// The number of bytes that a write sent. A non-fatal error counts as 0.
 fn sent(result: io::Result<usize>) -> io::Result<usize> {
     match result {
         Err(error) if !stream::is_fatal(&error) => Ok(0),
@@ -180,7 +183,7 @@ fn sent(result: io::Result<usize>) -> io::Result<usize> {
     }
 }
 
-/// Waits until the connection can be read or written, as wanted, or until it is woken; then with nothing ready.
+/// Waits until the connection is readable or writable, as requested. Returns an empty set if the task is woken first.
 async fn ready(connection: &Connection, read: bool, write: bool) -> io::Result<tokio::io::Ready> {
     let interest = match (read, write) {
         (true, true) => Some(Interest::READABLE | Interest::WRITABLE),

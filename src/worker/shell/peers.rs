@@ -1,4 +1,4 @@
-//! Links to and from other nodes: Raft's messages, and errands to the meta group.
+//! Links to and from other nodes, which carry Raft messages and meta requests.
 
 use super::super::ports::PEER_BYTES_MAX;
 use super::refusals::Refusals;
@@ -19,16 +19,16 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
-/// Time for a connection to be made and greeted, at each address of a peer.
+/// Time allowed for the connection and the handshake, for each address of a peer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time without an acknowledgement by the peer's TCP after which a link is given up.
+/// Time without a TCP acknowledgement after which a link is closed.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for a change that a client asks of the meta group, as a proxy's for any command.
+/// Time allowed for a client's meta request. A proxy allows the same for any command.
 const META_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Waits between two attempts to reach a peer.
+/// Shortest and longest wait between two attempts to reach a peer.
 pub(super) const RECONNECT: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
-/// A raft link towards one worker of a peer.
+/// An outgoing Raft link to one worker of a peer.
 #[derive(Debug, Default)]
 pub(super) struct PeerLink {
     stream: RefCell<Option<Rc<TcpStream>>>,
@@ -37,7 +37,8 @@ pub(super) struct PeerLink {
 }
 
 impl Shell {
-    /// Opens a link to every worker of every other node that does not have one.
+    /// Opens a link to worker 0 of every other node that has none. Its handshake triggers the links to the node's other
+    /// workers.
     pub(super) fn follow_peers(self: &Rc<Self>) {
         let Some(map) = self.shared.map() else { return };
         for node in map.nodes.iter().filter(|n| n.id != self.node) {
@@ -77,7 +78,7 @@ impl Shell {
                         self.open_peer((key.0.clone(), worker));
                     }
                 }
-                // A peer that is gone without a word is noticed when it acknowledges nothing for so long.
+                // This detects a peer that vanishes without closing the connection.
                 let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(PEER_TIMEOUT));
                 let stream = Rc::new(stream);
                 *link.stream.borrow_mut() = Some(Rc::clone(&stream));
@@ -87,6 +88,7 @@ impl Shell {
                     () = self.shared.outgrows(ack.feature_level) => {}
                 }
                 *link.stream.borrow_mut() = None;
+                // The leftover may start in the middle of a frame, so it must not go out on the next connection.
                 link.unsent.borrow_mut().clear();
                 tracing::debug!(peer = %key.0, worker = key.1, "link to peer is lost");
                 self.core.borrow_mut().peer_worker_down(&key.0, key.1);
@@ -105,21 +107,22 @@ impl Shell {
         let Some(stream) = stream else { return };
         let mut unsent = link.unsent.borrow_mut();
         let send = |bytes: &[u8]| stream.try_write(bytes);
-        // An error shows again to the link's own task, which ends the link.
+        // Ignore a write error here: the link's own task sees it too, and closes the link.
         let sent = match unsent.is_empty() {
             true => failpoint::torn(Point::PeerSendTorn, bytes, send).unwrap_or(0),
             false => 0,
         };
         if sent < bytes.len() {
+            // Drop the bytes only if none of them went out, because half a frame would corrupt the stream.
             if unsent.len() + bytes.len() > PEER_BYTES_MAX && sent == 0 {
-                return; // the peer does not read: Raft sends again
+                return; // the peer is not reading; Raft will resend
             }
             unsent.extend_from_slice(&bytes[sent..]);
             link.wake.notify_one();
         }
     }
 
-    /// Connects to a worker of a node and greets it.
+    /// Connects to a worker of a node and performs the handshake.
     pub(super) async fn connect(
         &self,
         node: &NodeId,
@@ -147,10 +150,10 @@ impl Shell {
         }
     }
 
-    /// Has the meta group make a change that a client of this worker asks for, and answers the client.
+    /// Sends a client's cluster map change to the meta group, and answers the client.
     pub(super) async fn run_meta_request(self: Rc<Self>, request: u64, write: MetaWrite) {
         let (hello, known) = (self.hello(Channel::Control, 0), || self.shared.map().as_deref().cloned());
-        // The map that shows the change comes before the answer.
+        // Install the map that contains the change before the client gets its answer.
         let take = |map| {
             self.shared.set_map(&map);
             Ok(())
@@ -206,14 +209,14 @@ impl Shell {
             failpoint::pass(Point::PeerReceived);
             self.inbox.turns.request();
             if is_full {
-                // There is more, perhaps for long: others have their turn.
+                // More input is probably waiting, perhaps a lot. Let the other tasks run first.
                 tokio::task::yield_now().await;
             }
         }
     }
 }
 
-/// Sends what the turn left, until the peer closes or the link fails.
+/// Sends the bytes that the turn could not, until the peer closes or the link fails.
 async fn serve_peer(stream: &TcpStream, link: &PeerLink) -> io::Result<()> {
     let mut byte = [0; 64];
     loop {
@@ -232,7 +235,7 @@ async fn serve_peer(stream: &TcpStream, link: &PeerLink) -> io::Result<()> {
             }
         }
         if ready.is_readable() {
-            // The peer never answers on this link; the end of it is all that can be read.
+            // The peer never sends on this link, so reading only detects that it closed.
             match stream.try_read(&mut byte) {
                 Ok(0) => return Ok(()),
                 Ok(_) => {}

@@ -1,21 +1,21 @@
-//! Which refusals of a link are worth a warning: pure.
+//! Decides when a peer's refusal of a link deserves a warning. Does no I/O.
 
-/// What a node answers a link while its workers do not run yet.
+/// The reason with which a node refuses links until its workers run.
 pub(crate) const STARTING: &str = "this node is still starting";
 
-/// How long a peer may refuse before that is said: it may only lack the newest map.
+/// How long a peer may refuse before a warning is logged, µs. It may only lack the newest map.
 const PATIENCE_US: u64 = 5_000_000;
 
-/// The refusals that one link has met in a row.
+/// The consecutive refusals of one link.
 #[derive(Default)]
 pub(super) struct Refusals {
     reason: String,
-    /// Since when that is the reason; `None` once it was said.
+    /// When this reason was first seen, µs. `None` if it was logged already, or needs no warning.
     since_us: Option<u64>,
 }
 
 impl Refusals {
-    /// Notes a refusal. Returns whether to warn: once, when the same reason has lasted.
+    /// Records a refusal. Returns true once, when the same reason has lasted for [`PATIENCE_US`].
     pub(super) fn record(&mut self, reason: String, now_us: u64) -> bool {
         if reason != self.reason {
             *self = Self { since_us: (!reason.contains(STARTING)).then_some(now_us), reason };

@@ -1,5 +1,5 @@
-//! Snapshots on their way between nodes, each on a connection of its own, at the rate of `move_rate`. The worker makes the
-//! connection and judges what came; the bytes pass on a thread of their own, so that turns go on meanwhile.
+//! Sends and receives snapshots between nodes, each on its own connection and limited to `move_rate`. The worker opens
+//! the connection and validates the result. The bytes move on a separate thread, so that turns continue meanwhile.
 
 use super::super::core::{SnapshotReceive, SnapshotSend};
 use super::super::ports::worker_of;
@@ -23,15 +23,15 @@ use tokio::sync::oneshot;
 
 /// Bytes of a snapshot in one frame.
 const SNAPSHOT_FRAME_BYTES: usize = 64 << 10;
-/// Time without progress after which the transfer of a snapshot is given up.
+/// Time without progress after which a snapshot transfer is aborted.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The thread on which the bytes of a worker's snapshots pass between sockets and files, and into fresh states: a file that is
-/// slow holds the others up. Dropping it gives up what is under way.
+/// The thread that copies a worker's snapshots between sockets and files, and loads received ones into fresh state. One
+/// slow file delays the other transfers. Dropping this aborts the transfers in flight.
 #[derive(Debug)]
 pub(super) struct Transfers {
     runtime: tokio::runtime::Handle,
-    /// The thread ends when this is gone.
+    /// Dropping this sender ends the thread.
     life: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -43,7 +43,7 @@ impl Transfers {
         let (life, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().name(format!("transfer-{worker}")).spawn(move || {
             yield_to_turns();
-            // An error is the end: nobody ever sends anything.
+            // Nothing is ever sent: the error of the dropped sender is the signal to stop.
             let _ = runtime.block_on(ended);
         })?;
         Ok(Self { runtime: handle, life: Some(life), thread: Some(thread) })
@@ -62,7 +62,7 @@ impl Drop for Transfers {
     fn drop(&mut self) {
         self.life = None;
         if let Some(thread) = self.thread.take() {
-            // It ends with what it does at the moment, a read or write of one frame.
+            // This waits for at most the read or write of one frame.
             let _ = thread.join();
         }
     }
@@ -76,13 +76,14 @@ impl Shell {
         if let Err(error) = &outcome {
             match error.downcast_ref::<LogError>() {
                 Some(error) => self.core.borrow_mut().snapshot_unreadable(group, index, error),
-                // A new node is still starting. If it goes on refusing, its Raft link says so.
+                // A new node may still be starting. If it keeps refusing, the Raft link to it logs a warning.
                 None if error.downcast_ref().is_some_and(is_refusal) => {
                     tracing::debug!(%group, %to, %error, "a snapshot is not taken yet");
                 }
                 None => tracing::warn!(%group, %to, %error, "a snapshot could not be sent"),
             }
         }
+        // Report failures too, so that Raft does not keep waiting for this snapshot.
         self.core.borrow_mut().snapshot_sent(group, replica, outcome.is_ok());
         self.inbox.turns.request();
     }
@@ -101,7 +102,7 @@ impl Shell {
             message.encode(&mut announced);
             put_bytes(out, &announced);
         });
-        // A socket belongs to the runtime that watches it.
+        // A socket is registered with one runtime, so detach it before it moves to the transfer thread.
         let stream = stream.into_std()?;
         let shared = Arc::clone(&self.shared);
         self.transfers
@@ -133,7 +134,8 @@ impl Shell {
         let (sender, durable) = oneshot::channel();
         self.received.borrow_mut().insert(id, sender);
         self.inbox.turns.request();
-        // The leader goes on from the snapshot only when it is durable here; else it would send it again.
+        // Acknowledge only once the snapshot is durable: the leader then continues from its index. Otherwise the leader
+        // sends it again.
         anyhow::ensure!(durable.await.unwrap_or(false), "the snapshot could not be made durable");
         failpoint::hit(Point::SnapshotAcknowledge)?;
         let mut out = Vec::new();
@@ -143,7 +145,7 @@ impl Shell {
     }
 }
 
-/// Sends the rest of a snapshot after what is in `out`, and waits until the other side has it durably.
+/// Sends the bytes in `out` and then the snapshot, and waits until the receiver has made it durable.
 async fn send_bytes(
     mut stream: TcpStream,
     mut out: Vec<u8>,
@@ -172,7 +174,7 @@ async fn send_bytes(
     Ok(())
 }
 
-/// Takes the bytes of a snapshot up to its end; `body` is room for a frame.
+/// Receives a snapshot up to its end frame. `body` is a scratch buffer for one frame.
 async fn take_bytes(
     mut stream: TcpStream,
     mut body: Vec<u8>,
@@ -191,7 +193,7 @@ async fn take_bytes(
     }
 }
 
-/// Waits for as long as so many bytes may take.
+/// Sleeps for as long as `bytes` take at the configured rate.
 async fn keep_pace(pace: &Pace, shared: &Shared, bytes: usize) {
     let rate = shared.map().map_or(u64::MAX, |map| map.moving.bytes_per_s);
     let wait_us = pace.wait_us(SystemClock.now().boot_us, bytes as u64, rate);

@@ -1,4 +1,4 @@
-//! The threads beside a worker's: they do what may block, and what is for later.
+//! A worker's helper threads, which run blocking and background jobs.
 
 use super::super::core::Job;
 use super::{Inbox, Input};
@@ -8,15 +8,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Priority of threads that nobody waits for: 1/70 of a turn's share of a busy processor.
+/// Nice value of background threads. On a busy CPU they get 1/70 of a worker's share.
 #[cfg(target_os = "linux")]
 const BACKGROUND_NICE: i32 = 19;
-/// Rest after each piece of a snapshot that does not press: it and the worker that reads the pieces would keep a processor to
-/// themselves else, for as long as a partition has state. 64 KiB a millisecond are about 60 MiB/s.
+/// Pause after each piece of a snapshot that is not urgent. Without it, the writer and the worker that encodes the
+/// pieces would occupy a whole CPU until the partition is written. 64 KiB per millisecond is about 60 MiB/s.
 const STEP_PAUSE: Duration = Duration::from_millis(1);
 
-/// Starts a thread that runs jobs, in order, until their sender is gone. Their number is bounded: one sync, one piece
-/// of an old segment and a few snapshots at a time.
+/// Starts a thread that runs jobs in order until their sender is dropped. The core bounds the queue: one sync, one
+/// piece of an old segment and a few snapshots at a time.
 pub(super) fn job_thread(
     name: String,
     inbox: &Arc<Inbox>,
@@ -32,7 +32,7 @@ pub(super) fn job_thread(
             let started_us = SystemClock.now().boot_us;
             let done = job.run();
             let took_us = SystemClock.now().boot_us.saturating_sub(started_us);
-            // The next piece is read when this one is done; another job ends the rest.
+            // Pause before reporting, because the report triggers the next piece. Another job ends the pause early.
             let came = if has_time { queue.recv_timeout(STEP_PAUSE).ok() } else { None };
             inbox.push(Input::Job(done, took_us));
             next = came.or_else(|| queue.recv().ok());
@@ -41,7 +41,7 @@ pub(super) fn job_thread(
     Ok((sender, thread))
 }
 
-/// Lets the calling thread run after all others when the processors are short: its work is for later.
+/// Lowers the calling thread's priority, so that workers run first when CPUs are scarce.
 pub(super) fn yield_to_turns() {
     // On Linux a thread has a priority of its own; elsewhere this would be the whole process.
     #[cfg(target_os = "linux")]

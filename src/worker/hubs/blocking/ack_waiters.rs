@@ -1,4 +1,4 @@
-//! WAIT: places that want to know how many followers hold the log up to an index.
+//! Wait entries of the WAIT command, which need to know how many followers have the log up to an index.
 
 use super::WaitId;
 use std::collections::BTreeSet;
@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub(super) struct AckWaiters {
     all: BTreeSet<(u64, WaitId)>,
-    /// Those whose number is to be told.
+    /// Entries whose follower count has yet to be reported.
     unreported: Vec<(u64, WaitId)>,
-    /// How far the followers were at the last look, the farthest first.
+    /// The followers' match indexes at the last check, highest first.
     match_indexes: Vec<u64>,
 }
 
@@ -26,7 +26,8 @@ impl AckWaiters {
         self.all.is_empty()
     }
 
-    /// Tells the new places, and those that a follower has passed, their number of followers.
+    /// Reports the follower count to new entries, and to entries whose index a follower has reached since the last
+    /// call.
     pub(super) fn follow(&mut self, mut match_indexes: Vec<u64>, mut send: impl FnMut(WaitId, u16)) {
         match_indexes.sort_unstable_by(|a, b| b.cmp(a));
         self.match_indexes.resize(match_indexes.len(), 0);

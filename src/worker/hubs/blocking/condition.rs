@@ -1,4 +1,4 @@
-//! What a waiter wants of its key, and how much of it there is.
+//! The condition that a blocked client waits for, and how many clients a key can satisfy.
 
 use ringfort_store::{GroupState, Name, Poppable, Store, StreamId, parse_stream_id};
 use ringfort_wire::hub::WaitKind;
@@ -10,13 +10,13 @@ const FOR_ALL: usize = usize::MAX;
 pub(super) enum WaitCondition {
     List,
     SortedSet,
-    /// `$`, until the leader has looked.
+    /// XREAD with `$`, until the leader has resolved it to the stream's last ID.
     NewEntries,
     EntriesAfter(StreamId),
     Group(Rc<[u8]>),
-    /// Its ID is none; the claim will say so.
+    /// The stream ID is malformed. The client gets the error when its hub runs the command.
     InvalidId,
-    /// Those that hold this index.
+    /// WAIT: counts the followers that have the log up to this index.
     Followers(u64),
 }
 
@@ -43,12 +43,12 @@ impl WaitCondition {
         if let Self::Group(name) = self { Some(name) } else { None }
     }
 
-    /// The ID behind which it reads, as a command names it; empty if it has none.
+    /// The stream ID after which the client reads, as a command argument. Empty for other conditions.
     pub(super) fn after(&self) -> Vec<u8> {
         if let Self::EntriesAfter(id) = self { id.to_string().into_bytes() } else { Vec::new() }
     }
 
-    /// Whether a claim would be answered with an error.
+    /// Whether running the blocked command now would return an error.
     pub(super) fn is_faulty(&self, store: &Store, name: Name<'_>, now_ms: u64) -> bool {
         match (self, store.poppable(name, now_ms)) {
             (Self::InvalidId, _) => true,
@@ -61,7 +61,7 @@ impl WaitCondition {
         }
     }
 
-    /// For how many waiters a claim is worth it.
+    /// How many waiters should get an offer, given the key's current value.
     pub(super) fn supply(&self, store: &Store, name: Name<'_>, now_ms: u64) -> usize {
         match (self, store.poppable(name, now_ms)) {
             (Self::List, Poppable::List(len)) | (Self::SortedSet, Poppable::SortedSet(len)) => len,

@@ -1,11 +1,11 @@
-//! Those who want the same of one key: first come, first served.
+//! The queue of clients that wait for the same condition on one key: first come, first served.
 //!
-//! A hub that has let offers lapse comes last. Else a proxy that stands still would delay an element once for each of its
-//! waiters.
+//! The exception is a hub that has let offers expire, whose waiters come last. Otherwise a stalled proxy would delay an
+//! element once for each of its waiters.
 
 use std::collections::BTreeSet;
 
-/// A waiter's position.
+/// A waiter's position in the queue. The earliest to block sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct QueuePosition {
     pub(super) since_us: i64,
@@ -13,7 +13,7 @@ pub(super) struct QueuePosition {
     pub(super) id: u64,
 }
 
-/// One hub's waiters, but for those whose offers count.
+/// One hub's waiters, except those that hold an unexpired offer.
 #[derive(Debug, Default)]
 struct HubWaiters {
     hub_key: u64,
@@ -25,7 +25,7 @@ struct HubWaiters {
 pub(super) struct WaitQueue {
     by_hub: Vec<HubWaiters>,
     offered: BTreeSet<QueuePosition>,
-    /// Those that wait and have had no answer yet.
+    /// Waiters that have had no answer yet.
     new: BTreeSet<QueuePosition>,
 }
 
@@ -57,7 +57,8 @@ impl WaitQueue {
         self.by_hub.retain(|waiters| !waiters.waiting.is_empty() || !waiters.expired.is_empty());
     }
 
-    /// Who gets the next offer, if fewer than `supply` are out, and whether that is its first answer.
+    /// Picks the waiter for the next offer, and returns whether this is its first answer. `None` if `supply` offers are
+    /// outstanding or nobody waits.
     pub(super) fn offer(&mut self, supply: usize) -> Option<(QueuePosition, bool)> {
         if supply <= self.offered.len() {
             return None;
@@ -74,7 +75,7 @@ impl WaitQueue {
         std::mem::take(&mut self.new)
     }
 
-    /// How many have no offer.
+    /// Number of waiters without an offer.
     pub(super) fn waiting(&self) -> usize {
         self.by_hub.iter().map(|waiters| waiters.waiting.len()).sum()
     }
