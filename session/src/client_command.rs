@@ -5,7 +5,7 @@ use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
 use ringfort_ring::Slot;
 use ringfort_wire::request::CommandBody;
 
-/// Number of a command of one session that waits for its reply.
+/// A command's position among the replies of its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub(crate) u64);
 
@@ -14,7 +14,7 @@ pub struct Ticket(pub(crate) u64);
 pub enum Slots {
     /// The command has no keys (DBSIZE, FLUSHALL, KEYS).
     None,
-    /// All keys are in this slot; of SCAN, the slot of its cursor.
+    /// All keys are in this slot. For SCAN, it is the slot of the cursor.
     One(Slot),
     /// The keys are in several slots (only in [`Mode::Proxy`](crate::Mode::Proxy) and for [`Scope::Split`](ringfort_resp::Scope::Split)).
     Many,
@@ -25,7 +25,7 @@ pub enum Slots {
 pub struct Args<'a> {
     pub(crate) buf: &'a [u8],
     pub(crate) ranges: &'a [Range<usize>],
-    /// That of the keys among them.
+    /// The database that the command's keys are in.
     pub(crate) database: u8,
 }
 
@@ -34,7 +34,7 @@ impl<'a> Args<'a> {
         Self { buf: decoder.source(buf), ranges: decoder.args(), database }
     }
 
-    /// Bytes of their command when it is encoded.
+    /// Returns the size of the encoded command, in bytes.
     #[inline]
     pub fn body_bytes(&self) -> usize {
         7 + self.ranges[1..].iter().map(|range| 4 + range.end - range.start).sum::<usize>()
@@ -49,7 +49,7 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// How many there are, the name included; never 0.
+    /// Returns the number of arguments including the name; never 0.
     #[expect(clippy::len_without_is_empty, reason = "a command has at least its name")]
     pub fn len(&self) -> usize {
         self.ranges.len()
@@ -64,45 +64,46 @@ impl<'a> Args<'a> {
         &self.buf[self.ranges[i].clone()]
     }
 
-    /// All but the name, in order.
+    /// Iterates over the arguments after the name.
     pub fn rest(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a> {
         let buf = self.buf;
         self.ranges[1..].iter().map(move |range| &buf[range.clone()])
     }
 
-    /// All of them in order.
+    /// Iterates over all arguments, starting with the name.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a> {
         let buf = self.buf;
         self.ranges.iter().map(move |range| &buf[range.clone()])
     }
 }
 
-/// A command that the host has to get answered, by [`Session::answer`](crate::Session::answer) with its ticket.
+/// A command that the host must execute, and answer by calling [`Session::answer`](crate::Session::answer) with its
+/// ticket.
 #[derive(Debug, Clone, Copy)]
 pub struct ClientCommand<'a> {
-    /// Its place among the replies.
+    /// The command's position among the replies.
     pub ticket: Ticket,
-    /// Which command it is; its arity is right.
+    /// The command's entry in the command table. The arity has been checked.
     pub spec: &'static CommandSpec,
-    /// The form of its reply.
+    /// The protocol version in which the reply must be encoded.
     pub protocol: Protocol,
-    /// Where its keys are.
+    /// The slots of the command's keys.
     pub slots: Slots,
-    /// Whether the connection said READONLY.
+    /// Whether a follower may answer: the client has sent READONLY, and is neither watching nor tracking keys.
     pub is_readonly: bool,
-    /// Whether its keys are read without being used (CLIENT NO-TOUCH).
+    /// Whether the command must not count as an access to its keys (CLIENT NO-TOUCH).
     pub is_no_touch: bool,
-    /// Its arguments.
+    /// The command's name and arguments.
     pub args: Args<'a>,
 }
 
 impl ClientCommand<'_> {
-    /// The database of its keys.
+    /// Returns the database that the command's keys are in.
     pub fn database(&self) -> u8 {
         self.args.database
     }
 
-    /// Appends it as requests and log entries carry it: [`Args::body_bytes`] bytes.
+    /// Appends the command in the format of requests and log entries, which takes [`Args::body_bytes`] bytes.
     #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();

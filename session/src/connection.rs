@@ -1,4 +1,4 @@
-//! The commands that a connection answers by itself.
+//! A connection's settings, and the commands that it answers without a partition.
 
 use crate::clients::{Address, ConnectionPermit, Held, Record, SlowEntry, WorkerClients};
 use crate::commands::{auth, cluster, command, config, info, latency, monitor, server, slow_log};
@@ -20,7 +20,7 @@ const HELLO_BEFORE_AUTH: &str = "NOAUTH HELLO must be called with the client alr
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Silence {
     No,
-    /// That of the next command.
+    /// Only the next command's reply (SKIP).
     Next,
     All,
 }
@@ -28,31 +28,31 @@ pub(crate) enum Silence {
 /// The state that connection commands change.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    /// What it shares with the other connections of the process.
+    /// State shared with the other connections of the process.
     pub(crate) clients: WorkerClients,
     permit: ConnectionPermit,
-    /// What the others see of it.
+    /// The part of the state that other connections can see, as in CLIENT LIST.
     pub(crate) record: Arc<Record>,
     protocol: Protocol,
     pub(crate) database: u8,
     is_readonly: bool,
-    /// Whether the client came by TLS, so that it is sent to TLS addresses.
+    /// Whether the client connected over TLS, so that it is redirected to TLS addresses.
     pub(crate) is_tls: bool,
-    /// Whether it said MONITOR.
+    /// Whether the client has sent MONITOR.
     pub(crate) is_monitor: bool,
     /// Whether it has any subscription.
     pub(crate) is_subscriber: bool,
     pub(crate) cache: crate::cache::Cache,
     /// The command that was looked up last: most are followed by another of the same name.
     last_command: Option<&'static CommandSpec>,
-    /// Whether it has been seen if there is a password; before the first map nobody knows.
+    /// Whether the connection has checked if a password is required. That is unknown until the first cluster map.
     pub(crate) knows_password: bool,
     pub(crate) silence: Silence,
     /// Whether the last command was CLIENT REPLY ON.
     pub(crate) is_reply_on: bool,
 }
 
-/// A reply is written, or the text of an error reply.
+/// `Ok` if the reply has been written; otherwise the text of the error reply.
 pub(crate) type Outcome = Result<(), String>;
 
 impl Connection {
@@ -83,7 +83,7 @@ impl Connection {
         spec
     }
 
-    /// Says at times that connections are cut because they speak HTTP.
+    /// Logs a rate-limited warning that a client was disconnected for sending HTTP.
     pub(crate) fn warn_of_http(&self) {
         if self.clients.takes_http_warning() {
             tracing::warn!(
@@ -122,7 +122,7 @@ impl Connection {
         self.record.hold(held, self.clients.now_us());
     }
 
-    /// Whether it was silent for longer than the setting `timeout` allows; a monitor or subscriber may be.
+    /// Whether the client has been idle for longer than the `timeout` setting. Monitors and subscribers are exempt.
     pub(crate) fn is_idle(&self) -> bool {
         let idle_s = self.record.idle_s(self.clients.now_us());
         !self.is_monitor
@@ -130,8 +130,9 @@ impl Connection {
             && self.clients.idle_max_s().is_some_and(|max_s| idle_s > max_s)
     }
 
-    /// Whether CLIENT PAUSE holds a command up; CLIENT LIST shows it then. CLIENT UNPAUSE is never held up (in Redis it
-    /// is), so that a pause that is too long can be ended.
+    /// Whether CLIENT PAUSE holds back this command. If so, also marks the client as paused for CLIENT LIST.
+    ///
+    /// Unlike in Redis, CLIENT UNPAUSE is never held back, so that an overlong pause can be ended.
     pub(crate) fn is_paused(&self, spec: &CommandSpec) -> bool {
         let is_publication = crate::commands::pubsub::is_publication(spec);
         let is_paused =
@@ -147,12 +148,13 @@ impl Connection {
         self.record.is_paused.store(is_paused, Relaxed);
     }
 
-    /// A command is to be executed.
+    /// Records the client's latest command and its time, for CLIENT LIST and the idle timeout.
     pub(crate) fn asked(&self, spec: &CommandSpec) {
         self.record.asked(spec, self.clients.now_us());
     }
 
-    /// What is remembered of a command until it is answered. `whole`: its bytes; they are kept for the slow log.
+    /// Builds the record that is kept until a command is answered. Its arguments go into `kept` for the slow log;
+    /// `whole` is the command as received.
     #[inline]
     pub(crate) fn record_command(
         &self,
@@ -163,6 +165,7 @@ impl Connection {
     ) -> CommandInfo {
         let args = match spec.scope {
             _ if !self.clients.has_slow_log() => recent_args::ArgsRange::default(),
+            // Connection commands may hold passwords, which must not reach the slow log.
             Scope::Connection => kept.push(monitor::redacted(spec, args).into_iter()),
             _ if whole.len() <= recent_args::WHOLE_BYTES_MAX => kept.push_whole(whole),
             _ => kept.push(args.iter()),
@@ -179,17 +182,17 @@ impl Connection {
         }
     }
 
-    /// What monitors see of a command.
+    /// Formats a command for MONITOR, with secrets redacted.
     pub(crate) fn shown(&self, spec: &CommandSpec, args: Args<'_>) -> Vec<u8> {
         monitor::shown(args.database, &self.record.address.peer, &monitor::redacted(spec, args))
     }
 
-    /// Sends that to them.
+    /// Sends a command formatted by [`Connection::shown`] to all monitors.
     pub(crate) fn show(&self, shown: &[u8]) {
         self.clients.all().monitor(&monitor::line(self.clients.wall_us(), shown));
     }
 
-    /// Whether the reply of the command that comes now is dropped.
+    /// Returns whether the current command's reply is dropped, and uses up a CLIENT REPLY SKIP.
     pub(crate) fn take_silence(&mut self) -> bool {
         let silence = self.silence;
         if silence == Silence::Next {
@@ -268,7 +271,7 @@ impl Connection {
                 _ => return Err(wrong_arity_error(spec.name)),
             },
             Command::Echo => out.bulk(args.get(1)),
-            // Slots do not migrate one by one, so that nobody is sent here to ask.
+            // ASKING does nothing: slots do not migrate one by one, so no client gets an ASK redirection.
             Command::Quit | Command::Asking => out.ok(),
             Command::ReadOnly | Command::ReadWrite => {
                 self.set_readonly(spec.command == Command::ReadOnly);
@@ -290,7 +293,7 @@ impl Connection {
                 self.select(database_of(args.get(1), host)?);
                 out.ok();
             }
-            // Within a transaction, whose EXEC has done it.
+            // Reached only inside a transaction, whose EXEC has already cleared the watched keys.
             Command::Unwatch => out.ok(),
             Command::Info => info::write(info::text(args.rest(), host, &self.clients), b"", out),
             container if spec.name.ends_with("|help") => write_help(container.spec(), out),
@@ -316,7 +319,7 @@ impl Connection {
         Ok(())
     }
 
-    /// RESET: as a new connection, of the same id.
+    /// Executes RESET: restores the state of a new connection, but keeps the id.
     fn reset(&mut self) {
         self.set_protocol(Protocol::Resp2);
         self.set_name(String::new());
@@ -381,6 +384,7 @@ impl Connection {
                 ));
             }
         }
+        // Change the protocol and name only after authentication, so that a failed HELLO leaves them alone.
         match user {
             Some((user, password)) => self.authenticate(user, password, host)?,
             None if self.needs_password(host) => return Err(HELLO_BEFORE_AUTH.to_owned()),
@@ -411,7 +415,7 @@ impl Connection {
     }
 }
 
-/// The database that SELECT names.
+/// Parses and checks the argument of SELECT.
 pub(crate) fn database_of(arg: &[u8], host: &dyn Host) -> Result<u8, &'static str> {
     let number = integer(arg).ok_or("ERR value is not an integer or out of range")?;
     i32::try_from(number)
@@ -420,7 +424,8 @@ pub(crate) fn database_of(arg: &[u8], host: &dyn Host) -> Result<u8, &'static st
         (Ok(0), _) => Ok(0),
         _ if host.my_node().is_some() => Err("ERR SELECT is not allowed in cluster mode"),
         (Ok(DATABASES..) | Err(_), _) => Err("ERR DB index is out of range"),
-        // Refused, ioredis would go on in database 0. If the level turns out too low, the nodes refuse its commands.
+        // Accept while there is no map: after a refusal, ioredis would continue in database 0. If the feature level
+        // turns out too low, the nodes refuse its commands.
         (Ok(database), None) => Ok(database),
         (Ok(database), Some(map)) if level::TRANSACTIONS <= map.feature_level => Ok(database),
         _ => Err(
@@ -429,12 +434,12 @@ pub(crate) fn database_of(arg: &[u8], host: &dyn Host) -> Result<u8, &'static st
     }
 }
 
-/// Text for people: a verbatim string where the protocol has it.
+/// Writes human-readable text, as a verbatim string in RESP3.
 pub(crate) fn text(out: &mut ReplyWriter<'_>, text: &str) {
     out.verbatim(b"txt", text.as_bytes());
 }
 
-/// Redis's rule for what stands in one line of CLIENT LIST.
+/// Checks a name as Redis does: only printable ASCII without spaces, so that it fits a line of CLIENT LIST.
 pub(crate) fn plain_text(bytes: &[u8], what: &str) -> Result<String, String> {
     match core::str::from_utf8(bytes) {
         Ok(text) if bytes.iter().all(|b| (b'!'..=b'~').contains(b)) => Ok(text.to_owned()),
@@ -467,7 +472,7 @@ fn ringfort(spec: &CommandSpec, args: Args<'_>, host: &dyn Host, out: &mut Reply
     Ok(())
 }
 
-/// RINGFORT LOG: what the log of this process shows. RINGFORT LOG levels: what it shows from now on.
+/// Executes `RINGFORT LOG [levels]`, which returns or sets the log levels of this process.
 fn log(spec: &CommandSpec, args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) -> Outcome {
     match args.len() {
         2 => out.bulk(host.log_levels().unwrap_or_default().as_bytes()),

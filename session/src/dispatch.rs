@@ -1,4 +1,6 @@
-//! Decides who answers a command that is decoded.
+//! Classifies a decoded command: checks it, and decides which part of the system answers it.
+//!
+//! Nothing is executed here. `Session::dispatch_classified` acts on the resulting [`Dispatch`].
 
 use crate::commands::{cluster, config, function, info, script, transfer};
 use crate::connection::{Connection, integer};
@@ -12,33 +14,35 @@ use ringfort_wire::request::DATABASES;
 
 pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
-/// The slot to which a SCAN goes whose cursor lies behind all slots.
+/// The slot that a SCAN is sent to when its cursor is past the last slot.
 const LAST_SLOT: Slot = Slot(SLOTS - 1);
 
-/// Who answers a command.
+/// How a command is to be answered.
 pub(crate) enum Dispatch {
+    /// The host sends it to the partitions of these slots.
     Host(&'static CommandSpec, Slots),
+    /// It needs no partition: the connection or the hub executes it.
     Connection(&'static CommandSpec),
-    /// The session: MULTI, EXEC, DISCARD, UNWATCH.
+    /// MULTI, EXEC, DISCARD or UNWATCH, which the session executes.
     Transaction(&'static CommandSpec),
-    /// The meta group.
+    /// A change that the meta group must commit.
     MetaRequest(&'static CommandSpec, MetaWrite),
-    /// Nobody: the answer is this.
+    /// The reply is this constant.
     Reply(&'static CommandSpec, &'static [u8]),
-    /// Nobody: its keys are of several slots.
+    /// Rejected, because its keys are in several slots.
     CrossSlot(&'static CommandSpec),
-    /// Nobody: the answer is this error, which Redis finds only when it executes the command. A transaction goes on.
+    /// Fails with an error that Redis finds only during execution, so it does not abort a transaction.
     Fails(&'static CommandSpec, String),
-    /// Nobody: the answer is this error.
+    /// Rejected with this error, which also aborts an open transaction. The spec is `None` for an unknown command.
     Error(Option<&'static CommandSpec>, String),
-    /// Nobody: this is an HTTP request, whose body may be a web page's commands. As in Redis the connection is cut.
+    /// An HTTP request, whose body may hold commands sent by a web page. As in Redis, the client is disconnected.
     Http,
-    /// Nobody: protected mode keeps the client out.
+    /// Protected mode refuses this client.
     Denied,
 }
 
 impl Dispatch {
-    /// The command, if anybody executes it.
+    /// Returns the command's spec, unless the command is refused.
     pub(crate) fn executes(&self) -> Option<&'static CommandSpec> {
         match self {
             Self::Host(spec, _)
@@ -50,7 +54,7 @@ impl Dispatch {
         }
     }
 
-    /// The command, if it is one that this connection may send.
+    /// Like [`Dispatch::executes`], but includes the failing commands that MULTI passes on to its queue.
     pub(crate) fn accepted(&self) -> Option<&'static CommandSpec> {
         match self {
             Self::CrossSlot(spec) | Self::Fails(spec, _) => Some(spec),
@@ -62,6 +66,7 @@ impl Dispatch {
 /// The first word of an HTTP request that may have a body, and of the header that each request has.
 const HTTP_WORDS: [&[u8]; 2] = [b"POST", b"Host:"];
 
+/// Decides how a command is answered. The order of the checks determines which error a client sees.
 pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, host: &dyn Host) -> Dispatch {
     if connection.is_denied(host) {
         return Dispatch::Denied;
@@ -74,17 +79,18 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         };
     };
     let spec = match spec.judge(args.rest()) {
-        // Without a destination it is a read, which one replica executes and no log keeps.
+        // Without a destination key the command is a read, which one replica executes without a log entry.
         Ok(spec) => match spec.without_destination() {
             Some(read) if spec.keys_among(args.len(), |i| args.get(i)).count() == 1 => read.spec(),
             _ => spec,
         },
-        // Half a pair.
+        // The arity is right but a pair is incomplete, as in `MSET a 1 b`. Redis finds that only during execution.
         Err(error) if spec.subcommands.is_empty() && spec.is_arity_ok(args.len()) => {
             return Dispatch::Fails(spec, error);
         }
         Err(error) => return Dispatch::Error(Some(spec), error),
     };
+    // As in Redis, an unknown command or a wrong arity is reported before missing authentication.
     if let Err(error) = connection.admit(spec, host) {
         return Dispatch::Error(Some(spec), error);
     }
@@ -100,9 +106,11 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         }
         return classify_connection_command(mode, spec, args, host);
     }
+    // Everything from here on goes to a partition, and so needs the cluster map.
     if host.map().is_none() {
         return Dispatch::Error(Some(spec), NO_MAP.to_owned());
     }
+    // Redis treats a monitor as a replica, hence the wording.
     if connection.is_monitor {
         return Dispatch::Error(Some(spec), "ERR Replica can't interact with the keyspace".to_owned());
     }
@@ -112,6 +120,7 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     if spec.command.is_script() {
         return script::classify_run(spec, args);
     }
+    // SCAN has no key: its cursor names the slot at which it continues.
     if spec.scope == Scope::Cursor {
         return match ScanArgs::parse(&args.rest().collect::<Vec<_>>()) {
             Ok(scan) => Dispatch::Host(spec, Slots::One(scan.cursor.map_or(LAST_SLOT, |at| Slot(at.slot())))),
@@ -119,6 +128,7 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         };
     }
     let slots = slots_of(spec, args);
+    // Only a proxy splits a command across slots, and only a command such as MGET or DEL.
     if slots == Slots::Many && (mode == Mode::Node || spec.scope != Scope::Split) {
         return Dispatch::CrossSlot(spec);
     }
@@ -130,7 +140,8 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     Dispatch::Host(spec, slots)
 }
 
-/// Redis's words for what a command does with another database than 0, which a node's own port does not have.
+/// If the command uses a database other than 0, returns Redis's name for that operation. A node's own port has only
+/// database 0.
 fn other_database(spec: &CommandSpec, args: Args<'_>) -> Option<&'static str> {
     match spec.command {
         Command::Move => Some("MOVE"),
@@ -140,7 +151,7 @@ fn other_database(spec: &CommandSpec, args: Args<'_>) -> Option<&'static str> {
     }
 }
 
-/// The database to which COPY copies; `None`: the partition will refuse its options.
+/// Returns the destination database of COPY, or `None` if its options are invalid, which the partition reports.
 fn copy_database(args: Args<'_>) -> Option<i64> {
     let (mut options, mut database) = (args.rest().skip(2), 0);
     while let Some(option) = options.next() {
@@ -155,7 +166,7 @@ fn copy_database(args: Args<'_>) -> Option<i64> {
     Some(database)
 }
 
-/// A command of [`Scope::Connection`]: some of them ask the cluster all the same.
+/// Classifies a command of [`Scope::Connection`]. Some of these need a partition or the meta group after all.
 fn classify_connection_command(
     mode: Mode,
     spec: &'static CommandSpec,
@@ -191,6 +202,7 @@ fn classify_connection_command(
     if let Some(query) = cluster::slot_query(spec) {
         return classify_slot_query(query, args, host);
     }
+    // A proxy holds no data, so it must ask the partitions for INFO's key counts.
     let is_keyspace_asked = spec.command == Command::Info && info::is_with_keyspace(args.rest());
     if is_keyspace_asked && mode == Mode::Proxy && host.map().is_some() {
         return Dispatch::Host(spec, Slots::None);
@@ -198,8 +210,8 @@ fn classify_connection_command(
     Dispatch::Connection(spec)
 }
 
-/// CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT. As in Redis Cluster, a node answers for the slots it serves, and of any other
-/// slot that it is empty.
+/// Classifies CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT. As in Redis Cluster, a node reports any slot that it does not
+/// serve as empty.
 fn classify_slot_query(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     let slot = match cluster::slot_of_query(spec, args) {
         Ok(slot) => slot,

@@ -1,7 +1,9 @@
-//! The session's part of the short way. A *plain* command has one key, its first argument, and needs nothing but its partition.
+//! The session's part of the fast path, which spares common commands the cost of full dispatch.
 //!
-//! A host may look at a run of them before it takes the first ([`Session::look_ahead`]), to have the processor fetch their
-//! records together. Then it answers each where it stands in the input, or takes it as an [`ClientCommand`].
+//! A command qualifies if its first argument is its only key and it needs nothing but that key's partition. The host
+//! may scan a run of such commands before it takes the first ([`Session::look_ahead`]), so that the processor can
+//! prefetch their records together. It then answers each one straight from the input buffer ([`Session::answer_fast`])
+//! or takes it as a [`ClientCommand`] ([`Session::take_fast`]), and finishes with [`Session::end_run`].
 
 use crate::connection::{Connection, Silence};
 use crate::{Args, ClientCommand, Session, Slots, Ticket};
@@ -12,22 +14,24 @@ use ringfort_ring::{Slot, slot_of};
 
 const FIRST_ARGUMENT: Keys = Keys { first: 1, last: 1, step: 1, count: 0 };
 
-/// A plain command that is not taken yet.
+/// A fast-path command that [`Session::look_ahead`] has found and the host has not taken yet.
 #[derive(Debug, Clone)]
 pub struct FastCommand {
-    /// Which command it is; its arity is right.
+    /// The command's entry in the command table. The arity has been checked.
     pub spec: &'static CommandSpec,
-    /// That of its key.
+    /// Hash slot of the command's key.
     pub slot: Slot,
-    /// Its share of the ranges that [`Session::look_ahead`] has filled.
+    /// Indices of the command's arguments among the ranges that [`Session::look_ahead`] filled in.
     args: Range<usize>,
-    /// Where it ends in the input.
+    /// Offset in the input just past the command.
     end: usize,
 }
 
 impl Connection {
-    /// The connection's check: whether it asks nothing of a command but its reply. If it knows the password setting, it
-    /// has seen a map.
+    /// Whether the connection's state allows the fast path: its commands need no checks or side effects beyond their
+    /// reply.
+    ///
+    /// `knows_password` implies that a cluster map has been seen, so that needs no check of its own.
     #[inline]
     pub(crate) fn can_use_fast_path(&self) -> bool {
         let all = self.clients.all();
@@ -41,9 +45,10 @@ impl Connection {
             && !all.pause().holds(true, self.clients.now_us())
     }
 
-    /// The command's and its key's check: its row and slot, if it is plain.
+    /// Returns the command's spec and its key's slot, or `None` if the command needs the general path.
     #[inline(always)]
     pub(crate) fn classify_fast(&mut self, args: Args<'_>) -> Option<(&'static CommandSpec, Slot)> {
+        // The two most common commands skip the table lookup.
         let spec = match (args.get(0), args.len()) {
             (b"GET" | b"get", 2) => Command::Get.spec(),
             (b"SET" | b"set", 3..) => Command::Set.spec(),
@@ -53,13 +58,14 @@ impl Connection {
     }
 }
 
+/// Whether the command is well formed, has its first argument as its only key, and needs no special dispatch.
 fn has_one_key(spec: &'static CommandSpec, args: Args<'_>) -> bool {
     let is_first_alone = match spec.scope {
         Scope::Slot => spec.keys == FIRST_ARGUMENT,
         Scope::Split => args.len() == 2,
         _ => false,
     };
-    // These are judged by more than their rows.
+    // Dispatching these commands takes more than their entries in the command table.
     let is_special =
         matches!(spec.command, Command::Move | Command::Watch) || spec.without_destination().is_some();
     is_first_alone && !is_special && spec.judge(args.rest()).is_ok()
@@ -70,6 +76,8 @@ impl Session {
     #[inline]
     pub fn can_use_fast_path(&self) -> bool {
         let connection = &self.connection;
+        // The fast path does not handle NO-TOUCH, a slow log that records every command, or a transaction. A command
+        // that was put back and due work must go through `next` first.
         connection.can_use_fast_path()
             && !connection.is_no_touch()
             && !connection.clients.is_slow(0)
@@ -78,8 +86,10 @@ impl Session {
             && self.due.is_none()
     }
 
-    /// Tells the plain commands that come next, at most `max`, each with its key. They are good until [`Session::end_run`],
-    /// and are to be taken in their order, as long as the session [wants the next](Session::wants_next).
+    /// Calls `found` with each of the next fast-path commands and its key, at most `max` times. Consumes no input.
+    ///
+    /// The commands stay valid until [`Session::end_run`]. Take them in order, and only while [`Session::wants_next`]
+    /// is true.
     #[inline]
     pub fn look_ahead(
         &mut self,
@@ -93,6 +103,8 @@ impl Session {
         let mut start = self.start;
         for _ in 0..max {
             let first = ranges.len();
+            // The run ends at the first command that is incomplete or does not qualify; the general path handles that
+            // one.
             let Some(end) = split_whole(&self.input, start, ranges) else { break };
             let args = Args { buf: &self.input, ranges: &ranges[first..], database: 0 };
             let Some((spec, slot)) = self.connection.classify_fast(args) else { break };
@@ -101,8 +113,10 @@ impl Session {
         }
     }
 
-    /// Has `answer` write the reply of the next command, which has waited for `us`. If it says `false` and writes nothing, the
-    /// command is not taken.
+    /// Answers the next command in place: `answer` writes the reply, and `us` is the latency to record.
+    ///
+    /// If `answer` returns `false`, it must have written nothing. The command is then not consumed, and this returns
+    /// `false` too.
     #[inline]
     pub fn answer_fast(
         &mut self,
@@ -120,6 +134,7 @@ impl Session {
             if is_answered {
                 connection.count(fast.spec, us, out[start..].strip_prefix(b"-"));
             } else {
+                // Free whatever capacity the abandoned attempt added.
                 out.shrink_to(capacity);
             }
             is_answered
@@ -130,7 +145,7 @@ impl Session {
         is_answered
     }
 
-    /// Takes the next command as [`Session::next`] would; it cannot be put back.
+    /// Takes the next command as [`Session::next`] would, except that it cannot be put back.
     #[inline]
     pub fn take_fast<'a>(&'a mut self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
         let (ranges, database) = (&ranges[fast.args.clone()], self.connection.database);
@@ -141,53 +156,58 @@ impl Session {
         self.client_command(ticket, fast.spec, Slots::One(fast.slot), args)
     }
 
-    /// Follows the last command of a run that was taken.
+    /// Finishes a run. `last` is the last command that was answered or taken.
     #[inline]
     pub fn end_run(&mut self, last: &FastCommand) {
-        // It may have begun the first one, before that was whole.
+        // The decoder may hold partial state for the run's first command, from before all of its bytes had arrived.
         self.decoder.start_anew();
         self.connection.asked(last.spec);
         if self.start == self.input.len() {
             self.is_starved = true;
         }
-        // Input may come before all of it is taken: what is left moves once it is the smaller part.
+        // More input may arrive before all of this is consumed. Move the rest to the front only once it is the smaller
+        // half, which bounds the copying.
         if self.input.len() <= 2 * self.start {
             self.drop_decoded();
         }
         self.update_held();
     }
 
-    /// As [`Session::wants_input`], for a host that lets up to `bytes_max` wait before it looks at them.
+    /// Like [`Session::wants_input`], for a host that buffers up to `bytes_max` bytes before it decodes them.
     pub fn takes_more(&self, bytes_max: usize) -> bool {
         self.input.len() - self.start < bytes_max && !self.is_input_ended && self.has_room()
     }
 }
 
-/// Slots are told apart by so many remainders.
+/// Number of buckets in [`InFlight`]. Slots that are equal modulo this number share a bucket.
 const BUSY_SLOTS: usize = 512;
 
-/// What a client's unanswered commands touch, so that no read overtakes them. It errs only by naming too much.
+/// The slots that a client's unanswered commands touch, so that a later read does not overtake them. It may report
+/// false conflicts, but misses none.
 ///
-/// It keeps the last ticket of each slot, so an answer has nothing to undo: a ticket counts until its reply is in the output.
+/// It stores the latest ticket of each bucket of slots, so nothing needs updating when a reply arrives: a ticket counts
+/// until its reply is in the output.
 #[derive(Debug, Default)]
 pub struct InFlight {
-    /// The low bits of those tickets; far fewer are unanswered than these count.
+    /// The low 16 bits of each bucket's latest ticket. That is enough, because far fewer commands can be unanswered.
     by_slot: Option<Box<[u16; BUSY_SLOTS]>>,
-    /// What stood there for the slot of the last command.
+    /// The value that the latest single-slot command replaced in its bucket.
     before_last: u16,
     last_write: Option<Ticket>,
 }
 
 impl InFlight {
-    /// Notes a command that was given out.
+    /// Records a command that the session has handed to the host.
     #[inline]
     pub fn add(&mut self, command: &ClientCommand<'_>) {
         let low = command.ticket.0 as u16;
+        // Start every bucket at the previous ticket, which predates everything recorded here.
         let by_slot = self.by_slot.get_or_insert_with(|| Box::new([low.wrapping_sub(1); BUSY_SLOTS]));
         match command.slots {
             Slots::One(slot) if command.spec.scope != Scope::Cursor => {
                 self.before_last = core::mem::replace(&mut by_slot[usize::from(slot.0) % BUSY_SLOTS], low);
             }
+            // A command without keys, with several slots or with a cursor may touch any slot.
             _ => by_slot.fill(low),
         }
         if command.spec.is_write {
@@ -195,7 +215,7 @@ impl InFlight {
         }
     }
 
-    /// Whether one of them may touch a slot.
+    /// Whether an unanswered command may touch `slot`.
     #[inline]
     pub fn touches(&self, slot: Slot, session: &Session) -> bool {
         session.unanswered() != 0
@@ -205,8 +225,8 @@ impl InFlight {
                 .is_some_and(|all| is_waiting(all[usize::from(slot.0) % BUSY_SLOTS], session))
     }
 
-    /// Whether the last one has to wait for the writes that its partition has queued: some may be its client's, or an earlier
-    /// read of its slot may wait for them.
+    /// Whether the command added last must wait for the writes queued at its partition. Some of them may be this
+    /// client's, or an earlier read of the same slot may be waiting for them.
     #[inline]
     pub fn is_last_behind(&self, session: &Session) -> bool {
         self.last_write.is_some_and(|ticket| session.replies.first_ticket() <= ticket)
@@ -214,7 +234,7 @@ impl InFlight {
     }
 }
 
-/// Whether a ticket with these low bits waits.
+/// Whether the ticket with these low bits is still in the session's reply queue.
 #[inline]
 fn is_waiting(low: u16, session: &Session) -> bool {
     usize::from(low.wrapping_sub(session.replies.first_ticket().0 as u16)) < session.unanswered()

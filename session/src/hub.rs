@@ -1,4 +1,7 @@
-//! The clients' end of [watches](ringfort_wire::hub). Each worker of a proxy or a node has one hub. No I/O, no clock.
+//! The hub serves clients that wait for events at the nodes: subscribers, blocked clients and client-side caches.
+//!
+//! Each worker of a proxy or a node has one hub, which is the clients' end of the [hub protocol](ringfort_wire::hub).
+//! It does no I/O and reads no clock.
 //!
 //! ```text
 //!  Session --HubOp--> subscriptions, publications, queries --> links --HubRequest--> nodes' workers
@@ -6,7 +9,7 @@
 //!     +---- push, reply ------+         +---- leader terms, in order <----HubEvent--------+
 //! ```
 //!
-//! A hub sleeps until a client needs it: it sends nothing, and is sent nothing.
+//! A hub sleeps until a client first needs it. Until then it sends and receives nothing.
 
 mod caches;
 mod links;
@@ -28,21 +31,22 @@ use ringfort_ring::{NodeId, PartitionCount, slot_of};
 use ringfort_wire::hub::HubEvent;
 use ringfort_wire::{ClusterMap, WireError};
 
-/// Interval at which deadlines and silence are looked at, µs.
+/// Interval between checks of deadlines and silent links, µs.
 const SWEEP_US: u64 = 100_000;
-/// Longest that a command is tried, µs: well within the time for which hubs remember what they have seen.
+/// Longest time for which a command is retried, µs. It is well within the time for which hubs remember messages to drop
+/// duplicates.
 const DEADLINE_MAX_US: u64 = 30_000_000;
 
 /// The clients of a worker, as its hub sees them.
 pub trait HubClients {
-    /// A client's session. The host looks at its output and its end afterwards.
+    /// Returns a client's session. The host must afterwards check it for output and for having ended.
     fn session(&mut self, client: u64) -> Option<&mut Session>;
-    /// The same, but the host need not look at it yet.
+    /// Like [`HubClients::session`], but the host need not check the session yet.
     #[inline]
     fn session_quietly(&mut self, client: u64) -> Option<&mut Session> {
         self.session(client)
     }
-    /// Answers a command, and lets its client go on.
+    /// Answers a command and resumes decoding for its client.
     fn answer(&mut self, client: u64, ticket: Ticket, reply: &[u8]);
     /// Drops a client that [`Hub::close`] has kept.
     fn remove(&mut self, client: u64);
@@ -71,12 +75,12 @@ impl Caller {
     }
 }
 
-/// One worker's watches.
+/// One worker's subscriptions, blocked clients and client-side caches, and its links to the nodes.
 #[derive(Debug)]
 pub struct Hub {
-    /// Random; others know it by this.
+    /// Random id by which nodes and other hubs know this hub.
     id: u64,
-    /// The node whose port it serves; `None` in a proxy.
+    /// The node whose client port this hub serves; `None` in a proxy.
     home: Option<NodeId>,
     shared: WorkerClients,
     deadline_us: u64,
@@ -84,11 +88,11 @@ pub struct Hub {
     next_sweep_us: u64,
     is_awake: bool,
     has_channels: bool,
-    /// Whether something has happened that subscriptions or questions may wait for.
+    /// Whether something has happened that pending subscriptions or queries may be waiting for.
     has_changes: bool,
     partitions: Option<PartitionCount>,
     links: links::Links,
-    /// By partition.
+    /// The leader terms being followed, indexed by partition.
     term_feeds: Vec<terms::TermFeeds>,
     subscribed_names: subscribed_names::SubscribedNames,
     waits: waits::Waits,
@@ -100,14 +104,15 @@ pub struct Hub {
     bursts: bursts::Bursts,
     unconfirmed: unconfirmed::Unconfirmed,
     queries: queries::Queries,
-    /// Clients whose sessions hold deeds.
+    /// Clients whose sessions hold hub operations.
     scheduled: Vec<u64>,
-    /// Clients that are gone, and still have something to publish.
+    /// Disconnected clients that still have something to publish.
     lingering: Vec<u64>,
 }
 
 impl Hub {
-    /// A hub that sleeps. `id`: random; `home`: the node whose port it serves; `deadline_us`: how long a command may take.
+    /// Creates a sleeping hub. `id` must be random, `home` is the node whose port it serves (`None` in a proxy), and
+    /// `deadline_us` is how long a command may take.
     pub fn new(id: u64, home: Option<NodeId>, deadline_us: u64, shared: WorkerClients) -> Self {
         Self {
             id,
@@ -137,7 +142,7 @@ impl Hub {
         }
     }
 
-    /// Takes a newer map of the same cluster.
+    /// Adopts a newer map of the same cluster.
     pub fn follow_map(&mut self, map: &ClusterMap) {
         self.partitions = Some(map.partitions);
         self.term_feeds.resize_with(map.partitions.get().into(), Default::default);
@@ -145,7 +150,7 @@ impl Hub {
         self.follow_letters(map);
     }
 
-    /// Whether it needs turns.
+    /// Whether the host must call [`Hub::turn`].
     #[inline]
     pub fn is_awake(&self) -> bool {
         self.is_awake
@@ -156,19 +161,20 @@ impl Hub {
         self.has_channels
     }
 
-    /// The latest time for the next turn.
+    /// Returns the time by which the next turn must run; `None` while the hub sleeps.
     pub fn next_wakeup_us(&self) -> Option<u64> {
         self.is_awake
             .then(|| self.next_sweep_us.min(self.waits.next_timer_us()).min(self.bursts.next_timer_us()))
     }
 
-    /// Has the next turn look at a session that [has deeds](Session::has_hub_ops).
+    /// Schedules a session that [has hub operations](Session::has_hub_ops) for the next turn.
     pub fn schedule(&mut self, client: u64) {
         self.is_awake = true;
         self.scheduled.push(client);
     }
 
-    /// A client is gone. `false`: its session still has something to publish, and stays until [`HubClients::remove`].
+    /// Handles a client's disconnection. Returns `false` if its session still has something to publish; the host must
+    /// then keep it until [`HubClients::remove`].
     pub fn close(&mut self, client: u64, session: &mut Session) -> bool {
         self.stop_tracking(client);
         self.leave_all(client);
@@ -181,10 +187,10 @@ impl Hub {
         !lingers
     }
 
-    /// Takes the body of a [`HubEvent`] that came on a link.
+    /// Handles the body of a [`HubEvent`] received on a link.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The event is malformed. The caller should drop the link.
     pub fn handle_event(
         &mut self,
         link: LinkId,
@@ -193,7 +199,8 @@ impl Hub {
         clients: &mut impl HubClients,
     ) -> Result<(), WireError> {
         let event = HubEvent::decode(body)?;
-        // First, or a process that stood still would take old notes for a sign that all is well.
+        // Check the timeouts first. Otherwise a process that was suspended would take old buffered events as proof that
+        // its links are alive.
         self.pass_time(now_us, clients);
         if !self.receive(link, &event) {
             return Ok(());
@@ -207,7 +214,7 @@ impl Hub {
         Ok(())
     }
 
-    /// Takes a note of the office that is followed.
+    /// Applies an event from the leader term that the hub follows.
     fn apply_event(&mut self, event: &HubEvent<'_>, clients: &mut impl HubClients) {
         match *event {
             HubEvent::Message { partition, publisher, number, ids, channel, payload }
@@ -237,7 +244,7 @@ impl Hub {
         }
     }
 
-    /// The hub follows an office from now on, perhaps the same one on a new link.
+    /// Called when the hub starts to follow a leader term, which may be the same term on a new link.
     fn term_started(&mut self, partition: u16, clients: &mut impl HubClients) {
         self.waits.term_changed(partition);
         self.renew_trust(partition);
@@ -246,7 +253,7 @@ impl Hub {
         self.has_changes = true;
     }
 
-    /// The office that was followed tells no more: it has ended, or its link has.
+    /// Called when the followed term will send no more events, because it has ended or its link is lost.
     fn term_ended(&mut self, partition: u16) {
         self.waits.term_changed(partition);
         self.renew_trust(partition);
@@ -254,10 +261,12 @@ impl Hub {
         self.has_changes = true;
     }
 
-    /// Does what sessions ask for, and gives up what took too long. Afterwards there may be [output](Hub::take_output).
+    /// Runs the sessions' hub operations and expires what has taken too long. Afterwards there may be
+    /// [output](Hub::take_output).
     pub fn turn(&mut self, now_us: u64, clients: &mut impl HubClients) {
         self.pass_time(now_us, clients);
         self.attach_links();
+        // Answering one operation can release the client's next one, so repeat until nothing changes.
         loop {
             self.take_hub_ops(clients);
             if !take(&mut self.has_changes) {
@@ -277,10 +286,12 @@ impl Hub {
         });
         self.settle_caches(clients);
         self.send_bursts(clients);
+        // Sync last, so that it covers every subscription change of this turn.
         self.links.sync();
         self.shared.all().pushes().count_delivered(take(&mut self.deliveries.count));
     }
 
+    /// Starts every hub operation that is ready. A client with operations that must still wait stays scheduled.
     fn take_hub_ops(&mut self, clients: &mut impl HubClients) {
         let mut scheduled = take(&mut self.scheduled);
         scheduled.sort_unstable();
@@ -311,6 +322,7 @@ impl Hub {
         }
     }
 
+    /// Advances the hub's clock, never backwards, and checks the timeouts every [`SWEEP_US`].
     fn pass_time(&mut self, now_us: u64, clients: &mut impl HubClients) {
         self.now_us = self.now_us.max(now_us);
         if self.now_us < self.next_sweep_us {

@@ -1,7 +1,8 @@
 //! Commands that a session leaves to its [hub](crate::hub).
 //!
-//! A deed begins when the commands before it are answered: `SET k v` and `PUBLISH ch k` must not tell of `k` before it is
-//! written. Publications do not wait for each other. Behind any other deed nothing is decoded until it is answered.
+//! A hub operation starts only when the commands before it are answered: after `SET k v`, `PUBLISH ch k` must not
+//! announce `k` before it is written. Publications do not wait for each other. After any other hub operation, nothing
+//! is decoded until it is answered.
 
 use crate::commands::pubsub::{self, Message, Query};
 use crate::multi::transaction::{Step, Transaction};
@@ -36,16 +37,17 @@ impl HubOp {
 #[derive(Debug, Default)]
 pub(crate) struct HubOps {
     queue: VecDeque<(Ticket, HubOp)>,
-    /// The commands before this ticket are answered, or are publications that have begun.
+    /// Every command before this ticket is answered, or is a publication that has started.
     passed: u64,
-    /// Memory of the names in deeds, which counts among what the session executes until all are answered.
+    /// Bytes of the names in hub operations. They count towards `Session::executing_bytes` until all operations are
+    /// answered.
     name_bytes: usize,
     /// Whether RESET has ended the subscriptions, and the hub does not know yet.
     is_reset: bool,
 }
 
 impl Session {
-    /// Whether the hub has to [attend](crate::hub::Hub::schedule) to it.
+    /// Whether the session must be [scheduled](crate::hub::Hub::schedule) at the hub.
     #[inline]
     pub fn has_hub_ops(&self) -> bool {
         !self.hub_ops.queue.is_empty() || self.hub_ops.is_reset || self.has_tracked()
@@ -72,13 +74,15 @@ impl Session {
             self.hub_ops.name_bytes += bytes;
             self.executing_bytes += bytes;
         }
+        // Publications are pipelined up to a limit. Any other operation stops decoding until it is answered.
         if !matches!(hub_op, HubOp::Publish(_)) || PUBLISHING_BYTES_MAX <= self.executing_bytes {
             self.awaited = Some(ticket);
         }
         self.hub_ops.queue.push_back((ticket, hub_op));
     }
 
-    /// Replies come in any order; their publications leave in that of the commands.
+    /// Queues the publications in a script's reply. Replies arrive in any order, so they are inserted by ticket to
+    /// publish in command order.
     pub(crate) fn add_carried(&mut self, ticket: Ticket, wrapped: &[u8]) {
         let at = self.hub_ops.queue.partition_point(|(earlier, _)| *earlier < ticket);
         self.hub_ops.queue.insert(at, (ticket, HubOp::Carried(wrapped.to_vec())));
@@ -86,8 +90,10 @@ impl Session {
         self.count_held();
     }
 
-    /// Answers an EXEC whose reply lacks those of its deeds, each of which belongs at an offset. They get tickets of their
-    /// own: nothing was decoded behind the EXEC, so the pieces follow each other.
+    /// Answers an EXEC whose `reply` lacks the replies of its hub operations, each of which belongs at an offset.
+    ///
+    /// Each operation gets a ticket of its own. Nothing was decoded after the EXEC, so the pieces are consecutive in
+    /// the output.
     pub(crate) fn answer_around(
         &mut self,
         exec: Ticket,
@@ -112,11 +118,13 @@ impl Session {
         }
     }
 
-    /// The next deed that may begin.
+    /// Takes the next hub operation, if the commands before it allow it to start.
     pub(crate) fn take_hub_op(&mut self) -> Option<(Ticket, HubOp)> {
         let HubOps { queue, passed, .. } = &mut self.hub_ops;
         let ((ticket, hub_op), first) = (queue.front()?, self.replies.first_ticket());
         if hub_op.publishes() {
+            // Skip over answered commands. Earlier publications need only have started, and `passed` is already beyond
+            // those.
             *passed = first.0.max(*passed);
             while *passed < ticket.0 && self.replies.is_answered(Ticket(*passed)) {
                 *passed += 1;
@@ -134,14 +142,14 @@ impl Session {
         queue.pop_front()
     }
 
-    /// The hub is about to answer a command.
+    /// Releases the accounting for names, just before the hub answers the awaited operation.
     pub(crate) fn end_hub_op(&mut self, ticket: Ticket) {
         if self.awaited == Some(ticket) {
             self.executing_bytes -= core::mem::take(&mut self.hub_ops.name_bytes);
         }
     }
 
-    /// The hub is done with a message of this client.
+    /// Releases the accounting for a message that the hub has finished publishing.
     pub(crate) fn published(&mut self, message: &Message) {
         self.executing_bytes -= message.held_bytes();
     }
@@ -155,7 +163,8 @@ impl Session {
         core::mem::take(&mut self.hub_ops.is_reset)
     }
 
-    /// The client is gone. Returns whether publications still wait for writes of it, which are executed all the same.
+    /// Marks the client as gone. Returns whether publications are still waiting for its writes, which are executed
+    /// regardless.
     pub(crate) fn abandon(&mut self) -> bool {
         self.is_disconnected = true;
         let publishes = |multi: &Transaction| {

@@ -13,7 +13,7 @@ pub struct LinkId {
     pub worker: u16,
 }
 
-/// What became of a command.
+/// What is known about a command that missed its deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Failure {
     /// It was not executed and will not be.
@@ -23,7 +23,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The error reply.
+    /// Returns the text of the error reply.
     pub fn text(self, partition: u16) -> String {
         match self {
             Self::NotExecuted => {

@@ -1,7 +1,8 @@
 //! MULTI, EXEC, DISCARD and UNWATCH in a session.
 //!
-//! Commands are queued here. EXEC is one [`ClientCommand`] with all those that have keys. The others (PING, PUBLISH, ...) are executed
-//! when its answer has come, since a watched key may undo them too; until then the session decodes nothing.
+//! Commands are queued in the session. EXEC sends all that have keys to their partition as one [`ClientCommand`]. The
+//! others (PING, PUBLISH, ...) run only after the partition has replied, because a changed watched key cancels them
+//! too. Until then the session decodes nothing.
 
 pub(crate) mod transaction;
 pub(crate) mod watched;
@@ -20,14 +21,14 @@ use transaction::{Step, Transaction};
 const OK: &[u8] = b"+OK\r\n";
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 
-/// Whether a command behind MULTI waits for EXEC.
+/// Whether a command is queued inside MULTI rather than executed at once.
 pub(crate) fn is_queued(spec: &CommandSpec) -> bool {
     use Command::{Discard, Exec, Multi, Quit, Reset, Watch};
     !matches!(spec.command, Multi | Exec | Discard | Watch | Quit | Reset)
 }
 
 impl Session {
-    /// Executes MULTI, EXEC, DISCARD or UNWATCH, which starts at `start`. Returns the ticket of an EXEC for the host.
+    /// Executes the MULTI, EXEC, DISCARD or UNWATCH at `start`. Returns a ticket if an EXEC must go to the host.
     pub(crate) fn transact(
         &mut self,
         spec: &'static CommandSpec,
@@ -44,6 +45,7 @@ impl Session {
                 self.record_queued();
                 OK
             }
+            // DISCARD inside a transaction, or UNWATCH outside one. Inside one, UNWATCH is queued.
             _ => {
                 self.discard();
                 OK
@@ -53,21 +55,22 @@ impl Session {
         None
     }
 
-    /// Forgets what is queued and watched.
+    /// Drops the open transaction and the watched keys.
     pub(crate) fn discard(&mut self) {
         (self.multi, self.watched) = Default::default();
         self.record_queued();
     }
 
-    /// Tells CLIENT LIST.
+    /// Publishes the size of the open transaction for CLIENT LIST.
     fn record_queued(&self) {
         self.connection
             .record
             .set_queued(self.multi.as_ref().map(|multi| (multi.steps.len(), multi.held_bytes)));
     }
 
-    /// Answers a command that nobody executes; the transaction that it is a part of fails with it.
+    /// Answers a command with an error without executing it. An open transaction will then abort at EXEC.
     pub(crate) fn reject(&mut self, spec: Option<&'static CommandSpec>, error: &str) {
+        // As in Redis, a rejected EXEC ends the transaction at once.
         if spec.is_some_and(|spec| spec.command == Command::Exec) {
             self.discard();
             let why = error.strip_prefix("ERR ").unwrap_or(error);
@@ -93,8 +96,9 @@ impl Session {
         let is_about_replies =
             matches!(spec.command, Command::Hello | Command::Monitor) || spec.name == "client|reply";
         let mut queued = match dispatch {
-            // Nobody knows yet whether this client needs a password.
+            // Without a map it is not known whether this client needs a password.
             _ if host.map().is_none() => Err(crate::session::NO_MAP.to_owned()),
+            // The client gets QUEUED now, and the error as an element of EXEC's reply.
             Dispatch::Fails(_, error) => {
                 multi.push_own(spec, Step::Failure(error.as_str().into()), error.len())
             }
@@ -107,12 +111,14 @@ impl Session {
                 Err(NOT_ALLOWED.to_owned())
             }
             _ if is_about_replies => Err(NOT_ALLOWED.to_owned()),
-            // The reads behind it would not be tracked.
+            // Reads queued after CLIENT TRACKING ON would not be tracked.
             _ if crate::commands::tracking::is_start(spec, args) => Err(NOT_ALLOWED.to_owned()),
             _ if matches!(spec.command, Command::SlotCount | Command::SlotKeys) => {
                 Err(NOT_ALLOWED.to_owned())
             }
             _ if spec.scope == Scope::Connection => {
+                // The commands queued after SELECT are encoded with the new database. The connection itself switches
+                // only at EXEC.
                 if spec.command == Command::Select {
                     multi.database = connection::database_of(args.get(1), host).unwrap_or(multi.database);
                 }
@@ -126,8 +132,10 @@ impl Session {
                 multi.push(spec, slots, protocol, Request::call(spec, slots, args, host).args())
             }
             Dispatch::Host(_, slots) => multi.push(spec, slots, protocol, args),
+            // Keys in several slots: `push` fails with an error that names two of them.
             _ => multi.push(spec, Slots::Many, protocol, args),
         };
+        // Format the MONITOR line now, while the arguments are at hand. It counts towards the transaction's size.
         if queued.is_ok() && self.connection.clients.all().is_monitored() && monitor::shows(spec) {
             let shown = self.connection.shown(spec, args);
             queued = multi.reserve(shown.len()).map(|()| multi.shown.push(shown));
@@ -135,6 +143,7 @@ impl Session {
         self.answer_queued(spec, queued);
     }
 
+    /// Replies QUEUED, or rejects the command with the error in `queued`.
     pub(crate) fn answer_queued(&mut self, spec: &'static CommandSpec, queued: Result<(), String>) {
         match queued {
             Ok(()) if self.is_silent => {}
@@ -144,7 +153,9 @@ impl Session {
         self.record_queued();
     }
 
+    /// Ends the open transaction. Returns EXEC's ticket if a partition must execute it.
     fn exec(&mut self, start: usize, host: &dyn Host) -> Option<Ticket> {
+        // EXEC clears the watched keys whatever its outcome.
         let (mut multi, watched) = (self.multi.take()?, take(&mut self.watched));
         self.record_queued();
         let ticket = self.expect(multi.spec(), start);
@@ -153,13 +164,16 @@ impl Session {
                 self.answer_error(ticket, "EXECABORT Transaction discarded because of previous errors.");
             }
             Err(error) => self.answer_error(ticket, &error),
+            // A WATCH failed, so nothing guarantees that its keys are unchanged. Reply as if one had changed.
             Ok(_) if watched.is_blind => {
                 let mut nil = Vec::new();
                 ReplyWriter::new(&mut nil, self.protocol()).null_array();
                 self.answer(ticket, &nil);
             }
+            // No command or watched key needs a partition.
             Ok(false) => self.finish_exec(ticket, &multi, b"*0\r\n", host),
             Ok(true) => {
+                // The connection's own commands run when the reply arrives, and later commands must see their effects.
                 self.awaited = multi.is_mixed.then_some(ticket);
                 self.executing_bytes += multi.held_bytes;
                 self.pending.insert(ticket, Pending::Exec(multi));
@@ -169,20 +183,23 @@ impl Session {
         None
     }
 
-    /// The command for the host of an EXEC that is pending.
+    /// Builds the host's command for a pending EXEC.
     pub(crate) fn exec_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
         let Pending::Exec(multi) = self.pending.get(&ticket)? else { return None };
         let command = self.client_command(ticket, multi.spec(), multi.slots(), multi.args());
+        // The watched keys are no longer in `self.watched`, but must still be checked at the leader.
         Some(ClientCommand { is_readonly: command.is_readonly && !multi.has_watched_keys(), ..command })
     }
 
-    /// Takes the partition's answer to EXEC.
+    /// Handles the partition's reply to EXEC.
     pub(crate) fn answer_exec(&mut self, ticket: Ticket, multi: Box<Transaction>, answer: Answer<'_>) {
         self.executing_bytes -= multi.held_bytes;
         let bytes = answer.bytes();
+        // Anything but an array is an error or an abort, and the connection's own commands are then dropped too.
         if let Some(replies) = reply::array_elements(&bytes) {
             self.count_executed(ticket, &multi, &replies);
             if multi.is_mixed {
+                // The remaining commands need the host, which is only available in `next`.
                 self.due = Some(Due::Finish(ticket, multi, bytes.into_owned()));
                 return;
             }
@@ -190,7 +207,8 @@ impl Session {
         self.answer_with(ticket, answer);
     }
 
-    /// Tells the statistics and the slow log of the commands that a partition executed. Each took as long as its EXEC.
+    /// Records the commands that the partition executed in the statistics and the slow log, each with the latency of
+    /// the whole EXEC.
     fn count_executed(&self, ticket: Ticket, multi: &Transaction, replies: &[&[u8]]) {
         let clients = &self.connection.clients;
         let us = self.replies.asked(ticket).map_or(0, |asked| clients.now_us().saturating_sub(asked.at_us));
@@ -202,6 +220,7 @@ impl Session {
                 self.connection.log_slow(us, || {
                     let mut args =
                         CommandBody::decode(command).and_then(|body| body.args()).unwrap_or_default();
+                    // A function call carries an extra last argument that the client did not send.
                     args.truncate(args.len().saturating_sub(spec.command.is_function_call().into()));
                     args.insert(0, spec.command.spec().name.as_bytes());
                     recent_args::as_shown(args.into_iter())
@@ -210,7 +229,8 @@ impl Session {
         }
     }
 
-    /// Executes the connection's share of a transaction, and puts its replies among those of the partition.
+    /// Executes the connection's own commands of a transaction, and merges their replies with the partition's in queue
+    /// order.
     pub(crate) fn finish_exec(
         &mut self,
         ticket: Ticket,
@@ -225,13 +245,14 @@ impl Session {
         let mut hub_ops = Vec::new();
         for (spec, step) in &multi.steps {
             match step {
-                // So much ends the session anyway.
+                // A reply this large ends the session anyway, so stop building it.
                 _ if crate::OUTPUT_BYTES_MAX < out.len() => break,
                 Step::Partition => out.extend_from_slice(replies.next().unwrap_or(b"-ERR no reply\r\n")),
                 Step::Failure(error) => {
                     ReplyWriter::new(&mut out, protocol).error(error);
                     self.connection.count(spec, 0, Some(error.as_bytes()));
                 }
+                // The hub answers later. Remember the offset at which its reply belongs.
                 Step::Connection(whole) if pubsub::is_hub_op(spec) => {
                     hub_ops.push((out.len(), *spec, &whole[..]))
                 }

@@ -5,26 +5,26 @@ use ringfort_resp::Scope;
 use ringfort_ring::{Slot, slot_of};
 use std::collections::VecDeque;
 
-/// The slots that unanswered reads of one client look at.
+/// The slots touched by one client's unanswered reads.
 ///
-/// A pipeline must read as if its commands ran one after the other. That a read sees the writes before it is the partition's
-/// business; that it does not see a later write of its own client is ensured here: the write waits until
-/// the reads of its slots are answered. Commands on other slots overtake freely.
+/// A pipeline must behave as if its commands ran one after the other. The partition ensures that a read sees earlier
+/// writes. This type ensures that it does not see a later write of the same client: that write waits until the reads of
+/// its slots are answered. Commands on other slots overtake freely.
 #[derive(Debug, Default)]
 pub struct PendingReads(VecDeque<(Ticket, u16)>);
 
-/// In place of a slot: all of them (DBSIZE), or a part that is not told apart (SCAN).
+/// Stands for every slot (DBSIZE), or for a range that is not tracked exactly (SCAN).
 const ALL_SLOTS: u16 = u16::MAX;
 
 impl PendingReads {
-    /// Notes a read that was given out.
+    /// Records a read that was handed to the host.
     pub fn add(&mut self, command: &ClientCommand<'_>) {
         each_slot(command, |slot| self.0.push_back((command.ticket, slot)));
     }
 
-    /// A command was answered.
+    /// Forgets an answered command. Does nothing if the ticket is not a recorded read.
     pub fn remove(&mut self, ticket: Ticket) {
-        // Answers mostly come in the order of the questions.
+        // Replies mostly arrive in request order, so try the front first.
         if self.0.front().is_none_or(|(first, _)| ticket <= *first) {
             while self.0.front().is_some_and(|(t, _)| *t == ticket) {
                 self.0.pop_front();
@@ -36,7 +36,7 @@ impl PendingReads {
         self.0.drain(start..start + count);
     }
 
-    /// Whether one of them looks at a slot.
+    /// Whether an unanswered read touches `slot`.
     #[inline]
     pub fn has(&self, slot: Slot) -> bool {
         self.0.iter().any(|(_, s)| *s == slot.0 || *s == ALL_SLOTS)

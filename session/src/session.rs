@@ -30,21 +30,23 @@ use std::collections::BTreeMap;
 
 /// Most unanswered commands of one session (fewer while its replies are large); at the limit it stops decoding and its caller stops reading the socket.
 pub const PIPELINE_MAX: usize = 1024;
-/// Unsent bytes of replies at which a session stops decoding until the client has read some, unless the client keeps writing.
+/// Unsent reply bytes at which a session stops decoding until the client has read some, unless the client keeps
+/// writing.
 pub const OUTPUT_PAUSE_BYTES: usize = 1 << 20;
-/// Most bytes of replies held for a client, in order or not; a client that lets them grow further gets an error, and no more.
-/// It leaves room for the replies that are under way when a session stops executing.
+/// Most bytes of replies held for a client, whether ready to send or waiting for an earlier reply. A client that
+/// exceeds it gets an error and no further replies. The limit leaves room for the replies that are still in flight when
+/// a session stops executing.
 pub const OUTPUT_BYTES_MAX: usize = 320 << 20;
-/// Unsent bytes for one receiver from which on its output is paced as a large reply.
+/// Unsent bytes for one receiver at which its output starts to be paced as a large reply.
 pub const BULK_BYTES: usize = 1 << 20;
 
-/// Most names or ids of a question that gives an entry for each: COMMAND INFO and DOCS, CLIENT LIST ID.
+/// Most names or ids in a command that returns an entry for each: COMMAND INFO, COMMAND DOCS and CLIENT LIST ID.
 pub(crate) const NAMES_MAX: usize = 1024;
 
 /// Capacity of the input buffer that is kept from one command to the next, bytes.
 const INPUT_KEPT_BYTES: usize = 64 << 10;
 
-/// What commands that need the cluster map are told before there is one.
+/// The error for commands that need the cluster map before the process has one.
 pub(crate) const NO_MAP: &str = "LOADING Ringfort is starting: no cluster map yet";
 
 /// Which port the session belongs to.
@@ -56,7 +58,7 @@ pub enum Mode {
     Node,
 }
 
-/// What RINGFORT asks for.
+/// The subcommands of RINGFORT that the host answers with JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RingfortQuery {
     /// The cluster map with the leaders.
@@ -75,17 +77,17 @@ pub trait Host {
     fn leader_of(&self, partition: PartitionId) -> Option<&NodeId>;
     /// The node whose client port this is; `None` for a proxy.
     fn my_node(&self) -> Option<&NodeId>;
-    /// What INFO shows.
+    /// Returns the process info that INFO shows.
     fn facts(&self) -> ProcessInfo;
-    /// What INFO shows of the data; `None` when that is not known.
+    /// Returns the data stats that INFO shows; `None` if they are not known.
     fn figures(&self) -> Option<crate::data_stats::DataStats> {
         None
     }
-    /// The number and the bytes of the scripts of the partition that has most.
+    /// Returns the number of scripts and their size in bytes, for the partition that has the most.
     fn scripts(&self) -> [u64; 2] {
         [0; 2]
     }
-    /// JSON that answers RINGFORT.
+    /// Returns the JSON reply to a RINGFORT query.
     ///
     /// # Errors
     /// The text of the error reply after `ERR `.
@@ -110,43 +112,44 @@ pub trait Host {
     }
 }
 
-/// Whether a session's buffers are needed.
+/// How recently a session has used its buffers; see [`Session::free_buffers`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Buffers {
-    /// Something came since they were looked at.
+    /// Input has arrived since the last check.
     Used,
-    /// Nothing did; when that is so for once more, they go.
+    /// No input has arrived since the last check. If none arrives before the next one, the buffers are freed.
     Idle,
     Freed,
 }
 
-/// A command whose answer is not passed on as it comes.
+/// State kept for a command whose reply from the host must be processed before the client gets it.
 #[derive(Debug)]
 pub(crate) enum Pending {
-    /// The text of an INFO that waits for the numbers of keys, with the form of its reply.
+    /// The protocol and text of an INFO reply that still lacks the key counts.
     Info(Protocol, String),
-    /// Its database and keys.
+    /// The database and keys of a WATCH.
     Watch(u8, Vec<Vec<u8>>),
     Exec(Box<Transaction>),
     Script(Box<script::Job>),
-    /// A FUNCTION LOAD of this library.
+    /// The name of the library that a FUNCTION LOAD stores.
     Load(ringfort_wire::functions::Text),
 }
 
-/// What is to be done before anything more is decoded. It has its ticket, so it waits for no room.
+/// Work that must be done before anything more is decoded. Its ticket is already reserved, so the session's limits do
+/// not delay it.
 #[derive(Debug)]
 pub(crate) enum Due {
-    /// An EXEC was taken back, or a script's job has a request.
+    /// The host must get a command for this ticket: an EXEC that was put back, or a script job's next request.
     Again(Ticket),
-    /// The partition has answered its share of an EXEC.
+    /// The partition has answered its part of an EXEC; the connection's own commands remain to be executed.
     Finish(Ticket, Box<Transaction>, Vec<u8>),
 }
 
 /// A command for the host.
 pub(crate) enum Next {
-    /// It starts at `last_start`.
+    /// A command just decoded, which starts at `Session::last_start` in the input.
     Decoded(&'static CommandSpec, Slots),
-    /// An EXEC or a script's job, which is pending.
+    /// An EXEC or a script job, stored in `Session::pending` under this ticket.
     Exec(Ticket),
 }
 
@@ -164,36 +167,37 @@ pub struct Session {
     pub(crate) input: Vec<u8>,
     /// Start of the bytes in `input` that are not decoded yet.
     pub(crate) start: usize,
-    /// Start of the command that was given out last.
+    /// Offset in `input` of the command that the host got last.
     last_start: usize,
     pub(crate) decoder: CommandDecoder,
     pub(crate) allowance: Allowance,
     pub(crate) flow: Flow,
     /// Whether the decoder has seen all of the input and needs more.
     pub(crate) is_starved: bool,
-    /// Whether nothing more is decoded: QUIT, a protocol error, or the caller's wish.
+    /// Whether decoding has stopped for good, after QUIT, a protocol error or [`Session::close`].
     pub(crate) is_closing: bool,
     /// Whether the client will send no more.
     pub(crate) is_input_ended: bool,
     /// A change for the meta group that the caller has not taken yet.
     meta_request: Option<(Ticket, MetaWrite)>,
-    /// A command that what follows depends on, such as an errand or WATCH: until it is answered nothing more is decoded.
+    /// A command that later ones depend on, such as a meta request or WATCH. Nothing more is decoded until it is
+    /// answered.
     pub(crate) awaited: Option<Ticket>,
-    /// The last of those that could wait without end.
+    /// The most recent blocking command. The session is blocked while this equals `awaited`.
     pub(crate) blocked: Option<Ticket>,
     pub(crate) hub_ops: hub_ops::HubOps,
     pub(crate) pushes: pushes::Pushes,
-    /// Whether its next command waits for the end of CLIENT PAUSE.
+    /// Whether the next command is waiting for the end of CLIENT PAUSE.
     pub(crate) is_paused: bool,
-    /// Whether its next command was given out before and taken back.
+    /// Whether the next command was already handed to the host once; see [`Session::put_back`].
     pub(crate) is_put_back: bool,
     /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
     pub(crate) is_silent: bool,
-    /// Whether somebody ended it.
+    /// Whether the connection is to be dropped at once, without sending the remaining output.
     pub(crate) is_disconnected: bool,
     /// See [`Session::is_bulk`].
     is_bulk: bool,
-    /// Bytes that are counted for it in [`Clients::held`](crate::clients::Clients::held).
+    /// This session's share of [`Clients::held`](crate::clients::Clients::held), in bytes.
     pub(crate) counted: usize,
     /// Most unanswered commands.
     pipeline_max: usize,
@@ -202,15 +206,15 @@ pub struct Session {
     pub(crate) recent_args: RecentArgs,
     pub(crate) pending: BTreeMap<Ticket, Pending>,
     pub(crate) due: Option<Due>,
-    /// What is queued since MULTI.
+    /// The commands queued since MULTI; `None` outside a transaction.
     pub(crate) multi: Option<Box<Transaction>>,
     pub(crate) watched: Watched,
-    /// Bytes of the transactions and publications that are pending.
+    /// Bytes held by unanswered transactions and hub operations.
     pub(crate) executing_bytes: usize,
 }
 
 impl Session {
-    /// A session for a connection just accepted; `clients` is what it shares with the others.
+    /// Creates the session of a newly accepted connection. `clients` is the state that it shares with other sessions.
     pub fn new(mode: Mode, permit: ConnectionPermit, address: &Address, clients: WorkerClients) -> Self {
         Self {
             mode,
@@ -247,22 +251,22 @@ impl Session {
         }
     }
 
-    /// Another bound than [`PIPELINE_MAX`].
+    /// Overrides [`PIPELINE_MAX`], the limit on unanswered commands.
     pub fn set_pipeline_max(&mut self, commands: usize) {
         self.pipeline_max = commands;
     }
 
-    /// Says that the client came by TLS: it is told the nodes' TLS addresses.
+    /// Marks the connection as using TLS, so that replies name the nodes' TLS addresses.
     pub fn set_tls(&mut self) {
         self.connection.is_tls = true;
     }
 
-    /// Whether the client came by TLS.
+    /// Whether the client connected over TLS.
     pub fn is_tls(&self) -> bool {
         self.connection.is_tls
     }
 
-    /// Its CLIENT ID.
+    /// Returns the connection's CLIENT ID.
     pub fn id(&self) -> u64 {
         self.connection.id()
     }
@@ -277,7 +281,7 @@ impl Session {
         (self.has_room() && self.is_starved || self.reads_ahead()) && !self.is_input_ended
     }
 
-    /// Takes bytes of the client; afterwards call [`Session::next`] until it returns `None`.
+    /// Appends bytes received from the client. Afterwards, call [`Session::next`] until it returns `None`.
     pub fn push_input(&mut self, bytes: &[u8]) {
         if self.is_closing || self.is_disconnected || bytes.is_empty() {
             return;
@@ -295,6 +299,7 @@ impl Session {
         !self.is_starved && self.has_room() || self.due.is_some()
     }
 
+    /// Whether the session's state and limits allow it to decode another command.
     #[inline]
     pub(crate) fn has_room(&self) -> bool {
         !self.is_closing
@@ -307,10 +312,10 @@ impl Session {
             && self.replies.has_room()
     }
 
-    /// Decodes on, answering what the connection itself can answer, up to the next command for the host.
+    /// Returns the next command for the host, after answering any earlier ones that the session handles itself.
     ///
-    /// `None`: more input is needed, or the session is at a limit ([`Session::wants_next`] tells when to go on), or it is
-    /// closing, or there is an errand to take ([`Session::take_meta_request`]).
+    /// Returns `None` if more input is needed, if the session is at a limit ([`Session::wants_next`] says when to
+    /// resume), if it is closing, or if a meta request is ready ([`Session::take_meta_request`]).
     pub fn next(&mut self, host: &dyn Host) -> Option<ClientCommand<'_>> {
         let (mut spec, slots) = match self.next_for_host(host) {
             Some(Next::Decoded(spec, slots)) => (spec, slots),
@@ -326,6 +331,8 @@ impl Session {
         let mut args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
         match spec.command {
             Command::Info => {
+                // Only the key counts need the partitions. Keep the rest of the text, and give the host a command
+                // without arguments that counts keys.
                 let text = info::text(args.rest(), host, &self.connection.clients);
                 self.pending.insert(ticket, Pending::Info(self.connection.protocol(), text));
                 let has_databases = host.map().is_some_and(|map| level::TRANSACTIONS <= map.feature_level);
@@ -335,6 +342,7 @@ impl Session {
             Command::Watch => {
                 let keys = args.rest().map(<[u8]>::to_vec).collect();
                 self.pending.insert(ticket, Pending::Watch(args.database, keys));
+                // A later command must not run before the versions of the watched keys are known.
                 self.awaited = Some(ticket);
             }
             _ => {}
@@ -350,39 +358,43 @@ impl Session {
         slots: Slots,
         args: Args<'a>,
     ) -> ClientCommand<'a> {
-        // What is read after WATCH must not be older than what that saw.
+        // Reads after WATCH go to the leader: a follower could return data older than the version that WATCH saw.
         let is_watching = || spec.command == Command::Watch || !self.watched.is_empty();
         ClientCommand {
             ticket,
             spec,
             protocol: self.connection.protocol(),
             slots,
-            // Only a leader tells caches of changes.
+            // Only a leader sends invalidations, so a tracking client must not read from a follower.
             is_readonly: self.connection.is_readonly() && !is_watching() && !self.connection.is_tracking(),
             is_no_touch: self.connection.is_no_touch(),
             args,
         }
     }
 
-    /// Takes the command that [`Session::next`] gave out last back, unanswered; the next call gives it out again, under the
-    /// same ticket.
+    /// Takes back the command that [`Session::next`] returned last, unanswered. The next call returns it again, under
+    /// the same ticket.
     pub fn put_back(&mut self) {
         let ticket = self.awaited.unwrap_or_else(|| self.replies.last_ticket());
+        // An EXEC or a script job cannot be decoded again, because its state has moved to `pending`.
         if matches!(self.pending.get(&ticket), Some(Pending::Exec(_) | Pending::Script(_))) {
             self.due = Some(Due::Again(ticket));
             return;
         }
+        // Any other command is still in the input: rewind to it and release its ticket.
         self.awaited = None;
         self.start = self.last_start;
         self.is_put_back = true;
         self.replies.expect_one_less();
     }
 
-    /// Takes a change that the client asks of the meta group; it is answered by [`Session::answer`], as any command.
+    /// Takes the change that the client has requested of the meta group. Answer it with [`Session::answer`], like any
+    /// command.
     pub fn take_meta_request(&mut self) -> Option<(Ticket, MetaWrite)> {
         self.meta_request.take()
     }
 
+    /// Finishes due work, then decodes and dispatches commands until one needs the host.
     fn next_for_host(&mut self, host: &dyn Host) -> Option<Next> {
         match self.due.take() {
             Some(Due::Again(ticket)) => return Some(Next::Exec(ticket)),
@@ -402,6 +414,7 @@ impl Session {
                     continue;
                 }
             }
+            // An empty command, such as a blank line, gets no reply.
             if !self.decoder.args().is_empty()
                 && let Some(next) = self.dispatch(start, host)
             {
@@ -409,11 +422,13 @@ impl Session {
                 return Some(next);
             }
         }
+        // Compact the input only here: a command returned above still borrows it, and may be put back.
         self.drop_decoded();
         None
     }
 
-    /// Hands the command that was decoded last, and starts at `start`, to whoever answers it.
+    /// Dispatches the command just decoded, which starts at `start`. Single-key commands skip [`classify`] if the
+    /// connection allows it.
     #[inline]
     fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
@@ -430,6 +445,7 @@ impl Session {
         None
     }
 
+    /// Dispatches a command on the general path. Returns it if the host must execute it.
     #[inline(never)]
     fn dispatch_classified(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
@@ -438,21 +454,27 @@ impl Session {
         if matches!(dispatch, Dispatch::MetaRequest(_, MetaWrite::Functions(_)))
             && self.replies.unanswered() != 0
         {
-            // An FCALL before it would run what it loads.
+            // Wait for the earlier commands and decode this one again: an FCALL in flight could otherwise run the
+            // changed library.
             (self.start, self.awaited) = (start, Some(self.replies.last_unanswered()));
             return None;
         }
+        // Inside MULTI, some errors are queued too, because Redis reports them only at EXEC.
         let queued =
             self.multi.as_ref().and_then(|_| dispatch.accepted()).filter(|spec| multi::is_queued(spec));
+        // Do the bookkeeping once per command. One that was put back has been through it already.
         if !core::mem::take(&mut self.is_put_back) {
             if let Some(spec) = dispatch.executes() {
+                // CLIENT PAUSE WRITE holds an EXEC only if its transaction writes.
                 let ending =
                     self.multi.as_deref().filter(|multi| spec.command == Command::Exec && !multi.is_spoiled);
                 if self.connection.is_paused(ending.map_or(spec, Transaction::spec)) {
+                    // Rewind before any side effect: the command is decoded again after the pause.
                     (self.start, self.is_paused) = (start, true);
                     return None;
                 }
                 self.connection.asked(spec);
+                // Monitors see queued commands at EXEC, just before the EXEC itself.
                 if self.connection.clients.all().is_monitored() && queued.is_none() && monitor::shows(spec) {
                     ending
                         .iter()
@@ -463,6 +485,8 @@ impl Session {
             }
             self.is_silent = self.connection.take_silence();
             if self.connection.is_tracking() {
+                // A transaction that is bound to abort reads nothing, so its keys are not tracked. The command has no
+                // ticket yet; it will get the next one.
                 let is_dropped =
                     queued.is_some() && self.multi.as_ref().is_some_and(|multi| multi.is_spoiled);
                 let (spec, ticket) = (
@@ -494,6 +518,7 @@ impl Session {
             }
             Dispatch::Host(watch, slots) => match self.watched.admit(args) {
                 Ok(()) => return Some(Next::Decoded(watch, slots)),
+                // `admit` has already marked the watched keys as incomplete, so the next EXEC will not run.
                 Err(error) => self.refuse(Some(watch), error),
             },
             Dispatch::Transaction(spec) => return self.transact(spec, start, host).map(Next::Exec),
@@ -501,10 +526,12 @@ impl Session {
                 let ticket = self.expect(spec, start);
                 self.record_load(ticket, spec, &write);
                 self.meta_request = Some((ticket, write));
+                // Later commands must see the change, so stop decoding until it is answered.
                 self.awaited = Some(ticket);
             }
             Dispatch::Reply(spec, reply) => self.answer_at_once(spec, start, reply),
             Dispatch::CrossSlot(spec) => self.reject(Some(spec), CROSSSLOT),
+            // Unlike `reject`, `refuse` does not abort an open transaction.
             Dispatch::Fails(spec, error) => self.refuse(Some(spec), &error),
             Dispatch::Error(spec, error) => self.reject(spec, &error),
             Dispatch::Connection(spec) if pubsub::is_hub_op(spec) => self.defer(spec, start),
@@ -524,6 +551,7 @@ impl Session {
         None
     }
 
+    /// Answers the command at `start` with a fixed reply, behind any replies that are still outstanding.
     pub(crate) fn answer_at_once(&mut self, spec: &'static CommandSpec, start: usize, reply: &[u8]) {
         if !self.is_silent {
             self.replies.write_raw(|out| out.extend_from_slice(reply));
@@ -532,7 +560,7 @@ impl Session {
         self.log_if_all_are_slow(spec, start);
     }
 
-    /// Of a command that took no time.
+    /// Adds a command that took no measurable time to the slow log, if the threshold is zero.
     fn log_if_all_are_slow(&self, spec: &CommandSpec, start: usize) {
         if self.connection.clients.is_slow(0) {
             let args = Args::new(&self.decoder, &self.input[start..], 0);
@@ -540,7 +568,7 @@ impl Session {
         }
     }
 
-    /// Makes room for the reply to the command that starts at `start`.
+    /// Reserves a ticket for the reply to the command that starts at `start`.
     #[inline]
     pub(crate) fn expect(&mut self, spec: &'static CommandSpec, start: usize) -> Ticket {
         let whole = &self.input[start..self.start];
@@ -553,7 +581,7 @@ impl Session {
         self.replies.expect_one(CommandInfo { is_silent: self.is_silent, ..asked })
     }
 
-    /// Answers a command that nobody executes.
+    /// Answers a command with an error without executing it, and counts it as rejected.
     pub(crate) fn refuse(&mut self, spec: Option<&'static CommandSpec>, error: &str) {
         let stats = self.connection.clients.stats();
         if let Some(spec) = spec {
@@ -581,6 +609,7 @@ impl Session {
             self.reset_subscriptions();
             self.allow(Allowance::Unauthenticated);
         }
+        // CLIENT REPLY ON is answered even though replies were off when it arrived.
         let is_on_again = self.connection.take_reply_on();
         if self.is_silent && is_on_again {
             self.replies.write_raw(|out| out.append(&mut unseen));
@@ -597,19 +626,20 @@ impl Session {
         });
     }
 
-    /// Counts what the session holds among what all do, in steps, so that small commands touch nothing shared. Whoever makes
-    /// all of them hold too much is cut, and what it held is dropped.
+    /// Adds this session's memory to the total of all clients, in steps of [`HELD_STEP`] so that small commands touch
+    /// no shared state. A session that takes the total over its limit is disconnected and its buffers are dropped.
     pub(crate) fn count_held(&mut self) {
         let queued = self.multi.as_ref().map_or(0, |multi| multi.held_bytes);
         let commands = self.input.len() - self.start + queued + self.executing_bytes + self.watched.bytes;
         let held = commands + self.replies.output_bytes() + self.replies.waiting_bytes();
+        // Always report a drop to zero, or idle sessions would leave a remainder in the total.
         if held.abs_diff(self.counted) < HELD_STEP && (held > 0 || self.counted == 0) {
             return;
         }
         self.bound_held(held);
     }
 
-    /// Tells CLIENT LIST how much memory the session holds.
+    /// Updates the memory accounting, and the buffer sizes that CLIENT LIST shows.
     pub(crate) fn update_held(&mut self) {
         self.count_held();
         self.connection.hold(Held {
@@ -620,13 +650,15 @@ impl Session {
         });
     }
 
-    /// Takes the number under which the host knows it: [`WorkerClients::take_signalled`] names it so.
+    /// Sets the key under which the host stores this session. [`WorkerClients::take_signalled`] returns such keys.
     pub fn set_key(&mut self, key: u64) {
         self.connection.set_key(key);
+        // A signal sent before the key was set could not name this session.
         self.process_signals();
     }
 
-    /// Does what others asked of this connection: CLIENT KILL, lines of MONITOR.
+    /// Handles what other connections have signalled: CLIENT KILL, a revoked password, redirected invalidations and
+    /// MONITOR lines.
     pub fn process_signals(&mut self) {
         if self.connection.is_killed() {
             self.is_disconnected = true;
@@ -637,25 +669,26 @@ impl Session {
         self.push_redirected();
         let lines = self.connection.take_lines();
         if !lines.is_empty() && self.takes_push(lines.len()) {
-            // Behind the replies that wait: MONITOR's own may be among them.
+            // Queue the lines behind outstanding replies, which may include the reply to MONITOR itself.
             self.replies.write_raw(|out| out.extend_from_slice(&lines));
             self.count_held();
         }
     }
 
-    /// Whether its next command waits for the end of CLIENT PAUSE; [`Session::resume`] lets it go on.
+    /// Whether the next command is waiting for the end of CLIENT PAUSE. Call [`Session::resume`] when the pause ends.
     pub fn is_paused(&self) -> bool {
         self.is_paused
     }
 
-    /// The pause is over.
+    /// Resumes decoding after CLIENT PAUSE has ended.
     pub fn resume(&mut self) {
         self.is_paused = false;
         self.connection.set_paused(false);
     }
 
-    /// Ends the session if the client was silent for too long (the setting `timeout`), or if each waits for the other to
-    /// read. Afterwards it may be [over](Session::is_over), or [drop input](Session::drops_input).
+    /// Ends the session if the client has been idle for longer than the `timeout` setting, or if client and session
+    /// each wait for the other to read. Afterwards the session may be [over](Session::is_over) or may [drop
+    /// input](Session::drops_input).
     pub fn disconnect_if_idle(&mut self) {
         self.dismiss_if_deadlocked();
         self.disconnect_if_slow(0);
@@ -664,8 +697,10 @@ impl Session {
         }
     }
 
-    /// Gives the buffers back of a session that holds nothing and was not used since the last call, so that thousands of
-    /// idle connections stay small; one that is used keeps them from one command to the next. Returns whether it did.
+    /// Frees the buffers if the session holds no data and has had no input since the previous call. Returns whether it
+    /// did.
+    ///
+    /// This keeps thousands of idle connections small, while a busy one reuses its buffers.
     pub fn free_buffers(&mut self) -> bool {
         let holds_something = self.start < self.input.len()
             || self.replies.unanswered() > usize::from(self.is_blocked())
@@ -689,13 +724,13 @@ impl Session {
         true
     }
 
-    /// Bytes of memory that its buffers have, used or not.
+    /// Total capacity of the session's buffers, in bytes.
     #[cfg(test)]
     fn buffer_bytes(&self) -> usize {
         self.input.capacity() + self.replies.buffer_bytes() + self.recent_args.buffer_bytes()
     }
 
-    /// Forgets the input that is decoded; what is left moves to the front.
+    /// Drops the decoded input and moves the rest to the front of the buffer.
     pub(crate) fn drop_decoded(&mut self) {
         if self.start == self.input.len() {
             self.input.clear();
@@ -706,15 +741,15 @@ impl Session {
         self.start = 0;
     }
 
-    /// Answers a command that [`Session::next`] gave out. A ticket that is answered already is ignored.
+    /// Answers a command that [`Session::next`] returned. A ticket that is already answered is ignored.
     pub fn answer(&mut self, ticket: Ticket, reply: &[u8]) {
         self.answer_with(ticket, Answer::Copied(reply));
     }
 
-    /// As [`Session::answer`].
+    /// Like [`Session::answer`], but also accepts a shared reply.
     #[inline]
     pub fn answer_with(&mut self, ticket: Ticket, reply: Answer<'_>) {
-        // Most answers of writes: it needs no buffer, and adds too little to be counted among what is held.
+        // Most writes answer `+OK`, which needs no buffer and is too small to matter for the memory accounting.
         if matches!(reply, Answer::Copied(replies::OK)) && self.awaited.is_none() && self.pending.is_empty() {
             let is_next = self.replies.is_next(ticket);
             if let Some(asked) = self.replies.answer_ok(ticket) {
@@ -726,6 +761,8 @@ impl Session {
     }
 
     fn answer_any(&mut self, ticket: Ticket, reply: Answer<'_>) {
+        // `answer_pending` comes back here with the final reply. The entry is gone by then, so that reply passes
+        // through.
         if !self.pending.is_empty()
             && let Some(pending) = self.pending.remove(&ticket)
         {
@@ -737,13 +774,15 @@ impl Session {
             Answer::Shared(_) => None,
         };
         self.notice_flush(error);
+        // Check before filing the reply, which advances the queue.
         let is_next = self.replies.is_next(ticket);
         let Some(asked) = self.replies.answer(ticket, reply) else { return };
         self.answered(&asked, error, is_next);
         self.count_held();
     }
 
-    /// Tells the statistics and the slow log. `is_oldest`: the commands before it were answered.
+    /// Records an answered command in the statistics and the slow log. `is_oldest` is true if all earlier commands were
+    /// answered.
     #[inline]
     pub(crate) fn answered(&mut self, asked: &CommandInfo, error: Option<&[u8]>, is_oldest: bool) {
         let (clients, us) =
@@ -753,6 +792,7 @@ impl Session {
         if clients.is_slow(us) && asked.spec.command != Command::Exec {
             self.log_slow(asked, us);
         }
+        // The arguments kept for the slow log can only be freed from the front.
         if is_oldest {
             match self.replies.oldest() {
                 Some(oldest) => self.recent_args.forget_before(oldest.args),
@@ -786,31 +826,34 @@ impl Session {
         self.answer(ticket, &reply);
     }
 
-    /// Decodes nothing more; the session ends when what was asked is answered and sent.
+    /// Stops decoding and drops unread input. The session ends once the outstanding replies are sent.
     pub fn close(&mut self) {
         self.is_closing = true;
         self.start = self.input.len();
         self.drop_decoded();
     }
 
-    /// As [`Session::close`], with an error after the last reply.
+    /// Like [`Session::close`], but sends an error after the last reply.
     pub(crate) fn close_with(&mut self, error: &str) {
         self.replies.write(self.connection.protocol(), |w| w.error(error));
         self.close();
     }
 
-    /// The client will send no more: the session ends when what it sent is answered and the answers are sent.
+    /// Records the end of the client's input. The session ends once everything received is answered and the replies are
+    /// sent.
     pub fn end_input(&mut self) {
         self.is_input_ended = true;
     }
 
-    /// Commands given out and not answered.
+    /// Returns the number of commands that are waiting for a reply.
     pub fn unanswered(&self) -> usize {
         self.replies.unanswered()
     }
 
-    /// The largest reply to a read for which there is room: a client that does not read what it asked for gets no more of
-    /// what is large. The reply for which others wait has room when those before it are sent.
+    /// Returns the largest reply, in bytes, that the read with this ticket may produce now.
+    ///
+    /// A client that is not reading its replies gets no further large ones. The oldest unanswered command, for which
+    /// the others wait, has no limit once the output before it has drained.
     pub fn reply_room(&self, ticket: Ticket) -> usize {
         let output = self.replies.output_bytes();
         let is_free = match self.replies.is_next(ticket) {
@@ -820,30 +863,32 @@ impl Session {
         if is_free { usize::MAX } else { OUTPUT_PAUSE_BYTES }
     }
 
-    /// Bytes to send to the client; there may be more when they are sent.
+    /// Returns the bytes to send to the client. More may follow once these are sent.
     pub fn output(&self) -> &[u8] {
         if self.is_disconnected { &[] } else { self.replies.output() }
     }
 
-    /// Whether so much is to be sent, or was when it began, that it leaves at the pace of large replies.
+    /// Whether the output is paced as a large reply: true from when it reaches [`BULK_BYTES`] until it is empty.
     pub fn is_bulk(&mut self) -> bool {
         let bytes = self.replies.output_bytes();
         self.is_bulk = BULK_BYTES <= bytes || self.is_bulk && bytes > 0;
         self.is_bulk && !self.is_disconnected
     }
 
-    /// Forgets `count` bytes of the output, which have been sent.
+    /// Drops `count` sent bytes from the front of the output.
     pub fn sent(&mut self, count: usize) {
         self.connection.clients.stats().sent(count);
         self.replies.sent(count);
         self.update_held();
     }
 
-    /// Whether the connection is to be closed now: all is said, or the client holds more
-    /// than its share while all clients pass [`CLIENTS_BYTES_MAX`](crate::clients::CLIENTS_BYTES_MAX).
+    /// Whether the host should close the connection now. Either the last reply is sent, or the client was disconnected,
+    /// for example for holding more than its share while all clients exceed
+    /// [`CLIENTS_BYTES_MAX`](crate::clients::CLIENTS_BYTES_MAX).
     pub fn is_over(&self) -> bool {
         let has_hung_up = self.has_hung_up();
         let is_last = self.is_closing || (self.is_input_ended && self.is_starved) || has_hung_up;
+        // The blocking command of a client that has hung up is never answered, so do not wait for it.
         self.is_disconnected
             || (is_last
                 && self.replies.unanswered() == usize::from(has_hung_up)

@@ -1,9 +1,12 @@
 //! A hub's links, and which subscriptions each of them carries.
 //!
-//! A channel is watched at every replica of its partition, a pattern at every worker. So a new leader has its watches before
-//! it leads, and need not wait for anybody.
+//! A channel is registered at every replica of its partition, and a pattern at every worker. A new leader therefore has
+//! the subscriptions before it leads, and need not wait for any hub.
 //!
-//! Each change has a *serial*, and is followed by a `Sync` of at least that number on the links that it went to.
+//! Each change has a *serial*. On every link that the change went to, a `Sync` with at least that serial follows it;
+//! the node's `Synced` then confirms the change.
+//!
+//! A subscription's *place* is its partition, or [`EVERYWHERE`].
 
 use super::Hub;
 use super::pubsub::subscribed_names::EVERYWHERE;
@@ -14,7 +17,8 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::hub::{HubEvent, HubRequest};
 use std::collections::BTreeMap;
 
-/// Silence after which nothing more is sent on a link until it speaks again, µs. That bounds its output.
+/// After this much silence nothing is sent on a link until it delivers something again, µs. This bounds the link's
+/// output.
 const SILENT_US: u64 = 5_000_000;
 /// Capacity of a link's output that is kept, bytes.
 const KEPT_BYTES: usize = 64 << 10;
@@ -23,7 +27,7 @@ const KEPT_BYTES: usize = 64 << 10;
 enum State {
     /// The next turn attaches it.
     Fresh,
-    /// What comes before the answer to this serial belongs to an earlier attachment.
+    /// `Attach` was sent with this serial. Events that arrive before its confirmation belong to an earlier attachment.
     Attaching(u64),
     Attached,
     Silent,
@@ -35,7 +39,7 @@ struct Link {
     workers: u16,
     state: State,
     output: Vec<u8>,
-    /// The partitions whose subscriptions it gets, or [`EVERYWHERE`], each with the serial since which it does.
+    /// The places whose subscriptions are sent on this link, each with the serial at which that started.
     carries: BTreeMap<u16, u64>,
     needs_sync: bool,
     synced: u64,
@@ -45,13 +49,13 @@ struct Link {
 #[derive(Debug, Default)]
 pub(super) struct Links {
     up: BTreeMap<LinkId, Link>,
-    /// By partition, the nodes of its replicas.
+    /// The nodes that hold a replica, indexed by partition.
     seats: Vec<Vec<NodeId>>,
     last_serial: u64,
 }
 
 impl Links {
-    /// The serial of what changes now; never 0.
+    /// Returns the serial of the current turn's changes; never 0.
     pub(super) fn serial(&self) -> u64 {
         self.last_serial + 1
     }
@@ -70,7 +74,7 @@ impl Links {
         }
     }
 
-    /// Ends the changes of a turn.
+    /// Ends the turn's serial, and sends `Sync` on every link that got a change.
     pub(super) fn sync(&mut self) {
         self.last_serial += 1;
         for link in self.up.values_mut() {
@@ -87,7 +91,8 @@ impl Links {
         self.up.get(&link).filter(has_partition).map_or(0, |link| link.synced)
     }
 
-    /// When a worker was last heard that lacks the patterns and prefixes up to a serial; `None`: all have them.
+    /// Among the workers that have not confirmed the patterns and prefixes up to `serial`, returns the latest time at
+    /// which one sent anything. `None` if all have confirmed.
     pub(super) fn last_received_without(&self, serial: u64) -> Option<u64> {
         self.up
             .iter()
@@ -110,9 +115,9 @@ impl Links {
 }
 
 impl Hub {
-    /// A link is up, to a node that knows watches and has so many workers.
+    /// Adds a link to a node that supports the hub protocol and has `workers` workers.
     pub fn link_up(&mut self, id: LinkId, node: NodeId, workers: u16) {
-        // Those lead to a process that is gone.
+        // Links with a different worker count lead to an earlier process of that node.
         for other in self.links.select(|link| link.node == node && link.workers != workers) {
             self.link_down(other);
         }
@@ -130,7 +135,7 @@ impl Hub {
         self.links.up.insert(id, link);
     }
 
-    /// A link is lost.
+    /// Removes a lost link and closes the leader terms that were followed on it.
     pub fn link_down(&mut self, id: LinkId) {
         if self.links.up.remove(&id).is_some() {
             self.close_terms(id);
@@ -146,15 +151,17 @@ impl Hub {
         }
     }
 
-    /// Takes what a note says of its link. Returns whether the note counts.
+    /// Updates a link's state from an event. Returns whether the event should be processed further.
     pub(super) fn receive(&mut self, id: LinkId, event: &HubEvent<'_>) -> bool {
         let Some(link) = self.links.up.get_mut(&id) else { return false };
         link.received_us = self.now_us;
         match (link.state, *event) {
+            // A late confirmation from an earlier attachment.
             (State::Attaching(first), HubEvent::Synced { serial }) if serial < first => {}
             (State::Attaching(_) | State::Attached, HubEvent::Synced { serial }) => {
                 (link.state, link.synced, self.has_changes) = (State::Attached, serial, true);
             }
+            // The node has dropped this hub's state, or a silent link is back. Attach again from scratch.
             (State::Attached, HubEvent::Forgot {}) | (State::Silent, _) => self.detach(id, State::Fresh),
             (state, _) => return state == State::Attached,
         }
@@ -190,14 +197,16 @@ impl Hub {
         }
     }
 
+    /// Makes a link carry each partition that has a replica on its worker.
     fn carry_seated(&mut self, id: LinkId) {
         let Some(link) = self.links.up.get(&id) else { return };
+        // Partition p belongs to worker p modulo the node's worker count.
         let own = (0..).zip(&self.links.seats).skip(id.worker.into()).step_by(link.workers.max(1).into());
         let seated: Vec<u16> = own.filter(|(_, nodes)| nodes.contains(&link.node)).map(|(p, _)| p).collect();
         seated.into_iter().for_each(|partition| self.carry(id, partition));
     }
 
-    /// Has a link carry the subscriptions of a place, for as long as it is attached.
+    /// Sends the subscriptions of a place on a link, and keeps them up to date there for as long as it is attached.
     pub(super) fn carry(&mut self, id: LinkId, place: u16) {
         let serial = self.links.serial();
         if let Some(link) = self.links.up.get_mut(&id).filter(|link| !link.carries.contains_key(&place)) {

@@ -1,12 +1,12 @@
-//! A hub follows a partition's leaders one after the other, and notices when it may have missed something between them.
+//! Follows each partition's leader terms in order, and detects when messages may have been missed between them.
 //!
-//! The notes of a new office wait for the farewell of the one before, or until that one's link is lost or silent.
-//! Subscribers are cut when
+//! A new term's events are buffered until the previous term has sent `Farewell`, or its link is lost or silent. Rather
+//! than miss a message unnoticed, subscribers are disconnected when
 //!
-//! - an office began without their subscription, or has served before its link was attached;
-//! - an office was never heard of;
-//! - no office was heard for [`LAPSE_US`];
-//! - a publisher has a [receipt](super::pubsub::publications) for a message that never came.
+//! - a term started without their subscription, or served clients before its link was attached;
+//! - a whole term was missed;
+//! - nothing was received from any leader for [`LAPSE_US`];
+//! - a publisher has a [receipt](super::pubsub::publications) for a message that never arrived.
 
 use super::pubsub::subscribed_names::{EVERYWHERE, SubscribedName};
 use super::{Hub, HubClients};
@@ -15,25 +15,26 @@ use ringfort_wire::frame;
 use ringfort_wire::hub::HubEvent;
 use ringfort_wire::leads::LeaderTerm;
 
-/// Time without a word of any leader after which a partition's subscribers are cut, µs.
+/// Time without anything from a leader after which a partition's subscribers are disconnected, µs.
 const LAPSE_US: u64 = 5_000_000;
-/// Longest that an office waits for those before it, µs; most bytes of notes that wait, and most offices.
+/// Longest that a term waits for earlier terms, µs. The next two constants limit the buffered events and the waiting
+/// terms.
 const WAIT_US: u64 = 1_000_000;
 const WAITING_BYTES_MAX: usize = 4 << 20;
 const WAITING_TERMS_MAX: usize = 8;
 
-/// An office, as one attachment of one link tells of it.
+/// The events of one leader term, as received on one attachment of one link.
 #[derive(Debug)]
 struct TermFeed {
     office: LeaderTerm,
     previous_term: u64,
     link: LinkId,
-    /// Whether more notes may come.
+    /// Whether more events may arrive.
     is_open: bool,
     /// Up to these serials it had the subscriptions from its start: those of its partition, and those of all.
     covers: (u64, u64),
     since_us: u64,
-    /// Its frames, while it waits.
+    /// Encoded events, buffered until the hub follows this term.
     events: Vec<u8>,
 }
 
@@ -42,7 +43,7 @@ impl TermFeed {
         self.is_open && self.link == link
     }
 
-    /// Whether nobody has served between the two.
+    /// Whether no other leader served between `earlier` and this term.
     fn succeeds(&self, earlier: &Self) -> bool {
         self.office.incarnation == earlier.office.incarnation && self.previous_term <= earlier.office.term
     }
@@ -52,25 +53,26 @@ impl TermFeed {
     }
 }
 
-/// The offices of one partition.
+/// The leader terms of one partition.
 #[derive(Debug, Default)]
 pub(super) struct TermFeeds {
     followed: Option<TermFeed>,
-    /// Later ones, in their order.
+    /// Later terms, oldest first.
     waiting: Vec<TermFeed>,
-    /// When an office that was followed was last heard.
+    /// When the link of a followed term last delivered anything.
     received_us: u64,
 }
 
 impl Hub {
-    /// The office that is followed and its link, unless it is known to be over.
+    /// Returns the link and term of a partition's leader; `None` if none is known or the followed term is known to be
+    /// over.
     pub(super) fn leader(&self, partition: u16) -> Option<(LinkId, LeaderTerm)> {
         let feeds = self.term_feeds.get(usize::from(partition))?;
         let feed = feeds.followed.as_ref()?;
         (feed.is_open && feeds.waiting.is_empty()).then_some((feed.link, feed.office))
     }
 
-    /// Takes a note now, keeps it for its office's turn, or drops it because that is past.
+    /// Applies an event of the followed term, buffers one of a later term, and drops one of a past term.
     pub(super) fn route_event(&mut self, link: LinkId, event: &HubEvent<'_>, clients: &mut impl HubClients) {
         let Some(partition) = event.partition() else { return };
         let Some(feeds) = self.term_feeds.get_mut(usize::from(partition)) else { return };
@@ -78,6 +80,8 @@ impl Hub {
             HubEvent::Office { office, .. } if feeds.followed.as_ref().is_some_and(|t| office < t.office) => {
             }
             HubEvent::Office { office, previous_term, has_told, .. } => {
+                // A leader that has already sent events may have done so without this hub's subscriptions, so it covers
+                // none.
                 let synced = |place| if has_told { 0 } else { self.links.synced(link, place) };
                 let (covers, since_us, events) =
                     ((synced(partition), synced(EVERYWHERE)), self.now_us, Vec::new());
@@ -120,10 +124,12 @@ impl Hub {
         }
     }
 
+    /// Whether the hub should move on to the first waiting term.
     fn is_next_due(&self, partition: u16) -> bool {
         let TermFeeds { followed, waiting, .. } = &self.term_feeds[usize::from(partition)];
         let (Some(last), Some(next)) = (followed, waiting.first()) else { return !waiting.is_empty() };
         let is_over = !last.is_open || self.links.received_us(last.link) + LANE_SILENCE_US <= self.now_us;
+        // Move on after a clean handover, when no subscriber could miss anything, or when waiting exceeds a limit.
         is_over && next.succeeds(last)
             || self.subscribed_names.concerned(partition).next().is_none()
             || next.since_us + WAIT_US <= self.now_us
@@ -131,7 +137,7 @@ impl Hub {
             || WAITING_BYTES_MAX < waiting.iter().map(|feed| feed.events.len()).sum()
     }
 
-    /// Follows the offices whose turn has come.
+    /// Switches to each waiting term that is due, and replays its buffered events.
     fn advance(&mut self, partition: u16, clients: &mut impl HubClients) {
         while self.is_next_due(partition) {
             let feeds = &mut self.term_feeds[usize::from(partition)];
@@ -141,6 +147,7 @@ impl Hub {
             if last.is_some_and(|last| last.is_open) {
                 self.term_ended(partition);
             }
+            // Disconnect before the replay, so that no subscriber receives a message that follows a gap.
             self.disconnect_subscribers(
                 partition,
                 |subscribed| !is_seamless || !next.has_covered(subscribed),
@@ -148,6 +155,7 @@ impl Hub {
             );
             let events = core::mem::take(&mut next.events);
             self.term_feeds[usize::from(partition)].followed = Some(next);
+            // Skip this for a term that is already closed or superseded: nothing can be sent to it.
             if self.leader(partition).is_some() {
                 self.term_started(partition, clients);
             }

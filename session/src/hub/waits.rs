@@ -1,4 +1,5 @@
-//! Blocking commands. A *waiter* has a *place* in the line of each of its keys, at that key's leader.
+//! Blocking commands such as BLPOP. Each is a *waiter*, with a *wait entry* in the wait queue of each of its keys, at
+//! that key's leader.
 //!
 //! ```text
 //!  begin --Enter--> waiting --offer--> claiming --element--> answered, or put back if the client is gone
@@ -6,9 +7,11 @@
 //!                      +---- nil: Pass ---+
 //! ```
 //!
-//! An offer is a hint. The [claim](claims) is an ordinary command, and a waiter has one at a time: so it gets one element, once,
-//! whatever happens to offers. A waiter is looked at when something has come for it or its timer is due; all of them only
-//! when a leader changes.
+//! An offer is only a hint. The [claim](claims) that follows is an ordinary command, and a waiter waits for one claim
+//! at a time. It therefore gets one element, once, even if offers are lost or repeated.
+//!
+//! A waiter is processed when an event arrives for it or its timer is due. All waiters are scanned only when a leader
+//! changes.
 
 mod claims;
 mod waiter;
@@ -23,18 +26,18 @@ use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use waiter::{WaitEntry, Waiter};
 
-/// How long a partition that does not answer holds up a waiter's other keys and its timeout, µs. A failover takes less.
+/// How long an unresponsive partition may delay a waiter's other keys and its timeout, µs. A failover takes less.
 const PATIENCE_US: u64 = 1_000_000;
-/// A place's number is its waiter's, followed by so many bits of its position.
+/// A wait entry's id is its waiter's number, followed by this many bits for the key's position in the command.
 const POSITION_BITS: u32 = 16;
 
 const TOO_MANY: &str = "TRYAGAIN Too many clients are blocked; the command was not executed";
 const NO_LEADER: &str = "CLUSTERDOWN A partition has no leader now; the command was not executed";
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
-/// What becomes of a waiter that was looked at.
+/// The result of processing a waiter.
 enum Next {
-    /// It is looked at again by then, µs.
+    /// Keep waiting, and process the waiter again by this time, µs.
     Until(u64),
     Reply(Vec<u8>),
 }
@@ -47,20 +50,22 @@ impl Next {
 
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    /// By numbers that rise.
+    /// The waiters by number. Numbers increase, so the oldest waiter comes first.
     waiters: BTreeMap<u64, Box<Waiter>>,
     by_client: BTreeMap<u64, u64>,
     last_waiter: u64,
     last_offer: u64,
     bytes: usize,
-    /// Those to look at.
+    /// Numbers of the waiters to process in the next turn. May contain duplicates.
     woken: Vec<u64>,
+    /// The wake-up time in µs and the number of each waiter.
     timers: BTreeSet<(u64, u64)>,
-    /// Those whose offers wait for the end of CLIENT PAUSE. Meanwhile the offers lapse, and others get them.
+    /// Waiters that hold an offer but may not claim during CLIENT PAUSE. Meanwhile their offers lapse and go to other
+    /// clients.
     paused: BTreeSet<u64>,
-    /// Partitions whose lines are gone, or can be entered again.
+    /// Partitions whose leader term has ended or started, so that their wait entries must be registered again.
     moved: BTreeSet<u16>,
-    /// Partitions that a waiter has found without a leader, and since when.
+    /// Partitions that a waiter has found without a leader, with the time at which that was first noticed.
     unled_us: BTreeMap<u16, u64>,
     /// Whether the process is about to end.
     is_stopping: bool,
@@ -77,7 +82,7 @@ impl Waits {
         self.unled_us.remove(&partition);
     }
 
-    /// Takes what a leader tells of a place.
+    /// Applies a leader's event for the wait entry `id`, and wakes its waiter if that still exists.
     pub(super) fn apply_event(&mut self, id: u64, event: &HubEvent<'_>, now_us: u64) {
         let (number, position) = (id >> POSITION_BITS, (id % (1 << POSITION_BITS)) as usize);
         if let Some(waiter) = self.waiters.get_mut(&number) {
@@ -98,16 +103,18 @@ impl Waits {
 }
 
 impl Hub {
-    /// Has the next turn look at a client's blocking command, if it has one: somebody may have ended it.
+    /// Schedules a client's blocking command, if it has one, for the next turn. Call it when the client may have left
+    /// or been unblocked.
     pub fn wake_waiter(&mut self, client: u64) {
         self.waits.woken.extend(self.waits.by_client.get(&client));
     }
 
-    /// Pops nothing from now on, so that the process can end once it [has no claims](Hub::has_claims).
+    /// Stops starting pops, so that the process can exit once it [has no claims](Hub::has_claims).
     pub fn stop_claims(&mut self) {
         self.waits.is_stopping = true;
     }
 
+    /// Creates the waiter for a blocking command. [`Hub::serve_waiters`] then registers its keys.
     pub(super) fn wait(&mut self, caller: Caller, wait: Wait, clients: &mut impl HubClients) {
         let Some(partitions) = self.partitions else { return caller.fail(NO_LEADER, clients) };
         let waits = &mut self.waits;
@@ -122,10 +129,12 @@ impl Hub {
         waits.waiters.insert(waiter.number, Box::new(waiter));
     }
 
+    /// Processes every waiter that has an event, a reply to its claim, a due timer or a new leader.
     pub(super) fn serve_waiters(&mut self, clients: &mut impl HubClients) {
         if !self.waits.moved.is_empty() {
             self.waits.wake_moved();
         }
+        // Handle replies before timers, so that a waiter whose element has arrived does not time out.
         self.settle_claims(clients);
         let waits = &mut self.waits;
         let due = waits.timers.iter().take_while(|(at_us, _)| *at_us <= self.now_us);
@@ -133,7 +142,7 @@ impl Hub {
         if !waits.paused.is_empty() && !self.shared.is_paused() {
             waits.woken.extend(take(&mut waits.paused));
         }
-        // The oldest enters and claims first.
+        // Process the oldest waiter first, so that it is first to enter the queues and to claim.
         let mut woken = take(&mut waits.woken);
         woken.sort_unstable();
         woken.dedup();
@@ -143,11 +152,13 @@ impl Hub {
     fn process_waiter(&mut self, number: u64, clients: &mut impl HubClients) {
         let Some(mut waiter) = self.waits.waiters.remove(&number) else { return };
         self.waits.timers.remove(&(waiter.timer_us, number));
+        // Never claim for a client that has gone. If a pop is already in flight, `settle_claims` puts its element back.
         let Some(session) = clients.session(waiter.caller.client).filter(|session| !session.is_gone()) else {
             return self.dismiss(&waiter);
         };
         match self.decide(&mut waiter, session.blocking().unblocked()) {
             Next::Until(at_us) => {
+                // Show the client as blocked only once its first attempt has found nothing.
                 if waiter.is_settled {
                     session.blocking().begin();
                 }
@@ -163,21 +174,27 @@ impl Hub {
         }
     }
 
+    /// Advances a waiter by one step: replies, starts a claim, or says how long to wait.
     fn decide(&mut self, waiter: &mut Waiter, unblocked: Option<Unblock>) -> Next {
         if let Some(reply) = waiter.take_reply() {
             return Next::Reply(reply);
         }
         self.enter(waiter);
+        // A claim in flight takes priority over CLIENT UNBLOCK and the timeout, since it may already have popped an
+        // element.
         match waiter.claim {
             Some((_, until_us)) if self.now_us < until_us => return Next::Until(until_us),
-            // What it brings after all is put back.
+            // No claim, or one that is overdue. If an overdue pop returns an element after all, that is put back.
             _ => waiter.claim = None,
         }
         match unblocked {
+            // Stream entries that were already read must be delivered, even after CLIENT UNBLOCK ERROR.
             Some(Unblock::Error) if !waiter.has_stream_entries() => return Next::error(UNBLOCKED),
             Some(_) => return Next::Reply(waiter.last_reply()),
             None => {}
         }
+        // Computes until when to wait for a leader's first answer about a key. A partition that has long had no leader
+        // does not delay each new waiter again.
         let awaited_until_us = |entry: &WaitEntry| {
             let unled_us = self.waits.unled_us.get(&entry.partition).copied().unwrap_or(u64::MAX);
             match waiter.wait.timeout {
@@ -186,10 +203,13 @@ impl Hub {
                 _ => waiter.since_us.min(unled_us) + PATIENCE_US,
             }
         };
-        // Elements are taken by the order of the keys; streams are read when all are known to be sound.
+        // Pops honour the order of the keys, so wait for an answer about each key before the chosen one. Streams are
+        // read only once all are known to be free of errors.
         let choice = waiter.choice();
         let ahead = choice.filter(|_| !waiter.wait.is_of_streams()).unwrap_or(waiter.entries.len());
         let until_us = waiter.entries[..ahead].iter().map(awaited_until_us).max().unwrap_or(0);
+        // On a node's own port, a key that could not be registered is probably led by another node, and the client
+        // needs a MOVED.
         let misplaced =
             waiter.entries.iter().position(|entry| !entry.is_entered).filter(|_| self.home.is_some());
         if let Some(position) = misplaced {
@@ -199,17 +219,22 @@ impl Hub {
         if self.now_us < until_us {
             return Next::Until(until_us);
         }
+        // A command that does not block must not report "empty" for a key whose leader never answered.
         if waiter.wait.timeout == Timeout::AtOnce && waiter.entries.iter().any(|entry| !entry.is_known) {
             return Next::error(NO_LEADER);
         }
+        // Start no pop during shutdown: its element would be lost if the process exited before the reply.
         let is_stopped = self.waits.is_stopping && matches!(waiter.wait.goal, Goal::Pop(_));
         if let Some(position) = choice.filter(|_| !is_stopped) {
             let is_paused = self.shared.all().pause().holds(waiter.wait.goal != Goal::Read, self.now_us);
+            // The pause holds back only waiters that were already blocked, not a first attempt or a reply that is half
+            // collected.
             if !is_paused || !waiter.is_settled || waiter.has_stream_entries() {
                 return self.claim(waiter, position);
             }
             self.waits.paused.insert(waiter.number);
         }
+        // Nothing can be claimed now. Reply if the time is up or some streams had entries; otherwise block.
         waiter.is_settled = true;
         match waiter.end_us <= self.now_us || waiter.has_stream_entries() {
             true => Next::Reply(waiter.last_reply()),
@@ -217,7 +242,8 @@ impl Hub {
         }
     }
 
-    /// Takes the places that it lacks, and gives back the offers that it has tried.
+    /// Registers the wait entries that their leaders do not have yet, and passes on the offers whose claims found
+    /// nothing.
     fn enter(&mut self, waiter: &mut Waiter) {
         let Waiter { number, wait, entries, since_us, .. } = waiter;
         for (i, entry) in
@@ -230,6 +256,7 @@ impl Hub {
                 self.waits.unled_us.entry(partition).or_insert(self.now_us);
                 continue;
             };
+            // `waited_us` tells a new leader how long this waiter has already waited.
             let enter = HubRequest::Enter {
                 partition,
                 office,
@@ -247,6 +274,7 @@ impl Hub {
         }
     }
 
+    /// Releases a waiter's accounting and removes its entries from the leaders' wait queues.
     fn dismiss(&mut self, waiter: &Waiter) {
         self.waits.bytes -= waiter.bytes;
         self.waits.by_client.remove(&waiter.caller.client);

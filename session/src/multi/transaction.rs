@@ -14,42 +14,42 @@ pub(crate) const TRANSACTION_BYTES_MAX: usize = 48 << 20;
 /// Most bytes of a key that an error shows.
 const SHOWN_KEY_BYTES: usize = 100;
 
-/// EXEC of a transaction that goes through the log.
+/// The spec of an EXEC whose transaction writes, and so goes through the log.
 static WRITING_EXEC: LazyLock<CommandSpec> = LazyLock::new(|| {
     let mut spec = *Command::Exec.spec();
     spec.is_write = true;
     spec
 });
 
-/// Who answers a command of a transaction.
+/// How one command of a transaction is answered.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// The partition.
+    /// The partition executes it.
     Partition,
-    /// The connection, once the partition has executed its share: the command as it came.
+    /// The connection executes it after the partition has replied. Holds the command as received.
     Connection(Box<[u8]>),
-    /// Nobody: the text of its error.
+    /// It is not executed; its reply is this error.
     Failure(Box<str>),
 }
 
 #[derive(Debug)]
 pub(crate) struct Transaction {
     pub(crate) steps: Vec<(&'static CommandSpec, Step)>,
-    /// The partition's commands; once it is sealed, the looks and EXEC's name behind them.
+    /// The encoded commands for the partition. [`Transaction::seal`] appends the watched keys and the name `EXEC`.
     bytes: Vec<u8>,
-    /// Where the arguments of EXEC stand there.
+    /// Ranges in `bytes` of EXEC's three arguments: its name, the watched keys and the commands.
     args: [Range<usize>; 3],
-    /// Its first key.
+    /// The transaction's first key and its slot, which decide where it is sent.
     home: Option<(Slot, Vec<u8>)>,
-    /// That of the next command: SELECT may be queued too.
+    /// The database of the next queued command. A queued SELECT changes it.
     pub(crate) database: u8,
-    /// What monitors are shown at EXEC.
+    /// The queued commands as MONITOR will show them at EXEC.
     pub(crate) shown: Vec<Vec<u8>>,
-    /// Of memory, about.
+    /// Approximate memory use, in bytes.
     pub(crate) held_bytes: usize,
-    /// Whether a command was refused, so that EXEC will be.
+    /// Whether a command was rejected while queueing, so that EXEC will abort.
     pub(crate) is_spoiled: bool,
-    /// Whether the partition's reply is not all of EXEC's.
+    /// Whether some steps are answered by the session rather than the partition.
     pub(crate) is_mixed: bool,
     is_write: bool,
 }
@@ -70,10 +70,10 @@ impl Transaction {
         }
     }
 
-    /// Counts a command of so many bytes.
+    /// Counts `bytes`, plus the overhead of one step, towards the transaction's size.
     ///
     /// # Errors
-    /// There is no room for it.
+    /// The transaction would exceed [`TRANSACTION_BYTES_MAX`].
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), String> {
         let held_bytes = self.held_bytes + bytes + size_of::<(&CommandSpec, Step)>();
         if TRANSACTION_BYTES_MAX < held_bytes {
@@ -89,7 +89,7 @@ impl Transaction {
     /// Adds a command for the partition.
     ///
     /// # Errors
-    /// One of its keys is of another slot.
+    /// One of its keys is in another slot than the first key, or the transaction would be too large.
     pub(crate) fn push(
         &mut self,
         spec: &'static CommandSpec,
@@ -97,6 +97,7 @@ impl Transaction {
         protocol: Protocol,
         args: Args<'_>,
     ) -> Result<(), String> {
+        // A command that is already known to be in the transaction's slot needs no check of each key.
         if self.home.is_none() || slots != self.slots() {
             for key in spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i)) {
                 self.join(key, |slot| slot.0)?;
@@ -110,7 +111,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Adds a command that no partition gets, of so many bytes.
+    /// Adds a command that the session answers itself, and that holds `bytes` of memory.
     pub(crate) fn push_own(
         &mut self,
         spec: &'static CommandSpec,
@@ -123,14 +124,15 @@ impl Transaction {
         Ok(())
     }
 
-    /// Checks that a key has the same place as the first one.
+    /// Checks that `place_of` maps this key's slot to the same value as the first key's. The first key seen is
+    /// recorded.
     fn join(&mut self, key: &[u8], place_of: impl Fn(Slot) -> u16) -> Result<(), String> {
         let slot = slot_of(key);
         let (home, first) = self.home.get_or_insert_with(|| (slot, key.to_vec()));
         if place_of(*home) == place_of(slot) { Ok(()) } else { Err(cross_slot_error(first, key)) }
     }
 
-    /// Ends it; returns whether a partition has to be asked.
+    /// Appends the watched keys and completes the EXEC command. Returns whether a partition has anything to do.
     ///
     /// # Errors
     /// A watched key is of another partition.
@@ -141,6 +143,7 @@ impl Transaction {
     ) -> Result<bool, String> {
         let commands_end = self.bytes.len();
         for watched_key in watched.watched_keys() {
+            // A watched key need only share the transaction's partition, not its slot.
             self.join(watched_key.key, |slot| partitions.map_or(slot.0, |all| all.of(slot).0))?;
             watched_key.encode(&mut self.bytes);
         }
@@ -151,7 +154,7 @@ impl Transaction {
         Ok(watched_keys_end != 0)
     }
 
-    /// The row of its EXEC.
+    /// Returns the spec of the EXEC, which is a write if any queued command is.
     pub(crate) fn spec(&self) -> &'static CommandSpec {
         if self.is_write { &WRITING_EXEC } else { Command::Exec.spec() }
     }
@@ -160,7 +163,7 @@ impl Transaction {
         self.home.as_ref().map_or(Slots::None, |(slot, _)| Slots::One(*slot))
     }
 
-    /// Those of its EXEC, once it is sealed.
+    /// Returns the arguments of the EXEC. Valid only after [`Transaction::seal`].
     pub(crate) fn args(&self) -> Args<'_> {
         Args { buf: &self.bytes, ranges: &self.args, database: 0 }
     }
@@ -174,7 +177,7 @@ impl Transaction {
     }
 }
 
-/// Names two keys, and a hash tag that would bring them together.
+/// Builds a CROSSSLOT error that names both keys and suggests a hash tag for them.
 #[cold]
 fn cross_slot_error(first: &[u8], second: &[u8]) -> String {
     let [first, second] = [first, second].map(|key| {

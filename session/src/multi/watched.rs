@@ -1,4 +1,5 @@
-//! The keys that a connection watches, and what their partitions saw of them. No node remembers a watcher.
+//! The keys that a connection watches, with the version that each had at WATCH. Nodes keep no state per watching
+//! client: EXEC carries the versions back to the partition.
 
 use crate::Args;
 use ringfort_resp::reply;
@@ -13,10 +14,11 @@ const TOO_MANY: &str = "ERR too many keys are watched; end the transaction with 
 
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
-    /// By database and key.
+    /// The version at WATCH, by database and key.
     keys: BTreeMap<(u8, Vec<u8>), WatchedVersion>,
     pub(crate) bytes: usize,
-    /// Whether a WATCH has failed. A client that pipelines has sent its EXEC already, and relies on it.
+    /// Whether a WATCH has failed. The next EXEC must then abort: a pipelining client has already sent it, and relies
+    /// on the check.
     pub(crate) is_blind: bool,
 }
 
@@ -25,7 +27,7 @@ impl Watched {
         self.keys.is_empty()
     }
 
-    /// Whether there is room for the keys of a WATCH.
+    /// Checks that the keys of a WATCH fit within the limit. If not, the next EXEC aborts.
     pub(crate) fn admit(&mut self, args: Args<'_>) -> Result<(), &'static str> {
         let bytes: usize = args.rest().map(|key| key.len() + KEY_COST_BYTES).sum();
         let has_room = self.bytes + bytes <= WATCHED_BYTES_MAX;
@@ -33,17 +35,19 @@ impl Watched {
         if has_room { Ok(()) } else { Err(TOO_MANY) }
     }
 
-    /// Takes the partitions' answer to a WATCH, and returns the client's.
+    /// Stores the versions in the partitions' reply to WATCH, and returns the reply for the client.
     pub(crate) fn add<'a>(&mut self, database: u8, keys: Vec<Vec<u8>>, answer: &'a [u8]) -> &'a [u8] {
         let numbers: Option<Vec<i64>> =
             reply::array_elements(answer).and_then(|all| all.into_iter().map(reply::integer).collect());
         let Some(numbers) = numbers.filter(|numbers| numbers.len() == keys.len()) else {
-            // Who is redirected starts again elsewhere, and leaves this connection to others.
+            // A redirected client starts again on another node, and this connection may be reused for an unrelated
+            // transaction.
             self.is_blind |= !answer.starts_with(b"-MOVED");
             return answer;
         };
         for (key, number) in keys.into_iter().zip(numbers) {
             let bytes = key.len() + KEY_COST_BYTES;
+            // A key that is watched twice keeps its first version, so that a change between the two still aborts EXEC.
             self.keys.entry((database, key)).or_insert_with(|| {
                 self.bytes += bytes;
                 WatchedVersion::from_number(number.cast_unsigned())

@@ -1,6 +1,8 @@
-//! The commands that a hub has its host execute: claims, and put-backs of what was claimed for nobody.
+//! The internal commands that the host executes for blocked clients. A *claim* pops or reads an offered key. A
+//! *put-back* returns an element that was popped for a client which no longer waits.
 //!
-//! A pop has no deadline, so its outcome is learnt however long a partition is away. Its waiter may go on without it.
+//! A pop has no deadline, so the hub learns its outcome however long the partition is unavailable. Its waiter may stop
+//! waiting for it earlier.
 
 use super::waiter::Waiter;
 use super::{NO_LEADER, Next, PATIENCE_US, TOO_MANY};
@@ -17,21 +19,21 @@ use ringfort_wire::request::CommandBody;
 /// The client in whose name a host executes [`InternalCommand`]s; no [`Slab`] has this key.
 pub const HUB_CLIENT: u64 = 0;
 
-/// Most claims and put-backs that are under way, beyond one for each waiter.
+/// Most claims and put-backs in flight, beyond one for each waiter.
 const ORPHANS_MAX: usize = 65_536;
-/// How often a put-back that is refused is tried: for a minute.
+/// How many times a refused put-back is retried: once per sweep interval, for a minute.
 const PUT_BACK_TRIES: u64 = 60_000_000 / SWEEP_US;
 
 /// A command for a partition. Its reply goes to [`Hub::internal_command_done`].
 #[derive(Debug)]
 pub struct InternalCommand {
-    /// Names it.
+    /// Identifies the command in [`Hub::internal_command_done`].
     pub ticket: Ticket,
-    /// That of its keys.
+    /// Hash slot of the command's keys.
     pub slot: Slot,
-    /// Whether it enters the log.
+    /// Whether the command goes through the log.
     pub is_write: bool,
-    /// Whether it is tried until it is answered.
+    /// Whether the host retries the command until it is answered, without a deadline.
     pub is_patient: bool,
     /// Whether a redirection names a TLS address.
     pub is_tls: bool,
@@ -80,8 +82,10 @@ impl Claims {
         self.submit(Purpose::PutBack(put_back), slot, false, body);
     }
 
+    /// Handles the reply to a put-back: queues a retry, or logs that the element is lost.
     fn settle_put_back(&mut self, put_back: PutBack, answer: &[u8]) {
         let Some(error) = answer.strip_prefix(b"-") else { return };
+        // Retrying cannot fix WRONGTYPE, and after an unknown outcome it could insert the element twice.
         let is_final = error.starts_with(b"WRONGTYPE") || error.starts_with(b"ERR outcome unknown");
         if is_final || PUT_BACK_TRIES <= put_back.tries {
             let (slot, error) = (put_back.slot.0, String::from_utf8_lossy(error.trim_ascii_end()));
@@ -93,12 +97,13 @@ impl Claims {
 }
 
 impl Hub {
-    /// What the host is to execute, in this order.
+    /// Takes the commands that the host must execute, in this order.
     pub fn take_internal_commands(&mut self) -> Vec<InternalCommand> {
         take(&mut self.waits.claims.commands)
     }
 
-    /// Takes the reply to an order. It waits for the turn, by which it is known who has hung up.
+    /// Stores the reply to an internal command. It is handled in the next turn, when it is known which clients have
+    /// hung up.
     pub fn internal_command_done(&mut self, ticket: Ticket, reply: Vec<u8>) {
         self.waits.claims.answers.push((ticket.0, reply));
     }
@@ -108,7 +113,10 @@ impl Hub {
         self.waits.claims.len() != 0
     }
 
+    /// Starts a claim for the offer on the key at `position`.
     pub(super) fn claim(&mut self, waiter: &mut Waiter, position: usize) -> Next {
+        // Abandoned pops pile up while a partition is down, so bound them. A waiter that has read stream entries must
+        // not lose them to this error.
         if self.waits.waiters.len() + ORPHANS_MAX <= self.waits.claims.len() && !waiter.has_stream_entries() {
             return Next::error(TOO_MANY);
         }
@@ -116,7 +124,7 @@ impl Hub {
         let (goal, slot, body) = (wait.goal, wait.slots[position], wait.claim(keys.clone()));
         let purpose = Purpose::Claim { waiter: waiter.number, keys, goal, slot, database: wait.database };
         let id = self.waits.claims.submit(purpose, slot, wait.is_tls, body);
-        // Any other claim is answered by its host in time, and could not be undone.
+        // Only a pop can be abandoned. Any other claim cannot be undone, and the host answers it by its own deadline.
         let until_us = match goal {
             Goal::Pop(_) => {
                 waiter.end_us.max(self.now_us).saturating_add(PATIENCE_US).min(self.now_us + self.deadline_us)
@@ -127,7 +135,8 @@ impl Hub {
         Next::Until(until_us)
     }
 
-    /// On a node that seems not to lead a waiter's partition: a harmless read there is answered with MOVED once another does.
+    /// Finds the redirection for a waiter on a node that does not seem to lead its partition. It sends a harmless read,
+    /// which is answered with MOVED once another node leads.
     pub(super) fn probe_for_redirect(&mut self, waiter: &mut Waiter, position: usize) -> Next {
         if self.now_us < waiter.probe_us {
             return Next::Until(waiter.probe_us);
@@ -149,6 +158,7 @@ impl Hub {
         Next::Until(waiter.probe_us)
     }
 
+    /// Handles the replies to internal commands, and puts back the elements that no client will receive.
     pub(super) fn settle_claims(&mut self, clients: &mut impl HubClients) {
         let (waits, mut put_backs) = (&mut self.waits, Vec::new());
         for (id, answer) in take(&mut waits.claims.answers) {
@@ -158,12 +168,14 @@ impl Hub {
                     if let Some(waiter) = waits.waiters.get_mut(&number) {
                         let is_there =
                             clients.session(waiter.caller.client).is_some_and(|session| !session.is_gone());
+                        // Deliver only if the client is still connected and still waits for this very claim.
                         if is_there && waiter.claim.take_if(|claim| claim.0 == id).is_some() {
                             waiter.claimed(keys, answer);
                             continue;
                         }
                         waiter.pass(keys);
                     }
+                    // Nobody will receive this reply, so undo the pop.
                     put_backs.extend(undo(goal, database, &answer).map(|body| PutBack {
                         slot,
                         body,
@@ -184,12 +196,12 @@ impl Hub {
             waits.claims.retry_us = self.now_us + SWEEP_US;
             put_backs.extend(waits.claims.refused.drain(..).rev());
         }
-        // What was popped first ends up outermost.
+        // Put back in reverse order, so that the element popped first ends up at the end of the list again.
         put_backs.into_iter().rev().for_each(|put_back| waits.claims.put_back(put_back));
     }
 }
 
-/// The command that returns what a pop has answered, if anything.
+/// Builds the command that undoes a pop, given its reply. Returns `None` if nothing was popped.
 fn undo(goal: Goal, database: u8, answer: &[u8]) -> Option<Vec<u8>> {
     let Goal::Pop(push) = goal else { return None };
     let mut words = Vec::new();
@@ -197,10 +209,10 @@ fn undo(goal: Goal, database: u8, answer: &[u8]) -> Option<Vec<u8>> {
     let (key, popped) = words.split_first()?;
     let mut args = vec![push.spec().name.as_bytes(), key];
     if push == Command::ZAdd {
-        // A score that was set meanwhile stays.
+        // Do not overwrite a score that was set in the meantime.
         args.push(b"NX");
     }
-    // Backwards, scores come before their members, and a list gets its order again.
+    // Reversing puts each score before its member, as ZADD expects, and restores a list's order.
     args.extend(popped.iter().rev().map(Vec::as_slice));
     let mut body = Vec::new();
     CommandBody::encode(&mut body, Command::PutBack as u16, Protocol::Resp2, args.iter());

@@ -1,4 +1,4 @@
-//! One blocking command: what it has heard of its keys, and what its claims have brought.
+//! The state of one blocking command: what the leaders have reported about its keys, and what its claims have returned.
 
 use crate::commands::blocking::{Goal, Timeout, Wait};
 use crate::hub::Caller;
@@ -9,30 +9,31 @@ use ringfort_ring::PartitionCount;
 use ringfort_wire::hub::{HubEvent, WAIT_ENTRY_BYTES};
 use std::collections::BTreeSet;
 
-/// Timeouts end at multiples of this, so that many share a turn and its frames, µs.
+/// Timeouts are rounded up to a multiple of this, so that many share one turn and its frames, µs.
 const GRAIN_US: u64 = 10_000;
 /// Bytes of entries at which no further stream is read for the same reply.
 const ENTRIES_BYTES_MAX: usize = 48 << 20;
 
-/// The least one is claimed first, and of equal ones that of the first key.
+/// Why a key is worth claiming. The smallest offer is claimed first; ties go to the earlier key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Offer {
-    /// The stream will answer an error, so no other one must deliver entries.
+    /// Reading the stream will fail. It goes first, so that no other stream delivers entries.
     Fault,
-    /// It was there when the command came.
+    /// The key had data when the command arrived. Streams also use this for later data.
     Found,
-    /// As in Redis, the key that was filled first is served.
+    /// The key received data later; holds the event's serial. As in Redis, the key that was filled first is served.
     Filled(u64),
 }
 
+/// A waiter's state for one of its keys.
 #[derive(Debug, Default)]
 pub(super) struct WaitEntry {
     pub(super) partition: u16,
-    /// Whether the office that is followed was told of it.
+    /// Whether the entry has been sent to the leader of the followed term.
     pub(super) is_entered: bool,
     /// Whether any leader has answered.
     pub(super) is_known: bool,
-    /// Whether its claim has found nothing, and the leader does not know yet.
+    /// Whether the entry's claim is over without a result, and the leader has yet to get the `Pass`.
     pub(super) passes: bool,
     offer: Option<Offer>,
     followers: u16,
@@ -44,20 +45,21 @@ pub(super) struct Waiter {
     pub(super) caller: Caller,
     pub(super) wait: Wait,
     pub(super) entries: Vec<WaitEntry>,
-    /// What it counts towards the hub's bound.
+    /// Bytes counted towards the hub's limit on wait entries.
     pub(super) bytes: usize,
     pub(super) since_us: u64,
     pub(super) end_us: u64,
     pub(super) timer_us: u64,
-    /// Whether it has found nothing at first, and so shows as blocked.
+    /// Whether the first attempt found nothing, so that the client shows as blocked.
     pub(super) is_settled: bool,
-    /// The claim that is under way, and until when it is waited for.
+    /// The id of the claim in flight, and the time until which the waiter waits for it, µs.
     pub(super) claim: Option<(u64, u64)>,
-    /// How often it has asked in vain who leads, and when it may again.
+    /// Number of consecutive probes for a redirection. The next may be sent at `probe_us`.
     pub(super) probes: u64,
     pub(super) probe_us: u64,
     reply: Option<Vec<u8>>,
-    /// The streams that have had entries, how many they are, and the position behind the last.
+    /// The encoded replies of the streams that had entries. `streams` counts them, and `next` is the position after the
+    /// last one read.
     stream_entries: Vec<u8>,
     streams: usize,
     next: usize,
@@ -102,7 +104,7 @@ impl Waiter {
         }
     }
 
-    /// `serial` rises from note to note.
+    /// Applies a leader's event for the key at `position`. `serial` increases with each event, and orders the offers.
     pub(super) fn receive(&mut self, position: usize, event: &HubEvent<'_>, serial: u64, now_us: u64) {
         let Some(entry) = self.entries.get_mut(position) else { return };
         let (is_first, is_of_streams) =
@@ -110,12 +112,15 @@ impl Waiter {
         match *event {
             HubEvent::Held { followers, .. } => entry.followers = entry.followers.max(followers),
             HubEvent::Entered { is_offered, is_faulty, after, .. } if is_first => {
+                // Pin the stream id that the first leader resolved, so that a later leader does not resolve `$` again
+                // and skip entries.
                 self.wait.fix_after(position, after);
                 // XREADGROUP creates its consumer also where there is nothing to read.
                 let is_tried = is_offered || matches!(self.wait.goal, Goal::ReadGroup(_));
                 entry.offer =
                     is_tried.then_some(if is_faulty && is_of_streams { Offer::Fault } else { Offer::Found });
             }
+            // Offers that arrive after the timeout are ignored.
             HubEvent::Entered { is_offered: true, .. } | HubEvent::Offer { .. } if now_us < self.end_us => {
                 entry.offer.get_or_insert(if is_of_streams { Offer::Found } else { Offer::Filled(serial) });
             }
@@ -123,12 +128,12 @@ impl Waiter {
         }
     }
 
-    /// Returns whether it has a place in one of these partitions.
+    /// Marks the wait entries in these partitions as unregistered. Returns whether there were any.
     pub(super) fn lose_entries(&mut self, partitions: &BTreeSet<u16>) -> bool {
         let mut has_one = false;
         for entry in self.entries.iter_mut().filter(|entry| partitions.contains(&entry.partition)) {
             (entry.is_entered, has_one) = (false, true);
-            // A reply must not lack a stream that had entries.
+            // Keep a stream's offer: the reply must not omit a stream that had entries.
             entry.offer = entry.offer.filter(|_| self.wait.is_of_streams());
         }
         has_one
@@ -154,24 +159,26 @@ impl Waiter {
         self.entries[keys].iter_mut().for_each(|entry| entry.passes = true);
     }
 
-    /// Takes the answer to its claim of these keys.
+    /// Handles the reply to the claim of these keys.
     pub(super) fn claimed(&mut self, keys: Range<usize>, answer: Vec<u8>) {
         let is_of_group = matches!(self.wait.goal, Goal::ReadGroup(_));
         let waits_for_leader = !is_of_group && self.wait.timeout != Timeout::AtOnce;
         match reply::item(&answer, 0).ok().flatten() {
+            // Another client was faster. Keep waiting.
             Some((Item::Scalar(Scalar::Null), _)) => self.pass(keys),
+            // The partition has no leader at the moment, which a blocking command can wait out.
             _ if waits_for_leader && answer.starts_with(b"-CLUSTERDOWN") => self.pass(keys),
             Some((Item::Array(count) | Item::Map(count), start)) if self.wait.is_of_streams() => {
                 self.stream_entries.extend_from_slice(&answer[start..]);
                 (self.streams, self.next) = (self.streams + count, keys.end);
             }
-            // Entries that a group has delivered must reach the consumer; its next call meets the error.
+            // Entries that the group has already delivered must reach the consumer. Its next call gets the error.
             _ if is_of_group && self.has_stream_entries() => self.reply = Some(self.last_reply()),
             _ => self.reply = Some(answer),
         }
     }
 
-    /// Its partition is led elsewhere.
+    /// Ends the wait with a redirection, because another node leads the partition. WAIT replies with its count instead.
     pub(super) fn send_away(&mut self, error: Vec<u8>) {
         let is_counting = matches!(self.wait.goal, Goal::Followers { .. });
         self.reply = Some(if is_counting { self.last_reply() } else { error });
@@ -181,7 +188,7 @@ impl Waiter {
         self.streams != 0
     }
 
-    /// Its reply, if it has what it waits for.
+    /// Takes the reply if the waiter has what it was waiting for.
     pub(super) fn take_reply(&mut self) -> Option<Vec<u8>> {
         let is_served = match self.wait.goal {
             Goal::Followers { wanted, .. } => self.entries.iter().all(|entry| wanted <= entry.followers),
@@ -190,7 +197,7 @@ impl Waiter {
         self.reply.take().or_else(|| is_served.then(|| self.last_reply()))
     }
 
-    /// Its reply when it waits no longer.
+    /// Builds the reply from what has been collected so far: WAIT's count, the stream entries, or null.
     pub(super) fn last_reply(&self) -> Vec<u8> {
         let mut reply = Vec::new();
         let mut writer = ReplyWriter::new(&mut reply, self.wait.protocol);
