@@ -1,9 +1,9 @@
-//! The partition's part of the short way: reads that are answered as they are executed.
+//! The partition's side of the fast path: reads that are answered as soon as they are executed.
 //!
-//! Other reads look at the clock again before their reply leaves, because the time that they are given may be older than they
-//! are. These are given a time that was **read after they had come**. If the lease covers it, nobody else led then, and this
-//! state held all that was acknowledged. So that moment lies within the read and explains its reply, however long the thread
-//! sleeps before it sends it.
+//! The general path checks the clock again before replying, because its timestamp may predate the read's arrival. The
+//! fast path uses a timestamp **taken after the read arrived**. If the lease covers that moment, no other replica led
+//! then, and this state held every acknowledged write. That moment is the read's linearisation point, however long the
+//! thread sleeps before it sends the reply.
 
 use super::reads::{BYTES_PER_STEP, ExecutedReads};
 use super::{Group, Machine, Submission};
@@ -12,27 +12,28 @@ use ringfort_resp::{Command, ReplyWriter};
 use ringfort_store::{KeyLocation, ReadContext};
 use ringfort_wire::request::Args;
 
-/// A read of one key, its first argument.
+/// A read whose only key is its first argument.
 #[derive(Debug)]
 pub struct FastRead<I> {
-    /// Which one.
+    /// The command.
     pub command: Command,
-    /// Its arguments, without its name.
+    /// The arguments, without the command name.
     pub args: I,
-    /// Where the key stands.
+    /// The key's location in the store.
     pub spot: KeyLocation,
     /// The largest reply for which there is room.
     pub room: usize,
 }
 
 impl Group {
-    /// The partition's check: whether this replica leads at `now`, and has nothing committed that is not applied whole.
+    /// Whether this replica holds the lease at `now`, and has fully applied all committed entries.
     #[inline]
     pub fn can_use_fast_path(&mut self, now: Now) -> bool {
         self.raft.is_leader() && self.is_covered(now.boot_us)
     }
 
-    /// Whether the writes that a read must see are applied, and no read before it may be executed again and see more.
+    /// Whether the writes that `read` must see are applied, and no earlier read could still be re-executed and see a
+    /// newer state.
     #[inline]
     pub fn has_applied_before(&self, read: &Submission<'_>) -> bool {
         matches!(&self.machine, Machine::Partition(machine) if machine.is_applied(read.session, read.seq))
@@ -40,8 +41,9 @@ impl Group {
             && (!read.is_after_queued || self.is_batch_done(self.last_batch))
     }
 
-    /// Answers a read that had come when the clock showed `now`, and counts its work among `executed`. `false`: nothing is
-    /// written, and it has to go the way of [`Group::read`].
+    /// Answers a read that arrived before `now`, and charges its work to `executed`.
+    ///
+    /// Returns `false`, with nothing written, if the read must take the general path through [`Group::read`].
     #[inline]
     pub fn read_fast_path<'a>(
         &mut self,
@@ -70,6 +72,7 @@ impl Group {
         let bytes = reply.len() - start;
         executed.count(store.take_spent() + bytes / BYTES_PER_STEP);
         if !is_answered || room < bytes {
+            // Undo the attempt, including its hit and miss counts: the general path executes the read again.
             reply.truncate(start);
             store.set_lookups(lookups);
             return false;

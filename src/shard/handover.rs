@@ -1,41 +1,46 @@
-//! Who leads next: a leader hands its office over because an operator asks, because it has to go, its disk is full, its node is
-//! drained, or another replica is preferred.
+//! Leadership transfer (Ongaro's thesis, 3.10). A leader transfers when an operator asks, when it must leave or stop,
+//! when its disk is degraded or its node drained, or when another replica is preferred.
 
 use super::Group;
 use super::raft::Follower;
 
 impl Group {
-    /// Whether a follower votes, answers, needs no snapshot, and is close to the end of the log.
+    /// Whether a follower is a voter that responds, needs no snapshot, and is close to the end of the log.
     pub(super) fn could_lead(&self, follower: &Follower) -> bool {
         let last = self.raft.last_index();
         let is_near = last.saturating_sub(self.limits.behind) <= follower.match_index;
         follower.is_voter && follower.is_active && follower.is_replicating && is_near
     }
 
-    /// Begins to hand leadership over to `replica`, or to the follower that is furthest when `None`. Returns whether a
-    /// follower could be asked: a voter that answers, needs no snapshot, and is close to the end of the log. Not while the
-    /// membership changes: who has not applied the change does not campaign.
+    /// Starts a leadership transfer to `replica`, or to the best follower if `None`. Returns whether one started.
+    ///
+    /// The transferee must be a voter that responds, needs no snapshot, and is close to the end of the log. No transfer
+    /// starts during a membership change, because a replica does not campaign until it has applied the change.
     pub fn transfer(&mut self, replica: Option<u64>) -> bool {
         self.transfer_to(|transferee| replica.is_none_or(|replica| transferee.replica == replica))
     }
 
-    /// The same to anybody, for a leader that has to go, also in the middle of a change: one whose disk is full may never
-    /// apply what the others have committed.
+    /// Starts a transfer to any eligible follower, for a leader that must stop. Returns whether one started.
+    ///
+    /// This works during a membership change too: a leader whose disk is full may never apply what the others have
+    /// committed.
     pub fn hand_over(&mut self) -> bool {
         self.transfer_now(|_| true)
     }
 
-    /// The same to one that is known to be better off. A leader that lags has applied nothing of its term, and will not soon.
+    /// Starts a transfer to a follower that is known to be healthy. A lagging leader does not wait for a possible
+    /// membership change to end: it has applied nothing of its term, and will not soon.
     pub(super) fn transfer_to_healthy(&mut self) -> bool {
         (self.is_lagging() || !self.raft.is_changing()) && self.transfer_now(|transferee| transferee.is_fit)
     }
 
-    /// The same to one of those that a function names, unless the members change.
+    /// Starts a transfer to a follower that `is_transferee` accepts, unless the membership is changing.
     fn transfer_to(&mut self, is_transferee: impl Fn(&Follower) -> bool) -> bool {
         !self.raft.is_changing() && self.transfer_now(is_transferee)
     }
 
-    /// Rather not to one whose disk may lack room or be slow, nor to one on a drained node.
+    /// Starts a transfer to the best follower that `is_transferee` accepts. Prefers a healthy disk, then an undrained
+    /// node, then the longest log.
     fn transfer_now(&mut self, is_transferee: impl Fn(&Follower) -> bool) -> bool {
         if !self.raft.is_leader() || self.raft.is_transferring() {
             return false;
@@ -47,26 +52,27 @@ impl Group {
             .filter(|f| is_transferee(f) && self.could_lead(f))
             .max_by_key(|f| (f.is_fit, !self.seats.drained.contains(&f.replica), f.match_index));
         let Some(target) = target else { return false };
-        // A late success of this transfer would break a lease of this term, so there is none from here on.
+        // The transferee's election bypasses the voters' timers, and may succeed arbitrarily late. So give up the lease
+        // for the rest of the term.
         self.lease.void(self.raft.term());
         self.raft.transfer_leader(target.replica);
         self.transferee = Some(target.replica);
         true
     }
 
-    /// Hands leadership to the preferred replica if another one (this) holds it; from a drained node, if that one cannot lead,
-    /// to any other that is not on such a node. Returns whether it began to.
+    /// Returns leadership to the preferred replica. If that one cannot lead and this node is drained, transfers to any
+    /// undrained replica instead. Returns whether a transfer started.
     pub fn transfer_to_preferred(&mut self) -> bool {
         let preferred = self.seats.preferred;
         let begins = !self.is_preferred()
             && self.led_ticks >= self.limits.return_ticks
             && self.is_lease_usable()
-            // The next leader would have to begin anew with a replica that is being fed.
+            // The next leader would have to restart the catch-up of a learner.
             && (!self.is_seeding() || self.seats.drained.contains(&self.raft.replica()))
             && (self.transfer_back(|transferee| transferee == preferred) || self.transfer_from_drained());
         if begins {
-            // Writes wait until it is done or given up. One that cannot catch up, its disk being full, must not make that
-            // the rule: it is not asked again before long.
+            // Writes stall until the transfer ends. Back off, so that a transferee with a full disk, which can never
+            // catch up, does not stall them constantly.
             self.led_ticks = 0;
         }
         begins
@@ -78,7 +84,8 @@ impl Group {
             && self.transfer_back(|transferee| !drained.contains(&transferee))
     }
 
-    /// Not from one whose disk is well to one whose disk may not be, which would have to give it away again.
+    /// Starts a transfer, but not from a healthy replica to a possibly degraded one, which would have to pass
+    /// leadership on again.
     fn transfer_back(&mut self, is_transferee: impl Fn(u64) -> bool) -> bool {
         let is_disk_degraded = self.raft.is_disk_degraded();
         self.transfer_to(|transferee| {

@@ -1,17 +1,21 @@
-//! The leader's lease: a time until which no other replica can have become leader.
+//! The leader lease: a period in which no other replica can become leader, so that reads need no quorum.
 //!
-//! The library's own lease-based read is not one (it answers for as long as the role is leader). Here a lease is bought
-//! by a round that a quorum confirmed - a ReadIndex round, or an entry of the own term that committed - and counts from
-//! the moment before that round was sent: every voter of the quorum has heard from this leader since, and neither
-//! campaigns nor votes for [`ELECTION_TICKS_MIN`] ticks after that (pre-vote and check-quorum are on; a restarted voter
-//! is silent for as long; ticks never burst). LeaseGuard (2026) discusses the general form.
+//! The `raft` crate's lease-based read is not safe: it answers for as long as the replica believes that it leads. Here
+//! a lease is granted by a round that a quorum confirmed, either a ReadIndex round or a committed entry of the current
+//! term. It counts from the moment before that round was sent.
+//!
+//! Every voter of the quorum has received a message from this leader since that moment, and neither campaigns nor votes
+//! for the next [`ELECTION_TICKS_MIN`] ticks. This relies on three things: pre-vote and check-quorum are on, a
+//! restarted voter withholds its vote for as long, and ticks never arrive in bursts. LeaseGuard (2026) discusses the
+//! general form.
 
 use super::raft::{ELECTION_TICKS_MIN, TICK_MS};
 
-/// Part of the time that is given away for clocks that run at different speeds, percent.
+/// Share of the lease, in percent, that is sacrificed to tolerate clock drift.
 const DRIFT_PERCENT: u64 = 10;
 
-/// How long a confirmed round is good for, microseconds of CLOCK_BOOTTIME.
+/// Length of a lease, in microseconds of CLOCK_BOOTTIME. One tick is deducted because a voter's first tick may come at
+/// once.
 pub const LEASE_US: u64 = (ELECTION_TICKS_MIN as u64 - 1) * TICK_MS * 1000 * (100 - DRIFT_PERCENT) / 100;
 
 /// The lease of one group's leader.
@@ -19,31 +23,33 @@ pub const LEASE_US: u64 = (ELECTION_TICKS_MIN as u64 - 1) * TICK_MS * 1000 * (10
 pub struct Lease {
     until_us: u64,
     term: u64,
-    /// A transfer that was begun may succeed late, past every timer: no lease for the rest of that term.
+    /// Set once a leadership transfer starts. It may succeed after any timeout, so the rest of the term has no lease.
     is_void: bool,
-    /// Rounds that left up to then were confirmed by other members than those that decide now.
+    /// Time of the last membership change. Rounds sent up to then were confirmed by the old members, and do not count.
     members_since_us: u64,
 }
 
 impl Lease {
-    /// Extends the lease by a round of `term` that left at `issued_us` and was confirmed by a quorum.
+    /// Extends the lease after a quorum confirmed a round of `term` that was sent at `issued_us`.
     pub fn confirm(&mut self, term: u64, issued_us: u64) {
+        // A new term starts without a lease, and is not affected by a transfer in an earlier term.
         if term > self.term {
             *self = Self { until_us: 0, term, is_void: false, ..*self };
         }
         if term == self.term && !self.is_void && self.members_since_us < issued_us {
+            // Count from the send time: voters may have reset their election timers at any point after it.
             self.until_us = self.until_us.max(issued_us + LEASE_US);
         }
     }
 
-    /// Ends the lease for the rest of `term`: leadership is being handed over.
+    /// Ends the lease for the rest of `term`, because leadership is being transferred.
     pub fn void(&mut self, term: u64) {
         if term >= self.term {
             *self = Self { until_us: 0, term, is_void: true, ..*self };
         }
     }
 
-    /// Ends the lease until a round that leaves after `now_us` is confirmed: the membership has changed.
+    /// Ends the lease after a membership change, until a round sent after `now_us` is confirmed.
     pub fn members_changed(&mut self, now_us: u64) {
         self.until_us = 0;
         self.members_since_us = now_us;
@@ -54,7 +60,7 @@ impl Lease {
         term == self.term && !self.is_void && now_us < self.until_us
     }
 
-    /// Whether it is time to renew: less than half of it is left.
+    /// Whether less than half of the lease is left, so that it should be renewed.
     pub fn is_half_gone(&self, term: u64, now_us: u64) -> bool {
         !self.covers(term, now_us + LEASE_US / 2)
     }
@@ -79,7 +85,7 @@ mod tests {
 
     #[test]
     fn is_over_in_time_on_a_clock_that_is_a_tenth_slower() {
-        // The first tick may come at once, so a voter's clock has passed one tick less than it counted.
+        // The first tick may come at once, so one tick less may have elapsed than the voter has counted.
         let loyal_us = (ELECTION_TICKS_MIN as u64 - 1) * TICK_MS * 1000;
         assert!(LEASE_US * 10 <= loyal_us * 9, "a lease of {LEASE_US} us");
     }

@@ -1,9 +1,9 @@
-//! Who takes part in a group, and how that changes: pure data and one pure step.
+//! Group membership, and the pure function that decides its next change (joint consensus, Raft §6).
 //!
 //! # How a replica is replaced
-//! The cluster map says what is wanted: `seats`, and `leaving` for replicas that were seated before. Raft's own
-//! configuration says what is. The leader of the group compares the two and does the next step; it keeps no plan, so that
-//! any crash at any step is harmless and its successor goes on.
+//! The cluster map holds the desired state: `seats`, plus `leaving` for replicas that had a seat before. Raft's
+//! configuration is the actual state. The leader compares the two and takes the next step. It keeps no plan, so a crash
+//! at any step is harmless: the next leader continues from the same comparison.
 //!
 //! ```text
 //!  the map (meta group)             the group (its leader, through its own log)            the map again
@@ -13,23 +13,24 @@
 //!                                   -- Leave -->  voters {1,2,9}                     -->   leaving {}
 //! ```
 //!
-//! - **One change at a time**: none while one is under way or leadership is being handed over ([`super::raft::Raft::change`]).
-//! - A learner is promoted only when it answers, needs no snapshot and is close to the end of the log.
-//! - A step that would leave the new voters without a live majority is not done.
-//! - A leader never removes itself: it hands leadership to a voter that stays, which goes on.
-//! - **An old map does no harm**: each change carries the epoch of the map that it was made from, and nobody makes one from
-//!   an older map than the last change's. So a replica that has left never comes back; its id is never used again.
-//! - Only a joint change alters the voters, and it is made of two entries. A replica that holds the second knows that the
-//!   first is committed (the message that brought it said so, and [`super::raft::Raft::take_ready`] keeps the two
-//!   together), and does not campaign before it has applied it; hence nobody campaigns with voters that are two steps old.
-//! - **An id is taken in once.** Of the wanted replicas only those that never took part are added. One that had left when the
-//!   map wanted it back is reported as gone ([`Step::Lacking`]), and its node gets a new one: the map may have forgotten
-//!   it meanwhile, and with it its votes. A leader that lacks any other one is leader no more, without knowing: it waits.
-//! - When the map takes back what it had wanted, there may be nothing to change. Before the leader calls that done it has the
-//!   group's log say so ([`Change::Fence`]): else one with an older map could still do what is not wanted any more, after
-//!   the meta group has forgotten it.
-//! - A change takes effect where it is known to be committed. So a leader calls a replacement done only when an entry
-//!   after it is committed ([`super::raft::Raft::settle`]): then a majority knows, and any one more replica may be lost.
+//! - **One change at a time**: none starts during another change or a transfer ([`super::raft::Raft::change`]).
+//! - A learner is promoted only when it responds, needs no snapshot and is close to the end of the log.
+//! - No step may leave the new voters without a live majority.
+//! - A leader never removes itself. It transfers leadership to a voter that stays, which then removes it.
+//! - **A stale map is harmless.** Each change carries the epoch of its map, and no change is made from a map older
+//!   than that of the last change. So a removed replica never returns, and its id is never reused.
+//! - Only a joint change, which takes two entries, alters the voters. A replica that holds the second entry knows
+//!   that the first is committed: the same message said so, and [`super::raft::Raft::take_ready`] keeps the two
+//!   together. It applies the first before it campaigns, so nobody campaigns with voters that are two steps old.
+//! - **An id is added only once.** If the map wants a replica back that has already left, the leader reports it
+//!   ([`Step::Lacking`]) and its node gets a new id: the map may have dropped the old one, and its votes with it.
+//!   A leader that misses any other established replica has been deposed without knowing it, and waits.
+//! - When the map reverts a request, there may be nothing to change. The leader still logs a [`Change::Fence`]
+//!   before it reports completion. Otherwise a leader with an older map could carry out the reverted request
+//!   after the meta group has forgotten it.
+//! - A change takes effect on a replica once it is known there to be committed. So a leader reports a replacement
+//!   as done only when a later entry is committed ([`super::raft::Raft::settle`]). A majority then knows of the
+//!   change, and the group can again survive the loss of any one replica.
 
 use super::raft::Follower;
 use ringfort_wire::frame::{Reader, WireError};
@@ -37,36 +38,36 @@ use ringfort_wire::frame::{Reader, WireError};
 /// Entries by which a learner may be behind and count as caught up.
 pub const LAG_MAX: u64 = 256;
 
-/// Who takes part in a group, at one index of its log.
+/// The members of a group at one index of its log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Membership {
     /// Epoch of the cluster map that the last change was made from, 0 before any.
     pub epoch: u64,
-    /// Those who vote; in a joint configuration the new ones. Ascending.
+    /// The voters, in ascending order. In a joint configuration, the new voters.
     pub voters: Vec<u64>,
-    /// In a joint configuration the old voters, else empty. Ascending.
+    /// The old voters of a joint configuration, in ascending order; otherwise empty.
     pub outgoing: Vec<u64>,
-    /// Those who receive everything and do not vote. Ascending.
+    /// Replicas that receive the log but do not vote, in ascending order.
     pub learners: Vec<u64>,
 }
 
 /// A change of the membership: one entry of the group's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// A new replica begins to receive everything.
+    /// Adds a replica as a learner.
     AddLearner(u64),
-    /// A replica that never became a voter leaves.
+    /// Removes a replica that never became a voter.
     RemoveLearner(u64),
-    /// From now on the old and the new voters must both agree.
+    /// Enters a joint configuration, in which decisions need a majority of both the old and the new voters.
     Enter {
-        /// Become voters.
+        /// Learners that become voters.
         add: Vec<u64>,
-        /// Will not be members any more.
+        /// Voters that leave the group.
         remove: Vec<u64>,
     },
-    /// From now on the new voters decide alone.
+    /// Leaves the joint configuration: the new voters decide alone.
     Leave,
-    /// Nobody comes or goes; but from now on no older map counts.
+    /// Changes no member, but raises the epoch so that older maps are ignored.
     Fence,
 }
 
@@ -75,50 +76,51 @@ pub enum Change {
 pub struct Wanted<'a> {
     /// Epoch of the map.
     pub epoch: u64,
-    /// The replicas that are to vote; at least one.
+    /// The replicas that should be voters; at least one.
     pub replicas: &'a [u64],
-    /// Those of them that may be taken in, as they never took part as far as the map knows.
+    /// Wanted replicas that may be added, because the map has never known them as members.
     pub joining: &'a [u64],
-    /// Those that were to leave, and are wanted back: they may have left already.
+    /// Replicas that were asked to leave and are wanted again. They may have left already.
     pub returned: &'a [u64],
-    /// Epoch of the last map that took back what one before it had wanted; 0: none did.
+    /// Epoch of the last map that reverted an earlier map's request; 0 if none did.
     pub turned_epoch: u64,
 }
 
 /// What the leader does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Propose this.
+    /// Propose this change.
     Change(Change),
-    /// Hand leadership to this replica: the leader itself is to leave.
+    /// Transfer leadership to this replica, because the leader itself must leave.
     Transfer(u64),
-    /// These replicas are wanted and have left the group: others must take their seats.
+    /// These wanted replicas have already left the group, so new replicas must take their seats.
     Lacking(Vec<u64>),
     /// The membership is as wanted.
     Done,
-    /// Wait: a learner catches up, or too few answer.
+    /// Do nothing for now, for example because a learner is catching up or too few voters respond.
     Wait,
 }
 
 impl Membership {
-    /// A group that begins with these voters.
+    /// The initial membership of a group with these voters.
     pub fn founded(voters: &[u64]) -> Self {
         let mut voters = voters.to_vec();
         voters.sort_unstable();
         Self { voters, ..Self::default() }
     }
 
-    /// Whether it takes part.
+    /// Whether `replica` is a voter, an outgoing voter or a learner.
     pub fn contains(&self, replica: u64) -> bool {
         [&self.voters, &self.outgoing, &self.learners].into_iter().any(|list| list.contains(&replica))
     }
 
-    /// Whether old and new voters must both agree.
+    /// Whether this is a joint configuration.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// The membership as bytes: epoch (8), then voters, outgoing and learners, each a count (4) and the ids (8 each).
+    /// Encodes the membership: epoch (8 bytes), then voters, outgoing and learners, each as a count (4) and ids (8
+    /// each).
     pub fn encode(&self) -> Vec<u8> {
         let mut out = self.epoch.to_le_bytes().to_vec();
         for list in [&self.voters, &self.outgoing, &self.learners] {
@@ -127,10 +129,11 @@ impl Membership {
         out
     }
 
-    /// Reads it; `None` for no bytes, which older versions wrote: the group is as it was founded.
+    /// Decodes a membership. Returns `None` for empty input, which older versions wrote: the group still has its
+    /// founding members.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The bytes are malformed, or list no voter.
     pub fn decode(bytes: &[u8]) -> Result<Option<Self>, WireError> {
         if bytes.is_empty() {
             return Ok(None);
@@ -141,9 +144,10 @@ impl Membership {
         if r.is_empty() && !membership.voters.is_empty() { Ok(Some(membership)) } else { Err(r.malformed()) }
     }
 
-    /// The next step towards what the map wants, for leader `own` whose log ends at `last`.
+    /// The next step towards what the map wants. `own` is the leader's replica id, and `last` its last log index.
     pub fn step(&self, map: Wanted<'_>, own: u64, followers: &[Follower], last: u64) -> Step {
         let wanted = map.replicas;
+        // A map older than the last change could add back a replica that has since been removed.
         if map.epoch < self.epoch || wanted.is_empty() {
             return Step::Wait;
         }
@@ -151,36 +155,41 @@ impl Membership {
             let near = |f: &Follower| f.is_active && f.is_replicating && f.match_index + LAG_MAX >= last;
             id == own || followers.iter().any(|f| f.replica == id && near(f))
         };
-        // One that answers may be unable to write, and lags: another one then.
+        // Pick the most up-to-date voter: one that responds may still be unable to write, and then lags.
         let transferee = |may_lead: &dyn Fn(u64) -> bool| {
             let others = followers.iter().filter(|f| self.voters.contains(&f.replica) && is_live(f.replica));
             others.filter(|f| may_lead(f.replica)).max_by_key(|f| f.match_index).map(|f| f.replica)
         };
+        // Finish a joint change before anything else, whatever the map wants by now.
         if self.is_joint() {
             if self.voters.contains(&own) {
                 return Step::Change(Change::Leave);
             }
-            // It takes part no more behind this step: one that stays has to do it.
+            // Leaving the joint configuration would remove this leader, so a remaining voter must propose it.
             return transferee(&|_| true).map_or(Step::Wait, Step::Transfer);
         }
+        // The map has reverted a request. Fence off leaders that still act on the older map.
         if self.epoch < map.turned_epoch {
             return Step::Change(Change::Fence);
         }
         let missing: Vec<u64> = wanted.iter().copied().filter(|&id| !self.contains(id)).collect();
+        // The map knows a member that this replica does not, so a newer leader must have added it.
         if missing.iter().any(|id| !map.joining.contains(id) && !map.returned.contains(id)) {
             return Step::Wait;
         }
         let (gone, new): (Vec<u64>, Vec<u64>) = missing.iter().partition(|id| map.returned.contains(id));
+        // A removed id is never added again, since its votes may have been forgotten.
         if !gone.is_empty() {
             return Step::Lacking(gone);
         }
+        // Bring the learners in line with the map before changing any voter.
         if let Some(&new) = new.first() {
             return Step::Change(Change::AddLearner(new));
         }
         if let Some(&old) = self.learners.iter().find(|id| !wanted.contains(id)) {
             return Step::Change(Change::RemoveLearner(old));
         }
-        // Not while every learner is still being fed: the next leader would have to begin with it anew.
+        // Delay the transfer until a learner has caught up: the next leader would have to restart the catch-up.
         let is_fed = self.learners.is_empty() || self.learners.iter().any(|&id| is_live(id));
         if !wanted.contains(&own)
             && is_fed
@@ -188,6 +197,7 @@ impl Membership {
         {
             return Step::Transfer(transferee);
         }
+        // Swap the learners that have caught up for unwanted voters, in one joint change.
         let mut remove: Vec<u64> =
             self.voters.iter().copied().filter(|id| id != &own && !wanted.contains(id)).collect();
         if self.learners.is_empty() && remove.is_empty() && wanted.contains(&own) {
@@ -195,7 +205,7 @@ impl Membership {
         }
         let add: Vec<u64> = self.learners.iter().copied().filter(|&id| is_live(id)).collect();
         if add.len() < self.learners.len() {
-            // As many leave as come, those first that do not answer.
+            // Some learners are not ready. Remove only as many voters as are added, unresponsive ones first.
             remove.sort_by_key(|&id| is_live(id));
             remove.truncate(add.len());
         }
@@ -204,6 +214,7 @@ impl Membership {
         }
         let stay = self.voters.iter().copied().filter(|id| !remove.contains(id));
         let next: Vec<u64> = stay.chain(add.iter().copied()).collect();
+        // Without a live majority of the new voters, the group could commit nothing, not even a way back.
         if next.iter().filter(|&&id| is_live(id)).count() * 2 <= next.len() {
             return Step::Wait;
         }
@@ -213,8 +224,8 @@ impl Membership {
 }
 
 impl Change {
-    /// The data of its log entry: kind (1), epoch of the map that it was made from (8), then for 1 and 2 an id (8), for 3
-    /// the ids that come and those that go, each a count (4) and the ids (8 each).
+    /// Encodes the change as the data of a log entry: kind (1 byte), then the map's epoch (8). Kinds 1 and 2 add an id
+    /// (8). Kind 3 adds the ids to add and to remove, each list as a count (4) and ids (8 each).
     pub fn encode(&self, epoch: u64) -> Vec<u8> {
         let kind = match self {
             Self::AddLearner(_) => 1,
@@ -236,10 +247,10 @@ impl Change {
         out
     }
 
-    /// Reads it and its epoch.
+    /// Decodes a change and the epoch of the map that it was made from.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<(Self, u64), WireError> {
         let mut r = Reader::new(bytes, "change of a membership");
         let (kind, epoch) = (r.u8()?, r.u64()?);
@@ -262,7 +273,7 @@ fn put_ids(out: &mut Vec<u8>, ids: &[u64]) {
     }
 }
 
-/// Reads a count and so many ids; memory follows what is there, not the count.
+/// Reads a count and that many ids. The count is untrusted, so nothing is preallocated from it.
 fn ids(r: &mut Reader<'_>) -> Result<Vec<u64>, WireError> {
     let mut ids = Vec::new();
     for _ in 0..r.u32()? {
@@ -303,7 +314,7 @@ mod tests {
         }
     }
 
-    /// The next step when all that is wanted may be taken in.
+    /// The next step when every wanted replica may be added.
     fn step(m: &Membership, epoch: u64, wanted: &[u64], own: u64, followers: &[Follower], last: u64) -> Step {
         m.step(
             Wanted { epoch, replicas: wanted, joining: wanted, returned: &[], turned_epoch: 0 },
@@ -367,7 +378,7 @@ mod tests {
     #[test]
     fn no_step_leaves_the_new_voters_without_a_live_majority() {
         let m = Membership { learners: vec![8, 9], ..Membership::founded(&[1, 2, 3]) };
-        // 8 has not caught up: 9 comes alone, and one of the old voters, none of which answers, stays for now.
+        // 8 has not caught up, so only 9 is promoted, and one of the two unresponsive old voters stays for now.
         let followers = [follower(2, 100, false), follower(3, 100, false), follower(9, 100, true)];
         let enter = Change::Enter { add: vec![9], remove: vec![2] };
         assert_eq!(step(&m, 1, &[1, 8, 9], 1, &followers, 100), Step::Change(enter));

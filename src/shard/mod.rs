@@ -1,21 +1,20 @@
-//! One replica of one Raft group, driven synchronously: inputs in, effects out through [`Ports`]. No I/O, no clock.
+//! One replica of one Raft group, as a synchronous state machine. It has no I/O and no clock: inputs are arguments, and
+//! effects leave through [`Ports`].
 //!
-//! The order of duties within a turn is the worker's ([`crate::worker`]); this file says what each of them is for one
-//! group:
+//! The worker ([`crate::worker`]) drives each group through these steps in every turn:
 //!
 //! 1. [`Group::write`] queues writes, [`Group::read`] executes reads that the lease covers;
-//! 2. [`Group::propose`] makes **one** log entry of all queued writes (at most [`INFLIGHT_MAX`] are under way);
-//! 3. [`Group::take_ready`] hands out what is to be appended and sent, [`Group::apply_taken`] applies what is committed, and
-//!    replies;
-//! 4. [`Group::persisted`] lets votes and acknowledgements go once the log is as durable as the mode asks;
-//! 5. [`Group::finish_read`] checks the lease once more **after** a read was executed, and only then answers it.
+//! 2. [`Group::propose`] makes **one** log entry of all queued writes (at most [`INFLIGHT_MAX`] are in flight);
+//! 3. [`Group::take_ready`] returns what must be logged; [`Group::apply_taken`] applies committed entries and replies;
+//! 4. [`Group::persisted`] releases votes and acknowledgements once the log is as durable as the mode requires;
+//! 5. [`Group::finish_read`] checks the lease again **after** a read was executed, and only then answers it.
 //!
-//! [`Group::resume`] does a slice of what takes [`long`].
+//! [`Group::resume`] runs one slice of a command that spans several turns; see [`long`].
 //!
 //! # Invariants
 //! - `applied <= committed <= last`; log time never goes back.
-//! - A reply is given at most once for each [`Origin`], and for a write only after its entry is applied.
-//! - A read that is answered saw the state of a moment, after it came, at which nobody else could lead.
+//! - Each [`Origin`] gets at most one reply, and a write gets it only after its entry is applied.
+//! - A leader's read sees the state at a moment after it arrived, at which no other replica could lead.
 
 mod backpressure;
 mod expiry;
@@ -67,94 +66,96 @@ use writes::{Batch, Inflight};
 
 /// Most entries that a leader has proposed and not yet seen committed.
 pub const INFLIGHT_MAX: usize = 4;
-/// Size at which a queue of writes is cut into entries; one write alone may be larger.
+/// Size at which queued writes are split into several entries. A single write may be larger.
 pub const ENTRY_BYTES: usize = 1 << 20;
-/// Most bytes of writes that wait to be proposed; beyond, a write is answered `Busy`.
+/// Most bytes of writes that may wait to be proposed. Further writes are answered `Busy`.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Steps to give memory back at a time, of some microseconds each.
+/// Steps of freeing memory per call of [`Group::reclaim`]. Each takes a few microseconds.
 const RECLAIM_STEPS: usize = 8;
-/// Most entries that a follower may lack to be given the leadership: it gets them within a few milliseconds.
+/// Most entries by which a transferee may lag. It can catch up on these within a few milliseconds.
 const BEHIND_MAX: u64 = 256;
-/// Ticks for which a replica leads before it gives leadership back to the preferred one: longer than a planned stop of
-/// that one takes, else the two would play ball.
+/// Ticks that a replica leads before it returns leadership to the preferred replica. This is longer than a planned stop
+/// of that replica takes; otherwise leadership would bounce between the two.
 const RETURN_TICKS: u64 = 500;
 
-/// Who waits for an answer. The worker knows what is behind it; a group only carries it.
+/// The recipient of a reply. Opaque to the group, which only passes it back to the worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody.
+    /// No reply is expected.
     None,
     /// Request `id` of a proxy's link.
     Link {
-        /// The worker's number of the link.
+        /// The link's id within the worker.
         link: u64,
-        /// The request.
+        /// The request's id on that link.
         id: u64,
     },
     /// A client of the node's own port, on this worker or another one.
     Client {
         /// The worker that holds the connection.
         worker: u16,
-        /// The worker's number of the client.
+        /// The client's id within that worker.
         client: u64,
-        /// Its command.
+        /// The command's position among the client's replies.
         ticket: Ticket,
-        /// The slot of its keys, for a redirection.
+        /// Hash slot of the command's keys, for a redirection.
         slot: Slot,
-        /// Whether it came by TLS, so that it is sent to a TLS address.
+        /// Whether the client uses TLS, and must be redirected to a TLS address.
         is_tls: bool,
-        /// Whether it is a step of a scan, which is never redirected.
+        /// Whether the command is a step of a scan, which is never redirected.
         is_scan: bool,
     },
-    /// A part of a command that this node answers as a whole.
+    /// One part of a split command, whose replies this node joins.
     Gather {
-        /// The worker that gathers.
+        /// The worker that joins the replies.
         worker: u16,
-        /// The worker's number of the command.
+        /// The split command's id within that worker.
         gather: u64,
     },
-    /// A follower that asks how far it must apply to have all that is acknowledged.
+    /// A follower's ReadIndex request: up to which index must it apply to see every acknowledged write?
     Follower {
-        /// Its replica id.
+        /// The follower's replica id.
         replica: u64,
-        /// Its number of the question.
+        /// The follower's number for this round, echoed in the response.
         round: u64,
     },
     /// A change of the cluster map that came over the peer port.
     Meta {
-        /// The worker's number of it.
+        /// The request's id within the worker.
         number: u64,
     },
 }
 
-/// Where a group's effects go.
+/// The outputs of a group: replies to clients and messages to peers. Implemented by the worker.
 pub trait Ports {
     /// Answers `origin`.
     fn reply(&mut self, origin: Origin, status: Status<'_>);
-    /// Answers a read with `head`, `value` and a line end.
+    /// Answers a read with `head`, then `value`, then CRLF.
     fn reply_large(&mut self, origin: Origin, head: &[u8], value: LargeValue);
     /// Answers a read with a reply that need not be copied.
     fn reply_owned(&mut self, origin: Origin, reply: Vec<u8>) {
         self.reply(origin, Status::Done(&reply));
     }
-    /// The largest reply to a read of `origin` for which there is room now; for a larger one the read is parked.
+    /// Size in bytes of the largest reply that `origin` can take now. A read with a larger reply is parked.
     fn room(&self, origin: Origin) -> usize;
-    /// Keeps room for the reply to a read that was executed in this turn.
+    /// Reserves output space for the reply to a read that was executed in this turn.
     fn reserve(&mut self, origin: Origin, bytes: usize);
-    /// Keeps a read until there is room for its reply of so many bytes; then it is asked again. `since_us`: when it came.
-    /// `false`: the group is to keep it, and to try again.
+    /// Holds a read until there is room for `reply_bytes`, and then resubmits it. `since_us` is its arrival time.
+    ///
+    /// Returns `false` if the read was not taken, in which case the group must keep it and retry.
     fn park(&mut self, group: GroupId, read: Submission<'_>, reply_bytes: usize, since_us: u64) -> bool;
-    /// Notes that the reply to a read of `group` will leave late, because it is large or takes long.
+    /// Records that the reply to a read of `group` will leave late, because it is large or slow to compute. Later reads
+    /// of the connection must not overtake it.
     fn delay_later_reads(&mut self, _group: GroupId, _origin: Origin) {}
-    /// Whether another read of the same connection and group is parked, or has such a reply that has not left yet.
+    /// Whether another read of the same connection and group is parked, or has a delayed reply that is still unsent.
     fn has_delayed_read(&self, _group: GroupId, _origin: Origin) -> bool {
         false
     }
-    /// Sends a message to the replica that it names.
+    /// Sends a Raft message to a replica on node `to`.
     fn send(&mut self, group: GroupId, incarnation: u32, to: &NodeId, message: &Message);
 }
 
-/// A replicated state.
+/// The replicated state machine of a group.
 #[derive(Debug)]
 pub enum Machine {
     /// Keys and sessions of a partition.
@@ -164,7 +165,7 @@ pub enum Machine {
 }
 
 impl Machine {
-    /// The feature level of the state; its snapshot has that form.
+    /// The feature level of the state, which also determines its snapshot format.
     pub fn level(&self) -> u16 {
         match self {
             Self::Partition(m) => m.level(),
@@ -185,24 +186,24 @@ impl Machine {
 pub enum Access {
     /// It may change the keyspace.
     Write,
-    /// It reads what the leader has.
+    /// It only reads, and the leader must answer.
     Read,
-    /// It reads, and its client said READONLY: a follower may answer.
+    /// It only reads, and the client sent READONLY, so a follower may answer.
     ReadReplica,
 }
 
-/// What an operation of a client or of the node itself asks.
+/// A read or write submitted to a group, by a client or by the node itself.
 #[derive(Debug, Clone, Copy)]
 pub struct Submission<'a> {
-    /// Who waits for the answer.
+    /// The recipient of the reply.
     pub origin: Origin,
     /// Session of the sender, 0 = none.
     pub session: u64,
-    /// Of a write, its number; of a read, the write that it must see.
+    /// For a write, its sequence number. For a read, the sequence number of the write that it must see.
     pub seq: u64,
-    /// Replies up to this seq have arrived.
+    /// The sender has received all replies up to this sequence number.
     pub acked: u64,
-    /// Whether a read must see all writes queued so far (a client without a session that has some under way).
+    /// Whether a read must see all writes queued so far. Set for a client that has writes in flight and no session.
     pub is_after_queued: bool,
     /// The encoded command.
     pub body: &'a [u8],
@@ -213,23 +214,23 @@ pub struct Submission<'a> {
 pub struct Seats {
     /// Epoch of the map.
     pub epoch: u64,
-    /// The cluster's feature level: that of the entries which a leader makes.
+    /// The cluster's feature level, at which a leader encodes new entries.
     pub level: u16,
-    /// The replicas that are wanted.
+    /// The replicas that should be voters.
     pub wanted: Vec<u64>,
-    /// Those of them that are not known to vote yet, and were never asked to leave.
+    /// Wanted replicas that are not yet known to be voters, and were never asked to leave.
     pub joining: Vec<u64>,
-    /// Those that were asked to leave, came back, and are not known to vote still.
+    /// Wanted replicas that were asked to leave earlier, and may have left already.
     pub returned: Vec<u64>,
-    /// Epoch of the last map that took back what one before it had wanted.
+    /// Epoch of the last map that reverted a change which an earlier map had requested.
     pub turned_epoch: u64,
-    /// Every replica that may take part, those that leave included, and its node.
+    /// Replica id and node of every possible member, including members that are leaving.
     pub peers: Vec<(u64, NodeId)>,
     /// The replica that leads when it can.
     pub preferred: u64,
-    /// Replicas that are to lead only when no other one can.
+    /// Replicas on drained nodes, which lead only when no other replica can.
     pub drained: Vec<u64>,
-    /// Place of this replica in the order in which the voters campaign.
+    /// This replica's position in the order in which voters campaign; 0 is first.
     pub rank: usize,
 }
 
@@ -247,20 +248,20 @@ pub struct Group {
     seats: Seats,
     raft: Raft,
     machine: Machine,
-    /// Time of the last turn.
+    /// Boot-clock time of the last turn.
     now_us: u64,
     floor: time::Floor,
-    /// Keys that expired by entries which this replica proposed.
+    /// Number of keys expired by entries that this replica proposed.
     expired_keys: u64,
     expired_fields: u64,
-    /// Term in which this replica led when it was last looked at; 0 = it did not.
+    /// The term in which this replica led at the last role check; 0 if it did not lead.
     led_term: u64,
     queue: VecDeque<Batch>,
     queue_bytes: usize,
     /// Number of the batch that was queued last.
     last_batch: u64,
     inflight: VecDeque<Inflight>,
-    /// Room for the origins of the next batch.
+    /// An empty vector, kept so that the next batch can reuse its allocation.
     spare_origins: Vec<Origin>,
     spare_builder: EntryBuilder,
     reads: Reads,
@@ -269,40 +270,41 @@ pub struct Group {
     taken: Taken,
     long: long::Long,
     scripts: scripts::ScriptMonitor,
-    /// A snapshot that is being installed: number of its work, its index.
+    /// Round number and log index of the snapshot that is being installed.
     installing: Option<(u64, u64)>,
     expiry: expiry::Expiry,
     memory: Memory,
     /// Index and term of the snapshot that is being written.
     snapshot: Option<(u64, u64)>,
-    /// Ticks for which this replica has led without a break, and has not tried to give leadership back.
+    /// Ticks of uninterrupted leadership since the last attempt to return it to the preferred replica.
     led_ticks: u64,
-    /// How often this leader has tried to hand over because it is to leave, and ticks until it may again.
+    /// Number of transfers that this leader has started because it must leave the group.
     hand_overs: u32,
+    /// Ticks until the next transfer may be attempted.
     retry_ticks: u64,
-    /// The leader that was known last; 0 = none yet.
+    /// The most recent known leader; 0 if there has been none.
     known_leader: u64,
-    /// Whom leadership is being handed to: the likely leader when it is lost, until one is known.
+    /// Target of the current leadership transfer. Clients are redirected there until the new leader is known.
     transferee: Option<u64>,
     activity: Activity,
-    /// When own entries that are applied were proposed; emptied every turn, so a few.
+    /// Proposal times (µs) of this leader's applied entries. Drained every turn, so it stays short.
     applied_proposals: Vec<u64>,
     seed: u64,
     limits: Limits,
 }
 
-/// How a group is started.
+/// The arguments of [`Group::new`].
 #[derive(Debug)]
 pub struct GroupStart {
     /// The group.
     pub id: GroupId,
-    /// Its incarnation.
+    /// The group's incarnation.
     pub incarnation: u32,
-    /// What the map says of its replicas.
+    /// What the cluster map says about the group's replicas.
     pub seats: Seats,
-    /// Where its log starts and ends.
+    /// The persisted Raft state and the bounds of the log.
     pub raft: Start,
-    /// Its state at `raft.applied`.
+    /// The state machine at index `raft.applied`.
     pub machine: Machine,
 }
 
@@ -310,7 +312,7 @@ impl Group {
     /// Starts a replica.
     ///
     /// # Errors
-    /// Its log and its snapshot contradict each other.
+    /// The log and the snapshot contradict each other.
     pub fn new(start: GroupStart, reader: Rc<dyn EntryReader>) -> Result<Self, String> {
         let (seed, limits) = (start.raft.seed, start.raft.limits);
         Ok(Self {
@@ -352,17 +354,17 @@ impl Group {
         })
     }
 
-    /// Its id.
+    /// The group's id.
     pub fn id(&self) -> GroupId {
         self.id
     }
 
-    /// Frames of another incarnation are not for this group.
+    /// The group's incarnation. Frames that carry another incarnation are not meant for this group.
     pub fn incarnation(&self) -> u32 {
         self.incarnation
     }
 
-    /// Its keys; the meta group has none.
+    /// The partition's keyspace; `None` for the meta group.
     pub fn store(&self) -> Option<&Store> {
         match &self.machine {
             Machine::Partition(machine) => Some(machine.store()),
@@ -375,12 +377,12 @@ impl Group {
         self.limits.feature_level
     }
 
-    /// Its state.
+    /// The replicated state machine.
     pub fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// Its Raft engine.
+    /// The Raft engine.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
@@ -390,7 +392,7 @@ impl Group {
         self.raft.leader().and_then(|r| self.node_of(r))
     }
 
-    /// Where to ask when this replica does not lead: the name of a node, or nothing.
+    /// Name of the node to which clients should be redirected; empty if there is no likely leader.
     fn leader_hint(&self) -> &str {
         let likely = self.raft.leader().or(self.transferee);
         likely.and_then(|replica| self.node_of(replica)).map_or("", |node| &node.0)
@@ -404,14 +406,16 @@ impl Group {
         self.seats.peers.iter().find(|(_, n)| n == node).map(|(r, _)| *r)
     }
 
-    /// Follows the cluster map.
+    /// Updates the group's view of the cluster map.
     pub fn set_seats(&mut self, seats: Seats) {
         self.raft.set_rank(seats.rank);
         self.seats = seats;
     }
 
-    /// Does the next step towards the members that the map wants, when this replica leads: see [`membership`]. Returns what
-    /// it was. `is_busy`: no new replica begins to catch up now.
+    /// On the leader, takes the next step towards the membership that the map wants, and returns that step. See
+    /// [`membership`].
+    ///
+    /// If `is_busy` is set, no learner is added.
     pub fn reconcile(&mut self, is_busy: bool) -> Step {
         if !self.raft.is_leader() || self.raft.is_changing() || self.raft.is_transferring() {
             return Step::Wait;
@@ -433,7 +437,8 @@ impl Group {
                 Err(_) => return Step::Wait,
             },
             Step::Transfer(transferee) => {
-                // The preferred one first. But it may be unable to write; writes wait meanwhile, as in `transfer_to_preferred`.
+                // Alternate between the preferred replica and the most up-to-date one, because the preferred one may be
+                // unable to write. Writes stall during a transfer, so attempts are spaced out.
                 if self.retry_ticks == 0 {
                     let is_first =
                         self.hand_overs.is_multiple_of(2) && self.transfer(Some(self.seats.preferred));
@@ -443,19 +448,20 @@ impl Group {
                     }
                 }
             }
+            // Report a result only once a majority knows that the last change is committed.
             Step::Done | Step::Lacking(_) if !self.raft.settle() => return Step::Wait,
             Step::Done | Step::Lacking(_) | Step::Wait => {}
         }
         step
     }
 
-    /// Whether this replica leads, and who votes now is known for good, whatever is still wanted.
+    /// Whether this replica leads and the current voters are final, even if the map wants further changes.
     pub fn has_settled(&mut self) -> bool {
         let members = self.raft.membership();
         !members.is_joint() && self.seats.turned_epoch <= members.epoch && self.raft.settle()
     }
 
-    /// Whether this replica leads and one that does not vote yet, and answers, receives its log.
+    /// Whether this replica leads and is replicating to a learner that responds.
     pub fn is_seeding(&self) -> bool {
         let learners = &self.raft.membership().learners;
         self.raft.is_leader()
@@ -470,7 +476,7 @@ impl Group {
             && self.lease.covers(self.raft.term(), now.boot_us)
     }
 
-    /// Whether this replica is the one that leads when it can.
+    /// Whether this replica is the preferred leader.
     pub fn is_preferred(&self) -> bool {
         self.seats.preferred == self.raft.replica()
     }
@@ -480,12 +486,12 @@ impl Group {
         self.is_preferred() && self.raft.term() == 0
     }
 
-    /// When the entries that this leader applied since the last call were proposed, µs.
+    /// Drains the proposal times (µs) of the entries that this leader has applied since the last call.
     pub fn take_proposed(&mut self) -> impl Iterator<Item = u64> {
         self.applied_proposals.drain(..)
     }
 
-    /// Digest of its state; equal on all replicas that have applied the same entries. O(bytes held).
+    /// Digest of the state, equal on all replicas that have applied the same entries. O(bytes held).
     pub fn digest(&self) -> u64 {
         match &self.machine {
             Machine::Partition(m) => m.digest(),
@@ -498,7 +504,8 @@ impl Group {
         self.raft.campaign();
     }
 
-    /// Advances the clock by `ticks`; a leader sends its heartbeats if `is_beat`. Returns whether the group has something to do.
+    /// Advances the clock by `ticks`. A leader sends heartbeats if `is_beat` is set. Returns whether the group has work
+    /// to do.
     pub fn tick(&mut self, ticks: u64, is_beat: bool, ports: &mut impl Ports) -> bool {
         self.raft.tick(ticks, is_beat);
         self.age_long_read(ticks, ports);
@@ -506,24 +513,28 @@ impl Group {
         self.send_heartbeats(ports);
         self.led_ticks = if self.raft.is_leader() { self.led_ticks + ticks } else { 0 };
         self.retry_ticks = self.retry_ticks.saturating_sub(ticks);
+        // A leader with a full or slow disk holds up the whole group, so it tries to transfer leadership.
         if self.raft.is_disk_degraded() && self.retry_ticks == 0 && self.transfer_to_healthy() {
             self.retry_ticks = self.limits.return_ticks;
         }
         if !self.raft.is_leader() {
             (self.hand_overs, self.retry_ticks) = (0, 0);
         } else if !self.raft.is_transferring() {
-            self.transferee = None; // the hand-over was given up
+            self.transferee = None; // the transfer has timed out
         }
         self.has_work()
     }
 
-    /// Says whether this node's disk lacks room, or is slow. A leader where that is so hands over to a follower that is known to
-    /// be better off, and no leader elsewhere gives leadership to this replica. The same holds while it lags in long commands.
+    /// Sets whether this node's disk is full or slow. A replica that lags in applying long commands counts as degraded
+    /// too.
+    ///
+    /// A degraded leader transfers leadership to a follower that is known to be healthy, and other leaders avoid a
+    /// degraded replica as transferee.
     pub fn set_disk_degraded(&mut self, is_disk_degraded: bool) {
         self.raft.set_disk_degraded(is_disk_degraded || self.is_lagging());
     }
 
-    /// Takes a message of a peer. Returns whether the group has something to do.
+    /// Handles a message from a peer. Returns whether the group has work to do.
     pub fn step(&mut self, message: Message, ports: &mut impl Ports) -> bool {
         let is_heartbeat = message.is_heartbeat();
         if let Some((replica, round)) = message.as_read_index_request() {
@@ -534,25 +545,26 @@ impl Group {
                 self.reads.confirm(round, index);
             }
         } else if !(self.is_backlog_full() && message.is_append() && message.snapshot_index().is_none()) {
+            // Appends are dropped while the apply backlog is full, which bounds it. The leader resends them.
             self.raft.step(message);
             self.send_heartbeats(ports);
         }
         !is_heartbeat || self.has_work()
     }
 
-    /// The link to a node broke.
+    /// Reports that the link to `node` broke.
     pub fn unreachable(&mut self, node: &NodeId) {
         if let Some(replica) = self.replica_on(node) {
             self.raft.report_unreachable(replica);
         }
     }
 
-    /// The snapshot for a replica was delivered, or could not be.
+    /// Reports whether the snapshot for `replica` was delivered.
     pub fn snapshot_sent(&mut self, replica: u64, is_delivered: bool) {
         self.raft.report_snapshot(replica, is_delivered);
     }
 
-    /// Gives memory of deleted keys back to the system, a little at a time.
+    /// Frees a bounded amount of the memory of deleted keys.
     pub fn reclaim(&mut self) {
         if let Machine::Partition(machine) = &mut self.machine {
             machine.reclaim(RECLAIM_STEPS);
@@ -568,7 +580,7 @@ impl Group {
         }
     }
 
-    /// Frees those replies, and returns the number of bytes that were freed.
+    /// Frees the replies kept for sessions, and returns the number of bytes freed.
     pub(crate) fn drop_replies(&mut self) -> usize {
         let before = self.held_reply_bytes();
         if let Machine::Partition(machine) = &mut self.machine {
@@ -589,13 +601,13 @@ impl Group {
             other => Err(format!("entries of kind {other} are unknown")),
         };
         applied.map_err(|e| format!("group {}: entry {} cannot be applied: {e}", self.id, entry.index))?;
-        // What the former members confirmed says nothing of the present ones.
+        // A quorum of the old members need not intersect a quorum of the new ones, so their confirmations are void.
         self.lease.members_changed(self.now_us);
         self.reads.forget_rounds();
         Ok(())
     }
 
-    /// Answers whoever waits on an office that is lost.
+    /// Detects a change of leader or term, and answers the requests that depended on this replica's leadership.
     #[inline]
     fn check_role(&mut self, ports: &mut impl Ports) {
         let led_term = if self.raft.is_leader() { self.raft.term() } else { 0 };
@@ -613,6 +625,7 @@ impl Group {
             self.activity.leader_changes += u64::from(self.known_leader != 0);
             self.known_leader = leader;
             self.transferee = None;
+            // The previous leader will not answer this follower's pending ReadIndex requests.
             self.reads.forget_inflight_rounds();
         }
         if led_term != self.led_term {
@@ -620,7 +633,8 @@ impl Group {
             self.led_term = led_term;
             self.expiry = expiry::Expiry::default();
             self.reads.forget_rounds();
-            // What is committed, and only waits for its turn, is answered whoever leads.
+            // Entries that are committed and only wait to be applied are still answered, whoever leads. The rest may or
+            // may not commit under the next leader, so their senders must retry.
             let held = self.inflight.partition_point(|inflight| inflight.index <= self.long.last_held());
             let lost = self.inflight.split_off(held);
             for origin in lost.iter().flat_map(|inflight| &inflight.origins) {
@@ -630,21 +644,21 @@ impl Group {
         }
     }
 
-    /// Tells all who wait for a leader that this replica is none.
+    /// Answers `NotLeader` to all queued writes, and to all reads that need the leader.
     #[cold]
     fn redirect_waiters(&mut self, ports: &mut impl Ports) {
         let hint = self.leader_hint().to_owned();
         self.queue_bytes = 0;
         let queued = std::mem::take(&mut self.queue).into_iter().flat_map(|b| b.origins);
         for origin in queued.chain(self.reads.take_leaders()) {
-            // A follower that asks finds the next leader by itself.
+            // A follower retries its ReadIndex request with the next leader by itself.
             if !matches!(origin, Origin::Follower { .. }) {
                 ports.reply(origin, Status::NotLeader(&hint));
             }
         }
     }
 
-    /// Whether a turn has something to do for it, or reads wait, for which something may have come.
+    /// Whether the next turn has work for this group. Waiting reads count, since they may have become executable.
     pub fn has_work(&self) -> bool {
         self.raft.has_ready()
             || self.has_proposable()
@@ -652,8 +666,8 @@ impl Group {
             || self.raft.is_snapshot_wanted()
     }
 
-    /// Whether nothing is under way that the next ticks could matter for: a leader has nothing to tell to followers, a follower
-    /// hears its leader.
+    /// Whether the group is idle, so that the next ticks do not matter: nothing is in flight, a leader has nothing to
+    /// send, and a follower is in contact with its leader.
     pub fn is_quiescent(&self) -> bool {
         self.queue.is_empty()
             && self.inflight.is_empty()
@@ -664,8 +678,10 @@ impl Group {
             && self.raft.is_quiescent()
     }
 
-    /// Begins a snapshot of the applied state and returns its index and term; `None` while one is being written, or
-    /// when nothing was applied since the last one, and that one is good.
+    /// Starts a snapshot of the applied state, and returns its index and term.
+    ///
+    /// Returns `None` if a snapshot is being written, an entry is partly applied, or the snapshot on disk is up to
+    /// date.
     pub fn snapshot_begin(&mut self) -> Option<(u64, u64)> {
         let index = self.raft.applied_index();
         if self.snapshot.is_some() || self.is_busy() || !self.needs_snapshot(index) {
@@ -681,18 +697,18 @@ impl Group {
         self.snapshot
     }
 
-    /// Whether a snapshot at `index` is more than what is on disk.
+    /// Whether a snapshot at `index` would be newer than the one on disk, or replace one that was lost.
     pub fn needs_snapshot(&self, index: u64) -> bool {
         let mark = self.raft.mark_index();
         mark < index || (mark == index && index > 0 && !self.raft.has_snapshot())
     }
 
-    /// The snapshot on disk is of no use: another one takes its place.
+    /// Reports that the snapshot on disk is unusable and must be replaced.
     pub fn snapshot_lost(&mut self) {
         self.raft.snapshot_lost();
     }
 
-    /// Appends about `bytes` more bytes of it; true at its end.
+    /// Appends roughly `bytes` bytes of the current snapshot to `out`. Returns `true` when the snapshot is complete.
     pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
         match &mut self.machine {
             Machine::Partition(m) => m.snapshot_next(bytes, out),
@@ -700,7 +716,7 @@ impl Group {
         }
     }
 
-    /// Gives it up.
+    /// Aborts the current snapshot.
     pub fn snapshot_abort(&mut self) {
         self.snapshot = None;
         match &mut self.machine {
@@ -709,8 +725,9 @@ impl Group {
         }
     }
 
-    /// The snapshot at `index`, with these members, is durable: the log before it may go. What it leaves is large, to be freed
-    /// on another thread.
+    /// Reports that the snapshot at `index` is durable, so the log before it can be dropped.
+    ///
+    /// Returns the dropped entries, which may be large and should be freed on another thread.
     pub fn compacted(
         &mut self,
         index: u64,
@@ -721,15 +738,18 @@ impl Group {
         self.raft.compacted(index, term, members)
     }
 
-    /// Whether a follower waits for a snapshot that is neither on disk nor being written. Reading clears it. A second one would
-    /// take from the log what is to follow the first; if that one does not serve, the follower asks again.
+    /// Whether a follower needs a snapshot and none is on disk or being written. Clears the request.
+    ///
+    /// A second snapshot would truncate the entries that must follow the first. If the first is not enough, the
+    /// follower asks again.
     pub fn take_snapshot_wanted(&self) -> bool {
         self.raft.take_snapshot_wanted() && self.snapshot.is_none()
     }
 
-    /// Replaces the state by that of an installed snapshot, and returns the former one.
+    /// Replaces the state with that of an installed snapshot, and returns the old state.
     pub fn install(&mut self, machine: Machine) -> Machine {
         self.snapshot = None;
+        // Hit and miss counters are local statistics, so they survive the replacement.
         if let Machine::Partition(new) = &machine {
             new.store().set_lookups(self.lookups());
         }
@@ -737,18 +757,19 @@ impl Group {
         std::mem::replace(&mut self.machine, machine)
     }
 
-    /// Ends the replica. What it leaves is large, to be freed on another thread.
+    /// Consumes the replica, and returns its large parts so that they can be freed on another thread.
     pub fn into_garbage(mut self) -> impl std::fmt::Debug + Send {
         (self.machine, self.raft.take_entries())
     }
 
-    /// Whether the log needs compaction: it is larger than `bytes_min` and than the data, or takes as long to apply.
+    /// Whether the log should be compacted: its size, plus a weight for entries that are slow to apply, exceeds both
+    /// `bytes_min` and the size of the data.
     pub fn is_compaction_due(&self, log_bytes: u64, bytes_min: u64) -> bool {
         let data = match &self.machine {
             Machine::Partition(m) => m.store().logical_bytes(),
             Machine::Meta(_) => 0,
         };
-        // A snapshot during a replay would slow it down, and the rest of the log would soon ask for another one.
+        // A snapshot would slow a replay down, and the rest of the log would soon require another one.
         self.snapshot.is_none()
             && !self.is_replaying()
             && log_bytes + self.long.log_weight() > bytes_min.max(data)

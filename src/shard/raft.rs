@@ -1,14 +1,14 @@
-//! The Raft engine of one group: only this module and those below it name the `raft` crate's types.
+//! The Raft engine of one group. Only this module and its children use the `raft` crate's types.
 //!
-//! The crate is a pure state machine; this wrapper gives it what it lacks here:
+//! The crate is a pure state machine. This wrapper adds:
 //! - election timeouts from our own seed (`set_timeout`), so that a simulated run repeats to the byte, and
 //!   staggered by rank, so that two followers of a dead leader do not split the vote;
-//! - a restarted voter that stays silent for one election timeout (it has forgotten whom it promised its vote's lease);
+//! - a restarted voter that withholds its vote for one election timeout, since a leader's lease may still rely on it;
 //! - our own codec for messages (the crate's protobuf parser never sees outside bytes);
 //! - a driver that lends entries and keeps its buffers (`rounds`), in place of the crate's `RawNode`;
 //! - a storage that keeps recent entries in memory and reads older ones back from the log.
 //!
-//! `batch_append` stays off: it glues entries onto a message with another previous index.
+//! `batch_append` stays off, because it can attach entries to a message with a different previous index.
 
 mod convert;
 mod members;
@@ -41,21 +41,21 @@ use storage::GroupStorage;
 
 /// Length of one tick, milliseconds.
 pub const TICK_MS: u64 = 10;
-/// Ticks between a leader's heartbeats while anything goes on in its worker.
+/// Ticks between a leader's heartbeats while its worker is not idle.
 pub const HEARTBEAT_TICKS: usize = 5;
 /// Fewest ticks without a leader after which a follower campaigns; also how long a vote is withheld.
 pub const ELECTION_TICKS_MIN: usize = 40;
 /// One more than the most ticks without a leader after which a follower campaigns.
 pub const ELECTION_TICKS_MAX: usize = 71;
-/// Most append messages on their way to one follower.
+/// Most append messages in flight to one follower.
 pub(super) const INFLIGHT_MESSAGES_MAX: usize = 64;
 /// Most bytes of entries in one append message; one entry alone may be larger.
 pub(super) const MESSAGE_BYTES_MAX: u64 = 1 << 20;
-/// Most bytes of committed entries that one ready hands out.
+/// Most bytes of committed entries that one round returns.
 pub(super) const COMMITTED_BYTES_MAX: u64 = 4 << 20;
 /// Bytes of recent entries that a leader keeps in memory for its followers.
 pub(super) const CACHE_BYTES_MAX: usize = 1 << 20;
-/// Bytes of a log up to which a replica that has nothing gets it, and no snapshot, which costs two syncs.
+/// Log size up to which an empty replica is sent the log instead of a snapshot, which costs two syncs.
 pub(super) const SEED_LOG_BYTES_MAX: u64 = 64 << 10;
 
 /// Kind of a log entry that holds operations (the crate's `EntryNormal`).
@@ -63,59 +63,59 @@ pub const ENTRY_NORMAL: u8 = 0;
 /// Kind of a log entry that changes the membership ([`Change`]; the crate's `EntryConfChangeV2`).
 pub const ENTRY_CHANGE: u8 = 2;
 
-/// What a group's log and snapshots can give back from disk.
+/// Reads a group's log entries back from disk.
 pub trait EntryReader {
     /// Reads entries `lo..hi` (at least one) of a group, about `bytes_max` bytes.
     ///
     /// # Errors
-    /// The disk does not give them; the sentence says why.
+    /// The entries cannot be read; the message says why.
     fn read(&self, group: u16, lo: u64, hi: u64, bytes_max: usize) -> Result<Vec<LogEntry>, String>;
 
     /// Bytes of all entries of a group.
     fn bytes(&self, group: u16) -> u64;
 }
 
-/// Where a group's log starts, and who takes part.
+/// The persisted state from which a replica starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
     /// The group, for reads from the log.
     pub group: u16,
-    /// This replica.
+    /// This replica's id.
     pub replica: u64,
-    /// Who takes part, at the mark.
+    /// The membership at `mark_index`.
     pub membership: Membership,
     /// Term, vote, commit as last persisted.
     pub hard_state: HardState,
-    /// The log starts after this index...
+    /// The snapshot point: the log starts after this index.
     pub mark_index: u64,
-    /// ...whose entry had this term.
+    /// Term of the entry at `mark_index`.
     pub mark_term: u64,
     /// Last entry of the log.
     pub last_index: u64,
-    /// Runs of entries of one term: first index, term.
+    /// First index and term of each run of entries with the same term.
     pub terms: Vec<(u64, u64)>,
-    /// State machine's index: what the snapshot on disk holds.
+    /// The applied index, which is that of the snapshot on disk.
     pub applied: u64,
-    /// Place in the order in which the voters campaign: 0 is the first.
+    /// Position in the order in which voters campaign; 0 is first.
     pub rank: usize,
     /// Seed of the election timeouts.
     pub seed: u64,
-    /// Whether this voter may have voted in an earlier life: it then stays silent for one election timeout.
+    /// Whether this voter may have run before. If so, it withholds its vote for one election timeout.
     pub is_restart: bool,
-    /// Bounds of what it has under way.
+    /// Limits on messages, entries and caches.
     pub limits: Limits,
 }
 
-/// Why a proposal was not taken.
+/// Why a proposal was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This replica does not lead.
     #[error("not the leader")]
     NotLeader,
-    /// Leadership is being handed over: keep the proposal and try again.
+    /// Leadership is being transferred. Keep the proposal and retry.
     #[error("leadership is being transferred")]
     Transferring,
-    /// Of a change of the membership: another one may be under way.
+    /// A membership change was proposed while another may still be in progress.
     #[error("the membership is being changed")]
     Changing,
 }
@@ -126,28 +126,30 @@ pub struct Raft {
     rounds: Rounds,
     seed: u64,
     rank: usize,
-    /// The election timeout of this replica in its term, and that term.
+    /// This replica's election timeout in ticks, and the term for which it was drawn.
     timeout: (usize, u64),
+    /// Ticks for which a restarted voter still ignores vote requests.
     silent_ticks: usize,
-    /// Who takes part at the applied index.
+    /// The membership at the applied index.
     membership: Membership,
     /// The log's last index when the last change of the members was applied.
     changed_at: u64,
-    /// What the log holds, or will when the readies that were taken are persisted.
+    /// The hard state in the log, once all rounds taken so far are persisted.
     hard_state: HardState,
-    /// Who had been heard of when the crate last forgot it: it does at each check of the quorum.
+    /// The followers that were active before the last quorum check, which resets the crate's own flags.
     recently_active: Vec<u64>,
-    /// Whether the crate has had its turn since the last tick or message: while this replica cannot read what it must apply,
-    /// there always is something to do.
+    /// Whether a round has been tried since the last tick or message. This prevents a busy loop while committed entries
+    /// cannot be read, when the crate always reports work.
     is_waiting: bool,
     /// Whether this node's disk lacks room, or is slow.
     is_disk_degraded: bool,
-    /// Of each replica the last term in which its answer to a heartbeat said that its disk has room and is quick.
+    /// For each replica, the term in which its last heartbeat response reported a healthy disk; 0 if it reported a
+    /// degraded one.
     healthy_disk_terms: BTreeMap<u64, u64>,
     /// Index of a snapshot that was accepted and is not durable yet. Until then nothing is applied after it, and the
     /// crate must not campaign: it would look for membership changes in a part of the log that is gone.
     installing: Option<u64>,
-    /// Whether it is in a [`replay`].
+    /// Whether the replica is replaying its log; see [`replay`].
     is_replaying: bool,
 }
 
@@ -164,14 +166,14 @@ impl Raft {
     /// Starts a replica where its log and snapshot end.
     ///
     /// # Errors
-    /// Log and hard state contradict each other; the sentence says how.
+    /// The log and the hard state contradict each other; the message says how.
     pub fn new(start: Start, reader: Rc<dyn EntryReader>) -> Result<Self, String> {
         let config = Config {
             id: start.replica,
             election_tick: ELECTION_TICKS_MIN,
             min_election_tick: ELECTION_TICKS_MIN,
             max_election_tick: ELECTION_TICKS_MAX,
-            // The worker says when: see [`Raft::tick`].
+            // The worker decides when heartbeats are sent; see `Raft::tick`.
             heartbeat_tick: ELECTION_TICKS_MIN - 1,
             applied: start.applied,
             max_size_per_msg: start.limits.message_bytes,
@@ -179,12 +181,14 @@ impl Raft {
             check_quorum: true,
             pre_vote: true,
             batch_append: false,
-            // The meta group's followers wait for each map; see `Raft::send_commit` for the others.
+            // Only the meta group broadcasts commits at once, because its followers wait for each map. See
+            // `Raft::send_commit`.
             skip_bcast_commit: GroupId(start.group) != GroupId::META,
-            // No limit, so the crate need not be told what is handed out.
+            // Unlimited, so that the crate need not be informed of applied bytes.
             max_uncommitted_size: u64::MAX,
             ..Config::default()
         };
+        // The stored commit index may lag, but everything in the snapshot is committed.
         let commit = start.hard_state.commit.max(start.applied).max(start.mark_index);
         if commit > start.last_index {
             return Err(format!(
@@ -241,33 +245,37 @@ impl Raft {
         Ok(raft)
     }
 
-    /// Takes a message of a peer. Messages that make no sense here are dropped: the network may repeat and delay.
+    /// Handles a message from a peer. Messages that do not apply are dropped, since the network may duplicate and
+    /// delay.
     pub fn step(&mut self, mut message: Message) {
         let kind = message.0.get_msg_type();
+        // A leader's lease may still rely on what this voter acknowledged before it restarted.
         if self.silent_ticks > 0
             && matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
         {
             return;
         }
+        // Followers' ReadIndex messages are handled by the group, not by the crate.
         if matches!(kind, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp) {
             return;
         }
+        // Ignore a leadership transfer while this replica must not campaign.
         let cannot_lead = self.installing.is_some() || self.is_replaying;
         if (self.silent_ticks > 0 || cannot_lead) && kind == MessageType::MsgTimeoutNow {
             return;
         }
         if message.0.term > self.term() && is_answer(kind) && self.has_recent_leader() {
-            // An answer to what it asked before it heard of its leader, as a vote that is refused. It would forget that leader,
-            // who counts on it, and then vote for another.
+            // A late response, such as a rejected vote, to a request from before the current leader was known. Its
+            // higher term would make this replica forget the leader, whose lease relies on it, and vote for another.
             return;
         }
         if kind == MessageType::MsgHeartbeat && message.0.commit > self.last_index() {
-            // The leader believes that this log holds more than it does: it lost a part of what it had acknowledged.
+            // This log has lost entries that it had acknowledged. The crate would panic on a commit index past its end.
             return;
         }
         self.record_disk_health(&mut message);
         self.is_waiting = false;
-        // Messages that a replica only sends to itself are not decoded. An answer of one that is no member counts for nothing.
+        // The decoder rejects local message types. Responses from non-members are ignored.
         debug_assert!(!raft::raw_node::is_local_msg(kind));
         if !is_answer(kind) || self.engine.prs().get(message.from()).is_some() {
             let _ = self.engine.step(message.0);
@@ -275,15 +283,15 @@ impl Raft {
         self.set_timeout();
     }
 
-    /// Tells the crate of an event here that concerns `replica`. What it refuses, it has no use for.
+    /// Reports a local event about `replica` to the crate. Errors are ignored: they mean that the event is irrelevant.
     fn step_local(&mut self, msg_type: MessageType, replica: u64, reject: bool) {
         let _ = self.engine.step(eraftpb::Message { msg_type, from: replica, reject, ..Default::default() });
     }
 
-    /// Takes the heartbeats and the answers to heartbeats that wait to be sent, if nothing else does. The caller has no hard
-    /// state that waits for the disk: such an answer promises only a term, which the log then holds.
+    /// Takes the pending heartbeats and heartbeat responses, provided that no other message is pending. The caller must
+    /// have no hard state waiting for the disk, so that the term which a response promises is already in the log.
     ///
-    /// They could as well be a part of a [`Ready`], at several times the cost.
+    /// They could also go through a [`Ready`], at several times the cost.
     pub fn take_heartbeats(&mut self) -> impl Iterator<Item = Message> {
         let is_fit = !self.is_disk_degraded;
         let raft = &mut self.engine;
@@ -295,7 +303,7 @@ impl Raft {
         })
     }
 
-    /// Reads what an answer to a heartbeat says of its sender's disk, which is not for the crate.
+    /// Records the disk health that a heartbeat response reports, and strips it before the crate sees the message.
     fn record_disk_health(&mut self, message: &mut Message) {
         if let Some(is_fit) = message.take_disk_healthy()
             && message.0.term == self.term()
@@ -305,7 +313,7 @@ impl Raft {
         }
     }
 
-    /// Says whether this node's disk lacks room, or is slow: its leaders hear of it.
+    /// Sets whether this node's disk is full or slow. Heartbeat responses report it to the leader.
     pub fn set_disk_degraded(&mut self, is_disk_degraded: bool) {
         self.is_disk_degraded = is_disk_degraded;
     }
@@ -315,7 +323,7 @@ impl Raft {
         self.is_disk_degraded
     }
 
-    /// Whether it follows a leader of whom it has heard so lately that the leader may count on it.
+    /// Whether this follower received a message from its leader so recently that the leader's lease may rely on it.
     fn has_recent_leader(&self) -> bool {
         let raft = &self.engine;
         raft.state == StateRole::Follower
@@ -347,9 +355,10 @@ impl Raft {
         self.append(entry).ok_or(ProposeError::NotLeader)
     }
 
-    /// Appends an entry to the leader's log, sends it, and returns its index; `None`: the leader is no member any more.
+    /// Appends an entry to the leader's log, sends it, and returns its index; `None` if the leader is no longer a
+    /// member.
     ///
-    /// The crate's own way in makes a message of it, and would parse a change of the members as protobuf.
+    /// This bypasses the crate's proposal path, which builds a message and would parse a membership change as protobuf.
     fn append(&mut self, entry: eraftpb::Entry) -> Option<u64> {
         let raft = &mut self.engine;
         if raft.prs().get(raft.id).is_none() || !raft.append_entry(&mut [entry]) {
@@ -369,8 +378,8 @@ impl Raft {
         }
     }
 
-    /// A follower's question to its leader how far it must apply. It is ours, not the crate's, which would drop it silently
-    /// and ask a quorum each time.
+    /// Builds a follower's ReadIndex request. The group handles these itself, because the crate may drop them silently
+    /// and asks a quorum for each.
     pub fn request_read_index(&self, leader: u64, round: u64) -> Message {
         self.read_message(MessageType::MsgReadIndex, leader, round, 0)
     }
@@ -380,8 +389,8 @@ impl Raft {
         self.read_message(MessageType::MsgReadIndexResp, replica, round, index)
     }
 
-    /// Tells a follower at once what is committed, if it is not known to know. Else that goes with the next entry or heartbeat:
-    /// a message of its own, and its answer, would double the messages of a write.
+    /// Sends the commit index to a follower now, unless it is known to have it. Normally the index travels with the
+    /// next entry or heartbeat, since a separate message and its response would double the messages per write.
     pub fn send_commit(&mut self, replica: u64) {
         let raft = &mut self.engine;
         let committed = raft.raft_log.committed;
@@ -400,26 +409,26 @@ impl Raft {
         Message(m)
     }
 
-    /// Begins to hand leadership to `replica`. Ends by itself after one election timeout.
+    /// Starts a leadership transfer to `replica`. It is aborted after one election timeout.
     pub fn transfer_leader(&mut self, replica: u64) {
         if self.is_leader() && self.membership.voters.contains(&replica) {
             self.step_local(MessageType::MsgTransferLeader, replica, false);
         }
     }
 
-    /// The link to a peer broke: probe it before sending more.
+    /// Reports that the link to a peer broke, so that the peer is probed before more entries are sent.
     pub fn report_unreachable(&mut self, replica: u64) {
         self.recently_active.retain(|&other| other != replica);
         self.step_local(MessageType::MsgUnreachable, replica, false);
     }
 
-    /// A snapshot was delivered to `replica`, or could not be.
+    /// Reports whether a snapshot was delivered to `replica`.
     pub fn report_snapshot(&mut self, replica: u64, is_delivered: bool) {
         self.step_local(MessageType::MsgSnapStatus, replica, !is_delivered);
     }
 
-    /// A snapshot at `index` (applied), with these members, is on disk; the log before it is gone. Returns what was in memory of
-    /// it: many entries, to be freed on another thread.
+    /// Reports that a snapshot at the applied `index` is on disk, and the log before it is gone. Returns the cached
+    /// entries of that part, to be freed on another thread.
     pub fn compacted(
         &mut self,
         index: u64,
@@ -429,12 +438,12 @@ impl Raft {
         self.engine.mut_store().compact(index, term, membership)
     }
 
-    /// Takes the entries that are in memory, of a replica that ends.
+    /// Takes the cached entries of a replica that is being dropped.
     pub fn take_entries(&mut self) -> impl std::fmt::Debug + Send + use<> {
         std::mem::take(&mut self.engine.mut_store().cache)
     }
 
-    /// The snapshot on disk is of no use: none is sent until there is another one.
+    /// Marks the snapshot on disk as unusable. None is sent until a new one is written.
     pub fn snapshot_lost(&mut self) {
         self.engine.mut_store().snapshot = None;
     }
@@ -444,23 +453,23 @@ impl Raft {
         self.engine.store().snapshot.is_some()
     }
 
-    /// Whether [`Self::take_snapshot_wanted`] has something.
+    /// Whether [`Self::take_snapshot_wanted`] would return `true`.
     pub fn is_snapshot_wanted(&self) -> bool {
         self.engine.store().snapshot_wanted.get()
     }
 
-    /// Whether a follower needs a snapshot and none that serves is on disk. Reading clears it.
+    /// Whether a follower needs a snapshot and no suitable one is on disk. Clears the request.
     pub fn take_snapshot_wanted(&self) -> bool {
         self.engine.store().snapshot_wanted.replace(false)
     }
 
-    /// The log's first index - 1, which a snapshot covers.
+    /// The snapshot point: the index just before the log's first entry.
     pub fn mark_index(&self) -> u64 {
         self.engine.store().mark_index
     }
 }
 
-/// Whether a message answers one of a leader or of a candidate.
+/// Whether a message is a response to a leader or a candidate.
 fn is_answer(kind: MessageType) -> bool {
     matches!(
         kind,

@@ -1,13 +1,17 @@
-//! Reads of the leader: under the lease, else by ReadIndex (Ongaro thesis, 6.4), one round shared by all that wait.
+//! Reads that bypass the log. A leader serves them under its lease, or else by ReadIndex (Ongaro's thesis, 6.4), with
+//! one round shared by all waiting reads.
 //!
-//! A read is executed first, into the worker's [`ExecutedReads`], and answered later, by [`Group::finish_read`]: under the lease
-//! only if the clock, read after the execution, is still within it; after a confirmed round without looking at the clock.
+//! A read is first executed into the worker's [`ExecutedReads`], and answered later by [`Group::finish_read`]. A lease
+//! read is answered only if the lease still holds *after* the execution, since the thread may have been suspended in
+//! between. A read whose round was confirmed needs no clock check.
 //!
-//! Reads of a follower, for clients that said READONLY, go the same way. Its rounds are questions to the leader, which
-//! answers with its applied index as it answers a read; a round counts once the follower has applied that index. What was
-//! acknowledged before a round was issued is then here. A follower has an *age* in place of a lease: it answers at once
-//! while its last round was issued, by its own clock, less than [`Group::set_read_age_max`] ago; else a read waits for a
-//! round that is issued after it came.
+//! Follower reads, for clients that sent READONLY, work the same way. A follower's round is a request to the leader,
+//! which treats it as a read and returns its applied index. The round is *settled* once the follower has applied that
+//! index: it then has every write that was acknowledged before the round was issued.
+//!
+//! Instead of a lease, a follower has an *age*: the time, on its own clock, since its last settled round was issued.
+//! While the age is below [`Group::set_read_age_max`] it answers at once. Otherwise a read waits for a round issued
+//! after its arrival.
 
 mod many;
 mod order;
@@ -25,31 +29,32 @@ use ringfort_wire::request::Status;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
-/// Most reads that wait for a lease, a round or a write; beyond, a read is answered `Busy`.
+/// Most reads that may wait for a lease, a round or a write. Further reads are answered `Busy`.
 pub const READS_MAX: usize = 16384;
-/// Most bytes of the commands of waiting reads; beyond, a read is answered `Busy`.
+/// Most bytes that the commands of waiting reads may occupy. Further reads are answered `Busy`.
 pub const READS_BYTES_MAX: usize = 16 << 20;
 /// Bytes of executed reads at which further reads wait for the next turn.
 const EXECUTED_BYTES_MAX: usize = 16 << 20;
-/// The same in steps of work on collections: some ten milliseconds.
+/// Steps of work on collections at which further reads wait for the next turn: tens of milliseconds.
 const EXECUTED_STEPS_MAX: usize = 1 << 19;
-/// Bytes of a reply that is not kept among them which count as a step.
+/// Reply bytes that count as one step, for replies that are not buffered in [`ExecutedReads`].
 pub(super) const BYTES_PER_STEP: usize = EXECUTED_BYTES_MAX / EXECUTED_STEPS_MAX;
 /// Capacity for the bytes of executed reads that is kept from turn to turn.
 const EXECUTED_KEPT_BYTES: usize = 1 << 20;
 /// Executed reads for which memory is kept from turn to turn.
 const EXECUTED_KEPT: usize = 1024;
-/// Time after which a waiting read is answered `Busy`. Time in which the replica works towards it does not count, and nothing
-/// else that it waits for takes so long in a healthy group.
+/// Time after which a waiting read is answered `Busy`. Time in which the replica makes progress towards the read does
+/// not count, and no other wait is this long in a healthy group.
 const READ_WAIT_US: u64 = 10_000_000;
-/// Time after which a read that waits on a follower is sent to the leader: no round came, or its index is far.
+/// Time after which a follower redirects a waiting read to the leader, because no round was answered or it lags too
+/// far.
 const FOLLOWER_WAIT_US: u64 = 1_000_000;
-/// Most questions of followers that a leader keeps from one turn to the next; one that is lost is asked again.
+/// Most ReadIndex requests of followers that a leader queues between turns. A follower repeats a dropped request.
 const FOLLOWER_REQUESTS_MAX: usize = 64;
-/// Time after which another ReadIndex round is sent: the library may have dropped the last one.
+/// Time after which an unconfirmed ReadIndex round is repeated, since the `raft` crate may have dropped it.
 const ROUND_RETRY_US: u64 = 100_000;
-/// Rounds whose confirmation is still accepted, so that one which takes longer than the retry counts, or whose index is not
-/// applied.
+/// Most unsettled rounds that are remembered. Keeping several lets a round count even if its confirmation, or applying
+/// its index, takes longer than the retry interval.
 const ROUNDS_MAX: usize = 16;
 
 /// The reads of one group.
@@ -58,38 +63,38 @@ pub(super) struct Reads {
     waiting: VecDeque<WaitingRead>,
     waiting_bytes: usize,
     connections: WaitingConnections,
-    /// How many of the first waiting reads were executed in this turn, and could not be answered.
+    /// Number of reads at the front of `waiting` that were executed in this turn and must be executed again.
     requeued: usize,
     pub(super) last_round: u64,
-    /// The rounds that count for nothing yet, oldest first.
+    /// Rounds that are unconfirmed, or whose index is not yet applied. Oldest first.
     rounds: VecDeque<Round>,
-    /// The last round, of this term when this replica leads, that was confirmed and whose index is applied: number, time of
-    /// issue; 0 = none.
+    /// Number and issue time (µs) of the last settled round: confirmed, with its index applied. On a leader it belongs
+    /// to the current term. `(0, 0)` if there is none.
     pub(super) confirmed: (u64, u64),
-    /// Whether a read came since the last round was issued: only then is lease or age renewed.
+    /// Whether a read has arrived since the last round was issued. An unused lease or age is not renewed.
     pub(super) is_used: bool,
     /// Whether reads of this turn wait for [`Group::finish_read`].
     pub(super) has_unfinished: bool,
-    /// What followers asked since the last turn: replica, its round.
+    /// Replica id and round number of the ReadIndex requests that followers sent since the last turn.
     follower_requests: Vec<(u64, u64)>,
     /// Age below which a follower answers at once.
     age_max_us: u64,
-    /// Whether reads waited in vain on this follower: until a round counts, others are sent to the leader at once.
+    /// Whether a read has timed out on this follower. Until a round settles, further reads are redirected at once.
     is_behind: bool,
-    /// The term of which this replica, as its leader, has applied an entry.
+    /// The last term in which this replica, as leader, applied an entry of its own term.
     applied_term: u64,
 }
 
-/// A question whether this replica still leads (to a quorum), or how far it must apply (to its leader).
+/// A ReadIndex round. A leader asks a quorum whether it still leads; a follower asks its leader how far it must apply.
 #[derive(Debug)]
 struct Round {
     number: u64,
     issued_us: u64,
-    /// Set by the answer.
+    /// The index that must be applied before reading; `None` until the round is confirmed.
     index: Option<u64>,
 }
 
-/// A read as it is executed.
+/// A borrowed view of a read, for executing it.
 #[derive(Debug, Clone, Copy)]
 struct ReadCommand<'a> {
     origin: Origin,
@@ -97,10 +102,10 @@ struct ReadCommand<'a> {
     seq: u64,
     body: &'a [u8],
     since_us: u64,
-    /// It waits until this batch is applied (a write of the same client, the deletion of an expired key).
+    /// The batch that must be applied first. It holds a write of the same client, or the deletion of an expired key.
     after_batch: u64,
-    /// When it met something expired. It is executed again at that time, or the log's: at the clock's, a hash whose fields expire
-    /// one after the other would have it wait for ever.
+    /// The time at which the read found expired data. It is retried at that time, or at log time if that is later. With
+    /// the current time, a hash whose fields expire one after another could starve it.
     time_ms: Option<u64>,
     /// Whether a follower may answer it.
     may_follow: bool,
@@ -118,37 +123,37 @@ struct WaitingRead {
     after_batch: u64,
     time_ms: Option<u64>,
     may_follow: bool,
-    /// ReadIndex round whose confirmation, or that of any later one, allows it; 0 = none yet.
+    /// The read may run once this ReadIndex round, or a later one, has settled. 0 if none has been issued for it yet.
     round: u64,
-    /// Bytes of its reply, for which there was no room; 0 = not known.
+    /// Size of the reply, if an earlier attempt found no room for it; otherwise 0.
     reply_bytes: usize,
-    /// Whether it has turned out to be long, and found no place.
+    /// Whether the read turned out to be long, and waits for a permit.
     is_long: bool,
 }
 
-/// The reads of one turn, of all groups of a worker, that are executed and not answered yet.
+/// Reads that were executed in this turn and are not yet answered, across all groups of a worker.
 #[derive(Debug, Default)]
 pub struct ExecutedReads {
     reads: Vec<ExecutedRead>,
-    /// Their replies and commands.
+    /// The replies and commands of `reads`, back to back.
     bytes: Vec<u8>,
     steps: usize,
-    /// Counts the long reads, which go on in later turns.
+    /// Each running long read holds a clone, so the reference count tracks how many there are.
     long_read_permits: Option<Rc<()>>,
 }
 
 impl ExecutedReads {
-    /// How many there are.
+    /// Number of executed reads.
     pub fn len(&self) -> usize {
         self.reads.len()
     }
 
-    /// Whether there are none.
+    /// Whether no executed read awaits its answer.
     pub fn is_empty(&self) -> bool {
         self.reads.is_empty()
     }
 
-    /// Hands each to `finish`, to be answered by [`Group::finish_read`] of its group, in their order.
+    /// Passes each read to `finish` in execution order. `finish` must call [`Group::finish_read`] on the read's group.
     pub fn drain(&mut self, mut finish: impl FnMut(GroupId, ExecutedRead, &[u8])) {
         for read in self.reads.drain(..) {
             finish(read.group, read, &self.bytes);
@@ -164,18 +169,18 @@ impl ExecutedReads {
         self.steps += steps;
     }
 
-    /// Whether another read may be executed before these are answered.
+    /// Whether this turn's budget of bytes and steps allows another read.
     pub fn has_room(&self) -> bool {
         self.bytes.len() < EXECUTED_BYTES_MAX && self.steps < EXECUTED_STEPS_MAX
     }
 
-    /// Whether another long read may begin.
+    /// Whether another long read may start.
     pub fn has_long_read_permit(&self) -> bool {
         self.long_read_permits.as_ref().map_or(0, Rc::strong_count) <= LONG_READS_MAX
     }
 }
 
-/// A read that was executed: its command and its reply lie in the bytes of [`ExecutedReads`].
+/// A read that was executed. Its command and reply are ranges in the buffer of [`ExecutedReads`].
 #[derive(Debug)]
 pub struct ExecutedRead {
     group: GroupId,
@@ -183,21 +188,22 @@ pub struct ExecutedRead {
     session: u64,
     seq: u64,
     since_us: u64,
-    /// Whether a round that was issued after the read had come counts: then neither lease nor age is needed.
+    /// Whether a round issued after the read's arrival has settled. If so, neither lease nor age is checked.
     is_confirmed: bool,
-    /// Whether a follower may answer it, and one executed it.
+    /// Whether a follower may answer the read.
     may_follow: bool,
+    /// Whether this replica was a follower when it executed the read.
     is_followers: bool,
-    /// Whether it has only begun, as the group's [`LongRead`].
+    /// Whether the read has only started, and continues as the group's [`LongRead`].
     is_long: bool,
     command: (usize, usize),
     reply: (usize, usize),
-    /// What follows the reply, with a line end.
+    /// A large value that is sent after `reply`, followed by CRLF.
     value: Option<LargeValue>,
 }
 
 impl ExecutedRead {
-    /// Who waits for its answer.
+    /// The recipient of the reply.
     pub fn origin(&self) -> Origin {
         self.origin
     }
@@ -208,23 +214,23 @@ impl ExecutedRead {
 pub(crate) enum Arrival {
     /// From a client; only the leader may answer it.
     ForLeader,
-    /// From a client that is content with what a follower has.
+    /// From a client that accepts a follower's answer.
     ForReplica,
-    /// Back from the port that had parked it. It is older than all waiting reads of its connection.
+    /// Resubmitted after being parked. It is older than all waiting reads of its connection.
     Unparked,
 }
 
-/// What became of the attempt to execute a read.
+/// The outcome of an attempt to execute a read.
 enum Attempt {
-    /// Executed, so that [`Group::finish_read`] answers it; or the port keeps it until there is room for its reply.
+    /// The read was executed and awaits [`Group::finish_read`], or it was parked with [`Ports::park`].
     Done,
-    /// Not before this batch is applied (0 = something else must happen first).
+    /// Retry once this batch is applied. 0 means that the read waits for something other than a batch.
     After(u64),
-    /// The same, since something was expired at this time.
+    /// The read found expired data. Holds the batch that deletes it, and the time (ms) at which to retry the read.
     Expired(u64, u64),
-    /// Not before there is room for its reply of so many bytes.
+    /// Retry once there is room for a reply of this many bytes.
     NoRoom(usize),
-    /// Not before another long read is done.
+    /// Retry once another long read has finished.
     NoPermit,
 }
 
@@ -239,7 +245,7 @@ impl Reads {
         !self.waiting.is_empty()
     }
 
-    /// Forgets the rounds of a term that is over; what was asked then proves nothing now.
+    /// Discards all rounds. After a change of term or membership they prove nothing.
     pub(super) fn forget_rounds(&mut self) {
         self.rounds.clear();
         self.confirmed = (0, 0);
@@ -253,7 +259,7 @@ impl Reads {
         self.waiting.iter().any(|r| !r.may_follow)
     }
 
-    /// Takes the origins of all reads that only a leader may answer.
+    /// Removes all reads that only a leader may answer, and returns their origins.
     pub(super) fn take_leaders(&mut self) -> impl Iterator<Item = Origin> + use<> {
         let (others, leaders) = std::mem::take(&mut self.waiting).into_iter().partition(|r| r.may_follow);
         self.waiting = others;
@@ -262,17 +268,17 @@ impl Reads {
         leaders.into_iter().map(|r| r.origin)
     }
 
-    /// `round` was confirmed at `index`; returns when it was issued.
+    /// Records that `round` was confirmed at `index`. Returns its issue time, or `None` if the round is unknown.
     pub(super) fn confirm(&mut self, round: u64, index: u64) -> Option<u64> {
         let at = self.rounds.iter().position(|r| r.number == round)?;
         self.rounds[at].index = Some(index);
         let issued_us = self.rounds[at].issued_us;
-        // An answer to an earlier one would say less.
+        // Earlier rounds that are still unconfirmed are superseded by this one.
         self.rounds.retain(|r| round <= r.number || r.index.is_some());
         Some(issued_us)
     }
 
-    /// Everything up to `applied` is applied: rounds that were confirmed up to there count.
+    /// Settles the confirmed rounds whose index is at most `applied`.
     fn settle(&mut self, applied: u64) {
         while let Some(round) = self.rounds.front()
             && round.index.is_some_and(|index| index <= applied)
@@ -283,9 +289,10 @@ impl Reads {
         }
     }
 
-    /// Notes a round that is issued now and returns its number; `None`: one is under way, or there are too many.
+    /// Registers a new round and returns its number. Returns `None` if a recent round is still in flight, or too many
+    /// are unsettled.
     ///
-    /// Numbers follow the clock, so that no answer to an earlier life of this process fits.
+    /// Round numbers follow the clock, so a response addressed to an earlier run of this process matches none.
     fn issue(&mut self, now_us: u64) -> Option<u64> {
         if self
             .rounds
@@ -295,13 +302,14 @@ impl Reads {
             return None;
         }
         if ROUNDS_MAX <= self.rounds.len() {
+            // Evict the oldest unconfirmed round. Confirmed ones only wait for their index to be applied.
             let at = self.rounds.iter().position(|r| r.index.is_none())?;
             self.rounds.remove(at);
         }
         self.last_round = now_us.max(self.last_round + 1);
         self.rounds.push_back(Round { number: self.last_round, issued_us: now_us, index: None });
         self.is_used = false;
-        // A read that waits for an earlier round keeps it: any confirmation from that one on will do.
+        // A read that already has a round keeps it: that round or any later one will do.
         for read in self.waiting.iter_mut().filter(|r| r.round == 0) {
             read.round = self.last_round;
         }
@@ -315,12 +323,12 @@ impl Reads {
         self.waiting.iter().any(|r| r.round == 0 || confirmed < r.round)
     }
 
-    /// Whether this follower holds all that was acknowledged up to `age_us` before `now_us`.
+    /// Whether this follower has every write that was acknowledged more than `age_us` before `now_us`.
     fn is_younger(&self, age_us: u64, now_us: u64) -> bool {
         self.confirmed.0 != 0 && now_us < self.confirmed.1 + age_us
     }
 
-    /// A follower asks how far it must apply; kept for the next turn.
+    /// Queues a follower's ReadIndex request for the next turn, replacing its previous one.
     pub(super) fn add_follower_request(&mut self, replica: u64, round: u64) {
         self.follower_requests.retain(|(other, _)| *other != replica);
         if self.follower_requests.len() < FOLLOWER_REQUESTS_MAX {
@@ -328,7 +336,7 @@ impl Reads {
         }
     }
 
-    /// Gives up the rounds that are under way: the leader that was asked leads no more.
+    /// Discards the unconfirmed rounds, because the leader has changed.
     pub(super) fn forget_inflight_rounds(&mut self) {
         self.rounds.retain(|r| r.index.is_some());
     }
@@ -337,7 +345,7 @@ impl Reads {
         self.waiting.len() < READS_MAX && self.waiting_bytes + bytes <= READS_BYTES_MAX
     }
 
-    /// Puts a read at `position` among the waiting ones.
+    /// Inserts a read into the waiting queue at `position`, or at the end if that is out of range.
     fn keep(&mut self, position: usize, read: ReadCommand<'_>, is_long: bool) {
         self.waiting_bytes += read.body.len();
         self.connections.add(read.origin, true);
@@ -377,7 +385,7 @@ impl WaitingRead {
 }
 
 impl Group {
-    /// Executes a read, or keeps it until it may be executed.
+    /// Executes a read that only the leader may answer, or queues it until it can be executed.
     pub fn read(
         &mut self,
         s: Submission<'_>,
@@ -388,7 +396,7 @@ impl Group {
         self.take_read(s, Arrival::ForLeader, now, ports, executed);
     }
 
-    /// As [`Group::read`], for a client that is content with what a follower has.
+    /// Like [`Group::read`], but a follower may answer too.
     pub fn read_as_replica(
         &mut self,
         s: Submission<'_>,
@@ -399,13 +407,13 @@ impl Group {
         self.take_read(s, Arrival::ForReplica, now, ports, executed);
     }
 
-    /// Sets the age up to which a follower answers reads at once, µs; 0: each waits for a round that is issued after it
-    /// came.
+    /// Sets the staleness, in µs, up to which a follower answers reads at once. With 0, every read waits for a round
+    /// issued after its arrival.
     pub fn set_read_age_max(&mut self, us: u64) {
         self.reads.age_max_us = us;
     }
 
-    /// Executes a read, or keeps it until it may be executed.
+    /// Executes a read, or queues it until it can be executed.
     pub(crate) fn take_read(
         &mut self,
         s: Submission<'_>,
@@ -424,8 +432,9 @@ impl Group {
         }
         self.reads.is_used = true;
         let is_covered = self.is_covered(now.boot_us);
-        // One that has heard of no leader since its start has nobody to ask.
+        // A follower that has seen no leader since it started has nobody to ask for a read index.
         let is_new = self.known_leader == 0 && self.raft.leader().is_none();
+        // Redirect at once if waiting for a round would probably time out.
         if !is_leader && (self.reads.is_behind || is_new || self.is_replaying()) && !is_covered {
             self.answer_not_leader(s.origin, ports);
             return;
@@ -441,6 +450,7 @@ impl Group {
             may_follow,
         };
         let mut is_long = false;
+        // Reads of one connection run in order, or a later one could see an older state than an earlier one.
         let is_next = arrival == Arrival::Unparked || !self.follows_earlier_read(s.origin, ports);
         if is_next && is_covered && executed.has_room() {
             match self.execute_read(read, false, now, ports, executed) {
@@ -451,6 +461,7 @@ impl Group {
                 Attempt::NoPermit => is_long = true,
             }
         }
+        // The read must wait. An unparked read goes to the front, since it is the oldest of its connection.
         if self.reads.has_room(s.body.len()) {
             let position = if arrival == Arrival::Unparked { 0 } else { usize::MAX };
             self.reads.keep(position, read, is_long);
@@ -459,7 +470,7 @@ impl Group {
         }
     }
 
-    /// Answers a read, or a follower's question. A question without an answer is asked again.
+    /// Answers a read or a follower's ReadIndex request. A follower gets no error replies: it simply asks again.
     fn answer_read(&self, origin: Origin, status: Status<'_>, ports: &mut impl Ports) {
         let Origin::Follower { replica, round } = origin else { return ports.reply(origin, status) };
         if let Status::Done(index) = status
@@ -475,14 +486,16 @@ impl Group {
         self.answer_read(origin, Status::NotLeader(self.leader_hint()), ports);
     }
 
-    /// The conditions of a lease read that do not depend on the time. An entry of the own term is applied, so everything
-    /// that an earlier leader acknowledged is; what this one acknowledged is, because it answers after it applied.
+    /// Whether this replica leads and has applied an entry of its own term (Raft §8).
+    ///
+    /// It has then applied every write that earlier leaders acknowledged. Its own acknowledged writes are applied too,
+    /// because it replies only after applying.
     #[inline]
     pub(super) fn is_lease_usable(&mut self) -> bool {
         if !self.raft.is_leader() {
             return false;
         }
-        // Once that is so it stays so while the term lasts.
+        // Cache the result: once true, it stays true for the rest of the term.
         let term = self.raft.term();
         if self.reads.applied_term != term && self.raft.is_own_term_applied() {
             self.reads.applied_term = term;
@@ -490,11 +503,12 @@ impl Group {
         self.reads.applied_term == term
     }
 
-    /// Whether a read may be executed at once: under the leader's lease, or at the follower's age.
+    /// Whether a read may be executed at once: the leader's lease holds, or the follower is fresh enough.
     #[inline]
     pub(super) fn is_covered(&mut self, now_us: u64) -> bool {
         if self.raft.is_leader() {
-            // Followers may have applied, and shown, all that is committed, while this one waits for its own disk.
+            // Followers may already have applied and served every committed entry while the leader waits for its own
+            // disk. Reading before it has caught up would go back in time.
             self.is_lease_usable()
                 && self.raft.applied_index() == self.raft.commit_index()
                 && self.lease.covers(self.raft.term(), now_us)
@@ -512,13 +526,14 @@ impl Group {
         ports: &mut impl Ports,
         executed: &mut ExecutedReads,
     ) -> Attempt {
+        // A partly applied entry must not be visible, and a client must see its own earlier writes.
         if self.is_busy() || !self.is_batch_done(read.after_batch) {
             return Attempt::After(read.after_batch);
         }
         let Machine::Partition(machine) = &self.machine else { return Attempt::After(u64::MAX) };
         let room = ports.room(read.origin);
         if room < usize::MAX {
-            // Values of megabytes are not copied only to be thrown away.
+            // Check the size first, to avoid copying megabytes that would be thrown away.
             let value_bytes = machine.value_bytes(read.body);
             if room < value_bytes {
                 return park(self.id, read, value_bytes, ports, executed);
@@ -530,6 +545,8 @@ impl Group {
         let scratch = &mut executed.bytes;
         let start = scratch.len();
         let (outcome, task) = match read.origin {
+            // A follower's ReadIndex request. Send it the commit index too, or it could not apply that far before the
+            // next entry or heartbeat.
             Origin::Follower { replica, .. } => {
                 self.raft.send_commit(replica);
                 scratch.extend_from_slice(&self.raft.applied_index().to_le_bytes());
@@ -544,6 +561,8 @@ impl Group {
         let value = match outcome {
             ReadOutcome::AwaitsWrite => return Attempt::After(read.after_batch),
             ReadOutcome::Expired(keys) => {
+                // Expiry goes through the log, so that no replica can show the key again later. The retry counts its
+                // own hits and misses.
                 self.take_back_lookups(lookups);
                 self.queue_deletions(keys);
                 return Attempt::Expired(self.last_batch, now_ms);
@@ -556,6 +575,7 @@ impl Group {
             ReadOutcome::Done | ReadOutcome::Refused => None,
             ReadOutcome::Large(value) => Some(value),
         };
+        // A read that exceeded its step budget continues in later turns, if it gets a permit.
         let is_long = task.is_some();
         if let Some(task) = task {
             if !self.has_long_read_permit(read.origin, ports, executed) {
@@ -570,6 +590,7 @@ impl Group {
         let reply = (start, scratch.len());
         let value_bytes = value.as_ref().map_or(0, |value| value.as_ref().len() + b"\r\n".len());
         let reply_bytes = reply.1 - reply.0 + value_bytes;
+        // The reply does not fit. Discard it, and execute the read again when there is room.
         if room < reply_bytes {
             scratch.truncate(start);
             self.take_back_lookups(lookups);
@@ -579,6 +600,7 @@ impl Group {
         if is_long || value.is_some() || self.limits.large_reply_bytes < reply_bytes {
             ports.delay_later_reads(self.id, read.origin);
         }
+        // Keep the command too: `finish_read` requeues it if the lease has run out by then.
         scratch.extend_from_slice(read.body);
         let command = (reply.1, scratch.len());
         (self.reads.has_unfinished, self.reads.requeued) = (true, 0);
@@ -599,19 +621,20 @@ impl Group {
         Attempt::Done
     }
 
-    /// There must be room for a reply of any length: that is known too late.
+    /// Whether a long read may start. Its reply size is not known in advance, so `origin` must have unlimited room.
     fn has_long_read_permit(&self, origin: Origin, ports: &impl Ports, executed: &ExecutedReads) -> bool {
         self.long.read.is_none() && executed.has_long_read_permit() && ports.room(origin) == usize::MAX
     }
 
-    /// Since when a long read waits for a place, µs, if one does.
+    /// Arrival time (µs) of the first long read that waits for a permit, if any.
     pub fn long_read_waits_since(&self) -> Option<u64> {
         self.reads.waiting.iter().find(|read| read.is_long).map(|read| read.since_us)
     }
 
-    /// Executes the reads that may be executed now, and issues a round on behalf of those that may not.
+    /// Executes the waiting reads that can run now, and issues a round for the others.
     pub fn serve_reads(&mut self, now: Now, ports: &mut impl Ports, executed: &mut ExecutedReads) {
         self.check_role(ports);
+        // A follower's request is served as a read, so that a deposed leader cannot return a stale index.
         for (replica, round) in std::mem::take(&mut self.reads.follower_requests) {
             let origin = Origin::Follower { replica, round };
             let ask = Submission { origin, session: 0, seq: 0, acked: 0, is_after_queued: false, body: &[] };
@@ -626,7 +649,7 @@ impl Group {
         }
     }
 
-    /// Whether reads ask for [`Group::serve_reads`]: some wait, or lease or age is to be renewed because they came.
+    /// Whether [`Group::serve_reads`] has work: reads or followers are waiting, or the lease or age needs renewal.
     pub fn has_reads_to_serve(&self, now: Now) -> bool {
         self.reads.is_waiting() || !self.reads.follower_requests.is_empty() || self.must_renew(now)
     }
@@ -636,7 +659,7 @@ impl Group {
         self.reads.is_waiting()
     }
 
-    /// Whether lease or age is to be renewed because reads came.
+    /// Whether the lease or age is in use and more than half spent.
     #[inline]
     pub fn must_renew(&self, now: Now) -> bool {
         self.reads.is_used
@@ -647,6 +670,7 @@ impl Group {
     }
 
     fn start_quorum_round(&mut self, now: Now) {
+        // A new leader does not know the true commit index until an entry of its own term commits (Raft §8).
         if (self.must_renew(now) || self.reads.needs_round())
             && self.raft.is_own_term_committed()
             && let Some(round) = self.reads.issue(now.boot_us)
@@ -671,13 +695,16 @@ impl Group {
         let is_covered = self.is_covered(now.boot_us);
         let is_leader = self.raft.is_leader();
         let confirmed = self.reads.confirmed.0;
-        // The reads that go on waiting enter again in their order, so each one sees only those before it.
+        // Rotate through the queue once. Reads that keep waiting are re-registered in order, so each read is held back
+        // only by earlier ones.
         self.reads.connections.clear();
+        // Connections for which a read that had waited for output space finished in this pass.
         let mut draining = BTreeSet::new();
         for _ in 0..self.reads.waiting.len() {
             let Some(mut read) = self.reads.waiting.pop_front() else { break };
             let is_confirmed = read.round != 0 && read.round <= confirmed;
             let mut is_over = false;
+            // Execute the read if order, output space and lease or round all allow it.
             let is_held = self.is_held_by_earlier_read(read.origin, ports);
             let mut has_room =
                 !is_held && (read.reply_bytes == 0 || read.reply_bytes <= ports.room(read.origin));
@@ -691,12 +718,14 @@ impl Group {
                     Attempt::NoPermit => (has_room, read.is_long) = (false, true),
                 }
             }
+            // A follower that cannot catch up in time redirects the client to the leader.
             let waited_us = now.boot_us.saturating_sub(read.since_us);
             if !is_over && has_room && !is_leader && waited_us > FOLLOWER_WAIT_US {
                 self.reads.is_behind = true;
                 self.answer_not_leader(read.origin, ports);
                 is_over = true;
             }
+            // While a script is over its time limit, fail the read instead of letting it wait.
             if !is_over && let Some(busy) = self.busy_error() {
                 self.answer_read(read.origin, Status::Refused(busy), ports);
                 is_over = true;
@@ -704,7 +733,8 @@ impl Group {
             if is_over && read.reply_bytes != 0 {
                 draining.extend(Connection::of(read.origin));
             }
-            // A proxy takes its replies as fast as it can. A client of the node's port is waited for only while it does.
+            // Restart the timeout while the read's wait is making progress. A proxy always drains its replies as fast
+            // as it can; a direct client gets more time only while it is seen to drain them.
             let is_taking_replies = matches!(read.origin, Origin::Link { .. })
                 || Connection::of(read.origin).is_some_and(|connection| draining.contains(&connection));
             let waits_for_work = self.has_long_work() || read.is_long && !executed.has_long_read_permit();
@@ -724,9 +754,11 @@ impl Group {
         }
     }
 
-    /// Answers an executed read whose round was confirmed, or whose lease or age still covers `now`, which is taken after it
-    /// was executed; another one waits for a round. `bytes` is what [`ExecutedReads::drain`] hands over with it. Returns the
-    /// age of this follower, µs, if that is what let it answer.
+    /// Answers an executed read if its round was confirmed, or if the lease or age still covers `now`. Otherwise
+    /// requeues or redirects it.
+    ///
+    /// `now` must have been read after the execution, and `bytes` is the buffer from [`ExecutedReads::drain`]. Returns
+    /// the follower's age in µs if the read was answered on the strength of that age.
     pub fn finish_read(
         &mut self,
         read: ExecutedRead,
@@ -740,7 +772,7 @@ impl Group {
             true => self.reads.is_younger(self.reads.age_max_us, now.boot_us),
             false => is_leader && self.lease.covers(self.raft.term(), now.boot_us),
         };
-        // It goes on only if it passes here, and has not been given up since.
+        // A long read continues only if it passes the check below, and has not been aborted in the meantime.
         let long = self.long.read.take_if(|long| read.is_long && long.origin == read.origin);
         // A read must not be answered before an earlier one of its connection is executed again.
         let follows_requeued = || {
@@ -749,6 +781,8 @@ impl Group {
             own.is_some() && requeued.any(|earlier| Connection::of(earlier.origin) == own)
         };
         if !is_covered && !read.is_confirmed || read.is_long && long.is_none() || follows_requeued() {
+            // Discard the reply: another leader may have accepted writes before it was computed, or it would overtake
+            // an earlier read.
             if is_leader || read.may_follow {
                 let again = ReadCommand {
                     origin: read.origin,
@@ -760,7 +794,7 @@ impl Group {
                     time_ms: None,
                     may_follow: read.may_follow,
                 };
-                // It is older than the reads of its connection that were not executed.
+                // Insert it ahead of the reads that were never executed, which arrived later.
                 self.reads.keep(self.reads.requeued, again, read.is_long);
                 self.reads.requeued += 1;
             } else {
@@ -768,6 +802,7 @@ impl Group {
             }
             return None;
         }
+        // The read is valid. Update the statistics, then reply, or let a long read continue.
         let mut age_us = None;
         if read.is_followers {
             self.activity.follower_reads += 1;
@@ -793,7 +828,7 @@ impl Group {
     }
 }
 
-/// Gives a read whose reply of so many bytes finds no room to the port, which asks again when there is.
+/// Parks a read whose reply does not fit. The worker resubmits it when there is room for `reply_bytes`.
 fn park(
     group: GroupId,
     read: ReadCommand<'_>,
@@ -802,8 +837,8 @@ fn park(
     executed: &ExecutedReads,
 ) -> Attempt {
     let ReadCommand { origin, session, seq, body, since_us, .. } = read;
-    // A parked read comes back as the oldest of its connection. An earlier one of this turn may still have to be executed
-    // again, so this one stays in the group until the next turn.
+    // A parked read returns as the oldest of its connection. An earlier read of this turn may still have to be executed
+    // again, so keep this one in the group until the next turn.
     if let own @ Some(Connection::Proxy { .. }) = Connection::of(origin)
         && executed
             .reads

@@ -1,4 +1,4 @@
-//! A group's part in a round of its worker: what is appended, what is sent and when, what is applied.
+//! A group's share of one worker round: what is appended to the log, what is sent and when, and what is applied.
 
 use super::raft::{self, Message, Round};
 use super::{Group, Machine, Ports};
@@ -6,10 +6,10 @@ use crate::log::{HardState, LogEntry};
 use ringfort_store::{KeyLocation, Store};
 use std::collections::VecDeque;
 
-/// Room for entries, and for messages, that a group keeps from round to round.
+/// Capacity of the entry and message buffers that a group retains between rounds.
 const KEPT_LEN: usize = 8;
 
-/// What a round of the group asks of the worker.
+/// What the worker must persist for one round of a group.
 #[derive(Debug, Default)]
 pub struct Work {
     /// To be appended to the log.
@@ -31,29 +31,33 @@ impl Work {
 #[derive(Debug, Default)]
 pub(super) struct Taken {
     committed: Vec<LogEntry>,
-    /// Confirmed rounds of reads and their indexes.
+    /// Number and index of each ReadIndex round that a quorum confirmed.
     reads: Vec<(u64, u64)>,
 }
 
-/// What waits for the disk.
+/// State that waits for a log write to become durable.
 #[derive(Debug, Default)]
 pub(super) struct Unpersisted {
     /// The last round with a hard state, until it is durable.
     hard_state_round: Option<u64>,
-    /// Each with the number of its round.
+    /// Messages that are held back, each with the number of the round that must be durable first.
     messages: VecDeque<(u64, Message)>,
 }
 
 impl Group {
-    /// Takes one round of work and sends what may be sent; [`Group::apply_taken`] must follow. What it returns must reach the
-    /// log before [`Group::persisted`] is called with the same number. `None`: nothing to do.
+    /// Takes one round of work, and sends the messages that need not wait for the disk. Returns `None` if there is
+    /// nothing to do.
+    ///
+    /// [`Group::apply_taken`] must follow. The returned work must reach the log before [`Group::persisted`] is called
+    /// with the returned number.
     pub fn take_ready(&mut self, ports: &mut impl Ports) -> Option<(u64, Work)> {
         let round = self.take_round(ports)?;
         let entries = self.raft.entries_of(&round).concat();
         Some((round.number, Work { entries, hard_state: round.hard_state, install: round.snapshot }))
     }
 
-    /// The same, but the entries stay with the engine, which lends them until anything is applied.
+    /// Like [`Group::take_ready`], but without copying the entries. They can be borrowed from the engine until anything
+    /// is applied.
     pub(crate) fn take_round(&mut self, ports: &mut impl Ports) -> Option<Round> {
         self.check_role(ports);
         let round = self.raft.take_round(&mut self.taken.committed, &mut self.taken.reads)?;
@@ -62,6 +66,7 @@ impl Group {
             panic!("{violation}");
         }
         self.check_role(ports);
+        // Record this before sending: no response may promise a term that is not yet durable.
         if round.hard_state.is_some() {
             self.unpersisted.hard_state_round = Some(round.number);
         }
@@ -70,6 +75,7 @@ impl Group {
         }
         if let Some((index, _)) = round.snapshot {
             self.installing = Some((round.number, index));
+            // The snapshot replaces the state on which that work was running.
             self.give_up_long_work(ports);
         }
         Some(round)
@@ -78,7 +84,8 @@ impl Group {
     fn send_or_hold(&mut self, round: &Round, ports: &mut impl Ports) {
         let is_term_durable = self.unpersisted.hard_state_round.is_none();
         for message in self.raft.take_messages() {
-            // An answer to a heartbeat promises nothing but its term.
+            // Votes and acknowledgements wait for the disk, or a crash could undo what they promise. A heartbeat
+            // response promises only its term.
             if round.holds_messages && !(is_term_durable && message.is_heartbeat_response()) {
                 self.unpersisted.messages.push_back((round.number, message));
             } else if let Some(node) = self.seats.node_of(message.to()) {
@@ -87,7 +94,8 @@ impl Group {
         }
     }
 
-    /// Sends heartbeats, and answers to heartbeats, that wait for nothing and are alone.
+    /// Sends pending heartbeats and heartbeat responses without a full round, if no other message is pending and the
+    /// term is durable.
     pub(super) fn send_heartbeats(&mut self, ports: &mut impl Ports) {
         if !self.raft.has_messages() || self.unpersisted.hard_state_round.is_some() {
             return;
@@ -99,7 +107,8 @@ impl Group {
         }
     }
 
-    /// Takes what is to be applied, if that is all which a round would bring. If `true`, [`Group::apply_taken`] must follow.
+    /// Takes the committed entries if a full round would yield nothing else. If it returns `true`,
+    /// [`Group::apply_taken`] must follow.
     pub(crate) fn take_committed(&mut self) -> bool {
         self.raft.take_committed(&mut self.taken.committed)
     }
@@ -114,8 +123,8 @@ impl Group {
         !self.unpersisted.messages.is_empty()
     }
 
-    /// Tells where the operations to be applied next have their keys, of about `max` of them, and has the processor fetch the
-    /// first thing on the way to each; the caller has it fetch the rest.
+    /// Visits the key locations of roughly the next `max` operations to be applied, and prefetches the first step of
+    /// each lookup. The caller prefetches the rest.
     pub fn upcoming_locations<'a>(&'a self, max: usize, visit: &mut impl FnMut(&'a Store, KeyLocation)) {
         let Machine::Partition(machine) = &self.machine else { return };
         let entries = self.taken.committed.iter().filter(|entry| entry.kind == raft::ENTRY_NORMAL);
@@ -127,7 +136,7 @@ impl Group {
         );
     }
 
-    /// Applies what [`Group::take_ready`] took and is committed, and answers it.
+    /// Applies the committed entries that [`Group::take_ready`] took, and answers their writes.
     ///
     /// # Errors
     /// An entry cannot be applied: the replica stops.
@@ -137,6 +146,7 @@ impl Group {
         committed.clear();
         committed.shrink_to(KEPT_LEN);
         self.taken.committed = committed;
+        // A ReadIndex round that a quorum confirmed also renews the lease.
         for &(round, index) in &self.taken.reads {
             if let Some(issued_us) = self.reads.confirm(round, index) {
                 self.lease.confirm(self.raft.term(), issued_us);
@@ -146,7 +156,8 @@ impl Group {
         Ok(())
     }
 
-    /// All work up to `number` is as durable as the mode asks: votes and acknowledgements may go.
+    /// Reports that all rounds up to `number` are as durable as the mode requires, and releases their votes and
+    /// acknowledgements.
     pub fn persisted(&mut self, number: u64, ports: &mut impl Ports) {
         self.unpersisted.hard_state_round.take_if(|round| *round <= number);
         while let Some((_, message)) = self.unpersisted.messages.front().filter(|(round, _)| *round <= number)
@@ -159,7 +170,7 @@ impl Group {
         }
         self.raft.persisted(number);
         if let Some((_, index)) = self.installing.take_if(|(round, _)| *round <= number) {
-            // The engine learns only now that the snapshot's state is applied: it wants it persisted first.
+            // Report the snapshot as applied only now: the engine requires it to be persisted first.
             self.raft.applied(index);
         }
     }

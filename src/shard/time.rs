@@ -1,30 +1,30 @@
-//! A partition's time, for the stamps of entries, for reads and for expiry alike.
+//! A partition's clock, used for entry timestamps, reads and expiry.
 //!
-//! It is the wall clock, but never less than an entry's time plus nine tenths of what has passed since on CLOCK_BOOTTIME.
-//! Log time cannot go back, so after a clock that was ahead it runs a tenth slow until the wall clock has caught up: keys go on
-//! expiring, and a leap is made good in ten times its length.
+//! Log time must never go back, but the wall clock can. So the partition's time is the wall clock, but at least an
+//! entry's time plus 90 % of the CLOCK_BOOTTIME elapsed since. After a clock that was ahead, it runs 10 % slow until
+//! the wall clock catches up. Keys keep expiring meanwhile, and a jump is absorbed in ten times its length.
 
 use super::{Group, Machine};
 use crate::clock::Now;
 
-/// The least time that the entries seen so far allow.
+/// The lower bound on the partition's time that follows from the entries seen so far.
 #[derive(Debug)]
 pub(super) struct Floor {
-    /// Its value at the machine's boot. Counting from the last entry instead would lose a fraction of a millisecond with each,
-    /// and stand still under load.
+    /// The bound, extrapolated back to system boot. Counting from the last entry instead would lose a fraction of a
+    /// millisecond per entry, and stand still under load.
     at_boot_ms: i64,
 }
 
 impl Floor {
     pub(super) const NONE: Self = Self { at_boot_ms: i64::MIN };
 
-    /// An entry with this time exists at `now`.
+    /// Raises the bound, given that an entry stamped `log_time_ms` exists at `now`.
     #[inline]
     fn raise(&mut self, log_time_ms: u64, now: Now) {
         self.at_boot_ms = self.at_boot_ms.max(log_time_ms.cast_signed().saturating_sub(slow_ms(now)));
     }
 
-    /// The partition's time, ms since 1970. `log_time_ms`: that of the last applied entry.
+    /// The partition's time in ms since 1970. `log_time_ms` is the time of the last applied entry.
     #[inline]
     pub(super) fn time_ms(&self, log_time_ms: u64, now: Now) -> u64 {
         let floor_ms = self.at_boot_ms.wrapping_add(slow_ms(now));
@@ -39,7 +39,7 @@ fn slow_ms(now: Now) -> i64 {
 }
 
 impl Group {
-    /// Has the partition's time run on from the last applied entry. Followers do so too, for when they come to lead.
+    /// Advances the time floor to the last applied entry. Followers do this too, in case they become leader.
     pub(super) fn follow_time(&mut self, now: Now) {
         if let Machine::Partition(machine) = &self.machine {
             self.floor.raise(machine.log_time_ms(), now);

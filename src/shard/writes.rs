@@ -1,6 +1,8 @@
-//! The way of a write through its group: it is queued, becomes an entry with others that came in the same turn, is proposed,
-//! applied when a majority has it, and answered. At most [`INFLIGHT_MAX`](super::INFLIGHT_MAX) entries are under way; the
-//! queue has a bound in bytes, beyond which a write is answered `Busy`.
+//! The write path of a group. A write is queued, batched into one entry with the other writes of its turn, proposed,
+//! applied once committed, and answered.
+//!
+//! At most [`INFLIGHT_MAX`](super::INFLIGHT_MAX) entries are in flight. The queue is bounded in bytes, and a write that
+//! does not fit is answered `Busy`.
 
 use super::expiry::{Deletions, push_expire};
 use super::memory::Change;
@@ -12,7 +14,7 @@ use ringfort_wire::entry::{ENTRY_HEADER_BYTES, Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::level;
 use ringfort_wire::request::Status;
 
-/// Most room for origins that goes from an applied entry to the next batch.
+/// Largest capacity of an applied entry's origins vector that is reused for the next batch.
 const ORIGINS_KEPT: usize = 128;
 
 /// Writes that become one entry.
@@ -25,7 +27,8 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Takes off what goes beyond the bounds of an entry: they became narrower since it was queued. Both have its number.
+    /// Splits off the writes that exceed the entry limits, which may have shrunk since they were queued. Both halves
+    /// keep the batch number.
     fn split_off(&mut self, (bytes_max, ops_max): (usize, usize)) -> Option<Self> {
         let builder = self.builder.split_off(bytes_max, ops_max)?;
         let origins = self.origins.split_off(self.builder.len());
@@ -45,7 +48,7 @@ pub(super) struct Inflight {
 }
 
 impl Group {
-    /// Queues a write; see [`OpKind`]. It is answered when it is applied, or when it cannot be.
+    /// Queues a write; see [`OpKind`]. It is answered once it is applied, or when it is refused or lost.
     pub fn write(&mut self, kind: OpKind, s: Submission<'_>, ports: &mut impl Ports) {
         if !self.raft.is_leader() {
             ports.reply(s.origin, Status::NotLeader(self.leader_hint()));
@@ -55,6 +58,7 @@ impl Group {
             ports.reply(s.origin, Status::Refused(busy));
             return;
         }
+        // An empty queue accepts a write of any size; otherwise an oversized one could never succeed.
         if self.queue_bytes + s.body.len() > self.limits.queue_bytes && self.queue_bytes > 0 {
             ports.reply(s.origin, Status::Busy);
             return;
@@ -109,14 +113,16 @@ impl Group {
         });
     }
 
-    /// Whether the writes of a batch, and of all before it, are applied, or are lost with the office. Their places in the log
-    /// are not known before they are proposed: changes of the members and empty entries come between.
+    /// Whether `batch` and all earlier batches are applied, or were lost with the leadership.
+    ///
+    /// Reads wait for batch numbers because a batch's log index is unknown until it is proposed: membership changes and
+    /// empty entries may come first.
     pub(super) fn is_batch_done(&self, batch: u64) -> bool {
         let queued = self.queue.front().map(|b| b.number);
         self.inflight.front().map(|i| i.batch).or(queued).is_none_or(|oldest| batch < oldest)
     }
 
-    /// Queues the conditional deletion of keys whose time has come.
+    /// Queues deletions of expired keys. Each takes effect only if its key is still expired when it is applied.
     pub(super) fn queue_deletions(&mut self, due: Vec<ExpiredKey>) {
         for key in &due {
             self.push_with(Origin::None, size_of::<u64>() + key.key.len(), |builder| {
@@ -134,14 +140,16 @@ impl Group {
             && !self.raft.is_transferring()
     }
 
-    /// Makes log entries of the queued writes, while fewer than [`INFLIGHT_MAX`](super::INFLIGHT_MAX) are under way.
+    /// Proposes the queued writes as log entries, while fewer than [`INFLIGHT_MAX`](super::INFLIGHT_MAX) are in flight.
     pub fn propose(&mut self, now: Now, ports: &mut impl Ports) {
         self.now_us = now.boot_us;
         self.check_role(ports);
         while self.has_proposable() {
             let Some((mut batch, change)) = self.next_entry(now) else { return };
+            // The leader puts the time and a random seed into the entry, so that applying it is deterministic.
             let log_time = self.stamp(now);
             self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(now.wall_ms | 1);
+            // This node's map may lag behind the log, and the level must never go back.
             let level = self.seats.level.max(self.machine.level());
             let data = batch.builder.finish_at(level, log_time, self.seed);
             self.spare_builder = batch.builder;
@@ -154,7 +162,7 @@ impl Group {
                     origins: batch.origins,
                     change,
                 }),
-                // The engine dropped it, so it is in no log.
+                // The engine dropped the entry, so it is in no log and the writes can safely go to another node.
                 Err(_) => {
                     self.memory.forget(&change);
                     for origin in batch.origins {
@@ -165,8 +173,8 @@ impl Group {
         }
     }
 
-    /// Puts the next entry together: deletions of expired keys, then evictions, then the oldest queued writes. If the writes must
-    /// wait, the deletions go alone. `None`: there is nothing to propose now.
+    /// Builds the next entry: deletions of expired keys, then evictions, then the oldest queued writes. If the writes
+    /// must wait, the deletions go alone. Returns `None` if there is nothing to propose now.
     #[inline]
     fn next_entry(&mut self, now: Now) -> Option<(Batch, Change)> {
         let bounds = self.entry_bounds();
@@ -186,21 +194,24 @@ impl Group {
         }
         let writes = writes.unwrap_or_else(|| {
             change.add_no_writes();
-            // With the number of the writes that follow, the entry keeps no read waiting that `is_batch_done` has let go.
+            // Use the number of the next writes. An older number would block reads that `is_batch_done` has already
+            // released.
             let number = self.queue.front().map_or(self.last_batch + 1, |batch| batch.number);
             Batch { number, ..Batch::default() }
         });
+        // Replies are matched to origins by position, so each deletion needs a placeholder.
         let origins = std::iter::repeat_n(Origin::None, builder.len()).chain(writes.origins).collect();
         builder.append(&writes.builder);
         Some((Batch { number: writes.number, builder, origins }, change))
     }
 
-    /// Takes the oldest queued writes, behind the evictions that make room for them, for an entry that begins with so many
-    /// deletions. `None`: there are none, or they must wait.
+    /// Dequeues the oldest batch, preceded by the evictions that make room for it. `deletions` is the number of
+    /// operations already in the entry. Returns `None` if no writes are queued, or they must wait.
     #[inline]
     fn take_writes(&mut self, deletions: usize, change: &mut Change) -> Option<Batch> {
         if self.awaits_large_writes(self.queue.front()?) {
-            // The deletions go alone as the next entry. It is awaited too, because no new search is made while it is in flight.
+            // Any deletions go alone as the next entry. Wait for that entry too, because no new expiry search starts
+            // while it is in flight.
             self.memory.await_index = self.raft.last_index() + u64::from(deletions != 0);
             return None;
         }
@@ -224,10 +235,12 @@ impl Group {
         !self.inflight.is_empty()
     }
 
+    /// Applies committed entries in order. Those that do not finish in this turn are held for later turns.
     pub(super) fn apply(&mut self, entries: &[LogEntry], ports: &mut impl Ports) -> Result<(), String> {
         let mut applied = None;
         self.long.turns.begin();
         for entry in entries {
+            // Once one entry is held, all later ones must queue behind it.
             match !self.long.holds_entries() && self.apply_entry(entry, ports)? {
                 true => applied = Some(entry.index),
                 false => self.long.hold(entry.clone()),
@@ -237,9 +250,9 @@ impl Group {
         Ok(())
     }
 
-    /// Applies an entry, or goes on with it; returns whether it is whole. Until then it counts as under way.
+    /// Applies an entry, or resumes applying it. Returns whether it is complete; until then it stays in flight.
     pub(super) fn apply_entry(&mut self, entry: &LogEntry, ports: &mut impl Ports) -> Result<bool, String> {
-        // What was proposed at its index in another term is lost.
+        // Fail the proposals that this entry has passed or, if it comes from another term, overwritten.
         self.lose_inflight(entry.index, ports);
         let is_own =
             self.inflight.front().is_some_and(|own| (own.index, own.term) == (entry.index, entry.term));
@@ -252,9 +265,10 @@ impl Group {
         let expired = |store: &Store| (store.expired_keys(), store.expired_fields());
         let (lookups, expired_before) = (self.lookups(), self.store().map_or((0, 0), expired));
         if !is_own && !entry.data.is_empty() {
-            // The leader's time may be behind what this replica has counted on to, and its keys would expire early here.
+            // The proposer's time may be behind this replica's extrapolated time, which would expire keys early here.
             self.floor = super::time::Floor::NONE;
         }
+        // Only the proposer has clients to answer. Each origin is cleared as it is used, so none is answered twice.
         let origins =
             self.inflight.front_mut().filter(|_| is_own).map_or(&mut [][..], |own| &mut own.origins);
         let mut answer = |position: usize, status: Status<'_>| {
@@ -269,6 +283,7 @@ impl Group {
             true => Ok(()),
             false => Err(cannot(&level::too_old("this process", known, level))),
         };
+        // Stop rather than apply an entry that this version might interpret differently from the other replicas.
         check_level(Entry::level_of(&entry.data))?;
         Entry::check_draft(&entry.data).map_err(|other| cannot(&other.data_message()))?;
         let evicted_before = self.machine.evicted_keys();
@@ -279,8 +294,9 @@ impl Group {
             Machine::Meta(m) => m.apply(&entry.data, &mut answer).map_err(|e| e.to_string()),
         }
         .map_err(|e| cannot(&e))?;
-        // That of the meta group rises by an operation.
+        // Check again: an operation in the entry can raise the meta group's level.
         check_level(self.machine.level())?;
+        // Only the proposer counts evictions, expiries and lookups, so that each is counted once per cluster.
         if is_own {
             self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
             let (keys, fields) = self.store().map_or((0, 0), expired);
@@ -294,6 +310,7 @@ impl Group {
             && let Some(own) = self.inflight.pop_front()
         {
             if own.term == self.led_term {
+                // The commit proves that a quorum followed this leader after the entry was proposed.
                 self.lease.confirm(own.term, own.proposed_us);
             }
             self.applied_proposals.push(own.proposed_us);
@@ -306,7 +323,7 @@ impl Group {
         Ok(!self.is_busy())
     }
 
-    /// What was proposed before the index `end` will not be answered here.
+    /// Gives up on the proposals with an index below `end`, and answers their writes with `Retry`.
     #[inline]
     pub(super) fn lose_inflight(&mut self, end: u64, ports: &mut impl Ports) {
         while self.inflight.front().is_some_and(|front| front.index < end)
