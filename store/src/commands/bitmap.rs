@@ -1,4 +1,5 @@
-//! Strings as rows of bits, the highest bit of the first byte first: SETBIT, GETBIT, BITCOUNT, BITPOS, BITOP.
+//! SETBIT, GETBIT, BITCOUNT, BITPOS and BITOP, which treat a string as a bitmap. Bit 0 is the highest bit of the first
+//! byte.
 
 pub(super) mod bitfield;
 
@@ -16,12 +17,12 @@ use crate::{
     task::{BYTES_PER_STEP, Call, Inputs, SEARCH, Started},
 };
 
-/// Bits of the longest value.
+/// Number of bits in a string of the maximum size.
 pub(super) const BITS_MAX: usize = 8 * VALUE_BYTES_MAX;
-/// Bytes that are worked on between two looks at the pace.
+/// Bytes that are processed between two chances to pause.
 const PIECE_BYTES: usize = 32 << 10;
 
-/// Why a command on bits was refused.
+/// An error of a bitmap command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BitError {
     #[error("ERR bit offset is not an integer or out of range")]
@@ -42,19 +43,20 @@ pub(crate) enum BitError {
     ReadOnly,
 }
 
-/// Reads the number of a bit, which is given in units of so many bits.
+/// Parses an offset that is given in units of `unit` bits, and returns it in bits.
 pub(crate) fn parse_bit_offset(text: &[u8], unit: usize) -> Result<usize, BitError> {
     let offset = parse_i64(text).and_then(|n| usize::try_from(n).ok()?.checked_mul(unit));
     offset.filter(|offset| *offset < BITS_MAX).ok_or(BitError::Offset)
 }
 
-/// `SETBIT key offset 0|1`: the bit that was there.
+/// `SETBIT key offset 0|1`: the previous bit.
 pub(super) fn setbit(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, offset, bit] = args else { return Err(CommandError::Arity("setbit")) };
     let offset = parse_bit_offset(offset, 1)?;
     let new = parse_i64(bit).and_then(as_bit).ok_or(BitError::BitToSet)?;
     let (found, value) = store.touch_string(key)?;
     let old = bit_at(value.unwrap_or_default(), offset);
+    // `old` is `None` past the end, so setting even a 0 there extends the string.
     if old != Some(new) {
         store.edit_string(found, offset / 8 + 1, |value| {
             let (byte, mask) = (&mut value[offset / 8], 0x80 >> (offset % 8));
@@ -77,7 +79,7 @@ pub(super) fn getbit(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     Ok(())
 }
 
-/// `BITCOUNT key [start end [BYTE | BIT]]`. As in Redis 7.2, the range of a key that is not there is not looked at.
+/// `BITCOUNT key [start end [BYTE | BIT]]`. As in Redis 7.2, the range is not validated if the key is missing.
 pub(super) fn bitcount(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, range @ ..] = args else { return Err(CommandError::Arity("bitcount")) };
     let bits = match (reader.get(key)?.map(Record::string).transpose()?, range) {
@@ -101,7 +103,8 @@ pub(super) fn bitcount(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Repl
     })
 }
 
-/// `BITPOS key 0|1 [start [end [BYTE | BIT]]]`: the first such bit, or -1. Without an end, zeroes follow the value.
+/// `BITPOS key 0|1 [start [end [BYTE | BIT]]]`: the offset of the first such bit, or -1. Without `end`, the string
+/// counts as padded with zeroes.
 pub(super) fn bitpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, bit, range @ ..] = args else { return Err(CommandError::Arity("bitpos")) };
     let wanted = as_bit(parse(bit)?).ok_or(BitError::BitToFind)?;
@@ -129,7 +132,8 @@ pub(super) fn bitpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     })
 }
 
-/// `BITOP AND|OR|XOR|NOT destination key [key ...]`: the length of the result, which does not expire. An empty one is no key.
+/// `BITOP AND|OR|XOR|NOT destination key [key ...]`: the length of the result. The destination loses its expiry, and is
+/// deleted if the result is empty.
 pub(super) fn bitop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [name, target, keys @ ..] = args else { return Err(CommandError::Arity("bitop")) };
     let operation = Operation::parse(name, keys.len())?;
@@ -165,7 +169,7 @@ impl Operation {
         }
     }
 
-    /// Joins the values of the call's keys. Zeroes follow the shorter ones.
+    /// Combines the strings at the call's keys. Shorter strings count as padded with zeroes.
     async fn join(self, inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Vec<u8>, CommandError> {
         let mut lens = Vec::with_capacity(call.args.len());
         for key in call.args {
@@ -174,6 +178,8 @@ impl Operation {
         }
         let [shortest, longest] = [lens.iter().min(), lens.iter().max()].map(|len| len.copied().unwrap_or(0));
         call.pace.expect(lens.iter().sum::<usize>() / BYTES_PER_STEP).await;
+        // The result starts as zeroes, so AND copies its first source in with OR. Past the shortest source it stays
+        // zero.
         let (mut joined, mut operation) = (vec![0; longest], if self == Self::And { Self::Or } else { self });
         for (key, len) in call.args.iter().zip(lens) {
             for piece in pieces(0..if self == Self::And { shortest } else { len }, PIECE_BYTES) {
@@ -204,7 +210,7 @@ fn as_bit(number: i64) -> Option<bool> {
     matches!(number, 0 | 1).then_some(number == 1)
 }
 
-/// Reads how many bits an index stands for.
+/// Parses BYTE or BIT, and returns the number of bits per index. The default is BYTE.
 fn parse_unit(name: Option<&&[u8]>) -> Result<usize, CommandError> {
     match name {
         Some(name) if is_option(name, "bit") => Ok(1),
@@ -213,7 +219,8 @@ fn parse_unit(name: Option<&&[u8]>) -> Result<usize, CommandError> {
     }
 }
 
-/// The bits between two indexes. Both belong to them; negative ones count from the end, back to the first at most.
+/// Converts two inclusive indexes to a range of bits. A negative index counts from the end, and is clamped to the
+/// start.
 fn bits_between((start, end): (i64, i64), unit: usize, value: &[u8]) -> Range<usize> {
     let len = (8 * value.len() / unit) as i64;
     let from_front = |index: i64| if index < 0 { (len + index).max(0) } else { index };
@@ -229,19 +236,21 @@ fn bit_at(value: &[u8], offset: usize) -> Option<bool> {
     value.get(offset / 8).map(|byte| byte & (0x80 >> (offset % 8)) != 0)
 }
 
-/// The ones among some bits of a value.
+/// Counts the set bits in a bit range of `value`.
 fn count(value: &[u8], bits: &Range<usize>) -> u64 {
     let bytes = value.get(bits.start / 8..bits.end.div_ceil(8)).unwrap_or_default();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else { return 0 };
     let (words, rest) = bytes.as_chunks();
     let words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
     let all: u64 = words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum();
+    // Whole bytes were counted, so subtract the bits of the first and last byte that lie outside the range.
     let (before, behind) = (first & !(0xff >> (bits.start % 8)), last & (0x7f >> ((bits.end - 1) % 8)));
     all - u64::from(before.count_ones() + behind.count_ones())
 }
 
-/// The first of some bits of a value that is the wanted one.
+/// Returns the offset of the first bit in the range that equals `wanted`.
 fn find(value: &[u8], bits: &Range<usize>, wanted: bool) -> Option<usize> {
+    // Skip 64-bit words that cannot contain it, and test the unaligned head and the remainder bit by bit.
     let whole = bits.start.div_ceil(8);
     let words = value.get(whole..bits.end / 8).unwrap_or_default().as_chunks::<8>().0;
     let unwanted = [if wanted { 0 } else { 0xff }; 8];

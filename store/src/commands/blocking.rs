@@ -1,4 +1,4 @@
-//! BLPOP and its kin as they are within a transaction: the timeout is checked, and nobody waits.
+//! BLPOP and the other blocking pops, as they behave inside MULTI: the timeout is validated, but they never block.
 
 use ringfort_resp::{Command, ReplyWriter, timeout};
 
@@ -15,7 +15,7 @@ use crate::{
     types::{ListMut, SortedSetMut, element::Element},
 };
 
-/// Any of them.
+/// Executes any blocking pop without blocking. Replies nil if there is nothing to pop.
 pub(super) fn pop(
     store: &mut Store,
     now_ms: u64,
@@ -25,7 +25,7 @@ pub(super) fn pop(
 ) -> Started {
     let name = command.spec().name;
     let check = |text: &[u8]| timeout::parse_seconds(text, now_ms).map_err(CommandError::Timeout);
-    // Redis looks at the timeout behind all other arguments, and before the keys.
+    // Report errors in Redis's order: the other arguments first, then the timeout, then the types of the keys.
     match (command, args) {
         (Command::BLMPop, [timeout, args @ ..]) => {
             parse_several(args, name, list::End::parse)?;
@@ -50,7 +50,8 @@ pub(super) fn pop(
     }
 }
 
-/// `BLPOP key [key ...] timeout`, `BRPOP`, `BZPOPMIN`, `BZPOPMAX`: the first key that is there, and what was taken of it.
+/// `BLPOP key [key ...] timeout`, `BRPOP`, `BZPOPMIN`, `BZPOPMAX`: the first existing key, and the element popped from
+/// it.
 fn pop_first(store: &mut Store, command: Command, keys: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     for key in keys {
         let place = store.place(key)?;
@@ -68,6 +69,7 @@ fn pop_first(store: &mut Store, command: Command, keys: &[&[u8]], reply: &mut Re
     Ok(())
 }
 
+/// Pops one list element and writes `[key, element]`. Returns `false`, and writes nothing, if the list is empty.
 fn pop_item(list: &mut ListMut, command: Command, key: &[u8], reply: &mut ReplyWriter<'_>) -> bool {
     let end = if command == Command::BLPop { list::End::Left } else { list::End::Right };
     end.pop(list, |item| {
@@ -77,6 +79,7 @@ fn pop_item(list: &mut ListMut, command: Command, key: &[u8], reply: &mut ReplyW
     })
 }
 
+/// Pops one member and writes `[key, member, score]`. Returns `false`, and writes nothing, if the sorted set is empty.
 fn pop_member(set: &mut SortedSetMut, command: Command, key: &[u8], reply: &mut ReplyWriter<'_>) -> bool {
     let view = set.as_sorted_set();
     let n = if command == Command::BZPopMin { 0 } else { view.len().saturating_sub(1) };

@@ -1,4 +1,4 @@
-//! What the commands of all collections share: elements in a reply, and in arguments.
+//! Helpers that the commands of all collection types share, for parsing arguments and writing elements in replies.
 
 pub(super) mod random;
 pub(super) mod scan;
@@ -17,14 +17,15 @@ use crate::{
     },
 };
 
-/// Fewest bytes of an element in a reply.
+/// Minimum size of an element in a reply, in bytes.
 pub(super) const REPLY_ELEMENT_BYTES_MIN: usize = "$0\r\n\r\n".len();
 
-/// From so many parts on a reply gets its room in advance, so much for each.
+/// Number of parts from which a reply's buffer is reserved in advance.
 const RESERVED_PARTS_MIN: usize = 1 << 15;
+/// Bytes reserved for each part of such a reply.
 const RESERVED_PART_BYTES: usize = 48;
 
-/// Writes an element.
+/// Writes an element as a bulk string.
 pub(super) fn write_element(element: Element<'_>, reply: &mut ReplyWriter<'_>) {
     reply.bulk(element.text(&mut Digits::default()));
 }
@@ -37,19 +38,21 @@ pub(super) fn write_optional(element: Option<Element<'_>>, reply: &mut ReplyWrit
     }
 }
 
-/// Refuses what would not fit a reply, before any of it is written. An element never takes fewer bytes there than encoded.
+/// Rejects a reply above [`REPLY_BYTES_MAX`]. Callers can check the encoded size before writing anything, because an
+/// element is never shorter in a reply than in its encoding.
 pub(super) fn check_reply_len(encoded_len: usize) -> Done {
     if encoded_len <= REPLY_BYTES_MAX { Ok(()) } else { Err(CommandError::ElementsTooLong) }
 }
 
 impl Call<'_> {
-    /// Refuses a reply that has become longer than [`REPLY_BYTES_MAX`].
+    /// Fails if the reply has grown beyond [`REPLY_BYTES_MAX`].
     #[inline]
     pub(super) fn check_reply_len(&self) -> Done {
         check_reply_len(self.reply.len() - self.start)
     }
 
-    /// Makes room for so many short parts: a reply of megabytes that must grow is copied in one piece.
+    /// Reserves room for `len` short parts, because growing a reply of megabytes would copy it without a chance to
+    /// pause.
     #[inline]
     pub(super) fn reserve(&mut self, len: usize) {
         if RESERVED_PARTS_MIN <= len {
@@ -57,7 +60,7 @@ impl Call<'_> {
         }
     }
 
-    /// Has `write` write a part of the reply, and counts it.
+    /// Writes one part of the reply with `write`, and counts the work. The caller awaits the returned pause.
     ///
     /// # Errors
     /// The reply has become too long.
@@ -69,7 +72,7 @@ impl Call<'_> {
         Ok(self.pace.spend(1 + (self.reply.len() - before) / BYTES_PER_STEP))
     }
 
-    /// The same for many parts, at least `len`.
+    /// Writes each of `parts` with `write`, pausing as needed. `len` is a lower bound on their number.
     pub(super) async fn write_all<T>(
         &mut self,
         len: usize,
@@ -84,7 +87,7 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Writes an array with the answer for each of the call's arguments. `answer` searches for one, in `search_steps`.
+    /// Writes an array with one answer per argument of the call. Each call of `answer` is charged `search_steps`.
     pub(super) async fn answer_each(
         &mut self,
         search_steps: usize,
@@ -99,7 +102,7 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Has `head` write what stands before all parts: their number may be known only behind the last one.
+    /// Inserts what `head` writes at the start of the reply, for an aggregate whose length is known only at the end.
     pub(super) fn write_head(&mut self, head: impl FnOnce(&mut ReplyWriter<'_>)) {
         let tail = self.reply.len();
         head(&mut self.reply);
@@ -107,7 +110,7 @@ impl Call<'_> {
     }
 }
 
-/// `HDEL key field [field ...]`, `SREM`, `ZREM`: how many were there. `remove` takes so many steps.
+/// `HDEL key field [field ...]`, `SREM`, `ZREM`: the number of elements removed. `steps` is the cost of one `remove`.
 pub(super) fn remove_each<C: Collection + 'static>(
     store: &mut Store,
     name: &'static str,
@@ -123,7 +126,7 @@ pub(super) fn remove_each<C: Collection + 'static>(
         for text in call.args {
             let (scan_steps, is_removed) = (collection.scan_steps(), remove(collection, Element::new(text)));
             removed += i64::from(is_removed);
-            // A search in a compact collection that succeeds ends half way on average.
+            // A successful search in a compact collection stops halfway on average.
             call.pace.spend(if is_removed { steps + scan_steps / 2 } else { SEARCH / 2 + scan_steps }).await;
         }
         call.reply.integer(removed);
@@ -131,24 +134,24 @@ pub(super) fn remove_each<C: Collection + 'static>(
     })
 }
 
-/// Reads how many elements LPOP, SPOP and ZPOPMIN are asked for.
+/// Parses the count argument of LPOP, SPOP or ZPOPMIN.
 pub(super) fn parse_count(text: &[u8]) -> Result<usize, CommandError> {
     parse_i64(text).and_then(|count| usize::try_from(count).ok()).ok_or(CommandError::NotPositive)
 }
 
-/// How elements are written that have something behind them.
+/// The reply layout for elements that have a value or a score.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// Without it.
+    /// Elements only, without their values.
     Alone,
     /// Element, value, element, value, ...
     Flat,
-    /// Each with its value in an array of its own.
+    /// One two-item array per element and its value, as in RESP3.
     Paired,
 }
 
 impl Shape {
-    /// What a client gets that asked for values, or did not.
+    /// Chooses the layout from the client's protocol, and from whether it asked for values.
     pub(super) fn new(has_values: bool, reply: &ReplyWriter<'_>) -> Self {
         match (has_values, reply.protocol()) {
             (false, _) => Self::Alone,
@@ -157,7 +160,7 @@ impl Shape {
         }
     }
 
-    /// Writes what stands before so many entries.
+    /// Writes the array header for `count` entries.
     pub(super) fn write_head(self, count: usize, reply: &mut ReplyWriter<'_>) {
         reply.array(if self == Self::Flat { 2 * count } else { count });
     }
@@ -179,10 +182,11 @@ impl Shape {
     }
 }
 
-/// Reads what LMPOP and ZMPOP are asked for: `numkeys key [key ...] END [COUNT count]`. Returns the keys, the end and the count.
+/// Parses the arguments of LMPOP or ZMPOP: `numkeys key [key ...] END [COUNT count]`. Returns the keys, the end and the
+/// count.
 ///
 /// # Errors
-/// It is anything else.
+/// The arguments do not have this form, or a number is not positive.
 pub(super) fn parse_several<'a, 'b, E>(
     args: &'a [&'b [u8]],
     name: &'static str,

@@ -11,11 +11,12 @@ use ringfort_resp::{ReplyWriter, level};
 use super::{Done, is_option, server::parse_database};
 use crate::{Event, Store, error::CommandError, keyspace::Reader};
 
-/// `DEL key [key ...]`, `UNLINK key [key ...]`: how many were there.
+/// `DEL key [key ...]`, `UNLINK key [key ...]`: the number of keys removed.
 pub(super) fn del(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     if args.is_empty() {
         return Err(CommandError::Arity("del"));
     }
+    // Locate all keys first, so that a key of another partition fails the command before anything is deleted.
     let places = args.iter().map(|key| store.place(key)).collect::<Result<Vec<_>, _>>()?;
     let mut deleted = 0;
     for (place, key) in places.into_iter().zip(args) {
@@ -27,7 +28,7 @@ pub(super) fn del(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut Re
     Ok(())
 }
 
-/// `EXISTS key [key ...]`, `TOUCH key [key ...]`: how many are there; a key named twice counts twice.
+/// `EXISTS key [key ...]`, `TOUCH key [key ...]`: the number of existing keys. A key named twice counts twice.
 pub(super) fn exists(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     if args.is_empty() {
         return Err(CommandError::Arity("exists"));
@@ -64,7 +65,7 @@ pub(super) fn rename(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
     Ok(())
 }
 
-/// `RENAMENX key newkey`: whether it was renamed.
+/// `RENAMENX key newkey`: 1 if the key was renamed, 0 if `newkey` exists.
 pub(super) fn renamenx(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [source, target] = args else { return Err(CommandError::Arity("renamenx")) };
     let is_renamed = if source == target {
@@ -77,7 +78,7 @@ pub(super) fn renamenx(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &m
     Ok(())
 }
 
-/// `COPY source destination [DB database] [REPLACE]`: whether it was copied.
+/// `COPY source destination [DB database] [REPLACE]`: 1 if the key was copied, otherwise 0.
 pub(super) fn copy(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [source, target, options @ ..] = args else { return Err(CommandError::Arity("copy")) };
     let CopyOptions { database, is_replace } = CopyOptions::parse(options, store.database, store.level)?;
@@ -94,7 +95,7 @@ pub(super) fn copy(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut R
     Ok(())
 }
 
-/// `MOVE key database`: whether it was moved.
+/// `MOVE key database`: 1 if the key was moved, otherwise 0.
 pub(super) fn move_key(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, database] = args else { return Err(CommandError::Arity("move")) };
     let database = parse_database(database)?;
@@ -111,14 +112,13 @@ pub(super) fn move_key(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &m
     Ok(())
 }
 
-/// Refuses a key that does not exist.
+/// Fails with `NoSuchKey` unless the key exists.
 fn find_for_rename(store: &mut Store, now_ms: u64, key: &[u8]) -> Done {
     let place = store.place(key)?;
     store.touch(place, key, now_ms).map(|_| ()).ok_or(CommandError::NoSuchKey)
 }
 
-/// Moves a record with its expiry to another key; returns whether it did, which without `is_replace` it does only to a
-/// key that does not exist.
+/// Moves a record and its expiry to another key. Returns `false` if the target exists and `is_replace` is not set.
 fn move_record(
     store: &mut Store,
     now_ms: u64,
@@ -135,15 +135,15 @@ fn move_record(
     Ok(true)
 }
 
-/// What stands behind the keys of COPY.
+/// The options of COPY.
 pub(crate) struct CopyOptions {
-    /// That of the destination.
+    /// Database of the destination key.
     pub(crate) database: u8,
     is_replace: bool,
 }
 
 impl CopyOptions {
-    /// Reads those of a command in `database`, as a feature level does.
+    /// Parses the options of a COPY that runs in `database`. Below feature level `TRANSACTIONS`, DB accepts only 0.
     pub(crate) fn parse(args: &[&[u8]], database: u8, level: u16) -> Result<Self, CommandError> {
         let mut options = Self { database, is_replace: false };
         let mut args = args.iter();

@@ -12,10 +12,10 @@ use crate::{
     types::hyperloglog::{Hit, Sketch, SketchBuf, Union},
 };
 
-/// Most elements that are added without a look at the pace.
+/// Maximum number of elements that PFADD adds without a chance to pause.
 const AT_ONCE_MAX: usize = 128;
 
-/// `PFADD key [element ...]`: whether the key is new or a register has changed.
+/// `PFADD key [element ...]`: 1 if the key was created or a register changed, otherwise 0.
 pub(super) fn pfadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, elements @ ..] = args else { return Err(CommandError::Arity("pfadd")) };
     let (found, value) = store.touch_string(key)?;
@@ -25,6 +25,7 @@ pub(super) fn pfadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
         return store.compute_of_strings(&[], args, reply, add_many, finish);
     }
     let hits = elements.iter().map(|element| Hit::of(element));
+    // A dense sketch is updated in place. A sparse one can change size or prove corrupt, so a copy is updated.
     if sketch.is_dense() {
         store.edit_string(found, 0, |sketch| {
             hits.for_each(|hit| is_changed |= hit.raise_dense(sketch));
@@ -44,7 +45,8 @@ pub(super) fn pfadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
     Ok(None)
 }
 
-/// `PFCOUNT key [key ...]`. It is a read: unlike Redis it leaves no count in the sketch.
+/// `PFCOUNT key [key ...]`: the estimated cardinality. It is a pure read: unlike Redis, it caches no count in the
+/// sketch.
 pub(super) fn pfcount(reader: &mut Reader<'_>, keys: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     if let [key] = keys {
         let sketch = Sketch::open(reader.get(key)?.map(Record::string).transpose()?)?;
@@ -69,7 +71,7 @@ pub(super) fn pfmerge(store: &mut Store, keys: &[&[u8]], reply: &mut ReplyWriter
     store.compute_of_strings(keys, keys, reply, merge, finish)
 }
 
-/// What stores the new sketch of a key, if there is one.
+/// Returns a closure that stores a new sketch at `key`. Given `None`, the closure leaves the key unchanged.
 fn replace(
     store: &Store,
     key: &[u8],
@@ -110,7 +112,7 @@ async fn merge(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Option<SketchB
     Ok(Some(sketch))
 }
 
-/// The union of the call's keys, and whether any of them is dense.
+/// Returns the union of the sketches at the call's keys, and whether any of them is dense.
 async fn unite(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<(Union, bool), CommandError> {
     call.pace.spend(Union::STEPS).await;
     let (mut union, mut is_dense) = (Union::new(), false);

@@ -1,5 +1,13 @@
-//! Command execution: one file per family. Each function checks its arguments, acts and writes one reply; one that
-//! returns an error has written nothing and changed nothing but for removing expired keys that it touched.
+//! Executes Redis commands on a store, with one module per command group.
+//!
+//! Each command function checks its arguments, acts, and writes one reply. Its doc comment gives the syntax and, after
+//! a colon, the reply. Work that grows with a collection is counted in *steps* and can pause; see [`crate::task`].
+//!
+//! # Invariants
+//! - A function that returns an error has written no reply and changed nothing, except for removing expired keys that
+//!   it touched.
+//! - A read that meets an expired key records it in `reader.expired` and writes no reply, so that the key can be
+//!   removed first. That is why reads check `reader.expired` before they reply.
 
 mod bitmap;
 mod blocking;
@@ -27,15 +35,16 @@ pub(crate) use zset::ranges::Query as RangeQuery;
 
 use crate::{ApplyContext, Store, error::CommandError, keyspace::Reader, task::Started};
 
+/// The outcome of a command that cannot become a task. `Ok` means that it has finished.
 type Done = Result<(), CommandError>;
 
 /// Whether the command is served by [`read`].
 pub(crate) fn is_read(command: Command) -> bool {
-    // Of XGROUP only the subcommands say that they write.
+    // The command table marks only the subcommands of XGROUP as writes, not XGROUP itself.
     !command.spec().is_write && command != Command::XGroup
 }
 
-/// Whether a read of a key counts as a use of it, for eviction. As in Redis, questions about a key do not.
+/// Whether a read counts as an access to its key, for eviction. As in Redis, reading only a key's metadata does not.
 pub(crate) fn is_use(command: Command) -> bool {
     !matches!(
         command,
@@ -101,7 +110,7 @@ pub(crate) fn write(
     done.map(|()| None)
 }
 
-/// The same for those that may take long.
+/// Starts a write that [`write()`] does not handle itself. Most of these can take long, and may return a task.
 #[inline(never)]
 fn begin(
     store: &mut Store,
@@ -178,7 +187,7 @@ fn begin(
     }
 }
 
-/// Executes a command that changes nothing. Writes no reply when the reader met keys past their expiry.
+/// Executes a read-only command. Writes no reply if the reader met expired keys.
 pub(crate) fn read(
     reader: &mut Reader<'_>,
     command: Command,
@@ -263,32 +272,33 @@ pub(crate) fn read(
     }
 }
 
-/// Whether an argument is the option `name`, in any case. As in Redis, which compares C strings, a zero byte ends it.
+/// Whether an argument is the option `name`, ignoring case. As in Redis, which compares C strings, a zero byte ends the
+/// argument.
 fn is_option(arg: &[u8], name: &str) -> bool {
-    // Only the beginning is looked at: the argument may have megabytes, and is compared with many names.
+    // Check only the prefix: the argument may be megabytes long, and is compared with many names.
     arg.split_at_checked(name.len()).is_some_and(|(start, rest)| {
         rest.first().is_none_or(|byte| *byte == 0) && start.eq_ignore_ascii_case(name.as_bytes())
     })
 }
 
-/// The argument up to its first zero byte.
+/// Returns the argument up to its first zero byte, as Redis's C string functions see it.
 fn c_str(arg: &[u8]) -> &[u8] {
     arg.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
 #[cfg(test)]
 pub(super) mod testing {
-    //! A store and a clock, driven by lines of text.
+    //! A test harness: a store and a clock, driven by command lines.
 
     use ringfort_resp::{Command, Protocol, ReplyWriter};
     use ringfort_ring::SLOTS;
 
     use crate::{ApplyContext, ExpiredKey, Store};
 
-    /// The log time at which every test begins.
+    /// The log time at which every test starts.
     pub(crate) const START_MS: u64 = 1_700_000_000_000;
 
-    /// What every test passes but for the time.
+    /// The apply context of tests that need no particular time or seed.
     pub(crate) const CONTEXT: ApplyContext = ApplyContext { log_time_ms: START_MS, seed: 0 };
 
     /// Applies a command without the checks of [`Session::run`], which would take long with many keys or elements.
@@ -296,11 +306,11 @@ pub(super) mod testing {
         store.apply(&CONTEXT, command, args, &mut ReplyWriter::new(&mut Vec::new(), Protocol::Resp2));
     }
 
-    /// A store of all slots at a log time.
+    /// A store under test, by default of all slots, with its current log time.
     pub(crate) struct Session {
         pub(crate) store: Store,
         pub(crate) now_ms: u64,
-        /// Of the last operation.
+        /// Random seed of the last command. Incremented for each command.
         pub(crate) seed: u64,
         pub(crate) protocol: Protocol,
     }
@@ -310,13 +320,14 @@ pub(super) mod testing {
             Self { store: Store::new(0, SLOTS - 1), now_ms: START_MS, seed: 0, protocol: Protocol::Resp2 }
         }
 
-        /// One of the slot of `{t}` alone, which is quick to check.
+        /// Creates a session whose store has only the slot of `{t}`, so that checking its invariants is fast.
         pub(crate) fn of_tag() -> Self {
             let slot = ringfort_ring::slot_of(b"{t}").0;
             Self { store: Store::new(slot, slot), ..Self::new() }
         }
 
-        /// Applies one line (words divided by one space); the reply without its last line break, others as `|`.
+        /// Applies one command line, split at single spaces. Returns the reply with `|` for each line break but the
+        /// last.
         pub(crate) fn run(&mut self, line: &str) -> String {
             if let Some(database) = line.strip_prefix("SELECT ") {
                 self.store.select(database.parse().unwrap());
@@ -336,7 +347,7 @@ pub(super) mod testing {
             out
         }
 
-        /// Reads with one line.
+        /// Runs one command line as a read. Returns the reply, formatted as by `run`, and the expired keys that it met.
         pub(crate) fn read(&self, line: &str) -> (String, Vec<ExpiredKey>) {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             let (mut out, mut expired) = (Vec::new(), Vec::new());
@@ -345,7 +356,7 @@ pub(super) mod testing {
             (String::from_utf8(out).unwrap().trim_end().replace("\r\n", "|"), expired)
         }
 
-        /// Applies each line of a script `command -> reply` and compares.
+        /// Applies each `command -> reply` line of a script, and asserts the reply.
         pub(crate) fn script(&mut self, script: &str) {
             for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
                 let (command, reply) = line.split_once(" -> ").expect("a line is `command -> reply`");

@@ -1,11 +1,11 @@
-//! DBSIZE, FLUSHALL, FLUSHDB, SWAPDB: whole databases of the partition.
+//! DBSIZE, FLUSHALL, FLUSHDB and SWAPDB, which act on whole databases of the partition.
 
 use ringfort_resp::{Command, ReplyWriter};
 
 use super::{Done, is_option};
 use crate::{DATABASES, Store, error::CommandError, keyspace::Reader, number::parse_i64};
 
-/// `DBSIZE`: the number of keys of this partition; as in Redis, those past their expiry count until they are removed.
+/// `DBSIZE`: the number of keys in this partition. As in Redis, expired keys count until they are removed.
 pub(super) fn dbsize(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     if !args.is_empty() {
         return Err(CommandError::Arity("dbsize"));
@@ -14,8 +14,10 @@ pub(super) fn dbsize(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     Ok(())
 }
 
-/// For INFO: of each database the number of its keys, and of those with an expiry. If any hash has fields that expire, the
-/// numbers of such hashes follow: all proxies know that form then.
+/// Reports key counts for INFO: for each database, the number of keys and the number of keys with an expiry.
+///
+/// If any hash has expiring fields, the number of such hashes in each database follows. By then all proxies understand
+/// this longer form.
 pub(super) fn keyspace(reader: &mut Reader<'_>, reply: &mut ReplyWriter<'_>) -> Done {
     let timed_len =
         |database| reader.store().databases().get(database).map_or(0, |keys| keys.tables.timed_len());
@@ -29,7 +31,8 @@ pub(super) fn keyspace(reader: &mut Reader<'_>, reply: &mut ReplyWriter<'_>) -> 
     Ok(())
 }
 
-/// `FLUSHALL [ASYNC | SYNC]`, `FLUSHDB [ASYNC | SYNC]`: both modes remove the keys at once and free the memory step by step.
+/// `FLUSHALL [ASYNC | SYNC]`, `FLUSHDB [ASYNC | SYNC]`. Both modes remove the keys at once and free the memory
+/// incrementally.
 pub(super) fn flush(
     store: &mut Store,
     command: Command,
@@ -59,7 +62,7 @@ pub(super) fn swapdb(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     Ok(())
 }
 
-/// The database that an argument names.
+/// Parses a database index, and checks its range.
 pub(super) fn parse_database(arg: &[u8]) -> Result<u8, CommandError> {
     checked_database(parse_i32(arg)?)
 }

@@ -28,6 +28,7 @@ pub(super) fn get(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWrit
         return Ok(());
     };
     let value = record.string()?;
+    // A large value is shared with the caller instead of copied, so only its header is written here.
     match reader.take_large(record) {
         Some(bytes) => reply.bulk_head(bytes),
         None => reply.bulk(value),
@@ -40,6 +41,7 @@ pub(super) fn mget(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     if args.is_empty() {
         return Err(CommandError::Arity("mget"));
     }
+    // As in Redis, a key of another type yields nil rather than an error.
     let mut value = |key: &&[u8]| Ok(reader.get(key)?.and_then(|record| record.string().ok()));
     let values = args.iter().map(&mut value).collect::<Result<Vec<_>, CommandError>>()?;
     if reader.expired.is_empty() {
@@ -56,7 +58,7 @@ pub(super) fn mget(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     Ok(())
 }
 
-/// `MSET key value [key value ...]`: all or nothing.
+/// `MSET key value [key value ...]`. Sets all keys or, after an error, none.
 pub(super) fn mset(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     for (place, [key, value]) in place_pairs(store, args, "mset")? {
         store.put(place, Content::new(place.name(key), value, None));
@@ -65,7 +67,7 @@ pub(super) fn mset(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
     Ok(())
 }
 
-/// `MSETNX key value [key value ...]`: whether all were set, which they are when none of the keys exists.
+/// `MSETNX key value [key value ...]`: 1 if all keys were set, or 0 if one already exists and none was set.
 pub(super) fn msetnx(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let pairs = place_pairs(store, args, "msetnx")?;
     let is_free = pairs.iter().all(|(place, [key, _])| store.touch(*place, key, now_ms).is_none());
@@ -78,9 +80,10 @@ pub(super) fn msetnx(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
     Ok(())
 }
 
-/// A key and a value to be written, and where.
+/// A key's place in the store, with the key and the value to write.
 type PlacedPair<'a> = (KeyPlace, [&'a [u8]; 2]);
 
+/// Validates and locates all pairs before any is written, so that an error leaves no partial write.
 fn place_pairs<'a>(
     store: &Store,
     args: &[&'a [u8]],
@@ -133,7 +136,7 @@ pub(super) fn append(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
     check_value_len(len)?;
     match old_len {
         None => store.put(place, Content::new(place.name(key), suffix, None)),
-        // As in Redis, it counts as a change.
+        // As in Redis, appending nothing still counts as a write to the key.
         Some(_) if suffix.is_empty() => store.changes.push_written(place.name(key)),
         Some(_) => store.append(place, key, suffix),
     }
@@ -141,6 +144,7 @@ pub(super) fn append(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
     Ok(())
 }
 
+/// Adds `increment` to an integer string, keeps its expiry, and replies with the sum. A missing key counts as 0.
 fn add(store: &mut Store, now_ms: u64, key: &[u8], increment: i64, reply: &mut ReplyWriter<'_>) -> Done {
     let place = store.place_for_write(key)?;
     let old = store.touch(place, key, now_ms);
@@ -153,7 +157,7 @@ fn add(store: &mut Store, now_ms: u64, key: &[u8], increment: i64, reply: &mut R
     Ok(())
 }
 
-/// Writes the value of a string, or nil without a record; an error has written nothing.
+/// Writes a string record's value, or nil for `None`. Fails without writing if the record has another type.
 pub(super) fn write_string(record: Option<Record<'_>>, reply: &mut ReplyWriter<'_>) -> Done {
     write_value(record.map(Record::string).transpose()?, reply);
     Ok(())
@@ -195,7 +199,7 @@ mod tests {
             session.run(line);
             assert_eq!(large.as_ref().unwrap().as_ref(), value, "{line}");
         }
-        // All else is copied.
+        // Other commands, and GET of a small value, copy the value into the reply.
         session.run_args(Command::Set, &[b"k", &value]);
         let (reply, large) = read(&session, Command::MGet, &[b"k"]);
         assert!(large.is_none() && value.len() < reply.len());

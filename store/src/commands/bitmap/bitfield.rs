@@ -1,4 +1,4 @@
-//! Integers of any width at any bit of a string: BITFIELD, BITFIELD_RO.
+//! BITFIELD and BITFIELD_RO, which access integers of any width at any bit offset of a string.
 
 use ringfort_resp::ReplyWriter;
 
@@ -17,6 +17,7 @@ pub(crate) fn bitfield(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &m
     let [key, args @ ..] = args else { return Err(CommandError::Arity("bitfield")) };
     let accesses = Accesses::parse(args)?;
     store.count_work(args.len());
+    // With only GETs, the command must not create or extend the key.
     let Some(len_min) = accesses.written_len() else {
         let record = store.touch_to_read(store.place(key)?, key, now_ms);
         accesses.read(record.map_or(Ok(&[][..]), Record::string)?, reply);
@@ -42,7 +43,7 @@ pub(crate) fn bitfield_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut R
     Ok(())
 }
 
-/// What BITFIELD is asked for, in its order.
+/// The operations of one BITFIELD command, in order.
 #[derive(Debug)]
 pub(crate) struct Accesses(Vec<(Field, Action, Overflow)>);
 
@@ -53,7 +54,7 @@ enum Action {
     Add(i64),
 }
 
-/// What becomes of a number that does not fit its field.
+/// How to handle a number that does not fit its field.
 #[derive(Debug, Clone, Copy)]
 enum Overflow {
     Wrap,
@@ -61,7 +62,7 @@ enum Overflow {
     Fail,
 }
 
-/// Up to 64 bits, the highest one first.
+/// An integer of up to 64 bits within a string, most significant bit first. Offset and width are in bits.
 #[derive(Debug, Clone, Copy)]
 struct Field {
     offset: usize,
@@ -70,7 +71,7 @@ struct Field {
 }
 
 impl Accesses {
-    /// Reads what stands behind the key.
+    /// Parses the arguments after the key.
     pub(crate) fn parse(mut args: &[&[u8]]) -> Result<Self, CommandError> {
         let (mut all, mut overflow) = (Vec::with_capacity(args.len() / 3), Overflow::Wrap);
         while let [name, rest @ ..] = args {
@@ -99,7 +100,7 @@ impl Accesses {
         Ok(Self(all))
     }
 
-    /// Bytes up to the end of the last field that is written; `None`: all are read.
+    /// Returns the string length, in bytes, that the writes need. `None` if all operations are GETs.
     pub(crate) fn written_len(&self) -> Option<usize> {
         self.0.iter().filter(|(_, action, _)| *action != Action::Get).map(|(field, ..)| field.end()).max()
     }
@@ -109,7 +110,7 @@ impl Accesses {
         self.0.iter().for_each(|(field, ..)| reply.integer(field.get(value)));
     }
 
-    /// Returns whether any of them changed the value, which is long enough.
+    /// Executes the operations, and returns whether any changed `value`. It must have at least `written_len` bytes.
     fn write(&self, value: &mut [u8], reply: &mut ReplyWriter<'_>) -> bool {
         let mut is_changed = false;
         reply.array(self.0.len());
@@ -118,7 +119,7 @@ impl Accesses {
             let wanted = match action {
                 Action::Get => i128::from(old),
                 Action::Set(number) if field.is_signed => i128::from(number),
-                // As in Redis, a negative number is too large.
+                // As in Redis, a negative number is reinterpreted as unsigned, and so overflows upwards.
                 Action::Set(number) => i128::from(number.cast_unsigned()),
                 Action::Add(number) => i128::from(old) + i128::from(number),
             };
@@ -148,7 +149,7 @@ impl Overflow {
 }
 
 impl Field {
-    /// Reads a type such as `i16`, and an offset in bits or, behind `#`, in such fields.
+    /// Parses a type such as `i16`, and an offset in bits or, with a `#` prefix, in multiples of the field's width.
     fn parse(kind: &[u8], offset: &[u8]) -> Result<Self, BitError> {
         let (is_signed, width) = match c_str(kind).split_first().map(|(sign, width)| (sign, parse_i64(width)))
         {
@@ -160,19 +161,19 @@ impl Field {
         Ok(Self { offset: parse_bit_offset(offset, unit)?, width, is_signed })
     }
 
-    /// The number of the byte behind it.
+    /// Returns the index of the first byte after the field.
     fn end(self) -> usize {
         (self.offset + self.width).div_ceil(8)
     }
 
-    /// Its number; zeroes follow the value.
+    /// Reads the field. Bits past the end of `value` are zero.
     fn get(self, value: &[u8]) -> i64 {
         let bytes = (self.offset / 8..self.end()).map(|at| value.get(at).copied().unwrap_or(0));
         let window = bytes.fold(0, |window, byte| window << 8 | i128::from(byte));
         self.wrap(window >> (8 * self.end() - self.offset - self.width))
     }
 
-    /// Turns those of its bits over that are set in `bits`.
+    /// Inverts the bits of the field that are set in `bits`.
     fn flip(self, value: &mut [u8], bits: i64) {
         let window = (bits as u128) << (128 - self.width) >> (self.offset % 8);
         value[self.offset / 8..self.end()]
@@ -181,7 +182,7 @@ impl Field {
             .for_each(|(byte, bits)| *byte ^= bits);
     }
 
-    /// What the lowest bits of a number mean in it.
+    /// Truncates a number to the field's width, and sign-extends it if the field is signed.
     fn wrap(self, number: i128) -> i64 {
         let spare = 64 - self.width;
         if self.is_signed {
@@ -191,6 +192,7 @@ impl Field {
         }
     }
 
+    /// Fits a number into the field according to `overflow`. Returns `None` if it overflows under FAIL.
     fn fit(self, number: i128, overflow: Overflow) -> Option<i64> {
         let max = (1 << (self.width - usize::from(self.is_signed))) - 1;
         let nearest = number.clamp(if self.is_signed { -max - 1 } else { 0 }, max);

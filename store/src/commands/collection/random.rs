@@ -1,4 +1,4 @@
-//! Random elements of collections.
+//! Draws random elements from a collection, for SRANDMEMBER, HRANDFIELD, ZRANDMEMBER and SPOP.
 
 use std::collections::BTreeSet;
 
@@ -15,26 +15,26 @@ use crate::{
     types::element::Element,
 };
 
-/// Most elements that a command draws when one may come several times: all are held until the last one is drawn.
+/// Maximum number of elements drawn with repetition. All of them are held in memory until the last is drawn.
 const REPEATED_MAX: usize = 1 << 20;
 
-/// To find an entry by its number takes as long as to walk over so many.
+/// Number of entries that can be iterated in the time of one lookup by index.
 const WALKED_PER_SEARCH: usize = 32;
 
 /// How many random elements a client asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// So many, or all, each once.
+    /// Up to this many distinct elements (a non-negative count).
     Distinct(usize),
-    /// Exactly so many; one may come several times.
+    /// Exactly this many elements, with repetition (a negative count).
     Repeated(usize),
 }
 
 impl Wanted {
-    /// Reads the argument of HRANDFIELD and SRANDMEMBER.
+    /// Parses the count argument of HRANDFIELD, SRANDMEMBER or ZRANDMEMBER.
     ///
     /// # Errors
-    /// It is no integer, or the one whose negation is none.
+    /// The count is not an integer, or is `i64::MIN`, which cannot be negated.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, CommandError> {
         let count = parse_i64(text).ok_or(CommandError::NotInteger)?;
         let magnitude = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
@@ -45,7 +45,7 @@ impl Wanted {
         }
     }
 
-    /// How many these are of a collection of `len` entries, if there may be that many in a reply.
+    /// Returns how many elements to draw from a collection of `len` entries. Fails if that is too many for one reply.
     pub(crate) fn count(self, len: usize) -> Result<usize, CommandError> {
         let (count, max) = match self {
             Self::Distinct(count) => (count.min(len), usize::MAX),
@@ -56,20 +56,20 @@ impl Wanted {
     }
 }
 
-/// What SRANDMEMBER, HRANDFIELD and ZRANDMEMBER are asked for behind the key.
+/// The arguments after the key of SRANDMEMBER, HRANDFIELD or ZRANDMEMBER.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Draw {
-    /// `None`: one element, by itself.
+    /// The count. `None` asks for a single element, which is returned without an array.
     wanted: Option<Wanted>,
-    /// Whether what stands behind an element comes with it.
+    /// Whether each element is returned with its value or score.
     has_values: bool,
 }
 
 impl Draw {
-    /// Reads `[count [OPTION]]`.
+    /// Parses `[count [OPTION]]`, where `name` is the option that asks for values.
     ///
     /// # Errors
-    /// It is anything else, or more than any reply could hold.
+    /// The arguments do not have this form, or the count is out of range.
     pub(crate) fn parse(options: &[&[u8]], name: &str) -> Result<Self, CommandError> {
         let wanted = options.first().map(|count| Wanted::parse(count)).transpose()?;
         let has_values = match options {
@@ -86,7 +86,7 @@ impl Draw {
         Ok(Self { wanted, has_values })
     }
 
-    /// Draws from a collection and writes the reply. For the arguments see [`entries_at`].
+    /// Draws from a collection of `len` entries and writes the reply. [`entries_at`] describes `nth` and `all`.
     pub(crate) async fn write<'a, V: Copy>(
         self,
         mut random: u64,
@@ -116,14 +116,14 @@ impl Draw {
     }
 }
 
-/// One of the numbers below `len`, each as likely as any other.
+/// Returns a uniformly random number in `0..len`.
 fn random_below(random: &mut u64, len: usize) -> usize {
     ((u128::from(next_random(random)) * len as u128) >> 64) as usize
 }
 
-/// So many of the numbers below `len`, each once, ascending. All choices are equally likely.
+/// Draws `count` distinct numbers from `0..len`, in ascending order. Every subset is equally likely.
 pub(crate) async fn distinct(random: &mut u64, len: usize, count: usize, pace: &mut Pace) -> Vec<usize> {
-    // Where most are wanted, those are drawn that are not.
+    // If more than half are wanted, draw the numbers to leave out instead, so that collisions stay rare.
     let is_most = len / 2 < count;
     let mut drawn = BTreeSet::new();
     while drawn.len() < if is_most { len - count } else { count } {
@@ -139,9 +139,9 @@ pub(crate) async fn distinct(random: &mut u64, len: usize, count: usize, pace: &
     numbers
 }
 
-/// The entries of a collection whose numbers these are. They ascend, and one may come several times.
+/// Returns the entries at the indexes `numbers`, which must be sorted and may repeat.
 ///
-/// `nth` finds one entry, `all` walks over all of them: what takes less time is used.
+/// `nth` looks up one entry and `all` iterates over all `len` of them. The cheaper of the two is used.
 pub(crate) async fn entries_at<T: Copy>(
     numbers: Vec<usize>,
     len: usize,
@@ -153,6 +153,7 @@ pub(crate) async fn entries_at<T: Copy>(
     let (mut entries, mut passed, mut last) = (Vec::with_capacity(numbers.len()), 0, None);
     for n in numbers {
         let steps = if is_walk { n + 2 - passed } else { WALKED_PER_SEARCH };
+        // A repeated index reuses the last entry, because the iterator cannot go back.
         if passed <= n {
             last = if is_walk { all.nth(n - passed) } else { nth(n) };
             passed = n + 1;
@@ -163,7 +164,7 @@ pub(crate) async fn entries_at<T: Copy>(
     entries
 }
 
-/// So many random entries of a collection, one maybe several times, in random order. For the rest see [`entries_at`].
+/// Draws `count` entries with repetition, in random order. [`entries_at`] describes `nth` and `all`.
 async fn repeated<T: Copy>(
     random: &mut u64,
     len: usize,
@@ -175,6 +176,7 @@ async fn repeated<T: Copy>(
     let mut numbers: Vec<usize> = (0..count).map(|_| random_below(random, len)).collect();
     pace.sort(&mut numbers, 0, usize::cmp).await;
     let mut entries = entries_at(numbers, len, nth, all, pace).await;
+    // The indexes were sorted for the lookup, so shuffle the entries (Fisher-Yates).
     for i in (1..entries.len()).rev() {
         entries.swap(i, random_below(random, i + 1));
         pace.spend(1).await;

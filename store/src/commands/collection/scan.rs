@@ -1,8 +1,9 @@
 //! HSCAN, SSCAN and ZSCAN.
 //!
-//! The cursor of a large collection is one more than the position of the last element, its position being the first 53 bits of
-//! its hash: as many as JavaScript's numbers hold exactly. It depends on the element alone, so it stays good whatever happens
-//! to others, to the leader, or to the process. A compact collection comes at once, as in Redis.
+//! An element's *position* is the top 53 bits of its hash, the most that a JavaScript number holds exactly. The cursor
+//! of a large collection is the position of the last element examined, plus one. It depends on that element alone, so
+//! it survives changes to other elements, leader changes and restarts. A compact collection is returned in one call, as
+//! in Redis.
 
 use ringfort_resp::{Command, DoubleText, Glob, GlobProgress, ReplyWriter, ScanArgs, ScanError, level};
 
@@ -24,29 +25,30 @@ use crate::{
     },
 };
 
-/// Bits of a hash that are no part of a position.
+/// Number of low hash bits that are not part of a position.
 const POSITION_SHIFT: u32 = u64::BITS - 53;
 
-/// Bytes that a pattern is compared with between two looks at the pace.
+/// Byte comparisons of pattern matching between two chances to pause.
 const PIECE_COMPARISONS: usize = 16 << 10;
 
-/// An element, and what stands behind it.
+/// An element with its value or score.
 type Entry<'a> = (Element<'a>, Behind<'a>);
 
-/// What stands behind an element.
+/// The data that follows an element in a scan's reply.
 #[derive(Debug, Clone, Copy)]
 enum Behind<'a> {
-    /// Nothing: it is a member of a set.
+    /// Nothing: the element is a set member, or NOVALUES was given.
     Nothing,
     /// The value of a field.
     Value(Element<'a>),
-    /// The score of a member, which is a string here.
+    /// The score of a member, which ZSCAN returns as a string.
     Score(f64),
-    /// The field has expired: it counts as work, and is left out.
+    /// The field has expired. It counts as work, but is left out of the reply.
     Due,
 }
 
-/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`, `SSCAN` and `ZSCAN`: the next cursor, and some elements.
+/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`, `SSCAN`, `ZSCAN`: the next cursor and a batch of
+/// elements.
 pub(crate) fn scan(
     reader: &mut Reader<'_>,
     command: Command,
@@ -54,12 +56,14 @@ pub(crate) fn scan(
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
-    // An entry of an older level keeps its syntax error, and the values of fields that expire.
+    // A logged command must reply as older replicas do. Below level `SCRIPTS`, NOVALUES is a syntax error; below
+    // `BOUNDS`, it is ignored for a hash with expiring fields.
     let is_at_level = |level| !reader.is_logged() || level <= reader.store().level;
     let (knows_flag, has_timed_flag) =
         (command == Command::HScan && is_at_level(level::SCRIPTS), is_at_level(level::BOUNDS));
     let without_flag = knows_flag.then(|| without_novalues(args)).flatten();
     let (args, has_values) = (without_flag.as_deref().unwrap_or(args), without_flag.is_none());
+    // As in Redis, only a bad cursor is reported before the key is looked up.
     if let Err(error @ ScanError::Cursor) = ScanArgs::parse_of_elements(args) {
         return Err(error.into());
     }
@@ -74,7 +78,7 @@ pub(crate) fn scan(
                     let is_due = is_due(expiry, inputs.now_ms);
                     (field, if is_due { Behind::Due } else { behind(value, has_values || !has_timed_flag) })
                 });
-                // One that could be compact comes at once, as in Redis.
+                // A hash that is small enough to be compact is returned in one call, as in Redis.
                 write_batch(&args, !value.hash()?.is_within(&thresholds), entries, call).await
             }
             (Command::HScan, value) => {
@@ -98,7 +102,7 @@ pub(crate) fn scan(
     })
 }
 
-/// The cursor and the other options, if NOVALUES is among them.
+/// Returns the arguments without NOVALUES, or `None` if that option is absent. The value of another option is kept.
 fn without_novalues<'a>(args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
     let is_flag = |word: &[u8]| word.eq_ignore_ascii_case(b"novalues");
     args.iter().find(|word| is_flag(word))?;
@@ -110,13 +114,13 @@ fn without_novalues<'a>(args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
     (kept.len() < args.len()).then_some(kept)
 }
 
-/// The least hash at which a scan goes on.
+/// Returns the lowest hash at which the scan resumes.
 fn start(args: &ScanArgs<'_>) -> u64 {
     args.cursor.map_or(u64::MAX, |cursor| cursor.number() << POSITION_SHIFT)
 }
 
-/// Writes those that match of the next entries: all if the collection is compact, else as many as `args` say, or some more,
-/// for those of one position come together.
+/// Examines the next entries and writes those that match. A compact collection is examined whole. In a large one the
+/// batch ends after COUNT entries or at the size limit, but never between entries that share a position.
 async fn write_batch<'a>(
     args: &ScanArgs<'_>,
     is_large: bool,
@@ -158,7 +162,7 @@ async fn write_batch<'a>(
     write(0, &found, call).await
 }
 
-/// Matches an element piece by piece: it may have megabytes, and the pattern may pass over each byte a thousand times.
+/// Matches an element in slices: it may be megabytes long, and the pattern may revisit each byte a thousand times.
 async fn is_match(glob: &Glob, element: Element<'_>, pace: &mut Pace) -> bool {
     let (mut digits, mut progress) = (Digits::default(), GlobProgress::default());
     let text = element.text(&mut digits);
@@ -196,7 +200,7 @@ mod tests {
 
     use crate::commands::testing::{Session, apply};
 
-    /// Next cursor and elements.
+    /// Runs one scan command, and returns the next cursor and the elements.
     fn call(session: &Session, line: &str) -> (u64, Vec<String>) {
         let reply = session.read(line).0;
         let mut words = reply.split('|').filter(|word| !word.starts_with(['$', '*'])).map(str::to_owned);

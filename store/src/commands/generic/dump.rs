@@ -28,17 +28,18 @@ use crate::{
     },
 };
 
-/// Bytes that enter a checksum at a time.
+/// Bytes that are checksummed between two chances to pause.
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// Most bytes of one part of a payload when it is no longer compressed: a field and its value.
+/// Maximum size of one part of a payload after decompression: room for a field and its value.
 const PART_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 const NO_EXPIRING_FIELDS: CommandError = CommandError::NotRestored("fields that expire");
 const DUPLICATE: CommandError = CommandError::Payload(PayloadError::Value(ReadError::Duplicate));
 
-/// `DUMP key`: a payload that every Redis since 5.0 and every Valkey restores; nil without the key. Fields that expire take
-/// Redis 7.4.
+/// `DUMP key`: the serialised value, or nil if the key is missing.
+///
+/// Redis 5.0 and later and every Valkey can restore the payload. A hash with expiring fields needs Redis 7.4.
 pub(crate) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key] = args else { return Err(CommandError::Arity("dump")) };
     reader.walk(&[key], &[], reply, async |inputs, call| {
@@ -46,6 +47,7 @@ pub(crate) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
             call.reply.null();
             return Ok(());
         };
+        // The trailer: the RDB version that this type code needs, then a checksum of everything before it.
         payload.extend_from_slice(&write::version_of(payload[0]).to_le_bytes());
         let checksum = checksum(&payload, &mut call.pace).await;
         payload.extend_from_slice(&checksum.to_bytes());
@@ -54,7 +56,7 @@ pub(crate) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     })
 }
 
-/// The type and the content of a value.
+/// Serialises a value as its RDB type code and content. Returns `None` for a missing key.
 async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Option<Vec<u8>>, CommandError> {
     fn text(element: Element<'_>, out: &mut Vec<u8>) {
         write::text(element.text(&mut Digits::default()), out);
@@ -77,6 +79,8 @@ async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Opt
         }
         Value::Large(Body::Hash(hash)) if hash.first_expiry().is_some() => {
             pace.spend(value.hash()?.at(now_ms).due_steps()).await;
+            // The format stores the earliest expiry once, and each field's as its distance from that plus one; 0 means
+            // none. If no live field has an expiry, the hash is written as an ordinary one.
             let first = hash.by_time(hash.lasting().sum().len, now_ms).find_map(|(.., expiry)| expiry);
             let entry = |(field, value, expiry): Field<'_>, out: &mut Vec<u8>| {
                 if let Some(first) = first {
@@ -100,7 +104,7 @@ async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Opt
                 text(member, out);
                 write::score(score, out);
             };
-            // The greatest first, as Redis writes them: whoever reads them puts each in front.
+            // Highest score first, as Redis writes them, so that a loader inserts each member at the front.
             serialize_all(&[code::SORTED_SET], len, value.sorted_set()?.range(0..len, true), entry, pace)
                 .await
         }
@@ -108,6 +112,7 @@ async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Opt
     out.map(Some)
 }
 
+/// Serialises a collection as `head`, its length and its parts. Fails as soon as the output exceeds the reply limit.
 async fn serialize_all<T>(
     head: &[u8],
     len: usize,
@@ -189,6 +194,7 @@ pub(crate) fn restore(
         return Err(CommandError::ExpireTime("restore"));
     }
     store.compute(&[], &[payload], reply, deserialize, move |store, value| {
+        // A value that has already expired is not stored, but it still replaces the old key.
         if expires_at_ms.is_some_and(|at| at <= now_ms) {
             value.into_large().into_iter().for_each(|body| store.garbage.push_large(body));
             store.remove(place, &key);
@@ -201,22 +207,24 @@ pub(crate) fn restore(
     })
 }
 
-/// Begins to read a payload, unless it could only be refused after a long time.
+/// Opens a payload for reading in parts. Rejects at once a payload that could otherwise be rejected only after long
+/// work.
 pub(crate) fn open_payload(payload: &[u8]) -> Result<Parts<'_>, CommandError> {
     let parts = Parts::new(payload, PART_BYTES_MAX)?;
     parts.indivisible().map_or(Ok(parts), |what| Err(CommandError::NotRestored(what)))
 }
 
-/// Begins to read a payload, if it is that of a stream.
+/// Opens a stream's payload for reading in pieces. Returns `None` if it is malformed or has another type.
 pub(crate) fn open_stream(payload: &[u8]) -> Option<(Parts<'_>, StreamPieces<'_>)> {
     let parts = Parts::new(payload, PART_BYTES_MAX).ok()?;
     parts.stream().map(|pieces| (parts, pieces))
 }
 
-/// The value of the payload that is the only argument.
+/// Decodes the payload, which is the call's only argument, and replies OK. Does not change the store.
 async fn deserialize(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored, CommandError> {
     let payload = call.args.first().copied().unwrap_or_default();
     call.pace.expect(payload.len() / BYTES_PER_STEP).await;
+    // Streams and expiring fields need feature level `SCRIPTS`. Below it they must be rejected, as older replicas do.
     if let Some((parts, pieces)) = open_stream(payload)
         && level::SCRIPTS <= inputs.look(|reader| reader.store().level)
     {
@@ -239,6 +247,7 @@ async fn deserialize(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored
     for part in [Ok(first)].into_iter().chain(parts) {
         let added = async { value.add(part?, &mut bytes, &mut call.pace).await }.await;
         if let Err(error) = added {
+            // The partial value may be large, so free it incrementally instead of dropping it here.
             call.garbage.extend(value.into_large());
             return Err(error);
         }
@@ -258,7 +267,7 @@ enum Restored {
 }
 
 impl Restored {
-    /// An empty one of the type of a part.
+    /// Creates an empty value of the same type as `part`.
     fn new(part: &rdb::Value, thresholds: Thresholds) -> Result<Self, CommandError> {
         Ok(match part {
             rdb::Value::String(_) => Self::String(Vec::new()),
@@ -270,7 +279,7 @@ impl Restored {
         })
     }
 
-    /// Adds a part; `bytes` counts those of all texts.
+    /// Adds one part of the payload. `bytes` is the running size of all elements, limited to [`MADE_BYTES_MAX`].
     async fn add(&mut self, part: rdb::Value, bytes: &mut usize, pace: &mut Pace) -> Done {
         let mut count = |text: &[u8], steps: usize| {
             *bytes += 1 + text.len();
@@ -320,7 +329,7 @@ impl Restored {
         Ok(())
     }
 
-    /// What goes into a record: a collection, or else a string.
+    /// Finishes the value for storing: `Ok` with a collection's kind and form, or `Err` with a string's bytes.
     fn close(self) -> Result<(Kind, Form), Vec<u8>> {
         match self {
             Self::String(string) => Err(string),

@@ -62,23 +62,23 @@ pub(crate) fn pttl(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     write_expiry(reader, key, |at| at.saturating_sub(now_ms), reply)
 }
 
-/// `EXPIRETIME key`: when it expires, seconds since 1970, rounded to the nearest.
+/// `EXPIRETIME key`: the expiry in Unix seconds, rounded to the nearest.
 pub(crate) fn expiretime(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key] = args else { return Err(CommandError::Arity("expiretime")) };
     write_expiry(reader, key, nearest_s, reply)
 }
 
-/// `PEXPIRETIME key`: when it expires, milliseconds since 1970.
+/// `PEXPIRETIME key`: the expiry in Unix milliseconds.
 pub(crate) fn pexpiretime(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key] = args else { return Err(CommandError::Arity("pexpiretime")) };
     write_expiry(reader, key, |at| at, reply)
 }
 
-/// How a command gives an expiry.
+/// How one command of the EXPIRE family interprets its time argument.
 struct Form {
     name: &'static str,
     unit_ms: i64,
-    /// Whether it counts from now.
+    /// Whether the time is relative to now, rather than a Unix time.
     is_relative: bool,
 }
 
@@ -107,6 +107,7 @@ fn set_expiry(
     };
     let is_allowed = options.allow(record.expires_at_ms(), at);
     if is_allowed {
+        // An expiry that is not in the future, including a negative one, deletes the key at once.
         match u64::try_from(at) {
             Ok(at) if now_ms < at => store.set_expiry(place, key, Some(at)),
             _ => {
@@ -118,6 +119,7 @@ fn set_expiry(
     Ok(())
 }
 
+/// Replies with a key's expiry, converted from Unix milliseconds by `number`, or with -2 or -1 if there is none.
 fn write_expiry(
     reader: &mut Reader<'_>,
     key: &[u8],
@@ -135,7 +137,7 @@ fn write_expiry(
     Ok(())
 }
 
-/// The conditions of EXPIRE and its kin.
+/// The conditions of the EXPIRE family: NX, XX, GT and LT.
 #[derive(Debug, Clone, Copy, Default)]
 struct ExpireOptions {
     nx: bool,
@@ -166,7 +168,7 @@ impl ExpireOptions {
         Ok(options)
     }
 
-    /// Whether `new` may replace `current`; no expiry counts as one that is infinitely far away.
+    /// Whether the expiry `new` may replace `current`. A key without an expiry counts as expiring infinitely late.
     fn allow(self, current: Option<u64>, new: i64) -> bool {
         let current = current.map(|at| i64::try_from(at).unwrap_or(i64::MAX));
         !(self.nx && current.is_some()

@@ -11,17 +11,18 @@ use crate::{
     record::{Kind, Record},
 };
 
-/// Longest value that Redis stores in one piece with its header, bytes.
+/// Longest string, in bytes, that Redis stores in one allocation with its header (`embstr`).
 const EMBSTR_BYTES_MAX: usize = 44;
-/// Redis holds the integers below this once for all keys.
+/// Redis shares one object among all keys for each non-negative integer below this limit.
 const SHARED_INTEGERS: i64 = 10_000;
-/// The count of references that Redis shows for those.
+/// The reference count that Redis reports for a shared integer.
 const SHARED_REFCOUNT: i64 = i32::MAX as i64;
 
-/// `OBJECT ENCODING key`, `OBJECT REFCOUNT key`: what Redis says of a value that SET has written. (Redis remembers a
-/// value's history: after APPEND and SETRANGE it is `raw`, after INCRBYFLOAT never `int`.)
+/// `OBJECT ENCODING key`, `OBJECT REFCOUNT key`: what Redis would report if SET had written the value. Redis itself
+/// depends on the value's history: after APPEND and SETRANGE it is `raw`, and after INCRBYFLOAT never `int`.
 ///
-/// `OBJECT FREQ key`, `OBJECT IDLETIME key`: of this replica, and only one of them, by the policy.
+/// `OBJECT FREQ key`, `OBJECT IDLETIME key`: this replica's access statistics. FREQ needs an LFU policy, and IDLETIME
+/// any other.
 pub(crate) fn object(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let spec = match Command::Object.spec().judge(args.iter().copied()) {
         Ok(spec) => spec,
@@ -51,6 +52,8 @@ pub(crate) fn object(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
         }
         reply.integer(idle_seconds(record.mark(), reader.now_ms()).into());
     } else if spec.name == "object|encoding" {
+        // A hash with expiring fields is always stored in the large form. Report Redis's compact encoding if it is
+        // within the thresholds.
         if record.timed_hash().is_some() {
             let store = reader.store();
             store.count_work(record.hash()?.len().min(store.thresholds().hash_entries as usize));
@@ -65,7 +68,7 @@ pub(crate) fn object(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     Ok(())
 }
 
-/// How Redis would store it.
+/// Returns the name of the encoding that Redis would use for the record.
 fn encoding(record: Record<'_>) -> &'static str {
     match (record.kind(), record.stored()) {
         (Kind::String, value) if parse_i64(value).is_some() => "int",
@@ -80,7 +83,7 @@ fn encoding(record: Record<'_>) -> &'static str {
     }
 }
 
-/// `MEMORY USAGE key [SAMPLES count]`: logical bytes of the record, which `maxmemory` counts too.
+/// `MEMORY USAGE key [SAMPLES count]`: the record's logical size in bytes, as counted against `maxmemory`.
 pub(crate) fn memory(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     if let Err(error) = Command::Memory.spec().judge(args.iter().copied()) {
         reply.error(&error);

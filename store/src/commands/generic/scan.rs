@@ -1,7 +1,8 @@
-//! SCAN, KEYS, RANDOMKEY, CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT: which keys there are.
+//! Commands that enumerate keys: SCAN, KEYS, RANDOMKEY, CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT.
 //!
-//! Keys come in the order of slot and hash, or sorted, never in that of a table. Those past their expiry are left out
-//! but, unlike by other reads, not deleted first.
+//! Keys are returned by slot and hash, or sorted, but never in hash table order, which differs between replicas. A
+//! key's *position* is the part of its hash that fits in a cursor; several keys can share one. Expired keys are
+//! skipped, but unlike in other reads they are not deleted first.
 
 use ringfort_resp::scan::{Cursor, ScanArgs, parse_pattern};
 use ringfort_resp::{Glob, GlobProgress, ReplyWriter, level};
@@ -17,33 +18,35 @@ use crate::{
     task::{BYTES_PER_STEP, PARSED_BYTES_PER_STEP},
 };
 
-/// Most keys that one SCAN looks at, whatever its COUNT; but see [`SLOT_CALLS_MAX`].
+/// Maximum number of keys that one SCAN examines, whatever its COUNT. [`SLOT_CALLS_MAX`] can override it.
 pub(crate) const SCAN_KEYS_MAX: u64 = 16_384;
 
-/// A slot is scanned in at most so many calls: a call looks at more keys than it was asked for when the slot is large.
+/// Maximum number of calls to scan one slot. In a large slot, a call therefore examines more keys than its COUNT.
 const SLOT_CALLS_MAX: usize = 256;
 
-/// Bytes of keys at which a reply of SCAN ends; keys of one position stay together.
+/// Total key bytes at which a SCAN reply ends. Keys that share a position are never split between replies.
 pub(crate) const SCAN_BYTES_MAX: usize = 1 << 20;
 
-/// Steps of work at which a SCAN ends early, some milliseconds. Only long keys or a pattern that backtracks much get so far.
+/// Steps of work, a few milliseconds, after which a SCAN ends early. Only long keys or a heavily backtracking pattern
+/// reach it.
 const SCAN_STEPS_MAX: usize = 1 << 18;
 
-/// Most keys that KEYS looks at between two looks at its pace, and the steps of work that end such a piece early.
+/// Maximum number of keys that KEYS examines between two chances to pause.
 const KEYS_AT_ONCE: usize = 128;
+/// Steps of matching after which KEYS ends a batch early, so that it can pause.
 const PIECE_STEPS_MAX: usize = 1 << 14;
 
 /// Steps of work to fetch, hash and sort a short key.
 const KEY_STEPS: usize = 4;
 
-/// Steps of work for the keys that are sorted in vain, because they share a segment of the table with those that are wanted.
+/// Steps of work for the keys that are sorted only because they share a table segment with the wanted ones.
 const SEGMENT_STEPS: usize = 32 * KEY_STEPS;
 
-/// How often RANDOMKEY draws when it meets keys past their expiry.
+/// Maximum number of draws with which RANDOMKEY tries to find a key that has not expired.
 const RANDOM_TRIES: usize = 100;
 
-/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`: a batch of this partition's keys, and the cursor behind it;
-/// at the partition's end that of the next partition.
+/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`: the next cursor, and a batch of this partition's keys.
+/// After the partition's last key, the cursor points to the start of the next partition.
 pub(crate) fn scan(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let args = ScanArgs::parse(args)?;
     let filter = Filter::new(args.pattern, args.type_name);
@@ -59,8 +62,8 @@ pub(crate) fn scan(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     Ok(())
 }
 
-/// The keys from `cursor` on that pass the filter, among the next `count` or more, and the cursor behind them. Adds its
-/// work to `steps`.
+/// Examines about `count` keys from `cursor` on. Returns the next cursor and the keys that pass the filter, and adds
+/// its work to `steps`.
 fn batch<'a>(
     reader: &Reader<'a>,
     cursor: Cursor,
@@ -75,7 +78,7 @@ fn batch<'a>(
     let mut left = count.min(SCAN_KEYS_MAX) as usize;
     let (mut keys, mut bytes) = (Vec::new(), 0);
     let mut start = cursor.position();
-    // An entry of an older level keeps its reply.
+    // Below feature level `BOUNDS`, a logged SCAN has no step limit: its reply must match that of older replicas.
     let steps_max =
         if reader.is_logged() && store.level < level::BOUNDS { usize::MAX } else { SCAN_STEPS_MAX };
     for slot in cursor.slot()..=store.last_slot() {
@@ -87,6 +90,7 @@ fn batch<'a>(
         *steps += fetch_steps(reader, slot, &found);
         let mut last = None;
         for (position, record) in &found {
+            // Stop early only between two positions, because a cursor cannot point between keys that share one.
             if (SCAN_BYTES_MAX <= bytes || *steps > steps_max) && last.is_some_and(|last| last < *position) {
                 return Ok((Cursor::new(slot, *position), keys));
             }
@@ -96,6 +100,7 @@ fn batch<'a>(
                 keys.push(record.key());
             }
         }
+        // A full batch means that the slot may have more keys, so the next call resumes in it.
         if let Some(last) = last
             && wanted <= found.len()
         {
@@ -107,8 +112,8 @@ fn batch<'a>(
     Ok((Cursor::slot_start(store.last_slot() + 1), keys))
 }
 
-/// The first `wanted` records of a slot at or behind a position, ordered by position and key, and all others of the last
-/// one's position; fewer when there are no more.
+/// Returns the first `wanted` records of a slot from position `start` on, ordered by position and key, plus all others
+/// that share the last position. Returns fewer at the end of the slot.
 fn first_of_slot<'a>(reader: &Reader<'a>, slot: u16, start: u64, wanted: usize) -> Vec<(u64, Record<'a>)> {
     let mut found = Vec::new();
     for portion in reader.store().portions_of_slot(reader.database, slot, Cursor::hash_min(start)) {
@@ -124,14 +129,15 @@ fn first_of_slot<'a>(reader: &Reader<'a>, slot: u16, start: u64, wanted: usize) 
     found
 }
 
-/// Steps of work with which [`first_of_slot`] has found these records. The segments that it really read differ between replicas.
+/// Returns the steps to charge for a call of [`first_of_slot`]. They are computed from logical sizes, because the
+/// segments actually read differ between replicas.
 fn fetch_steps(reader: &Reader<'_>, slot: u16, found: &[(u64, Record<'_>)]) -> usize {
     let others = reader.store().slot_len_in(reader.database, slot) - found.len();
     let key_bytes: usize = found.iter().map(|(_, record)| record.key().len()).sum();
     1 + found.len() * KEY_STEPS + key_bytes / BYTES_PER_STEP + (others * KEY_STEPS).min(SEGMENT_STEPS)
 }
 
-/// Appends the records at or behind a position, ordered by position and key.
+/// Appends to `found` the records from position `start` on, ordered by position and key.
 fn add_sorted<'a>(records: impl Iterator<Item = Record<'a>>, start: u64, found: &mut Vec<(u64, Record<'a>)>) {
     let mut added: Vec<_> = records.map(|record| (position(record), record)).collect();
     added.retain(|(position, _)| start <= *position);
@@ -143,7 +149,7 @@ fn position(record: Record<'_>) -> u64 {
     Cursor::position_of(hash_key(record.key()))
 }
 
-/// `KEYS pattern`: the keys of this partition that match. O(keys of the partition): a scan from end to end.
+/// `KEYS pattern`: the matching keys of this partition. Scans all of its keys, in O(n).
 pub(crate) fn keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [pattern] = args else { return Err(CommandError::Arity("keys")) };
     let store = reader.store();
@@ -180,14 +186,16 @@ pub(crate) fn keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
         call.write_head(|reply| reply.array(count));
         Ok(())
     })?;
+    // The task looks up keys as it runs, so no write may be applied until it finishes.
     reader.needs_keyspace();
     Ok(())
 }
 
-/// RANDOMKEY of one partition, for the joiner: the number of its keys, and one of them, each as likely as any other
-/// (nil, and 0 keys, when none was found that is not past its expiry). Its argument is a random number, 8 bytes.
+/// Executes one partition's share of RANDOMKEY. The argument is a random seed of 8 bytes.
 ///
-/// Draws a place in the tables, which is as random as any other order.
+/// Replies with the partition's key count, which is needed to join the replies of all partitions, and a uniformly
+/// chosen key. Replies 0 and nil if it finds no live key. It draws a position in the hash tables, whose order does not
+/// matter for a random choice.
 pub(crate) fn random_key(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [random] = args else { return Err(CommandError::Arity("randomkey")) };
     let mut state = u64::from_le_bytes((*random).try_into().map_err(|_| CommandError::Syntax)?);
@@ -211,7 +219,7 @@ pub(crate) fn random_key(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
     Ok(())
 }
 
-/// `CLUSTER COUNTKEYSINSLOT slot`; as in Redis, keys past their expiry count until they are removed.
+/// `CLUSTER COUNTKEYSINSLOT slot`. As in Redis, expired keys count until they are removed.
 pub(crate) fn slot_count(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [_, slot] = args else { return Err(CommandError::Arity("cluster|countkeysinslot")) };
     let slot = parse_i64(slot).ok_or(CommandError::NotInteger)?;
@@ -235,7 +243,7 @@ pub(crate) fn slot_keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Rep
     Ok(())
 }
 
-/// Most bytes of a key in a reply beside the key itself.
+/// Maximum RESP framing bytes around one key in a reply.
 const REPLY_KEY_BYTES: usize = "$65535\r\n\r\n".len();
 
 fn checked_slot(slot: i64) -> Option<u16> {
@@ -247,14 +255,15 @@ fn write_keys(keys: &[impl AsRef<[u8]>], reply: &mut ReplyWriter<'_>) {
     keys.iter().for_each(|key| reply.bulk(key.as_ref()));
 }
 
-/// Steps of work to compile a pattern. A range in a set, such as `a-z`, is tried on all 256 bytes.
+/// Returns the steps of work to compile a pattern. Each range in a class, such as `a-z`, is tested against all 256
+/// bytes.
 pub(crate) fn compile_steps(pattern: &[u8]) -> usize {
     let ranges =
         if pattern.contains(&b'[') { pattern.iter().filter(|byte| **byte == b'-').count() } else { 0 };
     (pattern.len() + 256 * ranges) / PARSED_BYTES_PER_STEP
 }
 
-/// Which keys a client wants to see.
+/// The MATCH and TYPE filters of SCAN and KEYS.
 struct Filter<'a> {
     glob: Option<Glob>,
     type_name: Option<&'a [u8]>,
@@ -267,7 +276,7 @@ impl<'a> Filter<'a> {
         Self { glob: pattern.map(Glob::new), type_name, compile_steps: pattern.map_or(0, compile_steps) }
     }
 
-    /// Whether a key passes. Adds the work of matching it to `steps`.
+    /// Whether a key is live and passes the filters. Adds the work of matching it to `steps`.
     fn takes(&self, record: Record<'_>, now_ms: u64, steps: &mut usize) -> bool {
         !record.is_expired(now_ms)
             && self
@@ -293,7 +302,7 @@ mod tests {
     use crate::Store;
     use crate::commands::testing::{Session, apply};
 
-    /// One call: the next cursor and the keys.
+    /// Runs one SCAN, and returns the next cursor and the keys.
     fn call(store: &Store, now_ms: u64, cursor: u64, options: &[&str]) -> (u64, Vec<Vec<u8>>) {
         let cursor = cursor.to_string();
         let args: Vec<&[u8]> =
@@ -310,7 +319,7 @@ mod tests {
         (next, keys.collect())
     }
 
-    /// All keys, each as often as it came, and the number of calls.
+    /// Runs a full scan. Returns all keys, including any duplicates, and the number of calls.
     fn scan_all(session: &Session, options: &[&str]) -> (Vec<Vec<u8>>, usize) {
         let (mut cursor, mut all, mut calls) = (0, Vec::new(), 0);
         loop {
@@ -361,7 +370,7 @@ mod tests {
         loop {
             let (next, keys) = call(&session.store, session.now_ms, cursor, &["COUNT", "5"]);
             seen.extend(keys);
-            // Tables grow and shrink, and a snapshot takes the place of the store.
+            // Between calls, the tables grow and shrink, and now and then the store is restored from a snapshot.
             for i in 0..20 {
                 let (new, old) = (step * 20 + i, step / 2 * 20 + i);
                 apply(&mut session.store, Command::Set, &[format!("{{t}}new{new}").as_bytes(), b"v"]);

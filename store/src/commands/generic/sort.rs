@@ -1,7 +1,7 @@
 //! SORT and SORT_RO.
 //!
-//! Texts are compared by their bytes, whatever the locale: replicas must agree. As in a Redis Cluster since 7.4, the keys that
-//! BY and GET make must lie in the slot of the sorted key, by a hash tag in front of the `*`.
+//! Strings are compared bytewise, ignoring the locale, because replicas must agree. As in Redis Cluster since 7.4, a BY
+//! or GET pattern needs a hash tag before its `*` that keeps its keys in the slot of the sorted key.
 
 use core::{cmp::Ordering, ops::Range};
 
@@ -31,38 +31,39 @@ use crate::{
 /// Steps to append an element to a list.
 const APPEND: usize = 4;
 
-/// What SORT is asked for.
+/// The parsed arguments of SORT.
 #[derive(Debug, Default)]
 pub(crate) struct Query<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) target: Option<&'a [u8]>,
-    /// What is told of each element; nothing: the element itself.
+    /// The GET patterns: what to return for each element. Without a GET option, the element itself.
     pub(crate) gets: Vec<Pattern<'a>>,
-    /// What elements are compared by.
+    /// The BY pattern, which gives each element's sort key.
     by: Pattern<'a>,
-    /// Offset and count.
+    /// The offset and count of LIMIT.
     limit: Option<(i64, i64)>,
     is_descending: bool,
     is_alpha: bool,
 }
 
-/// How BY and GET get from an element to a text.
+/// A BY or GET pattern, which maps an element to a string.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Pattern<'a> {
-    /// It is the element.
+    /// The element itself.
     #[default]
     Own,
-    /// There is none: the pattern has no `*`.
+    /// No string, because the pattern has no `*`. With BY, this turns sorting off.
     Nothing,
-    /// It is the string, or a field of the hash, whose key has the element between two texts.
+    /// The string at the key `before + element + behind`, or the given field of the hash at that key.
     Key { before: &'a [u8], behind: &'a [u8], field: Option<&'a [u8]> },
 }
 
 impl<'a> Pattern<'a> {
-    /// Reads `before*behind->field`, of the option `name`.
+    /// Parses `before*behind->field`. `key` is the sorted key, and `name` is the option's name, for the error.
     fn parse(text: &'a [u8], key: &[u8], name: &'static str) -> Result<Self, CommandError> {
         let Some(star) = c_str(text).iter().position(|byte| *byte == b'*') else { return Ok(Self::Nothing) };
         let (before, rest) = (&text[..star], &text[star + 1..]);
+        // The hash tag must be complete before the `*`. Otherwise the element could change the slot.
         let mut tag = before.iter().skip_while(|byte| **byte != b'{').skip(1);
         let has_tag = tag.position(|byte| *byte == b'}').is_some_and(|len| len != 0);
         if !has_tag || slot_of(before) != slot_of(key) {
@@ -74,7 +75,7 @@ impl<'a> Pattern<'a> {
         })
     }
 
-    /// Has `take` take the text of an element. Returns what that does, and the steps of it all.
+    /// Looks up the pattern's string for an element and passes it to `take`. Returns the result and the steps spent.
     fn follow<T>(
         self,
         element: Element<'_>,
@@ -106,7 +107,7 @@ impl<'a> Pattern<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Reads `key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`.
+    /// Parses `key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`.
     pub(crate) fn parse(command: Command, args: &[&'a [u8]]) -> Result<Self, CommandError> {
         let [key, options @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
         let (mut query, mut options) = (Self { key, ..Self::default() }, options);
@@ -124,7 +125,7 @@ impl<'a> Query<'a> {
                 }
                 [text, rest @ ..] if is_option(option, "by") => {
                     let by = Pattern::parse(text, key, "BY")?;
-                    // As in Redis, a later BY does not undo one that asks for no order.
+                    // As in Redis, a later BY does not override one that turned sorting off.
                     (query.by, options) = (if query.by == Pattern::Nothing { query.by } else { by }, rest);
                 }
                 [text, rest @ ..] if is_option(option, "get") => {
@@ -144,19 +145,19 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// The numbers of those of so many sorted elements that are asked for.
+    /// Returns the indexes that LIMIT selects among `len` sorted elements.
     pub(crate) fn numbers(&self, len: usize) -> Range<usize> {
         let (offset, count) = self.limit.unwrap_or((0, -1));
         let start = usize::try_from(offset).unwrap_or(0).min(len);
         start..start + usize::try_from(count).unwrap_or(usize::MAX).min(len - start)
     }
 
-    /// The elements that are asked for, in their order.
+    /// Returns the selected elements in their final order.
     async fn elements<'v>(&self, inputs: Inputs<'v>, pace: &mut Pace) -> Result<Elements<'v>, CommandError> {
         let value = inputs.first();
         let (len, bytes) = value.size();
         let numbers = self.numbers(len);
-        // A set has no order of its own: what is stored of it is sorted all the same, as in Redis.
+        // A set has no order of its own, so with STORE it is sorted even if BY turns sorting off, as in Redis.
         let is_forced = self.by == Pattern::Nothing && self.target.is_some() && value.set().is_ok();
         if self.by == Pattern::Nothing && !is_forced {
             return Ok(Box::new(walk(value, numbers.start, self.is_descending)?.take(numbers.len())));
@@ -178,6 +179,7 @@ impl<'a> Query<'a> {
                 pace.spend(1).await;
             }
         } else {
+            // Sort by number, then by the element's bytes. With ALPHA all numbers are 0, so only the bytes count.
             let by = if self.is_alpha { Pattern::Nothing } else { self.by };
             for element in elements {
                 let parse = |found: Element<'_>| (number(found), found.encoded_len() / PARSED_BYTES_PER_STEP);
@@ -194,7 +196,8 @@ impl<'a> Query<'a> {
         Ok(Box::new(numbers.map(move |n| items[n].1)))
     }
 
-    /// The texts that BY finds, and their bytes. Each stands behind one more byte, so that none at all is less than an empty one.
+    /// Returns each element's BY string, and their total size. Strings get a one-byte prefix, so that a missing string
+    /// sorts before an empty one.
     async fn weights(
         &self,
         elements: Elements<'_>,
@@ -218,7 +221,7 @@ impl<'a> Query<'a> {
 
 type Elements<'a> = Box<dyn Iterator<Item = Element<'a>> + 'a>;
 
-/// The elements of a list, a set or a sorted set in its own order, but for the first `passed`. A set cannot be reversed.
+/// Iterates over a list, set or sorted set in its own order, skipping `passed` elements. A set ignores `is_reversed`.
 fn walk(value: Value<'_>, passed: usize, is_reversed: bool) -> Result<Elements<'_>, CommandError> {
     let (len, _) = value.size();
     if let Ok(list) = value.list() {
@@ -235,7 +238,7 @@ fn walk(value: Value<'_>, passed: usize, is_reversed: bool) -> Result<Elements<'
     Ok(Box::new(value.sorted_set()?.range(numbers, is_reversed).map(|(member, _)| member)))
 }
 
-/// The number that an element says.
+/// Parses an element as a numeric sort key. Returns `None` if it is not a number.
 fn number(element: Element<'_>) -> Option<f64> {
     match element {
         Element::Integer(integer) => Some(integer as f64),
@@ -247,13 +250,14 @@ fn number(element: Element<'_>) -> Option<f64> {
 pub(crate) fn sort_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let query = Query::parse(Command::SortRo, args)?;
     reader.walk(&[query.key], args, reply, write_sorted)?;
+    // Such a pattern looks up other keys as the task runs, so no write may be applied until it finishes.
     if query.gets.iter().chain([&query.by]).any(|pattern| matches!(pattern, Pattern::Key { .. })) {
         reader.needs_keyspace();
     }
     Ok(())
 }
 
-/// `SORT key [options]`; with STORE, how long the list is that the destination holds now.
+/// `SORT key [options]`: the sorted elements or, with STORE, the length of the stored list.
 pub(crate) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let query = Query::parse(Command::Sort, args)?;
     match query.target {

@@ -10,7 +10,7 @@ use crate::{
     record::{Content, Record},
 };
 
-/// `INCRBYFLOAT key increment`: the sum, in the digits of Redis's `long double`.
+/// `INCRBYFLOAT key increment`: the sum, with the precision of Redis's `long double`.
 pub(crate) fn incrbyfloat(
     store: &mut Store,
     now_ms: u64,
@@ -33,7 +33,7 @@ pub(crate) fn incrbyfloat(
     Ok(())
 }
 
-/// The sum; `None` when it is no finite number.
+/// Adds two numbers. Returns `None` if the sum is not finite.
 pub(crate) fn add(a: Number, b: Number) -> Option<Extended> {
     match (a, b) {
         (Number::Finite(a), Number::Finite(b)) => a.checked_add(b),

@@ -1,4 +1,4 @@
-//! LCS.
+//! LCS: the longest common subsequence of two strings, by dynamic programming.
 
 use ringfort_resp::ReplyWriter;
 
@@ -12,13 +12,15 @@ use crate::{
     task::{BYTES_PER_STEP, Pace},
 };
 
-/// Cells of the table that are filled in a step of work, and between two looks at the pace.
+/// Table cells that are filled in one step of work.
 const CELLS_PER_STEP: usize = 8;
+/// Table cells that are filled between two chances to pause.
 const PIECE_CELLS: usize = 4096;
 
 /// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN len] [WITHMATCHLEN]`: the longest common subsequence of two values.
 ///
-/// The table takes 4 bytes for each pair of positions, and at most [`VALUE_BYTES_MAX`], as in Redis: O(n m) time.
+/// Takes O(n m) time. The table needs 4 bytes per pair of positions and, as in Redis, may not exceed
+/// [`VALUE_BYTES_MAX`].
 pub(crate) fn lcs(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key_a, key_b, options @ ..] = args else { return Err(CommandError::Arity("lcs")) };
     let options = LcsOptions::parse(options);
@@ -26,6 +28,7 @@ pub(crate) fn lcs(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWrit
     let [Ok(a), Ok(b)] = [a, b].map(|record| record.map_or(Ok(&[][..]), Record::string)) else {
         return Err(CommandError::LcsWrongType);
     };
+    // An error in the options is raised only now, because a key of the wrong type takes precedence.
     let options = options?;
     if !reader.expired.is_empty() {
         return Ok(());
@@ -44,7 +47,7 @@ pub(crate) fn lcs(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWrit
             call.reply.integer(i64::from(table.lcs_len()));
             return Ok(());
         }
-        // The way back through the table passes each row and each column once at most.
+        // Backtracking through the table visits each row and each column at most once.
         call.pace.spend((a.len() + b.len()) / CELLS_PER_STEP + table.lcs_len() as usize).await;
         if options.is_idx {
             write_matches(&table, &options, &mut call.reply);
@@ -108,14 +111,14 @@ impl LcsOptions {
     }
 }
 
-/// Fills the cells behind the first one of a part of a row.
+/// Fills one piece of a table row. `row[0]` must already be filled, and `above` is the same piece of the previous row.
 fn fill(byte_a: u8, b: &[u8], above: &[u32], row: &mut [u32]) {
     for (j, byte_b) in b.iter().enumerate() {
         row[j + 1] = if byte_a == *byte_b { above[j] + 1 } else { above[j + 1].max(row[j]) };
     }
 }
 
-/// A run of equal bytes.
+/// A run of `len` equal bytes, which starts at offset `a` of the first string and offset `b` of the second.
 #[derive(Debug, Clone, Copy)]
 struct Match {
     a: usize,
@@ -123,7 +126,7 @@ struct Match {
     len: u32,
 }
 
-/// For each pair of prefixes of `a` and `b` the length of their longest common subsequence, row by row of `a`.
+/// The LCS length for each pair of prefixes of `a` and `b`, with one row per prefix of `a`.
 struct Table<'a> {
     a: &'a [u8],
     b: &'a [u8],
@@ -144,7 +147,7 @@ impl<'a> Table<'a> {
         Self { a, b, lens }
     }
 
-    /// For the first `i` bytes of `a` and the first `j` of `b`.
+    /// Returns the LCS length of the first `i` bytes of `a` and the first `j` bytes of `b`.
     fn len_at(&self, i: usize, j: usize) -> u32 {
         self.lens[i * (self.b.len() + 1) + j]
     }
@@ -153,7 +156,7 @@ impl<'a> Table<'a> {
         self.len_at(self.a.len(), self.b.len())
     }
 
-    /// The runs of the subsequence that Redis chooses among those of equal length, the last first.
+    /// Returns the runs of the subsequence, last run first. Among equally long subsequences it picks the same as Redis.
     fn matches(&self) -> Vec<Match> {
         let mut matches: Vec<Match> = Vec::new();
         let (mut i, mut j) = (self.a.len(), self.b.len());
@@ -208,7 +211,7 @@ mod tests {
     #[test]
     fn memory_is_bounded() {
         let mut session = Session::new();
-        // 4 * 2 * 4194304 bytes are the limit.
+        // The table then takes 4 * 2 * 4194304 bytes, exactly the limit.
         session.run_args(Command::Set, &[b"a", b"x"]);
         session.run_args(Command::Set, &[b"b", &vec![b'x'; (1 << 22) - 1]]);
         assert_eq!(session.run("LCS a b LEN"), ":1");

@@ -22,7 +22,7 @@ pub(crate) fn strlen(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     Ok(())
 }
 
-/// `GETRANGE key start end`, `SUBSTR key start end`: both ends belong to it, negative ones count from the end.
+/// `GETRANGE key start end`, `SUBSTR key start end`. Both indexes are inclusive, and negative ones count from the end.
 pub(crate) fn getrange(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, start, end] = args else { return Err(CommandError::Arity("getrange")) };
     let start = parse_i64(start).ok_or(CommandError::NotInteger)?;
@@ -34,13 +34,14 @@ pub(crate) fn getrange(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Repl
     Ok(())
 }
 
-/// `SETRANGE key offset value`: the length. What lies between the old end and the offset becomes zero bytes.
+/// `SETRANGE key offset value`: the new length. A gap between the old end and the offset is filled with zero bytes.
 pub(crate) fn setrange(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, offset, patch] = args else { return Err(CommandError::Arity("setrange")) };
     let offset = parse_i64(offset).ok_or(CommandError::NotInteger)?;
     let offset = usize::try_from(offset).map_err(|_| CommandError::Offset)?;
     let place = store.place_for_write(key)?;
     let old_len = store.touch(place, key, now_ms).map(Record::string).transpose()?.map(<[u8]>::len);
+    // As in Redis, an empty patch neither creates nor pads the key.
     if patch.is_empty() {
         reply.integer(old_len.unwrap_or(0) as i64);
         return Ok(());
@@ -57,7 +58,8 @@ pub(crate) fn setrange(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &m
     Ok(())
 }
 
-/// Redis's range: an end before the first byte is taken for the first byte, except where both are negative and cross.
+/// Slices `value` as GETRANGE does. An index before the first byte is clamped to it, unless both indexes are negative
+/// and `end < start`, which gives an empty slice.
 fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
     if start < 0 && end < 0 && end < start {
         return &[];

@@ -1,4 +1,4 @@
-//! SET and its kin: SETNX, SETEX, PSETEX, GETSET, GETDEL, GETEX, DELIFEQ.
+//! SET and its variants: SETNX, SETEX, PSETEX, GETSET, GETDEL, GETEX, DELIFEQ.
 
 use ringfort_resp::ReplyWriter;
 
@@ -29,6 +29,7 @@ pub(crate) fn set(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut Re
         Condition::IfEq(comparison) => old.map(Record::string).transpose()? == Some(comparison),
     };
     let kept = if options.is_keepttl { old.and_then(Record::expires_at_ms) } else { None };
+    // Reply before writing: GET needs the old value, and its WRONGTYPE error must leave the key unchanged.
     if options.is_get {
         store.count_lookup(old.is_some());
         write_string(old, reply)?;
@@ -39,10 +40,10 @@ pub(crate) fn set(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut Re
     }
     if is_allowed {
         match expiry {
-            // Born expired: nobody can see it, so it is not stored, but it does replace what was there.
+            // The new value has already expired, so it is not stored. It still replaces the old value.
             Some(at) if at <= now_ms => {
                 if !store.remove(place, key) {
-                    // To a watcher it came and went.
+                    // There was no key to delete. For WATCH and notifications, the key was created and then expired.
                     store.changes.push(Event::Expired, place.name(key));
                 }
             }
@@ -57,7 +58,7 @@ pub(crate) fn set(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut Re
     Ok(())
 }
 
-/// `SETNX key value`: whether it was set.
+/// `SETNX key value`: 1 if the key was set, 0 if it already exists.
 pub(crate) fn setnx(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, value] = args else { return Err(CommandError::Arity("setnx")) };
     check_value_len(value.len())?;
@@ -90,7 +91,7 @@ pub(crate) fn getset(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
     Ok(())
 }
 
-/// `GETDEL key`: the value, which is gone.
+/// `GETDEL key`: the value. Deletes the key.
 pub(crate) fn getdel(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key] = args else { return Err(CommandError::Arity("getdel")) };
     let place = store.place(key)?;
@@ -99,7 +100,7 @@ pub(crate) fn getdel(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
     Ok(())
 }
 
-/// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`: the value; its expiry is changed.
+/// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`: the value. Changes the key's expiry.
 pub(crate) fn getex(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, options @ ..] = args else { return Err(CommandError::Arity("getex")) };
     let change = parse_getex_options(options)?;
@@ -123,7 +124,7 @@ pub(crate) fn getex(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
     Ok(())
 }
 
-/// `DELIFEQ key value`: whether the key had that value, and is gone. Valkey's command.
+/// `DELIFEQ key value`, from Valkey: 1 if the key had that value and was deleted, otherwise 0.
 pub(crate) fn delifeq(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, value] = args else { return Err(CommandError::Arity("delifeq")) };
     let place = store.place(key)?;
@@ -146,24 +147,24 @@ fn set_with_expiry(
     let expires_at_ms = unit.expires_at_ms(number, now_ms, name)?;
     check_value_len(value.len())?;
     let place = store.place_for_write(key)?;
-    // Lies ahead, for both units count from now.
+    // The expiry is always in the future, because both units are positive and relative to now.
     store.put(place, Content::new(place.name(key), value, Some(expires_at_ms)));
     store.changes.push(Event::Expire, place.name(key));
     reply.ok();
     Ok(())
 }
 
-/// When SET acts.
+/// The condition under which SET writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Condition<'a> {
     None,
     Nx,
     Xx,
-    /// The key has this value (Valkey).
+    /// The key currently has this value. A Valkey option.
     IfEq(&'a [u8]),
 }
 
-/// How SET gives an expiry.
+/// The form of an expiry option: seconds or milliseconds, relative or absolute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unit {
     Ex,
@@ -190,8 +191,8 @@ struct SetOptions<'a> {
 }
 
 impl<'a> SetOptions<'a> {
-    /// Reads the options as Redis 7.0 does: in any order, each as often as one likes (the last expiry counts), but only
-    /// one of NX and XX, and only one of the five forms of expiry. As in Valkey, IFEQ stands once, without NX and XX.
+    /// Parses the options as Redis 7.0 does: in any order, and with repetitions (the last expiry wins). NX excludes XX,
+    /// and the five expiry forms exclude each other. As in Valkey, IFEQ may appear once, and not with NX or XX.
     fn parse(args: &[&'a [u8]]) -> Result<Self, CommandError> {
         let mut options = Self { condition: Condition::None, is_get: false, is_keepttl: false, expiry: None };
         let mut args = args.iter();
@@ -220,7 +221,7 @@ impl<'a> SetOptions<'a> {
     }
 }
 
-/// Reads the options as Redis does: each as often as one likes (the last expiry counts), but only one of the five forms.
+/// Parses the options of GETEX as Redis does: one of the five forms, which may be repeated (the last expiry wins).
 fn parse_getex_options<'a>(args: &[&'a [u8]]) -> Result<ExpiryChange<'a>, CommandError> {
     let mut change = ExpiryChange::Keep;
     let mut args = args.iter();
@@ -246,7 +247,7 @@ impl Unit {
         forms.into_iter().find(|(name, _)| is_option(arg, name)).map(|(_, unit)| unit)
     }
 
-    /// The expiry as milliseconds since 1970; `name` is the command's.
+    /// Converts the option's argument to Unix milliseconds. `name` is the command's name, for the error.
     fn expires_at_ms(self, number: &[u8], now_ms: u64, name: &'static str) -> Result<u64, CommandError> {
         let invalid = CommandError::ExpireTime(name);
         let number = parse_i64(number).ok_or(CommandError::NotInteger)?;
