@@ -1,4 +1,5 @@
-//! One proxy worker without its sockets: bytes, frames and the time go in, bytes and wishes come out.
+//! The sans-I/O core of one proxy worker. Client bytes, frames and the time go in; bytes to send and requests to the
+//! shell come out.
 //!
 //! ```text
 //!  client_data -> Session -> route -> Lane (exactly-once session) --turn--> link_output
@@ -6,7 +7,7 @@
 //!  client_output <---+---- gather <-----+<------------------------- link_frame (Reply)
 //! ```
 //!
-//! Equal inputs in equal order give equal outputs: there is no clock and no other source of randomness than the seed.
+//! The core is deterministic: it reads no clock, and its only source of randomness is the seed.
 
 mod hub;
 
@@ -31,31 +32,32 @@ use ringfort_wire::worker_stats::WorkerStats;
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, MetaWrite, Reply, Status, WireError};
 
-/// Interval at which deadlines and silence are looked at, µs.
+/// Interval between checks for expired deadlines and silent nodes, in µs.
 pub(crate) const SWEEP_US: u64 = 10_000;
-/// Interval at which silent clients and buffers that nobody uses are looked for, µs.
+/// Interval between checks for idle clients and unused buffers, in µs.
 const IDLE_CHECK_US: u64 = 1_000_000;
-/// What stands for a reply that nobody waits for.
+/// The placeholder for a large reply that was discarded because no client needs it.
 const UNWANTED: &[u8] = b"-ERR the client is gone\r\n";
 
-/// A client connection of one [`Proxy`]; never used again for another.
+/// Identifies a client connection of one [`Proxy`]. Ids are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub(crate) u64);
 
 #[derive(Debug)]
 struct Client {
     session: Session,
-    /// Its last write in each partition, to make its later reads see it; cleared when everything is answered.
+    /// The client's latest write in each partition, which its reads must see. Cleared when all its commands are
+    /// answered.
     last_writes: LastWrites,
-    /// The slots of its unanswered reads, in the order of the tickets.
+    /// The slots of the client's unanswered reads, in ticket order.
     reads: PendingReads,
-    /// Whether a full lane holds it up.
+    /// Whether the client is blocked by a full lane.
     is_blocked: bool,
-    /// Whether its next command waits until one of its reads is answered.
+    /// Whether the client's next command is a write that must wait for one of its earlier reads.
     is_held: bool,
-    /// Whether it is in `Proxy::touched`.
+    /// Whether the client is in `Proxy::touched`.
     is_touched: bool,
-    /// Whether it is in `Proxy::to_decode`.
+    /// Whether the client is in `Proxy::to_decode`.
     is_to_decode: bool,
 }
 
@@ -65,7 +67,7 @@ impl Client {
     }
 }
 
-/// A command in parts.
+/// A split command that is waiting for the replies to its parts.
 #[derive(Debug)]
 pub(crate) struct Gathering {
     client: u64,
@@ -81,19 +83,19 @@ impl Gathering {
 
 /// One proxy worker.
 ///
-/// Inputs may come at any time; [`Proxy::turn`] then does what follows from them. Times are µs of any clock that does not
-/// go back.
+/// Inputs may arrive at any time, and [`Proxy::turn`] then acts on them. Times are in µs of any monotonic clock.
 #[derive(Debug)]
 pub struct Proxy {
     clients: Slab<Client>,
-    /// What they share with the clients of other workers.
+    /// The client state that is shared with other workers.
     shared: WorkerClients,
     gatherings: Slab<Gathering>,
     meta_requests: MetaRequests,
     upstream: Upstream,
     hub: Hub,
-    /// While clients track: where the links' outputs ended before the clients were decoded.
+    /// The length of each link's output before clients were decoded. Set only while a client uses CLIENT TRACKING.
     output_ends: Option<Vec<(LinkId, usize)>>,
+    /// Clients whose sockets the shell should check; see [`Proxy::take_touched`].
     touched: Vec<ClientId>,
     /// Clients whose sessions may hold a command.
     to_decode: Vec<u64>,
@@ -101,13 +103,15 @@ pub struct Proxy {
     paused: Vec<u64>,
     next_idle_check_us: u64,
     next_sweep_us: u64,
-    /// Most unanswered commands of a client.
+    /// Maximum number of unanswered commands of a client.
     pipeline_max: usize,
 }
 
 impl Proxy {
-    /// A worker without clients, links and map. `deadline_us`: how long a command may take before its client gets an error;
-    /// `shared`: what its clients share with those of other workers.
+    /// Creates a worker that has no clients, links or map yet.
+    ///
+    /// `deadline_us` is how long a command may take before its client gets an error. `shared` is the client state that
+    /// is shared with other workers.
     pub fn new(seed: u64, deadline_us: u64, shared: WorkerClients) -> Self {
         Self {
             clients: Slab::default(),
@@ -126,7 +130,7 @@ impl Proxy {
         }
     }
 
-    /// Sets other bounds, for the clients and the map that come next.
+    /// Sets the limits. They apply to new clients, and to the lanes from the next map on.
     pub fn set_limits(&mut self, limits: Limits) {
         self.pipeline_max = limits.pipeline;
         self.upstream.set_limits(limits);
@@ -134,7 +138,7 @@ impl Proxy {
 
     // The client side.
 
-    /// A client connected.
+    /// Registers a new client connection.
     pub fn client_open(&mut self, permit: ConnectionPermit, address: &Address) -> ClientId {
         let id = self.clients.insert(Client {
             session: Session::new(Mode::Proxy, permit, address, self.shared.clone()),
@@ -152,21 +156,22 @@ impl Proxy {
         ClientId(id)
     }
 
-    /// A client came by TLS: it is told the nodes' TLS addresses.
+    /// Marks a client as connected by TLS, so that it is given the nodes' TLS addresses.
     pub fn client_set_tls(&mut self, id: ClientId) {
         if let Some(client) = self.clients.get_mut(id.0) {
             client.session.set_tls();
         }
     }
 
-    /// A client is gone. What it asked for is done all the same; the replies are dropped, large ones at their first part.
+    /// Handles a client's disconnection. Its submitted commands are still executed, but their replies are dropped; a
+    /// large reply is cancelled at its first part.
     pub fn client_close(&mut self, id: ClientId) {
         if self.clients.get_mut(id.0).is_some_and(|client| self.hub.close(id.0, &mut client.session)) {
             self.clients.remove(id.0);
         }
     }
 
-    /// Bytes of a client came; the next turn decodes them.
+    /// Buffers bytes received from a client. The next turn decodes them.
     pub fn client_data(&mut self, id: ClientId, bytes: &[u8]) {
         if let Some(client) = self.clients.get_mut(id.0) {
             client.session.push_input(bytes);
@@ -189,12 +194,12 @@ impl Proxy {
         self.clients.get(id.0).map_or(&[], |client| client.session.output())
     }
 
-    /// Whether the client's output leaves at the [pace](ringfort_net::pace) of large replies.
+    /// Whether the client's output is sent at the [pace](ringfort_net::pace) of large replies.
     pub fn client_is_bulk(&mut self, id: ClientId) -> bool {
         self.clients.get_mut(id.0).is_some_and(|client| client.session.is_bulk())
     }
 
-    /// Forgets `count` bytes of the client's output, which have been sent. More may be decoded after it: run a turn when
+    /// Drops `count` sent bytes from the client's output. That may let decoding resume, so run a turn if
     /// [`Proxy::has_work`].
     pub fn client_sent(&mut self, id: ClientId, count: usize) {
         if let Some(client) = self.clients.get_mut(id.0) {
@@ -203,12 +208,13 @@ impl Proxy {
         }
     }
 
-    /// Whether the client's connection is to be closed now.
+    /// Whether the client's connection should be closed now.
     pub fn client_is_over(&self, id: ClientId) -> bool {
         self.clients.get(id.0).is_none_or(|client| client.session.is_over())
     }
 
-    /// A client will send no more; it is over when what it sent is answered and the answers are sent.
+    /// Handles the end of a client's input. The connection closes once all its commands are answered and the replies
+    /// sent.
     pub fn client_end_input(&mut self, id: ClientId) {
         if let Some(client) = self.clients.get_mut(id.0) {
             client.session.end_input();
@@ -216,7 +222,7 @@ impl Proxy {
         }
     }
 
-    /// Ends a client's session when what it asked for is answered: nothing more is decoded.
+    /// Stops decoding a client's input, and ends its session once the commands already decoded are answered.
     pub fn client_finish(&mut self, id: ClientId) {
         if let Some(client) = self.clients.get_mut(id.0) {
             client.session.close();
@@ -224,7 +230,8 @@ impl Proxy {
         }
     }
 
-    /// Clients whose output, wish for input or end may have changed since this was called last.
+    /// Returns the clients that, since the last call, may have new output, have started or stopped wanting input, or
+    /// have ended.
     pub fn take_touched(&mut self) -> Vec<ClientId> {
         let touched = core::mem::take(&mut self.touched);
         for id in &touched {
@@ -235,31 +242,32 @@ impl Proxy {
         touched
     }
 
-    /// The proxy stops: every command gets a reply or an error within one more deadline, even if its leader is working.
+    /// Starts the shutdown: every command gets a reply or an error within one more deadline, even if its leader is
+    /// working.
     pub(crate) fn begin_stop(&mut self, now_us: u64) {
         self.set_now(now_us);
         self.upstream.begin_stop();
     }
 
-    /// Open clients.
+    /// The number of open client connections.
     pub fn clients(&self) -> usize {
         self.clients.len()
     }
 
-    /// Commands that wait for the cluster (a split one counts for each part).
+    /// The number of commands that are waiting for the cluster. A split command counts once per part.
     pub fn unanswered(&self) -> usize {
         self.upstream.calls()
     }
 
-    /// What INFO shows.
+    /// Sets the information about this process that INFO shows.
     pub fn set_process_info(&mut self, process_info: ProcessInfo) {
         self.upstream.set_process_info(process_info);
     }
 
     // The node side.
 
-    /// Takes a cluster map; one that is not newer than the known one, or is of another cluster, is ignored. Returns whether
-    /// it was taken.
+    /// Adopts a cluster map if it is newer than the current one and of the same cluster. Returns whether it was
+    /// adopted.
     pub fn update_map(&mut self, map: ClusterMap) -> bool {
         let is_taken = self.upstream.update_map(map);
         if let Some(map) = ringfort_session::Host::map(&self.upstream).filter(|_| is_taken) {
@@ -275,27 +283,28 @@ impl Proxy {
         self.upstream.map()
     }
 
-    /// Whether a newer map should be fetched at once; asking takes the wish back.
+    /// Whether a newer map should be fetched at once. Clears the flag.
     pub fn take_map_wanted(&mut self) -> bool {
         self.upstream.take_map_wanted()
     }
 
-    /// The links to hold.
+    /// The links that the shell should keep open.
     pub fn wanted_links(&self) -> Vec<WantedLink> {
         self.upstream.wanted_links()
     }
 
-    /// Whether [`Proxy::wanted_links`] may have changed since this was asked last.
+    /// Whether [`Proxy::wanted_links`] may have changed since the last call.
     pub fn take_links_changed(&mut self) -> bool {
         self.upstream.take_links_changed()
     }
 
-    /// A link's handshake is done; the node has so many workers. `false`: the link is of no use, close it.
+    /// Marks a link as up after its handshake; `workers` is the node's number of workers. Returns `false` if the link
+    /// is unusable and should be closed.
     pub fn link_up(&mut self, link: LinkId, workers: u16, now_us: u64) -> bool {
         self.link_up_at(link, workers, ringfort_wire::level::FIRST, now_us)
     }
 
-    /// The same of a node that knows feature levels up to `level`, and the frames that they brought.
+    /// Like [`Proxy::link_up`], for a node that supports the feature levels up to `level` and their frames.
     pub fn link_up_at(&mut self, link: LinkId, workers: u16, level: u16, now_us: u64) -> bool {
         self.set_now(now_us);
         let is_used = self.upstream.link_up(link, workers, level);
@@ -305,7 +314,7 @@ impl Proxy {
         is_used
     }
 
-    /// A link is lost, with its unsent output.
+    /// Handles the loss of a link. Its unsent output is dropped, and its unanswered requests are retried.
     pub fn link_down(&mut self, link: LinkId, now_us: u64) {
         self.set_now(now_us);
         self.upstream.link_down(link);
@@ -328,16 +337,16 @@ impl Proxy {
         self.upstream.links_with_output().collect()
     }
 
-    /// Bytes came on a link, perhaps of a reply that is not whole yet.
+    /// Resets a link's silence timer, because bytes arrived. They need not complete a frame.
     pub fn link_received(&mut self, link: LinkId, now_us: u64) {
         self.set_now(now_us);
         self.upstream.link_received(link);
     }
 
-    /// A frame [`Working`](ringfort_wire::Kind::Working) came on a link.
+    /// Handles a [`Working`](ringfort_wire::Kind::Working) frame, in which a leader reports progress.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The frame is malformed. The caller should drop the link.
     pub fn link_working(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
         let working = Working::decode(body)?;
         self.set_now(now_us);
@@ -347,19 +356,19 @@ impl Proxy {
         Ok(())
     }
 
-    /// A frame [`Leads`] came on a link.
+    /// Handles a [`Leads`] frame, in which a worker announces the partitions that it leads.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The frame is malformed. The caller should drop the link.
     pub fn link_leads(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
         self.set_now(now_us);
         Leads::decode(body).map(|leads| self.upstream.handle_leads(link, &leads))
     }
 
-    /// A frame [`WorkerStats`] came on a link.
+    /// Handles a [`WorkerStats`] frame.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The frame is malformed. The caller should drop the link.
     pub fn link_worker_stats(&mut self, link: LinkId, body: &[u8]) -> Result<(), WireError> {
         WorkerStats::decode(body).map(|stats| self.upstream.handle_worker_stats(link, stats))
     }
@@ -369,11 +378,11 @@ impl Proxy {
         ringfort_session::Host::leader_of(&self.upstream, partition)
     }
 
-    /// A part of a large reply came on a link. Returns the pieces of the reply when it is whole; where nobody waits for it
-    /// any more, the node is told to send no more of it.
+    /// Handles a part of a large reply. Once the reply is complete, delivers it and returns its pieces. If no client
+    /// needs the reply any more, asks the node not to send the rest.
     ///
     /// # Errors
-    /// It does not fit the parts before it: drop the link.
+    /// The part does not match the earlier parts. The caller should drop the link.
     pub fn link_part(
         &mut self,
         link: LinkId,
@@ -388,7 +397,7 @@ impl Proxy {
         };
         if !self.upstream.is_waited_for(part, has_client) {
             self.upstream.refuse_part(link, part);
-            // `Done`, because a write has been executed although its reply is dropped.
+            // Settle the request as `Done`: a write has been executed even though its reply is dropped.
             self.handle_reply(link, &Reply { id: part.id, status: Status::Done(UNWANTED) }, None, now_us);
             return Ok(None);
         }
@@ -399,7 +408,7 @@ impl Proxy {
         Ok(whole)
     }
 
-    /// A reply came on a link.
+    /// Handles a reply from a link.
     pub fn link_reply(&mut self, link: LinkId, reply: &Reply<'_>, now_us: u64) {
         match is_of_bundle(reply) {
             true => self.handle_bundle(link, reply, now_us),
@@ -428,7 +437,7 @@ impl Proxy {
         }
     }
 
-    /// `pieces`: the bytes of the reply, to be kept as they are, in place of those in it.
+    /// Handles the reply to a lane's request. For a large reply, `pieces` replaces the payload and is not copied.
     fn handle_reply(&mut self, link: LinkId, reply: &Reply<'_>, pieces: Option<&[Bytes]>, now_us: u64) {
         self.set_now(now_us);
         let (p, outcome) = self.upstream.handle_reply(link, reply);
@@ -459,13 +468,13 @@ impl Proxy {
         self.upstream.set_now(now_us);
     }
 
-    /// Takes the changes that clients ask of the meta group, with their numbers.
+    /// Takes the changes that clients have requested from the meta group, each with its request number.
     pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaWrite)> {
         self.meta_requests.take()
     }
 
-    /// What became of one: done, or the text of an error reply. After a change the map that shows it comes first
-    /// ([`Proxy::update_map`]).
+    /// Answers a meta request with success or the text of an error. After a success, call [`Proxy::update_map`] first,
+    /// so that the client's next command sees the change.
     pub fn meta_request_done(&mut self, meta_request: u64, outcome: &Result<(), String>) {
         if let Some((client, ticket)) = self.meta_requests.end(meta_request) {
             self.answer(client, ticket, Answer::Copied(&meta_requests::reply(outcome)));
@@ -474,7 +483,7 @@ impl Proxy {
 
     // The turn.
 
-    /// Decodes what came, fills the links' outputs, and gives up what took too long.
+    /// Fails the commands that have timed out, decodes the clients' input, and fills the links' outputs.
     pub fn turn(&mut self, now_us: u64) {
         self.set_now(now_us);
         if self.next_sweep_us <= now_us {
@@ -485,15 +494,18 @@ impl Proxy {
         }
         self.process_signalled_clients(now_us);
         let mut unblocked = Vec::new();
+        // Sending makes room in the lanes, which unblocks clients that have more to decode. Repeat until none is left.
         loop {
             if self.hub.has_trackers() {
                 self.record_output_ends();
             }
+            // Decoding may append to `to_decode`. Those clients are handled in the next pass.
             let count = self.to_decode.len();
             for i in 0..count {
                 self.decode(self.to_decode[i]);
             }
             self.to_decode.drain(..count);
+            // The hub runs before `send`, so that its internal commands leave in this turn.
             if self.hub.is_awake() {
                 self.turn_hub(now_us);
             }
@@ -511,7 +523,7 @@ impl Proxy {
         }
     }
 
-    /// Does what others asked of clients here, lets go on who was paused, and cuts who was silent for too long.
+    /// Handles signals from other connections, resumes clients after CLIENT PAUSE, and disconnects idle clients.
     fn process_signalled_clients(&mut self, now_us: u64) {
         for id in self.shared.take_signalled() {
             if let Some(client) = self.clients.get_mut(id) {
@@ -545,12 +557,12 @@ impl Proxy {
         }
     }
 
-    /// Whether a turn has something to do at once.
+    /// Whether another turn should run at once.
     pub fn has_work(&self) -> bool {
         !self.to_decode.is_empty()
     }
 
-    /// The latest time for the next turn; `None`: not before something comes.
+    /// The latest time for the next turn; `None` if none is needed until new input arrives.
     pub fn next_wakeup_us(&self) -> Option<u64> {
         let sweep = (self.upstream.calls() > 0).then_some(self.next_sweep_us);
         let pause_end = self.shared.pause_end_us().filter(|_| !self.paused.is_empty());
@@ -561,6 +573,7 @@ impl Proxy {
             .min()
     }
 
+    /// Schedules a client for decoding, if it can take another command.
     fn plan_decode(&mut self, id: u64) {
         if let Some(client) = self.clients.get_mut(id)
             && client.wants_next()
@@ -571,6 +584,7 @@ impl Proxy {
         }
     }
 
+    /// Decodes and submits a client's commands until its input runs out or it has to wait.
     fn decode(&mut self, id: u64) {
         let Some(client) = self.clients.get_mut(id) else { return };
         client.is_to_decode = false;
@@ -583,11 +597,14 @@ impl Proxy {
             if !command.spec.is_write {
                 client.reads.add(&command);
             } else if client.reads.conflicts_with(&command) {
+                // A read may be retried, and would then see this later write. Hold the write until the read is
+                // answered.
                 client.session.put_back();
                 client.is_held = true;
                 break;
             }
             let full = self.upstream.submit(id, &mut client.last_writes, &command, &mut self.gatherings);
+            // Backpressure: the command is queued, but nothing more is decoded until the lane has room.
             if let Some(p) = full {
                 client.is_blocked = true;
                 self.upstream.block(p, id);
@@ -635,12 +652,14 @@ impl Proxy {
     }
 
     fn answer(&mut self, id: u64, ticket: Ticket, reply: Answer<'_>) {
+        // The reply also carries messages that a script published, which the hub has to send on.
         if reply.is_wrapped() {
             return self.publish_carried(id, ticket, &reply);
         }
         let Some(client) = self.clients.get_mut(id) else { return self.answer_hub(id, ticket, &reply) };
         client.session.answer_with(ticket, reply);
         client.reads.remove(ticket);
+        // This may be the read that a held write waits for. If not, `decode` holds the write again.
         client.is_held = false;
         self.plan_decode(id);
         self.touch(id);

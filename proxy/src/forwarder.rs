@@ -1,7 +1,9 @@
-//! A proxy's lanes without its clients, for the pops and put-backs of a node's [hub](ringfort_session::hub).
+//! Lets a node's [hub](ringfort_session::hub) use a proxy's lanes, to pop elements for blocked clients and to put them
+//! back.
 //!
-//! A write on a node's port ends when the node stops leading, perhaps with an unknown outcome. A popped element would be lost
-//! then. So these writes follow the leader and are executed exactly once, on links to their own node and to others.
+//! An ordinary write on a node's port fails when the node stops leading, perhaps with an unknown outcome, and a popped
+//! element would then be lost. These writes instead follow the leader and are executed exactly once, over links to
+//! their own node and to the others.
 
 use crate::core::SWEEP_US;
 use crate::upstream::{Origin, Outcome, Upstream};
@@ -13,7 +15,7 @@ use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, Kind, Reply, Status, WireError, level};
 
-/// Executes orders that are [patient](InternalCommand::is_patient).
+/// Executes the hub's internal commands that [have no deadline](InternalCommand::is_patient).
 #[derive(Debug)]
 pub struct Forwarder {
     upstream: Upstream,
@@ -21,19 +23,19 @@ pub struct Forwarder {
 }
 
 impl Forwarder {
-    /// One without links.
+    /// Creates a forwarder with no link up.
     pub fn new(seed: u64, map: &ClusterMap) -> Self {
         let mut forwarder = Self { upstream: Upstream::new(seed, 0), next_sweep_us: 0 };
         forwarder.follow_map(map);
         forwarder
     }
 
-    /// Takes a map of the same cluster, if it is newer.
+    /// Adopts a map if it is newer and of the same cluster.
     pub fn follow_map(&mut self, map: &ClusterMap) {
         self.upstream.update_map(map.clone());
     }
 
-    /// A link is up, to a node with so many workers.
+    /// Marks the link to `worker` of `node` as up. `workers` is that node's number of workers.
     pub fn link_up(&mut self, node: &NodeId, worker: u16, workers: u16) {
         if let Some(link) = self.upstream.link_to(node, worker) {
             self.upstream.set_workers(link.node, workers);
@@ -41,33 +43,33 @@ impl Forwarder {
         }
     }
 
-    /// A link is lost.
+    /// Handles the loss of a link. Its unanswered commands are retried.
     pub fn link_down(&mut self, node: &NodeId, worker: u16) {
         if let Some(link) = self.upstream.link_to(node, worker) {
             self.upstream.link_down(link);
         }
     }
 
-    /// Takes an order; the next turn sends it.
+    /// Queues an internal command, which the next turn sends.
     pub fn submit(&mut self, command: InternalCommand) {
         debug_assert!(command.is_patient, "nothing here has a deadline");
         self.upstream.submit_internal(command);
     }
 
-    /// Whether an order is unanswered.
+    /// Whether any command is unanswered.
     pub fn is_busy(&self) -> bool {
         self.upstream.calls() != 0
     }
 
-    /// The partitions whose leaders it has to reach.
+    /// The partitions whose leaders the forwarder currently needs to reach.
     pub fn partitions(&self) -> impl Iterator<Item = PartitionId> {
         self.is_busy().then(|| self.upstream.busy_partitions()).into_iter().flatten()
     }
 
-    /// Takes a frame that came from a worker, and gives the hub the replies to its orders.
+    /// Handles a frame from a worker, and passes the replies to internal commands on to the hub.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The frame is malformed. The caller should drop the link.
     pub fn take_frame(
         &mut self,
         (node, worker): (&NodeId, u16),
@@ -116,7 +118,7 @@ impl Forwarder {
         }
     }
 
-    /// Hands the frames for each worker of each node to `send`. While it is busy, it needs a turn every tick.
+    /// Passes the pending frames for each worker of each node to `send`. Call this every tick while [`Self::is_busy`].
     pub fn turn(&mut self, now_us: u64, mut send: impl FnMut(&NodeId, u16, Vec<u8>)) {
         self.upstream.set_now(now_us);
         if self.next_sweep_us <= now_us {

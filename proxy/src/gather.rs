@@ -1,10 +1,10 @@
-//! Joining the replies of a command that went to several partitions.
+//! Joins the replies of a command that went to several partitions.
 
 use ringfort_resp::{Command, Protocol, ReplyWriter, reply};
 
-/// Most bytes of the parts' replies altogether.
+/// Maximum total size of the parts' replies, in bytes.
 const PARTS_BYTES_MAX: usize = 64 << 20;
-/// Most room that is made for replies before they come.
+/// Maximum number of bytes reserved for replies that have not arrived yet.
 const GUESSED_BYTES_MAX: usize = 16 << 10;
 
 /// How the parts' replies become one.
@@ -12,28 +12,28 @@ const GUESSED_BYTES_MAX: usize = 16 << 10;
 pub enum Join {
     /// The integers are added (DEL, UNLINK, EXISTS, TOUCH, DBSIZE).
     Sum,
-    /// Arrays of integers are added place by place (the keys of each database).
+    /// Arrays of integers are added element by element (the key count of each database).
     Sums,
-    /// OK when all say so (MSET, FLUSHALL, FLUSHDB).
+    /// OK if every part replies OK (MSET, FLUSHALL, FLUSHDB).
     AllOk,
-    /// The elements of the parts' arrays in the order of the keys: for each key its part and its place there (MGET).
+    /// The elements of the parts' arrays, in key order (MGET). Holds each key's part and its index in that part.
     Elements(Vec<(u32, u32)>),
     /// The elements of all arrays, part after part (KEYS).
     Concat,
-    /// The first bulk string, or nil; errors do not count (the body of a script).
+    /// The first bulk string to arrive, or nil. Errors are ignored (the body of a script).
     Found,
-    /// Each part is an array of a count of keys and one of the keys; the answer is one of these (RANDOMKEY).
+    /// Each part replies with its key count and a random key, and one of those keys is chosen (RANDOMKEY).
     RandomKey {
-        /// A random number: it chooses the part, each as likely as it has keys.
+        /// A random number that picks the part, weighted by key count.
         random: u64,
-        /// Whether the answer is itself a part of another join: the sum of the counts, and the key.
+        /// Whether the result feeds another join. It then has the form of a part: the total count and the key.
         is_part: bool,
     },
 }
 
 impl Join {
-    /// How the replies of all partitions to a command of [`Scope::AllPartitions`](ringfort_resp::Scope::AllPartitions)
-    /// become one, or a part of one.
+    /// The join for a command of [`Scope::AllPartitions`](ringfort_resp::Scope::AllPartitions). `is_part` says whether
+    /// the result feeds another join.
     pub fn everywhere(command: Command, random: u64, is_part: bool) -> Self {
         match command {
             Command::Keys => Self::Concat,
@@ -46,21 +46,21 @@ impl Join {
     }
 }
 
-/// The replies to one command so far. An error of any part is the answer to the whole, the first part's first.
+/// Collects the replies to the parts of one command. If any part fails, the error of the lowest such part is the reply.
 #[derive(Debug)]
 pub struct Gather {
     join: Join,
     protocol: Protocol,
-    /// Where each stands in `bytes`.
+    /// The range of each part's reply in `bytes`; `None` until it arrives.
     replies: Vec<Option<(usize, usize)>>,
     missing: usize,
     bytes: Vec<u8>,
-    /// Whether they were more than [`PARTS_BYTES_MAX`]; then they are dropped.
+    /// Whether the replies exceeded [`PARTS_BYTES_MAX`] and were dropped.
     is_too_large: bool,
 }
 
 impl Gather {
-    /// A command in `parts` parts, whose reply has the form of `protocol`.
+    /// Starts collecting `parts` replies. The joined reply is encoded in `protocol`.
     pub fn new(join: Join, protocol: Protocol, parts: usize) -> Self {
         Self {
             join,
@@ -72,7 +72,7 @@ impl Gather {
         }
     }
 
-    /// Takes the reply of part `i`; the joined reply when it was the last.
+    /// Stores the reply of part `i`, ignoring a duplicate. Returns the joined reply once all parts have answered.
     pub(crate) fn answer(&mut self, i: usize, reply: &[u8]) -> Option<Vec<u8>> {
         let index @ None = self.replies.get_mut(i)? else { return None };
         let is_first_bulk = || self.bytes.is_empty() && matches!(reply, [b'$', b'0'..=b'9', ..]);
@@ -84,7 +84,7 @@ impl Gather {
             self.bytes = Vec::new();
         } else {
             if self.bytes.capacity() < end {
-                // The others are likely to be alike.
+                // Reserve for the missing replies too, which probably have a similar size.
                 self.bytes.reserve(reply.len() + (reply.len() * self.missing).min(GUESSED_BYTES_MAX));
             }
             self.bytes.extend_from_slice(reply);
@@ -93,7 +93,8 @@ impl Gather {
         (self.missing == 0).then(|| self.joined())
     }
 
-    /// Takes the reply of any part, where it does not matter of which; the joined reply when it was the last.
+    /// Stores the next reply, for a join in which order does not matter. Returns the joined reply once all have
+    /// arrived.
     pub fn push(&mut self, reply: &[u8]) -> Option<Vec<u8>> {
         self.answer(self.replies.len() - self.missing, reply)
     }
@@ -164,7 +165,8 @@ fn concat<'a>(parts: impl Iterator<Item = &'a [u8]>, writer: &mut ReplyWriter<'_
     Some(())
 }
 
-/// Writes the key of a part that is drawn by the counts, nil when all are 0; `None` when a part has another form.
+/// Writes the key of a part picked at random, weighted by key count, or nil if all are empty. Returns `None` if a part
+/// is malformed.
 fn random_key<'a>(
     random: u64,
     is_part: bool,

@@ -1,7 +1,8 @@
-//! The requests of one proxy worker for one partition, and their exactly-once session.
+//! A lane queues the requests of one proxy worker for one partition, and retries them without executing a write twice.
 //!
-//! Writes carry (session, seq) and the partition executes only seq = last + 1 (RIFL, Lee et al. 2015, with a window), so
-//! a lane that is unsure simply sends all unanswered writes again, in order and under the same numbers:
+//! After a lost link or a change of leader, the proxy cannot know whether a write was executed. So each write carries a
+//! session id and a sequence number (seq), and the partition executes only seq = last + 1 (RIFL, Lee et al. 2015, with
+//! a window). A lane that is unsure simply resends all unanswered writes, in order and under the same numbers:
 //!
 //! ```text
 //!            push_write            first sending: gets its seq            reply
@@ -10,18 +11,23 @@
 //!                    deadline | not executed        deadline | unknown; goes on as Skip{seq}
 //! ```
 //!
-//! A *round* is one attempt: everything unanswered is sent once, to one node. What goes wrong (another leader, a lost link,
-//! a gap, silence) ends the round, and [`Lane::go_back`] starts the next one. Answers of an earlier round still count;
-//! complaints of an earlier round do not. A leader that is merely slow ends no round ([`backpressure`]).
+//! A *round* is one attempt, in which every unanswered request is sent once, to one node. A failure (a change of
+//! leader, a lost link, a gap in the seqs, a timeout) ends the round, and [`Lane::go_back`] starts the next one. A late
+//! result from an earlier round is still delivered, but a late rejection does not end the current round. Neither does a
+//! leader that is merely slow; see [`backpressure`].
+//!
+//! Each transmission of a write is a *copy*. A copy is *in doubt* until a node replies that it will never execute it. A
+//! write that times out is replaced by a *skip*, a no-op that uses up its seq so that later writes can follow.
 //!
 //! # Invariants
-//! - `sent` holds the seqs `next_seq - sent.len() .. next_seq`, at most [`SESSION_WINDOW`]; all below are answered.
-//! - Everything in `sent[..cursor]` that is unanswered was sent in this round. What is at or behind the cursor was not, or was
-//!   sent behind a write that the partition turned away.
+//! - `sent` holds the seqs `next_seq - sent.len() .. next_seq`, at most [`SESSION_WINDOW`] of them. All lower seqs are
+//!   answered.
+//! - Every unanswered write in `sent[..cursor]` was sent in this round. The writes from the cursor on were not, or were
+//!   sent after a write that the partition rejected.
 //! - No copy of a write in `waiting` is in doubt.
 //! - A read is sent only when each write that it must see is answered or was sent in this round.
-//! - A read passes only earlier ones that wait for a write which it need not see. So a client's reads keep their order.
-//!   The exception is [`URGENT`] reads, which look at no key.
+//! - A read overtakes only earlier reads that wait for a write which it need not see, so each client's reads keep their
+//!   order. The exception is [`URGENT`] reads, which access no key.
 
 mod backpressure;
 mod bundled;
@@ -36,49 +42,50 @@ use ringfort_wire::RequestKind;
 use ringfort_wire::request::SESSION_WINDOW;
 use std::collections::VecDeque;
 
-/// Commands that wait in one lane at which clients that ask for more are held up.
+/// Number of queued commands at which a lane is full. A client that adds to a full lane is blocked.
 pub(crate) const LANE_REQUESTS_MAX: usize = 8192;
-/// Bytes of commands that wait in one lane at which clients that ask for more are held up; one command may pass it.
+/// Bytes of queued commands at which a lane is full. The command that crosses the limit is still accepted.
 pub(crate) const LANE_BYTES_MAX: usize = 16 << 20;
 
-/// Failed rounds in a row from which on a round sends only one request until that is answered: a partition without a
-/// leader is asked often, and it need not get a whole window each time.
+/// After this many consecutive failed rounds, a lane keeps only one request in flight until one succeeds. A partition
+/// without a leader is retried often, and need not receive a whole window of requests each time.
 const PROBE_FAILURES: u32 = 2;
 
-/// A session without a write for so long is replaced before the next one, µs: half of the time after which a partition
-/// forgets it.
+/// A session that has been idle for this long is replaced before the next write, in µs. This is half of the time after
+/// which a partition forgets a session.
 const SESSION_RENEW_US: u64 = 300_000_000;
 
-/// The deadline of a write that is never given up.
+/// The deadline of a write that never times out.
 pub(crate) const NO_DEADLINE: u64 = u64::MAX;
 
-/// A command and where its reply goes.
+/// An encoded command, with its deadline and the recipient of its reply.
 #[derive(Debug)]
 pub(crate) struct Call<O> {
-    /// Who waits for the reply.
+    /// The recipient of the reply.
     pub(crate) origin: O,
-    /// When to stop trying.
+    /// The time at which the lane stops retrying, or [`NO_DEADLINE`].
     pub(crate) deadline_us: u64,
     /// The encoded command.
     pub(crate) body: Vec<u8>,
 }
 
-/// Number of a write in its lane, from 1; it never changes.
+/// A write's position in its lane, counted from 1. Unlike its seq, it stays the same when the session is replaced.
 pub(crate) type WriteNumber = u64;
-/// The same of a read.
+/// A read's position in its lane, counted from 1.
 pub(crate) type ReadNumber = u64;
-/// The number of a read that passes all others, such as SCRIPT KILL.
+/// The number of a read that overtakes all others, such as SCRIPT KILL.
 const URGENT: ReadNumber = 0;
 
-/// What keeps a read in its place among the commands of its client.
+/// What a lane needs to know to keep a read in order with the other commands of its client.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ReadOrder {
-    /// The client's last write before it, which it must see; 0 for none.
+    /// The client's latest write to this partition, which the read must see; 0 for none.
     pub(crate) after: WriteNumber,
-    /// The client's [number on a link](ringfort_wire::request::connection_of); 0 for none.
+    /// The client's [connection number on a link](ringfort_wire::request::connection_of); 0 for none.
     pub(crate) connection: u16,
 }
 
+/// A write that has been assigned a seq.
 #[derive(Debug)]
 struct Write<O> {
     number: WriteNumber,
@@ -87,18 +94,21 @@ struct Write<O> {
 
 #[derive(Debug)]
 enum WriteState<O> {
+    /// Waiting for its reply.
     Open {
         call: Call<O>,
-        /// Copies that were sent and that no node has disowned: with none the write is not executed and never will be.
+        /// Number of copies sent that no node has rejected. At 0, none of the copies sent so far was or will be
+        /// executed.
         in_doubt: u32,
     },
-    /// Given up: its client has an answer, but the session cannot go on before the partition knows.
+    /// Timed out or refused. The client has its error, but the partition still needs a skip for this seq.
     Skipped,
+    /// Answered, and kept only until all earlier writes are answered too.
     Answered,
 }
 
 impl<O> WriteState<O> {
-    /// Skips a write of which no copy is in doubt; its call.
+    /// Turns the write into a skip and returns its call. Returns `None` if it is not open, or if a copy is in doubt.
     fn refuse(&mut self) -> Option<Call<O>> {
         if !matches!(self, Self::Open { in_doubt: 0, .. }) {
             return None;
@@ -114,21 +124,23 @@ impl<O> WriteState<O> {
 struct Read<O> {
     call: Call<O>,
     number: ReadNumber,
-    /// The last write of its own client before it; 0 for none.
+    /// The latest write of the same client, which this read must see; 0 for none.
     after: WriteNumber,
     connection: u16,
 }
 
-/// Which of a lane's requests a reply belongs to.
+/// Identifies the request of a lane that a reply belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum What {
+    /// The request to open a session.
     Open,
     Write { session: u64, seq: u64 },
     Skip { session: u64, seq: u64 },
+    /// A read, by its key in `Lane::reads_sent`.
     Read(u64),
 }
 
-/// The next request of a lane.
+/// A request that the lane wants sent, with the fields of its frame.
 #[derive(Debug)]
 pub(crate) struct Outgoing<'a> {
     pub(crate) what: What,
@@ -140,46 +152,55 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) command: &'a [u8],
 }
 
-/// The lane of one partition; `O` says who waits for a reply.
+/// The request queue of one partition. `O` identifies the recipient of a reply.
 #[derive(Debug)]
 pub(crate) struct Lane<O> {
-    /// Most writes in `sent`.
+    /// Maximum number of writes in `sent`.
     window: u64,
-    /// Commands that wait, and their bytes, at which the lane is full.
+    /// The number of queued commands, and of their bytes, at which the lane is full.
     full: (usize, usize),
+    /// The session id that the partition assigned; `None` until a session is open.
     session: Option<u64>,
-    /// When the session last had something to send.
+    /// When the lane last had a write to send.
     session_used_us: u64,
+    /// Whether a request to open a session is in flight in this round.
     is_opening: bool,
-    /// Whether it is a write's turn, when there are reads too.
+    /// Whether a write goes next when both writes and reads are queued.
     is_write_next: bool,
     next_number: WriteNumber,
     next_seq: u64,
+    /// Writes that have a seq, in order, starting with the oldest unanswered one.
     sent: VecDeque<Write<O>>,
+    /// Index in `sent` of the next write to send in this round.
     cursor: usize,
+    /// Writes that have no seq yet, in order.
     waiting: VecDeque<(WriteNumber, Call<O>)>,
     /// Reads that may be sent at any time.
     reads: VecDeque<Read<O>>,
-    /// Reads that wait until their write is sent in this round.
+    /// Reads that are held back until the write that they must see has been sent in this round.
     reads_after: VecDeque<Read<O>>,
-    /// None of those waits for an earlier write than this.
+    /// A lower bound of `after` over `reads_after`, which lets `free_reads` skip its scan.
     least_after: WriteNumber,
+    /// Reads in flight.
     reads_sent: Slab<Read<O>>,
-    /// One bit for the connection of each of those, modulo 64; it may name more.
+    /// One bit per connection number, modulo 64, that has a read in `reads_sent`. It may have false positives.
     connections_sent: u64,
     last_read: ReadNumber,
-    /// Reads in bundles, and whether their answers are void.
+    /// Number of this partition's reads that are in flight in bundles.
     bundled: usize,
+    /// Whether the answers to the bundled reads must be discarded. No read is sent until all of those have returned.
     is_recalling: bool,
     /// Bytes in `waiting`, `reads` and `reads_after`.
     queued_bytes: usize,
-    /// Before this time no write is sent: the partition takes none (its disk is full), while reads go on.
+    /// No write is sent before this time, because the partition refuses writes (its disk is full, say). Reads continue.
     write_resume_us: u64,
     backpressure: Backpressure,
     round: u64,
+    /// Number of consecutive failed rounds.
     failures: u32,
-    /// Requests of this round without a reply.
+    /// Number of unanswered requests of this round.
     in_flight: usize,
+    /// When the last reply or progress report arrived, or when a request was sent while none was in flight.
     received_us: u64,
 }
 
@@ -217,13 +238,13 @@ impl<O> Default for Lane<O> {
 }
 
 impl<O> Lane<O> {
-    /// Other bounds from now on.
+    /// Applies new limits. Requests that are already queued stay.
     pub(crate) fn set_limits(&mut self, limits: &Limits) {
         self.window = limits.write_window.clamp(1, SESSION_WINDOW);
         self.full = (limits.lane_requests, limits.lane_bytes);
     }
 
-    /// Queues a write.
+    /// Queues a write. Returns its number, which later reads of the same client pass in their [`ReadOrder`].
     pub(crate) fn push_write(&mut self, call: Call<O>) -> WriteNumber {
         let number = self.next_number;
         self.next_number += 1;
@@ -237,6 +258,7 @@ impl<O> Lane<O> {
         self.queued_bytes += call.body.len();
         self.last_read += 1;
         let read = Read { call, number: self.last_read, after, connection };
+        // Read-your-writes: the read must not reach the leader before an unanswered write of its client.
         if self.last_open(after).is_some() {
             self.least_after = self.least_after.min(after);
             self.reads_after.push_back(read)
@@ -245,7 +267,7 @@ impl<O> Lane<O> {
         }
     }
 
-    /// Queues a read in front of all others, unless it must see a write of its client first.
+    /// Queues a read ahead of all ordinary reads, unless it must first see a write of its client.
     pub(crate) fn push_urgent_read(&mut self, call: Call<O>, order: ReadOrder) {
         if self.last_open(order.after).is_some() {
             return self.push_read(call, order);
@@ -255,8 +277,10 @@ impl<O> Lane<O> {
         self.reads.insert(position, Read { call, number: URGENT, after: 0, connection: 0 });
     }
 
-    /// Whether the next request may pass the lane's share of a link's credit. What holds that share may be left of earlier
-    /// rounds, wait for a write that has to be sent again, or wait for the script that an urgent read is to end.
+    /// Whether the next request may exceed the lane's share of the link's credit.
+    ///
+    /// This prevents deadlock. The requests that hold the share may be left over from earlier rounds, may wait for a
+    /// write that has to be resent, or may wait for the very script that an urgent read is meant to kill.
     #[inline]
     pub(crate) fn must_send(&self) -> bool {
         self.in_flight == 0
@@ -264,14 +288,14 @@ impl<O> Lane<O> {
             || self.reads.front().is_some_and(|read| read.number == URGENT)
     }
 
-    /// Whether clients should wait before they ask for more.
+    /// Whether the queues have reached their limit, so that clients should be blocked.
     pub(crate) fn is_full(&self) -> bool {
         let queued = self.waiting.len() + self.reads.len() + self.reads_after.len();
         let (requests, bytes) = self.full;
         requests <= queued || bytes <= self.queued_bytes
     }
 
-    /// Whether it has nothing to send.
+    /// Whether the lane has nothing to send. It may still be waiting for replies.
     pub(crate) fn is_drained(&self) -> bool {
         self.cursor == self.sent.len() && self.waiting.is_empty() && !self.has_queued_reads()
     }
@@ -281,29 +305,32 @@ impl<O> Lane<O> {
         self.round
     }
 
-    /// Rounds that failed one after the other.
+    /// The number of consecutive failed rounds.
     pub(crate) fn failures(&self) -> u32 {
         self.failures
     }
 
-    /// Time since when requests of this round wait without any reply; `None` when none does.
+    /// Since when the requests of this round have been waiting without any reply; `None` if none is in flight.
     pub(crate) fn silent_since_us(&self) -> Option<u64> {
         (self.in_flight > 0).then_some(self.received_us)
     }
 
-    /// Whether writes or their session were asked for in this round and are not answered.
+    /// Whether a write, or the request to open a session, was sent in this round and is unanswered.
     pub(crate) fn has_writes_in_flight(&self) -> bool {
         self.is_opening || self.cursor > 0
     }
 
-    /// The last write up to `number` that is neither answered nor given up: what a read must see whose client wrote
-    /// `number` last. That one may have its answer before an earlier one of the same client has.
+    /// The latest write up to `number` that is still open, meaning neither answered nor skipped.
+    ///
+    /// A read must wait for this write if `number` is its client's latest. Checking `number` alone is not enough,
+    /// because it may be answered before an earlier write of the same client.
     #[inline]
     fn last_open(&self, number: WriteNumber) -> Option<WriteNumber> {
         if number == 0 { None } else { self.find_open(number) }
     }
 
     fn find_open(&self, number: WriteNumber) -> Option<WriteNumber> {
+        // Every write in `waiting` is open, and newer than all writes in `sent`.
         let waiting = self.waiting.partition_point(|(n, _)| *n <= number);
         if let Some((n, _)) = waiting.checked_sub(1).and_then(|i| self.waiting.get(i)) {
             return Some(*n);
@@ -317,22 +344,25 @@ impl<O> Lane<O> {
         self.next_seq - self.sent.len() as u64
     }
 
-    /// Every reply up to this seq has arrived.
+    /// The highest seq up to which all replies have arrived. The partition may drop its copies of those replies.
     fn acked(&self) -> u64 {
         self.first_seq() - 1
     }
 
-    /// The next request to send, if there is one for which `has_room` (asked with the bytes of its command) agrees.
-    /// Counts it as sent at `now_us`.
+    /// Returns the next request, and records it as sent at `now_us`.
+    ///
+    /// `has_room` receives the size of a command in bytes, and returns whether the link has credit for it.
     pub(crate) fn next_request(
         &mut self,
         now_us: u64,
         has_room: impl Fn(usize) -> bool,
     ) -> Option<Outgoing<'_>> {
+        // After repeated failures, probe with a single request instead of resending the whole window.
         if self.failures >= PROBE_FAILURES && self.in_flight > 0 {
             return None;
         }
         let what = self.choose(now_us, has_room)?;
+        // Start the silence timer now, so that time spent idle does not count against the node.
         if self.in_flight == 0 {
             self.received_us = now_us;
         }
@@ -340,7 +370,7 @@ impl<O> Lane<O> {
         Some(self.outgoing(what))
     }
 
-    /// Picks the next request and moves it to where sent requests are.
+    /// Picks the next request and moves it from its queue to `sent` or `reads_sent`.
     fn choose(&mut self, now_us: u64, has_room: impl Fn(usize) -> bool) -> Option<What> {
         let has_writes =
             (self.cursor < self.sent.len() || !self.waiting.is_empty()) && self.write_resume_us <= now_us;
@@ -349,7 +379,8 @@ impl<O> Lane<O> {
                 && self.session.is_some()
                 && now_us.saturating_sub(self.session_used_us) > SESSION_RENEW_US
             {
-                // The partition may have forgotten it, and would leave what is sent under it in doubt.
+                // The partition may have expired this session, which would leave any write sent under it in doubt.
+                // Nothing is unanswered, so it is safe to start a new one.
                 self.session = None;
                 self.next_seq = 1;
                 self.cursor = 0;
@@ -358,6 +389,7 @@ impl<O> Lane<O> {
             self.session_used_us = now_us;
         }
         match self.session {
+            // Writes need a session. Reads do not, and continue while it is being opened.
             None if has_writes && !self.is_opening => {
                 if has_room(0) {
                     self.is_opening = true;
@@ -366,7 +398,8 @@ impl<O> Lane<O> {
                 return None;
             }
             Some(session) if has_writes => {
-                // In turn: where credit is short, writes that never end would leave none to reads.
+                // Alternate between reads and writes. When credit is scarce, a steady stream of writes would otherwise
+                // starve the reads.
                 if !core::mem::replace(&mut self.is_write_next, true)
                     && let Some(number) = self.choose_read(&has_room)
                 {
@@ -386,15 +419,18 @@ impl<O> Lane<O> {
         if !self.is_window_open() {
             return None;
         }
+        // First resend the writes that already have a seq: the partition executes seqs only in order.
         while self.cursor < self.sent.len() {
             let seq = self.first_seq() + self.cursor as u64;
             let what = match &mut self.sent[self.cursor].state {
                 WriteState::Answered => None,
                 WriteState::Skipped if has_room(0) => Some(What::Skip { session, seq }),
                 WriteState::Open { call, in_doubt } if has_room(call.body.len()) => {
+                    // From now on this copy may be executed, until a node rejects it.
                     *in_doubt += 1;
                     Some(What::Write { session, seq })
                 }
+                // Out of credit. Sending a later, smaller write instead would leave a gap.
                 WriteState::Skipped | WriteState::Open { .. } => return None,
             };
             self.cursor += 1;
@@ -402,6 +438,8 @@ impl<O> Lane<O> {
                 return what;
             }
         }
+        // Then assign the next seq to a new write. The partition remembers only a window of replies per session, so no
+        // more than that may be unanswered.
         let (_, call) = self.waiting.front()?;
         if self.sent.len() as u64 >= self.window || !has_room(call.body.len()) {
             return None;
@@ -415,13 +453,17 @@ impl<O> Lane<O> {
         Some(What::Write { session, seq })
     }
 
+    /// Moves the oldest read that may be sent to `reads_sent`, and returns its key there.
     fn choose_read(&mut self, has_room: &impl Fn(usize) -> bool) -> Option<u64> {
         let from_after = match self.reads_after.front() {
+            // Bundled reads are coming back to be resent, and a later read must not overtake them.
             _ if self.is_recalling => return None,
             None => false,
             Some(read) if self.reads.front().is_some_and(|other| other.number < read.number) => false,
             Some(read) if self.can_send_after(read.after) => true,
             Some(_) if self.reads.is_empty() => return None,
+            // The oldest read waits for a write. Reads of other clients may overtake it, but first release those whose
+            // writes have finished, or a client's later read could overtake its earlier one.
             Some(_) => {
                 self.free_reads();
                 false
@@ -433,6 +475,7 @@ impl<O> Lane<O> {
         }
         let read = queue.pop_front()?;
         self.queued_bytes -= read.call.body.len();
+        // A bit may stand for several reads, so the bits can be cleared only when no read is in flight.
         if self.reads_sent.len() == 0 {
             self.connections_sent = 0;
         }
@@ -440,7 +483,7 @@ impl<O> Lane<O> {
         Some(self.reads_sent.insert(read))
     }
 
-    /// Moves the reads whose writes are over to those that may be sent at any time, each to its place.
+    /// Moves the reads whose writes have finished from `reads_after` to `reads`, keeping `reads` in order.
     fn free_reads(&mut self) {
         if self.last_open(self.least_after).is_some() {
             return;
@@ -454,8 +497,8 @@ impl<O> Lane<O> {
         self.reads.make_contiguous().sort_by_key(|read| read.number);
     }
 
-    /// Whether a read that must see the writes up to `after` may be sent: they went before it in this round, or need no
-    /// waiting for.
+    /// Whether a read that must see the writes up to `after` may be sent: each of them has either finished or been sent
+    /// in this round.
     fn can_send_after(&self, after: WriteNumber) -> bool {
         let sent =
             self.cursor.checked_sub(1).and_then(|last| self.sent.get(last)).map_or(0, |write| write.number);
@@ -486,6 +529,7 @@ impl<O> Lane<O> {
             }
             What::Read(number) => {
                 let read = self.reads_sent.get(number);
+                // Name the write that the read must see, so that the leader holds the read until it is applied.
                 let seq = read.and_then(|r| self.seq_of(self.last_open(r.after)?)).unwrap_or(0);
                 let session = if seq == 0 { 0 } else { self.session.unwrap_or(0) };
                 let (connection, command) =
@@ -500,6 +544,7 @@ impl<O> Lane<O> {
         Some(self.first_seq() + i as u64)
     }
 
+    /// The index in `sent` of the write with this seq; `None` if it is outside the window.
     fn position(&self, seq: u64) -> Option<usize> {
         let i = usize::try_from(seq.checked_sub(self.first_seq())?).ok()?;
         (i < self.sent.len()).then_some(i)
@@ -509,7 +554,7 @@ impl<O> Lane<O> {
         self.sent.get(self.position(seq)?)
     }
 
-    /// Notes that a request of round `round` has its reply, good or bad; whether that is the current round.
+    /// Records that a request of `round` got a reply, whatever its status. Returns whether `round` is the current one.
     pub(crate) fn heard(&mut self, round: u64, now_us: u64) -> bool {
         let is_current = round == self.round;
         if is_current {
@@ -519,20 +564,22 @@ impl<O> Lane<O> {
         is_current
     }
 
-    /// Notes that a request of the current round was answered well.
+    /// Resets the count of failed rounds, because the leader has been reached.
     pub(crate) fn succeeded(&mut self) {
         self.failures = 0;
     }
 
-    /// The session is open.
+    /// Records the id of the session that the partition has opened.
     pub(crate) fn opened(&mut self, session: u64) {
         self.is_opening = false;
-        // A second answer, to a request of an earlier round, is a session that nobody uses; it expires.
+        // A retried request may open a second session. Keep the first, under which writes may have been sent. The
+        // unused one expires.
         self.session.get_or_insert(session);
     }
 
-    /// The reply to a write or a skip came; the write's call, unless it was answered or given up before.
+    /// Marks a write or skip as answered. Returns the write's call, or `None` if its client already has an answer.
     pub(crate) fn settle(&mut self, session: u64, seq: u64) -> Option<Call<O>> {
+        // Seqs restart at 1 in each session, so a late reply from an old session would match the wrong write.
         if self.session != Some(session) {
             return None;
         }
@@ -546,6 +593,7 @@ impl<O> Lane<O> {
         }
     }
 
+    /// Advances the window past the answered writes at its front.
     fn drop_answered(&mut self) {
         while self.sent.front().is_some_and(|write| matches!(write.state, WriteState::Answered)) {
             self.sent.pop_front();
@@ -553,7 +601,7 @@ impl<O> Lane<O> {
         }
     }
 
-    /// A node said that it did not and will not execute its copy of a write.
+    /// Records that a node has not executed its copy of a write and never will, so that copy is no longer in doubt.
     pub(crate) fn disown(&mut self, session: u64, seq: u64) {
         if self.session == Some(session)
             && let Some(position) = self.position(seq)
@@ -563,8 +611,9 @@ impl<O> Lane<O> {
         }
     }
 
-    /// A copy of a write was refused: the write's call, to be answered so, when no other copy is in doubt. The session goes
-    /// on with a skip in its place.
+    /// Handles the refusal of a write by replacing it with a skip. Returns its call, which should get the error.
+    ///
+    /// Returns `None` and keeps the write if another copy is in doubt, because that copy may still be executed.
     pub(crate) fn refuse(&mut self, session: u64, seq: u64) -> Option<Call<O>> {
         if self.session != Some(session) {
             return None;
@@ -575,8 +624,9 @@ impl<O> Lane<O> {
         Some(call)
     }
 
-    /// The partition takes no writes at all, not even skips, so that the next is sent at `resume_us`: all calls of which
-    /// no copy is in doubt, to be answered so.
+    /// Handles a partition that refuses all writes, even skips, by pausing writes until `resume_us`.
+    ///
+    /// Returns the calls of all writes of which no copy is in doubt. They should get the error.
     pub(crate) fn refuse_all(&mut self, resume_us: u64) -> Vec<Call<O>> {
         self.refuse_where(resume_us, |_| true)
     }
@@ -584,6 +634,8 @@ impl<O> Lane<O> {
     fn refuse_where(&mut self, resume_us: u64, is_refused: impl Fn(&Call<O>) -> bool) -> Vec<Call<O>> {
         self.write_resume_us = resume_us;
         let (mut calls, mut first_refused) = (Vec::new(), None);
+        // Writes that have a seq become skips. A write in doubt stays open: an error would tell its client that it was
+        // not executed, which may be false.
         for write in &mut self.sent {
             if matches!(&write.state, WriteState::Open { call, in_doubt: 0 } if is_refused(call)) {
                 first_refused.get_or_insert(write.number);
@@ -591,6 +643,7 @@ impl<O> Lane<O> {
             }
         }
         first_refused.into_iter().for_each(|number| self.recall_reads_after(number));
+        // Writes without a seq leave no gap, and can simply be removed.
         for (number, call) in core::mem::take(&mut self.waiting) {
             if is_refused(&call) {
                 self.queued_bytes -= call.body.len();
@@ -602,17 +655,17 @@ impl<O> Lane<O> {
         calls
     }
 
-    /// The reply to a read came; its call, unless it was answered, given up or sent again before.
+    /// Removes a read whose reply has arrived. Returns its call, or `None` if it was answered, timed out or requeued.
     pub(crate) fn settle_read(&mut self, number: u64) -> Option<Call<O>> {
         self.reads_sent.remove(number).map(|read| read.call)
     }
 
-    /// Who waits for the reply to a read that was sent.
+    /// The recipient of the reply to a read in flight.
     pub(crate) fn reader(&self, number: u64) -> Option<&O> {
         self.reads_sent.get(number).map(|read| &read.call.origin)
     }
 
-    /// Who waits for the reply to a write that was sent.
+    /// The recipient of the reply to a write in flight.
     pub(crate) fn writer(&self, session: u64, seq: u64) -> Option<&O> {
         match &self.write(seq).filter(|_| self.session == Some(session))?.state {
             WriteState::Open { call, .. } => Some(&call.origin),
@@ -620,7 +673,7 @@ impl<O> Lane<O> {
         }
     }
 
-    /// Ends the round: everything unanswered is to be sent again.
+    /// Ends the round, so that every unanswered request is sent again. The writes keep their seqs.
     pub(crate) fn go_back(&mut self, is_failure: bool) {
         self.round += 1;
         self.failures = self.failures.saturating_add(u32::from(is_failure));
@@ -628,21 +681,24 @@ impl<O> Lane<O> {
         self.is_opening = false;
         self.cursor = 0;
         self.backpressure.awaited_seq = 0;
+        // `URGENT` is the lowest number, so this requeues every read in flight.
         self.recall_reads(URGENT);
     }
 
-    /// Gives the session up. Returns the writes that may or may not be executed; the others wait for the next session.
+    /// Abandons the session. Returns the writes whose outcome is unknown, and requeues the others for the next session.
     pub(crate) fn lose_session(&mut self) -> Vec<Call<O>> {
         self.session = None;
         self.next_seq = 1;
         self.cursor = 0;
         let mut unknown = Vec::new();
+        // Go from newest to oldest, so that pushing to the front of `waiting` preserves the order.
         while let Some(Write { number, state }) = self.sent.pop_back() {
             match state {
                 WriteState::Open { call, in_doubt: 0 } => {
                     self.queued_bytes += call.body.len();
                     self.waiting.push_front((number, call));
                 }
+                // A new session cannot detect a duplicate from the old one, so resending could execute it twice.
                 WriteState::Open { call, .. } => unknown.push(call),
                 WriteState::Skipped | WriteState::Answered => {}
             }
@@ -650,18 +706,21 @@ impl<O> Lane<O> {
         unknown
     }
 
-    /// Whether `last`, the partition's last executed seq of the session, is below what was acknowledged: then the
-    /// partition has lost its state and the session cannot go on.
+    /// Whether `last`, the last seq that the partition has executed, is below one that it has already answered. If so,
+    /// the partition has lost state and the session cannot continue.
     pub(crate) fn is_behind(&self, last: u64) -> bool {
         last < self.acked()
     }
 
-    /// Gives up what is past its deadline.
+    /// Removes and returns the calls that are past their deadline.
     pub(crate) fn expire(&mut self, now_us: u64) -> Expired<O> {
         let mut expired = Expired { not_executed: Vec::new(), unknown: Vec::new(), has_skips: false };
+        // The leader has reported that it is alive and working, so nothing times out yet.
         if now_us < self.backpressure.postponed_until_us {
             return expired;
         }
+        // Writes that have a seq become skips, because removing one would leave a gap. Deadlines ascend, so the scan
+        // stops at the first one that is not due.
         for write in &mut self.sent {
             match &write.state {
                 WriteState::Open { call, .. } if call.deadline_us == NO_DEADLINE => continue,
@@ -676,6 +735,7 @@ impl<O> Lane<O> {
             }
             expired.has_skips = true;
         }
+        // Writes without a seq are certainly not executed. Step over those that have no deadline.
         let mut patient = 0;
         while let Some((_, call)) = self.waiting.get(patient) {
             if call.deadline_us == NO_DEADLINE {
@@ -687,6 +747,7 @@ impl<O> Lane<O> {
                 break;
             }
         }
+        // Reads have no effect, so they count as not executed even if they were sent.
         for queue in [&mut self.reads, &mut self.reads_after] {
             while let Some(read) = take_due(queue, now_us) {
                 self.queued_bytes -= read.call.body.len();
@@ -715,7 +776,8 @@ impl<O> Lane<O> {
     }
 }
 
-/// Removes a read that is past its deadline. Urgent reads and the others each stand in the order of their deadlines.
+/// Removes one read that is past its deadline. The urgent reads and the ordinary ones are each sorted by deadline, so
+/// only the first of each kind is checked.
 fn take_due<O>(queue: &mut VecDeque<Read<O>>, now_us: u64) -> Option<Read<O>> {
     let firsts = [0, queue.partition_point(|read| read.number == URGENT)];
     let due =
@@ -723,14 +785,14 @@ fn take_due<O>(queue: &mut VecDeque<Read<O>>, now_us: u64) -> Option<Read<O>> {
     queue.remove(due)
 }
 
-/// What was given up.
+/// The calls of a lane that have timed out.
 #[derive(Debug)]
 pub(crate) struct Expired<O> {
     /// Reads, and writes of which no copy is in doubt.
     pub(crate) not_executed: Vec<Call<O>>,
-    /// Writes that may or may not be executed.
+    /// Writes that may or may not have been executed.
     pub(crate) unknown: Vec<Call<O>>,
-    /// Whether writes that have a seq are among them: the round must end, so that they go out again as skips.
+    /// Whether any expired write had a seq. If so, the round must end, so that skips are sent for those seqs.
     pub(crate) has_skips: bool,
 }
 

@@ -1,40 +1,40 @@
-//! A large reply, as its parts come on a link: kept in pieces, which are sent to the client as they are.
+//! Reassembles a large reply from its parts, into pieces that are sent to the client without another copy.
 
 use bytes::Bytes;
 use ringfort_wire::request::ReplyPart;
 
-/// Bytes of a large reply that are kept in one piece: megabytes in one would be memory of the system's, filled with zeros
-/// first and given back at once, which takes milliseconds.
+/// Size of one piece, in bytes. A single buffer of megabytes would be mapped from the kernel, zeroed, and unmapped
+/// again right after use, which takes milliseconds.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// What has come of a large reply.
+/// The received portion of a large reply.
 #[derive(Debug)]
 pub(crate) struct LargeReply {
     id: u64,
     whole_len: u32,
     len: usize,
     pieces: Vec<Bytes>,
-    /// The next of them, not full yet.
+    /// The piece that is being filled.
     piece: Vec<u8>,
 }
 
 impl LargeReply {
-    /// The reply whose first part this is; [`LargeReply::take`] takes it.
+    /// Starts an empty reply with the id and length of `part`. Pass the same part to [`LargeReply::take`] next.
     pub(crate) fn new(part: &ReplyPart<'_>) -> Self {
         Self { id: part.id, whole_len: part.whole_len, len: 0, pieces: Vec::new(), piece: Vec::new() }
     }
 
-    /// The request that it answers.
+    /// The id of the request that this reply answers.
     pub(crate) fn id(&self) -> u64 {
         self.id
     }
 
-    /// Whether all of it has come.
+    /// Whether the reply is complete.
     pub(crate) fn is_whole(&self) -> bool {
         self.len == self.whole_len as usize
     }
 
-    /// Takes the next part; `false`: it is of another reply, or too long.
+    /// Appends the next part. Returns `false` if it belongs to another reply or exceeds the announced length.
     pub(crate) fn take(&mut self, part: &ReplyPart<'_>) -> bool {
         let len = self.len + part.bytes.len();
         let fits = self.id == part.id && self.whole_len == part.whole_len && len <= part.whole_len as usize;
@@ -53,7 +53,7 @@ impl LargeReply {
         fits
     }
 
-    /// All that has come, once it is whole.
+    /// Returns the pieces of a complete reply.
     pub(crate) fn into_pieces(self) -> Vec<Bytes> {
         self.pieces
     }

@@ -1,29 +1,30 @@
-//! Bounds of what a proxy worker has under way.
+//! Limits on what a proxy worker has queued and in flight.
 //!
-//! A process runs with the defaults; tests draw others, so that what is rare at these sizes (a link without credit, a full
-//! lane) happens all the time.
+//! Production uses the defaults. Tests pick small random limits, so that rare states, such as a link without credit or
+//! a full lane, occur all the time.
 
 use crate::lane::{LANE_BYTES_MAX, LANE_REQUESTS_MAX};
 use ringfort_session::PIPELINE_MAX;
 use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, SESSION_WINDOW};
 
-/// The part of a link's credit that one lane may hold: a partition that answers nothing leaves the rest to others.
+/// One lane may hold a quarter of a link's credit, so that a stalled partition leaves the rest to the others.
 const LANE_SHARE: usize = 4;
 
-/// The bounds of one proxy worker.
+/// The limits of one proxy worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Most unanswered commands of a client; its further ones are not decoded.
+    /// Maximum number of unanswered commands of a client. Further ones are not decoded yet.
     pub pipeline: usize,
-    /// Commands that wait in one lane at which clients that ask for more are held up.
+    /// Number of queued commands at which a lane is full and blocks the clients that add to it.
     pub lane_requests: usize,
-    /// Bytes of commands that wait in one lane at which clients that ask for more are held up.
+    /// Bytes of queued commands at which a lane is full and blocks the clients that add to it.
     pub lane_bytes: usize,
-    /// Most writes that a partition is sent before it answers; at most as many as a session remembers.
+    /// Maximum number of unanswered writes per partition. It is capped at the number of replies that a session
+    /// remembers.
     pub write_window: u64,
-    /// Most unanswered requests on a link.
+    /// Maximum number of unanswered requests on a link.
     pub credit_requests: usize,
-    /// Most bytes of unanswered requests on a link; one request alone may be larger.
+    /// Maximum bytes of unanswered requests on a link. A single request may be larger.
     pub credit_bytes: usize,
 }
 
@@ -41,25 +42,26 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Whether a link, or a lane on it, that has so many requests of so many bytes under way has credit for another one.
+    /// Whether a link or lane that already uses `in_flight` has credit for another request of `bytes` bytes.
     pub(crate) fn has_credit(&self, in_flight: Used, bytes: usize, holder: Holder) -> bool {
         let share = match holder {
             Holder::Link => 1,
             Holder::Lane => LANE_SHARE,
         };
+        // With nothing in flight any size is allowed, or a request larger than the credit could never be sent.
         in_flight.requests < (self.credit_requests / share).max(1)
             && (in_flight.bytes + bytes <= self.credit_bytes / share || in_flight.requests == 0)
     }
 }
 
-/// Who holds credit.
+/// Whose credit is checked: the whole link's, or one lane's share of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Holder {
     Link,
     Lane,
 }
 
-/// Credit that is used.
+/// The credit that unanswered requests hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Used {
     pub(crate) requests: usize,

@@ -1,4 +1,4 @@
-//! Which partitions a command goes to, and the part of it that each one gets.
+//! Decides which partitions a command goes to, and encodes the part that each one gets.
 
 use ringfort_resp::{Command, Protocol, Scope};
 use ringfort_ring::{PartitionCount, PartitionId, slot_of};
@@ -8,15 +8,16 @@ use ringfort_wire::request::CommandBody;
 /// Where a command goes.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// As it is to one partition.
+    /// The whole command goes to one partition.
     One(PartitionId),
-    /// A part of it to each of several partitions: its keys, in ascending order. See [`parts`].
+    /// The command is split among several partitions. Holds its keys, sorted by partition; see [`parts`].
     Split(Vec<Key>),
-    /// As it is to every partition.
+    /// The whole command goes to every partition.
     All,
 }
 
-/// A key of a command that is split: its partition in the upper half, its place among the arguments in the lower.
+/// A key of a split command: its partition in the upper 32 bits and its argument index in the lower, so that sorting
+/// groups keys by partition and keeps their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key(u64);
 
@@ -35,7 +36,7 @@ pub(crate) fn route(command: &ClientCommand<'_>, partitions: PartitionCount) -> 
     match command.slots {
         Slots::One(slot) => Route::One(partitions.of(slot)),
         Slots::None if command.spec.scope == Scope::AllPartitions => Route::All,
-        // The session answers what has neither keys nor that scope; partition 0 can refuse it as well as any.
+        // The session itself answers other commands without keys. If one gets here, any partition can refuse it.
         Slots::None => Route::One(PartitionId(0)),
         Slots::Many => split(command, partitions),
     }
@@ -48,17 +49,18 @@ fn split(command: &ClientCommand<'_>, partitions: PartitionCount) -> Route {
     }
     keys.sort_unstable();
     match keys[..] {
+        // Keys in different slots may still share a partition, and then need no split.
         [first, .., last] if first.partition() == last.partition() => Route::One(first.partition()),
         _ => Route::Split(keys),
     }
 }
 
-/// The keys of each partition; none is empty.
+/// Groups sorted keys by partition. No group is empty.
 pub(crate) fn parts(keys: &[Key]) -> impl Iterator<Item = &[Key]> {
     keys.chunk_by(|a, b| a.partition() == b.partition())
 }
 
-/// For each key of a command whose arguments all are keys: its part, and its place among the keys of that part.
+/// For each key, in argument order, the index of its part and its index within that part. All arguments must be keys.
 pub(crate) fn key_order(keys: &[Key]) -> Vec<(u32, u32)> {
     let mut order = vec![(0, 0); keys.len()];
     for (part, number) in parts(keys).zip(0..) {
@@ -69,14 +71,14 @@ pub(crate) fn key_order(keys: &[Key]) -> Vec<(u32, u32)> {
     order
 }
 
-/// The whole command as a request carries it, in `buffer`, which is empty.
+/// Encodes the whole command as a request body into `buffer`, which must be empty.
 pub(crate) fn encode_whole(command: &ClientCommand<'_>, mut buffer: Vec<u8>) -> Vec<u8> {
     buffer.reserve_exact(command.args.body_bytes());
     command.encode(&mut buffer);
     buffer
 }
 
-/// RANDOMKEY as a request carries it: with a random number, because a partition has no randomness of its own.
+/// Encodes RANDOMKEY as a request body. It carries a random number, because a partition has no randomness of its own.
 pub fn encode_random_key(protocol: Protocol, random: u64) -> Vec<u8> {
     let mut out = Vec::new();
     let args = [random.to_le_bytes()];
@@ -84,14 +86,15 @@ pub fn encode_random_key(protocol: Protocol, random: u64) -> Vec<u8> {
     out
 }
 
-/// The same in the database of the client that asks.
+/// Encodes RANDOMKEY like [`encode_random_key`], but for the client's selected database.
 pub(crate) fn encode_random(command: &ClientCommand<'_>, random: u64) -> Vec<u8> {
     let mut out = Vec::new();
     encode(command, [&random.to_le_bytes()[..]].into_iter(), &mut out);
     out
 }
 
-/// One part in `buffer`, which is empty: its keys, each with what stands behind it up to the next key.
+/// Encodes one part of a split command into `buffer`, which must be empty. Each key is followed by its own arguments,
+/// such as the value in MSET.
 pub(crate) fn encode_part(command: &ClientCommand<'_>, keys: &[Key], mut buffer: Vec<u8>) -> Vec<u8> {
     let step = usize::from(command.spec.keys.step.max(1));
     let args = (0..keys.len() * step).map(|i| command.args.get(keys[i / step].arg() + i % step));

@@ -5,8 +5,9 @@
 //!                   map fetcher --newer maps----->
 //! ```
 //!
-//! A worker is one thread with its own runtime, so its core needs no lock. Tasks of links only read into the core and ask
-//! for a turn. The turn reads the clients that are ready, lets the core decide, and writes one buffer to each link and client.
+//! A worker is one thread with its own runtime, so its core needs no lock. A link's task feeds frames to the core and
+//! requests a turn. The turn reads from the clients that are ready, runs the core, and writes one buffer to each link
+//! and client.
 
 mod client;
 mod control;
@@ -34,12 +35,11 @@ use std::time::Instant;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, watch};
 
-/// Accepted sockets that may wait for one worker; beyond it a client is turned away.
+/// Maximum number of accepted sockets queued for one worker. Further connections are closed.
 const HANDOVER_MAX: usize = 1024;
-/// Pause of the acceptor when the system has no socket to give.
+/// How long the acceptor pauses after an error, such as running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How long clients may wait for their replies when the proxy stops: the deadline of a command that came last, and a moment
-/// in which its client is told.
+/// How long a stopping proxy waits for its clients: the deadline of the last command, plus time to send its reply.
 const STOP_GRACE: Duration = Duration::from_millis(5500);
 
 /// How to run a proxy.
@@ -47,19 +47,19 @@ const STOP_GRACE: Duration = Duration::from_millis(5500);
 pub struct ProxyOptions {
     /// The address for clients; port 0 takes any free one.
     pub listen: SocketAddr,
-    /// Where clients connect by TLS, and with which certificate.
+    /// The TLS address and certificate; `None` for no TLS port.
     pub tls: Option<TlsOptions>,
-    /// Peer addresses (`host:port`) of nodes, to find the cluster by.
+    /// Peer addresses (`host:port`) of some nodes, used to discover the cluster.
     pub seeds: Vec<String>,
-    /// Worker threads.
+    /// Number of worker threads.
     pub workers: usize,
-    /// What the nodes and proxies of the cluster prove to each other; `None` when it has no peer secret.
+    /// The secret with which nodes and proxies authenticate each other; `None` if the cluster has none.
     pub secret: Option<PeerSecret>,
     /// How long a command may take before its client gets an error.
     pub deadline: Duration,
-    /// Most client connections.
+    /// Maximum number of client connections.
     pub client_connections_max: usize,
-    /// Where metrics and health are told over HTTP.
+    /// The HTTP address for metrics and health checks.
     pub metrics: Option<SocketAddr>,
 }
 
@@ -70,7 +70,7 @@ pub struct Front {
     pub more_listen: Vec<SocketAddr>,
     /// Further addresses for TLS clients.
     pub more_tls_listen: Vec<SocketAddr>,
-    /// How it answers CLUSTER.
+    /// How the proxy presents itself in replies to CLUSTER commands.
     pub face: Advertised,
 }
 
@@ -84,7 +84,7 @@ pub struct TlsOptions {
 }
 
 impl ProxyOptions {
-    /// The defaults: no TLS, one worker, 5 s, 10,000 connections.
+    /// Creates options with the defaults: no TLS, one worker, a deadline of 5 s and 10,000 connections.
     pub fn new(listen: SocketAddr, seeds: Vec<String>) -> Self {
         Self {
             listen,
@@ -107,11 +107,11 @@ pub enum ServerError {
     Listen {
         /// The address.
         addr: SocketAddr,
-        /// Why.
+        /// The error from the operating system.
         #[source]
         source: io::Error,
     },
-    /// No node to find the cluster by.
+    /// No seed address was given, so the cluster cannot be discovered.
     #[error("no peer address of a node is given")]
     NoSeeds,
     /// The system refuses a thread, an event queue or a signal handler.
@@ -119,7 +119,7 @@ pub enum ServerError {
     Start(#[source] io::Error),
 }
 
-/// Counters of all workers, for INFO.
+/// The state that all threads of a proxy share.
 #[derive(Debug)]
 struct Shared {
     options: ProxyOptions,
@@ -135,7 +135,7 @@ struct Shared {
 }
 
 impl Shared {
-    /// µs since the start, monotonic.
+    /// Monotonic time since the proxy started, in µs.
     fn now_us(&self) -> u64 {
         u64::try_from((now() - self.started).as_micros()).unwrap_or(u64::MAX)
     }
@@ -155,7 +155,7 @@ impl Running {
         self.shared.addr
     }
 
-    /// Its clients.
+    /// The registry of the proxy's clients.
     pub fn clients(&self) -> &Arc<Clients> {
         &self.shared.clients
     }
@@ -165,20 +165,21 @@ impl Running {
         self.shared.tls_addr
     }
 
-    /// Stops in order, and waits until that is done: see [`Running::finish`].
+    /// Shuts down gracefully like [`Running::finish`], and blocks until that is done.
     pub fn stop(self) {
         self.stop.send_replace(true);
         self.join();
     }
 
-    /// Stops in order: frees its ports at once, answers all that it has read, and closes each connection when it has its
-    /// replies. What a client sends meanwhile is not executed, so it may be sent again elsewhere. Takes 5.5 s at most.
+    /// Shuts down gracefully, within 5.5 s. The proxy frees its ports at once, answers every command that it has read,
+    /// and closes each connection once its replies are sent. Later commands are not executed, so clients can safely
+    /// resend them elsewhere.
     ///
     /// # Cancel safety
-    /// Dropped before its end, it waits no longer; the threads go on until they are done or the process ends.
+    /// Dropping the future only stops the waiting. The threads continue until they are done or the process exits.
     pub async fn finish(self) {
         self.stop.send_replace(true);
-        // Every thread holds the other end for as long as it runs.
+        // Every thread holds a receiver for as long as it runs.
         self.stop.closed().await;
         self.join();
     }
@@ -192,25 +193,26 @@ impl Running {
     }
 }
 
-/// Runs a proxy until SIGTERM or SIGINT, then [stops it in order](Running::finish); a second signal ends it at once.
+/// Runs a proxy until SIGTERM or SIGINT, then [shuts it down gracefully](Running::finish). A second signal ends it at
+/// once.
 ///
 /// # Errors
-/// It cannot start: see [`ServerError`].
+/// The proxy cannot start; see [`ServerError`].
 pub fn run(options: ProxyOptions) -> Result<(), ServerError> {
     run_with(options, Front::default())
 }
 
-/// As [`run`], with a front.
+/// Like [`run`], with the extra addresses and the advertised address in `front`.
 ///
 /// # Errors
-/// It cannot start: see [`ServerError`].
+/// The proxy cannot start; see [`ServerError`].
 pub fn run_with(options: ProxyOptions, front: Front) -> Result<(), ServerError> {
     let runtime = runtime().map_err(ServerError::Start)?;
     runtime.block_on(async {
         use tokio::signal::unix::{SignalKind, signal};
         let mut terminate = signal(SignalKind::terminate()).map_err(ServerError::Start)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(ServerError::Start)?;
-        // The handler stays when this is dropped: SIGHUP does not end the process.
+        // Tokio keeps the handler installed after the drop, so SIGHUP does not end the process.
         drop(signal(SignalKind::hangup()).map_err(ServerError::Start)?);
         let tls = options.tls.as_ref().map(|options| Arc::clone(&options.tls));
         let running = start_with(options, front)?;
@@ -238,19 +240,20 @@ pub fn run_with(options: ProxyOptions, front: Front) -> Result<(), ServerError> 
 /// Starts a proxy on threads of its own.
 ///
 /// # Errors
-/// It cannot start: see [`ServerError`].
+/// The proxy cannot start; see [`ServerError`].
 pub fn start(options: ProxyOptions) -> Result<Running, ServerError> {
     start_with(options, Front::default())
 }
 
-/// As [`start`], with a front.
+/// Like [`start`], with the extra addresses and the advertised address in `front`.
 ///
 /// # Errors
-/// It cannot start: see [`ServerError`].
+/// The proxy cannot start; see [`ServerError`].
 pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, ServerError> {
     if options.seeds.is_empty() {
         return Err(ServerError::NoSeeds);
     }
+    // Bind every port before starting a thread, so that a failure leaves nothing running.
     let (listeners, addr) = listen(options.listen, &front.more_listen)?;
     let tls = options
         .tls
@@ -302,7 +305,7 @@ pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, Server
     Ok(running)
 }
 
-/// The metrics thread, until the proxy stops.
+/// The body of the metrics thread. Runs until the proxy stops.
 async fn serve_metrics(
     shared: Arc<Shared>,
     listeners: Vec<std::net::TcpListener>,
@@ -340,7 +343,8 @@ fn thread(name: String, run: impl FnOnce() + Send + 'static) -> Result<JoinHandl
     std::thread::Builder::new().name(name).spawn(run).map_err(ServerError::Start)
 }
 
-/// The acceptor thread: takes clients until the proxy stops, and fetches maps until all are served.
+/// The body of the acceptor thread. Accepts clients until the proxy stops, and fetches maps until all workers have
+/// ended.
 async fn accept_and_fetch(
     shared: &Shared,
     listeners: Vec<std::net::TcpListener>,
@@ -353,7 +357,7 @@ async fn accept_and_fetch(
             // An error means that the proxy was dropped.
             _ = stopped.wait_for(|stop| *stop) => {}
         }
-        // Another process can have the ports now.
+        // The ports are free for another process now. Keep fetching maps while the workers finish their commands.
         for worker in workers {
             worker.closed().await;
         }
@@ -364,10 +368,10 @@ async fn accept_and_fetch(
     }
 }
 
-/// A client's socket and its place among the clients.
+/// An accepted socket, and the permit that counts it towards the connection limit.
 type Accepted = (ClientSocket, ConnectionPermit);
 
-/// Deals sockets to the workers in turn.
+/// Accepts connections and hands them to the workers round-robin.
 async fn accept(shared: &Shared, listener: TcpListener, workers: &[mpsc::Sender<Accepted>]) {
     for worker in workers.iter().cycle() {
         let socket = loop {
@@ -385,7 +389,8 @@ async fn accept(shared: &Shared, listener: TcpListener, workers: &[mpsc::Sender<
     }
 }
 
-/// The TLS thread, until the proxy stops: deals connections whose handshake is done to the workers in turn.
+/// The body of the TLS thread. Does handshakes and hands the connections to the workers round-robin, until the proxy
+/// stops.
 async fn accept_tls(
     shared: &Shared,
     listeners: Vec<std::net::TcpListener>,
@@ -409,10 +414,10 @@ async fn accept_tls(
     }
 }
 
-/// Gives a connection to a worker, or turns it away.
+/// Hands a connection to a worker, or rejects it if the connection limit is reached.
 fn admit(shared: &Shared, worker: &mpsc::Sender<Accepted>, socket: ClientSocket) {
     match shared.clients.accept_socket(&socket, shared.options.client_connections_max as u64) {
-        // A worker whose queue is full lets the connection go.
+        // If the worker's queue is full, the connection is dropped.
         Some(permit) => drop(worker.try_send((socket, permit))),
         None => socket.turn_away(b"-ERR max number of clients reached\r\n"),
     }

@@ -1,4 +1,15 @@
-//! The proxy's node side: lanes to the partitions, links to the nodes' workers, and what becomes of replies.
+//! The side of a proxy worker that faces the nodes: it finds each partition's leader, sends to it, and handles replies.
+//!
+//! There is one [`Lane`] per partition, and one link per worker of each node. Partition p is served by worker p mod W
+//! of its leader. The lane decides *what* to send. This module decides *where* and *when*: it follows redirects, tries
+//! another replica after a failure, and backs off.
+//!
+//! Links are flow-controlled by *credit*, a limit on unanswered requests and their bytes. Each lane may use only a
+//! share of it, so that a stalled partition does not block the others on its link.
+//!
+//! # Invariants
+//! - A link's used credit is the sum over its flights and bundles, including those of earlier rounds.
+//! - Each call is delivered or failed exactly once.
 
 mod announcements;
 mod bundles;
@@ -24,22 +35,23 @@ use ringfort_wire::request::{CONNECTION_SHIFT, ReplyPart};
 use ringfort_wire::{ClusterMap, Kind, Reply, Request, Status, WireError, carried};
 use std::collections::{BTreeSet, VecDeque};
 
-/// First pause of a lane after a failed round, µs; it doubles with each further one.
+/// A lane's backoff after its first failed round, in µs. It doubles with each further failure.
 pub(crate) const RETRY_BACKOFF_US: u64 = 10_000;
-/// Longest pause.
+/// Maximum backoff, in µs.
 pub(crate) const RETRY_BACKOFF_MAX_US: u64 = 100_000;
-/// Requests that a lane sends before the next lane has its turn.
+/// Number of requests that a lane may send before the next lane gets its turn.
 const LANE_QUANTUM: usize = 64;
-/// Most buffers of answered commands that are kept for the next ones, and the capacity up to which one is, bytes.
+/// Maximum number of command buffers that are kept for reuse.
 const SPARES_MAX: usize = 1024;
+/// Maximum capacity of a command buffer that is kept for reuse, in bytes.
 const SPARE_BYTES_MAX: usize = 1 << 10;
-/// Most workers of a node; a handshake that tells of more is refused.
+/// Maximum number of workers of a node. A handshake that reports more is refused.
 pub const NODE_WORKERS_MAX: u16 = 256;
 
-/// Bytes of a request beside its command.
+/// Size of a request frame without its command, in bytes.
 const REQUEST_BYTES: usize = FRAME_HEADER_BYTES + 35;
 
-/// A link that should be held, and where it leads.
+/// A link that the shell should keep open, and its destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WantedLink {
     /// The link.
@@ -50,62 +62,64 @@ pub struct WantedLink {
     pub peer: String,
 }
 
-/// Who waits for a reply.
+/// The recipient of a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// A client's command, as it is.
+    /// A command that was not split.
     Whole { client: u64, ticket: Ticket },
-    /// A part of one that is gathered.
+    /// One part of a split command, whose replies are joined by `gather`.
     Part { gather: u64, part: u32 },
 }
 
-/// What a reply of a node means for the clients.
+/// What a node's reply means for the clients.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// Nothing.
+    /// No client gets an answer.
     Nothing,
-    /// The bytes that came with it answer this command.
+    /// The reply's payload answers this command.
     Deliver(Origin),
-    /// They answer all of these: no copy of any is in doubt.
+    /// The reply's error answers all of these writes, none of which was executed.
     DeliverAll(Vec<Origin>),
-    /// The session of the lane is lost: nobody knows of these.
+    /// The lane's session is lost, and the outcome of these writes is unknown.
     Lost(Vec<Origin>),
 }
 
-/// A node that the map names or named.
+/// A current or former member of the cluster. Entries are never removed, because links refer to them by index.
 #[derive(Debug)]
 struct Node {
     id: NodeId,
     is_member: bool,
-    /// One for each of its workers; only one until a handshake tells how many there are.
+    /// One link per worker of the node. There is only one until a handshake reports the number of workers.
     links: Vec<Link>,
 }
 
-/// One link. Its output is bounded by the credit.
+/// The state of a connection to one worker of a node. Credit bounds the size of its output.
 #[derive(Debug, Default)]
 struct Link {
     is_up: bool,
-    /// The newest feature level that the node knows.
+    /// The highest feature level that the node supports.
     level: u16,
     /// Frames to send.
     output: Vec<u8>,
-    /// Unanswered requests.
+    /// Credit held by all unanswered requests.
     used: Used,
-    /// The same of each lane, up to the last that has used it.
+    /// Credit held by each lane, indexed by partition. It grows on demand.
     used_by_lane: Vec<Used>,
-    /// The same of bundles, and since when there are any.
+    /// Credit held by bundles.
     used_by_bundles: Used,
+    /// Since when at least one bundle has been in flight.
     bundled_since_us: u64,
-    /// Lanes that wait for credit, in turn.
+    /// Lanes that are waiting for credit, in order of arrival.
     starved: Vec<u16>,
-    /// The large reply whose parts are coming.
+    /// The large reply whose parts are being received.
     large: Option<LargeReply>,
-    /// Since when nothing came on it: the last bytes, or the first request after all were answered.
+    /// When bytes last arrived, or when a request was sent while none was in flight.
     silent_since_us: u64,
 }
 
 impl Link {
     fn use_credit(&mut self, bytes: usize, now_us: u64) {
+        // An idle link is not a silent one, so the timer starts with the first request.
         if self.used.requests == 0 {
             self.silent_since_us = now_us;
         }
@@ -127,55 +141,56 @@ impl Link {
     }
 }
 
-/// A request on a link.
+/// A request in flight on a link.
 #[derive(Debug)]
 struct Flight {
     link: LinkId,
     lane: u16,
     round: u64,
-    /// How often its lane had rewound when it was sent.
+    /// The lane's rewind count when the request was sent.
     rewinds: u32,
     what: What,
-    /// Credit that it holds.
+    /// Bytes of credit that the request holds.
     bytes: usize,
 }
 
-/// The key of a request's flight: its id without the number of a connection.
+/// The key in `Upstream::flights` for a request id: the id without its connection number.
 fn flight_key(id: u64) -> u64 {
     id & ((1 << CONNECTION_SHIFT) - 1)
 }
 
-/// One partition's lane and where it goes.
+/// A partition's lane and its routing state.
 #[derive(Debug, Default)]
 struct Partition {
     lane: Lane<Origin>,
-    /// The node believed to lead.
+    /// Index of the node that is believed to lead.
     leader: Option<usize>,
-    /// Nothing is sent before.
+    /// End of the backoff. Nothing is sent before this time.
     resume_at_us: u64,
-    /// Whether it is in `Upstream::ready`.
+    /// Whether the partition is in `Upstream::ready`.
     is_ready: bool,
-    /// Clients that are held up because the lane is full.
+    /// Clients that are blocked because the lane is full.
     blocked: Vec<u64>,
 }
 
-/// Where to go on after a failed round.
+/// Where and when to retry after a failed round.
 #[derive(Debug, Clone, Copy)]
 enum Next {
     /// The same node, at once if this was the first failure.
     Again,
     /// The same node, after a pause.
     Later,
-    /// The node that was named, at once if this was the first failure.
+    /// The given node, at once if this was the first failure.
     Node(usize),
     /// Another replica, after a pause.
     Other,
 }
 
-/// Everything behind the client sessions.
+/// The lanes and links of one proxy worker.
 #[derive(Debug)]
 pub(crate) struct Upstream {
     random: Random,
+    /// How long a command may take, in µs. This is a duration, unlike the deadline of a call.
     deadline_us: u64,
     /// No deadline is postponed beyond this time.
     postponable_until_us: u64,
@@ -188,15 +203,15 @@ pub(crate) struct Upstream {
     limits: Limits,
     flights: Slab<Flight>,
     bundles: Slab<Bundle>,
-    /// Those of the command that is being submitted.
+    /// The bundles being filled for the command that is being submitted.
     packed: Vec<Bundle>,
-    /// Lanes that may have something to send, in turn.
+    /// Lanes that may have something to send, served round-robin.
     ready: VecDeque<u16>,
-    /// Lanes that pause, by the time at which they go on.
+    /// Lanes that are backing off, ordered by the time at which they resume.
     asleep: BTreeSet<(u64, u16)>,
-    /// Calls in lanes and bundles.
+    /// Number of unanswered calls in lanes and bundles.
     calls: usize,
-    /// Empty buffers for the commands of calls.
+    /// Empty command buffers, kept for reuse.
     spares: Vec<Vec<u8>>,
     wants_map: bool,
     /// Whether the set of wanted links may have changed.
@@ -204,7 +219,7 @@ pub(crate) struct Upstream {
 }
 
 impl Upstream {
-    /// Other bounds, for the lanes of the next map.
+    /// Sets the limits. Lanes adopt them with the next map.
     pub(crate) fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
@@ -233,7 +248,7 @@ impl Upstream {
         }
     }
 
-    /// Sets the time for all that follows; it never goes back.
+    /// Advances the clock. An earlier time is ignored.
     pub(crate) fn set_now(&mut self, now_us: u64) {
         self.now_us = self.now_us.max(now_us);
     }
@@ -242,7 +257,7 @@ impl Upstream {
         self.process_info = process_info;
     }
 
-    /// Calls that wait for a reply.
+    /// The number of calls that are waiting for a reply.
     pub(crate) fn calls(&self) -> usize {
         self.calls
     }
@@ -256,24 +271,24 @@ impl Upstream {
             .map(|(p, _)| PartitionId(p))
     }
 
-    /// Whether a newer map is wanted; asking takes the wish back.
+    /// Whether a newer map should be fetched. Clears the flag.
     pub(crate) fn take_map_wanted(&mut self) -> bool {
         core::mem::take(&mut self.wants_map)
     }
 
-    /// Whether [`Self::wanted_links`] may have changed since this was asked.
+    /// Whether [`Self::wanted_links`] may have changed since the last call.
     pub(crate) fn take_links_changed(&mut self) -> bool {
         core::mem::take(&mut self.links_changed)
     }
 
-    /// The time at which a pausing lane wants to go on.
+    /// The earliest time at which a lane's backoff ends.
     pub(crate) fn next_wakeup_us(&self) -> Option<u64> {
         self.asleep.first().map(|(at, _)| *at)
     }
 
     // The map and the links.
 
-    /// Takes a map, unless it is older than the one known or of another cluster. Returns whether it was taken.
+    /// Adopts a map if it is newer than the current one and of the same cluster. Returns whether it was adopted.
     pub(crate) fn update_map(&mut self, map: ClusterMap) -> bool {
         if let Some(old) = &self.map
             && (map.epoch <= old.epoch
@@ -282,6 +297,7 @@ impl Upstream {
         {
             return false;
         }
+        // Removed nodes keep their entries, because link ids and `Partition::leader` are indices into `nodes`.
         for node in &mut self.nodes {
             node.is_member = map.node(&node.id).is_some();
         }
@@ -294,6 +310,8 @@ impl Upstream {
         self.partitions.resize_with(usize::from(map.partitions.get()), Partition::default);
         self.partitions.iter_mut().for_each(|partition| partition.lane.set_limits(&self.limits));
         for (partition, group) in self.partitions.iter_mut().zip(&map.groups) {
+            // Keep the believed leader as long as it has a replica: the map names only the preferred leader, which may
+            // not be the actual one.
             let is_seated = |n: usize| group.replica_on(&self.nodes[n].id).is_some();
             if !partition.leader.is_some_and(is_seated) {
                 partition.leader = self.nodes.iter().position(|node| node.id == *group.wanted_leader());
@@ -305,7 +323,7 @@ impl Upstream {
         true
     }
 
-    /// The links that should be held now.
+    /// The links that the shell should keep open now.
     pub(crate) fn wanted_links(&self) -> Vec<WantedLink> {
         let Some(map) = &self.map else { return Vec::new() };
         let mut wanted = Vec::new();
@@ -320,7 +338,7 @@ impl Upstream {
         wanted
     }
 
-    /// The node of a link that is used.
+    /// The id of the node at the other end of a link.
     pub(crate) fn node_id(&self, link: LinkId) -> &NodeId {
         &self.nodes[link.node].id
     }
@@ -329,12 +347,12 @@ impl Upstream {
         self.nodes.get_mut(id.node)?.links.get_mut(usize::from(id.worker))
     }
 
-    /// The link to a worker of a node that the map names or named.
+    /// The link to a worker of a current or former member; `None` for an unknown node.
     pub(crate) fn link_to(&self, id: &NodeId, worker: u16) -> Option<LinkId> {
         self.nodes.iter().position(|node| node.id == *id).map(|node| LinkId { node, worker })
     }
 
-    /// If a node came back with another number of workers, what is open leads to workers that are gone.
+    /// Records a node's number of workers. If it has changed, the node has restarted and all its links are reset.
     pub(crate) fn set_workers(&mut self, node: usize, workers: u16) {
         let known = self.nodes[node].links.len() as u16;
         if known != workers && (1..=NODE_WORKERS_MAX).contains(&workers) {
@@ -344,7 +362,8 @@ impl Upstream {
         }
     }
 
-    /// The handshake of a link is done; `workers` is the node's number of workers. Returns whether the link is used.
+    /// Marks a link as up after its handshake; `workers` is the node's number of workers. Returns `false` if the link
+    /// is unusable and should be closed.
     pub(crate) fn link_up(&mut self, id: LinkId, workers: u16, level: u16) -> bool {
         if workers == 0 || workers > NODE_WORKERS_MAX || self.link_mut(id).is_none() {
             return false;
@@ -352,11 +371,12 @@ impl Upstream {
         self.set_workers(id.node, workers);
         let Some(link) = self.link_mut(id) else { return false };
         (link.is_up, link.level) = (true, level);
+        // Lanes that could reach no replica have no timer, and wait for this.
         self.ready_all();
         true
     }
 
-    /// Bytes came on a link, perhaps of a reply that is not whole yet.
+    /// Resets a link's silence timer, because bytes arrived. They need not complete a frame.
     pub(crate) fn link_received(&mut self, id: LinkId) {
         let now_us = self.now_us;
         if let Some(link) = self.link_mut(id) {
@@ -364,10 +384,11 @@ impl Upstream {
         }
     }
 
-    /// A link is lost: what was sent on it and has no reply is sent again elsewhere.
+    /// Handles the loss of a link. Its unanswered requests are retried, on another replica if one is reachable.
     pub(crate) fn link_down(&mut self, id: LinkId) {
         let Some(link) = self.link_mut(id) else { return };
         let starved = core::mem::take(&mut link.starved);
+        // No reply can arrive any more, so release all credit. The writes that were in flight stay in doubt.
         *link = Link::default();
         self.flights.remove_if(|flight| flight.link == id);
         self.lose_bundles(id);
@@ -377,22 +398,25 @@ impl Upstream {
             let partition = &self.partitions[usize::from(p)];
             let is_here =
                 partition.leader == Some(id.node) && usize::from(p) % workers == usize::from(id.worker);
+            // Only lanes with requests in flight need a new round. The others pick a link when they next send.
             if is_here && partition.lane.silent_since_us().is_some() {
                 self.fail(p, Next::Other);
             }
         }
+        // These lanes were waiting for credit that this link will never return.
         starved.into_iter().for_each(|p| self.make_ready(p));
     }
 
-    /// Whether anybody waits for the reply that a part belongs to: not if its request is answered, given up or asked again, or
-    /// if its client is not there.
+    /// Whether the reply that `part` belongs to is still needed. It is not if the request was answered, timed out or
+    /// resent, or if `is_there` says that its client has disconnected.
     pub(crate) fn is_waited_for(&self, part: &ReplyPart<'_>, is_there: impl FnOnce(Origin) -> bool) -> bool {
         let Some(flight) = self.flights.get(flight_key(part.id)) else { return false };
         let lane = &self.partitions[usize::from(flight.lane)].lane;
         match flight.what {
             What::Read(number) => lane.reader(number).copied().is_some_and(is_there),
-            // What a script has published is sent on even if its client is gone, and only the first part shows whether there is
-            // any. Other writes of the partition wait behind this reply, so it is worth ending early.
+            // The messages that a script published must be forwarded even if its client is gone, and only the first
+            // part shows whether there are any. Otherwise cancel the reply, because other writes of the partition wait
+            // behind it.
             What::Write { session, seq } => {
                 let link = self.nodes[flight.link.node].links.get(usize::from(flight.link.worker));
                 link.is_none_or(|link| link.large.is_some())
@@ -403,29 +427,30 @@ impl Upstream {
         }
     }
 
-    /// Notes that the reply to a request is large. If that is a write, its partition must learn soon that the reply has come.
+    /// Records that the reply to a request is large. For a write, the lane must then acknowledge it promptly.
     fn expect_large_reply(&mut self, request: u64) {
         if let Some(&Flight { lane, what: What::Write { .. }, .. }) = self.flights.get(flight_key(request)) {
             self.partitions[usize::from(lane)].lane.expect_large_reply();
         }
     }
 
-    /// Takes a part of a large reply for which nobody waits, and has the node send no more of it.
+    /// Discards a part of a large reply that is no longer needed, and asks the node not to send the rest.
     pub(crate) fn refuse_part(&mut self, id: LinkId, part: &ReplyPart<'_>) {
         self.expect_large_reply(part.id);
         let is_in_flight = self.flights.get(flight_key(part.id)).is_some_and(|flight| flight.link == id);
         let Some(link) = self.link_mut(id) else { return };
         link.large.take_if(|large| large.id() == part.id);
+        // Acknowledge even a discarded part: the node limits the number of unacknowledged parts on a link.
         frame::put(&mut link.output, Kind::PartTaken, |_| ());
         if is_in_flight {
             frame::put(&mut link.output, Kind::RestUnwanted, |out| out.extend(part.id.to_le_bytes()));
         }
     }
 
-    /// Takes a part of a large reply, says so to the node, and returns the pieces of the reply when it is whole.
+    /// Stores and acknowledges a part of a large reply. Returns the pieces of the reply once it is complete.
     ///
     /// # Errors
-    /// It does not fit the parts before it.
+    /// The part does not match the earlier parts.
     pub(crate) fn take_part(
         &mut self,
         id: LinkId,
@@ -442,7 +467,7 @@ impl Upstream {
         Ok(Some(whole.into_pieces()))
     }
 
-    /// The frames to send on a link; the caller takes them out.
+    /// The buffer of frames to send on a link, which the caller drains.
     pub(crate) fn link_output(&mut self, id: LinkId) -> Option<&mut Vec<u8>> {
         self.link_mut(id).map(|link| &mut link.output)
     }
@@ -455,12 +480,12 @@ impl Upstream {
         })
     }
 
-    /// Holds a client up until a lane has room.
+    /// Records that a client is blocked until lane `p` has room.
     pub(crate) fn block(&mut self, p: u16, client: u64) {
         self.partitions[usize::from(p)].blocked.push(client);
     }
 
-    /// Adds the clients that are held up no longer to `unblocked`.
+    /// Moves the clients that lane `p` has blocked to `unblocked`, if it has room again.
     fn unblock(&mut self, p: u16, unblocked: &mut Vec<u64>) {
         let partition = &mut self.partitions[usize::from(p)];
         if !partition.blocked.is_empty() && !partition.lane.is_full() {
@@ -482,8 +507,8 @@ impl Upstream {
         (0..self.partitions.len() as u16).for_each(|p| self.make_ready(p));
     }
 
-    /// Fills the links' outputs from the lanes, a quantum from each in turn. Clients that were held up and may go on are
-    /// added to `unblocked`.
+    /// Moves requests from the lanes to the links' outputs, round-robin. Appends the clients that may resume to
+    /// `unblocked`.
     pub(crate) fn send(&mut self, unblocked: &mut Vec<u64>) {
         while let Some((at, p)) = self.asleep.first().copied()
             && at <= self.now_us
@@ -498,7 +523,9 @@ impl Upstream {
         }
     }
 
+    /// Sends up to [`LANE_QUANTUM`] requests of lane `p`.
     fn send_lane(&mut self, p: u16) {
+        // The lane is backing off, and its entry in `asleep` will wake it.
         if self.now_us < self.partitions[usize::from(p)].resume_at_us {
             return;
         }
@@ -514,10 +541,11 @@ impl Upstream {
             let request = lane.next_request(self.now_us, |command_bytes| {
                 let bytes = REQUEST_BYTES + command_bytes;
                 is_starved.set(!limits.has_credit(used, bytes, Holder::Link));
-                // At its share a lane waits for an answer of its own.
+                // A lane that has used up its own share is not starved: one of its own replies will wake it.
                 !is_starved.get() && (must_send || limits.has_credit(used_by_lane, bytes, Holder::Lane))
             });
             let Some(request) = request else {
+                // Other lanes may hold all the credit, so ask to be woken by any reply on this link.
                 if is_starved.get() && !link.starved.contains(&p) {
                     link.starved.push(p);
                 }
@@ -525,6 +553,7 @@ impl Upstream {
             };
             let bytes = REQUEST_BYTES + request.command.len();
             link.sent(p, bytes, self.now_us);
+            // The round and the rewind count let `handle_reply` recognise a stale rejection.
             let flight = Flight { link: id, lane: p, round, rewinds, what: request.what, bytes };
             Request {
                 id: self.flights.insert_short(flight) | u64::from(request.connection) << CONNECTION_SHIFT,
@@ -540,11 +569,12 @@ impl Upstream {
                 return;
             }
         }
+        // The quantum is used up. Continue after the other lanes.
         self.make_ready(p);
     }
 
-    /// The link to the leader; when that is down, to another replica. `None` when no replica can be reached: then the
-    /// next link that comes up wakes the lane.
+    /// The link to the believed leader or, if that is down, to another replica. Returns `None` if no replica is
+    /// reachable; the next link that comes up then wakes the lane.
     fn link_of(&mut self, p: u16) -> Option<LinkId> {
         if let Some(leader) = self.partitions[usize::from(p)].leader
             && let Some(id) = self.up_link(p, leader)
@@ -556,17 +586,18 @@ impl Upstream {
         self.up_link(p, other)
     }
 
+    /// The link to the worker of `node` that owns partition `p`, if it is up.
     fn up_link(&self, p: u16, node: usize) -> Option<LinkId> {
         let links = &self.nodes.get(node)?.links;
         let worker = usize::from(p) % links.len();
         links[worker].is_up.then_some(LinkId { node, worker: worker as u16 })
     }
 
-    /// The next replica after the believed leader, in the order of the map, whose link is up; the leader itself last. Those
-    /// that leave are asked too: while none of the others has come, one of them still leads.
+    /// The next reachable replica after the believed leader, in map order, with the leader itself last. Replicas that
+    /// are leaving count too, because one of them still leads until a new replica has joined.
     fn other_replica(&self, p: u16) -> Option<usize> {
         let leader = self.partitions[usize::from(p)].leader;
-        // A node may have several: one that leaves, and the one that came after it.
+        // Remove duplicates: a node may have both a replica that is leaving and its successor.
         let mut nodes: Vec<usize> = Vec::new();
         for seat in self.map.as_ref()?.groups.get(usize::from(p))?.peers() {
             let node = self.node_index(&seat.node).filter(|node| !nodes.contains(node));
@@ -581,8 +612,9 @@ impl Upstream {
         self.nodes.iter().position(|node| node.id == *id)
     }
 
-    /// Ends a lane's round and says where and when the next one goes.
+    /// Ends a lane's round as failed, and schedules the next one.
     fn fail(&mut self, p: u16, next: Next) {
+        // The lane may move to another link, so it stops waiting for this one's credit.
         if let Some(link) = self.partitions[usize::from(p)].leader.and_then(|node| self.up_link(p, node))
             && let Some(link) = self.link_mut(link)
         {
@@ -597,7 +629,8 @@ impl Upstream {
             Next::Node(n) => partition.leader = Some(n),
             Next::Other => partition.leader = other.or(partition.leader),
         }
-        // A first failure has a likely remedy: the leader that was named, or sending from the gap on.
+        // Retry a first failure at once if there is a likely remedy: following the redirect, or resending from the gap.
+        // Otherwise back off exponentially, with jitter so that lanes do not retry in step.
         let failures = partition.lane.failures();
         let pause = if failures <= 1 && matches!(next, Next::Again | Next::Node(_)) {
             0
@@ -615,13 +648,14 @@ impl Upstream {
 
     // Replies.
 
-    /// Takes a reply from a link. One that nobody waits for (it came twice, or late) is ignored.
+    /// Handles a reply from a link, and returns its partition and its outcome. Duplicate and late replies are ignored.
     pub(crate) fn handle_reply(&mut self, link: LinkId, reply: &Reply<'_>) -> (u16, Outcome) {
         if self.flights.get(flight_key(reply.id)).is_none_or(|flight| flight.link != link) {
             return (0, Outcome::Nothing);
         }
         let Some(flight) = self.flights.remove(flight_key(reply.id)) else { return (0, Outcome::Nothing) };
         self.link_received(link);
+        // Any reply returns its credit, even one from an earlier round.
         if let Some(link) = self.link_mut(link) {
             link.answered(flight.lane, flight.bytes);
             if !link.starved.is_empty() {
@@ -630,6 +664,7 @@ impl Upstream {
         }
         let lane = &mut self.partitions[usize::from(flight.lane)].lane;
         let is_current = lane.heard(flight.round, self.now_us);
+        // Do this for every round, and before `refuse` below, which checks whether any copy is still in doubt.
         if let What::Write { session, seq } = flight.what
             && is_disowned(reply.status)
         {
@@ -641,6 +676,7 @@ impl Upstream {
                 self.succeed(&flight, is_current);
                 Outcome::Nothing
             }
+            // A result is valid whichever round it comes from, because the partition executes each seq only once.
             (What::Write { session, seq } | What::Skip { session, seq }, Status::Done(_)) => {
                 let call = lane.settle(session, seq);
                 self.succeed(&flight, is_current);
@@ -655,17 +691,19 @@ impl Upstream {
                 let call = lane.refuse(session, seq);
                 let is_latest = is_current && flight.rewinds == lane.rewinds();
                 if is_current && call.is_some() {
-                    // The skip in its place goes out at once.
+                    // Send the skip that replaces the write at once: the later writes are stuck behind its seq.
                     lane.rewind(seq);
                 } else if is_latest {
+                    // Another copy may still be executed, so the client cannot be given the error. Retry instead.
                     self.fail(flight.lane, Next::Later);
                 }
                 self.deliver(call)
             }
-            // What an earlier round failed at is tried again in this one.
+            // The current round already retries whatever an earlier round failed at.
             _ if !is_current => Outcome::Nothing,
-            // It was sent behind a write that was turned away, and the lane has gone back to that one.
+            // The request was sent behind a rejected write, and the lane has already rewound to that write.
             (_, Status::Gap(_)) if flight.rewinds != lane.rewinds() => Outcome::Nothing,
+            // The seq was the expected one, so this is no real gap: the session is full of unacknowledged replies.
             (What::Write { seq, .. }, Status::Gap(last)) if last.checked_add(1) == Some(seq) => {
                 lane.session_full(seq);
                 lane.wait_on(self.now_us, self.postponable_until_us.min(self.now_us + self.deadline_us));
@@ -673,6 +711,7 @@ impl Upstream {
             }
             (_, status) => self.handle_refusal(flight.lane, status),
         };
+        // The reply may have opened the window, freed the lane's share of credit or made room for blocked clients.
         let partition = &self.partitions[usize::from(flight.lane)];
         if !partition.lane.is_drained() || !partition.blocked.is_empty() {
             self.make_ready(flight.lane);
@@ -686,6 +725,7 @@ impl Upstream {
         }
     }
 
+    /// Finishes a call, and keeps its buffer for reuse. `None` means that the client already has an answer.
     fn deliver(&mut self, call: Option<Call<Origin>>) -> Outcome {
         let Some(Call { origin, mut body, .. }) = call else { return Outcome::Nothing };
         self.calls -= 1;
@@ -696,14 +736,14 @@ impl Upstream {
         Outcome::Deliver(origin)
     }
 
-    /// Takes a reply of the current round that is not what was hoped for.
+    /// Handles an unsuccessful reply of the current round.
     fn handle_refusal(&mut self, p: u16, status: Status<'_>) -> Outcome {
         let partition = &mut self.partitions[usize::from(p)];
         match status {
             Status::NotLeader(hint) => {
                 let hinted = self.nodes.iter().position(|node| node.id.0 == hint);
                 let usable = hinted.filter(|n| Some(*n) != self.partitions[usize::from(p)].leader);
-                // A leader that the map does not know is news.
+                // A leader that is not in our map means that the map is out of date.
                 self.wants_map |= hinted.is_none() && !hint.is_empty();
                 match usable.filter(|n| self.up_link(p, *n).is_some()) {
                     Some(n) => self.fail(p, Next::Node(n)),
@@ -711,23 +751,28 @@ impl Upstream {
                 }
             }
             Status::NotHere(epoch) => {
+                // The node has no replica of the partition. If its map is newer than ours, the replica has moved.
                 self.wants_map |= self.map.as_ref().is_none_or(|map| map.epoch < epoch);
                 self.fail(p, Next::Other);
             }
             Status::NoSession => return self.lose_session(p),
+            // The partition has lost writes that it had answered. They are gone from the lane too, so resending cannot
+            // close the gap.
             Status::Gap(last) if partition.lane.is_behind(last) => return self.lose_session(p),
-            // Not even a session or a skip: the partition takes no writes now.
+            // Even opening a session or a skip was refused, so the partition accepts no writes at all for now.
             Status::Refused(_) => {
                 let resume_us = self.now_us + RETRY_BACKOFF_MAX_US;
                 let calls = partition.lane.refuse_all(resume_us);
+                // This does not count as a failure, which would throttle the reads too.
                 partition.lane.go_back(false);
                 self.asleep.insert((resume_us, p));
                 self.calls -= calls.len();
                 return Outcome::DeliverAll(calls.into_iter().map(|call| call.origin).collect());
             }
             Status::Gap(_) => self.fail(p, Next::Again),
+            // The outcome is unknown. Resending is safe, because the partition detects duplicates.
             Status::Retry => self.fail(p, Next::Other),
-            // Done or Opened do not fit the request: a broken node; ask it anew.
+            // `Done` or `Opened` gets here only if it does not match the request, which means a faulty node.
             Status::Busy | Status::Done(_) | Status::Opened(_) => self.fail(p, Next::Later),
         }
         Outcome::Nothing
@@ -740,9 +785,10 @@ impl Upstream {
         Outcome::Lost(unknown.into_iter().map(|call| call.origin).collect())
     }
 
-    /// Whether the node has left a lane without a reply for so long that another replica should be asked. Reads may wait
-    /// for the large replies of others: for them any bytes of the link are a sign that the node lives and will answer. So
-    /// they are for a lane that waits for credit, which a node that answers nothing never gives back.
+    /// Whether the node has left a lane without a reply for so long that another replica should be tried.
+    ///
+    /// Reads may be queued behind large replies to other lanes, so for them any bytes on the link show that the node is
+    /// alive. The same applies to a lane that is waiting for credit, which a silent node would never return.
     fn is_silent(&self, p: u16) -> bool {
         let partition = &self.partitions[usize::from(p)];
         let is_long_ago = |since_us: u64| since_us + LANE_SILENCE_US <= self.now_us;
@@ -759,21 +805,23 @@ impl Upstream {
         }
     }
 
-    /// Looks for silence and passed deadlines; returns what is given up.
+    /// Checks for silent nodes and expired deadlines. Returns each failed call with its partition.
     pub(crate) fn sweep(&mut self) -> Vec<(u16, Origin, Failure)> {
         let mut given_up = Vec::new();
         if self.calls == 0 {
             return given_up;
         }
+        // Bundles first: their parts return to the lanes, where an expired one fails in this same sweep.
         self.sweep_bundles();
         for p in 0..self.partitions.len() as u16 {
             let partition = &mut self.partitions[usize::from(p)];
             let expired = partition.lane.expire(self.now_us);
             let is_silent = self.is_silent(p);
             if is_silent || expired.has_skips {
-                // The writes that were given up go out again as skips.
+                // The new round sends skips for the writes that timed out.
                 self.fail(p, Next::Other);
             }
+            // The lane may have room again, and `send` unblocks clients only for lanes that are ready.
             if !expired.unknown.is_empty() || !expired.not_executed.is_empty() {
                 self.make_ready(p);
             }
@@ -811,7 +859,7 @@ impl Upstream {
     }
 }
 
-/// Whether a status says that this copy of the write was not and will not be executed.
+/// Whether a status guarantees that this copy of a write was not executed and never will be.
 fn is_disowned(status: Status<'_>) -> bool {
     match status {
         Status::NotLeader(_) | Status::Gap(_) | Status::Busy | Status::Refused(_) | Status::NotHere(_) => {

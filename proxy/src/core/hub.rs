@@ -1,4 +1,4 @@
-//! Joins a proxy worker to its [hub](ringfort_session::hub), which shares the links of the requests.
+//! Connects a proxy worker to its [hub](ringfort_session::hub), which uses the same links as the lanes.
 
 use super::{Client, ClientId, Proxy};
 use crate::upstream::Origin;
@@ -38,6 +38,7 @@ impl HubClients for ProxyHubClients<'_> {
         if client.wants_next() && !replace(&mut client.is_to_decode, true) {
             self.to_decode.push(id);
         }
+        // Called for its side effect of marking the client as touched.
         self.session(id);
     }
 
@@ -47,10 +48,10 @@ impl HubClients for ProxyHubClients<'_> {
 }
 
 impl Proxy {
-    /// A frame [`HubEvent`](ringfort_wire::hub::HubEvent) came on a link.
+    /// Handles a [`HubEvent`](ringfort_wire::hub::HubEvent) frame.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The frame is malformed. The caller should drop the link.
     pub fn link_hub_event(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
         self.set_now(now_us);
         let (hub, mut clients) = self.hub();
@@ -71,6 +72,7 @@ impl Proxy {
                 let end_in = |ends: &[(LinkId, usize)]| {
                     ends.iter().find(|(id, _)| *id == link).map_or(0, |(_, end)| *end)
                 };
+                // Insert the hub's frames before the bundles of this pass; see `record_output_ends`.
                 let at = ends.as_deref().map_or(output.len(), end_in);
                 output.extend_from_slice(frames);
                 output[at..].rotate_right(frames.len());
@@ -85,7 +87,7 @@ impl Proxy {
         hub.publish_carried(id, ticket, &reply.bytes(), now_us, &mut clients);
     }
 
-    /// Takes a reply for which there is no client.
+    /// Passes the reply to an internal command to the hub. A reply for a client that has disconnected is dropped.
     #[cold]
     pub(super) fn answer_hub(&mut self, id: u64, ticket: Ticket, reply: &Answer<'_>) {
         if id == HUB_CLIENT {
@@ -93,7 +95,7 @@ impl Proxy {
         }
     }
 
-    /// Whether a pop of a blocking command is under way, or its element on the way back.
+    /// Whether a pop for a blocking command is in flight, or its element is being put back.
     pub fn has_claims(&self) -> bool {
         self.hub.has_claims()
     }
@@ -103,7 +105,8 @@ impl Proxy {
         self.clients.get(id.0).is_some_and(|client| client.session.is_blocked())
     }
 
-    /// Bundles are sent as they are decoded, and what the hub makes of their keys has to stand before them.
+    /// Records the length of each link's output. Bundles are written there during decoding, but the hub's requests to
+    /// track their keys must precede them.
     #[inline(never)]
     pub(super) fn record_output_ends(&mut self) {
         let links = self.links_with_output().into_iter();

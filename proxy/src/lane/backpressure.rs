@@ -2,31 +2,33 @@
 //!
 //! | the leader | the lane |
 //! | --- | --- |
-//! | answers that the session is full of unacknowledged replies | waits for those replies, then goes on with a smaller window |
-//! | refuses one write | sends a skip in its place, and the later writes again |
+//! | reports that the session is full of unacknowledged replies | waits for those replies, then resumes with a smaller window |
+//! | refuses one write | sends a skip in its place, and resends the later writes |
 //! | reports that it is working | postpones all deadlines |
 //! | reports an overdue script | refuses the writes that it has not sent |
 //!
-//! None of these ends the round. A new round would send all unanswered requests again, among them the one that the leader is
-//! working on and those whose large replies are on their way. The lane only *rewinds*: it moves its cursor back to the first
-//! write that was turned away.
+//! None of these ends the round. A new round would resend all unanswered requests, including the one that the leader is
+//! working on and those whose large replies are in transit. Instead the lane *rewinds*: it moves its cursor back to the
+//! first write that was rejected.
 
 use super::{Call, Lane, NO_DEADLINE, Write, WriteNumber, WriteState};
 use ringfort_wire::request::SESSION_WINDOW;
 
-/// Limits the writes in flight after the session was full.
+/// A lane's flow-control state for a slow leader.
 #[derive(Debug)]
 pub(super) struct Backpressure {
-    /// Most writes in flight. It doubles whenever as many are answered.
+    /// Maximum number of writes in flight. It shrinks when the session is full, and doubles after each window of
+    /// replies.
     window: u64,
+    /// Number of writes answered since `window` last changed.
     answered: u64,
-    /// No write is sent until the replies up to this seq have come.
+    /// No write is sent until the replies up to this seq have arrived.
     pub(super) awaited_seq: u64,
-    /// Counts the rewinds. A write that was sent before the last one is known to meet a gap.
+    /// Number of rewinds. A write sent before the latest rewind is expected to be rejected with a gap.
     rewinds: u32,
-    /// Whether the partition keeps a large reply that has arrived here.
+    /// Whether a large reply has arrived that the partition still stores, because it has not been acknowledged.
     owes_acknowledgement: bool,
-    /// No call is given up before this time.
+    /// No call times out before this time.
     pub(super) postponed_until_us: u64,
 }
 
@@ -49,41 +51,43 @@ impl<O> Lane<O> {
         self.backpressure.rewinds
     }
 
-    /// Whether another write may be in flight.
+    /// Whether flow control allows another write to be sent.
     #[inline]
     pub(super) fn is_window_open(&self) -> bool {
         (self.cursor as u64) < self.backpressure.window && self.backpressure.awaited_seq <= self.acked()
     }
 
-    /// The partition has not executed write `seq`, because it keeps too many bytes of earlier replies.
+    /// Handles the rejection of write `seq` because the partition stores too many bytes of unacknowledged replies.
     pub(crate) fn session_full(&mut self, seq: u64) {
         let Some(executed) = self.position(seq) else { return };
+        // Shrink the window to the number of writes that did fit.
         self.backpressure.window = (executed as u64).max(1);
         self.backpressure.answered = 0;
+        // Resend only when the earlier replies are here, so that the write acknowledges them and frees their space.
         self.backpressure.awaited_seq = seq - 1;
         self.rewind(seq);
     }
 
-    /// Sends the writes from `seq` on again, in the same round.
+    /// Moves the cursor back, so that the writes from `seq` on are resent in the same round.
     pub(crate) fn rewind(&mut self, seq: u64) {
         self.cursor = self.cursor.min(self.position(seq).unwrap_or(0));
         self.backpressure.rewinds = self.backpressure.rewinds.wrapping_add(1);
     }
 
-    /// Takes back the reads in flight that wait for write `number` or a later one, which may never be executed now. Later
-    /// reads of the same clients wait for nothing, and would pass them.
+    /// Requeues the reads in flight that wait for write `number` or a later one, which may now never be executed.
+    /// Otherwise later reads of the same clients, which wait for nothing, would overtake them.
     pub(super) fn recall_reads_after(&mut self, number: WriteNumber) {
         for read in self.reads_sent.take_if(|read| number <= read.after) {
             self.queue_again(read);
         }
     }
 
-    /// Notes that the reply to a write is large, before that write is settled.
+    /// Records that the reply to a write is large. Call this before [`Self::settle`].
     pub(crate) fn expect_large_reply(&mut self) {
         self.backpressure.owes_acknowledgement = true;
     }
 
-    /// Follows each answered write.
+    /// Grows the window, and acknowledges a large reply if necessary. Called after each answered write.
     #[inline]
     pub(super) fn follow_answer(&mut self) {
         let state = &mut self.backpressure;
@@ -98,7 +102,8 @@ impl<O> Lane<O> {
         }
     }
 
-    /// Only the next write acknowledges a reply. If there is none, a skip does, so that the replicas free its memory.
+    /// Queues a skip to acknowledge a large reply, unless a write is waiting. Acknowledgements travel only with writes
+    /// and skips, so the replicas would otherwise keep the reply in memory.
     #[cold]
     fn acknowledge(&mut self) {
         self.backpressure.owes_acknowledgement = false;
@@ -109,15 +114,17 @@ impl<O> Lane<O> {
         }
     }
 
-    /// The leader is alive and will answer: no call is given up before `until_us`.
+    /// Records that the leader is alive and working, and postpones all timeouts to `until_us`.
     pub(crate) fn wait_on(&mut self, now_us: u64, until_us: u64) {
         self.received_us = now_us;
         self.failures = 0;
         self.backpressure.postponed_until_us = until_us;
     }
 
-    /// The partition refuses writes until a script ends. Returns the writes of which no copy is in doubt, to be answered so,
-    /// and sends none before `resume_us`. Writes without a deadline stay, because they carry popped elements.
+    /// Pauses writes until `resume_us`, because an overdue script blocks the partition.
+    ///
+    /// Returns the writes of which no copy is in doubt, which should get an error. Writes without a deadline stay
+    /// queued, because they carry popped elements that would be lost.
     pub(crate) fn refuse_unsent(&mut self, resume_us: u64) -> Vec<Call<O>> {
         self.refuse_where(resume_us, |call| call.deadline_us != NO_DEADLINE)
     }

@@ -1,45 +1,48 @@
-//! Reads of a lane's partition that travel beside it, in bundles.
+//! Keeps a lane's reads in order with the reads that bypass it in bundles.
 //!
-//! A client's reads of a key take effect in their order. One that comes back from a bundle is executed later than those which
-//! were sent behind it, so their answers must not count: they are *recalled*. None has come yet, since a node answers bundles
-//! first. The lane then sends no read until all that are in bundles have come back too, and then all in their order.
+//! A client's reads of a key must take effect in order. If a bundled read returns unanswered, its retry is executed
+//! after the reads that were sent behind it. Those are therefore *recalled*: their answers are ignored, and they are
+//! queued again. None of their answers has arrived yet, because a node answers bundles first. The lane sends no read
+//! until all bundled reads have returned, and then resends them all in order.
 
 use super::{Call, Lane, Read, ReadNumber, ReadOrder};
 
 impl<O> Lane<O> {
-    /// Whether reads wait to be sent.
+    /// Whether any read is waiting to be sent.
     pub(crate) fn has_queued_reads(&self) -> bool {
         !self.reads.is_empty() || !self.reads_after.is_empty()
     }
 
-    /// Whether a read may go in a bundle. It would pass the reads that its client has in flight in the lane.
+    /// Whether a read may bypass the lane in a bundle: the lane is healthy, and the read has no write to wait for.
     pub(crate) fn can_bundle(&self, ReadOrder { after, connection }: ReadOrder) -> bool {
         let is_well = self.failures == 0 && !self.is_recalling && !self.has_queued_reads();
+        // A node answers bundles first, so the read would overtake any that its client has in flight in the lane.
         let follows_read = self.reads_sent.len() != 0 && self.connections_sent & 1 << (connection % 64) != 0;
         is_well && !follows_read && self.last_open(after).is_none()
     }
 
-    /// Notes a read that goes in a bundle.
+    /// Records that a read is sent in a bundle, and returns its number.
     pub(crate) fn bundle(&mut self) -> ReadNumber {
         self.bundled += 1;
         self.last_read += 1;
         self.last_read
     }
 
-    /// A read in a bundle has its answer. `false`: that does not count, [`Self::take_back`] must follow.
+    /// Records the answer to a bundled read. Returns `false` if the read was recalled: the caller must then discard the
+    /// answer and call [`Self::take_back`].
     pub(crate) fn settle_bundled(&mut self) -> bool {
         self.bundled -= usize::from(!self.is_recalling);
         !self.is_recalling
     }
 
-    /// Queues a read that comes back from a bundle, and recalls those behind it.
+    /// Queues a read that has returned from a bundle without a usable answer, and recalls the reads sent after it.
     pub(crate) fn take_back(&mut self, number: ReadNumber, connection: u16, call: Call<O>) {
         self.bundled -= 1;
         self.recall_reads(number);
         self.queue_again(Read { call, number, after: 0, connection });
     }
 
-    /// The reads that were sent from `number` on, and all in bundles, are to be sent again.
+    /// Recalls the reads in flight from `number` on, and all bundled reads, so that they are sent again.
     pub(super) fn recall_reads(&mut self, number: ReadNumber) {
         self.is_recalling = self.bundled != 0;
         let mut reads = self.reads_sent.take_if(|read| number <= read.number);
@@ -47,6 +50,7 @@ impl<O> Lane<O> {
         reads.into_iter().rev().for_each(|read| self.queue_again(read));
     }
 
+    /// Puts a read back into its queue, at the position of its original number.
     pub(super) fn queue_again(&mut self, read: Read<O>) {
         self.queued_bytes += read.call.body.len();
         self.least_after = self.least_after.min(read.after);

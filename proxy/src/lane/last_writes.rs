@@ -1,13 +1,13 @@
-//! What a client's reads must see.
+//! Tracks a client's latest writes, so that its reads see them.
 
 use super::WriteNumber;
 
-/// A client's last write in each partition, in the order of the partitions.
+/// A client's latest write in each partition, sorted by partition.
 #[derive(Debug, Default)]
 pub(crate) struct LastWrites(Vec<(u16, WriteNumber)>);
 
 impl LastWrites {
-    /// 0: there is none.
+    /// The number of the latest write to partition `p`; 0 for none.
     pub(crate) fn get(&self, p: u16) -> WriteNumber {
         self.find(p).map_or(0, |at| self.0[at].1)
     }
@@ -19,7 +19,7 @@ impl LastWrites {
         }
     }
 
-    /// Forgets all, and keeps their room.
+    /// Forgets all writes, but keeps the allocation.
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }

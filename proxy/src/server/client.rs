@@ -1,4 +1,4 @@
-//! Joins a worker's core to its clients' sockets.
+//! Connects a worker's core to its clients' sockets.
 
 use super::Accepted;
 use super::worker::Worker;

@@ -1,4 +1,4 @@
-//! Fetching the cluster map.
+//! Keeps the proxy's cluster map up to date, by long-polling one node at a time.
 
 use super::Shared;
 use super::link::hello;
@@ -16,13 +16,13 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long a node may hold a question for a map until there is a newer one, ms.
+/// How long a node may hold a map request while it waits for a newer map, in ms.
 const MAP_WAIT_MS: u32 = 500;
-/// Least time between two questions.
+/// Minimum time between two map requests.
 const MAP_INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// How long a node may take to answer, beyond what it may wait.
+/// How long a node may take to answer, on top of the long-poll wait.
 const MAP_TIMEOUT: Duration = Duration::from_secs(1);
-/// Answers without news after which the next node is asked (2 s): this one may be cut off from the others.
+/// Number of replies without a newer map (2 s) after which the next node is tried, since this one may be isolated.
 const QUIET_ANSWERS_MAX: u32 = 5;
 
 const NO_CLUSTER: &str = "the node is in no cluster yet";
@@ -31,11 +31,11 @@ const OTHER_CLUSTER: &str = "the node belongs to another cluster";
 /// The newest map, for all workers.
 pub(super) type Maps = watch::Sender<Option<Arc<ClusterMap>>>;
 
-/// Asks one node after the other for maps, each as long as it has news. Never ends.
+/// Polls the nodes for maps, staying with each as long as it has newer ones. Never returns.
 pub(super) async fn fetch_maps(shared: &Shared) {
     shared.options.seeds.iter().for_each(|seed| resolver().prefetch(seed));
     let mut turn = 0;
-    // What was said of each address last: the same is not said again.
+    // The last error logged for each address, so that repeats are logged only at debug level.
     let mut said = BTreeMap::new();
     loop {
         let addresses = addresses(shared);
@@ -54,7 +54,7 @@ pub(super) async fn fetch_maps(shared: &Shared) {
     }
 }
 
-/// Where nodes may be: as the map says, then as the options say.
+/// The peer addresses to try: the members in the map, then the configured seeds.
 fn addresses(shared: &Shared) -> Vec<String> {
     let map = shared.maps.borrow();
     let members = map.iter().flat_map(|map| map.nodes.iter().map(|node| node.peer.clone()));
@@ -67,7 +67,7 @@ fn addresses(shared: &Shared) -> Vec<String> {
     addresses
 }
 
-/// Asks one node until it fails or has no news; returns why.
+/// Polls one node until it fails or has no newer maps. Returns the reason.
 async fn fetch_from(address: &str, shared: &Shared) -> io::Error {
     match try_fetch_from(address, shared).await {
         Ok(never) => match never {},
@@ -79,7 +79,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
     let cluster_id = shared.maps.borrow().as_ref().map_or(0, |map| map.cluster_id);
     let hello = hello(Channel::Control, cluster_id, 0, 0);
     let secret = shared.options.secret.as_ref();
-    // A name may also have the address of a node that is in no cluster or in another one.
+    // A host name may also resolve to a node that is in no cluster, or in another one.
     let check = |ack: &HelloAck| match ack.cluster_id {
         0 => Err(io::Error::other(NO_CLUSTER)),
         id if cluster_id != 0 && id != cluster_id => Err(io::Error::other(OTHER_CLUSTER)),
@@ -87,7 +87,8 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
     };
     let (mut stream, _) = peer::connect_within(MAP_TIMEOUT, address, &hello, secret, check).await?;
     let mut body = Vec::new();
-    // The first question is answered at once, and no wish ends it: wishes keep coming for as long as the map is old.
+    // The first request does not wait, and `map_wanted` cannot interrupt it. That signal repeats for as long as the map
+    // is stale, so no request would ever finish.
     let mut wait_ms = 0;
     let mut quiet = 0;
     while quiet < QUIET_ANSWERS_MAX {
@@ -109,7 +110,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         if !body.is_empty() {
             let mut map = ClusterMap::from_json_after(&body, known.as_deref()).map_err(io::Error::other)?;
             if known.is_none() {
-                // This node may be outdated, and clients are admitted by the password of the first map.
+                // Ask the other members too: this node may be out of date, and the first map's password admits clients.
                 map = survey(&Directory::default(), &map, &hello, secret).await.map;
             }
             take_map(map, &shared.maps)?;
@@ -126,7 +127,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
 /// Publishes a map if it is newer than the one known.
 ///
 /// # Errors
-/// It is another cluster's.
+/// The map belongs to another cluster.
 pub(super) fn take_map(map: ClusterMap, maps: &Maps) -> io::Result<()> {
     let mut is_other_cluster = false;
     maps.send_if_modified(|known| {
@@ -136,7 +137,7 @@ pub(super) fn take_map(map: ClusterMap, maps: &Maps) -> io::Result<()> {
         });
         if is_newer {
             let ids = |map: &ClusterMap| map.nodes.iter().map(|node| node.id.clone()).collect::<Vec<_>>();
-            // A change of the members is hundreds of maps; who takes part is news.
+            // A membership change produces hundreds of maps, so log at info level only when the members differ.
             if known.as_deref().map(ids) == Some(ids(&map)) {
                 tracing::debug!(epoch = map.epoch, "cluster map");
             } else {

@@ -21,21 +21,21 @@ use tokio::time::timeout;
 
 /// How long connecting and the handshake may take at each address of a node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// First pause before connecting again; it doubles up to the longest.
+/// Initial pause before reconnecting. It doubles up to [`RECONNECT_PAUSE_MAX`].
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
-/// Longest pause.
+/// Maximum pause before reconnecting.
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How long a node's machine may leave bytes unacknowledged before the connection counts as lost: one that lost its power
-/// or its network sends no reset.
+/// How long sent bytes may stay unacknowledged before the connection counts as lost. A machine that loses power or its
+/// network sends no reset.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(3);
-/// What the system keeps of replies that are not read: what a small one finds before it.
+/// Size of the socket's receive buffer. It bounds how many bytes of large replies can be queued ahead of a small one.
 const REPLY_BUFFER_BYTES: usize = 256 << 10;
-/// Bytes of one read after which others have their turn before the next.
+/// After a read of at least this many bytes, the link's task yields to the others.
 const LARGE_READ_BYTES: usize = 64 << 10;
-/// Capacity of the buffers that is kept when they are empty, bytes.
+/// Capacity that an empty buffer keeps, in bytes.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// What the link's task and the turn share.
+/// The state that a link's task shares with the worker's turn.
 pub(super) struct LinkShell {
     wanted: WantedLink,
     /// The node's address.
@@ -43,7 +43,7 @@ pub(super) struct LinkShell {
     /// Frames to send; the first `written` bytes are sent already.
     pub(super) output: RefCell<Vec<u8>>,
     written: Cell<usize>,
-    /// The open connection.
+    /// The write half of the connection; `None` while disconnected.
     write: RefCell<Option<OwnedWriteHalf>>,
     /// Wakes the task: there is output that the socket did not take, or the link ended.
     wake: Notify,
@@ -69,7 +69,7 @@ impl LinkShell {
         self.wake.notify_one();
     }
 
-    /// Sends what the socket takes; the task sends the rest.
+    /// Writes as much output as the socket accepts without blocking. The link's task sends the rest.
     pub(super) fn flush(&self) {
         let write = self.write.borrow();
         let Some(write) = &*write else {
@@ -80,7 +80,7 @@ impl LinkShell {
             let result = write.try_write(&self.output.borrow()[self.written.get()..]);
             match result {
                 Ok(count) => self.sent(count),
-                // A broken connection shows when the task reads from it.
+                // The socket is full or broken. The task waits for room, or notices the failure.
                 Err(_) => {
                     self.wake.notify_one();
                     return;
@@ -108,16 +108,17 @@ impl LinkShell {
     }
 }
 
-/// Holds a link until it is wanted no more.
+/// Keeps a link connected, reconnecting with backoff, until it is ended.
 pub(super) async fn hold(worker: Rc<Worker>, link: Rc<LinkShell>) {
     let mut pause = RECONNECT_PAUSE;
     while !link.is_ended.get() {
         match connect(&worker, &link).await {
-            // Ended meanwhile: another task may hold the link by now.
+            // The link was ended while connecting, and another task may own its id by now.
             Ok(_) if link.is_ended.get() => return,
             Ok((stream, ack)) => {
                 let (read, write) = stream.into_split();
                 *link.write.borrow_mut() = Some(write);
+                // Leftover output may start in the middle of a frame. The lanes resend what is unanswered.
                 link.forget_output();
                 let now_us = worker.shared.now_us();
                 if worker.core.borrow_mut().link_up_at(
@@ -161,7 +162,7 @@ async fn connect(worker: &Worker, link: &LinkShell) -> io::Result<(TcpStream, He
     Ok((stream, ack))
 }
 
-/// What a proxy says first.
+/// The handshake message that a proxy sends first.
 pub(super) fn hello(channel: Channel, cluster_id: u128, worker: u16, to_worker: u16) -> Hello {
     Hello {
         feature_level: FEATURE_LEVEL,
@@ -175,7 +176,7 @@ pub(super) fn hello(channel: Channel, cluster_id: u128, worker: u16, to_worker: 
     }
 }
 
-/// Moves frames until the connection breaks or the link ends; returns why.
+/// Sends and receives frames until the connection breaks or the link is ended. Returns the reason.
 async fn serve(worker: &Worker, link: &LinkShell, mut read: OwnedReadHalf) -> io::Error {
     let mut input = Vec::new();
     loop {
@@ -185,14 +186,14 @@ async fn serve(worker: &Worker, link: &LinkShell, mut read: OwnedReadHalf) -> io
                 Ok(count) => {
                     worker.turns.request();
                     if LARGE_READ_BYTES <= count {
-                        // There is more, perhaps for long: others have their turn.
+                        // More is probably waiting, so yield to keep a large reply from starving other tasks.
                         tokio::task::yield_now().await;
                     }
                 }
                 Err(error) => return error,
             },
             result = poll_fn(|cx| poll_flush(cx, link)), if has_output => if let Err(error) = result {
-                // The last notes of a node that died may be unread, and without them subscribers would be cut.
+                // Read what is left first. Missing a dead node's last hub events would disconnect subscribers.
                 let rest = async {
                     while poll_fn(|cx| poll_read(cx, worker, link, &mut read, &mut input)).await.is_ok() {}
                 };
@@ -207,7 +208,7 @@ async fn serve(worker: &Worker, link: &LinkShell, mut read: OwnedReadHalf) -> io
     }
 }
 
-/// Reads once and hands whole frames to the core; what is left of the last one goes to `input`. Returns how much came.
+/// Reads once, and passes complete frames to the core. An incomplete frame stays in `input`. Returns the bytes read.
 fn poll_read(
     cx: &mut Context<'_>,
     worker: &Worker,
@@ -221,6 +222,7 @@ fn poll_read(
     if buffer.filled().is_empty() {
         return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
     }
+    // With no partial frame pending, decode straight from the read buffer to save a copy.
     let consumed = if input.is_empty() {
         let consumed = take_frames(worker, link, buffer.filled())?;
         input.extend_from_slice(&buffer.filled()[consumed..]);
@@ -236,7 +238,7 @@ fn poll_read(
     Poll::Ready(Ok(buffer.filled().len()))
 }
 
-/// Handles the whole frames at the start of `bytes`; returns how many bytes they are.
+/// Handles the complete frames at the start of `bytes`. Returns the number of bytes consumed.
 fn take_frames(worker: &Worker, link: &LinkShell, bytes: &[u8]) -> io::Result<usize> {
     let mut consumed = 0;
     let now_us = worker.shared.now_us();
@@ -263,7 +265,7 @@ fn take_frames(worker: &Worker, link: &LinkShell, bytes: &[u8]) -> io::Result<us
     Ok(consumed)
 }
 
-/// Sends the output; pending while the socket takes no more.
+/// Writes the output. Returns `Pending` while the socket is full.
 fn poll_flush(cx: &mut Context<'_>, link: &LinkShell) -> Poll<io::Result<()>> {
     let mut write = link.write.borrow_mut();
     let Some(write) = &mut *write else { return Poll::Ready(Ok(())) };

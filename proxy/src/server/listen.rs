@@ -7,7 +7,7 @@ use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::TcpListener;
 
-/// Listens on `first` and on `more`; also returns the address that the first has got.
+/// Listens on `first` and on `more`. Also returns the address that `first` was bound to.
 pub(super) fn listen(
     first: SocketAddr,
     more: &[SocketAddr],
@@ -20,7 +20,8 @@ pub(super) fn listen(
     Ok((listeners, addr))
 }
 
-/// Listens on one of `all`, without blocking. `[::]` leaves IPv4 to another one of them that has its port.
+/// Opens a non-blocking listener on `addr`, which is one of `all`. An IPv6 listener accepts only IPv6 if `all` has an
+/// IPv4 address with the same port, because the two would otherwise conflict.
 ///
 /// # Errors
 /// The address is taken, or not this machine's.
@@ -36,7 +37,7 @@ pub fn listen_among(addr: SocketAddr, all: &[SocketAddr]) -> io::Result<TcpListe
     Ok(socket.into())
 }
 
-/// Serves all listeners side by side until the service of one ends. Dropping it frees their ports.
+/// Serves all listeners concurrently until one of the `serve` futures ends. Dropping this future frees their ports.
 pub(super) async fn serve_each<F: Future>(
     listeners: Vec<TcpListener>,
     serve: impl Fn(tokio::net::TcpListener) -> F,
@@ -49,7 +50,7 @@ pub(super) async fn serve_each<F: Future>(
         }
     }
     core::future::poll_fn(|context| {
-        // A busy one may use up the task's budget, so each comes first in turn.
+        // A busy listener may use up the task's budget, so rotate which one is polled first.
         let first = services.len().min(1);
         services.rotate_left(first);
         let mut polls = services.iter_mut().map(|service| service.as_mut().poll(context).map(drop));

@@ -21,9 +21,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 use tokio::time::{Instant, Sleep};
 
-/// Largest single read from a link, bytes; a client's is smaller.
+/// Maximum size of one read from a link, in bytes. Reads from clients are smaller.
 const READ_BYTES: usize = 256 << 10;
-/// How often INFO's figures are brought up to date, µs.
+/// Interval between updates of the process info that INFO shows, in µs.
 const PROCESS_INFO_US: u64 = 100_000;
 
 /// What the tasks of one worker share.
@@ -34,9 +34,9 @@ pub(super) struct Worker {
     pub(super) turns: Arc<Turns>,
     pub(super) clients: Rc<Sockets<Proxy>>,
     pub(super) links: RefCell<BTreeMap<LinkId, Rc<LinkShell>>>,
-    /// What every link's task reads into; nobody holds it across an await.
+    /// The read buffer that all link tasks share. It is never borrowed across an await.
     pub(super) read_buffer: RefCell<Box<[u8]>>,
-    /// When clients that have not gone are cut off, µs; `None` until the proxy stops.
+    /// When the remaining clients are disconnected, in µs; `None` until the shutdown starts.
     stop_at_us: Cell<Option<u64>>,
     process_info_due_us: Cell<u64>,
 }
@@ -73,12 +73,13 @@ pub(super) fn run(
     let mut wakeup = Wakeup { sleep: Box::pin(tokio::time::sleep(Duration::ZERO)), at_us: 0 };
     let mut map = worker.shared.maps.subscribe();
     worker.take_map(&mut map);
-    // Dropping the set ends the tasks of clients that did not go in time, and the links.
+    // Dropping the set cancels the tasks of the links, and of clients that did not finish in time.
     let tasks = LocalSet::new();
     tasks.spawn_local(Rc::clone(&worker).listen(sockets, map.clone(), stopped));
     worker.turns.run(runtime, tasks, |cx| {
         worker.clients.receive();
-        // What one worker's client changed, the next command of another's client must see.
+        // Check for a map after reading and before decoding: a command must see a change that a client of another
+        // worker has already had confirmed.
         if map.has_changed().unwrap_or(false) {
             worker.take_map(&mut map);
         }
@@ -92,7 +93,8 @@ pub(super) fn run(
     });
 }
 
-/// Asks for a turn at a time. It is never put off: one turn too many is cheaper than setting a timer in each.
+/// A timer that requests a turn. It is never postponed, because a spare turn is cheaper than resetting it in every
+/// turn.
 struct Wakeup {
     sleep: Pin<Box<Sleep>>,
     at_us: u64,
@@ -112,7 +114,7 @@ impl Wakeup {
 }
 
 impl Worker {
-    /// Takes what other threads send, for as long as the worker runs.
+    /// Receives sockets, maps and the stop signal from other threads, for as long as the worker runs.
     async fn listen(
         self: Rc<Self>,
         mut sockets: mpsc::Receiver<Accepted>,
@@ -122,7 +124,7 @@ impl Worker {
         loop {
             let is_serving = self.stop_at_us.get().is_none();
             tokio::select! {
-                // A stopping worker closes what comes: nothing of it was read.
+                // A stopping worker closes new connections. Nothing was read from them, so no command is lost.
                 Some(accepted) = sockets.recv() => if is_serving { self.accept_client(accepted) },
                 Ok(()) = map.changed() => {}
                 // An error means that the proxy was dropped.
@@ -136,13 +138,14 @@ impl Worker {
         }
     }
 
-    /// Whether the proxy stops, and the clients have gone or have had their time.
+    /// Whether the shutdown is complete: all clients are gone, or the grace period is over.
     fn has_stopped(&self, now_us: u64) -> bool {
         let Some(stop_at_us) = self.stop_at_us.get() else { return false };
         let (clients, is_late) = (self.clients.count(), stop_at_us <= now_us);
         if is_late && clients > 0 {
             tracing::warn!(clients, "some clients did not receive all their replies before the shutdown");
         }
+        // Also wait for pops in flight: exiting now would lose an element that has to be put back.
         is_late || clients == 0 && !self.core.borrow().has_claims()
     }
 
@@ -153,13 +156,13 @@ impl Worker {
         }
     }
 
-    /// Has the meta group make a change that a client asks for, and answers the client.
+    /// Sends a client's change to the meta group, and answers the client.
     async fn run_meta_request(self: Rc<Self>, meta_request: u64, write: MetaWrite) {
         let cluster_id = self.core.borrow().map().map_or(0, |map| map.cluster_id);
         let (hello, options) =
             (link::hello(Channel::Control, cluster_id, self.number, 0), &self.shared.options);
         let known = || self.core.borrow().map().cloned();
-        // The map that shows the change comes before the answer.
+        // Install the map with the change before answering, so that the client's next command sees it.
         let take = |map: ClusterMap| {
             self.core.borrow_mut().update_map(map.clone());
             control::take_map(map, &self.shared.maps).map_err(|error| format!("ERR {error}"))
@@ -170,7 +173,7 @@ impl Worker {
         self.turns.request();
     }
 
-    /// One turn: the core decides, then each link and each client gets its bytes with one write.
+    /// Runs one turn of the core, then sends each link and each client its output in one write.
     fn turn(self: &Rc<Self>, now_us: u64) {
         self.update_process_info(now_us);
         self.core.borrow_mut().turn(now_us);
@@ -198,7 +201,7 @@ impl Worker {
         }
     }
 
-    /// Starts the links that are wanted and ends the others.
+    /// Opens the links that the core wants, and closes the others.
     fn hold_wanted_links(self: &Rc<Self>) {
         let wanted: BTreeMap<_, _> =
             self.core.borrow().wanted_links().into_iter().map(|wanted| (wanted.link, wanted)).collect();

@@ -1,4 +1,5 @@
-//! What nodes tell unasked: who [leads](ringfort_wire::leads), and their [tallies](ringfort_wire::worker_stats).
+//! Handles what nodes announce without being asked: which partitions they [lead](ringfort_wire::leads), and their
+//! [worker stats](ringfort_wire::worker_stats).
 
 use super::{Next, Upstream};
 use ringfort_session::data_stats::DataStats;
@@ -8,21 +9,21 @@ use ringfort_wire::leads::{self, LeaderTerm, Leads};
 use ringfort_wire::worker_stats::{KeyEvents, WorkerStats};
 use std::collections::BTreeMap;
 
-/// What was heard.
+/// The latest announcements of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
-    /// By partition, the latest office whose link is up. Empty until a node has announced anything.
+    /// For each partition, the newest leader term announced on a link that is still up. Empty before any announcement.
     terms: Vec<Option<(LeaderTerm, LinkId)>>,
-    /// By partition, as its leader told them last.
+    /// For each partition, its size in bytes as last reported by its leader.
     bytes: Vec<u64>,
     peak_bytes: u64,
     worker_stats: BTreeMap<LinkId, WorkerStats>,
-    /// Of processes that have been started again.
+    /// The final counters of processes that have since restarted, so that the totals never decrease.
     past: KeyEvents,
 }
 
 impl Announcements {
-    /// A link is lost; its counts stay.
+    /// Forgets the leader terms and memory figures announced on a lost link. Its counters are kept.
     pub(super) fn lose(&mut self, link: LinkId) {
         for term in &mut self.terms {
             term.take_if(|(_, by)| *by == link);
@@ -32,7 +33,7 @@ impl Announcements {
         }
     }
 
-    /// The sums over the cluster; `None` until a node has told any.
+    /// The totals for the cluster; `None` until a node has reported its stats.
     pub(super) fn figures(&self) -> Option<DataStats> {
         let mut events = self.past;
         self.worker_stats.values().for_each(|stats| events.add(stats.events));
@@ -59,34 +60,38 @@ impl Announcements {
 }
 
 impl Upstream {
-    /// Takes the announcement of the worker behind a link.
+    /// Handles a worker's announcement of the partitions that it leads.
     pub(crate) fn handle_leads(&mut self, link: LinkId, leads: &Leads) {
         self.announcements.terms.resize(self.partitions.len(), None);
         for (p, term) in leads.partitions(self.partitions.len() as u16) {
             let known = &mut self.announcements.terms[usize::from(p)];
             match term {
+                // Only a newer term counts, because a deposed leader may still announce its old one.
                 Some(term) if known.is_none_or(|(known, _)| known < term) => {
                     *known = Some((term, link));
                     self.turn_to(p, link.node);
                 }
+                // A worker can withdraw only its own claim.
                 None if known.is_some_and(|(_, by)| by == link) => *known = None,
                 Some(_) | None => {}
             }
         }
     }
 
-    /// Has a lane ask a new leader now, whether it pauses or waits for another node.
+    /// Redirects a lane to a new leader at once, even if it is backing off or waiting for another node.
     fn turn_to(&mut self, p: u16, node: usize) {
         if self.partitions[usize::from(p)].leader != Some(node) {
             self.fail(p, Next::Node(node));
         }
+        // Cancel any backoff, including the one that `fail` may just have set.
         let partition = &mut self.partitions[usize::from(p)];
         partition.lane.succeeded();
         partition.resume_at_us = self.now_us;
         self.make_ready(p);
     }
 
-    /// The node that is known to lead. Older versions announce nothing: among them it is the one that the lane asks.
+    /// The node that is known to lead partition `p`. Older versions announce nothing, so in a cluster of those this is
+    /// the node that the lane sends to.
     pub(super) fn known_leader(&self, p: usize) -> Option<usize> {
         match self.announcements.terms.get(p) {
             Some(Some((_, link))) => Some(link.node),
@@ -95,7 +100,7 @@ impl Upstream {
         }
     }
 
-    /// Takes the tally of the worker behind a link.
+    /// Stores the stats that a worker has reported.
     pub(crate) fn handle_worker_stats(&mut self, link: LinkId, mut stats: WorkerStats) {
         let announcements = &mut self.announcements;
         announcements.bytes.resize(self.partitions.len(), 0);
@@ -107,6 +112,7 @@ impl Upstream {
             }
         }
         announcements.peak_bytes = announcements.peak_bytes.max(announcements.used_bytes());
+        // A different run id means that the node has restarted, and its counters have started again from zero.
         let run = stats.run;
         if let Some(ended) = announcements.worker_stats.insert(link, stats).filter(|before| before.run != run)
         {

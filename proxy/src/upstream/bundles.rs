@@ -1,7 +1,9 @@
-//! The parts of an MGET, EXISTS or TOUCH that go to one worker travel as a *bundle*: [one request](ringfort_wire::many).
+//! Sends all parts of an MGET, EXISTS or TOUCH that go to the same worker as a *bundle*, which is [one
+//! request](ringfort_wire::many) instead of one per partition.
 //!
-//! A bundle is tried once. A part that is declined, or whose link is lost or silent, goes into its lane, which knows all about
-//! leaders, retries and deadlines. So does, from the start, a part whose lane has trouble, or a write that it must see.
+//! A bundle is tried only once. A part that is declined, or whose link is lost or silent, falls back to its lane, which
+//! handles leaders, retries and deadlines. A part uses its lane from the start if that lane is failing, or holds a
+//! write that the part must see.
 
 use super::{Origin, Upstream};
 use crate::lane::{Call, ReadNumber, ReadOrder};
@@ -13,29 +15,32 @@ use ringfort_session::link::LinkId;
 use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::{Reply, Status};
 
-/// Set in the id of a bundle's request. No key of a slab has it: none has so many places.
+/// Marks the request id of a bundle. No slab grows large enough for its keys to have this bit.
 const ID_BIT: u64 = 1 << 31;
-/// Silence of a link after which its bundles are given up, µs. A node answers them in its next turn, and the lanes' patience
-/// only begins then.
+/// How long a link may be silent before its bundles are abandoned, in µs. It is short because a node answers bundles in
+/// its next turn, and because the lanes' own silence timer starts only afterwards.
 const SILENCE_US: u64 = 100_000;
-/// Most bytes of the keys of a command that is bundled, with their lengths. The parts of a larger one are worth a request each.
+/// Maximum size of a bundled command's keys, including their length prefixes. The parts of a larger command are worth a
+/// request each.
 const KEYS_BYTES_MAX: usize = 64 << 10;
-/// Parts, and bytes of them, for which a bundle has room at first.
+/// Initial capacity of a bundle, in parts.
 const FIRST_PARTS: usize = 16;
+/// Initial capacity of a bundle, in bytes.
 const FIRST_BYTES: usize = 1 << 10;
 
-/// Parts of one command on one link.
+/// The parts of one command that go to the same link.
 #[derive(Debug)]
 pub(super) struct Bundle {
     pub(super) link: LinkId,
-    /// Credit that it holds.
+    /// Bytes of credit that the bundle holds.
     pub(super) bytes: usize,
     gather: u64,
     connection: u16,
     deadline_us: u64,
-    /// As in the request.
+    /// The parts, encoded as in the request.
     parts: Vec<u8>,
-    /// Of each part its number in the command, and in its lane. Empty when it is given up, and only holds its credit.
+    /// Each part's index in the command and its read number in its lane. Empty once the bundle is abandoned and only
+    /// holds its credit.
     numbers: Vec<(u32, ReadNumber)>,
 }
 
@@ -45,14 +50,14 @@ pub(super) fn is_bundled(command: &ClientCommand<'_>) -> bool {
         && command.args.rest().map(|key| 4 + key.len()).sum::<usize>() <= KEYS_BYTES_MAX
 }
 
-/// Whether a reply is for [`Upstream::handle_bundle`].
+/// Whether a reply answers a bundle, and so belongs to [`Upstream::handle_bundle`].
 pub(crate) fn is_of_bundle(reply: &Reply<'_>) -> bool {
     reply.id & ID_BIT != 0
 }
 
 impl Upstream {
-    /// Adds part `part` of `gather`, which `write` appends, to the bundle for its link; [`Self::send_bundles`] must follow.
-    /// `false`: it must go by its lane.
+    /// Adds a part of a split command to the bundle for its leader's link; `write` appends the encoded part. The caller
+    /// must call [`Self::send_bundles`] afterwards. Returns `false` if the part must use its lane instead.
     pub(super) fn pack(
         &mut self,
         p: u16,
@@ -60,7 +65,7 @@ impl Upstream {
         order: ReadOrder,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> bool {
-        // Earlier reads go first.
+        // Send the lane's queued reads first, because the bundle must not overtake them.
         if self.partitions[usize::from(p)].lane.has_queued_reads() {
             self.send_lane(p);
         }
@@ -90,7 +95,8 @@ impl Upstream {
         true
     }
 
-    /// All bundles of a link together have the share of one lane, and take no credit that a lane waits for.
+    /// Whether a link accepts a bundle of this size. All bundles of a link together get one lane's share of the credit,
+    /// and take none that a lane is waiting for.
     fn takes_bundle(&self, id: LinkId, bytes: usize) -> bool {
         let link = &self.nodes[id.node].links[usize::from(id.worker)];
         many::LEVEL <= link.level
@@ -100,16 +106,18 @@ impl Upstream {
             && !self.leaves_bundles_waiting(id)
     }
 
+    /// Whether a link has bundles in flight and has been silent for [`SILENCE_US`].
     fn leaves_bundles_waiting(&self, id: LinkId) -> bool {
         let link = &self.nodes[id.node].links[usize::from(id.worker)];
         link.used_by_bundles.requests != 0
             && link.silent_since_us.max(link.bundled_since_us) + SILENCE_US <= self.now_us
     }
 
-    /// Sends what was packed.
+    /// Sends the bundles that [`Self::pack`] has filled.
     pub(super) fn send_bundles(&mut self) {
         while let Some(mut bundle) = self.packed.pop() {
             bundle.bytes = many::HEADER_BYTES + bundle.parts.len();
+            // `pack` checked only the header's size. If the whole bundle lacks credit, its parts use their lanes.
             if !self.takes_bundle(bundle.link, bundle.bytes) {
                 self.unpack(&bundle, &[], |_, _, _| ());
                 continue;
@@ -127,7 +135,7 @@ impl Upstream {
         }
     }
 
-    /// Takes the reply to a bundle. `deliver` gets command, part and reply of each part that is answered.
+    /// Handles the reply to a bundle. Calls `deliver` with the gather key, part index and reply of each answered part.
     pub(crate) fn handle_bundle(
         &mut self,
         id: LinkId,
@@ -145,6 +153,7 @@ impl Upstream {
             link.used_by_bundles.release(bundle.bytes);
             core::mem::take(&mut link.starved).into_iter().for_each(|p| self.make_ready(p));
         }
+        // Any other status declines the whole bundle.
         let answers = if let Status::Done(answers) = reply.status { answers } else { &[] };
         self.unpack(&bundle, answers, deliver);
     }
@@ -171,14 +180,14 @@ impl Upstream {
         }
     }
 
-    /// Gives up the bundles that are past their deadline, or on a silent link.
+    /// Abandons the bundles that are past their deadline or on a silent link. Their parts return to their lanes.
     pub(super) fn sweep_bundles(&mut self) {
         self.give_up_bundles(|this, bundle| {
             bundle.deadline_us <= this.now_us || this.leaves_bundles_waiting(bundle.link)
         });
     }
 
-    /// Gives up the bundles of a link that is lost.
+    /// Returns the bundled parts on a lost link to their lanes, and removes the bundles.
     pub(super) fn lose_bundles(&mut self, id: LinkId) {
         self.give_up_bundles(|_, bundle| bundle.link == id);
         self.bundles.remove_if(|bundle| bundle.link == id);
@@ -189,6 +198,7 @@ impl Upstream {
         for bundle in bundles.values_mut() {
             if is_due(self, bundle) {
                 self.unpack(bundle, &[], |_, _, _| ());
+                // Keep the emptied bundle: it holds its credit until the reply arrives or the link is lost.
                 (bundle.parts, bundle.numbers) = (Vec::new(), Vec::new());
             }
         }

@@ -1,4 +1,4 @@
-//! From a client's command to calls in lanes and bundles.
+//! Turns a client's command into calls in lanes and bundles.
 
 use super::{Origin, Upstream, bundles};
 use crate::core::Gathering;
@@ -18,7 +18,7 @@ struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     fn new(client: u64, last_writes: &'a mut LastWrites) -> Self {
-        // The low bits of a client's key are its place, which no other open connection has.
+        // The low bits of a client's key are its slab index, which is unique among open connections. 0 means none.
         Self { connection: (client as u16).saturating_add(1), last_writes }
     }
 
@@ -28,7 +28,8 @@ impl<'a> Sender<'a> {
 }
 
 impl Upstream {
-    /// Puts a command of a client into its lanes. Returns a lane that is full now: see [`Self::block`].
+    /// Routes a client's command and queues it. Returns a partition whose lane is now full, if any; the caller should
+    /// then [block](Self::block) the client.
     pub(crate) fn submit(
         &mut self,
         client: u64,
@@ -61,7 +62,7 @@ impl Upstream {
         }
     }
 
-    /// Puts a command of the hub into its lane, full or not: the hub bounds them.
+    /// Queues an internal command of the hub, even if its lane is full. The hub limits the number of such commands.
     pub(crate) fn submit_internal(&mut self, command: InternalCommand) {
         let Some(p) = self.map.as_ref().map(|map| map.partitions.of(command.slot).0) else { return };
         let origin = Origin::Whole { client: HUB_CLIENT, ticket: command.ticket };
@@ -91,7 +92,7 @@ impl Upstream {
             };
             let origin = Origin::Part { gather, part: u32::from(p) };
             if matches!(command.spec.command, Command::ScriptKill | Command::FunctionStats) {
-                // These are about a script that holds up everything else in the lane.
+                // These commands concern a running script, which blocks everything else in the lane.
                 let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
                 self.partitions[usize::from(p)].lane.push_urgent_read(call, sender.order(p));
                 self.calls += 1;
@@ -119,6 +120,7 @@ impl Upstream {
             {
                 continue;
             }
+            // The part cannot be bundled, so it goes through its lane as a request of its own.
             let body = encode_part(command, keys, self.spares.pop().unwrap_or_default());
             let pushed = self.push(p, Origin::Part { gather, part }, body, command, sender);
             full = full.or(pushed);
@@ -127,6 +129,7 @@ impl Upstream {
         full
     }
 
+    /// Queues a call in lane `p`. Returns `p` if the lane is now full.
     fn push(
         &mut self,
         p: u16,

@@ -1,4 +1,4 @@
-//! A client waits as long as its leader [reports that it is working](ringfort_wire::working).
+//! Postpones timeouts for as long as a leader [reports that it is working](ringfort_wire::working).
 //!
 //! A dead or paused leader reports nothing, so an outage still shows after one deadline.
 
@@ -6,16 +6,18 @@ use super::{Origin, Upstream, flight_key};
 use ringfort_session::link::LinkId;
 use ringfort_wire::working::Working;
 
-/// How long a lane holds its writes back after the report of an overdue script, µs. The next report comes after 100 ms.
+/// How long a lane pauses its writes after a report of an overdue script, in µs. Reports come every 100 ms.
 const OVERDUE_US: u64 = 150_000;
 
 impl Upstream {
-    /// The proxy stops: every command gets a reply or an error within one more deadline, even if its leader is working.
+    /// Starts the shutdown: every command gets a reply or an error within one more deadline, even if its leader is
+    /// working.
     pub(crate) fn begin_stop(&mut self) {
         self.postponable_until_us = self.now_us + self.deadline_us;
     }
 
-    /// Takes a report. Returns the writes that an overdue script refuses, each with its error.
+    /// Handles a progress report. Returns the writes that are refused because of an overdue script, each with its
+    /// error.
     pub(crate) fn working(&mut self, link: LinkId, working: Working) -> Vec<(Origin, &'static [u8])> {
         let (p, overdue) = match working {
             Working::Partition(partition) => (partition.0, None),
@@ -25,7 +27,8 @@ impl Upstream {
             }
             _ => return Vec::new(),
         };
-        // A former leader may still be sending replies while the lane waits for another node.
+        // Trust only the believed leader. A former one may still be sending replies while the lane waits for another
+        // node.
         let Some(partition) =
             self.partitions.get_mut(usize::from(p)).filter(|partition| partition.leader == Some(link.node))
         else {
