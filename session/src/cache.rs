@@ -1,7 +1,8 @@
-//! A session's part in its client's cache: which keys are read, and where invalidations stand among the replies.
+//! The session's part of client-side caching: it records which keys the client reads, and orders invalidations among
+//! the replies.
 //!
-//! An invalidation leaves at once. It may pass the reply to a read of its key, which the client would then keep for ever; so it
-//! is repeated behind the replies that were under way.
+//! An invalidation is sent at once. It may overtake the reply to a read of its key, and the client would then cache a
+//! stale value for ever. So it is *owed* again, and repeated after the replies that were in flight.
 
 use crate::commands::tracking::TrackingOptions;
 use crate::connection::Connection;
@@ -14,35 +15,38 @@ use ringfort_wire::frame::{Reader, put_bytes};
 use ringfort_wire::hub::{NAME_BYTES_MAX, key_hash};
 use std::collections::BTreeMap;
 
-/// Reads under way are told apart by so many remainders of their keys' hashes.
+/// Number of buckets into which reads in flight are grouped by key hash.
 const BUCKETS: usize = 32;
-/// Most keys whose invalidations wait to be repeated, and their bytes; beyond, the client drops its whole cache instead.
+/// Most keys whose invalidations wait to be repeated; the next constant limits their bytes. Beyond either, the client's
+/// whole cache is invalidated instead.
 const OWED_MAX: usize = 1024;
 const OWED_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     pub(crate) tracking: Option<Box<Tracking>>,
-    /// Rises when all that the client has read so far ceases to matter.
+    /// Increases when the client's earlier reads no longer need invalidating: after a full invalidation, or when
+    /// tracking stops.
     generation: u64,
-    /// Whether the hub has keys to take, or does not know yet that tracking is off.
+    /// Whether the hub has yet to take keys from this session, or to learn that tracking is off.
     pub(crate) has_news: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Tracking {
     pub(crate) options: TrackingOptions,
-    /// Whether CLIENT CACHING holds for the next command.
+    /// Whether CLIENT CACHING applies to the next command.
     pub(crate) is_excepted: bool,
-    /// Keys, each behind its length: those that are read at EXEC, and those that the hub has to take.
+    /// Length-prefixed keys that the open transaction will read at EXEC.
     queued: Vec<u8>,
+    /// Length-prefixed keys that the hub has yet to take.
     read: Vec<u8>,
-    /// By bucket, the ticket behind the last read.
+    /// For each bucket, the ticket after that of its latest read.
     read_ends: [u64; BUCKETS],
-    /// Keys (`None`: all), each with the ticket before which replies may be stale.
+    /// Invalidations to repeat, by key (`None` for all keys). Each has the ticket before which replies may be stale.
     owed: BTreeMap<Option<Box<[u8]>>, u64>,
     owed_bytes: usize,
-    /// The first ticket that was not in the output when those were sent last.
+    /// The first ticket that was not in the output when the owed invalidations were last sent.
     repeated_at: u64,
 }
 
@@ -51,6 +55,7 @@ fn bucket(key: &[u8]) -> usize {
 }
 
 impl Tracking {
+    /// Schedules an invalidation to be repeated, if a read that it may concern is still in flight.
     fn owe(&mut self, key: Option<&[u8]>, first_ticket: u64) {
         let last_end = self.read_ends.iter().copied().max().unwrap_or(0);
         let end = key.map_or(last_end, |key| self.read_ends[bucket(key)]);
@@ -82,7 +87,8 @@ impl Connection {
         }
     }
 
-    /// Looks at a command before it is queued or gets `ticket`. Without a row it is refused.
+    /// Records the keys that a command reads, before it is queued or gets `ticket`. `spec` is `None` if the command is
+    /// refused.
     pub(crate) fn record_reads(
         &mut self,
         spec: Option<&CommandSpec>,
@@ -97,6 +103,7 @@ impl Connection {
             queued.clear();
         }
         let Some(spec) = spec else { return *is_excepted &= is_in_multi };
+        // CLIENT CACHING applies to the next command, or to the whole of the next transaction.
         *is_excepted = match spec.command {
             Command::Client if spec.short_name() == "caching" => {
                 *is_excepted || options.check_caching(args.get(2)).is_ok()
@@ -107,9 +114,10 @@ impl Connection {
         };
         if is_wanted && (spec.flags.contains(&"readonly") || spec.command.is_script()) {
             let keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
-            // A longer key is never written.
+            // A longer key can never be written, so it needs no tracking.
             keys.filter(|key| key.len() <= NAME_BYTES_MAX).for_each(|key| put_bytes(queued, key));
         }
+        // A transaction's keys are read at EXEC, so they are tracked under its ticket.
         if !queued.is_empty() && (!is_in_multi || spec.command == Command::Exec) {
             let mut keys = Reader::new(queued, "keys");
             while let Ok(key) = keys.bytes() {
@@ -122,13 +130,14 @@ impl Connection {
 }
 
 impl Session {
-    /// Whether it has something for [`Hub::track`](crate::hub::Hub::track).
+    /// Whether the session has something for [`Hub::track`](crate::hub::Hub::track).
     #[inline]
     pub fn has_tracked(&self) -> bool {
         self.connection.cache.has_news
     }
 
-    /// The keys that are about to be read, each behind its length; `None`: there is no news.
+    /// Takes the length-prefixed keys that are about to be read. Returns `None` if there is nothing to report to the
+    /// hub.
     pub(crate) fn take_tracked(&mut self) -> Option<Vec<u8>> {
         let Cache { tracking, has_news, .. } = &mut self.connection.cache;
         take(has_news).then(|| tracking.as_mut().map_or_else(Vec::new, |tracking| take(&mut tracking.read)))
@@ -148,7 +157,8 @@ impl Session {
         self.connection.cache.generation
     }
 
-    /// Has the client drop some keys, or all. Returns whether [`Session::repeat_invalidations`] has to follow.
+    /// Invalidates keys in the client's cache, or all of it for `None`. Returns whether
+    /// [`Session::repeat_invalidations`] must be called later.
     pub(crate) fn invalidate(&mut self, keys: Option<&[&[u8]]>) -> bool {
         self.send_invalidation(keys);
         match keys {
@@ -161,20 +171,22 @@ impl Session {
         self.connection.cache.tracking.as_ref().is_some_and(|tracking| !tracking.owed.is_empty())
     }
 
-    /// Has it drop a key, or all, behind the reads that are under way.
+    /// Schedules an invalidation of one key, or of all for `None`, to follow the reads in flight.
     pub(crate) fn invalidate_later(&mut self, key: Option<&[u8]>) {
         if let Some(tracking) = &mut self.connection.cache.tracking {
             tracking.owe(key, self.replies.first_ticket().0);
         }
     }
 
-    /// Sends what is owed, if replies have left since the last time. Returns whether more of them are to come.
+    /// Repeats the owed invalidations if replies have reached the output since the last time. Returns whether any are
+    /// still owed.
     pub(crate) fn repeat_invalidations(&mut self) -> bool {
         let Some(tracking) = &mut self.connection.cache.tracking else { return false };
         let first = self.replies.first_ticket().0;
         if replace(&mut tracking.repeated_at, first) == first || tracking.owed.is_empty() {
             return !tracking.owed.is_empty();
         }
+        // Send all of them, but keep those whose reads are not all answered yet.
         let owed = tracking.owed.clone();
         tracking.owed.retain(|_, end| first < *end);
         tracking.owed_bytes = tracking.owed.keys().flatten().map(|key| key.len()).sum();
@@ -192,6 +204,7 @@ impl Session {
             keys.iter().for_each(|key| out.bulk(key));
         }
         let is_resp3 = self.protocol() == Protocol::Resp3;
+        // Without REDIRECT, only RESP3 can carry an invalidation on the same connection.
         if redirect == 0 {
             if is_resp3 {
                 self.push_invalidation(&bytes);
@@ -213,7 +226,7 @@ impl Session {
         }
     }
 
-    /// `keys`: an encoded array; empty for all keys.
+    /// Pushes an invalidation. `keys` is an encoded array, or empty to invalidate all keys.
     fn push_invalidation(&mut self, keys: &[u8]) {
         let (head, nil): (&[u8], &[u8]) = match self.protocol() {
             Protocol::Resp3 => (b">2\r\n$10\r\ninvalidate\r\n", b"_\r\n"),
@@ -222,7 +235,7 @@ impl Session {
             }
             _ => return,
         };
-        // Behind the EXEC that caused it, whose reply is whole in a moment.
+        // Hold it until after the EXEC that caused it, whose reply is about to be completed.
         if let Some(Due::Finish(exec, ..)) = self.due
             && self.replies.is_next(exec)
         {

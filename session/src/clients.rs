@@ -1,7 +1,8 @@
-//! What all client connections of one process share, whichever worker they belong to.
+//! State shared by all client connections of one process, across its workers.
 //!
-//! Each connection has a record here, which its session writes and CLIENT LIST reads. What concerns a connection of
-//! another worker (CLIENT KILL, lines for a monitor) is noted in its record; then its worker is woken, and looks at it.
+//! Each connection has a record here, which its session writes and CLIENT LIST reads. To affect a connection of another
+//! worker (CLIENT KILL, MONITOR lines), a session writes to that connection's record and wakes its worker, which then
+//! processes the signal.
 
 mod admissions;
 mod blocking;
@@ -36,17 +37,18 @@ pub(crate) use slow_log::SlowEntry;
 /// Time over which INFO's operations per second are averaged, at least, µs.
 const RATE_US: u64 = 1_000_000;
 
-/// Change of the wall clock against the other clock that is taken over, µs.
+/// Smallest drift of the wall clock against the monotonic clock that is adopted, µs.
 const WALL_STEP_US: u64 = 2_000;
 
 /// Least time between two warnings of HTTP requests, µs: a web page may send thousands.
 const HTTP_WARNING_US: u64 = 5_000_000;
 
-/// Bytes of commands and replies held for all clients of a process beyond which whoever holds more than an equal share, and
-/// comes to hold yet more, is cut. So all clients together never hold more than twice as much: those above their share do
-/// not grow, and the others hold a share each at most. (Redis: `maxmemory-clients`.)
+/// Limit on the bytes of commands and replies held for all clients of a process, like Redis's `maxmemory-clients`.
+///
+/// Above it, a client that holds more than an equal share and grows further is disconnected. The total therefore never
+/// exceeds twice the limit: clients above their share cannot grow, and the others hold at most one share each.
 pub const CLIENTS_BYTES_MAX: usize = 1 << 30;
-/// Change of what a client holds from which on it is counted, bytes.
+/// Smallest change in a client's memory use that updates the shared total, bytes.
 pub(crate) const HELD_STEP: usize = 16 << 10;
 
 /// The clients of one process, proxy or node.
@@ -54,7 +56,7 @@ pub(crate) const HELD_STEP: usize = 16 << 10;
 pub struct Clients {
     workers: Box<[Worker]>,
     advertised: OnceLock<Advertised>,
-    /// By CLIENT ID.
+    /// The record of each connection, by CLIENT ID.
     records: Mutex<BTreeMap<u64, Arc<Record>>>,
     /// Open connections.
     open: AtomicU64,
@@ -62,29 +64,29 @@ pub struct Clients {
     accepted: AtomicU64,
     /// Connections turned away since the start.
     turned_away: AtomicU64,
-    /// The counts when they were last reset.
+    /// The totals at the last CONFIG RESETSTAT.
     base: Mutex<Snapshot>,
     pub(crate) shown: Shown,
     rate: Mutex<Rate>,
     admissions: Admissions,
     pause: Pause,
     pushes: Pushes,
-    /// The connections that said MONITOR.
+    /// The connections that have sent MONITOR.
     monitors: Mutex<Vec<Arc<Record>>>,
-    /// Whether there is one.
+    /// Whether `monitors` is non-empty, readable without the lock.
     is_monitored: AtomicBool,
     slow_log: Mutex<SlowLog>,
-    /// Time from which on an HTTP request is worth a warning again, µs.
+    /// Earliest time for the next warning about an HTTP request, µs.
     http_warning_us: AtomicU64,
     /// Whether the last map left the cluster open to anybody.
     is_exposed: AtomicBool,
     limits: Limits,
-    /// Bytes that are held for all connections, and from which on clients are cut.
+    /// Bytes held for all connections. Above `held_max`, clients are disconnected.
     held: AtomicUsize,
     held_max: usize,
 }
 
-/// Settings of the cluster that are looked at for every command or connection.
+/// Copies of the cluster settings that are read for every command or connection.
 #[derive(Debug)]
 struct Limits {
     /// `slowlog-log-slower-than`, µs.
@@ -97,26 +99,27 @@ struct Limits {
     clients: AtomicI64,
 }
 
-/// How many commands there were at two moments, the later one at least [`RATE_US`] before now when it is replaced.
+/// Two samples of the time in µs and the command count. `later` becomes `earlier` once it is [`RATE_US`] old.
 #[derive(Debug, Default)]
 struct Rate {
     earlier: (u64, u64),
     later: (u64, u64),
 }
 
-/// One worker's part.
+/// One worker's share of [`Clients`].
 #[derive(Default)]
 struct Worker {
     /// The time of its last turn, µs of the host's clock.
     now_us: AtomicU64,
-    /// µs since 1970 at the zero of that clock.
+    /// The Unix time at which that monotonic clock was zero, µs.
     zero_us: AtomicU64,
     stats: Stats,
-    /// Numbers of clients that it shall look at.
+    /// Keys of the clients that have signals to process.
     signalled: Mutex<Vec<u64>>,
     has_signalled: AtomicBool,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    /// Seconds of the host's clock in which it wrote to the slow log last, and how often.
+    /// The second, on the host's clock, of the worker's last slow log entry. `slow_entries` counts the entries in that
+    /// second.
     slow_second: AtomicU64,
     slow_entries: AtomicU32,
     scripts: Mutex<ScriptCache>,
@@ -129,7 +132,7 @@ impl core::fmt::Debug for Worker {
 }
 
 impl Worker {
-    /// Makes the worker look at a client.
+    /// Queues a signal for the client with this key, and wakes the worker.
     fn signal(&self, key: u64) {
         self.signalled.lock().push(key);
         self.has_signalled.store(true, Relaxed);
@@ -151,12 +154,12 @@ fn wall_clock_ms() -> u64 {
 }
 
 impl Clients {
-    /// A process with so many threads that hold clients.
+    /// Creates the shared state for a process with this many workers.
     pub fn new(workers: usize) -> Arc<Self> {
         Self::with_held_max(workers, CLIENTS_BYTES_MAX)
     }
 
-    /// Says how a proxy answers CLUSTER, before its first client comes.
+    /// Sets how a proxy answers CLUSTER. Call it before the first client connects.
     pub fn set_advertised(&self, advertised: Advertised) {
         self.advertised.get_or_init(|| advertised);
     }
@@ -165,7 +168,7 @@ impl Clients {
         self.advertised.get_or_init(Advertised::default)
     }
 
-    /// As [`Clients::new`] with another value in place of [`CLIENTS_BYTES_MAX`].
+    /// Like [`Clients::new`], with `held_max` in place of [`CLIENTS_BYTES_MAX`].
     pub fn with_held_max(workers: usize, held_max: usize) -> Arc<Self> {
         Arc::new(Self {
             held: AtomicUsize::new(0),
@@ -205,7 +208,7 @@ impl Clients {
         WorkerClients { clients: Arc::clone(self), worker: number }
     }
 
-    /// Takes the settings of a newer map.
+    /// Adopts the settings of a newer map.
     pub fn follow(&self, map: &ClusterMap) {
         self.follow_access(map);
         let Limits { slow_us, slow_log, idle_s, clients } = &self.limits;
@@ -215,6 +218,7 @@ impl Clients {
         let is_set = map.settings.contains_key(settings::MAXCLIENTS);
         clients.store(if is_set { map.setting_integer(settings::MAXCLIENTS) } else { 0 }, Relaxed);
         let warning = protected_mode::warning(protected_mode::open_addresses(map));
+        // Warn only when the cluster becomes exposed, not for every map.
         if !self.is_exposed.swap(warning.is_some(), Relaxed)
             && let Some(warning) = warning
         {
@@ -222,7 +226,7 @@ impl Clients {
         }
     }
 
-    /// Most open connections: the setting, else `default`, as far as the limit of open files allows.
+    /// Returns the limit on open connections: `maxclients` if set, else `default`, capped by the limit on open files.
     pub fn max(&self, default: u64) -> u64 {
         let wanted = match u64::try_from(self.limits.clients.load(Relaxed)) {
             Ok(max @ 1..) => max,
@@ -231,17 +235,17 @@ impl Clients {
         wanted.min(open_files::clients_max())
     }
 
-    /// Counts a connection just accepted. `None`: there are `max` open ones already (unless the setting `maxclients` names
-    /// another limit), and it must be turned away.
+    /// Counts a newly accepted connection. Returns `None` if it must be refused because the limit is reached, which is
+    /// `max` unless `maxclients` is set.
     pub fn accept(self: &Arc<Self>, max: u64) -> Option<ConnectionPermit> {
         self.accept_below(self.max(max))
     }
 
-    /// As [`Clients::accept`]; also `None` when the process needs the socket's file for itself.
+    /// Like [`Clients::accept`], but also refuses a socket whose file descriptor is reserved for the process's own use.
     pub fn accept_socket(self: &Arc<Self>, socket: impl AsFd, max: u64) -> Option<ConnectionPermit> {
         let mut permit =
             self.accept_below(if open_files::is_reserved(socket) { 0 } else { self.max(max) })?;
-        // A worker's time would not do: it is that of its last turn, which may lie before a long pause of the process.
+        // Read the real clock. A worker's time is that of its last turn, which may precede a long pause of the process.
         permit.accepted_ms = Some(wall_clock_ms());
         Some(permit)
     }
@@ -256,7 +260,7 @@ impl Clients {
         Some(ConnectionPermit { clients: Arc::clone(self), id, accepted_ms: None })
     }
 
-    /// Open connections.
+    /// Returns the number of open connections.
     pub fn open(&self) -> u64 {
         self.open.load(Relaxed)
     }
@@ -266,7 +270,7 @@ impl Clients {
         self.pushes.tracked()
     }
 
-    /// All that was counted since the start.
+    /// Returns the counters accumulated since the process started.
     pub fn totals(&self) -> Snapshot {
         let mut totals = Snapshot {
             connections: self.accepted.load(Relaxed),
@@ -277,22 +281,22 @@ impl Clients {
         totals
     }
 
-    /// Commands answered, and asked for by proxies, since the start.
+    /// Returns the number of commands answered for clients or requested by proxies since the process started.
     pub fn executed(&self) -> u64 {
         self.workers.iter().map(|worker| worker.stats.executed()).sum()
     }
 
-    /// What was counted since the last [`Clients::reset_stats`].
+    /// Returns the counters accumulated since the last [`Clients::reset_stats`].
     pub fn counted(&self) -> Snapshot {
         self.totals().since(&self.base.lock())
     }
 
-    /// CONFIG RESETSTAT: what INFO shows starts again at zero ([`Clients::totals`] goes on).
+    /// Executes CONFIG RESETSTAT: INFO's counters restart at zero. [`Clients::totals`] is not affected.
     pub fn reset_stats(&self) {
         *self.base.lock() = self.totals();
     }
 
-    /// Commands per second, over one second at least when there was one.
+    /// Returns the commands per second, averaged over at least one second once the process has run that long.
     pub(crate) fn rate(&self, now_us: u64, totals: u64) -> u64 {
         let mut rate = self.rate.lock();
         if now_us.saturating_sub(rate.later.0) >= RATE_US {
@@ -308,12 +312,14 @@ impl Clients {
         self.held.load(Relaxed)
     }
 
-    /// Whether clients may pile up more replies. An eighth is left for those under way, so that nobody is cut for them.
+    /// Whether clients may accumulate more replies. An eighth of the limit is left for replies in flight, so that those
+    /// disconnect nobody.
     pub(crate) fn has_room_to_spare(&self) -> bool {
         self.held() < self.held_max / 8 * 7
     }
 
-    /// A connection for which `counted` bytes are counted holds `held` now. Returns whether it must be cut.
+    /// Updates a connection's share of the total from `counted` to `held` bytes. Returns whether the connection must be
+    /// disconnected.
     pub(crate) fn count_held(&self, counted: &mut usize, held: usize) -> bool {
         let before = core::mem::replace(counted, held);
         if held <= before {
@@ -330,12 +336,12 @@ impl Clients {
         self.records.lock().values().cloned().collect()
     }
 
-    /// The connection of an id.
+    /// Returns the record of the connection with this CLIENT ID.
     pub(crate) fn record(&self, id: u64) -> Option<Arc<Record>> {
         self.records.lock().get(&id).cloned()
     }
 
-    /// Ends the blocking command of a connection; returns whether it has one.
+    /// Ends a connection's blocking command. Returns `false` if it has none.
     pub(crate) fn unblock(&self, id: u64, how: Unblock) -> bool {
         self.record(id)
             .filter(|record| record.blocking.unblock(how))
@@ -343,7 +349,7 @@ impl Clients {
             .is_some()
     }
 
-    /// Ends a connection.
+    /// Marks a connection as killed, and signals its worker to close it.
     pub(crate) fn kill(&self, record: &Record) {
         record.is_killed.store(true, Relaxed);
         self.signal(record);
@@ -359,17 +365,17 @@ impl Clients {
         &self.pushes
     }
 
-    /// Connections with subscriptions.
+    /// Counts the connections with subscriptions.
     pub(crate) fn subscribers(&self) -> usize {
         self.records.lock().values().filter(|record| record.kind() == Kind::Subscriber).count()
     }
 
-    /// Connections with CLIENT TRACKING on.
+    /// Counts the connections with CLIENT TRACKING on.
     pub(crate) fn trackers(&self) -> usize {
         self.records.lock().values().filter(|record| 0 <= record.redirect()).count()
     }
 
-    /// Passes an invalidation to a connection; `false`: there is none of that id.
+    /// Passes an invalidation to the connection with this id. Returns `false` if there is none.
     pub(crate) fn redirect(&self, id: u64, keys: &[u8]) -> bool {
         let Some(record) = self.record(id) else { return false };
         if record.push_redirected(keys) {
@@ -383,13 +389,13 @@ impl Clients {
         &self.pause
     }
 
-    /// CLIENT UNPAUSE: whoever waits goes on at once.
+    /// Executes CLIENT UNPAUSE, and wakes all workers so that paused clients resume at once.
     pub(crate) fn unpause(&self) {
         self.pause.end();
         self.workers.iter().for_each(Worker::wake);
     }
 
-    /// Whether some connection said MONITOR.
+    /// Whether any connection has sent MONITOR.
     pub(crate) fn is_monitored(&self) -> bool {
         self.is_monitored.load(Relaxed)
     }
@@ -421,7 +427,7 @@ impl Clients {
         self.is_monitored.store(!monitors.is_empty(), Relaxed);
     }
 
-    /// The scripts were flushed.
+    /// Clears every worker's script cache after SCRIPT FLUSH.
     #[cold]
     pub(crate) fn forget_scripts(&self) {
         self.workers.iter().for_each(|worker| worker.scripts.lock().clear());
@@ -432,12 +438,12 @@ impl Clients {
     }
 }
 
-/// The place of one connection among the open ones; dropping it gives it back.
+/// Counts one connection towards the limit on open connections, until it is dropped.
 #[derive(Debug)]
 pub struct ConnectionPermit {
     clients: Arc<Clients>,
     id: u64,
-    /// When its socket was accepted, ms since 1970. `None`: it has no socket.
+    /// When the socket was accepted, ms since 1970; `None` for a connection without a socket.
     accepted_ms: Option<u64>,
 }
 
@@ -466,37 +472,38 @@ pub struct WorkerClients {
 }
 
 impl WorkerClients {
-    /// The process.
+    /// Returns the state of the whole process.
     pub fn all(&self) -> &Arc<Clients> {
         &self.clients
     }
 
-    /// What this worker knows of scripts.
+    /// Locks this worker's script cache.
     pub(crate) fn scripts(&self) -> parking_lot::MutexGuard<'_, ScriptCache> {
         self.me().scripts.lock()
     }
 
-    /// How to wake the worker for a turn, from any thread. Only the first call counts.
+    /// Sets the function that wakes this worker from any thread. Only the first call has an effect.
     pub fn set_wake(&self, wake: impl Fn() + Send + Sync + 'static) {
-        // A second one would wake the same worker.
+        // A second function would wake the same worker, so it can be ignored.
         let _ = self.me().wake.set(Box::new(wake));
     }
 
-    /// Tells the time to the sessions of this worker, which have no clock: µs of any clock that does not go back, the same
-    /// for all workers of the process.
+    /// Sets the time for this worker's sessions, which read no clock themselves. `now_us` must come from a monotonic
+    /// clock that all workers of the process share.
     pub fn set_now(&self, now_us: u64) {
         self.me().now_us.store(now_us, Relaxed);
     }
 
-    /// The time as told last, µs.
+    /// Returns the time from the last [`WorkerClients::set_now`], µs.
     pub fn now_us(&self) -> u64 {
         self.me().now_us.load(Relaxed)
     }
 
-    /// Tells the time of day that belongs to the time as told last, µs since 1970.
+    /// Sets the wall-clock time that corresponds to the last [`WorkerClients::set_now`], µs since 1970.
     pub fn set_wall(&self, wall_us: u64) {
         let zero_us = wall_us.saturating_sub(self.now_us());
-        // The host's wall clock may be coarser than its other one; that shall not make the time go back.
+        // The wall clock may be coarser than the monotonic one. Ignore small differences, so that time does not jitter
+        // backwards.
         if zero_us.abs_diff(self.me().zero_us.load(Relaxed)) > WALL_STEP_US {
             self.me().zero_us.store(zero_us, Relaxed);
         }
@@ -507,22 +514,24 @@ impl WorkerClients {
         self.me().zero_us.load(Relaxed).saturating_add(self.now_us())
     }
 
-    /// The counts of this worker.
+    /// Returns this worker's counters.
     pub fn stats(&self) -> &Stats {
         &self.me().stats
     }
 
-    /// Clients of this worker that others want looked at ([`Session::process_signals`](crate::Session::process_signals)).
+    /// Takes the keys of the clients for which [`Session::process_signals`](crate::Session::process_signals) must be
+    /// called.
     pub fn take_signalled(&self) -> Vec<u64> {
         let me = self.me();
         if !me.has_signalled.load(Relaxed) {
             return Vec::new();
         }
+        // Clear the flag before taking the list, so that a signal sent in between is not lost.
         me.has_signalled.store(false, Relaxed);
         core::mem::take(&mut *me.signalled.lock())
     }
 
-    /// Whether CLIENT PAUSE holds anything up now.
+    /// Whether a CLIENT PAUSE is in effect.
     pub fn is_paused(&self) -> bool {
         self.clients.pause.until_us().is_some_and(|until_us| self.now_us() < until_us)
     }
@@ -532,12 +541,12 @@ impl WorkerClients {
         self.clients.pause.until_us()
     }
 
-    /// Seconds of silence after which a client is cut; `None`: never.
+    /// Returns the idle seconds after which a client is disconnected; `None` if there is no limit.
     pub fn idle_max_s(&self) -> Option<u64> {
         u64::try_from(self.clients.limits.idle_s.load(Relaxed)).ok().filter(|&idle_s| idle_s > 0)
     }
 
-    /// Whether a command that took so long is to be in the slow log.
+    /// Whether a command that took `us` belongs in the slow log.
     pub(crate) fn is_slow(&self, us: u64) -> bool {
         u64::try_from(self.clients.limits.slow_us.load(Relaxed)).is_ok_and(|slow_us| us >= slow_us)
     }
@@ -560,14 +569,14 @@ impl WorkerClients {
         }
     }
 
-    /// Whether an HTTP request is worth a warning now; if so, the next ones are not for [`HTTP_WARNING_US`].
+    /// Whether to log a warning about an HTTP request now. If so, further ones are suppressed for [`HTTP_WARNING_US`].
     pub(crate) fn takes_http_warning(&self) -> bool {
         let (now_us, next) = (self.now_us(), &self.clients.http_warning_us);
         let is_due = |due_us| (due_us <= now_us).then_some(now_us + HTTP_WARNING_US);
         next.fetch_update(Relaxed, Relaxed, is_due).is_ok()
     }
 
-    /// Enters a connection; its record.
+    /// Creates and registers the record of a new connection.
     pub(crate) fn register(&self, permit: &ConnectionPermit, address: &Address) -> Arc<Record> {
         let record = Arc::new(Record::new(permit.id, address.clone(), self.worker, self.now_us()));
         self.clients.records.lock().insert(permit.id, Arc::clone(&record));

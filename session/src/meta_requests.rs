@@ -1,18 +1,18 @@
-//! Changes for the meta group which clients of one worker asked for and which are under way.
+//! Tracks the meta requests in flight: changes of the cluster map that one worker's clients are waiting for.
 //!
-//! A core only lists them; its shell carries them out beside the turns and gives each its outcome.
+//! The worker's core only lists them here. Its I/O shell executes them outside the turns and reports each outcome.
 
 use crate::Ticket;
 use crate::slab::Slab;
 use ringfort_wire::MetaWrite;
 
-/// Most errands of one worker that are under way; the next is answered [`TOO_MANY`].
+/// Most meta requests in flight for one worker. Further ones are answered with [`TOO_MANY`].
 pub const META_REQUESTS_MAX: usize = 64;
-/// What a client is told beyond [`META_REQUESTS_MAX`].
+/// The error for a request beyond [`META_REQUESTS_MAX`].
 pub const TOO_MANY: &str =
     "TRYAGAIN too many changes of the cluster's settings are in progress; nothing was changed";
 
-/// The errands of one worker.
+/// The meta requests of one worker.
 #[derive(Debug, Default)]
 pub struct MetaRequests {
     in_flight: Slab<(u64, Ticket)>,
@@ -20,7 +20,7 @@ pub struct MetaRequests {
 }
 
 impl MetaRequests {
-    /// Begins an errand for a client's command. Returns whether there is room for it.
+    /// Starts a meta request for a client's command. Returns `false` if too many are in flight.
     pub fn begin(&mut self, client: u64, ticket: Ticket, write: MetaWrite) -> bool {
         let has_room = self.in_flight.len() < META_REQUESTS_MAX;
         if has_room {
@@ -30,18 +30,18 @@ impl MetaRequests {
         has_room
     }
 
-    /// Takes the errands that are new, with their numbers.
+    /// Takes the requests that were started since the last call, with their ids.
     pub fn take(&mut self) -> Vec<(u64, MetaWrite)> {
         core::mem::take(&mut self.new)
     }
 
-    /// An errand is over; returns the client's command that waits for it.
+    /// Ends a request, and returns the client and ticket that are waiting for it.
     pub fn end(&mut self, meta_request: u64) -> Option<(u64, Ticket)> {
         self.in_flight.remove(meta_request)
     }
 }
 
-/// The reply for an errand's outcome.
+/// Encodes the outcome of a meta request as a reply.
 pub fn reply(outcome: &Result<(), String>) -> Vec<u8> {
     match outcome {
         Ok(()) => b"+OK\r\n".to_vec(),

@@ -1,4 +1,8 @@
-//! Replies in request order, whatever order the answers come in.
+//! Puts a session's replies in request order, in whatever order the partitions answer.
+//!
+//! Each command that is handed to the host gets a [`Ticket`], its position in the [`ReplyQueue`]. A reply that arrives
+//! early waits there, and moves to the [`output`] once all earlier ones have. The queue also estimates the size of the
+//! replies to come, so that a session stops decoding before they can pile up.
 
 pub(crate) mod output;
 pub(crate) mod pushes;
@@ -14,35 +18,35 @@ use ringfort_wire::carried;
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-/// Bytes that the replies of the unanswered commands are expected to have at most.
+/// Limit on the estimated total size of a session's outstanding replies, bytes.
 const EXPECTED_BYTES_MAX: usize = 32 << 20;
-/// Size that a session's first replies are taken to have, bytes.
+/// The reply size that a new session assumes until it has seen real replies, bytes.
 const FIRST_REPLY_BYTES: usize = 1 << 20;
-/// Most unanswered commands of a session that sends writes which return data. A read can wait until its reply has room but a
-/// write cannot, and so many replies of 4 MB stay within what a client may leave unread.
+/// Most unanswered commands of a session that sends writes which return data. A read can be delayed until its reply has
+/// room, but a write cannot. This many replies of 4 MB still fit within what a client may leave unread.
 const RETURNING_WRITES_MAX: usize = 64;
-/// Most buffers of answers that are kept for the next ones, and the capacity up to which one is, bytes.
+/// Most reply buffers kept for reuse. The next constant is the largest capacity worth keeping, bytes.
 const SPARES_MAX: usize = 64;
 const SPARE_BYTES_MAX: usize = 1 << 10;
-/// Of this many answers, a large one is forgotten by a factor of e.
+/// After this many replies, the estimate left by a large reply has decayed by a factor of e.
 const REPLIES_REMEMBERED: usize = 64;
 
 pub(crate) const OK: &[u8] = b"+OK\r\n";
 
-/// A command that is given out, or a reply that waits for the replies before it.
+/// One position in the queue: an unanswered command, or a reply that waits for earlier ones.
 #[derive(Debug)]
 struct Waiting {
-    /// `None` when the session itself answered it.
+    /// The command that was handed to the host; `None` if the session wrote the reply at once.
     asked: Option<CommandInfo>,
     reply: Option<Kept>,
 }
 
-/// An answer, as it comes.
+/// An encoded reply that the host passes to a session.
 #[derive(Debug, Clone)]
 pub enum Answer<'a> {
-    /// Bytes to be copied.
+    /// Borrowed bytes, which the session copies.
     Copied(&'a [u8]),
-    /// Bytes to be kept as they are until they are sent: no error.
+    /// Reference-counted pieces, which are sent without copying. Never an error reply.
     Shared(Vec<Bytes>),
 }
 
@@ -54,7 +58,7 @@ impl Answer<'_> {
         }
     }
 
-    /// Whether it [carries](ringfort_wire::carried) publications, which the hub has to take from it.
+    /// Whether the reply [carries](ringfort_wire::carried) publications, which the hub must extract first.
     #[inline]
     pub fn is_wrapped(&self) -> bool {
         match self {
@@ -63,7 +67,7 @@ impl Answer<'_> {
         }
     }
 
-    /// All bytes of it.
+    /// Returns the whole reply as one slice. Shared pieces are copied.
     pub fn bytes(&self) -> Cow<'_, [u8]> {
         match self {
             Self::Copied(bytes) => Cow::Borrowed(bytes),
@@ -72,7 +76,7 @@ impl Answer<'_> {
     }
 }
 
-/// An answer that waits for those before it.
+/// A reply that is stored until the earlier ones are ready.
 #[derive(Debug)]
 enum Kept {
     Ok,
@@ -90,13 +94,13 @@ impl Kept {
     }
 }
 
-/// A command that waits for its answer.
+/// What a session remembers about a command until it is answered.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CommandInfo {
     pub(crate) spec: &'static CommandSpec,
-    /// When it was decoded, µs.
+    /// When the command was decoded, µs.
     pub(crate) at_us: u64,
-    /// Its arguments, for the slow log.
+    /// Where the command's arguments are kept for the slow log.
     pub(crate) args: ArgsRange,
     /// Whether its reply is dropped (CLIENT REPLY).
     pub(crate) is_silent: bool,
@@ -105,18 +109,18 @@ pub(crate) struct CommandInfo {
 /// The replies of one session.
 ///
 /// # Invariants
-/// - `waiting[i]` belongs to ticket `first + i`; one without a reply is a command without its answer.
-/// - `waiting` never starts with an answer: that is written to the output at once.
+/// - `waiting[i]` belongs to ticket `first + i`. An entry without a reply is an unanswered command.
+/// - The first entry of `waiting` never has a reply: that would have moved to the output.
 #[derive(Debug)]
 pub(crate) struct ReplyQueue {
     output: Output,
     first: u64,
     waiting: VecDeque<Waiting>,
-    /// Empty buffers for answers that wait.
+    /// Empty buffers to reuse for replies that must wait.
     spares: Vec<Vec<u8>>,
-    /// Bytes in `waiting`.
+    /// Total bytes of the replies in `waiting`.
     waiting_bytes: usize,
-    /// The largest of the last replies, fading.
+    /// Estimated size of the next reply: a decaying maximum of recent reply sizes.
     large_reply_bytes: usize,
 }
 
@@ -133,7 +137,8 @@ impl Default for ReplyQueue {
     }
 }
 
-/// Where a reply goes that is known at once and has to wait. Small ones that follow each other share one place.
+/// Returns the buffer for an immediate reply that must wait for earlier ones. Consecutive small replies share one queue
+/// entry.
 fn last_buffer<'a>(waiting: &'a mut VecDeque<Waiting>, spares: &mut Vec<Vec<u8>>) -> &'a mut Vec<u8> {
     let is_open = |last: &Waiting| {
         last.asked.is_none() && last.reply.as_ref().is_some_and(|r| r.len() < SPARE_BYTES_MAX / 4)
@@ -149,31 +154,34 @@ fn last_buffer<'a>(waiting: &'a mut VecDeque<Waiting>, spares: &mut Vec<Vec<u8>>
 }
 
 impl ReplyQueue {
-    /// Whether one more command may be given out: if all replies to come are as large as the largest of the last ones,
-    /// [`EXPECTED_BYTES_MAX`] holds them. So a pipeline of large reads is held up, and not cut, when the client reads
-    /// more slowly than the cluster answers. One command may always be given out.
+    /// Whether another command may be handed to the host: the outstanding replies, each at the estimated size, must fit
+    /// in [`EXPECTED_BYTES_MAX`]. One command is always allowed.
+    ///
+    /// A pipeline of large reads is thus slowed down, rather than disconnected, when the client reads more slowly than
+    /// the cluster answers.
     #[inline]
     pub(crate) fn has_room(&self) -> bool {
         let to_come = (self.waiting.len() + 1).saturating_mul(self.large_reply_bytes);
         self.waiting.is_empty() || self.waiting_bytes + to_come <= EXPECTED_BYTES_MAX
     }
 
-    /// Replies that are still to be written to the output.
+    /// Returns the number of queue entries that have not reached the output, including replies that are ready but wait
+    /// for earlier ones.
     pub(crate) fn unanswered(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether the replies that wait, if any, wait for this one.
+    /// Whether this ticket is the oldest unanswered one, so that its reply goes straight to the output.
     pub(crate) fn is_next(&self, ticket: Ticket) -> bool {
         ticket.0 == self.first
     }
 
-    /// The oldest command without its answer.
+    /// Returns the oldest unanswered command.
     pub(crate) fn oldest(&self) -> Option<CommandInfo> {
         self.waiting.front()?.asked
     }
 
-    /// The time that the oldest command has taken so far does not count.
+    /// Restarts the latency measurement of the oldest command.
     pub(crate) fn restart_oldest(&mut self, now_us: u64) {
         if let Some(Waiting { asked: Some(asked), .. }) = self.waiting.front_mut() {
             asked.at_us = now_us;
@@ -185,19 +193,21 @@ impl ReplyQueue {
         self.waiting_bytes
     }
 
-    /// The next bytes to send.
+    /// Returns the next contiguous bytes to send.
     pub(crate) fn output(&self) -> &[u8] {
         self.output.first()
     }
 
-    /// Bytes to send, altogether.
+    /// Returns the total number of bytes that are ready to send.
     pub(crate) fn output_bytes(&self) -> usize {
         self.output.len()
     }
 
-    /// Makes room for a reply that comes later.
+    /// Reserves the next ticket for a reply that arrives later.
     #[inline]
     pub(crate) fn expect_one(&mut self, asked: CommandInfo) -> Ticket {
+        // Raise the estimate, so that `has_room` admits at most `RETURNING_WRITES_MAX` such commands however small the
+        // earlier replies were.
         if asked.spec.command.may_return_data() {
             self.large_reply_bytes = self.large_reply_bytes.max(EXPECTED_BYTES_MAX / RETURNING_WRITES_MAX);
         }
@@ -205,12 +215,13 @@ impl ReplyQueue {
         self.last_ticket()
     }
 
-    /// What [`Self::expect_one`] has just returned.
+    /// Returns the newest ticket.
     pub(crate) fn last_ticket(&self) -> Ticket {
+        // Wraps if no ticket has been issued yet; callers that add one then get ticket 0.
         Ticket((self.first + self.waiting.len() as u64).wrapping_sub(1))
     }
 
-    /// The newest command without its answer, if there is one.
+    /// Returns the ticket of the newest unanswered command. Meaningful only if there is one.
     pub(crate) fn last_unanswered(&self) -> Ticket {
         Ticket(self.first + self.waiting.iter().rposition(|range| range.reply.is_none()).unwrap_or(0) as u64)
     }
@@ -220,7 +231,7 @@ impl ReplyQueue {
         Ticket(self.first)
     }
 
-    /// The command of a ticket.
+    /// Returns the command of a ticket that is still in the queue.
     pub(crate) fn asked(&self, ticket: Ticket) -> Option<CommandInfo> {
         self.waiting.get(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)?.asked
     }
@@ -231,7 +242,7 @@ impl ReplyQueue {
         waiting.is_none_or(|waiting| waiting.reply.is_some())
     }
 
-    /// Appends to the output, past the replies that wait.
+    /// Appends push frames to the output, ahead of any replies that are still waiting.
     #[inline]
     pub(crate) fn push(&mut self, frames: &[u8]) {
         self.output.write(|out| out.extend_from_slice(frames));
@@ -241,7 +252,7 @@ impl ReplyQueue {
         self.output.share(vec![frames]);
     }
 
-    /// Takes back the last [`Self::expect_one`], which nothing followed.
+    /// Undoes the last [`Self::expect_one`]. Nothing may have been queued since.
     pub(crate) fn expect_one_less(&mut self) {
         let last = self.waiting.pop_back();
         debug_assert!(
@@ -250,14 +261,15 @@ impl ReplyQueue {
         );
     }
 
-    /// Appends a reply that is known at once.
+    /// Appends an immediate reply, in order behind any outstanding ones.
     pub(crate) fn write(&mut self, protocol: Protocol, write: impl FnOnce(&mut ReplyWriter<'_>)) {
         self.write_raw(|out| write(&mut ReplyWriter::new(out, protocol)));
     }
 
-    /// As [`Self::write`], with the buffer itself.
+    /// Like [`Self::write`], but passes the raw buffer.
     #[inline]
     pub(crate) fn write_raw<T>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        // Write straight to the output only if no earlier reply is outstanding.
         let (out, counted) = match self.waiting.is_empty() {
             true => self.output.buffer(),
             false => (last_buffer(&mut self.waiting, &mut self.spares), &mut self.waiting_bytes),
@@ -268,11 +280,12 @@ impl ReplyQueue {
         result
     }
 
-    /// As [`Self::answer`] with `+OK`.
+    /// Like [`Self::answer`] for `+OK`, which needs no buffer while it waits.
     #[inline]
     pub(crate) fn answer_ok(&mut self, ticket: Ticket) -> Option<CommandInfo> {
         let i = usize::try_from(ticket.0.checked_sub(self.first)?).ok()?;
         let waiting = self.waiting.get_mut(i).filter(|waiting| waiting.reply.is_none())?;
+        // The general method handles a reply that CLIENT REPLY drops.
         let Some(asked @ CommandInfo { is_silent: false, .. }) = waiting.asked else {
             return self.answer(ticket, Answer::Copied(OK));
         };
@@ -285,15 +298,18 @@ impl ReplyQueue {
         Some(asked)
     }
 
-    /// Takes the reply for a ticket; `None` when it has one already.
+    /// Stores the reply for a ticket and returns its command. Returns `None` if the ticket is already answered or was
+    /// dropped.
     pub(crate) fn answer(&mut self, ticket: Ticket, reply: Answer<'_>) -> Option<CommandInfo> {
         let i = usize::try_from(ticket.0.checked_sub(self.first)?).ok()?;
         let waiting = self.waiting.get_mut(i).filter(|waiting| waiting.reply.is_none())?;
         let asked = waiting.asked;
+        // A dropped reply becomes an empty one: it must still release the replies behind it.
         let reply = if asked.is_some_and(|asked| asked.is_silent) { Answer::Copied(&[]) } else { reply };
         let faded = self.large_reply_bytes - self.large_reply_bytes / REPLIES_REMEMBERED;
         self.large_reply_bytes = faded.max(reply.len());
         if i == 0 {
+            // The oldest command: write its reply directly, then those that were waiting for it.
             self.waiting.pop_front();
             self.first += 1;
             match reply {
@@ -315,7 +331,7 @@ impl ReplyQueue {
         asked
     }
 
-    /// Moves the answers that are next in line to the output.
+    /// Moves replies from the front of the queue to the output, up to the first unanswered command.
     fn write_ready(&mut self) {
         while let Some(reply) = self.waiting.front_mut().and_then(|waiting| waiting.reply.take()) {
             self.waiting_bytes -= reply.len();
@@ -335,19 +351,20 @@ impl ReplyQueue {
         }
     }
 
-    /// Drops the replies that are not in the output, and those still to come.
+    /// Drops the replies that are not in the output yet, including those that have not arrived.
     pub(crate) fn drop_waiting(&mut self) {
+        // Skip the outstanding tickets, so that late replies to them are ignored.
         self.first += self.waiting.len() as u64;
         (self.waiting, self.waiting_bytes) = (VecDeque::new(), 0);
     }
 
-    /// Drops the output too.
+    /// Drops all replies, including the unsent output.
     pub(crate) fn drop_all(&mut self) {
         self.drop_waiting();
         self.output = Output::default();
     }
 
-    /// Gives the memory of the buffers back, which hold a blocking command at most.
+    /// Frees the buffers. The output must be empty, and at most one blocking command unanswered.
     pub(crate) fn free_buffers(&mut self) {
         debug_assert!(self.output_bytes() == 0 && self.waiting.len() <= 1, "the buffers are used");
         self.output = Output::default();
@@ -355,14 +372,14 @@ impl ReplyQueue {
         self.spares = Vec::new();
     }
 
-    /// Bytes of memory that the buffers have.
+    /// Total capacity of the buffers, in bytes.
     #[cfg(test)]
     pub(crate) fn buffer_bytes(&self) -> usize {
         let spares: usize = self.spares.iter().map(Vec::capacity).sum();
         self.output.buffer_bytes() + self.waiting.capacity() * size_of::<Waiting>() + spares
     }
 
-    /// Forgets `count` bytes that have been sent.
+    /// Drops `count` sent bytes from the front of the output.
     pub(crate) fn sent(&mut self, count: usize) {
         self.output.sent(count);
     }

@@ -1,34 +1,37 @@
-//! What a worker knows of scripts: which partitions have which, and how each is to be sent. It keeps no bodies.
+//! A worker's cache of which partitions have which scripts, and how each script must be sent. It holds no script
+//! bodies.
 
 use ringfort_ring::PartitionId;
 use ringfort_script::Flags;
 use std::collections::BTreeMap;
 
-/// Most facts that a worker keeps; beyond, it starts anew. Each costs one read to learn.
+/// Most entries of a worker's cache. A full cache is cleared; each entry costs one read to learn again.
 const ENTRIES_MAX: usize = 1 << 17;
 
-/// No partitions: under these a worker's tally tells the number and the bytes of the scripts of its fullest one.
+/// Pseudo partition ids under which worker stats report the number and the bytes of the scripts in the worker's fullest
+/// partition.
 pub const IN_WORKER_STATS: [PartitionId; 2] = [PartitionId(u16::MAX - 2), PartitionId(u16::MAX - 1)];
 
-/// What a script's text says about how it is sent.
+/// The properties of a script's text that decide how it is sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Traits {
     pub(crate) is_read_only: bool,
     pub(crate) is_no_cluster: bool,
-    /// Whether it may send commands. One without KEYS is awaited then, since it may have to go to another partition.
+    /// Whether the script may call commands. If it has no KEYS, the session then waits for it, because it may be
+    /// redirected to another partition.
     pub(crate) may_call: bool,
 }
 
 impl Traits {
-    /// Numbers for each script in the reply of `ScriptCount`.
+    /// Number of integers per script in the reply to `ScriptCount`.
     pub const COUNTS: usize = 5;
 
-    /// Reads a script's text.
+    /// Derives the traits from a script's text.
     pub fn of(body: &[u8]) -> Self {
         Self { may_call: body.windows(4).any(|word| word == b"call"), ..Self::of_shebang(body) }
     }
 
-    /// Reads its first line only. A wrong one is for the partition to refuse.
+    /// Derives the traits from the shebang line alone. An invalid one is left for the partition to refuse.
     pub(crate) fn of_shebang(body: &[u8]) -> Self {
         Self::of_flags(Flags::of(body).ok().flatten().unwrap_or_default())
     }
@@ -41,12 +44,13 @@ impl Traits {
         }
     }
 
-    /// What a partition that has the script answers to `ScriptCount`.
+    /// Returns the reply to `ScriptCount` of a partition that has the script.
     pub fn counts(self, is_loaded: bool) -> [bool; Self::COUNTS] {
         [true, is_loaded, self.is_read_only, self.is_no_cluster, self.may_call]
     }
 
-    /// Reads the added replies to a `ScriptCount` of one script: its traits, and whether all have it loaded. `None`: nobody has it.
+    /// Parses the summed `ScriptCount` replies for one script into its traits, and whether every partition asked has it
+    /// loaded. Returns `None` if none has it.
     pub(crate) fn from_counts(counts: &[i64]) -> Option<(Self, bool)> {
         let [asked, (1..), loaded, read_only, no_cluster, calls] = *counts else { return None };
         Some((
@@ -56,17 +60,17 @@ impl Traits {
     }
 }
 
-/// That a script is at some place, as a hash of both.
+/// A cache key: the hash of a script's SHA combined with where the script is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ScriptKey(u64);
 
 impl ScriptKey {
-    /// It is loaded in a partition; `None`: in all.
+    /// The key for "loaded in this partition", or in all partitions for `None`.
     pub(crate) fn loaded(name: &[u8], partition: Option<PartitionId>) -> Self {
         Self::new(name, partition.map_or(1, |partition| 2 + u64::from(partition.0)))
     }
 
-    /// Some partition keeps it.
+    /// The key for "some partition has the body".
     pub(crate) fn kept(name: &[u8]) -> Self {
         Self::new(name, 0)
     }
@@ -76,7 +80,7 @@ impl ScriptKey {
     }
 }
 
-/// The facts that a worker has seen. Only SCRIPT FLUSH makes one of a loaded script untrue.
+/// Where a worker has seen scripts stored. Only SCRIPT FLUSH makes the entry of a loaded script stale.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptCache(BTreeMap<ScriptKey, Traits>);
 

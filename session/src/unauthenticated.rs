@@ -1,7 +1,7 @@
-//! How much a client may send before AUTH.
+//! Limits how much a client may send before AUTH.
 //!
-//! Every decoder starts with a stranger's limits. Who the client is matters only when a command passes them, so other
-//! commands pay nothing.
+//! Every decoder starts with the limits for unauthenticated clients. The session checks authentication only when a
+//! command exceeds them, so other commands pay nothing.
 
 use crate::commands::auth::DENIED;
 use crate::session::NO_MAP;
@@ -16,7 +16,8 @@ const UNAUTHENTICATED_BULK_BYTES_MAX: usize = 16 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Allowance {
     Unauthenticated,
-    /// As many bytes, in any shape: for inline commands, and while nobody knows whether there is a password.
+    /// The same total size with any number of arguments. Used for inline commands, and while it is unknown whether
+    /// there is a password.
     AnyShape,
     Full,
 }
@@ -44,7 +45,8 @@ impl Session {
         (self.allowance, self.decoder) = (allowance, allowance.decoder());
     }
 
-    /// Has the command decoded again if the client is allowed more; otherwise answers the error and closes.
+    /// Handles a decoding error. If the client is entitled to higher limits, raises them so that the command is decoded
+    /// again; otherwise replies with an error and closes.
     #[cold]
     pub(crate) fn handle_undecodable(&mut self, error: &ProtocolError, host: &dyn Host) {
         if self.connection.is_denied(host) {
@@ -60,6 +62,7 @@ impl Session {
         if self.allowance < allowance {
             return self.allow(allowance);
         }
+        // Decode with the full limits to tell a malformed command from one that is merely too large before AUTH.
         match (Allowance::Full.decoder().decode(command), error) {
             (Err(error), _) => {
                 self.replies.write(self.connection.protocol(), |w| w.protocol_error(&error));

@@ -23,7 +23,7 @@ use ringfort_wire::settings::REQUIREPASS;
 /// How far the clocks of two machines may differ without an error in who is revoked, ms. NTP keeps them within a few ms.
 pub const CLOCK_SKEW_MAX_MS: u64 = 250;
 
-/// The process's part.
+/// The process-wide state of admissions.
 #[derive(Debug, Default)]
 pub(super) struct Admissions {
     /// The settings of the newest map. `None` before the first one.
@@ -32,16 +32,16 @@ pub(super) struct Admissions {
     is_suspended: AtomicBool,
 }
 
-/// Who is admitted at one epoch.
+/// The access settings of one epoch.
 #[derive(Debug)]
 struct Access {
     epoch: u64,
-    /// Empty if there is none.
+    /// Empty if no password is set.
     password: String,
     is_protected: bool,
 }
 
-/// One connection's part.
+/// The admission state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     /// When it was admitted, ms since 1970, plus one. 0: it is not admitted.
@@ -61,7 +61,8 @@ pub(crate) enum Grant {
 }
 
 impl Clients {
-    /// Says whether the process doubts its map. While it does, it admits nobody and answers LOADING.
+    /// Suspends admissions while the process's map may be outdated, or resumes them. While suspended, it admits nobody
+    /// and answers LOADING.
     pub fn suspend_admissions(&self, is_suspended: bool) {
         self.admissions.is_suspended.store(is_suspended, Release);
     }
@@ -84,7 +85,8 @@ impl Clients {
         true
     }
 
-    /// Authenticates a new connection if no password is set, as Redis does: it need not have sent a command before one is.
+    /// Authenticates a new connection if no password is set. As in Redis, it then stays authenticated even if a
+    /// password is set before its first command.
     pub(super) fn admit_if_open(&self, record: &Record, accepted_ms: u64) {
         let is_open = |access: &Access| access.password.is_empty() && !access.denies(record);
         let access = self.admissions.access.lock();
@@ -93,7 +95,8 @@ impl Clients {
         }
     }
 
-    /// Takes the access settings of a map, and revokes the connections that the previous ones admitted too late.
+    /// Adopts a map's access settings, and revokes the connections that the previous settings admitted after they were
+    /// outdated.
     pub(super) fn follow_access(&self, map: &ClusterMap) {
         let mut access = self.admissions.access.lock();
         if access.as_ref().is_some_and(|known| known.epoch >= map.epoch) {

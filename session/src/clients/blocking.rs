@@ -17,6 +17,7 @@ pub(crate) struct Blocking(AtomicU8);
 
 impl Blocking {
     pub(crate) fn begin(&self) {
+        // `fetch_max` keeps a CLIENT UNBLOCK that another thread has just stored.
         self.0.fetch_max(BLOCKED, Relaxed);
     }
 
@@ -28,7 +29,7 @@ impl Blocking {
         self.0.load(Relaxed) == BLOCKED
     }
 
-    /// Returns whether it was blocked.
+    /// Requests the end of the wait. Returns `false` if the connection is not blocked.
     pub(super) fn unblock(&self, how: Unblock) -> bool {
         self.0.compare_exchange(BLOCKED, how as u8, Relaxed, Relaxed).is_ok()
     }

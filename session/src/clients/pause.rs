@@ -5,14 +5,14 @@ use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 /// Whether commands wait, which, and until when.
 #[derive(Debug, Default)]
 pub(crate) struct Pause {
-    /// µs of the host's clock; 0: there is none.
+    /// End of the pause, µs on the host's clock; 0 if there is no pause.
     until_us: AtomicU64,
     /// Whether all commands wait, not only writes.
     is_all: AtomicBool,
 }
 
 impl Pause {
-    /// Begins one, or makes the one under way longer or stricter, never shorter or milder.
+    /// Starts a pause. One that is already in effect can only become longer or stricter.
     pub(crate) fn begin(&self, now_us: u64, until_us: u64, is_all: bool) {
         let is_in_flight = now_us < self.until_us.load(Relaxed);
         if is_in_flight {
@@ -32,7 +32,7 @@ impl Pause {
         Some(self.until_us.load(Relaxed)).filter(|&until_us| until_us > 0)
     }
 
-    /// Whether a command waits now.
+    /// Whether the pause holds back a command of this kind at `now_us`.
     pub(crate) fn holds(&self, is_write: bool, now_us: u64) -> bool {
         now_us < self.until_us.load(Relaxed) && (is_write || self.is_all.load(Relaxed))
     }

@@ -1,4 +1,4 @@
-//! What INFO and the metrics tell of a process's subscribers.
+//! Process-wide counters of pub/sub and client-side caching, for INFO and the metrics.
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ pub(crate) struct Pushes {
     delivered: AtomicU64,
     unpublished: AtomicU64,
     disconnects: [AtomicU64; 2],
-    /// Tracked keys, and pairs of those and their readers.
+    /// The number of tracked keys, and the number of pairs of a key and a client that tracks it.
     tracked: [AtomicU64; 2],
 }
 
@@ -44,7 +44,7 @@ impl Pushes {
         self.names[topic as usize].lock().len()
     }
 
-    /// One worker's share of those has changed.
+    /// Replaces one worker's contribution to the counts of tracked keys and readers.
     pub(crate) fn count_tracked(&self, before: [usize; 2], now: [usize; 2]) {
         for (i, sum) in self.tracked.iter().enumerate() {
             sum.fetch_add((now[i] as u64).wrapping_sub(before[i] as u64), Relaxed);

@@ -7,22 +7,22 @@ use parking_lot::Mutex;
 use ringfort_resp::{CommandSpec, commands};
 use std::os::fd::AsRawFd as _;
 
-/// The record of a connection that has sent no command.
+/// The value of `Record::row` before the first command.
 const NO_COMMAND: u16 = u16::MAX;
 
 /// The addresses of a connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Address {
-    /// The client's.
+    /// The client's address.
     pub peer: String,
-    /// That of the listener.
+    /// The local address that the client connected to.
     pub local: String,
-    /// The system's number of the socket.
+    /// The socket's file descriptor.
     pub fd: i32,
 }
 
 impl Address {
-    /// The addresses of a socket; empty as far as the system does not know them any more.
+    /// Reads the addresses of a socket. One that the system no longer knows is left empty.
     pub fn of(socket: &impl std::os::fd::AsFd) -> Self {
         let socket = socket2::SockRef::from(socket);
         let text = |addr: std::io::Result<socket2::SockAddr>| {
@@ -37,7 +37,7 @@ impl Address {
     }
 }
 
-/// What a client says of itself.
+/// The names that a client has set with CLIENT SETNAME and CLIENT SETINFO.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     pub(crate) name: String,
@@ -63,7 +63,7 @@ pub(crate) struct Held {
 pub(crate) enum Kind {
     Normal,
     Subscriber,
-    /// Kinds of Redis that no connection has here.
+    /// A Redis client type, such as `replica`, that no Ringfort connection has.
     Absent,
 }
 
@@ -89,22 +89,22 @@ pub(crate) struct Record {
     pub(crate) address: Address,
     pub(crate) worker: usize,
     opened_us: u64,
-    /// The worker's number of the client.
+    /// The key under which the worker stores the session.
     key: AtomicU64,
     last_us: AtomicU64,
-    /// Row of the last command.
+    /// Index of the last command in the command table.
     row: AtomicU16,
     pub(crate) database: AtomicU8,
-    /// Commands since MULTI, or -1, and their bytes.
+    /// Number of commands queued since MULTI, or -1 outside a transaction.
     queued: AtomicI64,
     queued_bytes: AtomicU64,
-    /// Channels, patterns and shard channels.
+    /// The numbers of subscribed channels, patterns and shard channels.
     subscriptions: [AtomicU64; 3],
     /// What CLIENT GETREDIR answers: -1 without tracking.
     redirect: AtomicI64,
     pub(crate) is_redirect_broken: AtomicBool,
     is_broadcast: AtomicBool,
-    /// Invalidations of other connections that its session has not taken yet, each behind its length.
+    /// Length-prefixed invalidations redirected from other connections, which the session has not taken yet.
     redirected: Mutex<Vec<u8>>,
     pub(crate) is_readonly: AtomicBool,
     pub(crate) is_monitor: AtomicBool,
@@ -119,7 +119,7 @@ pub(crate) struct Record {
     input_free: AtomicU64,
     output: AtomicU64,
     waiting: AtomicU64,
-    /// The most of `output` so far.
+    /// The largest value of `output` so far.
     output_peak: AtomicU64,
     pub(crate) names: Mutex<Names>,
     /// Lines for a monitor that its session has not taken yet.
@@ -171,13 +171,13 @@ impl Record {
         self.key.load(Relaxed)
     }
 
-    /// A command came.
+    /// Records the latest command and its time.
     pub(crate) fn asked(&self, spec: &CommandSpec, now_us: u64) {
         self.row.store(spec.row() as u16, Relaxed);
         self.last_us.store(now_us, Relaxed);
     }
 
-    /// So many commands of so many bytes are queued; `None`: no transaction is open.
+    /// Sets the number and bytes of the queued commands; `None` if no transaction is open.
     pub(crate) fn set_queued(&self, queued: Option<(usize, usize)>) {
         self.queued.store(queued.map_or(-1, |(commands, _)| commands as i64), Relaxed);
         self.queued_bytes.store(queued.map_or(0, |(_, bytes)| bytes as u64), Relaxed);
@@ -191,7 +191,7 @@ impl Record {
         self.is_paused.load(Relaxed) || self.blocking.is_blocked()
     }
 
-    /// `redirect`: `None` turns it off.
+    /// Records the tracking state. `redirect` is `None` if tracking is off, and 0 if it is on without REDIRECT.
     pub(crate) fn set_tracking(&self, redirect: Option<u64>, is_broadcast: bool) {
         self.redirect.store(redirect.map_or(-1, u64::cast_signed), Relaxed);
         self.is_redirect_broken.store(false, Relaxed);
@@ -202,7 +202,8 @@ impl Record {
         self.redirect.load(Relaxed)
     }
 
-    /// Adds an invalidation, as [`Record::push_line`] does a line.
+    /// Queues a redirected invalidation. Returns whether the worker must be signalled. A connection that falls too far
+    /// behind is killed.
     pub(crate) fn push_redirected(&self, keys: &[u8]) -> bool {
         let mut redirected = self.redirected.lock();
         if PUSHED_BYTES_MAX < redirected.len() + keys.len() {
@@ -225,7 +226,7 @@ impl Record {
         }
     }
 
-    /// Bytes went either way.
+    /// Records the session's buffer sizes, and restarts its idle time.
     pub(crate) fn hold(&self, held: Held, now_us: u64) {
         self.last_us.store(now_us, Relaxed);
         self.input.store(held.input as u64, Relaxed);
@@ -242,12 +243,13 @@ impl Record {
         now_us.saturating_sub(self.opened_us) / 1_000_000
     }
 
-    /// Seconds since bytes went either way.
+    /// Returns the seconds since the connection was last active.
     pub(crate) fn idle_s(&self, now_us: u64) -> u64 {
         now_us.saturating_sub(self.last_us.load(Relaxed)) / 1_000_000
     }
 
-    /// Adds a line for this monitor; whether its worker must be told. One that does not take them is cut.
+    /// Queues a line for this monitor. Returns whether the worker must be signalled. A monitor that falls too far
+    /// behind is killed.
     pub(crate) fn push_line(&self, line: &[u8]) -> bool {
         let mut lines = self.lines.lock();
         if lines.len() + line.len() > PUSHED_BYTES_MAX {
@@ -255,6 +257,7 @@ impl Record {
             return true;
         }
         lines.extend_from_slice(line);
+        // Only the first line needs a signal: the worker takes all of them together.
         lines.len() == line.len()
     }
 
@@ -279,7 +282,7 @@ impl Record {
         if flags.is_empty() { "N".to_owned() } else { flags }
     }
 
-    /// Its line in CLIENT LIST, with the line's end.
+    /// Appends the connection's line of CLIENT LIST, including the newline.
     pub(crate) fn write_line(&self, now_us: u64, out: &mut String) {
         let at = |value: &AtomicU64| value.load(Relaxed);
         let (input, free, output, waiting) =

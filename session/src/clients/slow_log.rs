@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-/// Most entries that one worker adds in a second; further ones are only counted, so that a slow time does not get slower.
+/// Most entries that one worker adds per second. Further ones are only counted, so that logging does not make an
+/// overload worse.
 pub(crate) const ENTRIES_PER_SECOND: u32 = 100;
 
 /// One slow command.

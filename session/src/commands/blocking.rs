@@ -1,6 +1,6 @@
-//! A command that may wait, taken apart for the [hub](crate::hub).
+//! Parses blocking commands into a [`Wait`] for the [hub](crate::hub).
 //!
-//! One that is malformed goes to a partition as it is, which knows Redis's error for it.
+//! A malformed command is sent to a partition unchanged, because the store knows Redis's error for it.
 
 use crate::connection::integer;
 use crate::dispatch::Dispatch;
@@ -13,20 +13,21 @@ use ringfort_ring::{PartitionId, Slot, slot_of};
 use ringfort_wire::hub::{LEVEL, WaitKind};
 use ringfort_wire::request::CommandBody;
 
-/// Most keys of a command that waits.
+/// Most keys of a blocking command.
 const WAIT_KEYS_MAX: usize = 4096;
-/// Most bytes of its arguments.
+/// Most bytes of a blocking command's arguments.
 const WAIT_BYTES_MAX: usize = 1 << 20;
 
-/// What is waited for.
+/// What a blocking command waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goal {
-    /// Elements, which this command would put back.
+    /// Elements to pop. Holds the command that would put them back.
     Pop(Command),
     Move,
     Read,
-    /// With the position of the group among the arguments.
+    /// XREADGROUP. Holds the index of the group's name among the arguments.
     ReadGroup(usize),
+    /// WAIT for `wanted` followers. `sure` of them hold every committed write anyway.
     Followers {
         wanted: u16,
         sure: u16,
@@ -35,7 +36,7 @@ pub(crate) enum Goal {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Timeout {
-    /// Streams of several slots, without BLOCK.
+    /// Does not block: XREAD or XREADGROUP without BLOCK. The hub gets it only if its streams are in several slots.
     AtOnce,
     Ms(u64),
     Never,
@@ -47,7 +48,7 @@ impl Timeout {
     }
 }
 
-/// A goal, where its keys stand among the arguments, and its timeout.
+/// A parsed blocking command: its goal, the range of its keys among the arguments, and its timeout.
 type Shape = (Goal, Range<usize>, Timeout);
 
 #[derive(Debug)]
@@ -59,9 +60,9 @@ pub(crate) struct Wait {
     pub(crate) database: u8,
     pub(crate) is_tls: bool,
     is_no_touch: bool,
-    /// One for each key; of WAIT, for each partition.
+    /// The slot of each key. For WAIT, one slot of each partition.
     pub(crate) slots: Vec<Slot>,
-    /// Without the name.
+    /// The arguments, without the command's name.
     args: Vec<Box<[u8]>>,
     keys: Range<usize>,
 }
@@ -89,12 +90,12 @@ impl Wait {
         if let Goal::ReadGroup(at) = self.goal { &self.args[at] } else { &[] }
     }
 
-    /// The ID that goes with a stream.
+    /// Returns the ID after which stream `i` is read.
     pub(crate) fn after(&self, i: usize) -> &[u8] {
         if self.is_of_streams() { &self.args[self.keys.end + i] } else { &[] }
     }
 
-    /// Replaces `$`, so that no entry is missed from here on.
+    /// Replaces a stream's `$` with the ID that it stands for, so that no later entry is missed.
     pub(crate) fn fix_after(&mut self, i: usize, id: &[u8]) {
         if self.goal == Goal::Read && !id.is_empty() {
             self.args[self.keys.end + i] = id.into();
@@ -105,10 +106,11 @@ impl Wait {
         self.args.iter().map(|arg| size_of_val(arg) + arg.len()).sum()
     }
 
-    /// The command with only some of its keys, encoded. A partition executes it without waiting.
+    /// Encodes the command with only these keys. A partition executes it without blocking.
     pub(crate) fn claim(&self, keys: Range<usize>) -> Vec<u8> {
         let mut args: Vec<&[u8]> = self.args[..self.keys.start].iter().map(|arg| &**arg).collect();
         if matches!(self.command, Command::BLMPop | Command::BZMPop) {
+            // Adjust `numkeys`: a pop claims one key at a time.
             args[1] = b"1";
         }
         args.extend(keys.clone().map(|i| self.key(i)));
@@ -127,7 +129,8 @@ impl Wait {
 }
 
 impl Session {
-    /// Outside of MULTI, a proxy waits for keys of any slots.
+    /// Allows a blocking command to have keys in several slots, on a proxy outside MULTI. A move still needs both keys
+    /// in one slot.
     pub(crate) fn allow_slots(&self, dispatch: Dispatch) -> Dispatch {
         match dispatch {
             Dispatch::CrossSlot(spec)
@@ -142,7 +145,8 @@ impl Session {
         }
     }
 
-    /// Leaves a blocking command that starts at `start` to the hub, or returns it if a partition can answer it at once.
+    /// Hands the blocking command at `start` to the hub, or returns it for the host if a partition can answer it at
+    /// once.
     pub(crate) fn wait_for_keys(
         &mut self,
         spec: &'static CommandSpec,
@@ -155,6 +159,7 @@ impl Session {
         let shape = shape(spec.command, &rest, self.connection.clients.wall_us() / 1000);
         let Some(shape) = shape.filter(|(.., timeout)| *timeout != Timeout::AtOnce || slots == Slots::Many)
         else {
+            // The command is malformed, or is a plain read of one slot. The first key's partition answers it.
             let first = spec.keys_among(args.len(), |i| args.get(i)).next();
             return Some(Next::Decoded(spec, first.map_or(slots, |i| Slots::One(slot_of(args.get(i))))));
         };
@@ -172,7 +177,7 @@ impl Session {
         None
     }
 
-    /// WAIT. A majority holds every answered write, so only a wish for more has to wait.
+    /// Executes WAIT. A majority already holds every acknowledged write, so only a request for more replicas blocks.
     pub(crate) fn wait_for_followers(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
         match followers(Args::new(&self.decoder, &self.input[start..], 0), host) {
             Some((shape, slots)) => self.start_wait(spec, start, shape, slots),
@@ -207,7 +212,8 @@ impl Session {
     }
 }
 
-/// Nobody notes where a client has written, so all partitions are asked in which it may have.
+/// Parses a WAIT that must block; returns `None` for any other. Sessions do not record where they have written, so it
+/// covers every partition that this port serves.
 fn followers(args: Args<'_>, host: &dyn Host) -> Option<(Shape, Vec<Slot>)> {
     let map = host.map().filter(|map| LEVEL <= map.feature_level)?;
     let replicas = i64::from(map.replicas);
@@ -222,11 +228,12 @@ fn followers(args: Args<'_>, host: &dyn Host) -> Option<(Shape, Vec<Slot>)> {
     ))
 }
 
-/// As in Redis, a zero byte ends an option.
+/// Whether `word` is this option, ignoring case. As in Redis, a zero byte ends an option.
 fn is(word: &[u8], option: &str) -> bool {
     word.split(|byte| *byte == 0).next().is_some_and(|word| word.eq_ignore_ascii_case(option.as_bytes()))
 }
 
+/// Parses the arguments of a blocking command. Returns `None` if they are malformed.
 fn shape(command: Command, args: &[&[u8]], now_ms: u64) -> Option<Shape> {
     let last = args.len().checked_sub(1)?;
     let (goal, keys, timeout) = match command {

@@ -1,7 +1,8 @@
 //! EVAL, EVALSHA, FCALL and SCRIPT in a session.
 //!
-//! A script that has its keys, and whose partition has its body, goes there like any command. Everything else is a [`Job`]: several
-//! requests under one ticket. The session decodes nothing meanwhile, so no command of a pipeline overtakes a script.
+//! A script that declares its keys, and whose partition has its body, is sent like any command. Everything else becomes
+//! a [`Job`]: a series of requests under one ticket. The session decodes nothing meanwhile, so that no pipelined
+//! command overtakes a script.
 
 mod job;
 
@@ -19,7 +20,7 @@ use std::sync::LazyLock;
 
 const NO_CLUSTER: &str = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
 
-/// The rows of scripts that go through the log.
+/// The specs of EVAL, EVALSHA and FCALL marked as writes, for scripts that go through the log.
 static WRITING: LazyLock<[CommandSpec; 3]> = LazyLock::new(|| {
     [Command::Eval, Command::EvalSha, Command::FCall].map(|command| {
         let mut spec = *command.spec();
@@ -28,7 +29,7 @@ static WRITING: LazyLock<[CommandSpec; 3]> = LazyLock::new(|| {
     })
 });
 
-/// Judges a command that [runs Lua](Command::is_script). It counts as a write until its flags are known.
+/// Classifies a command that [runs Lua](Command::is_script). It counts as a write until its flags are known.
 pub(crate) fn classify_run(spec: &'static CommandSpec, args: Args<'_>) -> Dispatch {
     let checked = match (spec.command, args.get(1).len()) {
         (Command::EvalSha | Command::EvalShaRo, len) if len != 40 => Err(NO_SCRIPT),
@@ -43,7 +44,7 @@ pub(crate) fn classify_run(spec: &'static CommandSpec, args: Args<'_>) -> Dispat
     }
 }
 
-/// Judges SCRIPT.
+/// Classifies a subcommand of SCRIPT.
 pub(crate) fn classify_script(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     let is = |word: &str| args.len() == 3 && args.get(2).eq_ignore_ascii_case(word.as_bytes());
     let error = match spec.short_name() {
@@ -62,7 +63,7 @@ pub(crate) fn classify_script(spec: &'static CommandSpec, args: Args<'_>, host: 
     Dispatch::Fails(spec, error.to_owned())
 }
 
-/// The row under which a script with these traits is sent.
+/// Returns the spec under which a script with these traits is sent, or the error if it may not run on this port.
 fn row_for(
     spec: &'static CommandSpec,
     traits: Traits,
@@ -76,7 +77,7 @@ fn row_for(
 }
 
 impl Session {
-    /// Takes a script, SCRIPT, or FUNCTION KILL or STATS, which starts at `start`.
+    /// Dispatches the command at `start`, which runs a script or is SCRIPT, FUNCTION KILL or FUNCTION STATS.
     pub(crate) fn script(
         &mut self,
         spec: &'static CommandSpec,
@@ -101,10 +102,11 @@ impl Session {
                         spec,
                         start,
                     );
-                    // With keys it is one request, which nothing can overtake.
+                    // With keys the job is a single request, which nothing can overtake, so decoding may continue.
                     self.awaited.take_if(|_| slots != Slots::None);
                     return Some(next);
                 }
+                // A script without KEYS may still touch a key, and must then be sent again to that key's partition.
                 Ok(spec) if slots == Slots::None && traits.may_call => {
                     Job::run(Request::copy(spec, slots, args))
                 }
@@ -118,7 +120,7 @@ impl Session {
         Some(self.start_job(Box::new(job), spec, start))
     }
 
-    /// Sees to it that EXEC will find the script that was just queued, if that is one.
+    /// If the command just queued is a script, makes sure that EXEC will find its body.
     pub(crate) fn prepare_queued(
         &mut self,
         spec: &'static CommandSpec,
@@ -132,7 +134,7 @@ impl Session {
         Some(self.start_job(job, spec, start))
     }
 
-    /// Returns the traits of a script that can be sent now, or else what has to be done first.
+    /// Returns the script's traits if it can be sent now, or else the job that must run first.
     fn prepare(
         &self,
         spec: &CommandSpec,
@@ -156,7 +158,7 @@ impl Session {
                 if spec.is_write && !traits.is_read_only {
                     return Ok(traits);
                 }
-                // A read leaves no body behind for EVALSHA.
+                // A read bypasses the log and so stores no body for a later EVALSHA. Store it separately, once.
                 let script_key = ScriptKey::kept(&Sha::of(script).hex());
                 known
                     .get(script_key)
@@ -182,13 +184,13 @@ impl Session {
         self.pending.insert(ticket, Pending::Script(job));
     }
 
-    /// The request of a job that is pending.
+    /// Builds the host's command for a pending job's current request.
     pub(crate) fn job_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
         let Pending::Script(job) = self.pending.get(&ticket)? else { return None };
         Some(self.client_command(ticket, job.request.spec, job.request.slots, job.request.args()))
     }
 
-    /// Takes the answer to a job's request.
+    /// Handles the reply to a job's request.
     pub(crate) fn answer_job(&mut self, ticket: Ticket, mut job: Box<Job>, answer: Answer<'_>) {
         self.executing_bytes -= job.bytes();
         let reply = match job.advance(&answer.bytes(), self.mode, &self.connection.clients) {
@@ -201,6 +203,8 @@ impl Session {
         };
         self.awaited = None;
         let is_next = self.replies.is_next(ticket);
+        // An empty reply ends the preparation of a queued script. The client already has its QUEUED, and nothing is
+        // counted.
         if let Some(asked) = self.replies.answer(ticket, Answer::Copied(&reply))
             && !reply.is_empty()
         {
@@ -208,7 +212,8 @@ impl Session {
         }
     }
 
-    /// Looks at the text of a partition's error: NOSCRIPT shows that another process has flushed the scripts.
+    /// Clears the script caches if a partition's error is NOSCRIPT, which shows that another process has flushed the
+    /// scripts.
     #[inline]
     pub(crate) fn notice_flush(&self, error: Option<&[u8]>) {
         if error.is_some_and(|error| error.starts_with(b"NOSCRIPT")) {

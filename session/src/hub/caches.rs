@@ -1,13 +1,16 @@
-//! Client-side caches: what the hub cannot vouch for, it invalidates.
+//! The hub's part of client-side caching: it invalidates every cached key that changes, or that it cannot prove to be
+//! current.
 //!
 //! ```text
 //!  hub     Track, then the read                Probe{time}
 //!  leader                       reply  Changed             Vouched{time}
 //! ```
 //!
-//! `Track` stands before its read on their link, so reads need not know of it. A read that is executed elsewhere meets a later
-//! office; then this one vouches no more. `Vouched` stands behind the notes of all writes that were acknowledged before its
-//! probe left, so its time bounds the age of a cache however late it comes.
+//! `Track` precedes its read on the same link, so the read itself needs no special handling. If the read is executed
+//! elsewhere, that is in a later leader term, and the old leader then stops answering probes.
+//!
+//! `Vouched` follows the events of all writes that were acknowledged before its probe was sent. Its time therefore
+//! bounds the staleness of a cache, however late it arrives.
 
 mod cached_keys;
 
@@ -22,23 +25,26 @@ use ringfort_wire::hub::{HubEvent, HubRequest, Topic, key_hash};
 use ringfort_wire::leads::LeaderTerm;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time for which an answered probe counts, µs. With the wait for a sweep and a slow clock that stays below a second.
+/// How long an answered probe keeps caches valid, µs. Even with the wait for a sweep and a slow clock, the total stays
+/// below a second.
 const TRUST_US: u64 = 700_000;
 /// Time after which the next sweep probes again, µs.
 const PROBE_US: u64 = 150_000;
-/// Keys that a sweep drops when no client tracks any more.
+/// Most keys that one sweep drops once no client is tracking.
 const SWEPT_KEYS: usize = 4096;
-/// Answered requests of NOLOOP clients above which a turn forgets them.
+/// Size of [`Caches::authors`] above which it is cleared at the end of a turn.
 const AUTHORS_KEPT: usize = 4096;
 
-/// What is known of one partition's changes.
+/// How current the hub's knowledge of one partition's changes is.
 #[derive(Debug, Default)]
 struct Trust {
-    /// No cache lacks a write that was acknowledged before.
+    /// Every write acknowledged before this time has been reported to the hub.
     vouched_us: u64,
     probed_us: u64,
-    /// Whether the office that is followed tells this hub of keys, and whether such a one has ended since the last turn.
+    /// Whether the followed leader reports changed keys to this hub.
     is_served: bool,
+    /// Whether such a leader's term has ended, or its probes have lapsed, so that the partition's keys must be
+    /// invalidated.
     is_lost: bool,
     /// Whether BCAST clients may miss changes until the next probe is answered.
     is_doubted: bool,
@@ -58,19 +64,20 @@ pub(super) struct Caches {
     clients: BTreeSet<u64>,
     starts: Vec<Start>,
     keys: CachedKeys,
-    /// Those that have gone in this turn without a change.
+    /// Keys that were dropped in this turn without having changed. Their readers still need an invalidation.
     evicted: Vec<CachedKey>,
     /// The sizes of `keys` that INFO shows.
     counted: [usize; 2],
     trusts: BTreeMap<u16, Trust>,
     has_lost: bool,
-    /// Of this turn, by prefix: the keys that have changed, each with the client that alone has changed it.
+    /// The keys changed in this turn, by prefix id. Each has the client that changed it, if only one did and it is
+    /// known.
     broadcasts: BTreeMap<u64, BTreeMap<Vec<u8>, Option<u64>>>,
-    /// Whether BCAST clients have to drop everything in this turn.
+    /// Whether BCAST clients must get a full invalidation in this turn.
     is_flush_due: bool,
-    /// Clients that are owed invalidations behind replies.
+    /// Clients with invalidations to repeat after their replies.
     owed: BTreeSet<u64>,
-    /// The clients of requests that were just answered.
+    /// The NOLOOP client of each recently answered request, by link and request id.
     authors: BTreeMap<(LinkId, u64), u64>,
 }
 
@@ -81,12 +88,14 @@ impl Hub {
         !self.caches.clients.is_empty()
     }
 
-    /// A request of a NOLOOP client is answered; the notes of its changes follow.
+    /// Records that a NOLOOP client's request was answered, so that the change events which follow can be attributed to
+    /// it.
     pub fn record_author(&mut self, link: LinkId, request: u64, client: u64) {
         self.caches.authors.insert((link, request), client);
     }
 
-    /// Takes the keys that a session is about to read. The [output](Hub::take_output) must reach each worker before those reads.
+    /// Registers the keys that a session is about to read. The hub's [output](Hub::take_output) must reach each worker
+    /// before those reads do.
     pub fn track(&mut self, client: u64, session: &mut Session) {
         let Some(keys) = session.take_tracked() else { return };
         let Some(is_broadcast) = session.tracking().map(|options| options.is_broadcast) else {
@@ -96,10 +105,12 @@ impl Hub {
         while let Ok(key) = keys.bytes() {
             let (partition, hash) = (self.partition_of(key), key_hash(key));
             let Some((link, office)) = self.tracking_leader(partition) else {
+                // No leader would report a change of this key, so invalidate it right after its reply.
                 session.invalidate_later(Some(key));
                 self.caches.owed.insert(client);
                 continue;
             };
+            // A BCAST client is served by its prefixes, not by the keys that it reads.
             if is_broadcast {
                 continue;
             }
@@ -113,7 +124,7 @@ impl Hub {
         }
     }
 
-    /// The office that tells of a partition's keys: on a node's port, only one of that node.
+    /// Returns the leader that reports a partition's changed keys. On a node's port, it must be on that node.
     fn tracking_leader(&self, partition: u16) -> Option<(LinkId, LeaderTerm)> {
         self.leader(partition)
             .filter(|(link, _)| self.home.is_none() || self.links.node(*link) == self.home.as_ref())
@@ -141,12 +152,13 @@ impl Hub {
         self.caches.clients.insert(caller.client);
         let joined = names.iter().filter_map(|name| self.join(caller.client, Topic::Prefix, name));
         let prefixes: Vec<u64> = joined.map(|(id, _)| id).collect();
-        // Without prefixes the links only have to be attached.
+        // Without prefixes, it is enough that the links are attached.
         let serial = if prefixes.is_empty() { 1 } else { self.links.serial() };
         self.caches.starts.push(Start { caller, prefixes, serial, deadline_us: self.now_us + TRUST_US });
         self.has_changes = true;
     }
 
+    /// Answers each CLIENT TRACKING ON once all responsive workers have its prefixes, or its deadline has passed.
     pub(super) fn settle_starts(&mut self, clients: &mut impl HubClients) {
         for start in take(&mut self.caches.starts) {
             let unaware_us = self.links.last_received_without(start.serial);
@@ -156,6 +168,7 @@ impl Hub {
                 self.caches.starts.push(start);
                 continue;
             }
+            // Some worker may miss changes under these prefixes. Invalidate everything when the next probe is answered.
             if unaware_us.is_some() && !start.prefixes.is_empty() {
                 self.caches.trusts.values_mut().for_each(|trust| trust.is_doubted = true);
             }
@@ -187,6 +200,7 @@ impl Hub {
                 let author = self.client_of(partition, author);
                 for id in ids {
                     let keys = self.caches.broadcasts.entry(u64::from_le_bytes(*id)).or_default();
+                    // Forget the author if a second one changes the key: NOLOOP must not hide another client's write.
                     keys.entry(key.to_vec()).or_insert(author).take_if(|first| Some(*first) != author);
                 }
             }
@@ -209,6 +223,7 @@ impl Hub {
         }
     }
 
+    /// Invalidates a changed key for its readers, except for a NOLOOP client that made the change.
     fn changed(&mut self, id: KeyId, author: u64, clients: &mut impl HubClients) {
         if let Some(CachedKey { key, mut readers }) = self.caches.keys.remove(id) {
             let spared = self
@@ -216,6 +231,7 @@ impl Hub {
                 .filter(|client| clients.session(*client).is_some_and(|s| s.is_no_loop()));
             let spared = readers.extract_if(.., |(client, _)| Some(*client) == spared).next();
             self.caches.invalidate(&readers, Some(&key), clients);
+            // That client keeps its cached copy, so the key stays tracked for it.
             if let Some((client, generation)) = spared {
                 self.caches.keys.add(id, &key, client, generation);
                 return;
@@ -226,6 +242,8 @@ impl Hub {
         }
     }
 
+    /// Resolves the author in a change event to a client of this worker. A node's events name the client, and a proxy's
+    /// its request.
     fn client_of(&self, partition: u16, author: u64) -> Option<u64> {
         match self.home {
             _ if author == 0 => None,
@@ -234,7 +252,7 @@ impl Hub {
         }
     }
 
-    /// Another office is followed, or none.
+    /// Updates a partition's [`Trust`] when the followed leader term starts or ends.
     pub(super) fn renew_trust(&mut self, partition: u16) {
         let (is_served, is_broadcast) = (
             self.tracking_leader(partition).is_some(),
@@ -247,6 +265,7 @@ impl Hub {
         self.caches.authors.clear();
     }
 
+    /// Probes the leaders of partitions with cached keys, and gives up on those whose last proof is too old.
     pub(super) fn sweep_caches(&mut self) {
         if !self.has_trackers() {
             for id in self.caches.keys.ids().take(SWEPT_KEYS).collect::<Vec<_>>() {
@@ -261,6 +280,7 @@ impl Hub {
             trust.is_doubted &= is_broadcast;
             let is_cached = has_keys || is_broadcast && (trust.is_served || self.home.is_none());
             if !is_cached {
+                // Nothing is cached, so nothing can be stale. The trust period starts with the first read.
                 trust.vouched_us = now_us;
                 continue;
             }
@@ -275,7 +295,8 @@ impl Hub {
         }
     }
 
-    /// Ends a turn: invalidates what is lost, evicted, broadcast or owed.
+    /// Ends a turn by sending the invalidations for lost partitions, evicted keys and BCAST prefixes, and those that
+    /// are owed.
     pub(super) fn settle_caches(&mut self, clients: &mut impl HubClients) {
         if take(&mut self.caches.has_lost) {
             self.all_partitions().for_each(|partition| self.evict_if_lost(partition));
@@ -341,9 +362,10 @@ impl Caches {
         self.trusts.entry(partition).or_default()
     }
 
-    /// Has the readers of a key drop it; without a key, everything.
+    /// Invalidates a key for its readers, or their whole caches if `key` is `None`.
     fn invalidate(&mut self, readers: &[(u64, u64)], key: Option<&[u8]>, clients: &mut impl HubClients) {
         for &(client, generation) in readers {
+            // A reader of an older generation has dropped the key already.
             let session = clients.session(client).filter(|session| session.cache_generation() == generation);
             if session.is_some_and(|session| session.invalidate(key.as_ref().map(core::slice::from_ref))) {
                 self.owed.insert(client);

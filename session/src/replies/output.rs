@@ -1,12 +1,12 @@
-//! What a session has to send: bytes that it wrote, and large replies that it shares with others.
+//! A session's unsent output: a queue of its own buffers and of large replies that are shared without copying.
 
 use bytes::Bytes;
 use std::collections::VecDeque;
 
 /// Capacity of the buffer that is kept when it is empty, bytes.
 const KEPT_BYTES: usize = 256 << 10;
-/// Bytes of a buffer beyond which another one is started. A buffer is freed only when all of it is sent, and it is copied whole
-/// when it grows, so that of a client which reads slowly or not at all must stay small.
+/// Size beyond which a new buffer is started, bytes. A buffer is freed only once all of it is sent, and is copied whole
+/// when it grows, so it must stay small even if the client reads slowly or not at all.
 const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -27,13 +27,13 @@ impl Part {
 /// The output of a session.
 ///
 /// # Invariants
-/// Only the last part may be empty, and only one that was written.
+/// Only the last part may be empty, and only if it is a [`Part::Written`].
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     parts: VecDeque<Part>,
     /// Bytes of the first part that are sent already.
     sent: usize,
-    /// Bytes that are not.
+    /// Total unsent bytes.
     len: usize,
 }
 
@@ -42,12 +42,12 @@ impl Output {
         self.len
     }
 
-    /// The next bytes to send: none only if there are none.
+    /// Returns the next contiguous bytes to send. Empty only if the whole output is.
     pub(crate) fn first(&self) -> &[u8] {
         self.parts.front().map_or(&[], |part| &part.bytes()[self.sent..])
     }
 
-    /// Has something appended to a buffer.
+    /// Calls `write` to append to the last buffer.
     #[inline]
     pub(crate) fn write(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let (bytes, len) = self.buffer();
@@ -56,7 +56,7 @@ impl Output {
         *len += bytes.len() - before;
     }
 
-    /// That buffer, and the count to which the caller adds what it appends.
+    /// Returns the buffer to append to, and the length counter, which the caller must increase by what it appends.
     #[inline]
     pub(crate) fn buffer(&mut self) -> (&mut Vec<u8>, &mut usize) {
         if !matches!(self.parts.back(), Some(Part::Written(last)) if last.len() <= BUFFER_BYTES) {
@@ -68,8 +68,9 @@ impl Output {
         }
     }
 
-    /// Appends bytes as they are.
+    /// Appends shared pieces without copying them.
     pub(crate) fn share(&mut self, pieces: Vec<Bytes>) {
+        // An empty part in front of the pieces would make `first` report that there is nothing to send.
         if self.parts.back().is_some_and(|last| last.bytes().is_empty()) {
             self.parts.pop_back();
         }
@@ -79,7 +80,7 @@ impl Output {
         }
     }
 
-    /// Forgets `count` of the next bytes, which have been sent.
+    /// Drops `count` sent bytes, at most as many as [`Output::first`] returned.
     pub(crate) fn sent(&mut self, count: usize) {
         debug_assert!(count <= self.first().len(), "more was sent than there was");
         self.sent += count;
@@ -88,6 +89,7 @@ impl Output {
             return;
         }
         self.sent = 0;
+        // The first part is done. If it was the only one, keep its buffer for the next reply.
         if let Some(Part::Written(mut bytes)) = self.parts.pop_front()
             && self.parts.is_empty()
         {
@@ -97,7 +99,7 @@ impl Output {
         }
     }
 
-    /// Bytes of memory that its buffers have.
+    /// Total capacity of the buffers, in bytes.
     #[cfg(test)]
     pub(crate) fn buffer_bytes(&self) -> usize {
         let written = self.parts.iter().map(|part| match part {

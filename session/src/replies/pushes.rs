@@ -1,27 +1,30 @@
-//! What a client is sent unasked: between two replies, past those that are not ready.
+//! Pushes: messages that a client receives without a request. They go between two replies, ahead of any that are not
+//! ready.
 
 use crate::clients::DisconnectReason;
 use crate::{Session, Ticket};
 use bytes::Bytes;
 
-/// Unsent bytes at which a subscriber or monitor is cut; as Redis's `client-output-buffer-limit pubsub`.
+/// Unsent bytes at which a subscriber or monitor is disconnected, like the hard limit of Redis's
+/// `client-output-buffer-limit pubsub`.
 pub(crate) const PUSHED_BYTES_MAX: usize = 32 << 20;
-/// The same when it has had so many for so long without a break.
+/// The soft limit: a subscriber or monitor is also disconnected if it stays above this for [`SLOW_US`].
 const SLOW_BYTES: usize = 8 << 20;
 const SLOW_US: u64 = 60_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pushes {
-    /// While an EXEC's reply leaves in pieces: its last ticket, and the pushes that wait for it.
+    /// While an EXEC's reply is written in pieces: the ticket of the last piece, and the pushes held back until then.
     held: Option<(Ticket, Vec<u8>)>,
     slow_since_us: Option<u64>,
 }
 
 impl Session {
-    /// Sends whole frames in the client's protocol.
+    /// Sends push frames, which must be complete and encoded in the client's protocol.
     #[inline]
     pub fn push(&mut self, frames: &[u8]) {
         if self.takes_push(frames.len()) {
+            // A push must not land in the middle of an EXEC's array.
             match &mut self.pushes.held {
                 Some((_, held)) => held.extend_from_slice(frames),
                 None => self.replies.push(frames),
@@ -30,7 +33,7 @@ impl Session {
         }
     }
 
-    /// The same without a copy.
+    /// Like [`Session::push`], but avoids the copy unless pushes are being held back.
     pub(crate) fn push_shared(&mut self, frames: &Bytes) {
         if self.pushes.held.is_some() {
             self.push(frames);
@@ -40,7 +43,7 @@ impl Session {
         }
     }
 
-    /// Whether so many more bytes are to be sent. If they are too many, the client is cut.
+    /// Whether `bytes` more may be pushed. Disconnects a client that has fallen too far behind.
     #[inline]
     pub(crate) fn takes_push(&mut self, bytes: usize) -> bool {
         self.buffers = crate::session::Buffers::Used;
@@ -79,14 +82,14 @@ impl Session {
         }
     }
 
-    /// Keeps pushes back until the reply of a deed is in the output.
+    /// Holds pushes back until the reply for the ticket `last` is in the output.
     pub(crate) fn hold_pushes(&mut self, last: Ticket) {
         self.pushes.held.get_or_insert((last, Vec::new())).0 = last;
-        // Else a pipeline of transactions could keep them back for ever.
+        // Stop decoding, or a pipeline of transactions could hold the pushes back for ever.
         self.awaited = Some(last);
     }
 
-    /// A command is answered for which pushes may be held.
+    /// Releases the held pushes if the reply that they were waiting for is now in the output.
     pub(crate) fn hub_op_done(&mut self) {
         if let Some((_, held)) = self.pushes.held.take_if(|(last, _)| *last < self.replies.first_ticket()) {
             self.push(&held);
@@ -98,7 +101,7 @@ impl Session {
         self.connection.is_subscriber
     }
 
-    /// Takes the numbers of its channels, patterns and shard channels.
+    /// Sets the client's numbers of channels, patterns and shard channels.
     pub(crate) fn set_subscriptions(&mut self, counts: [usize; 3]) {
         self.connection.is_subscriber = counts != [0; 3];
         self.connection.record.set_subscriptions(counts);

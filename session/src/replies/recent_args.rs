@@ -1,37 +1,39 @@
-//! The arguments of unanswered commands, as far as the slow log would show them.
+//! Keeps the arguments of unanswered commands for the slow log.
+//!
+//! Whether a command was slow is known only when it is answered, and by then its input is gone.
 
 use ringfort_resp::{CommandDecoder, Limits};
 
-/// Arguments that an entry of the slow log shows; of more, the last place tells how many.
+/// Most arguments that a slow log entry shows. If there are more, the last one is replaced by their count.
 const ARGS_MAX: usize = 32;
-/// Bytes of one argument that an entry shows; behind them it tells how many more there were.
+/// Most bytes of one argument that an entry shows, followed by the number of bytes omitted.
 const ARG_BYTES_MAX: usize = 128;
-/// Most bytes kept for one session; the slow log shows only the name of a command beyond it.
+/// Most bytes kept for one session. For commands beyond that, the slow log shows only the name.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
-/// What replaces an argument that nobody must see.
+/// Replaces a secret argument, such as a password.
 pub(crate) const REDACTED: &[u8] = b"(redacted)";
 
-/// Longest command that is kept as it came, bytes: to copy it is cheaper than to look at its arguments.
+/// Longest command that is kept as received, bytes. Copying it is cheaper than walking its arguments.
 pub(crate) const WHOLE_BYTES_MAX: usize = 512;
 
-/// Where the arguments of one command are.
+/// The position of one command's arguments in [`RecentArgs`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct ArgsRange {
     at: u64,
     len: u32,
-    /// Whether it is the command as it came.
+    /// Whether the bytes are the command as received, rather than a list of arguments.
     is_whole: bool,
 }
 
-/// A queue of bytes: each command as it came, or the number of its arguments, and for each one shown its length and its first
-/// bytes.
+/// A byte queue of commands. Each is stored either as received, or as its argument count followed by the length and
+/// first bytes of each argument shown.
 #[derive(Debug, Default)]
 pub(crate) struct RecentArgs {
     bytes: Vec<u8>,
-    /// Place of the first of `bytes`.
+    /// Position of `bytes[0]` among all bytes ever stored.
     start: u64,
-    /// How many of `bytes` are forgotten.
+    /// Number of bytes at the front of `bytes` that are no longer needed.
     forgotten: usize,
 }
 
@@ -53,7 +55,7 @@ impl RecentArgs {
         range
     }
 
-    /// Keeps the arguments of a command by its bytes, [`WHOLE_BYTES_MAX`] at most.
+    /// Keeps a command as received. It must be at most [`WHOLE_BYTES_MAX`] long.
     pub(crate) fn push_whole(&mut self, command: &[u8]) -> ArgsRange {
         let range = self.next_range();
         if !self.has_room() {
@@ -113,13 +115,13 @@ impl RecentArgs {
         self.bytes.clear();
     }
 
-    /// Forgets everything and gives the memory back.
+    /// Forgets everything and frees the buffer.
     pub(crate) fn free_buffer(&mut self) {
         self.clear();
         self.bytes = Vec::new();
     }
 
-    /// Bytes of memory that it has.
+    /// Capacity of the buffer, in bytes.
     #[cfg(test)]
     pub(crate) fn buffer_bytes(&self) -> usize {
         self.bytes.capacity()
@@ -133,7 +135,7 @@ pub(crate) fn as_shown<'a>(args: impl ExactSizeIterator<Item = &'a [u8]>) -> Vec
     with_count(args.collect(), count)
 }
 
-/// The first bytes of an argument, and how many more it has.
+/// Formats the `first` bytes of an argument of `len` bytes, noting how many are omitted.
 fn shortened(first: &[u8], len: usize) -> Vec<u8> {
     match len - first.len() {
         0 => first.to_vec(),
@@ -141,7 +143,7 @@ fn shortened(first: &[u8], len: usize) -> Vec<u8> {
     }
 }
 
-/// The arguments that are shown, and how many more there are.
+/// Appends a note of how many of the `count` arguments are omitted, if any.
 fn with_count(mut args: Vec<Vec<u8>>, count: usize) -> Vec<Vec<u8>> {
     if args.len() < count {
         args.push(format!("... ({} more arguments)", count - args.len()).into_bytes());

@@ -1,19 +1,21 @@
-//! Clients that do not read their replies.
+//! Flow control for clients that do not read their replies.
 //!
-//! At [`OUTPUT_PAUSE_BYTES`] a session stops executing. But many clients write a whole pipeline before they read, and would
-//! wait for ever. So the session reads a little ahead, and executes as much as it must to keep reading. When that has to
-//! stop too and the client still reads nothing, it is *dismissed*: an error follows its replies, and its input is thrown
-//! away so that it gets to read them.
+//! At [`OUTPUT_PAUSE_BYTES`] a session stops executing. But many clients write a whole pipeline before they read, and
+//! would then deadlock with it. So the session reads a little ahead, and executes as much as it must to keep reading.
+//!
+//! If that reaches its limit too and the client still reads nothing, the client is *dismissed*: an error follows its
+//! replies, and its input is discarded so that it can finish writing and read them.
 
 use crate::{OUTPUT_BYTES_MAX, OUTPUT_PAUSE_BYTES, Session, Ticket};
 
-/// Unsent replies up to which the commands of a client that keeps writing are executed.
+/// Bytes of unsent replies up to which a client that keeps writing has its commands executed.
 const UNREAD_BYTES_MAX: usize = 256 << 20;
-/// Waiting input that shows a client to be still writing. Twice as much is read, so that commands leave in batches.
+/// Bytes of undecoded input that show that a client is still writing. Up to twice as much is read, so that commands are
+/// sent in batches.
 const AHEAD_BYTES: usize = 64 << 10;
 /// How long client and session may wait for each other.
 const DEADLOCK_US: u64 = 3_000_000;
-/// How long a dismissed client may read nothing before its replies make room for others.
+/// How long a dismissed client may read nothing before it is disconnected to free its replies.
 const DISMISSED_US: u64 = 60_000_000;
 
 const NOT_EXECUTED: &str = "ERR too many unread replies, closing the connection: this command and later ones were not \
@@ -21,16 +23,17 @@ const NOT_EXECUTED: &str = "ERR too many unread replies, closing the connection:
 const DROPPED: &str = "ERR too many unread replies, closing the connection: this command and later ones may have been \
                        executed; use shorter pipelines";
 
-/// How a client stood when it was looked at last.
+/// Whether a client was making progress at the last check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Flow {
     Moving,
-    /// `at`: the next ticket and the unsent bytes, of which one changes when the client reads.
+    /// Client and session each wait for the other. `at` holds the oldest ticket and the unsent bytes; one of them
+    /// changes when the client reads.
     Stuck {
         since_us: u64,
         at: (Ticket, usize),
     },
-    /// Since when so much is unsent.
+    /// The client was dismissed, and the number of unsent bytes has not changed since `since_us`.
     Dismissed {
         since_us: u64,
         unsent: usize,
@@ -38,7 +41,7 @@ pub(crate) enum Flow {
 }
 
 impl Session {
-    /// Whether the session is closing and reads on, only to let the client get to its replies.
+    /// Whether the session is closing and reads only to discard input, so that the client can get to its replies.
     pub fn drops_input(&self) -> bool {
         self.is_closing && !self.output().is_empty()
     }
@@ -60,13 +63,16 @@ impl Session {
             && self.connection.clients.all().has_room_to_spare()
     }
 
-    /// Strangers get no more room than the pause leaves them.
+    /// Whether an authenticated client has filled its output. Unauthenticated clients get no room beyond
+    /// [`OUTPUT_PAUSE_BYTES`].
     fn is_backed_up(&self) -> bool {
         OUTPUT_PAUSE_BYTES <= self.replies.output_bytes()
             && self.connection.is_authenticated()
             && !self.is_disconnected
     }
 
+    /// Dismisses a client that has been deadlocked for [`DEADLOCK_US`], and disconnects a dismissed one that still
+    /// reads nothing.
     pub(crate) fn dismiss_if_deadlocked(&mut self) {
         let (now_us, unsent) = (self.connection.clients.now_us(), self.replies.output_bytes());
         let waits_for_client = OUTPUT_PAUSE_BYTES <= unsent && self.unanswered() == 0 && !self.is_paused;
@@ -75,7 +81,9 @@ impl Session {
             Flow::Dismissed { since_us, unsent: then } if then == unsent => {
                 self.is_disconnected |= since_us + DISMISSED_US <= now_us
             }
+            // The dismissed client is reading, so restart its timer.
             Flow::Dismissed { .. } => self.flow = Flow::Dismissed { since_us: now_us, unsent },
+            // No deadlock while the session can still read, or once the client has finished writing.
             _ if !waits_for_client || self.wants_input() || self.is_input_ended => self.flow = Flow::Moving,
             Flow::Stuck { since_us, at } if at == here => {
                 if since_us + DEADLOCK_US <= now_us {
@@ -86,11 +94,11 @@ impl Session {
         }
     }
 
-    /// Counts `held` bytes among those of all clients, and enforces the limits on them.
+    /// Records that the session holds `held` bytes, and enforces the limits for all clients and for this one.
     #[inline(never)]
     pub(crate) fn bound_held(&mut self, held: usize) {
         if self.connection.clients.all().count_held(&mut self.counted, held) {
-            // The memory is needed now, and no error can follow a reply that is half sent.
+            // Disconnect without an error: the memory is needed now, and no error can follow a half-sent reply.
             let client = &self.connection.record.address.peer;
             tracing::warn!(%client, held, "clients use too much memory: disconnecting one that uses more than its share");
             (self.is_disconnected, self.start, self.input) = (true, 0, Vec::new());
@@ -99,6 +107,8 @@ impl Session {
         } else if OUTPUT_BYTES_MAX < self.replies.output_bytes() + self.replies.waiting_bytes()
             && !matches!(self.flow, Flow::Dismissed { .. })
         {
+            // Only this client's own limit is exceeded. It still gets the replies that are in order, followed by an
+            // error.
             self.replies.drop_waiting();
             self.dismiss(DROPPED);
         }

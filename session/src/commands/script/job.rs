@@ -1,4 +1,4 @@
-//! The requests that one command about scripts takes, one after the other.
+//! A job is the series of requests that one script command needs, sent one after the other.
 //!
 //! ```text
 //!  first EVALSHA for a partition: Probe --not loaded there--> Find --body--> Keep (in all) --> Run --Elsewhere--> Run
@@ -16,7 +16,8 @@ use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, reply};
 use ringfort_script::Sha;
 use ringfort_wire::script::{EVALUATED, LOADED, NO_SCRIPT, elsewhere};
 
-/// How often a script without KEYS follows its first key. It starts anew each time, and may make that key from the time.
+/// Most redirections of a script without KEYS to its first key. The script starts again each time, and may derive that
+/// key from the clock.
 const REDIRECTS_MAX: u8 = 3;
 
 const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
@@ -42,12 +43,12 @@ impl Request {
         Self { spec: command.spec(), slots, database: 0, ranges: ranges.collect(), bytes }
     }
 
-    /// The client's own.
+    /// Copies the client's command.
     pub(super) fn copy(spec: &'static CommandSpec, slots: Slots, args: Args<'_>) -> Self {
         Self { spec, database: args.database, ..Self::new(spec.command, slots, args.rest()) }
     }
 
-    /// The client's FCALL, with the version of the functions that this process knows.
+    /// Copies the client's FCALL, and appends the version of the functions that this process knows.
     pub(crate) fn call(spec: &'static CommandSpec, slots: Slots, args: Args<'_>, host: &dyn Host) -> Self {
         let mut call = Self::copy(spec, slots, args);
         let (start, version) = (call.bytes.len(), host.map().map_or(0, |map| map.functions().version));
@@ -61,32 +62,35 @@ impl Request {
     }
 }
 
-/// What a job's request is for.
+/// The purpose of a job's current request.
 #[derive(Debug, Clone, Copy)]
 enum Stage {
+    /// Asks whether the script is loaded where it will run.
     Probe(ScriptKey),
-    /// With what the probe has found: a follower may have answered that, and is not asked now.
+    /// Fetches the body from any partition. Holds what the probe found, because a follower may have answered the probe
+    /// and is not asked now.
     Find(ScriptKey, Option<Traits>),
+    /// Stores the body.
     Keep(ScriptKey, Traits),
-    /// With the redirections so far.
+    /// Runs the script. Holds the number of redirections so far.
     Run(u8),
     Check(Sha),
     Load(Sha),
-    /// Of so many scripts.
+    /// SCRIPT EXISTS, with the number of scripts asked about.
     Exists(usize),
     Flush,
     Kill,
-    /// With the numbers of libraries and functions.
+    /// FUNCTION STATS, with the numbers of libraries and functions.
     Stats(Protocol, [usize; 2]),
 }
 
-/// What follows from an answer.
+/// What the session must do after a job's request is answered.
 pub(super) enum Progress {
-    /// Another request.
+    /// Send the job's next request.
     Asks,
-    /// It is the client's reply.
+    /// Pass the partition's reply to the client.
     Passes,
-    /// This is; nothing for a script that is queued.
+    /// Send this reply to the client. It is empty for a script that is queued in MULTI.
     Answers(Vec<u8>),
 }
 
@@ -94,9 +98,10 @@ pub(super) enum Progress {
 pub(crate) struct Job {
     stage: Stage,
     pub(super) request: Request,
-    /// The request for which the others prepare; `None` for a script that is queued.
+    /// The request that the earlier ones prepare for; `None` for a script that is queued in MULTI.
     last: Option<Request>,
-    /// What was learned although some partition could not be reached. It is forgotten if the script fails too.
+    /// A cache entry that was added although some partition could not be reached. It is removed if the script fails
+    /// too.
     doubted: Option<ScriptKey>,
 }
 
@@ -105,7 +110,7 @@ impl Job {
         Self { stage, request, last: None, doubted: None }
     }
 
-    /// That of SCRIPT LOAD, EXISTS, FLUSH or KILL.
+    /// Creates the job for SCRIPT LOAD, EXISTS, FLUSH or KILL, or for FUNCTION KILL.
     pub(super) fn of_script(spec: &CommandSpec, args: Args<'_>) -> Self {
         let all = Slots::None;
         match spec.short_name() {
@@ -126,7 +131,7 @@ impl Job {
         }
     }
 
-    /// That of FUNCTION STATS.
+    /// Creates the job for FUNCTION STATS.
     pub(super) fn stats(protocol: Protocol, counts: [usize; 2]) -> Self {
         Self::new(Stage::Stats(protocol, counts), Request::new(Command::FunctionStats, Slots::None, []))
     }
@@ -136,7 +141,7 @@ impl Job {
         Self::new(Stage::Probe(script_key), Request::new(Command::ScriptCount, slots, [name]))
     }
 
-    /// Leaves a body where it will run.
+    /// Stores a script's body in the partition where it will run.
     pub(super) fn keep(body: &[u8], slots: Slots, script_key: ScriptKey, traits: Traits) -> Self {
         Self::new(
             Stage::Keep(script_key, traits),
@@ -153,7 +158,7 @@ impl Job {
         Self { last: Some(last), ..self }
     }
 
-    /// Of memory, about.
+    /// Approximate memory use, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.last
             .iter()
@@ -162,10 +167,11 @@ impl Job {
             .sum()
     }
 
-    /// Takes the answer to its request.
+    /// Advances the job with the reply to its current request.
     pub(super) fn advance(&mut self, answer: &[u8], mode: Mode, clients: &WorkerClients) -> Progress {
         let is_error = answer.starts_with(b"-");
         match self.stage {
+            // A queued script has already been answered with QUEUED, so a failed probe must not add a reply.
             Stage::Probe(_) if is_error && self.last.is_none() => Progress::Answers(Vec::new()),
             Stage::Probe(_) | Stage::Load(_) | Stage::Exists(_) | Stage::Kill if is_error => Progress::Passes,
             Stage::Probe(script_key) => match Traits::from_counts(&integers(answer)) {
@@ -188,7 +194,8 @@ impl Job {
                     answers(|reply| self.last.iter().for_each(|_| reply.error(NO_SCRIPT)))
                 }
             },
-            // Also after an error, which may be that of another partition. The script's own will tell.
+            // Continue even after an error, which may come from another partition. Running the script shows whether its
+            // own has the body.
             Stage::Keep(script_key, traits) => {
                 let is_final = answer.starts_with(b"-ERR") && !answer.starts_with(b"-ERR outcome unknown");
                 self.doubted = (is_error && !is_final).then_some(script_key);
@@ -205,7 +212,7 @@ impl Job {
                 (self.stage, self.request.slots) = (Stage::Run(redirects + 1), Slots::One(slot));
                 Progress::Asks
             }
-            // Also after an error: the partitions that answer are to have it.
+            // Load even after an error, so that the partitions that are reachable get the script.
             Stage::Check(sha) => match (Traits::from_counts(&integers(answer)), self.last.take()) {
                 (None | Some((_, false)), Some(load)) => self.send(Stage::Load(sha), load),
                 _ => answers(|reply| reply.bulk(&sha.hex())),
@@ -238,7 +245,7 @@ impl Job {
         Progress::Asks
     }
 
-    /// The body is where it has to be.
+    /// Records that the body is in place, and sends the script itself unless it is only queued.
     fn run_last(
         &mut self,
         script_key: ScriptKey,
@@ -255,7 +262,7 @@ impl Job {
     }
 }
 
-/// These replies are the same in both protocols.
+/// Builds a reply that is the same in both protocols.
 fn answers(write: impl FnOnce(&mut ReplyWriter<'_>)) -> Progress {
     let mut reply = Vec::new();
     write(&mut ReplyWriter::new(&mut reply, Protocol::Resp2));

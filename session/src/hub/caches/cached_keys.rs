@@ -1,4 +1,5 @@
-//! Which clients of a worker have read which keys with tracking. Leaders know the keys by their hashes.
+//! Records which of a worker's clients have read which keys with tracking on. Leaders know the keys only by their
+//! hashes.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ pub(super) type KeyId = (u16, u64);
 #[derive(Debug)]
 pub(super) struct CachedKey {
     pub(super) key: Box<[u8]>,
-    /// Sorted: each client, with the generation of its cache. As in Redis, those that are gone stay until the key goes.
+    /// Each client with the generation of its cache, sorted by client. As in Redis, disconnected clients stay until the
+    /// key is dropped.
     pub(super) readers: Vec<(u64, u64)>,
 }
 
@@ -29,7 +31,8 @@ impl CachedKeys {
         [self.keys.len(), self.readers]
     }
 
-    /// What has to go before a key is added: another one of its hash, or at the limit the next one.
+    /// Returns a key that must be evicted before this one is added: another key with the same hash, or, at the limit,
+    /// the next key in hash order.
     pub(super) fn in_the_way_of(&self, id: KeyId, key: &[u8]) -> Option<KeyId> {
         let is_full = READERS_MAX <= self.readers || KEY_BYTES_MAX < self.key_bytes + key.len();
         match self.keys.get(&id) {
@@ -42,7 +45,7 @@ impl CachedKeys {
         }
     }
 
-    /// Returns whether the key is new.
+    /// Adds a reader of a key. Returns whether the key is new.
     pub(super) fn add(&mut self, id: KeyId, key: &[u8], client: u64, generation: u64) -> bool {
         let new = || CachedKey { key: key.into(), readers: Vec::with_capacity(1) };
         let readers = &mut self.keys.entry(id).or_insert_with(new).readers;

@@ -1,4 +1,4 @@
-//! From a note to its subscribers: encoded once for each protocol, copied once for each client, never twice.
+//! Delivers a message to its subscribers. It is encoded once per protocol, and duplicates are dropped.
 
 use super::subscribed_names::SubscribedName;
 use crate::hub::{Hub, HubClients, SWEEP_US};
@@ -8,24 +8,26 @@ use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::hub::{Numbers, Topic};
 use std::collections::BTreeMap;
 
-/// Size from which on subscribers share a message.
+/// Size from which subscribers share one buffer instead of each getting a copy, bytes.
 const SHARED_BYTES: usize = 16 << 10;
-/// Sweeps for which a publisher's number is remembered at least: longer than it tries, and keeps its receipts.
+/// Fewest sweeps for which a publisher's last number is remembered. That is longer than a publisher retries or keeps
+/// its receipts.
 const SEEN_SWEEPS: u64 = 120_000_000 / SWEEP_US;
 
 #[derive(Debug, Default)]
 pub(in crate::hub) struct Deliveries {
-    /// By partition and publisher: the last number, and the sweep in which it was named.
+    /// By partition and publisher: the highest message number, and the sweep in which the publisher was last seen.
     seen: BTreeMap<(u16, u64), (u64, u64)>,
     sweeps: u64,
     /// The message in RESP2 and in RESP3.
     encoded: [Vec<u8>; 2],
-    /// Of this turn.
+    /// Messages delivered in this turn.
     pub(in crate::hub) count: u64,
 }
 
 impl Deliveries {
-    /// Whether a number is above all that were seen; from now on it is seen.
+    /// Records a message number, and returns whether it is higher than all earlier ones of this publisher and
+    /// partition.
     pub(in crate::hub) fn is_new(&mut self, partition: u16, publisher: u64, number: u64) -> bool {
         let seen = self.seen.entry((partition, publisher)).or_default();
         let is_new = seen.0 < number;
@@ -42,7 +44,7 @@ impl Deliveries {
 }
 
 impl Hub {
-    /// Pushes a message to the members of subjects.
+    /// Pushes a message to the confirmed subscribers of the names in `ids`.
     pub(in crate::hub) fn deliver(
         &mut self,
         partition: u16,
@@ -55,7 +57,7 @@ impl Hub {
         let Deliveries { encoded, count, .. } = &mut self.deliveries;
         for id in ids.iter().map(|id| u64::from_le_bytes(*id)) {
             let Some(subscribed) = self.subscribed_names.by_id.get(id) else { continue };
-            // A node's worker has no timer that is fine enough.
+            // Only a proxy delays bursts: a node's worker has no timer that is fine enough.
             let is_held = self.home.is_none()
                 && payload.len() < SHARED_BYTES
                 && self.bursts.hold(id, subscribed.members.len());
@@ -63,7 +65,7 @@ impl Hub {
             encoded.iter_mut().for_each(Vec::clear);
             for &client in &subscribed.members {
                 let session = if is_held { clients.session_quietly(client) } else { clients.session(client) };
-                // After RESET it is a member until the next turn.
+                // After RESET, a client stays in `members` until the next turn.
                 let Some(session) = session.filter(|session| session.is_subscriber()) else {
                     continue;
                 };

@@ -1,7 +1,7 @@
-//! Keyspace events: each once, though a new leader may repeat its predecessor's last ones.
+//! Delivers each keyspace event once, although a new leader may repeat its predecessor's last events.
 //!
-//! A node's hub gets no events of other nodes, but hears how far those have told theirs. So a cluster client, which subscribes
-//! at every node, gets each once too.
+//! A node's hub gets no events from other nodes, but learns how far those have sent theirs. A cluster client, which
+//! subscribes at every node, therefore also gets each event once.
 
 use super::subscribed_names::EVERYWHERE;
 use crate::hub::{Hub, HubClients};
@@ -13,7 +13,7 @@ use ringfort_wire::settings::EventLetters;
 pub(in crate::hub) struct Events {
     epoch: u64,
     letters: EventLetters,
-    /// By partition, the log index and the number before which all events are told.
+    /// By partition, the log index and event number before which all events have been sent.
     next: Vec<(u64, u64)>,
 }
 
@@ -24,7 +24,8 @@ impl Events {
 }
 
 impl Hub {
-    /// Passes a new setting on, so that it reaches the leaders before the commands that follow CONFIG SET.
+    /// Forwards a changed `notify-keyspace-events` setting, so that it reaches the leaders before the commands that
+    /// follow CONFIG SET.
     pub(in crate::hub) fn follow_letters(&mut self, map: &ClusterMap) {
         let letters = EventLetters::of(map);
         self.events.next.resize(map.partitions.get().into(), (0, 0));
@@ -38,6 +39,7 @@ impl Hub {
         let Some(next) = event.partition().and_then(|p| self.events.next.get_mut(usize::from(p))) else {
             return;
         };
+        // Moves the position forward, and returns false for a position that was already passed.
         let mut advances = |to: (u64, u64)| core::mem::replace(next, to.max(*next)) < to;
         match *event {
             HubEvent::Event { partition, index, number, ids, channel, payload }
@@ -46,6 +48,7 @@ impl Hub {
                 self.deliver(partition, ids, channel, payload, clients);
             }
             HubEvent::Told { index, .. } => _ = advances((index.saturating_add(1), 0)),
+            // Events up to this index were never sent, so their subscribers have a gap.
             HubEvent::Untold { partition, index } if advances((index.saturating_add(1), 0)) => {
                 self.disconnect_subscribers(
                     partition,

@@ -1,8 +1,9 @@
-//! PUBLISH: numbered for each partition, and sent again to each new office until one answers.
+//! PUBLISH: each message is numbered, queued for its partition, and resent to each new leader until one answers.
 //!
-//! An answer names the hubs that should get the message. The publisher keeps the last number of each as a *receipt*, and shows
-//! it to the next office. So a hub learns of a message that a leader acknowledged and took with it, before any later one of
-//! that publisher, and no publisher waits for a subscriber.
+//! The answer names the hubs that should get the message. The publisher keeps the last number for each of them as a
+//! *receipt*, and sends its receipts to the next leader. If a leader acknowledged a message and failed before
+//! delivering it, the subscriber's hub thus learns of the loss before any later message of that publisher. No publisher
+//! ever waits for a subscriber.
 
 use crate::Ticket;
 use crate::commands::pubsub::Message;
@@ -14,11 +15,12 @@ use ringfort_wire::carried;
 use ringfort_wire::hub::{HubRequest, Numbers};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Unanswered bytes of one partition at which no more are sent.
+/// Bytes in flight to one partition at which no more publications are sent.
 const WINDOW_BYTES: usize = 1 << 20;
-/// Bytes of all publications of a hub at which more are refused. Each client is held up long before.
+/// Total bytes of a hub's publications at which further ones are refused. Each single client is paused long before.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
-/// Sweeps with a leader for which a receipt is kept: by then its hub has the message, or has noticed the silence.
+/// How many sweeps a receipt is kept, counting only those with a leader. By then its hub has the message or has noticed
+/// the silence.
 const RECEIPT_SWEEPS: u64 = 20_000_000 / SWEEP_US;
 
 const TOO_MANY: &str = "TRYAGAIN Too many messages wait to be published; the command was not executed";
@@ -39,7 +41,7 @@ struct Publication {
     was_sent: bool,
 }
 
-/// A script's reply, which waits for what it has carried.
+/// A script's reply, held back until the messages that it carried are published.
 #[derive(Debug)]
 struct ScriptReply {
     caller: Caller,
@@ -51,10 +53,11 @@ struct ScriptReply {
 #[derive(Debug, Default)]
 struct Outbox {
     queue: VecDeque<Publication>,
-    /// How many of them were sent to the office that is followed, and their bytes.
+    /// How many publications at the front of `queue` were sent to the current leader. `sent_bytes` is their size.
     sent: usize,
     sent_bytes: usize,
-    /// By hub: the number, and the sweeps that are left.
+    /// By subscribing hub: the number of the last message that it should have, and the sweeps until the receipt
+    /// expires.
     receipts: BTreeMap<u64, (u64, u64)>,
 }
 
@@ -80,7 +83,8 @@ impl Publications {
         Some(first)
     }
 
-    /// `outcome`: the number of subscribers, or the text of an error.
+    /// Reports the end of a publication to its publisher. `outcome` is the number of subscribers, or the text of an
+    /// error.
     fn finish(
         &mut self,
         publisher: Publisher,
@@ -105,7 +109,7 @@ impl Publications {
                 let Some(script_reply) = self.script_replies.get_mut(key) else { return };
                 script_reply.missing -= 1;
                 if script_reply.missing == 0 {
-                    // The script has run, whatever became of its messages.
+                    // The script has run, so its reply stands even if its messages failed.
                     script_reply.caller.answer(&script_reply.reply, clients);
                     self.queued_bytes -= script_reply.reply.len();
                     self.script_replies.remove(key);
@@ -116,7 +120,7 @@ impl Publications {
 }
 
 impl Hub {
-    /// Publishes what a reply [carries](carried), also if its client is gone, and then answers the client.
+    /// Publishes the messages that a reply [carries](carried), even if its client is gone, and then answers the client.
     pub fn publish_carried(
         &mut self,
         client: u64,
@@ -194,11 +198,13 @@ impl Hub {
         }
     }
 
+    /// Sends a new leader the receipts, and then the unanswered publications again.
     pub(in crate::hub) fn resume_publications(&mut self, partition: u16) {
         let Some((link, office)) = self.leader(partition) else { return };
         let Some(outbox) = self.publications.outboxes.get_mut(&partition) else { return };
         let pairs = outbox.receipts.iter().flat_map(|(hub, (number, _))| [*hub, *number]);
         let receipts: Vec<_> = pairs.map(u64::to_le_bytes).collect();
+        // The receipts go first, so that a hub learns of a lost message before it gets a later one.
         self.links.send(link, &HubRequest::Resume { partition, office, receipts: &receipts });
         (outbox.sent, outbox.sent_bytes) = (0, 0);
         self.send_publications(partition);
@@ -213,6 +219,7 @@ impl Hub {
         clients: &mut impl HubClients,
     ) {
         let all = &mut self.publications;
+        // Ignore an answer for a publication that has already expired or been answered.
         let Some(done) = all.pop_if(partition, |first| first.number == number) else { return };
         let receipts = hubs.iter().map(|hub| (u64::from_le_bytes(*hub), (number, RECEIPT_SWEEPS)));
         all.outboxes.entry(partition).or_default().receipts.extend(receipts);
@@ -220,6 +227,7 @@ impl Hub {
         self.send_publications(partition);
     }
 
+    /// Fails the publications that are past their deadline, and expires receipts.
     pub(in crate::hub) fn sweep_publications(&mut self, clients: &mut impl HubClients) {
         for partition in self.publications.outboxes.keys().copied().collect::<Vec<_>>() {
             while let Some(late) =
@@ -235,6 +243,7 @@ impl Hub {
                 );
             }
             self.send_publications(partition);
+            // Receipts age only while there is a leader, so that they survive an outage of any length.
             let aging = u64::from(self.leader(partition).is_some());
             self.publications.outboxes.entry(partition).or_default().receipts.retain(|_, (_, left)| {
                 *left -= aging;

@@ -1,4 +1,5 @@
-//! PUBSUB: the leaders are asked, and asked again if one of them changes meanwhile.
+//! PUBSUB queries: the hub asks the leaders and combines their answers. If a leader changes meanwhile, the query starts
+//! again.
 
 use crate::commands::pubsub::Query;
 use crate::hub::{Caller, Hub, HubClients};
@@ -51,7 +52,7 @@ impl Hub {
         let partitions = match &query {
             Query::Subscribers(_, names) => names.iter().map(|name| self.partition_of(name)).collect(),
             Query::Channels(..) => self.all_partitions().collect(),
-            // Every worker has them all.
+            // Every worker has all patterns, so any one leader can answer.
             Query::Patterns => {
                 [self.all_partitions().find(|p| self.leader(*p).is_some()).unwrap_or(0)].into()
             }
@@ -65,6 +66,7 @@ impl Hub {
         let Some((_, answers)) = self.queries.asked.get_mut(&question) else { return };
         answers.missing = answers.missing.saturating_sub(1);
         self.has_changes |= answers.missing == 0;
+        // A count has an entry in `counts`. Any other answer is a list of channels.
         if let Some(counted) = answers.counts.get_mut(part as usize) {
             *counted = count;
             return;
@@ -122,7 +124,7 @@ impl Hub {
     }
 }
 
-/// The same in both protocols.
+/// Encodes the reply, which is the same in both protocols.
 fn reply(query: &Query, answers: &Answers) -> Vec<u8> {
     let mut reply = Vec::new();
     let mut out = ReplyWriter::new(&mut reply, Protocol::Resp2);

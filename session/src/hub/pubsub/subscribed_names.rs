@@ -6,7 +6,7 @@ use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// In place of a partition: any of them may tell of it.
+/// Stands in for the partition of a name, such as a pattern, for which any partition may send messages.
 pub(in crate::hub) const EVERYWHERE: u16 = u16::MAX;
 
 #[derive(Debug)]
@@ -15,11 +15,11 @@ pub(in crate::hub) struct SubscribedName {
     pub(in crate::hub) name: Arc<[u8]>,
     /// Its partition, or [`EVERYWHERE`].
     pub(in crate::hub) place: u16,
-    /// Since which it is watched.
+    /// The serial at which the name was first subscribed to.
     pub(in crate::hub) serial: u64,
-    /// The clients that have their confirmation.
+    /// The clients whose subscription is confirmed.
     pub(in crate::hub) members: BTreeSet<u64>,
-    /// Those, and the ones that wait for it.
+    /// Number of subscribers, including those that still wait for their confirmation.
     subscribers: u32,
 }
 
@@ -50,7 +50,7 @@ impl SubscribedNames {
         ids.filter_map(|&(_, id)| Some((id, self.by_id.get(id)?)))
     }
 
-    /// Those to which a partition may publish.
+    /// Iterates over the channels and patterns for which a partition may send messages.
     pub(in crate::hub) fn concerned(&self, partition: u16) -> impl Iterator<Item = &SubscribedName> {
         self.at(partition)
             .chain(self.at(EVERYWHERE))
@@ -73,7 +73,7 @@ impl SubscribedNames {
         ids.filter_map(|id| Some(self.by_id.get(*id)?.name.to_vec())).collect()
     }
 
-    /// A client's channels, patterns and shard channels.
+    /// Returns a client's numbers of channels, patterns and shard channels.
     pub(in crate::hub) fn counts_of(&self, client: u64) -> [usize; 3] {
         self.by_client.get(&client).map_or([0; 3], |own| core::array::from_fn(|topic| own[topic].len()))
     }
@@ -85,7 +85,8 @@ impl SubscribedNames {
 }
 
 impl Hub {
-    /// Subscribes a client, which is no member yet. Returns the subject's id and place, unless it had subscribed before.
+    /// Adds an unconfirmed subscription and sends it to the nodes. Returns the name's id and place, or `None` if the
+    /// client was already subscribed.
     pub(in crate::hub) fn join(&mut self, client: u64, topic: Topic, name: &[u8]) -> Option<(u64, u16)> {
         let id = self.subscribed_names.find(topic, name).unwrap_or_else(|| self.add_name(topic, name));
         let subscribed_names = &mut self.subscribed_names;
@@ -122,7 +123,7 @@ impl Hub {
         id
     }
 
-    /// Ends a client's subscription; returns the subject's place if it had one.
+    /// Ends a client's subscription. Returns the name's place, or `None` if the client was not subscribed.
     pub(in crate::hub) fn leave(&mut self, client: u64, id: u64) -> Option<u16> {
         let subscribed_names = &mut self.subscribed_names;
         let subscribed = subscribed_names.by_id.get_mut(id)?;

@@ -1,4 +1,5 @@
-//! SUBSCRIBE, UNSUBSCRIBE and their kin. They are confirmed when the leaders know, so whoever publishes next counts right.
+//! SUBSCRIBE, UNSUBSCRIBE and their variants. The client gets its confirmation once the leaders have the change, so
+//! that the next PUBLISH counts correctly.
 
 use super::subscribed_names::{EVERYWHERE, SubscribedName};
 use crate::clients::DisconnectReason;
@@ -15,7 +16,7 @@ pub(in crate::hub) const TOO_MANY: &str =
 #[derive(Debug)]
 pub(in crate::hub) struct Change {
     caller: Caller,
-    /// The subjects of which it becomes a member; none if it leaves.
+    /// Ids of the names that the client subscribes to. Empty when it unsubscribes.
     joined: Vec<u64>,
     places: BTreeSet<u16>,
     serial: u64,
@@ -54,7 +55,7 @@ impl Hub {
         self.changes.push(change);
     }
 
-    /// Without names: from all of that topic.
+    /// Unsubscribes from `names`, or from all names of this topic if `names` is empty.
     pub(in crate::hub) fn unsubscribe(
         &mut self,
         caller: Caller,
@@ -95,7 +96,7 @@ impl Hub {
         out.integer(count as i64);
     }
 
-    /// A partition whose leader is not known to have a change.
+    /// Returns a partition whose leader has not confirmed the change, if there is one.
     fn unaware_of(&self, change: &Change) -> Option<u16> {
         change.places.iter().find_map(|&place| {
             let mut partitions = if place == EVERYWHERE { self.all_partitions() } else { place..place + 1 };
@@ -105,6 +106,7 @@ impl Hub {
         })
     }
 
+    /// Answers the subscription changes that all leaders have confirmed or that have timed out.
     pub(in crate::hub) fn settle_changes(&mut self, clients: &mut impl HubClients) {
         for change in core::mem::take(&mut self.changes) {
             let client = change.caller.client;
@@ -115,6 +117,8 @@ impl Hub {
             };
             match self.unaware_of(&change) {
                 Some(_) if self.now_us < change.deadline_us => self.changes.push(change),
+                // A subscription that times out is rolled back. An unsubscription succeeds anyway, because this hub has
+                // already stopped delivering.
                 Some(partition) if !change.joined.is_empty() => {
                     for id in change.joined {
                         self.leave(client, id);
@@ -130,6 +134,7 @@ impl Hub {
                     }
                     session.set_subscriptions(self.subscribed_names.counts_of(client));
                     change.caller.answer(&change.reply, clients);
+                    // The buffered messages must follow the confirmation.
                     self.deliver_unconfirmed(client, change.joined, change.serial, clients);
                 }
             }
@@ -139,7 +144,7 @@ impl Hub {
         }
     }
 
-    /// Disconnects the members of those subjects of a partition that may have missed something.
+    /// Disconnects the subscribers of each name that this partition serves and for which `has_missed` is true.
     pub(in crate::hub) fn disconnect_subscribers(
         &mut self,
         partition: u16,
@@ -166,7 +171,8 @@ impl Hub {
         }
     }
 
-    /// On a node's port, as in Redis Cluster: subscriptions to shard channels end when another node has their slot.
+    /// Ends the subscriptions to a partition's shard channels when another node leads it, as Redis Cluster does. Only
+    /// on a node's port.
     pub(in crate::hub) fn end_moved_shard_channels(&mut self, partition: u16, clients: &mut impl HubClients) {
         let leader = self.leader(partition).and_then(|(link, _)| self.links.node(link));
         if self.home.is_none() || leader == self.home.as_ref() {

@@ -1,8 +1,10 @@
-//! Messages that come for a subscription before its confirmation has left follow that confirmation.
+//! Buffers messages that arrive before a subscription is confirmed, and delivers them after the confirmation.
 //!
-//! A leader counts a subscriber as soon as it knows of it, while the confirmation may wait for other leaders. And many clients
-//! publish on another connection without waiting for it. When messages are dropped here, so are all earlier ones of their
-//! partition: a subscriber may begin later, but has no gap.
+//! A leader counts a subscriber as soon as it knows of it, while the confirmation may still wait for other leaders.
+//! Many clients also publish on another connection without waiting for the confirmation.
+//!
+//! When a message is dropped here, so are all earlier ones of its partition: a subscriber may start later, but never
+//! sees a gap.
 
 use super::deliveries::encode;
 use crate::hub::{Hub, HubClients};
@@ -18,7 +20,7 @@ const KEPT_BYTES_MAX: usize = 4 << 20;
 struct Kept {
     partition: u16,
     subscribed: u64,
-    /// Up to this serial its leader knew the subscriptions.
+    /// The serial up to which the sending leader had the subscriptions.
     synced: u64,
     channel_len: usize,
     bytes: Vec<u8>,
@@ -41,7 +43,7 @@ impl Unconfirmed {
         }
     }
 
-    /// Drops a partition's messages, behind which some may be missing.
+    /// Drops a partition's buffered messages, because later ones may be missing.
     pub(in crate::hub) fn forget(&mut self, partition: u16) {
         self.kept.retain(|kept| kept.partition != partition);
         self.bytes = self.kept.iter().map(|kept| kept.bytes.len()).sum();
@@ -49,7 +51,7 @@ impl Unconfirmed {
 }
 
 impl Hub {
-    /// Keeps a message for those of its subjects that clients are joining.
+    /// Buffers a message for each name in `ids` that has an unconfirmed subscriber.
     pub(in crate::hub) fn keep_unconfirmed(
         &mut self,
         partition: u16,
@@ -78,7 +80,7 @@ impl Hub {
         }
     }
 
-    /// Pushes what was kept for the subjects that a client has joined under `serial`.
+    /// Pushes the buffered messages for the names that a client subscribed to under `serial`.
     pub(in crate::hub) fn deliver_unconfirmed(
         &mut self,
         client: u64,
@@ -89,6 +91,7 @@ impl Hub {
         let Some(session) = clients.session(client) else { return };
         joined.sort_unstable();
         for kept in &self.unconfirmed.kept {
+            // Skip messages that were sent before the leader knew of this subscription.
             if serial <= kept.synced
                 && joined.binary_search(&kept.subscribed).is_ok()
                 && let Some(subscribed) = self.subscribed_names.by_id.get(kept.subscribed)
