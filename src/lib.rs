@@ -1,7 +1,12 @@
 //! Ringfort: a sharded cache cluster for Redis clients, replicated by Raft.
 //!
-//! Modules in reading order: the command line; how a node is configured and told the time; what a worker drives (shard
-//! groups, their log, the meta group); the worker itself; the node that joins the workers.
+//! The modules, in reading order:
+//!
+//! - [`cli`]: the command line.
+//! - [`config`] and [`clock`]: a node's configuration and its source of time.
+//! - [`shard`], [`log`] and [`meta`]: the Raft groups, their log on disk, and the meta group's state machine.
+//! - [`worker`]: one thread that drives many groups.
+//! - [`node`]: the process that starts and connects the workers.
 
 pub mod cli;
 pub mod clock;

@@ -1,4 +1,4 @@
-//! A node tells where it is.
+//! Keeps a node's advertised addresses up to date in the cluster map. Each node reports its own.
 
 use super::MALFORMED;
 use super::moves::{aim_of, member_of};
@@ -6,14 +6,14 @@ use ringfort_wire::map::MapNode;
 use ringfort_wire::meta::Addresses;
 use ringfort_wire::{Apply, ClusterMap, MetaWrite, level};
 
-/// Whether the addresses are told by this member, from the data folder that the cluster knows.
+/// Whether the report comes from `node`, running on the data folder that the cluster knows it by.
 pub(crate) fn is_from_member(reported: &Addresses, node: &MapNode) -> bool {
     node.id == reported.node && format!("{:032x}", node.store_id) == reported.store
 }
 
 /// Applies [`MetaWrite::Addresses`].
 pub(super) fn set(map: &mut ClusterMap, reported: Addresses) -> Result<(), &'static [u8]> {
-    // Below that level the answer is that of a version which cannot read the change.
+    // Below this level, reply exactly like an older version that cannot parse the operation.
     if map.feature_level < level::TRANSACTIONS {
         return Err(MALFORMED);
     }
@@ -30,7 +30,8 @@ pub(super) fn set(map: &mut ClusterMap, reported: Addresses) -> Result<(), &'sta
     Ok(())
 }
 
-/// The next change that brings the addresses into the map; `None` if they are there, or cannot be told now.
+/// Returns the write that puts this node's addresses into the map, or `None` if they are up to date or cannot be
+/// reported right now.
 pub(crate) fn next_write(map: &ClusterMap, own: &Addresses) -> Option<MetaWrite> {
     let node = map.nodes.iter().find(|node| is_from_member(own, node))?;
     let has_moved = node.client != own.client || node.peer != own.peer;
@@ -44,7 +45,8 @@ pub(crate) fn next_write(map: &ClusterMap, own: &Addresses) -> Option<MetaWrite>
         let address = own.tls_client.as_deref().map(str::parse).transpose().ok()?;
         return Some(MetaWrite::TlsClient(own.node.clone(), address));
     }
-    // Older versions take addresses only as `ringfort apply` gives them.
+    // Older versions accept new addresses only in a membership change, as sent by `ringfort apply`. Build one that
+    // keeps the placement, and only while no other change is in progress.
     let mut nodes: Vec<_> = map.nodes.iter().filter(|node| !node.is_leaving).map(member_of).collect();
     let member = nodes.iter_mut().find(|member| member.id == own.node).filter(|_| map.change.is_none())?;
     (member.client, member.peer) = (own.client.clone(), own.peer.clone());

@@ -1,14 +1,15 @@
-//! Nodes that are down for long: where their replicas are to be meanwhile. One pure step.
+//! Computes where replicas should live while nodes are down for a long time. The functions are pure.
 //!
-//! Every node says once a second that it is there, when there is room for its replicas at all. The leader of the meta group
-//! listens, and counts by its own clock ([`crate::worker`]); a new leader begins to count anew. Who was silent for
-//! `down_after` is *down*: it stays a member, but the placement is made without it, by the same rules as when a node leaves,
-//! and carried out as any change ([`super::moves`]). When it is heard again, it gets its share back in the same way.
+//! If the cluster has spare nodes, every node reports once a second that it is alive. The meta group's leader times
+//! these reports with its own clock ([`crate::worker`]), and a new leader starts counting from zero. A node that has
+//! been silent for `down_after` is *down*. It stays a member, but the placement is computed as if it had left, and is
+//! carried out like any other change ([`super::moves`]). When the node reports again, it gets its share back in the
+//! same way.
 //!
-//! - A leader that is cut off itself judges nobody: it needs the others to commit what it says.
-//! - Nothing moves when there are fewer nodes left than replicas of a partition, nor in a group most of whose replicas are
-//!   down, which can agree on nothing.
-//! - It is no plan that could become stale: what moves is judged again from the map that there is, every second.
+//! - A leader that is itself cut off cannot declare others down, because it needs a majority to commit that.
+//! - Nothing moves if fewer nodes remain than a partition has replicas. A group that has lost its majority does not
+//!   move either, since it cannot commit a configuration change.
+//! - No plan is stored that could go stale: the placement is recomputed from the current map every second.
 
 use super::moves::aim_of;
 use super::plan::{Wanted, meta_seats, placement_of};
@@ -16,13 +17,14 @@ use ringfort_ring::{NodeId, NodeSpec, Placement, Seats, place};
 use ringfort_wire::{ClusterMap, Down};
 use std::collections::BTreeSet;
 
-/// Whether a node could be down, and its replicas elsewhere, or be back: only then need anybody listen.
+/// Whether liveness reports are needed: there is a spare node to move replicas to, or a node is down and may return.
 pub fn is_monitored(map: &ClusterMap) -> bool {
     let holders = map.nodes.iter().filter(|node| !node.is_leaving && node.weight > 0).count();
     holders > usize::from(map.replicas) || map.nodes.iter().any(|node| node.is_down)
 }
 
-/// The nodes with a weight of 0 for those that are down; `None` when the others are too few for the replicas of a partition.
+/// Returns `nodes` with the weight of those that are down set to 0, or `None` if too few remain to hold a partition's
+/// replicas.
 pub fn usable_nodes(
     nodes: &[NodeSpec],
     replicas: u16,
@@ -35,7 +37,8 @@ pub fn usable_nodes(
     (needed <= holders(&able)).then_some(able)
 }
 
-/// What the meta group is to be told when these nodes are down, and no others; `None`: what the map says already.
+/// Returns the write that records exactly the nodes in `down` as down, with the resulting placement. `None` if the map
+/// is up to date.
 pub fn down_change(map: &ClusterMap, down: &BTreeSet<NodeId>) -> Option<Down> {
     let now = placement_of(map);
     let meta_now = aim_of(&map.meta);
@@ -54,6 +57,7 @@ pub fn down_change(map: &ClusterMap, down: &BTreeSet<NodeId>) -> Option<Down> {
     })
 }
 
+/// Computes the placement of the partitions and of the meta group without the nodes in `down`. `None` if there is none.
 fn places(
     map: &ClusterMap,
     down: &BTreeSet<NodeId>,
@@ -64,11 +68,12 @@ fn places(
     let mut next = place(Some(now), &nodes, map.partitions, map.replicas).ok()?;
     for (group, (was, is)) in map.groups.iter().zip(now.partitions.iter().zip(&mut next.partitions)) {
         let lost = group.seats.iter().filter(|seat| down.contains(&seat.node)).count();
+        // A group without a live majority cannot change its configuration, so it stays where it is.
         if lost * 2 >= group.seats.len() {
             is.clone_from(was);
         }
     }
-    // Leaders are divided anew only when replicas are.
+    // Rebalance leaders only if replicas move too.
     if next.partitions.iter().zip(&now.partitions).all(|(is, was)| is.replicas == was.replicas) {
         next.clone_from(now);
     }
@@ -89,7 +94,7 @@ mod tests {
         names.iter().map(|name| NodeId((*name).to_owned())).collect()
     }
 
-    /// Four nodes, each with its share.
+    /// A map of four nodes with the partitions spread evenly.
     fn four() -> ClusterMap {
         let mut map = sample_map();
         let n4 = MapNode { id: NodeId("n4".into()), store_id: 44, ..map.nodes[0].clone() };
@@ -104,7 +109,7 @@ mod tests {
         map
     }
 
-    /// The judgement is made, and everything that it has moved has come.
+    /// Declares exactly these nodes down, and completes all resulting moves. Returns the number of replicas moved.
     fn declare_down(map: &mut ClusterMap, names: &[&str]) -> u32 {
         let change = down_change(map, &ids(names)).expect("it is news");
         down(map, &change, 7).unwrap();
@@ -148,7 +153,7 @@ mod tests {
         assert!(map.nodes[1].is_down && map.groups == before && is_monitored(&map));
         declare_down(&mut map, &[]);
         assert!(!map.nodes[1].is_down && map.groups == before);
-        // Two of four: the first one's replicas have moved, the second one's cannot.
+        // Two of four nodes are down: the first one's replicas have moved, but the second one's have nowhere to go.
         let mut map = four();
         declare_down(&mut map, &["n4"]);
         assert_eq!(declare_down(&mut map, &["n3", "n4"]), 0);

@@ -1,15 +1,16 @@
-//! Nodes that are to lead nothing for a while: `ringfort drain` before a restart, `ringfort undrain` after it.
+//! Keeps leadership off a node for a while: `ringfort drain` before a restart, `ringfort undrain` after it.
 //!
-//! A drained node keeps its replicas, and they vote. Each group that prefers it as its leader has a *deputy*, another of its
-//! seats, which the state machine of the meta group names after every operation from the map alone. So a deputy is never
-//! somebody who has lost his seat or was drained since, and the preferred leader is what it was when the node is undrained.
+//! A drained node keeps its replicas, and they still vote. Each group that prefers it as leader gets a *deputy*:
+//! another of its seats, which leads instead. The meta group recomputes the deputies from the map after every
+//! operation, so a deputy never stays in place after losing its seat or being drained. The preferred leader itself is
+//! not changed, so leadership returns when the node is undrained.
 
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::{MapGroup, MapNode};
 use std::collections::BTreeMap;
 
-/// Drains a node, or ends that.
+/// Drains or undrains a node.
 ///
 /// # Errors
 /// An error reply: there is no such node, or a group would have no replica on a node that is not drained.
@@ -33,8 +34,9 @@ pub fn drain(map: &mut ClusterMap, node: &NodeId, is_drained: bool) -> Result<()
     Ok(())
 }
 
-/// Names deputies where the preferred leader is drained: whom the group has already, else the seat whose node has the least to
-/// lead for its weight. Whether anything has changed.
+/// Assigns a deputy to each group whose preferred leader is drained, and returns whether the map changed.
+///
+/// A valid deputy is kept. Otherwise the seat is chosen whose node leads the fewest groups for its weight.
 pub fn deputize(map: &mut ClusterMap) -> bool {
     let ClusterMap { nodes, meta, groups, .. } = map;
     let able = nodes.iter().filter(|node| !node.is_drained);
@@ -42,6 +44,7 @@ pub fn deputize(map: &mut ClusterMap) -> bool {
     let is_able = |id: &NodeId| weights.contains_key(id);
     let mut leads: BTreeMap<NodeId, u64> = BTreeMap::new();
     let (mut is_changed, mut open) = (false, Vec::new());
+    // Drop deputies that are no longer needed or valid, and count the leaders that are already decided.
     for group in core::iter::once(meta).chain(groups) {
         let is_needed = nodes.iter().any(|node: &MapNode| node.id == group.leader && node.is_drained);
         let deputy = group
@@ -54,6 +57,7 @@ pub fn deputize(map: &mut ClusterMap) -> bool {
             *leads.entry(group.wanted_leader().clone()).or_default() += 1;
         }
     }
+    // Fill the vacancies. Joining replicas come last, since they may not vote yet.
     for group in open {
         let seats = group.seats.iter().filter(|seat| is_able(&seat.node));
         let deputy = seats.min_by_key(|seat| {
@@ -83,7 +87,7 @@ mod tests {
         result
     }
 
-    /// How many partitions each node of three is to lead.
+    /// Number of partitions that each of the three nodes should lead.
     fn shares(map: &ClusterMap) -> [usize; 3] {
         [1, 2, 3].map(|n| map.groups.iter().filter(|group| *group.wanted_leader() == id(n)).count())
     }
@@ -99,7 +103,7 @@ mod tests {
         let placed = |map: &ClusterMap| map.groups.iter().map(MapGroup::placed).collect::<Vec<_>>();
         assert_eq!(placed(&map), placed(&before), "its replicas stay, and it is still preferred");
         assert_eq!(ClusterMap::from_json(&map.to_json()), Ok(map.clone()));
-        // Asked again, nothing changes.
+        // Draining again changes nothing.
         let again = map.clone();
         set(&mut map, 1, true).unwrap();
         assert_eq!(map, again);
@@ -126,14 +130,14 @@ mod tests {
     fn a_deputy_holds_a_seat_and_is_not_drained_whatever_happens() {
         let mut map = sample_map();
         set(&mut map, 1, true).unwrap();
-        // n2 leaves the seats of partition 0, which n1 is preferred for.
+        // n2 loses its seat in a partition that prefers n1.
         let at = map.groups.iter().position(|group| group.leader == id(1)).unwrap();
         map.groups[at].deputy = Some(id(2));
         map.groups[at].seats.retain(|seat| seat.node != id(2));
         assert!(deputize(&mut map));
         assert_eq!(*map.groups[at].wanted_leader(), id(3));
         assert!(!deputize(&mut map));
-        // Who leads without a majority of those that could is better than nobody.
+        // With no other seat left, a drained leader is better than none.
         map.groups[at].seats.retain(|seat| seat.node == id(1));
         deputize(&mut map);
         assert_eq!(*map.groups[at].wanted_leader(), id(1));

@@ -1,11 +1,12 @@
-//! How an empty cluster forms.
+//! Forms a new cluster from empty nodes, exactly once.
 //!
-//! Every node of the config file mints a store id when it makes its data folder. A node whose folder is empty asks all
-//! the others; only when every one answers "empty" with the same hash of the config does the node with the lowest id
-//! mint the cluster id, the placement and the replica ids. It keeps the map on its own disk first and hands it out then,
-//! so that it can never mint a second one. The others take the map only if it names their own store id: a node whose
-//! folder was lost has another one, and must not return under replica ids that have voted already. It asks to be taken in
-//! anew, with fresh replica ids.
+//! Each node generates a random store id when it creates its data folder. A node with an empty folder probes all other
+//! nodes in the config file. Once all of them are empty and report the same config hash, the node with the lowest id
+//! creates the first map: cluster id, placement and replica ids. It stores that map on disk before handing it out, so
+//! that it can never create a second one.
+//!
+//! The other nodes accept the map only if it lists their own store id. A node that lost its folder has a new store id,
+//! and must not return under replica ids that have already voted. It asks to rejoin with fresh replica ids instead.
 
 use super::plan::meta_seats;
 use super::replace::can_lose;
@@ -19,38 +20,38 @@ use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY};
 /// What an empty node does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Ask again: the sentence says for whom or what it waits.
+    /// Probe again later. The text says what the node is waiting for.
     Wait(String),
-    /// Keep this map and hand it out: this node forms the cluster.
+    /// This node forms the cluster: store this map, then hand it out.
     Form(Box<ClusterMap>),
-    /// Keep this map: the cluster has formed with this node in it.
+    /// The cluster has formed with this node in it: store this map.
     Join(Box<ClusterMap>),
-    /// The cluster knows this node by the data folder `old_store`: ask it to take this empty one in its place
-    /// ([`super::replace`]).
+    /// The cluster knows this node by another data folder: ask it to accept the empty one instead ([`super::replace`]).
     Rejoin {
-        /// The folder that it knows; 0: the node is new, and has had none.
+        /// The store id in the map, or 0 for a new member that has never had a folder.
         old_store: u128,
-        /// What the cluster is called.
+        /// The name of the cluster.
         cluster: String,
     },
-    /// The cluster exists, and this node has no place in it: the sentence says why.
+    /// The cluster exists, but this node cannot join it. The text says why.
     Stranger(String),
 }
 
-/// What this node brings to the decision.
+/// This node's inputs to [`step`].
 #[derive(Debug, Clone, Copy)]
 pub struct Own<'a> {
-    /// Its id.
+    /// The node's id.
     pub id: &'a NodeId,
-    /// Its store id.
+    /// The store id of the node's data folder.
     pub store_id: u128,
-    /// A random number that becomes the cluster id if this node mints it.
+    /// A random number that becomes the cluster id if this node forms the cluster.
     pub cluster_id: u128,
-    /// The newest feature level that every node which has answered knows, and this one.
+    /// The highest feature level supported by this node and by every node that has answered.
     pub level: u16,
 }
 
-/// Decides from the answers of the other nodes (`None`: no answer).
+/// Decides an empty node's next step from the other nodes' answers to its probes. `None` means that a node did not
+/// answer.
 ///
 /// # Errors
 /// The config allows no placement.
@@ -59,6 +60,7 @@ pub fn step(
     own: Own<'_>,
     answers: &[(NodeId, Option<ProbeAck>)],
 ) -> Result<Step, PlaceError> {
+    // If any node already has a map, the cluster exists and must not be formed again.
     for (id, answer) in answers {
         let Some(answer) = answer.as_ref().filter(|a| !a.map.is_empty()) else { continue };
         return Ok(match ClusterMap::from_json(&answer.map) {
@@ -66,6 +68,7 @@ pub fn step(
             Ok(map) => join(own, map),
         });
     }
+    // Every node must answer: a silent one might belong to an existing cluster.
     let hash = config.hash();
     for (id, answer) in answers {
         match answer {
@@ -103,7 +106,7 @@ fn join(own: Own<'_>, map: ClusterMap) -> Step {
     }
 }
 
-/// The first map of a cluster: placement, replica ids from 1, epoch 1.
+/// Builds a cluster's first map, with epoch 1 and replica ids counted from 1.
 ///
 /// # Errors
 /// The config allows no placement.

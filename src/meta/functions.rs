@@ -1,4 +1,5 @@
-//! Changes of the libraries of functions. Each is made whole or not at all, and once however often it is sent.
+//! Applies changes to the function libraries in the cluster map. Each change is atomic, and takes effect once however
+//! often it is resent.
 
 use ringfort_wire::functions::{
     Action, Change, ChangeOutcome, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library, TOO_LARGE,
@@ -6,13 +7,14 @@ use ringfort_wire::functions::{
 use ringfort_wire::{ClusterMap, level};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Receipts that the map keeps. A change is sent again for a few seconds, mostly while no other one can be made.
+/// Number of recent outcomes that the map keeps for detecting resent changes. A change is resent for only a few
+/// seconds, and mostly while no other change can be made.
 const RECEIPTS_MAX: usize = 128;
 
-/// Makes a change or refuses it, and leaves a receipt that says which.
+/// Applies or rejects a change, and records the outcome in the map.
 ///
 /// # Errors
-/// It may have had a receipt that is gone.
+/// The feature level is too low, or the change is so old that its outcome may already have been dropped.
 pub(super) fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'static [u8]> {
     if map.feature_level < level::SCRIPTS {
         return Err(super::MALFORMED);
@@ -20,6 +22,7 @@ pub(super) fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'stat
     if map.functions().outcome(change.id).is_some() {
         return Ok(());
     }
+    // Without its outcome, a resent change looks like a new one. Refuse it rather than risk applying it twice.
     if change.known_epoch < map.functions().forgotten_epoch {
         return Err(
             b"-TRYAGAIN too many changes of the functions were made at once; nothing was changed\r\n",
@@ -41,7 +44,8 @@ pub(super) fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'stat
     Ok(())
 }
 
-/// The libraries after a change, or Redis's error. One whose code stays keeps its version, so that no partition logs it again.
+/// Returns the libraries after a change, or Redis's error text. A library whose code is unchanged keeps its version, so
+/// that no partition has to log it again.
 fn changed(present: &[Library], change: &Change, version: u64) -> Result<Vec<Library>, String> {
     let mut staying: BTreeMap<_, _> = present.iter().map(|library| (&library.name, library)).collect();
     let mut new = BTreeMap::new();
@@ -92,7 +96,7 @@ pub(crate) mod tests {
     use crate::meta::form::tests::sample_map;
     use ringfort_session::functions::{examine, named};
 
-    /// With the function `name`, which only reads, and `name_w`, which may write.
+    /// Builds a library with two functions: `name`, which is read-only, and `name_w`, which may write.
     pub(crate) fn library(name: &str, body: &str) -> Library {
         let code = format!(
             "#!lua name={name}\nlocal function f(keys) {body} end redis.register_function('{name}_w', f) \
@@ -103,7 +107,7 @@ pub(crate) mod tests {
         library
     }
 
-    /// Returns the change and its error.
+    /// Applies a new change, and returns it with its error, if any.
     pub(crate) fn make(
         map: &mut ClusterMap,
         action: Action,

@@ -1,10 +1,12 @@
-//! The meta group: membership, placement, epoch, replica ids - the one authority over the cluster map.
+//! The state machine of the meta group, the only authority over the cluster map: members, placement, epoch and replica
+//! ids.
 //!
 //! Its log holds two kinds of operations, both as JSON:
 //!
-//! - a [`Change`] names the epoch that it was made from; at any other epoch it does nothing, so that two operators, or a
-//!   leader and its successor, never overwrite each other (compare-and-set);
-//! - a [`MetaWrite`] is worked into whatever map there is when it is applied; doing it again changes nothing.
+//! - A [`Change`] replaces the whole map by compare-and-set. It names the epoch that it is based on and is refused at
+//!   any
+//!   other, so two operators, or a leader and its successor, never overwrite each other.
+//! - A [`MetaWrite`] edits whichever map is current when it is applied. It is idempotent, so it can be resent safely.
 
 pub(crate) mod addresses;
 pub mod down;
@@ -26,23 +28,23 @@ use ringfort_wire::{ClusterMap, MetaWrite, level};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A new map in place of the one at `expected_epoch` (0: in place of none).
+/// Replaces the whole cluster map, provided that its epoch is still `expected_epoch`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The epoch that the change was made from.
+    /// The epoch that the change is based on, or 0 if there is no map yet.
     pub expected_epoch: u64,
-    /// The map, with a higher epoch.
+    /// The new map. Its epoch must be greater than `expected_epoch`.
     pub map: ClusterMap,
 }
 
 impl Change {
-    /// The change as the body of a log operation.
+    /// Encodes the change as the body of a log operation.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("a change has only string keys and plain values")
     }
 }
 
-/// An operation of the log.
+/// A decoded operation of the meta group's log.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Operation {
@@ -66,7 +68,7 @@ impl MetaMachine {
         self.map.as_ref()
     }
 
-    /// The feature level at which operations are executed: that of the map, which is theirs to raise.
+    /// The feature level at which operations are applied. It is stored in the map, and raised by an operation.
     pub fn level(&self) -> u16 {
         self.map.as_ref().map_or(level::FIRST, |map| map.feature_level)
     }
@@ -75,7 +77,7 @@ impl MetaMachine {
         self.map.as_ref().map_or(0, |m| m.epoch)
     }
 
-    /// Applies one entry; `answer` gets `+OK` or an error for each change in it.
+    /// Applies one log entry, and calls `answer` with the position and the reply (`+OK` or an error) of each operation.
     ///
     /// # Errors
     /// The entry is malformed.
@@ -94,7 +96,8 @@ impl MetaMachine {
                 continue;
             }
             let epoch = self.epoch();
-            // Every replica judges the same bytes, so all refuse alike; an error would stop them all for ever.
+            // A malformed operation is refused, and is not an error of `apply`. Every replica parses the same bytes, so
+            // an error would stop all of them for good.
             let outcome = match serde_json::from_slice(op.body) {
                 Ok(Operation::Change(change)) => self.change(*change),
                 Ok(Operation::Write(MetaWrite::Set(pairs))) => self.set(pairs, entry.log_time_ms),
@@ -150,8 +153,11 @@ impl MetaMachine {
                 }
                 Err(_) => Err(MALFORMED),
             };
+            // Any operation may allow the next replica move or require a deputy leader, so derive both from the map
+            // now.
             if let Some(map) = &mut self.map {
                 moves::advance(map);
+                // A changed map needs a new epoch, unless this operation has already raised it.
                 if drain::deputize(map) && map.epoch == epoch {
                     map.epoch += 1;
                 }
@@ -170,7 +176,8 @@ impl MetaMachine {
         }
     }
 
-    /// Names and values are not judged here: versions know different settings, but apply alike.
+    /// Merges `pairs` into the settings. Names and values are not validated here, because versions that know different
+    /// settings must still apply the entry identically.
     fn set(&mut self, pairs: BTreeMap<String, String>, log_time_ms: u64) -> Result<(), &'static [u8]> {
         let map = self.map.as_mut().ok_or(NO_MAP)?;
         let mut settings = map.settings.clone();
@@ -211,7 +218,7 @@ impl MetaMachine {
     }
 
     fn worker_ports(&mut self, node: &NodeId, ports: Option<WorkerPorts>) -> Result<(), &'static [u8]> {
-        // Below that level the answer is that of a version which cannot read the change.
+        // Below this level, reply exactly like an older version that cannot parse the operation.
         if self.level() < level::TRANSACTIONS || ports.is_some_and(|ports| ports.workers == 0) {
             return Err(MALFORMED);
         }
@@ -249,33 +256,34 @@ impl MetaMachine {
         self.map.as_ref().map_or_else(|| b"null".to_vec(), ClusterMap::to_json)
     }
 
-    /// Begins a snapshot of the present state.
+    /// Starts a snapshot of the current state.
     pub fn snapshot_begin(&mut self) {
         self.pending_snapshot = Some(self.encode());
     }
 
-    /// Appends the whole snapshot; it has a few megabytes at most.
+    /// Appends the whole snapshot to `out`, a few megabytes at most. Always returns `true`, meaning that it is
+    /// complete.
     pub fn snapshot_next(&mut self, out: &mut Vec<u8>) -> bool {
         out.extend_from_slice(&self.pending_snapshot.take().unwrap_or_default());
         true
     }
 
-    /// Gives the snapshot up.
+    /// Discards the snapshot in progress.
     pub fn snapshot_abort(&mut self) {
         self.pending_snapshot = None;
     }
 
-    /// Reads a snapshot.
+    /// Builds the state machine from a snapshot.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The snapshot is malformed.
     pub fn restore(bytes: &[u8]) -> Result<Self, String> {
         let map = (bytes != b"null").then(|| ClusterMap::from_json(bytes)).transpose();
         Ok(Self { map: map.map_err(|e| format!("snapshot of the meta group: {e}"))?, pending_snapshot: None })
     }
 }
 
-/// Ascending partitions for people: `partition 3`, `partitions 0-3, 7`.
+/// Formats ascending partition numbers for messages: `partition 3`, `partitions 0-3, 7`.
 pub(crate) fn partitions_named(partitions: &[u16]) -> String {
     let mut runs: Vec<(u16, u16)> = Vec::new();
     for &number in partitions {
@@ -431,7 +439,8 @@ mod tests {
             assert!(is_done(&mut machine, &builder.finish_at(1, 0, 0)));
             assert_eq!((machine.level(), machine.epoch()), (2, epoch));
         }
-        // Version 0.1.0 reads the one and stops at the other, with words that its user sees.
+        // Version 0.1.0 can read the first map. It rejects the raised one with an error that says which version is
+        // needed.
         #[derive(Debug, Deserialize)]
         struct OldMap {
             feature_level: u16,

@@ -1,30 +1,32 @@
-//! How a change of the members is carried out: by the state machine of the meta group itself.
+//! Carries out membership changes, by moving replicas between nodes a few at a time.
 //!
-//! Nobody coordinates. A group whose replicas are not where they are to be has a `target` in the map. After every
-//! operation of the meta group's log [`advance`] looks at the map alone and gives groups their next seats, a bounded number
-//! at a time; the groups' own leaders carry that out ([`crate::shard::membership`]) and report what is done, which is the
-//! next operation. So the plan is replicated with the map, there is nothing that a crash could interrupt, and two leaders
-//! of the meta group cannot disagree.
+//! There is no coordinator. A group whose replicas are not yet where they belong has a `target` in the map. After every
+//! operation in the meta group's log, [`advance`] gives a bounded number of groups their next seats, based on the map
+//! alone. Each group's leader changes the Raft configuration to match ([`crate::shard::membership`]) and reports the
+//! result, which is the next operation. The plan is thus replicated with the map: a crash cannot interrupt it, and two
+//! leaders of the meta group cannot disagree about it.
 //!
 //! ```text
-//! Apply    --> members, targets           groups that differ have a `target`; nodes that are not wanted are `is_leaving`
-//! Replace  --> a new node has a folder    only then is anything moved to it
-//! advance  --> seats                      one replica of a group is exchanged for one on another node, then the next
-//! Arrived, Left --> the group is settled  it may go on, or is where it is to be
-//! advance  --> the end                    no group has a target: nodes that leave are forgotten
-//! Abort    --> targets                    the same way back, from wherever it is
-//! Down     --> targets                    the same without the nodes that are down ([`super::down`])
+//! Apply         --> members, targets   groups that must change get a `target`; removed nodes are `is_leaving`
+//! Replace       --> a new node joined  replicas move to a node only once its data folder is known
+//! advance       --> seats              one replica of a group is exchanged for one on another node
+//! Arrived, Left --> group is settled   it takes its next step, or has reached its target
+//! advance       --> end of the change  no group has a target; leaving nodes are removed from the map
+//! Abort         --> targets            groups are aimed back at their original placement
+//! Down          --> targets            groups are aimed away from the nodes that are down (see `down`)
 //! ```
 //!
-//! A node that is lost holds nothing up. When a group waits for a replica on a node where none is to be any more, because
-//! another change or an abort came meanwhile, [`advance`] turns the exchange round. The seat goes back to the replica that
-//! was to give it up, under its old id, for that one runs still and may vote still. Or it goes on to a new one, where the
-//! old one is not wanted either. Who votes only the group's log says: if the old replica has left already, its leader
-//! reports that, and the node gets a new one. So no id is taken in twice.
+//! A lost node does not block a change. If a group is waiting for a replica on a node that a later change or an abort
+//! has removed from its target, [`advance`] redirects the exchange. The seat returns to the outgoing replica under its
+//! old id, because that replica is still running and may still vote. If the outgoing replica is not wanted either, the
+//! seat goes to a new one. Only the group's own log says who votes: if the old replica has already been removed, the
+//! leader reports that and the node gets a new replica. So no replica id is ever added to a group twice.
 //!
-//! Bounds: a node receives or sends, as the leader of what others receive, at most so many replicas at a time as the config
-//! file says (`moves_at_once`); one replica of a group moves at a time, but replicas that only come, or only go, do so
-//! together. Which begin first: `moves/room.rs`.
+//! # Limits
+//!
+//! A node takes part in at most `moves_at_once` transfers at a time, as the receiver or as the sending leader. A group
+//! exchanges one replica at a time, but pure additions or pure removals happen together. `moves/room.rs` chooses which
+//! moves start first.
 
 mod room;
 
@@ -42,10 +44,10 @@ pub(crate) use room::seeder;
 
 type Refused = &'static [u8];
 
-/// Takes a change of the members.
+/// Applies a membership change: records the new members, and sets each group's target.
 ///
 /// # Errors
-/// An error reply: it was planned from an older map, or contradicts itself.
+/// An error reply if the change is inconsistent, or was planned before another membership change.
 pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), Refused> {
     check(map, wanted)?;
     let placed = core::iter::once(&wanted.meta).chain(&wanted.partitions);
@@ -53,12 +55,15 @@ pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), Ref
         && wanted.moving == map.moving
         && map.nodes.iter().filter(|node| !node.is_leaving).map(member_of).eq(wanted.nodes.iter().cloned())
         && map.all_groups().zip(placed.clone()).all(|((_, group), seats)| aim_of(group) == *seats);
+    // Check for a repeat before checking the epoch: the first copy of a resent change has already raised
+    // `planned_epoch`.
     if is_same {
         return Ok(());
     }
     if wanted.planned_epoch != map.planned_epoch {
         return Err(b"-ERR the members have changed meanwhile; plan again\r\n");
     }
+    // If a change is already in progress, keep its starting point, which is where an abort returns to.
     let first = map.change.take().unwrap_or_else(|| new_change(map, at_ms));
     set_members(map, &wanted.nodes, wanted.replicas);
     map.moving = wanted.moving;
@@ -68,11 +73,11 @@ pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), Ref
     Ok(())
 }
 
-/// Takes the judgement who is down, and has the groups be elsewhere meanwhile: a change of its own, or a part of the one
-/// that is under way.
+/// Records which nodes are down, and aims the groups at the placement that avoids them. This starts a repair, or
+/// becomes part of the change in progress.
 ///
 /// # Errors
-/// An error reply: it was planned from an older map, or contradicts itself.
+/// An error reply if the placement is inconsistent, or was planned before another membership change.
 pub fn down(map: &mut ClusterMap, wanted: &Down, at_ms: u64) -> Result<(), Refused> {
     let is_member = |id: &NodeId| map.node(id).is_some_and(|node| !node.is_leaving);
     check_places(map, &wanted.meta, &wanted.partitions, is_member)?;
@@ -92,12 +97,12 @@ pub fn down(map: &mut ClusterMap, wanted: &Down, at_ms: u64) -> Result<(), Refus
         map.change = Some(MapChange { total, ..change });
         is_news = true;
     }
-    // Nobody wished it: what somebody plans now is planned well enough.
+    // Leave `planned_epoch` alone: no operator asked for this, and it must not invalidate a plan being made now.
     map.epoch += u64::from(is_news);
     Ok(())
 }
 
-/// A change of what there is now.
+/// Creates the record of a change, saving the current members and settings for a later abort.
 fn new_change(map: &ClusterMap, at_ms: u64) -> MapChange {
     MapChange {
         at_ms,
@@ -110,10 +115,10 @@ fn new_change(map: &ClusterMap, at_ms: u64) -> MapChange {
     }
 }
 
-/// Gives the change up that is under way: its way back is a change as well.
+/// Aborts the membership change in progress. Moving the replicas back is carried out like any other change.
 ///
 /// # Errors
-/// An error reply: there is none.
+/// An error reply if no change is in progress, or if it is an automatic repair.
 pub fn abort(map: &mut ClusterMap) -> Result<(), Refused> {
     let Some(mut change) = map.change.take_if(|change| !change.is_repair) else {
         return Err(match map.change {
@@ -121,6 +126,7 @@ pub fn abort(map: &mut ClusterMap) -> Result<(), Refused> {
             Some(_) => b"-ERR what moves, moves because a node is down or came back: nobody asked for it\r\n",
         });
     };
+    // A repeated abort changes nothing.
     let is_first = !core::mem::replace(&mut change.is_abort, true);
     let members: Vec<Member> = change.nodes.iter().filter(|node| !node.is_leaving).map(member_of).collect();
     let replicas = change.replicas;
@@ -138,7 +144,7 @@ pub fn abort(map: &mut ClusterMap) -> Result<(), Refused> {
     Ok(())
 }
 
-/// Replicas that vote now.
+/// Records that new or returning replicas have become voters. `replicas` lists their ids by group id.
 pub fn arrived(map: &mut ClusterMap, replicas: &[(u16, Vec<u64>)]) {
     let mut is_changed = false;
     for (id, replicas) in replicas {
@@ -152,8 +158,8 @@ pub fn arrived(map: &mut ClusterMap, replicas: &[(u16, Vec<u64>)]) {
     map.epoch += u64::from(is_changed);
 }
 
-/// Gives groups their next seats, a bounded number of new ones for each node that receives or sends, and ends the change
-/// when every group is where it is to be.
+/// Starts as many replica moves as the limit per node allows, and ends the change once every group has reached its
+/// target.
 pub fn advance(map: &mut ClusterMap) {
     if map.change.is_none() {
         return;
@@ -169,11 +175,13 @@ pub fn advance(map: &mut ClusterMap) {
     }
 }
 
-/// `epoch`: that of the map in which groups have their next seats.
+/// Gives groups their next seats, and returns whether the map changed. `epoch` is the epoch that the changed map will
+/// have.
 fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
     let mut room = MoveCapacity::of(map);
     let mut is_changed = false;
     let mut exchanges = Vec::new();
+    // Collect the possible next steps of settled groups, and redirect unsettled ones whose target has changed.
     for (at, group) in groups_mut(map).enumerate() {
         let Some(target) = group.target.clone().filter(|_| !group.is_recovering()) else { continue };
         if group.is_settled() {
@@ -190,6 +198,7 @@ fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
             is_changed = true;
         }
     }
+    // Start the steps for which both the sending and the receiving node have capacity.
     let begun = room.begin(exchanges);
     is_changed |= !begun.is_empty();
     let mut groups: Vec<&mut MapGroup> = groups_mut(map).collect();
@@ -203,8 +212,8 @@ fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
     is_changed
 }
 
-/// Gives a group its next seats. When its leader loses its own, another one is to lead: who is wanted in the end, or who
-/// has a seat already.
+/// Sets a group's seats. If the preferred leader loses its seat, the target's leader takes over if it has one, and
+/// otherwise the first seat.
 fn seat(group: &mut MapGroup, target: &Seats, mut seats: Vec<MapSeat>) {
     let is_seated = |node: &NodeId| seats.iter().any(|seat| seat.node == *node);
     if !is_seated(&group.leader) {
@@ -219,17 +228,20 @@ fn seat(group: &mut MapGroup, target: &Seats, mut seats: Vec<MapSeat>) {
     group.set_seats(seats);
 }
 
-/// The seats of a group that is not settled when the replicas that it waits for, or that it gives seats up for, are not
-/// wanted any more, as far as others can have them now; `None`: nothing is to be turned round.
+/// Redirects an unsettled group whose target has changed in the middle of an exchange.
+///
+/// Seats on nodes outside the target go back to outgoing replicas, or to new replicas as far as nodes have capacity.
+/// Returns the new seats, or `None` if nothing changes.
 fn turned(group: &MapGroup, target: &Seats, room: &mut MoveCapacity) -> Option<Vec<MapSeat>> {
     let is_wanted = |seat: &MapSeat| target.replicas.contains(&seat.node);
     let (mut seats, mut strays): (Vec<MapSeat>, Vec<MapSeat>) =
         group.seats.iter().cloned().partition(is_wanted);
+    // Strays are seats outside the target. Give up first those that are not yet known to vote.
     strays.sort_by_key(|seat| !group.is_unproven(seat.replica));
     let mut strays = VecDeque::from(strays);
     let is_missing = |seats: &[MapSeat], node: &NodeId| seats.iter().all(|seat| seat.node != *node);
     let mut is_changed = false;
-    // Who gives a seat up, and is wanted back, needs no state.
+    // Prefer outgoing replicas that are wanted again: they need no transfer of state.
     let leaves = |seat: &&MapSeat| !group.lost.contains(&seat.replica);
     for old in group.leaving.iter().filter(leaves).filter(|seat| is_wanted(seat)) {
         let is_vacant = seats.len() + strays.len() < target.replicas.len();
@@ -240,7 +252,7 @@ fn turned(group: &MapGroup, target: &Seats, room: &mut MoveCapacity) -> Option<V
     }
     // Two replicas of one group cannot run on one node.
     let is_taken = |node: &NodeId| group.leaving.iter().filter(leaves).any(|seat| seat.node == *node);
-    // A group that shrinks waits for those that stay: one of them may be lost, and of two it needs both.
+    // A shrinking group depends on the replicas that stay. One of them may be lost, and a group of two needs both.
     let shrinks = group.leaving.len() > 1 || group.seats.len() < 3;
     let is_shrinking = shrinks && group.joining.is_empty() && group.returned.is_empty();
     while let Some(stray) = strays.front() {
@@ -256,17 +268,18 @@ fn turned(group: &MapGroup, target: &Seats, room: &mut MoveCapacity) -> Option<V
         strays.pop_front();
         is_changed = true;
     }
+    // Keep the remaining strays until every node of the target has a seat.
     if target.replicas.iter().any(|node| is_missing(&seats, node)) {
         seats.extend(strays);
     }
     is_changed.then_some(seats)
 }
 
-/// Nodes that left have no replica any more: the map forgets them, and what it was before.
+/// Ends the change: removes the leaving nodes, which hold no replicas any more, and forgets the earlier placement.
 fn end(map: &mut ClusterMap) {
     let before = map.change.take().map_or_else(Vec::new, |change| change.nodes);
     let left = map.nodes.iter().filter(|node| node.is_leaving).map(|node| node.id.clone());
-    // One that came with a change that was given up may come again.
+    // Retire only the ids of earlier members. A node that was added by an aborted change may be added again.
     map.former_nodes.extend(left.filter(|id| before.iter().any(|node| node.id == *id)));
     while map.former_nodes.len() > FORMER_NODES_MAX {
         map.former_nodes.pop_first();
@@ -277,12 +290,12 @@ fn end(map: &mut ClusterMap) {
     }
 }
 
-/// Where a group is to be in the end.
+/// Returns a group's final placement: its target if it has one, otherwise its current seats.
 pub fn aim_of(group: &MapGroup) -> Seats {
     group.target.clone().unwrap_or_else(|| group.placed())
 }
 
-/// Aims every group, in the order of their ids. Returns how many replicas some node has to receive.
+/// Sets every group's target from `placed`, in order of group id. Returns the number of replicas to be transferred.
 fn aim_all<'a>(map: &mut ClusterMap, placed: impl Iterator<Item = &'a Seats>) -> u32 {
     let mut total = 0;
     for (group, seats) in groups_mut(map).zip(placed) {
@@ -295,19 +308,21 @@ fn aim_all<'a>(map: &mut ClusterMap, placed: impl Iterator<Item = &'a Seats>) ->
 fn aim(group: &mut MapGroup, seats: Seats) {
     let placed = group.placed();
     let is_there = placed == seats;
+    // Save only the first placement, so that an abort undoes several changes in a row.
     if !is_there && group.before.is_none() {
         group.before = Some(placed);
     }
     group.target = (!is_there).then_some(seats);
 }
 
-/// Replicas that the group still has to take in.
+/// Number of nodes in the group's target that have no seat yet.
 pub fn received(group: &MapGroup) -> u32 {
     let Some(target) = &group.target else { return 0 };
     let missing = target.replicas.iter().filter(|node| group.replica_on(node).is_none()).count();
     u32::try_from(missing).unwrap_or(u32::MAX)
 }
 
+/// Replaces the map's members with `wanted`. Removed nodes stay in the map, marked as leaving, until the change ends.
 fn set_members(map: &mut ClusterMap, wanted: &[Member], replicas: u16) {
     map.replicas = replicas;
     let mut nodes: Vec<MapNode> = Vec::new();
@@ -340,18 +355,19 @@ pub(super) fn member_of(node: &MapNode) -> Member {
     Member { id, client, peer, weight, zone }
 }
 
+/// Raises the epoch, and invalidates all plans that were made before.
 fn planned(map: &mut ClusterMap) {
     map.epoch += 1;
     map.planned_epoch = map.epoch;
 }
 
-/// The meta group, then the partitions: index = group id.
+/// Iterates over the meta group and then the partitions, so that the position equals the group id.
 fn groups_mut(map: &mut ClusterMap) -> impl Iterator<Item = &mut MapGroup> {
     core::iter::once(&mut map.meta).chain(&mut map.groups)
 }
 
-/// What every replica of the meta group must be sure of before it takes a change. That an id is not given twice is for the
-/// sake of people, and seen to when a change is planned; replicas never have the same id.
+/// Validates a change before it is applied. Reuse of a node id is checked only during planning: it would confuse
+/// operators, but is safe because replica ids are never reused.
 fn check(map: &ClusterMap, wanted: &Apply) -> Result<(), Refused> {
     if !wanted.nodes.windows(2).all(|pair| pair[0].id < pair[1].id) {
         return Err(b"-ERR the members are not in the order of their ids\r\n");

@@ -1,18 +1,17 @@
-//! What it takes to make the cluster what a config file says: one pure step from the committed map and the wanted
-//! membership to a [`Plan`].
+//! Plans a membership change: a pure function from the committed map and the membership in a config file to a [`Plan`].
 //!
 //! ```text
 //! map (epoch) ---\
 //! wanted ---------+--> changes -> placement (ringfort_ring: exact, the fewest moves) -> moves -> cost, warnings
-//! facts ---------/         \--> refusals: nothing is planned
+//! observed ------/         \--> refusals: nothing is planned
 //! ```
 //!
-//! The plan is of one epoch: who carries it out compares that with the map's, and plans again when they differ.
-//! [`ObservedCluster`] are what was heard of the groups and nodes a moment ago. Placement and moves depend on map and wish alone; facts
-//! only price them and can refuse them.
+//! A plan is valid for one epoch. The caller compares it with the map's, and plans again if they differ.
+//! [`ObservedCluster`] holds what the groups and nodes reported a moment ago. The placement and the moves depend only
+//! on the map and the wanted membership; observations serve to estimate the cost and to refuse unsafe plans.
 //!
-//! A preferred leader that an operator chose (`ringfort transfer`) stays until nodes or weights change: only then are
-//! leaders divided anew.
+//! A preferred leader chosen with `ringfort transfer` is kept until nodes or weights change. Only then are leaders
+//! rebalanced.
 
 mod check;
 mod cost;
@@ -31,41 +30,41 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use cost::{Cost, Load, NodeChange, NodePlan};
 
-/// Most ids of nodes that left which a cluster remembers.
+/// Maximum number of removed nodes whose ids the cluster remembers.
 pub const FORMER_NODES_MAX: usize = 4096;
 
-/// Who is to be a member, and how: what a config file proposes and a map has.
+/// A cluster's members and replication settings, as proposed by a config file or as recorded in a map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
     /// Name of the cluster.
     pub name: String,
-    /// P.
+    /// Number of partitions.
     pub partitions: PartitionCount,
     /// Replicas of each partition.
     pub replicas: u16,
     /// Whether an acknowledged write is on disk.
     pub fsync: bool,
-    /// How replicas are moved.
+    /// Limits and timing of replica moves.
     pub moving: Moving,
     /// The nodes.
     pub nodes: BTreeMap<NodeId, Member>,
 }
 
-/// A wanted node.
+/// A node in a wanted membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Where Redis clients reach it.
+    /// The node's address for Redis clients.
     pub client: String,
-    /// Where nodes and proxies reach it.
+    /// The node's address for other nodes and proxies.
     pub peer: String,
-    /// Its share.
+    /// The node's relative share of the replicas.
     pub weight: u32,
-    /// Its failure domain.
+    /// The node's failure domain.
     pub zone: String,
 }
 
 impl Wanted {
-    /// What a config file proposes.
+    /// Returns the membership that a config file proposes.
     pub fn of_config(config: &Config) -> Self {
         let member = |n: &crate::config::NodeConfig| Member {
             client: n.told_client(),
@@ -83,7 +82,7 @@ impl Wanted {
         }
     }
 
-    /// What the cluster has.
+    /// Returns the membership recorded in a map, without the nodes that are leaving.
     pub fn of_map(map: &ClusterMap) -> Self {
         let member = |n: &ringfort_wire::map::MapNode| Member {
             client: n.client.clone(),
@@ -101,7 +100,7 @@ impl Wanted {
         }
     }
 
-    /// The nodes as the placement sees them.
+    /// Returns the nodes as input for the placement algorithm.
     pub fn specs(&self) -> Vec<NodeSpec> {
         let spec =
             |(id, n): (&NodeId, &Member)| NodeSpec { id: id.clone(), weight: n.weight, zone: n.zone.clone() };
@@ -109,58 +108,58 @@ impl Wanted {
     }
 }
 
-/// What was heard of the cluster.
+/// The state that the cluster's groups and nodes recently reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObservedCluster {
-    /// Of each partition, in order.
+    /// The state of each partition, in order.
     pub partitions: Vec<ObservedGroup>,
-    /// Of the meta group.
+    /// The state of the meta group.
     pub meta: ObservedGroup,
-    /// Of nodes; one that is not here was not asked.
+    /// The state of each node. A node that is missing was not asked.
     pub nodes: BTreeMap<NodeId, ObservedNode>,
 }
 
-/// What its leader says of a group.
+/// A group's state as reported by its leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObservedGroup {
-    /// The node that leads; `None`: nobody is known to.
+    /// The leading node, or `None` if no leader is known.
     pub leader: Option<NodeId>,
-    /// Nodes whose replicas answer and hold what the leader holds, but for what is on its way.
+    /// Nodes whose replicas respond and are up to date, apart from entries in flight.
     pub live: BTreeSet<NodeId>,
-    /// Keys.
+    /// Number of keys.
     pub keys: u64,
-    /// Logical bytes.
+    /// Logical size of the data in bytes.
     pub bytes: u64,
 }
 
 impl ObservedGroup {
-    /// Bytes that a new replica is sent.
+    /// Size of the snapshot that a new replica receives.
     fn snapshot_bytes(&self) -> u64 {
         ringfort_store::snapshot_bytes(self.keys, self.bytes)
     }
 }
 
-/// What a node says of itself.
+/// A node's state as reported by the node itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ObservedNode {
-    /// Whether it answers.
+    /// Whether the node answered.
     pub is_up: bool,
-    /// Its workers.
+    /// Number of worker threads, if known.
     pub workers: Option<u16>,
-    /// Memory of its machine, bytes.
+    /// Memory of the node's machine in bytes, if known.
     pub memory_bytes: Option<u64>,
 }
 
-/// One difference between what is wanted and what is.
+/// One difference between the current and the wanted membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Difference {
-    /// The node; `None`: the whole cluster.
+    /// The node concerned, or `None` for a setting of the whole cluster.
     pub node: Option<NodeId>,
-    /// The key of the config file; `node` when the node itself comes or goes.
+    /// The key in the config file, or `node` if a whole node is added or removed.
     pub key: &'static str,
-    /// What it is; `None`: the node is new.
+    /// The current value, or `None` if the node is being added.
     pub from: Option<String>,
-    /// What it is to be; `None`: the node leaves.
+    /// The wanted value, or `None` if the node is being removed.
     pub to: Option<String>,
 }
 
@@ -169,60 +168,60 @@ pub struct Difference {
 pub struct LeaderChange {
     /// The partition.
     pub partition: PartitionId,
-    /// The node that is to lead now.
+    /// The current preferred leader.
     pub from: NodeId,
-    /// The node that is to lead then.
+    /// The new preferred leader.
     pub to: NodeId,
 }
 
-/// Why nothing is planned.
+/// A reason why a change cannot be planned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// What in the file causes it.
+    /// The part of the config file that causes the refusal.
     pub place: Place,
-    /// A sentence.
+    /// The explanation for the operator.
     pub text: String,
-    /// Whether it may be gone in a moment: everybody answers, and is just catching up or electing a leader.
+    /// Whether a retry may succeed soon: all nodes answer, and are only catching up or electing a leader.
     pub may_pass: bool,
 }
 
 impl Refusal {
-    /// One that stays.
+    /// Creates a refusal that a retry will not resolve.
     fn new(place: Place, text: String) -> Self {
         Self { place, text, may_pass: false }
     }
 }
 
-/// How the cluster becomes what is wanted.
+/// The steps that take the cluster to the wanted membership, and their cost.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Plan {
-    /// The epoch of the map that it was made from.
+    /// The epoch of the map that the plan is based on.
     pub epoch: u64,
-    /// What differs.
+    /// The differences between the current and the wanted membership.
     pub changes: Vec<Difference>,
-    /// Replicas that change node, come or go, ordered by partition.
+    /// Replicas that are moved, added or removed, ordered by partition.
     pub moves: Vec<Move>,
     /// Preferred leaders that change.
     pub leaders: Vec<LeaderChange>,
-    /// Replicas of the meta group that do.
+    /// Replicas of the meta group that are moved, added or removed.
     pub meta_moves: Vec<MetaMove>,
-    /// Replicas that some node has to receive.
+    /// Number of replicas that must be transferred.
     pub replicas_moved: usize,
-    /// The fewest that any fair placement makes a node receive.
+    /// The fewest transfers that any balanced placement would need.
     pub minimum: usize,
     /// How many preferred leaders change.
     pub leader_changes: usize,
-    /// What it costs.
+    /// The estimated cost.
     #[serde(flatten)]
     pub cost: Cost,
     /// Each node before and after, ordered by id.
     pub nodes: Vec<NodePlan>,
-    /// What an operator should know before.
+    /// Warnings to show the operator before the plan is applied.
     pub warnings: Vec<String>,
-    /// Where every replica and preferred leader is then.
+    /// The resulting placement of all partitions' replicas and preferred leaders.
     #[serde(skip)]
     pub placement: Placement,
-    /// The same of the meta group.
+    /// The resulting placement of the meta group.
     #[serde(skip)]
     pub meta: Seats,
 }
@@ -230,9 +229,9 @@ pub struct Plan {
 /// One replica of the meta group that changes node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct MetaMove {
-    /// The node that gives it up; `None` when a replica is added.
+    /// The node that loses the replica, or `None` if one is only added.
     pub from: Option<NodeId>,
-    /// The node that takes it; `None` when one is dropped.
+    /// The node that receives the replica, or `None` if one is only removed.
     pub to: Option<NodeId>,
 }
 
@@ -245,7 +244,8 @@ impl Plan {
             && self.meta_moves.is_empty()
     }
 
-    /// What the meta group is asked for, so that it is carried out. It was planned of `map`, for what is `wanted`.
+    /// Builds the request that asks the meta group to carry out this plan. `map` and `wanted` must be those that it was
+    /// planned from.
     pub fn request(&self, map: &ClusterMap, wanted: &Wanted) -> Apply {
         let member = |(id, node): (&NodeId, &Member)| meta::Member {
             id: id.clone(),
@@ -265,10 +265,10 @@ impl Plan {
     }
 }
 
-/// Plans how the cluster of `map` becomes what is wanted.
+/// Plans the change from the cluster in `map` to the wanted membership.
 ///
 /// # Errors
-/// It must not: every reason.
+/// The reasons why the change is not allowed, or not safe right now.
 pub fn plan(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Result<Plan, Vec<Refusal>> {
     let refusals = check::identity(map, wanted);
     if !refusals.is_empty() {
@@ -276,13 +276,14 @@ pub fn plan(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Re
     }
     let now = placement_of(map);
     let (specs, partitions) = (wanted.specs(), wanted.partitions);
-    // What is down gets its share when it is back.
+    // Place nothing on nodes that are down. They get their share when they return.
     let is_down = |id: &NodeId| map.node(id).is_some_and(|node| node.is_down);
     let specs = usable_nodes(&specs, wanted.replicas, is_down).unwrap_or(specs);
     let refuse = |error: PlaceError| vec![Refusal::new(Place::File, error.to_string())];
     let mut next = place(Some(&now), &specs, partitions, wanted.replicas).map_err(refuse)?;
     let minimum = minimum_moves(&now, &specs, partitions, wanted.replicas).map_err(refuse)?;
     let is_same_replicas = |(a, b): (&Seats, &Seats)| a.replicas == b.replicas;
+    // If neither weights nor replicas change, keep the preferred leaders, which an operator may have chosen.
     if weights(&Wanted::of_map(map)) == weights(wanted)
         && now.partitions.iter().zip(&next.partitions).all(is_same_replicas)
     {
@@ -322,7 +323,7 @@ pub fn plan(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Re
     })
 }
 
-/// The placement that a map wants: where a change that is under way ends, if one is.
+/// Returns the placement that the map is heading for: the current one, or the result of the change in progress.
 pub fn placement_of(map: &ClusterMap) -> Placement {
     Placement { partitions: map.groups.iter().map(aim_of).collect() }
 }
@@ -331,8 +332,10 @@ fn weights(wanted: &Wanted) -> BTreeMap<&NodeId, u32> {
     wanted.nodes.iter().map(|(id, node)| (id, node.weight)).collect()
 }
 
-/// Where the replicas of the meta group are to be: on 1 node of fewer than 3, on 3 of fewer than 5, else on 5; rather on
-/// nodes with a weight, then in distinct zones, then where they are, then by id. `nodes` is not empty.
+/// Places the meta group's replicas: 1 in a cluster of up to two nodes, 3 with up to four, and 5 otherwise.
+///
+/// It prefers nodes with a non-zero weight, then distinct zones, then nodes that already have a replica, then low ids.
+/// `nodes` must not be empty.
 pub fn meta_seats(now: Option<&Seats>, nodes: &[NodeSpec]) -> Seats {
     let size = match nodes.len() {
         0..3 => 1,
@@ -357,7 +360,7 @@ pub fn meta_seats(now: Option<&Seats>, nodes: &[NodeSpec]) -> Seats {
     Seats { replicas, leader }
 }
 
-/// What differs between two memberships, of the cluster first, then node by node.
+/// Lists the differences between two memberships: cluster settings first, then node by node.
 fn differences(now: &Wanted, wanted: &Wanted) -> Vec<Difference> {
     let mut all = Vec::new();
     let mut note = |node: Option<&NodeId>, key, from: String, to: String| {

@@ -1,49 +1,55 @@
-//! How a group starts anew when a majority of its replicas cannot be trusted.
+//! Restarts a group when a majority of its replicas can no longer be trusted.
 //!
-//! In `buffered` a machine that stops unplanned loses what it had not synced, up to a second of it. Its replicas have
-//! acknowledged what they may not hold any more, and must not vote or acknowledge again: they are **suspect** and stand
-//! aside, for good. What follows is the map's to say:
+//! With `buffered` durability, a machine that crashes loses up to a second of unsynced log. Its replicas may have
+//! acknowledged entries that they no longer hold, so they must never vote or acknowledge again. They are **suspect**,
+//! and are quarantined for good. The map decides what happens next:
 //!
 //! ```text
-//! few are suspect:    the others have a leader, which sees them in the map -- Reseat -->  each seat goes to a new
-//!                     replica, which is seeded as one whose folder was lost ([`super::replace`])
-//! too many are:       replicas without a leader stand aside as well (their logs are whole); when all have said where
-//!                     their logs end - or, after a minute, a majority of them - the one whose log ends last goes on:
-//!                     its node makes a snapshot of all it has, and founds the next incarnation alone with it; the
-//!                     others are new replicas and are seeded from it
+//! a minority is suspect:  the other replicas have a leader, which sees the suspects in the map and sends Reseat;
+//!                         each seat goes to a new replica, seeded as after a lost folder (see `replace`)
+//! too many are suspect:   the leaderless replicas are quarantined too, although their logs are intact; once all
+//!                         have reported where their logs end (or a majority, after a minute), the one with the
+//!                         most up-to-date log becomes the recovery source; its node snapshots all that it has,
+//!                         and founds the next incarnation alone; the others are new replicas, seeded from it
 //! ```
 //!
-//! Standing aside is durable before it is said, and final for the replica id. So what was heard cannot change afterwards,
-//! and of an incarnation whose end is decided no replica can acknowledge anything. The log that ends last - by term, then
-//! index - holds everything that was committed and is left, as in an election.
+//! Quarantine is made durable before it is reported, and is final for that replica id. So a report cannot become
+//! outdated, and once the end of an incarnation is decided, none of its replicas can acknowledge anything. As in an
+//! election, the most up-to-date log (by term, then index) holds every committed entry that has survived.
 
 use ringfort_wire::map::{MapGroup, MapQuarantine, MapRecovery, MapSeat};
 use ringfort_wire::{ClusterMap, GroupId, QuarantineReport};
 
-/// Time after an operator's word in which replicas can say where their logs end, ms: twice what they need to stand aside.
+/// How long replicas have to report their logs after an operator accepts data loss. This is twice the time that they
+/// need to quarantine themselves.
 pub const LOSS_ACCEPTED_MS: u64 = 15_000;
 
-/// The index after which the log of an incarnation begins. No earlier incarnation reaches it, so that an index - and a
-/// session's id, which is made of it - never means two things, even if the end of a history was lost.
+/// Returns the index after which an incarnation's log starts.
+///
+/// No earlier incarnation reaches it. So a log index, and a session id derived from one, is never reused, even if the
+/// tail of the log was lost.
 pub const fn first_index(incarnation: u32) -> u64 {
     (incarnation.saturating_sub(1) as u64) << INCARNATION_SHIFT
 }
 
-/// The bits of an index from this one on count how often its group has started anew.
+/// The bits of a log index from this one upwards count how often the group has been restarted.
 pub const INCARNATION_SHIFT: u32 = 40;
 
-/// Notes replicas that stand aside; groups of which all have been heard start anew.
+/// Records quarantined replicas in the map, and restarts each group that has lost its majority once all its replicas
+/// have reported.
 pub fn record_quarantined(map: &mut ClusterMap, reports: &[QuarantineReport], at_ms: u64) {
     for QuarantineReport { group: id, incarnation, aside } in reports {
-        // The meta group syncs everything first: its replicas are never suspect.
+        // The meta group always syncs before it acknowledges, so its replicas are never suspect.
         let Some(partition) = GroupId(*id).partition() else { continue };
         let Some(group) = map.groups.get_mut(usize::from(partition.0)) else { continue };
         let is_new = group.counts(aside.replica) && group.quarantined(aside.replica).is_none();
+        // Ignore reports that are repeated, or that come from another incarnation or a replica that no longer counts.
         if group.incarnation != *incarnation || !is_new {
             continue;
         }
         group.asides.push(aside.clone());
         map.epoch += 1;
+        // Wait for all replicas: one that has not reported may have the most up-to-date log.
         let is_whole = group.counted().all(|seat| group.quarantined(seat.replica).is_some());
         if is_whole && group.lacks_majority() {
             start_next_incarnation(group, &mut map.next_replica, at_ms);
@@ -51,7 +57,7 @@ pub fn record_quarantined(map: &mut ClusterMap, reports: &[QuarantineReport], at
     }
 }
 
-/// Gives the seats of replicas that stand aside to new ones, in groups that have a leader all the same.
+/// Gives the seats of quarantined replicas to new replicas, in groups that still have a leader.
 pub fn reseat(map: &mut ClusterMap, replicas: &[(u16, u64)]) {
     for (id, replica) in replicas {
         let Some(partition) = GroupId(*id).partition() else { continue };
@@ -66,18 +72,20 @@ pub fn reseat(map: &mut ClusterMap, replicas: &[(u16, u64)]) {
     }
 }
 
-/// Whether the group may start anew although some replicas were not heard in a minute: a majority was, and those that
-/// were not are none, suspects or not. (While a replica is being replaced, who votes is not known well enough.)
+/// Whether the group may restart without the replicas that have not reported within a minute.
+///
+/// A majority must have reported, and the replicas not known to be suspect must be too few to form a majority. It is
+/// never the case while a replica is being replaced, because the set of voters is then uncertain.
 pub fn has_majority_reported(group: &MapGroup) -> bool {
     let all = group.seats.len();
     let suspects = group.asides.iter().filter(|aside| aside.is_suspect).count();
     group.leaving.is_empty() && (all - suspects.min(all)) * 2 <= all && group.asides.len() * 2 > all
 }
 
-/// Starts a group anew: because a majority was heard in a minute, or because an operator accepts the loss.
+/// Restarts a group without waiting for all replicas, because a majority has reported or an operator accepts data loss.
 ///
 /// # Errors
-/// An error reply: it must not.
+/// An error reply if the group is not a partition, is in another incarnation, or has too few reports.
 pub fn recover(
     map: &mut ClusterMap,
     id: u16,
@@ -95,7 +103,8 @@ pub fn recover(
             return Err(b"-ERR too few replicas have said where their logs end\r\n");
         }
     } else if group.loss_accepted_ms.is_none_or(|since| at_ms < since.saturating_add(LOSS_ACCEPTED_MS)) {
-        // Replicas that are left stand aside now and say where their logs end; then it is asked again.
+        // Give the surviving replicas time to quarantine themselves and report their logs. The request is then
+        // repeated.
         if group.loss_accepted_ms.is_none() {
             group.loss_accepted_ms = Some(at_ms);
             map.epoch += 1;
@@ -107,6 +116,7 @@ pub fn recover(
     Ok(())
 }
 
+/// Chooses the recovery source, and gives every seat a new replica id in the next incarnation.
 fn start_next_incarnation(group: &mut MapGroup, next_replica: &mut u64, at_ms: u64) {
     let best = group.asides.iter().max_by_key(|aside| (aside.term, aside.index, !aside.is_suspect));
     let from = best.and_then(|best| group.counted().find(|seat| seat.replica == best.replica)).cloned();
@@ -126,7 +136,7 @@ fn start_next_incarnation(group: &mut MapGroup, next_replica: &mut u64, at_ms: u
         MapSeat { node: seat.node.clone(), replica }
     });
     let mut seats: Vec<MapSeat> = seats.collect();
-    // The state may be on a node that was about to give its seat up.
+    // The recovery source may be on a node that was giving up its seat. That node needs a seat to found the group.
     if let Some(from) = &recovery.from
         && !seats.iter().any(|seat| seat.node == from.node)
     {
@@ -137,17 +147,17 @@ fn start_next_incarnation(group: &mut MapGroup, next_replica: &mut u64, at_ms: u
     group.refound(seats, recovery);
 }
 
-/// The group has begun in its incarnation.
+/// Records that the group's current incarnation has started. Returns whether the map changed.
 pub fn mark_started(group: &mut MapGroup) -> bool {
     group.recovery.as_mut().is_some_and(|recovery| core::mem::take(&mut recovery.is_awaited))
 }
 
-/// The replicas of a group that have not said yet where their logs end.
+/// Returns the replicas of a group that have not yet reported where their logs end.
 pub fn unreported(group: &MapGroup) -> impl Iterator<Item = &MapSeat> {
     group.counted().filter(|seat| group.quarantined(seat.replica).is_none())
 }
 
-/// Where a replica's log ends, as it is said.
+/// Builds a quarantined replica's report from the term and index of its last log entry.
 pub fn quarantine_report(replica: u64, is_suspect: bool, (term, index): (u64, u64)) -> MapQuarantine {
     MapQuarantine { replica, is_suspect, term, index }
 }
@@ -298,7 +308,7 @@ mod tests {
         assert_eq!(recovery.heard, 1);
         assert_eq!(group(&map).founders(), [replicas(&map)[2]]);
 
-        // Nothing at all is left: it begins empty, in whatever folder its node has then.
+        // With no replica left, the group restarts empty, in whichever folder its node has by then.
         let mut map = sample_map();
         map.groups.truncate(3);
         map.groups[2].seats.truncate(1);

@@ -1,24 +1,24 @@
-//! How a lost data folder is replaced.
+//! Lets a node rejoin with an empty data folder after it has lost its old one.
 //!
 //! ```text
-//! node with an empty folder          a member that leads the meta group             every group
-//! asks all for the map;
-//! it names this node, by
-//! another folder  -- Replace -->     probes the node's own address: this very
-//!                                    folder must answer there, so no process
-//!                                    can serve the old one
-//!                                    commits: new store id, a new replica id
-//!                                    for each of the node's seats, the old
-//!                                    ones leave                      -- map -->     its leader goes on: `shard::membership`
-//! takes the map, starts with          <-------------- Left ---------------          the old replica takes part no more
+//! node with an empty folder          leader of the meta group                       every group
+//! asks all nodes for the map;
+//! it lists this node with
+//! another folder  -- Replace -->     probes the node's address: the new folder
+//!                                    must answer there, so no process can be
+//!                                    serving the old one
+//!                                    commits the new store id and a new replica
+//!                                    id for each of the node's seats; the old
+//!                                    replicas are marked as leaving  -- map -->     its leader swaps them: `shard::membership`
+//! stores the map, starts with         <-------------- Left ---------------          the old replica has been removed
 //! empty replicas                     forgets the old replica ids
 //! ```
 //!
-//! A node that was added to the members joins so too: its old folder is 0, and it has no seats yet.
+//! A newly added member joins in the same way. Its old store id is 0, and it has no seats yet.
 //!
-//! A replica id that was given once is never given again: the new replicas have promised nothing, and what the old ones
-//! promised cannot be broken. So nothing here depends on the old folder being truly gone; that check only keeps a copy of
-//! a node from taking the seats of one that works.
+//! A replica id is never reused, so the new replicas cannot contradict a vote or acknowledgement of the old ones.
+//! Safety therefore does not depend on the old folder really being gone. The probe only keeps a copy of a node from
+//! taking the seats of one that is working.
 
 use super::recover;
 use ringfort_ring::NodeId;
@@ -26,10 +26,11 @@ use ringfort_wire::map::{MapGroup, MapSeat};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeSet;
 
-/// Gives all seats of `node`, whose folder was `old_store` and is `new_store` now, to new replicas.
+/// Records that `node` has the data folder `new_store` in place of `old_store`, and gives all its seats to new
+/// replicas.
 ///
 /// # Errors
-/// An error reply: the map knows neither folder, or a group would have nobody left to copy from.
+/// An error reply if a store id is malformed, the node or both folders are unknown, or a group would lose its majority.
 pub fn replace(
     map: &mut ClusterMap,
     node: &NodeId,
@@ -43,6 +44,7 @@ pub fn replace(
     let Some(member) = map.nodes.iter_mut().find(|n| n.id == *node) else {
         return Err(b"-ERR the cluster has no such node\r\n");
     };
+    // The request was resent, and has already been applied.
     if member.store_id == new {
         return Ok(());
     }
@@ -71,10 +73,10 @@ pub fn replace(
     Ok(())
 }
 
-/// Whether every group would still have a majority without what is on `node`: else there is nobody who could agree to take
-/// a new replica in. What the group's log says is not known here, so this must hold for the voters of before the change
-/// that is under way, and for those of after it, of whom the new ones may not vote yet. A receiver that is lost is
-/// therefore no loss.
+/// Whether every group keeps a majority without its replica on `node`. A group needs one to add the replacement.
+///
+/// The map does not show how far a group's configuration change has got, so the majority must hold among both the old
+/// and the new voters. Joining replicas may not vote yet and are not counted, so losing one costs no vote.
 pub fn can_lose(map: &ClusterMap, node: &NodeId) -> bool {
     let concerned = map.all_groups().filter(|(_, g)| g.peers().any(|seat| seat.node == *node));
     concerned.filter(|(_, g)| !begins_empty_on(g, node)).all(|(_, g)| {
@@ -89,15 +91,17 @@ pub fn can_lose(map: &ClusterMap, node: &NodeId) -> bool {
     })
 }
 
-/// Whether all that a group had is given up, so that it begins anew with nothing, and on this node: the new folder may
-/// be the one in which it does.
+/// Whether the group has lost all its data and is waiting to restart empty, with `node` as its only founder. It can
+/// then do so in the node's new folder.
 fn begins_empty_on(group: &MapGroup, node: &NodeId) -> bool {
     let is_founder = || group.replica_on(node).is_some_and(|replica| group.founders() == [replica]);
     group.recovery.as_ref().is_some_and(|r| r.is_awaited && r.from.is_none()) && is_founder()
 }
 
-/// Forgets replicas that take part no more; those that came back to a seat too late are replaced. Said of a group without
-/// any: it has begun in its incarnation.
+/// Forgets the replicas that their groups have removed. `gone` lists their ids by group id.
+///
+/// A replica that got its seat back after it was removed is replaced by a new one. Any report, even with an empty list,
+/// also confirms that the group's current incarnation has started.
 pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
     let mut is_changed = false;
     for (id, replicas) in gone {
@@ -198,7 +202,7 @@ mod tests {
         assert!(!map.groups[0].is_recovering());
     }
 
-    /// Partition 0 is on three nodes, and one of its replicas moves to a fourth.
+    /// A map in which one of the three replicas of partition 0 is moving to a fourth node, and the id of that node.
     fn moving() -> (ClusterMap, NodeId) {
         let mut map = sample_map();
         let n4 = MapNode { id: NodeId("n4".into()), store_id: 44, ..map.nodes[0].clone() };
@@ -226,7 +230,7 @@ mod tests {
 
     #[test]
     fn what_leaves_votes_until_it_is_known_to_have_left() {
-        // Of three that are to become one, two may still be needed.
+        // While a group shrinks from three replicas to one, it may still need two votes.
         let mut map = sample_map();
         let seats = map.groups[0].seats.clone();
         map.groups.truncate(1);
@@ -237,7 +241,7 @@ mod tests {
         assert!(!can_lose(&map, &seats[2].node), "then one of three would be left");
         map.groups[0].leaving.clear();
         assert!(can_lose(&map, &seats[2].node), "it is nobody any more");
-        // The other way round, nobody knows yet who of the new ones votes.
+        // While a group grows from one replica to three, it is unknown which of the new ones vote.
         let mut map = sample_map();
         map.groups.truncate(1);
         map.meta.seats.clear();

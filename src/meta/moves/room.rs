@@ -1,10 +1,9 @@
-//! Which replicas move next: as many as the bound of each node admits, spread evenly.
+//! Chooses which replicas move next: as many as each node's limit allows, spread evenly over the nodes.
 //!
-//! What moves takes the time of two nodes, of the one that sends and the one that receives. Taken in the order of their ids,
-//! groups would have one node send to two others while a third has nothing to do, and a change of which every node does a
-//! part would take as long as its unluckiest. So those exchanges begin first whose two nodes have least to do now: every node
-//! receives one and sends one before any does two of either (greedy edge colouring of the graph of senders and receivers, as
-//! in open-shop scheduling without a look ahead).
+//! A move occupies two nodes, the sender and the receiver. If groups moved in order of id, one node might send to two
+//! others while a third is idle, and the change would take as long as the busiest node. So the exchanges whose nodes
+//! are least busy start first: every node receives one replica and sends one before any node does two of either. This
+//! is greedy edge colouring of the graph of senders and receivers, as in open-shop scheduling without lookahead.
 
 use ringfort_ring::{NodeId, Seats};
 use ringfort_wire::ClusterMap;
@@ -12,31 +11,33 @@ use ringfort_wire::map::{MapGroup, MapSeat};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// A change of a group's seats that could be the next.
+/// A candidate for the next change of a group's seats.
 #[derive(Debug)]
 pub(super) struct Exchange {
     /// Nodes that get a replica.
     come: Vec<NodeId>,
-    /// Nodes that give theirs up.
+    /// Nodes that lose their replica.
     go: Vec<NodeId>,
     /// The node that sends the group's state.
     from: NodeId,
 }
 
-/// A change of a group's seats that begins.
+/// An exchange that has been chosen to start.
 #[derive(Debug)]
 pub(super) struct StartedMove {
     /// Index of the group.
     pub(super) group: usize,
     /// The new replicas.
     pub(super) come: Vec<MapSeat>,
-    /// Nodes that give theirs up.
+    /// Nodes that lose their replica.
     pub(super) go: Vec<NodeId>,
 }
 
 impl Exchange {
-    /// What can be next of a settled group: one for one, as long as there is one to come and one to go; what is left over at
-    /// once. Empty: it is where it is to be.
+    /// Lists the possible next steps of a settled group. The list is empty if the group has reached its target.
+    ///
+    /// While there are replicas both to add and to remove, each step swaps one for one. The rest then happens in one
+    /// step.
     pub(super) fn next(group: &MapGroup, target: &Seats) -> Vec<Self> {
         let come = || target.replicas.iter().filter(|node| group.replica_on(node).is_none()).cloned();
         let seated = group.seats.iter().map(|seat| &seat.node);
@@ -54,8 +55,10 @@ impl Exchange {
     }
 }
 
-/// The node that sends the group's state to replicas that join: who leads. One that leaves does so until they vote, which the
-/// map no longer shows but for who led before the change.
+/// Returns the node that sends the group's state to joining replicas, which is its leader.
+///
+/// An outgoing leader keeps leading until the new replicas vote. The map shows it only as the leader from before the
+/// change.
 pub(crate) fn seeder(group: &MapGroup) -> &NodeId {
     let led = group.before.as_ref().map(|before| &before.leader);
     match group.leaving.first().filter(|seat| Some(&seat.node) == led) {
@@ -64,15 +67,16 @@ pub(crate) fn seeder(group: &MapGroup) -> &NodeId {
     }
 }
 
-/// Where new replicas may go now.
+/// Counts the transfers in flight on each node, to decide where new replicas may go now.
 #[derive(Debug)]
 pub(super) struct MoveCapacity {
-    /// Nodes that have joined.
+    /// Nodes whose data folder is known. A node that has only been added to the members cannot receive replicas yet.
     joined: BTreeSet<NodeId>,
-    /// Replicas that each node receives.
+    /// Number of replicas that each node is receiving.
     receives: BTreeMap<NodeId, u16>,
-    /// Groups of which each node sends the state.
+    /// Number of groups whose state each node is sending.
     sends: BTreeMap<NodeId, u16>,
+    /// Limit on the sum of both counts for one node.
     at_once: u16,
     /// The id of the next new replica.
     pub(super) next_replica: u64,
@@ -93,7 +97,7 @@ impl MoveCapacity {
         room
     }
 
-    /// Whether a replica may go to `node`.
+    /// Whether `node` has joined and has capacity for another replica.
     pub(super) fn admits(&self, node: &NodeId) -> bool {
         self.joined.contains(node) && self.is_free(node)
     }
@@ -102,15 +106,17 @@ impl MoveCapacity {
         count(&self.receives, node) + count(&self.sends, node) < self.at_once
     }
 
-    /// A new replica on a node that is to receive it.
+    /// Allocates a replica id on `node`, and counts the transfer against the node's limit.
     pub(super) fn new_seat(&mut self, node: NodeId) -> MapSeat {
         add(&mut self.receives, &node);
         self.next_replica += 1;
         MapSeat { node, replica: self.next_replica - 1 }
     }
 
-    /// Begins as many of the exchanges as there is room for, at most one of each group: those first whose nodes have least to
-    /// do, then those of lower groups. `exchanges` has the index of the group with each, in order.
+    /// Starts as many exchanges as capacity allows, at most one per group. Those with the least busy nodes go first,
+    /// and ties go to the lower group.
+    ///
+    /// `exchanges` pairs each candidate with its group's index, in ascending order.
     pub(super) fn begin(&mut self, exchanges: Vec<(usize, Exchange)>) -> Vec<StartedMove> {
         let mut begun: BTreeMap<usize, StartedMove> = BTreeMap::new();
         let rank = |room: &Self, at: usize| Some(Reverse((room.load_of(&exchanges[at].1)?, at)));
@@ -123,7 +129,8 @@ impl MoveCapacity {
             }
             let now = rank(self, at);
             if now != Some(first) {
-                // What began just now takes the time of the same nodes.
+                // The rank is stale, because a move that just started uses the same nodes. Requeue it if they still
+                // have capacity.
                 waiting.extend(now);
                 continue;
             }
@@ -136,8 +143,8 @@ impl MoveCapacity {
         begun.into_values().collect()
     }
 
-    /// How many replicas who would send sends already, or one who would receive receives; `None`: one of them does all that
-    /// it may, or has not joined yet.
+    /// Returns the load of an exchange's busiest node: the sender's outgoing transfers, or a receiver's incoming ones.
+    /// `None` if one of the nodes is at its limit or has not joined yet.
     fn load_of(&self, Exchange { come, from, .. }: &Exchange) -> Option<u16> {
         if come.is_empty() {
             return Some(0);

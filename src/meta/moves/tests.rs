@@ -28,7 +28,7 @@ fn member(n: usize, weight: u32) -> Member {
     }
 }
 
-/// The change that makes `nodes` the members, planned from where the groups are to be now.
+/// Plans the change that makes `nodes` the members, starting from the groups' current targets.
 fn plan(map: &ClusterMap, nodes: Vec<Member>, replicas: u16) -> Apply {
     let now = Placement { partitions: map.groups.iter().map(aim_of).collect() };
     let specs: Vec<NodeSpec> =
@@ -60,12 +60,12 @@ fn unsettled(map: &ClusterMap) -> Vec<u16> {
     map.all_groups().filter(|(_, group)| !group.is_settled()).map(|(id, _)| id.0).collect()
 }
 
-/// The leader of a group has done what the map wants, and says so.
+/// Simulates a group's leader that has carried out the map's seats and reports it.
 fn finish(map: &mut ClusterMap, id: u16) {
     finish_without(map, id, &BTreeSet::new(), &mut Random(0));
 }
 
-/// The same when some nodes are lost: what joins there never arrives. Those that came back vote still, or do not.
+/// Like `finish`, but replicas on `lost` nodes never arrive. Whether returning replicas still vote is chosen at random.
 fn finish_without(map: &mut ClusterMap, id: u16, lost: &BTreeSet<NodeId>, random: &mut Random) {
     let group = groups_mut(map).nth(usize::from(id)).unwrap().clone();
     let is_proven = |seat: &MapSeat| !group.is_unproven(seat.replica);
@@ -73,7 +73,7 @@ fn finish_without(map: &mut ClusterMap, id: u16, lost: &BTreeSet<NodeId>, random
     let votes = random.below(2) == 0 || group.seats.len() == 1 || others == 0;
     let (mut there, mut gone) = (group.joining.clone(), Vec::new());
     there.retain(|replica| group.node_of(*replica).is_none_or(|node| !lost.contains(node)));
-    // If those do not, the ones that took their places teach the next ones.
+    // If the returning replicas no longer vote, those that replaced them must stay to seed the next ones.
     if there.len() == group.joining.len() && (votes || group.returned.is_empty()) {
         gone.extend(group.leaving.iter().map(|seat| seat.replica));
     }
@@ -84,7 +84,7 @@ fn finish_without(map: &mut ClusterMap, id: u16, lost: &BTreeSet<NodeId>, random
     advance(map);
 }
 
-/// What must hold in any state.
+/// Checks the invariants that hold in every state.
 fn check_bounds(map: &ClusterMap) {
     assert_eq!(ClusterMap::from_json(&map.to_json()).as_ref(), Ok(map));
     let mut receives: BTreeMap<&NodeId, u16> = BTreeMap::new();
@@ -97,7 +97,7 @@ fn check_bounds(map: &ClusterMap) {
         }
         assert!(group.replica_on(&group.leader).is_some(), "led by one of its own");
         let is_plain = group.turned_epoch == 0;
-        // Those who take the place of one that came back too late are not counted.
+        // Replacements for a replica that returned too late do not count towards the limit.
         for seat in group.seats.iter().filter(|seat| is_plain && group.joining.contains(&seat.replica)) {
             *receives.entry(&seat.node).or_default() += 1;
         }
@@ -111,7 +111,7 @@ fn check_bounds(map: &ClusterMap) {
     assert!(receives.values().all(|&count| count <= map.moving.at_once), "{receives:?}");
 }
 
-/// A deputy is there exactly where it is needed and possible.
+/// Checks that a group has a deputy exactly when it needs one and can have one.
 fn check_deputies(map: &ClusterMap) {
     let is_drained = |id: &NodeId| map.node(id).is_some_and(|node| node.is_drained);
     for (id, group) in map.all_groups() {
@@ -121,7 +121,7 @@ fn check_deputies(map: &ClusterMap) {
     }
 }
 
-/// Everything that is under way ends, in the order that `random` says. Returns how many groups have done something.
+/// Completes all moves in random order. Returns the number of steps that groups took.
 fn settle(map: &mut ClusterMap, random: &mut Random) -> usize {
     let mut steps = 0;
     loop {
@@ -221,7 +221,8 @@ fn a_change_from_an_older_plan_or_without_sense_does_nothing() {
     assert!(refused(&mut map, &other), "planned before the change");
 }
 
-/// Wishes, joins, reports and aborts in any order: in the end all is as was wished last, or as before after an abort.
+/// Changes, joins, reports and aborts in any order must end in the last requested placement, or the original one after
+/// an abort.
 #[test]
 fn any_series_of_changes_ends_where_the_last_wish_is() {
     for seed in 0..100 {
@@ -255,7 +256,7 @@ fn any_series_of_changes_ends_where_the_last_wish_is() {
                 }
             }
             if random.below(4) == 0 {
-                // Refused when nobody else could lead; whoever is drained, the moves are the same.
+                // Refused if no other node could lead. Draining must not affect the moves.
                 let _ = drain::drain(
                     &mut map,
                     &NodeId(format!("n{}", 1 + random.below(4))),
@@ -322,7 +323,7 @@ fn what_left_a_lost_folder_is_not_turned_back_to() {
     let (_, mut map, moving) = towards_n4();
     let group = map.group(GroupId(moving[0])).unwrap();
     let old = group.leaving[0].clone();
-    // Only what matters here: other groups would refuse the loss.
+    // Mark the loss directly, because other groups would make `replace` refuse it.
     groups_mut(&mut map).for_each(|group| group.lose(&old.node));
     map.nodes.iter_mut().filter(|node| node.id == old.node).for_each(|node| node.store_id = 77);
     abort(&mut map).unwrap();
@@ -332,7 +333,7 @@ fn what_left_a_lost_folder_is_not_turned_back_to() {
     settle(&mut map, &mut Random(2));
 }
 
-/// Receivers that are lost one after the other, at any moment, and an operator who goes back or takes another node.
+/// Receivers are lost one after another at random moments, and the operator aborts or picks another node.
 #[test]
 fn lost_receivers_hold_nothing_up() {
     for seed in 0..50 {

@@ -1,4 +1,4 @@
-//! What must not be done, and what should be known before it is.
+//! Checks of a plan: refusals for changes that are unsafe or impossible, and warnings for those that are unwise.
 
 use super::cost::NodePlan;
 use super::{FORMER_NODES_MAX, ObservedCluster, ObservedGroup, Refusal, Wanted};
@@ -8,12 +8,12 @@ use ringfort_ring::{NodeId, Placement, Seats};
 use ringfort_wire::ClusterMap;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Partitions for each node below which a placement is coarse.
+/// With fewer partitions per node than this, nodes get noticeably uneven shares.
 const PARTITIONS_PER_NODE: usize = 8;
-/// Partitions for each worker below which some have much more to do than others.
+/// With fewer partitions per worker than this, some workers have much more to do than others.
 const PARTITIONS_PER_WORKER: usize = 4;
 
-/// What never changes, and what cannot yet.
+/// Refuses changes to the cluster's name, partition count and durability, and checks the ids of removed nodes.
 pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
     let mut refusals = Vec::new();
     let mut refuse = |place, text| refusals.push(Refusal::new(place, text));
@@ -59,7 +59,7 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
     refusals
 }
 
-/// Groups that could not agree on their change, or on anything after it.
+/// Refuses the plan if a group lacks a live majority to commit its change, or would lack one afterwards.
 pub(super) fn majorities(
     observed: &ObservedCluster,
     (now, next): (&Placement, &Placement),
@@ -84,7 +84,7 @@ pub(super) fn majorities(
     of_meta.into_iter().chain(of_partitions).map(refusal).collect()
 }
 
-/// Groups that would be on drained nodes alone, which are to lead nothing.
+/// Refuses the plan if a group would have replicas only on drained nodes, which must not lead.
 pub(super) fn drained(map: &ClusterMap, next: &Placement, meta: &Seats) -> Option<Refusal> {
     let is_drained = |id: &NodeId| map.node(id).is_some_and(|node| node.is_drained);
     let is_alone = |seats: &Seats| seats.replicas.iter().all(is_drained);
@@ -100,10 +100,10 @@ pub(super) fn drained(map: &ClusterMap, next: &Placement, meta: &Seats) -> Optio
     Some(Refusal::new(Place::File, text))
 }
 
-/// Why a group that is to change its members cannot.
+/// The reason why a group cannot change its members.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Lack {
-    /// The rest of a sentence.
+    /// The explanation, worded to follow the group's name in a sentence.
     why: String,
     may_pass: bool,
 }
@@ -136,7 +136,7 @@ fn lacks_majority(
         };
         return Some(Lack { why, may_pass });
     }
-    // A new replica votes only when it has caught up.
+    // Check the majority after the change. A new replica votes only once it has caught up, so its node must be up.
     let is_down = |id: &NodeId| match now.replicas.contains(id) {
         true => !group.live.contains(id),
         false => observed.nodes.get(id).is_some_and(|node| !node.is_up),
@@ -153,7 +153,7 @@ fn lacks_majority(
     None
 }
 
-/// What is allowed and not as good as it could be.
+/// Collects warnings about a plan that is allowed but not ideal.
 pub(super) fn warnings(
     map: &ClusterMap,
     wanted: &Wanted,
@@ -214,7 +214,7 @@ pub(super) fn warnings(
     warnings
 }
 
-/// Zones that cannot keep the replicas of a partition apart. With one zone nobody expects that.
+/// Warns if replicas of a partition will share a zone. A cluster with a single zone gets no warning.
 fn zones(wanted: &Wanted, next: &Placement) -> Option<String> {
     let mut weights: BTreeMap<&str, u32> = BTreeMap::new();
     for node in wanted.nodes.values().filter(|node| node.weight > 0) {
@@ -239,7 +239,8 @@ fn zones(wanted: &Wanted, next: &Placement) -> Option<String> {
     ))
 }
 
-/// Machines whose memory may not be enough. Nodes whose peer addresses have one IP share a machine.
+/// Warns about machines that may run out of memory during the moves. Nodes whose peer addresses have the same host
+/// count as one machine.
 fn memory(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster, nodes: &[NodePlan]) -> Vec<String> {
     let machine = |id: &NodeId| -> Option<String> {
         let peer = wanted.nodes.get(id).map(|n| &n.peer).or_else(|| map.node(id).map(|n| &n.peer))?;
@@ -271,7 +272,7 @@ fn memory(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster, nodes: 
     machines.into_values().filter_map(warning).collect()
 }
 
-/// `1 replica`, `2 replicas`.
+/// Formats a count with its noun: `1 replica`, `2 replicas`.
 fn counted(count: usize, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }

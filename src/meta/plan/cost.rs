@@ -1,4 +1,4 @@
-//! What a plan costs. `docs/operations.md` explains the figures to operators; change both.
+//! Estimates the cost of a plan. `docs/operations.md` explains these numbers to operators, so keep the two in step.
 
 use super::{ObservedCluster, ObservedGroup, Wanted};
 use ringfort_ring::{Move, NodeId, PartitionId, Placement};
@@ -7,79 +7,82 @@ use ringfort_wire::map::Moving;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time that a move takes beside its bytes: five steps, each with its round trips and ticks (learner, promotion, leaving the
-/// joint configuration, report, a new map). `scripts/moves` shows it.
+/// Fixed time per move on top of the transfer, as measured by `scripts/moves`. It covers the round trips and ticks of
+/// five steps: adding the learner, promoting it, leaving the joint configuration, reporting, and distributing the new
+/// map.
 const STEPS_MS: u64 = 125;
 
-/// Expected time for which a key waits while its partition's leadership is handed over: the median under load, as
-/// `docs/operations.md` tells it.
+/// Expected time for which a key is unavailable during a leadership transfer. This is the median under load given in
+/// `docs/operations.md`.
 const HANDOVER_MS: u64 = 50;
 
 /// What a plan costs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Cost {
-    /// Copies of keys that change node.
+    /// Number of key copies that are transferred.
     pub keys: u64,
-    /// The same in per cent of all copies that there are then.
+    /// The transferred copies as a percentage of all copies after the change.
     pub keys_percent: f64,
-    /// Bytes that are sent for them: of snapshots, where a key takes 25 bytes less than its logical ones.
+    /// Snapshot bytes to transfer. In a snapshot, a key takes 25 bytes less than its logical size.
     pub bytes: u64,
-    /// Expected time.
+    /// Expected duration of the change.
     pub seconds: u64,
-    /// Partitions whose leadership is handed over.
+    /// Number of partitions whose leadership is transferred.
     pub handovers: usize,
     /// Expected longest time for which a key can be neither read nor written.
     pub pause_ms: u64,
 }
 
-/// What lies on a node.
+/// The replicas and data that one node holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Load {
-    /// Replicas.
+    /// Number of replicas.
     pub replicas: usize,
-    /// Partitions that it is to lead.
+    /// Number of partitions that prefer the node as leader.
     pub leaders: usize,
-    /// Keys in all its replicas.
+    /// Keys in all the node's replicas.
     pub keys: u64,
-    /// Logical bytes of the same.
+    /// Logical bytes in all the node's replicas.
     pub bytes: u64,
 }
 
-/// One node before and after.
+/// The effect of a plan on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct NodePlan {
     /// The node.
     pub id: NodeId,
     /// `added`, `removed` or `kept`.
     pub change: NodeChange,
-    /// Before.
+    /// The node's load before the change.
     pub before: Load,
-    /// After.
+    /// The node's load after the change.
     pub after: Load,
-    /// Replicas that it receives.
+    /// Number of replicas that the node receives.
     pub receives: usize,
-    /// Logical bytes of these: at most so much lies on it beside what it had, before what it gives up is gone.
+    /// Logical bytes of the received replicas: the most that the node holds in addition before its outgoing replicas
+    /// are removed.
     pub peak_extra_bytes: u64,
-    /// Replicas to which it is to send, as the leader that is wanted meanwhile.
+    /// Number of replicas to which the node sends a snapshot, as their leader at that time.
     pub sends: usize,
-    /// Bytes that it receives.
+    /// Snapshot bytes that the node receives.
     pub receives_bytes: u64,
-    /// Bytes that it sends, as the leader.
+    /// Snapshot bytes that the node sends.
     pub sends_bytes: u64,
-    /// Bytes for whose time one of its `moves_at_once` is taken.
+    /// Bytes whose transfer occupies one of the node's `moves_at_once` slots, including transfers that it only waits
+    /// for.
     #[serde(skip)]
     held_bytes: u64,
 }
 
-/// What becomes of a node.
+/// Whether a plan adds, removes or keeps a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeChange {
-    /// It is new.
+    /// The node is new.
     Added,
-    /// It leaves.
+    /// The node leaves the cluster.
     Removed,
-    /// It stays.
+    /// The node stays a member.
     Kept,
 }
 
@@ -87,7 +90,7 @@ fn of(observed: &ObservedCluster, partition: PartitionId) -> Option<&ObservedGro
     observed.partitions.get(usize::from(partition.0))
 }
 
-/// Every node that is or will be a member, before and after.
+/// Computes the effect of the moves on every current or future member.
 pub(super) fn nodes(
     map: &ClusterMap,
     wanted: &Wanted,
@@ -97,7 +100,7 @@ pub(super) fn nodes(
 ) -> Vec<NodePlan> {
     let (before, after) = (loads(observed, now), loads(observed, next));
     let ids: BTreeSet<&NodeId> = map.nodes.iter().map(|n| &n.id).chain(wanted.nodes.keys()).collect();
-    // Replicas that only come do so together, and each waits for the others.
+    // Replicas that are added without replacing one join together, so each waits for the others' transfers.
     let mut only_come: BTreeMap<PartitionId, u64> = BTreeMap::new();
     for m in moves.iter().filter(|m| m.from.is_none()) {
         *only_come.entry(m.partition).or_default() += 1;
@@ -131,8 +134,8 @@ pub(super) fn nodes(
     ids.into_iter().map(node).collect()
 }
 
-/// The node that sends the state that a move needs: the partition's leader; once that one's own replica has moved, in the
-/// order of the nodes' ids, who is to lead.
+/// Predicts which node sends the snapshot for a move. It is the partition's current leader, or the new preferred leader
+/// once the current one's replica has moved away. Replicas move in order of node id.
 fn seeder<'a>(
     observed: &'a ObservedCluster,
     (now, next): (&'a Placement, &'a Placement),
@@ -160,7 +163,7 @@ fn loads<'a>(observed: &ObservedCluster, placement: &'a Placement) -> BTreeMap<&
     loads
 }
 
-/// What all moves cost together.
+/// Computes the total cost of all moves.
 pub(super) fn cost(
     observed: &ObservedCluster,
     moving: Moving,
@@ -186,12 +189,12 @@ pub(super) fn cost(
     }
 }
 
-/// How long all moves take that share something: as long as their bytes, and as the steps of their rounds.
+/// The moves that share one bottleneck. Their duration is the transfer time plus a fixed time per round.
 #[derive(Debug, Clone, Copy, Default)]
 struct Share {
-    /// Bytes that pass one after the other.
+    /// Bytes that must be transferred sequentially.
     bytes: u64,
-    /// Replicas that move, so many at a time.
+    /// Number of replicas to move, in rounds of `at_once`.
     replicas: usize,
     at_once: usize,
 }
@@ -204,8 +207,10 @@ impl Share {
     }
 }
 
-/// Who has most to do sets the time: a node, with its bytes at the rate and the steps of the replicas that come to it or that it
-/// sends to, so many at once; or all together, when few nodes both send and receive, for a move takes room on two.
+/// Estimates the duration of the change from its slowest bottleneck.
+///
+/// That is either a single node, limited by the transfer rate and by `moves_at_once`, or the cluster as a whole. The
+/// latter matters when a few nodes both send and receive, because each move occupies a slot on two nodes.
 fn seconds(moving: Moving, nodes: &[NodePlan]) -> u64 {
     let at_once = usize::from(moving.at_once.max(1));
     let of_node = |node: &NodePlan| {

@@ -1,4 +1,4 @@
-//! Promises of a plan, over seeded series of random changes; a failure names its seed and step.
+//! Checks the guarantees of plans over seeded series of random changes. A failure names its seed and step.
 
 mod time;
 
@@ -10,7 +10,7 @@ fn id(n: usize) -> NodeId {
     NodeId(format!("n{n}"))
 }
 
-/// Adds node `n` to what is wanted.
+/// Adds node `n` to the wanted membership.
 pub(crate) fn add(wanted: &mut Wanted, n: usize, zone: &str) {
     let member = Member {
         client: format!("127.0.0.1:{}", 7000 + n),
@@ -21,7 +21,7 @@ pub(crate) fn add(wanted: &mut Wanted, n: usize, zone: &str) {
     wanted.nodes.insert(id(n), member);
 }
 
-/// A healthy cluster, each partition with as many keys and bytes.
+/// Observations of a healthy cluster in which each partition has `keys` keys and `bytes` bytes.
 pub(crate) fn observe(map: &ClusterMap, keys: u64, bytes: u64) -> ObservedCluster {
     let group = |group: &MapGroup| ObservedGroup {
         leader: Some(group.leader.clone()),
@@ -45,7 +45,7 @@ fn seated(seats: &Seats, next_replica: &mut u64) -> MapGroup {
     MapGroup::new(seats.replicas.iter().map(seat).collect(), seats.leader.clone())
 }
 
-/// The map when all that a plan asks for is done.
+/// Returns the map after the plan has been carried out.
 fn done(map: &ClusterMap, wanted: &Wanted, plan: &Plan) -> ClusterMap {
     let mut map = map.clone();
     let former: Vec<NodeId> =
@@ -80,7 +80,7 @@ fn refused(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Vec
     plan(map, wanted, observed).expect_err("it must be refused").into_iter().map(|r| r.text).collect()
 }
 
-/// What every plan keeps.
+/// Checks the guarantees that hold for every plan.
 fn check(map: &ClusterMap, wanted: &Wanted, plan: &Plan, at: &str) {
     let (now, next) = (placement_of(map), &plan.placement);
     let received = next.partitions.iter().zip(&now.partitions);
@@ -127,7 +127,7 @@ fn next(state: &mut u64) -> u64 {
     z ^ (z >> 27)
 }
 
-/// One random change: nodes come, go, or get another weight, zone or address; one in place of another; other replicas.
+/// Makes one random change: adds, removes or replaces nodes, or changes a weight, zone, address or the replica count.
 fn change(wanted: &mut Wanted, newest: &mut usize, has_zones: bool, random: &mut u64) {
     let mut below = |bound: usize| (next(random) % bound as u64) as usize;
     let zone = if has_zones { ["a", "b", "c", "d"][below(4)] } else { "" };
@@ -295,7 +295,7 @@ fn what_never_changes_and_ids_of_nodes_that_left_are_refused_together() {
     assert!(refused(&map, &fewer, &observe(&map, 0, 0))[0].starts_with("more than 4096 nodes"));
 }
 
-/// Takes a node away from everything that was heard.
+/// Changes the observations as if `node` had not answered.
 fn silence(observed: &mut ObservedCluster, node: &NodeId) {
     for group in observed.partitions.iter_mut().chain([&mut observed.meta]) {
         group.live.remove(node);
@@ -379,7 +379,7 @@ fn time_is_that_of_the_node_with_most_to_do() {
     let map = sample_map();
     let mut wanted = Wanted::of_map(&map);
     add(&mut wanted, 4, "");
-    // 48 replicas of 64 MiB come at 64 MiB/s, in 24 rounds of 0.125 s.
+    // 48 replicas of 64 MiB are transferred at 64 MiB/s, in 24 rounds of 0.125 s.
     let plan_with = |wanted: &Wanted| plan(&map, wanted, &observe(&map, 1, 64 << 20)).unwrap().cost;
     assert_eq!(plan_with(&wanted).seconds, 48 + 3);
     wanted.moving.at_once = 48;
@@ -391,7 +391,7 @@ fn time_is_that_of_the_node_with_most_to_do() {
     let cost = plan_with(&lighter);
     assert_eq!((cost.seconds, cost.handovers, cost.pause_ms), (0, 0, 0));
 
-    // Who stays when two of five leave both receives and sends: 76 replicas over 3 nodes, 26 at most come to one.
+    // When two of five nodes leave, the others both receive and send: 76 replicas over 3 nodes, at most 26 to each.
     let map = sample_map();
     let mut five = Wanted::of_map(&map);
     add(&mut five, 4, "");

@@ -1,11 +1,13 @@
-//! The time that a plan tells, against a model of what nodes do: state passes at the rate, shared evenly by what a node sends,
-//! or receives, at a time, and a change of members takes its steps. Which replicas move when is what the meta group says.
+//! Compares a plan's estimated duration with a model of the nodes.
+//!
+//! In the model, concurrent transfers share a node's send or receive rate evenly, and each step of a configuration
+//! change takes a fixed time. The real meta group decides which replicas move when.
 
 use super::*;
 use crate::meta::{moves, replace};
 
-/// A look at the model, and what the steps of a move take beside its bytes, ms: before the first of them, until the replica
-/// votes, and until the one that it replaces is gone.
+/// The model's time step. The constants below give the fixed delays of a move: before the transfer starts, until the
+/// new replica votes, and until the old one is removed.
 const LOOK_MS: u64 = 10;
 const BEGIN_MS: u64 = 30;
 const VOTE_MS: u64 = 60;
@@ -17,7 +19,7 @@ struct Transfer {
     seat: MapSeat,
     from: NodeId,
     begins_ms: u64,
-    /// Bytes that are not sent, and not received yet.
+    /// Bytes still to be sent and, below, still to be received.
     unsent: u64,
     missing: u64,
     votes_ms: Option<u64>,
@@ -26,16 +28,16 @@ struct Transfer {
 /// Nodes that carry out the change of a map.
 struct Model {
     map: ClusterMap,
-    /// Of a replica's state.
+    /// Size of each replica's state.
     bytes: u64,
     now_ms: u64,
     transfers: Vec<Transfer>,
-    /// Replicas that leave their groups, and when they have.
+    /// Groups that are removing a replica, each with the time at which it is done.
     leaving: Vec<(u16, u64)>,
 }
 
 impl Model {
-    /// Seconds that the change takes which `map` has just taken.
+    /// Simulates the change that `map` has just started, and returns its duration in seconds.
     fn seconds(map: ClusterMap, bytes: u64) -> f64 {
         let mut model = Self { map, bytes, now_ms: 0, transfers: Vec::new(), leaving: Vec::new() };
         moves::advance(&mut model.map);
@@ -107,9 +109,9 @@ impl Model {
     }
 }
 
-/// What a plan tells, and what the model takes.
+/// Returns the duration that the plan estimates and the duration in the model, in seconds.
 fn planned_and_taken(map: &ClusterMap, wanted: &Wanted, bytes: u64) -> (f64, f64) {
-    // What is sent of a key is 25 bytes less than what it counts.
+    // In a snapshot, a key takes 25 bytes less than its logical size.
     let plan = plan(map, wanted, &observe(map, 1, bytes + 25)).expect("a healthy cluster is refused nothing");
     let mut next = map.clone();
     moves::apply(&mut next, &plan.request(map, wanted), 1).expect("it was just planned");
@@ -119,7 +121,7 @@ fn planned_and_taken(map: &ClusterMap, wanted: &Wanted, bytes: u64) -> (f64, f64
     (plan.cost.seconds as f64, Model::seconds(next, bytes))
 }
 
-/// Of this size.
+/// Size of each replica's state.
 const BYTES: u64 = 1300 << 10;
 
 #[test]
@@ -137,7 +139,7 @@ fn a_change_takes_about_as_long_as_its_plan_says() {
             wanted.moving.at_once = 1 + (next(&mut random) % 4) as u16;
             wanted.moving.bytes_per_s = 1 << (20 + next(&mut random) % 5);
             let (planned_s, taken_s) = planned_and_taken(&map, &wanted, BYTES);
-            // A plan counts the steps of a move as time in which nothing else moves, and in full seconds.
+            // A plan assumes that nothing else moves during a move's fixed steps, and rounds up to whole seconds.
             let is_right = 0.55 * planned_s - 2.0 <= taken_s && taken_s <= 1.3 * planned_s;
             assert!(is_right, "seed {seed}, step {step}: planned {planned_s} s, took {taken_s} s");
             map = done(&map, &wanted, &planned(&map, &wanted));
@@ -145,7 +147,7 @@ fn a_change_takes_about_as_long_as_its_plan_says() {
     }
 }
 
-/// The nodes that stay receive as much as they send: taken in any order, they would wait for each other.
+/// The remaining nodes receive as much as they send. With moves in arbitrary order, they would wait for each other.
 #[test]
 fn nodes_that_both_receive_and_send_do_not_wait_for_each_other() {
     let map = sample_map();
