@@ -1,4 +1,4 @@
-//! Keeps this node's addresses in the cluster map as its config file has them.
+//! Keeps this node's addresses in the cluster map in line with its config file.
 
 use super::control::Control;
 use crate::meta::addresses::{is_from_member, next_write};
@@ -9,11 +9,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Wait between two attempts.
+/// Pause between two attempts to report the addresses.
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl Control {
-    /// Tells the meta group whenever the map has this node elsewhere.
+    /// Reports this node's addresses to the meta group whenever the map has different ones.
     pub(super) async fn report_addresses(self: Rc<Self>) {
         let Some(node) = self.config.node(&self.node) else { return };
         let own = Addresses {
@@ -27,7 +27,8 @@ impl Control {
         while let Some(map) = self.shared.map() {
             let write = next_write(&map, &own);
             was_right |= write.is_none() && map.change.is_none();
-            // Older versions must be given an address before a node of a small cluster restarts there: that is not undone.
+            // In a small cluster of an older version, the new address must be applied before the node restarts there.
+            // So if the map was right earlier, an operator has changed it on purpose: do not revert that.
             let Some(write) = write.filter(|_| !was_right || level::TRANSACTIONS <= map.feature_level) else {
                 self.shared.newer_than(map.epoch).await;
                 continue;
@@ -52,7 +53,8 @@ impl Control {
         if !matches!(write, MetaWrite::Apply(_)) {
             return self.change_map(map, &write).await;
         }
-        // It repeats the whole placement, which must not be that of a kept map: any change brings the present one.
+        // An `Apply` repeats the whole placement, so it must not be built from a stale map. Send a no-op write first,
+        // whose reply brings the current map.
         let tls = map.node(&self.node).and_then(|node| node.tls_client.as_deref()?.parse().ok());
         self.change_map(map, &MetaWrite::TlsClient(self.node.clone(), tls)).await?;
         match self.shared.map().and_then(|map| Some((next_write(&map, own)?, map))) {
@@ -61,7 +63,7 @@ impl Control {
         }
     }
 
-    /// A copy of a running node would vote under that one's replica ids, so it must not start.
+    /// Fails if this node is already running at another address. A copy would vote under the same replica ids.
     pub(super) async fn refuse_duplicate(&self, map: &ClusterMap, own_peer: &str) -> anyhow::Result<()> {
         if let Some(known) = map.node(&self.node).filter(|known| known.peer != own_peer)
             && self.has_duplicate(map).await
@@ -75,18 +77,20 @@ impl Control {
         Ok(())
     }
 
-    /// Whether another process, with a copy of this data folder, answers where the map has this node.
+    /// Whether another process with a copy of this data folder answers at this node's address in the map.
     async fn has_duplicate(&self, map: &ClusterMap) -> bool {
         let Some(known) = map.node(&self.node) else { return false };
-        // The probe is made only once, so a slow lookup must not pass for an address at which nobody answers.
+        // The probe is sent only once, so wait for DNS first: a slow lookup must not be mistaken for a dead address.
         if resolver().resolve(&known.peer, LOOKUP_WAIT_MAX).await.is_err() {
             return false;
         }
         let Ok((answer, _)) = self.probe(&self.node, &known.peer).await else { return false };
+        // The config hash tells a copy from this very process, which may be reachable at the old address too.
         answer.store_id == self.store_id && answer.config_hash != self.config.hash()
     }
 
-    /// Notes where a member says it is before the meta group has agreed, which may take that member's vote.
+    /// Starts using a member's new address before the meta group commits it, because the commit may need that member's
+    /// vote.
     pub(super) fn record_pending_address(&self, write: &[u8]) {
         if let Ok(MetaWrite::Addresses(reported)) = MetaWrite::from_json(write)
             && self
@@ -100,7 +104,7 @@ impl Control {
     }
 }
 
-/// Where a process reaches its own listener.
+/// Returns the address at which this process can reach its own listener: loopback, if it is bound to all interfaces.
 pub(super) fn local_address(bound: SocketAddr) -> SocketAddr {
     match bound.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, bound.port()).into(),

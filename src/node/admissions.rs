@@ -1,4 +1,5 @@
-//! A node that starts admits no client until it has asked the others whether the password in its map still holds.
+//! Keeps a starting node from admitting clients until it has checked with the other nodes that its stored password is
+//! current.
 
 use super::control::Control;
 use ringfort_net::current_map::survey;
@@ -7,19 +8,23 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
-/// Wait between two surveys. Nodes that start later need 400 ms for an election, so their map arrives before they serve.
+/// Pause between two surveys. Nodes that start later need 400 ms for an election, so their map arrives before they
+/// serve.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Control {
-    /// Suspends admissions until the first survey has ended, which the returned future waits for. The surveys begin when the
-    /// caller next yields, so it must set the node's map before that.
+    /// Suspends client admissions until the first survey of the other nodes has ended. The returned future waits for
+    /// that.
+    ///
+    /// The surveys start when the caller next yields, so it must set the node's map before then.
     pub(super) fn confirm_access(self: &Rc<Self>) -> impl Future<Output = ()> + use<> {
         self.shared.clients.suspend_admissions(true);
         let (resumed, has_resumed) = oneshot::channel::<()>();
         let control = Rc::clone(self);
         spawn_local(async move {
             let mut has_majority = control.take_current_access().await;
-            // Without a majority the node serves by what it knows: tools need it most while the others are down.
+            // Resume even without a majority, using the stored password: admin tools need this node most while the
+            // others are down.
             control.shared.clients.suspend_admissions(false);
             drop(resumed);
             while !has_majority {
@@ -30,11 +35,11 @@ impl Control {
         async { drop(has_resumed.await) }
     }
 
-    /// Takes the newest map of the others if it admits other clients. Returns whether a majority has answered.
+    /// Adopts the other nodes' newest map if its access settings differ. Returns whether a majority answered.
     async fn take_current_access(&self) -> bool {
         let Some(known) = self.shared.map() else { return true };
         let survey = survey(&self.shared.directory, &known, &self.hello(), self.secret.as_ref()).await;
-        // Other changes are left to the usual way, by which they arrive when the replicas run.
+        // Other changes can wait. They arrive in the usual way once the replicas run.
         if !survey.map.has_access_of(&known) {
             self.shared.set_map(&survey.map);
         }

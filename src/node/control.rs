@@ -1,4 +1,7 @@
-//! The peer port: greets every link, hands it to its worker, and answers probes and questions for the cluster map.
+//! The node's control plane: the peer port, joining the cluster, and keeping the cluster map current and on disk.
+//!
+//! Every link to the peer port starts with a handshake. Control links, which carry probes and map requests, are served
+//! here. All other links are passed to their worker.
 
 use super::folder::Folder;
 use super::settle::{LOADING, Unsettled};
@@ -27,59 +30,59 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, spawn_local};
 
-/// Time in which a link must say who it is.
+/// Time that a new link has to complete its handshake.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most links that have not said who they are; one more ends the oldest, so that strangers who stall hold nobody up.
+/// Maximum number of handshakes in flight. One more aborts the oldest, so stalled connections cannot lock peers out.
 const GREETINGS_MAX: usize = 1024;
-/// The same while the process is short of files.
+/// Maximum number of handshakes in flight while the process is short of file descriptors.
 const GREETINGS_RESERVED_MAX: usize = 32;
-/// Least time between two warnings of refused links, µs.
+/// Minimum time between two warnings about refused links.
 const WARNING_US: u64 = 5_000_000;
-/// Time for another node to greet at each of its addresses, and then to answer a probe.
+/// Timeout of a probe's handshake at each of the node's addresses, and then of its answer.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time for a member to greet, at each of its addresses.
+/// Timeout of the handshake with a member, at each of its addresses.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Wait between two rounds of probes.
+/// Pause between two rounds of probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
-/// How long an empty node finds no cluster before it takes this for the first start, µs.
+/// How long an empty node must find no cluster before it assumes that this is the cluster's first start.
 const FIRST_START_US: u64 = 1_000_000;
-/// Time for the meta group to make a change; its asker does not wait longer.
+/// Timeout of a write to the meta group. The requester does not wait longer either.
 const META_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Largest change that is taken: a FUNCTION RESTORE takes less, as JSON.
+/// Maximum size of a write to the meta group. It leaves room for the largest FUNCTION RESTORE, encoded as JSON.
 const META_WRITE_BYTES_MAX: usize = 3 * ringfort_wire::functions::LIBRARIES_BYTES_MAX;
-/// How long another node may hold a question for a newer map; also the wait after it did not answer.
+/// How long another node may hold a long poll for a newer map. Also the pause after a failed one.
 const MAP_WAIT: Duration = Duration::from_secs(1);
-/// Questions that a member of the meta group asks of one node before it turns to another one.
+/// Number of map requests that a member of the meta group sends to one node before it tries another.
 const MEMBER_QUERIES: u32 = 4;
 const _: () = assert!(MAP_WAIT.as_millis() <= MAP_WAIT_MS_MAX as u128);
-/// Time between two maps that a node keeps on disk. A move of partitions makes dozens of them in a second, and each is
-/// synced twice; older ones do as well, for whoever has moved on says so.
+/// Minimum time between two writes of the map to disk. Moving partitions produces dozens of maps per second, and each
+/// write syncs twice. A slightly old map is enough, because other nodes report newer ones.
 const KEEP_INTERVAL: Duration = Duration::from_millis(500);
-/// Wait between two questions to a cluster that has no place for this node yet, or two requests to be taken in anew.
+/// Pause between two attempts to join or rejoin an existing cluster.
 const JOIN_INTERVAL: Duration = Duration::from_millis(200);
-/// Pause after a failed accept (no file descriptors left), so that it does not spin.
+/// Pause after a failed accept, such as when file descriptors run out, so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// What the peer port needs.
+/// State shared by the tasks on the node's main thread.
 pub(super) struct Control {
     pub(super) config: Config,
     pub(super) node: NodeId,
     pub(super) store_id: u128,
     pub(super) folder: Folder,
     pub(super) shared: Arc<Shared>,
-    /// What every link must prove.
+    /// The peer secret that every link must prove it knows.
     pub(super) secret: Option<PeerSecret>,
-    /// When a refused link was last worth a warning, µs since boot.
+    /// Time of the last warning about a refused link, in µs since boot.
     pub(super) warned_us: Cell<u64>,
-    /// Counts the links that were greeted.
+    /// Counts the open links that have completed their handshake.
     pub(super) links: Links,
-    /// What `/health/settled` answers.
+    /// The state that `/health/settled` reports.
     pub(super) unsettled: Unsettled,
-    /// The workers' queues, once they run.
+    /// The workers' input queues. Empty until the workers run.
     pub(super) inboxes: RefCell<Vec<Arc<Inbox>>>,
 }
 
-/// A link that may not have said who it is.
+/// The task of an accepted link whose handshake may still be in flight.
 struct Greeting {
     task: AbortHandle,
     is_done: Rc<Cell<bool>>,
@@ -94,7 +97,7 @@ impl Greeting {
 impl Control {
     /// Accepts links for as long as the node runs.
     pub(super) async fn serve(self: Rc<Self>, listener: TcpListener) {
-        // Oldest first.
+        // Handshakes in flight, oldest first.
         let mut greetings: VecDeque<Greeting> = VecDeque::new();
         loop {
             match listener.accept().await {
@@ -111,7 +114,7 @@ impl Control {
                     let task = spawn_local(Rc::clone(&self).take(stream, Rc::clone(&is_done)));
                     greetings.push_back(Greeting { task: task.abort_handle(), is_done });
                     if is_short {
-                        // An ended greeting closes its socket when its task runs.
+                        // An aborted task closes its socket only when it is next scheduled.
                         tokio::task::yield_now().await;
                     }
                 }
@@ -129,6 +132,7 @@ impl Control {
         }
     }
 
+    /// Runs the handshake, then serves a control link or passes any other link to its worker.
     async fn answer(&self, mut stream: TcpStream, is_greeted: &Cell<bool>) -> anyhow::Result<()> {
         failpoint::hit(Point::PeerAccept)?;
         peer::prepare(&stream)?;
@@ -170,7 +174,7 @@ impl Control {
         Ok(())
     }
 
-    /// Says at times that links are refused; there may be many.
+    /// Logs a refused link, at most once per [`WARNING_US`].
     fn log_refusal(&self, stream: &TcpStream, error: &std::io::Error) {
         let now_us = SystemClock.now().boot_us;
         if peer::is_refusal(error) && self.warned_us.get() + WARNING_US <= now_us {
@@ -180,9 +184,10 @@ impl Control {
         }
     }
 
-    /// Whether a link may open; the error is what its other side is told.
+    /// Checks whether a link may be opened. The error text is sent to the peer.
     fn check_hello(&self, hello: &Hello) -> Result<(), String> {
         self.shared.admit("this process", hello.feature_level)?;
+        // Control links must work before there is a map, because nodes use them to form and join the cluster.
         if hello.channel == Channel::Control {
             return Ok(());
         }
@@ -193,6 +198,8 @@ impl Control {
         if usize::from(hello.to_worker) >= self.inboxes.borrow().len() {
             return Err(format!("worker {} does not run here", hello.to_worker));
         }
+        // Replication links come only from members. A node with another data folder must not speak for the old
+        // replicas.
         if hello.channel != Channel::Requests {
             let id = NodeId(hello.node.clone());
             let known = map.node(&id).ok_or_else(|| format!("node {id} is not a member"))?;
@@ -203,6 +210,7 @@ impl Control {
         Ok(())
     }
 
+    /// Answers the requests on a control link, one at a time, until it closes.
     async fn answer_questions(&self, mut stream: TcpStream) -> anyhow::Result<()> {
         let mut body = Vec::new();
         loop {
@@ -221,7 +229,7 @@ impl Control {
                     let mut r = frame::Reader::new(&body, "question for the map");
                     let (epoch, wait_ms) = (r.u64()?, r.u32()?.min(MAP_WAIT_MS_MAX));
                     let wait = Duration::from_millis(wait_ms.into());
-                    // No newer map in time is an answer too.
+                    // Long poll. If no newer map arrives in time, the reply is empty.
                     let _ = tokio::time::timeout(wait, self.shared.newer_than(epoch)).await;
                     let newer = self.shared.map().filter(|m| m.epoch > epoch);
                     frame::put(&mut out, Kind::Map, |o| {
@@ -249,10 +257,10 @@ impl Control {
         }
     }
 
-    /// Asks the meta group's replica here for a change.
+    /// Submits a write to this node's replica of the meta group.
     ///
     /// # Errors
-    /// It did not answer in time: whether the change is made is unknown.
+    /// The replica did not answer in time, so the outcome is unknown.
     async fn meta_write(&self, body: &[u8]) -> anyhow::Result<MetaAnswer> {
         let inbox = self.inboxes.borrow().first().cloned();
         let Some(inbox) = inbox else { return Ok(MetaAnswer::NotLeader(String::new())) };
@@ -261,8 +269,10 @@ impl Control {
         Ok(tokio::time::timeout(META_WRITE_TIMEOUT, answer).await??)
     }
 
-    /// A node asks that its empty data folder be taken in place of a lost one. Passes it on to the meta group if that is led
-    /// here; whether it was done shows in the map.
+    /// Handles a node's request to rejoin with an empty data folder, and proposes it if the meta group's leader is
+    /// here.
+    ///
+    /// `Ok` does not mean that it was committed. The requester sees that in the map.
     async fn admit_rejoin(&self, body: &[u8]) -> Result<(), String> {
         let write = MetaWrite::from_json(body)?;
         let MetaWrite::Replace { node, new_store, .. } = &write else {
@@ -270,7 +280,7 @@ impl Control {
         };
         let map = self.shared.map().ok_or("the cluster has not formed yet")?;
         let known = map.node(node).ok_or_else(|| format!("node {node} is not a member"))?;
-        // Only one process can listen there; if it is the one that asks, nobody serves the old folder.
+        // Only one process can listen at the node's address. If it has the new folder, nothing is serving the old one.
         let answer = self.probe(node, &known.peer).await.ok();
         match answer.map(|(a, _)| format!("{:032x}", a.store_id)) {
             Some(store) if store == *new_store => {}
@@ -285,7 +295,8 @@ impl Control {
         Ok(())
     }
 
-    /// Asks every other node to take this empty data folder in place of `old_store`; returns why one does not.
+    /// Asks every other node to accept this empty data folder in place of `old_store`. Returns the last refusal, if
+    /// any.
     async fn request_rejoin(&self, old_store: u128) -> Option<String> {
         let write = MetaWrite::Replace {
             node: self.node.clone(),
@@ -306,7 +317,7 @@ impl Control {
         why
     }
 
-    /// The greeting of a link for questions.
+    /// Builds the handshake message for a control link.
     pub(super) fn hello(&self) -> Hello {
         Hello {
             feature_level: FEATURE_LEVEL,
@@ -320,7 +331,7 @@ impl Control {
         }
     }
 
-    /// Opens a link for questions to a member.
+    /// Opens a control link to a member.
     pub(super) async fn connect(
         &self,
         map: &ClusterMap,
@@ -330,7 +341,7 @@ impl Control {
         directory.connect_within(CONNECT_TIMEOUT, map, node, &self.hello(), secret).await
     }
 
-    /// Has the meta group make a change, and takes the map that shows it.
+    /// Sends a write to the meta group, and adopts the resulting map.
     pub(super) async fn change_map(&self, map: &ClusterMap, write: &MetaWrite) -> Result<(), String> {
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
         let map = meta::write_by(directory, map, &self.hello(), secret, write, META_WRITE_TIMEOUT).await?;
@@ -338,7 +349,7 @@ impl Control {
         Ok(())
     }
 
-    /// Asks a node one question on a link of its own. Each of its addresses has `time` to greet, and the answer as long again.
+    /// Sends one request to a node on a new link. `time` limits the handshake at each address, and then the answer.
     async fn query(
         &self,
         node: &NodeId,
@@ -357,10 +368,11 @@ impl Control {
         Ok((tokio::time::timeout(time, answered).await??, ack))
     }
 
-    /// Waits until this node has a map: its own of an earlier life, one that it mints, or the one of the others.
+    /// Returns this node's map: the one on disk, or else that of the cluster which it forms or joins. Waits as long as
+    /// that takes.
     ///
     /// # Errors
-    /// The config allows no placement, the disk does not take the map, or the cluster does not know this folder.
+    /// The config allows no placement, the map cannot be stored, or the cluster does not accept this folder.
     pub(super) async fn join_cluster(&self, cluster_id: u128) -> anyhow::Result<ClusterMap> {
         if let Some(map) = self.folder.map()? {
             let known = map.node(&self.node);
@@ -380,6 +392,7 @@ impl Control {
             anyhow::ensure!(own, "the data folder's map does not know node {} with this folder", self.node);
             return Ok(map);
         }
+        // The folder is empty. Probe the other nodes in rounds, until `form::step` says to form or join.
         let mut last_wait = String::new();
         let mut wait = |why: String| {
             if why != last_wait {
@@ -413,12 +426,13 @@ impl Control {
                 has_cluster = answer.as_ref().is_some_and(|a| !a.map.is_empty());
                 answers.push((node.id.clone(), answer));
                 if has_cluster {
-                    break; // nobody else is needed to know it
+                    break; // one map proves that the cluster exists
                 }
             }
-            // The node that told it may be cut off, with an old map: the next round begins behind it.
+            // The node that sent a map may be cut off and out of date, so start the next round after it.
             others.rotate_left(answers.len());
-            // Nodes may be started in the order of the file, each when the one before is ready.
+            // Nodes may be started in config order, each once the previous one is settled. On a first start, report
+            // settled while only later nodes are missing, or the cluster could never form.
             may_be_first &= !has_cluster && refusals.is_empty();
             let earlier = self.config.nodes.iter().take_while(|node| node.id != self.node).count();
             let awaits_later =
@@ -430,6 +444,8 @@ impl Control {
             match form::step(&self.config, own, &answers)? {
                 Step::Form(map) => {
                     failpoint::hit(Point::ClusterFormed)?;
+                    // Store the map before any other node sees it. Otherwise a crash could make this node form a second
+                    // cluster.
                     self.folder.keep_map(&map)?;
                     tracing::info!(cluster = %map.name, "this node has formed the cluster");
                     return Ok(*map);
@@ -457,7 +473,7 @@ impl Control {
         }
     }
 
-    /// What a node says of itself, and the newest feature level that it knows.
+    /// Probes a node. Returns its answer and the highest feature level that it supports.
     pub(super) async fn probe(&self, node: &NodeId, address: &str) -> anyhow::Result<(ProbeAck, u16)> {
         let mut question = Vec::new();
         frame::put(&mut question, Kind::Probe, |_| {});
@@ -467,13 +483,15 @@ impl Control {
         Ok((ProbeAck::decode(&answer)?, ack.feature_level))
     }
 
-    /// Follows newer maps of the nodes of the meta group, which have them first. A node that is one of them asks only now and
-    /// then, for when its own replica lags. After a failure any node will do: the meta group may have moved.
+    /// Keeps this node's map current by polling the members of the meta group, which get new maps first.
+    ///
+    /// A member polls only occasionally, in case its own replica lags. After a failure any node is asked, because the
+    /// meta group may have moved.
     pub(super) async fn follow_map(self: Rc<Self>) {
         let (mut turn, mut followed) = (0, true);
         loop {
             let Some(map) = self.shared.map() else { return };
-            // It left the cluster, and is a member again: what it had is over, and it joins as a new one does.
+            // A store id of 0 means that this node left the cluster and was added again. It must join like a new node.
             if map.node(&self.node).is_some_and(|node| node.store_id == 0) {
                 self.request_rejoin(0).await;
             }
@@ -495,8 +513,10 @@ impl Control {
         }
     }
 
-    /// Takes the maps of a node until it has had no newer one for [`MAP_WAIT`]. A member of the meta group, who has them
-    /// anyway, only asks now and then whether it has missed one, [`MEMBER_QUERIES`] times on one link.
+    /// Fetches newer maps from one node, until it has had none for [`MAP_WAIT`].
+    ///
+    /// A member of the meta group gets maps through its replica anyway. It only checks for missed ones,
+    /// [`MEMBER_QUERIES`] times per link.
     async fn follow_from(&self, map: &ClusterMap, node: &NodeId, is_member: bool) -> anyhow::Result<()> {
         let wait = if is_member { Duration::ZERO } else { MAP_WAIT };
         let mut queries_left = if is_member { MEMBER_QUERIES } else { 1 };
@@ -526,8 +546,10 @@ impl Control {
         Ok(())
     }
 
-    /// Keeps newer maps on disk, one each [`KEEP_INTERVAL`] at most, and says so: replicas that it forgets are removed only
-    /// then. `kept` is there already.
+    /// Writes newer maps to disk, normally at most once per [`KEEP_INTERVAL`]. `kept` is the map that is already
+    /// stored.
+    ///
+    /// It publishes the stored epoch, because workers remove a replica only once the map on disk no longer lists it.
     pub(super) async fn keep_maps(self: Rc<Self>, mut kept: Arc<ClusterMap>) {
         self.shared.set_kept(kept.epoch);
         loop {
@@ -551,8 +573,8 @@ impl Control {
         }
     }
 
-    /// Waits for a map that the next start must know in any case: this node has left, the password has changed, or the
-    /// feature level has risen, at which an older version is not to start any more.
+    /// Waits for a map that must be stored at once, because the next start depends on it: this node has left, the
+    /// password has changed, or the feature level has risen so that an older version must refuse to start.
     async fn urgent_map(&self, kept: &ClusterMap) {
         let mut epoch = kept.epoch;
         loop {
@@ -570,8 +592,9 @@ impl Control {
         }
     }
 
-    /// Has the cluster map name the ports that this process's workers have. It goes on watching: the map at the start may be
-    /// an old one, or of a level that has no place for them.
+    /// Reports this process's worker ports to the meta group whenever the map has different ones.
+    ///
+    /// It keeps running, because the map at startup may be stale, or at a feature level without worker ports.
     pub(super) async fn report_worker_ports(self: Rc<Self>) {
         let wanted = self.shared.worker_ports();
         if wanted.is_some() && self.shared.level() < level::TRANSACTIONS {

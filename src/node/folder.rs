@@ -1,11 +1,11 @@
-//! A node's data folder.
+//! A node's data folder: its identity, its lock, and the evidence of how the last process stopped.
 //!
 //! | file | what |
 //! | --- | --- |
 //! | `lock` | held by the running node |
-//! | `node.json` | [`Identity`]: written once, and when the number of workers changes |
+//! | `node.json` | [`Identity`]: written at the first start, and when the number of workers changes |
 //! | `cluster.json` | the last cluster map seen |
-//! | `boot` | boot id of the machine at the last start, nothing if it has none; with the word `clean` after a planned stop |
+//! | `boot` | the machine's boot id at the last start, if it has one; followed by `clean` after a planned stop |
 //! | `skips.json` | see [`super::skips`] |
 //! | `logs-G/worker-W/` | log and snapshots of worker W; G is the generation in `node.json` |
 //! | `damaged-ID/`, `rebuilding.json` | see [`rebuild`] |
@@ -32,25 +32,25 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// Where Linux tells the machine's boot id. Some containers do not show it.
+/// The file in which Linux exposes the machine's boot id. Some containers hide it.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// What follows the boot id after a planned stop.
+/// Suffix of the boot file after a planned stop.
 const CLEAN: &str = " clean";
-/// Bytes of log entries that a re-homing copies at a time.
+/// Bytes of log entries to copy at a time when the logs are redistributed among workers.
 const COPY_BYTES: usize = 8 << 20;
 
-/// Whose data these are.
+/// The content of `node.json`: which node owns the folder, and how its logs are laid out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Identity {
     /// The node.
     node: NodeId,
-    /// Random id of this folder, as hexadecimal digits: another folder is another disk.
+    /// Random id of this folder, in hexadecimal. It lets the cluster notice that a node's disk was replaced.
     store_id: String,
     /// Number of workers among which the logs are divided.
     workers: u16,
-    /// Raised by each re-homing of the logs.
+    /// Raised each time the logs are redistributed among another number of workers.
     generation: u32,
-    /// Whether replicas have run on these logs: from then on a missing log is a loss, not a beginning.
+    /// Whether replicas have run on these logs. If so, a missing log means lost data and not a first start.
     #[serde(default)]
     has_run: bool,
 }
@@ -60,27 +60,27 @@ struct Identity {
 pub(super) struct Folder {
     path: PathBuf,
     identity: Identity,
-    /// The machine's present boot; `None` if the system does not tell it.
+    /// The machine's current boot id, or `None` if the system does not expose it.
     boot_id: Option<String>,
     _lock: File,
 }
 
-/// The cluster map in the data folder at `path`, if one can be read there.
+/// Returns the cluster map in the data folder at `path`, or `None` if it is missing or unreadable.
 pub(crate) fn kept_map(path: &Path) -> Option<ClusterMap> {
     read_map(path).ok().flatten()
 }
 
-/// The cluster map in the data folder at `path`; `None` if no cluster has formed there.
+/// Reads the cluster map in the data folder at `path`. Returns `None` if the node has not joined a cluster yet.
 ///
 /// # Errors
-/// The file is unreadable or damaged, or is of a later version or another draft.
+/// The file is unreadable or damaged, or has a format that this version does not support.
 pub(crate) fn read_map(path: &Path) -> anyhow::Result<Option<ClusterMap>> {
     let file = path.join(MAP_FILE);
     let map = files::read_if_present(&file)?.map(|bytes| ClusterMap::from_json(&bytes));
     map.transpose().map_err(|error| anyhow::anyhow!("{}: {error}", file.display()))
 }
 
-/// The node whose data the folder at `path` holds; `None` if it is no data folder.
+/// Returns the node that owns the data folder at `path`, or `None` if it is not a data folder.
 ///
 /// # Errors
 /// `node.json` is unreadable or damaged.
@@ -110,11 +110,13 @@ fn lock(path: &Path) -> anyhow::Result<File> {
 }
 
 impl Folder {
-    /// Opens the folder of `node`, making it when it is missing, and divides its logs among `workers`. `boot_id` is what
-    /// [`boot_id`] says.
+    /// Opens and locks the folder of `node`, creating it if necessary, and redistributes its logs if `workers` has
+    /// changed.
+    ///
+    /// `store_id` is used only for a new folder. `boot_id` is the result of [`boot_id`].
     ///
     /// # Errors
-    /// The folder cannot be written, is in use, or is another node's: the sentence says which.
+    /// The folder is unwritable, damaged or in use, or belongs to another node.
     pub(super) fn open(
         path: &Path,
         node: &NodeId,
@@ -123,13 +125,14 @@ impl Folder {
         boot_id: Option<String>,
     ) -> anyhow::Result<Self> {
         let shown = path.display();
-        // The password of the cluster is in its log too.
+        // Only the owner may read the folder, because the log contains the cluster's password.
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(path)
             .with_context(|| format!("cannot make the data folder {shown}"))?;
         let lock = lock(path)?;
+        // Finish an interrupted rebuild before reading anything: the node must never run on only some of its files.
         rebuild::finish_interrupted(path)?;
         let identity = match read_identity(path)? {
             Some(identity) => identity,
@@ -173,7 +176,7 @@ impl Folder {
             fs::create_dir_all(&path).at("make the folder", &path)?;
             files::sync(&path)?;
         }
-        // Only now that the valid logs are known to exist may the others go.
+        // Remove other generations only now that the valid logs are known to exist.
         folder.remove_other_generations()?;
         let sync = || -> io::Result<()> {
             failpoint::hit(Point::FolderWorkers)?;
@@ -184,7 +187,7 @@ impl Folder {
         Ok(folder)
     }
 
-    /// Id of the folder.
+    /// Returns the folder's random id.
     ///
     /// # Errors
     /// `node.json` was damaged.
@@ -194,23 +197,23 @@ impl Folder {
         })
     }
 
-    /// Folder of a worker's log.
+    /// Returns the folder of a worker's log.
     pub(super) fn worker_path(&self, worker: u16) -> PathBuf {
         layout::worker_path(&layout::generation_path(&self.path, self.identity.generation), worker)
     }
 
-    /// The last map seen; `None` while no cluster has formed.
+    /// Reads the stored cluster map. Returns `None` if the node has not joined a cluster yet.
     ///
     /// # Errors
-    /// It is unreadable.
+    /// The file is unreadable or damaged.
     pub(super) fn map(&self) -> anyhow::Result<Option<ClusterMap>> {
         read_map(&self.path)
     }
 
-    /// Keeps a map, durably.
+    /// Stores the cluster map durably.
     ///
     /// # Errors
-    /// The disk does not take it.
+    /// The write or the sync failed.
     pub(super) fn keep_map(&self, map: &ClusterMap) -> anyhow::Result<()> {
         write_durably(&self.path, MAP_FILE, &map.to_json())
     }
@@ -220,10 +223,10 @@ impl Folder {
         self.identity.has_run
     }
 
-    /// Notes that they have.
+    /// Durably records that replicas have run on these logs.
     ///
     /// # Errors
-    /// The disk does not take it.
+    /// The write or the sync failed.
     pub(super) fn record_run(&self) -> anyhow::Result<()> {
         if self.identity.has_run {
             return Ok(());
@@ -232,9 +235,10 @@ impl Folder {
         write_durably(&self.path, NODE_FILE, &serde_json::to_vec_pretty(&identity)?)
     }
 
-    /// How the last process that used this folder ended, as far as the machine's boot id tells. Without one, whatever was no
-    /// planned stop counts as a stop of the machine.
+    /// Determines from the boot id whether only the last process stopped, or the whole machine. Without a boot id,
+    /// every unplanned stop counts as a stop of the machine.
     pub(super) fn last_stop(&self) -> LastStop {
+        // On a folder that has run, a missing boot file is what `forget_boot` leaves after a failed sync.
         let Ok(then) = fs::read_to_string(self.path.join(BOOT_FILE)) else {
             return if self.identity.has_run { LastStop::Machine } else { LastStop::Process };
         };
@@ -245,23 +249,24 @@ impl Folder {
         }
     }
 
-    /// Notes a planned stop: everything is synced, so a later stop of the machine takes nothing.
+    /// Records a planned stop. Everything must be synced by now, so that a later reboot loses nothing.
     ///
     /// # Errors
-    /// The disk does not take it.
+    /// The write or the sync failed.
     pub(super) fn record_clean_stop(&self) -> anyhow::Result<()> {
         let id = self.boot_id.as_deref().unwrap_or_default();
         write_durably(&self.path, BOOT_FILE, format!("{id}{CLEAN}").as_bytes())
     }
 
-    /// Forgets the boot if the error that has ended a start is a failed sync.
+    /// Calls [`Self::forget_boot`] if `error`, which ended the startup, is a failed sync.
     pub(super) fn forget_boot_after(&self, error: &anyhow::Error) {
         if error.chain().any(|cause| cause.downcast_ref().is_some_and(LogError::is_failed_sync)) {
             self.forget_boot();
         }
     }
 
-    /// Forgets the boot: after a failed sync the page cache cannot be trusted, as after a stop of the machine.
+    /// Removes the boot file, so that the next start assumes a machine crash. The page cache cannot be trusted after a
+    /// failed sync.
     pub(super) fn forget_boot(&self) {
         let removed = files::remove_if_present(&self.path.join(BOOT_FILE));
         if let Err(error) = removed.and_then(|()| files::sync(&self.path)) {
@@ -272,17 +277,18 @@ impl Folder {
         }
     }
 
-    /// Notes the machine's boot id in place of how the last process ended: only when all logs are open and their replicas judged
-    /// by that, and before anything is acknowledged.
+    /// Records the current boot id, which erases the evidence of how the last process stopped.
+    ///
+    /// Call it only after all logs are open and suspect replicas are marked, and before anything is acknowledged.
     ///
     /// # Errors
-    /// The disk does not take it.
+    /// The write or the sync failed.
     pub(super) fn record_boot(&self) -> anyhow::Result<()> {
         write_durably(&self.path, BOOT_FILE, self.boot_id.as_deref().unwrap_or_default().as_bytes())
     }
 
-    /// Divides the logs among another number of workers: copies every group into the next generation's logs, then makes
-    /// that generation the valid one. A crash before that leaves the old one valid.
+    /// Redistributes the logs among another number of workers, by copying every group into a new generation of logs and
+    /// then switching to it. A crash before the switch leaves the old generation valid.
     fn redistribute_logs(&mut self, workers: u16) -> anyhow::Result<()> {
         let next = Identity { workers, generation: self.next_generation()?, ..self.identity.clone() };
         let root = layout::generation_path(&self.path, next.generation);
@@ -323,6 +329,7 @@ impl Folder {
                 failpoint::hit(Point::RehomeCopied)?;
             }
         }
+        // Sync all copies before `node.json` points to them. Writing that file is the atomic switch.
         for (mut log, path) in targets {
             if let Some(job) = log.sync_job() {
                 job.run()?;
@@ -342,9 +349,10 @@ impl Folder {
         Ok(())
     }
 
-    /// The first generation after the valid one whose folder is free for new logs. A foreign entry may have the name of one.
+    /// Finds the first generation after the valid one whose folder is free for new logs. A foreign entry may occupy a
+    /// name.
     fn next_generation(&self) -> anyhow::Result<u32> {
-        // An interrupted change of the workers may have left a part of its copy.
+        // An interrupted redistribution may have left a partial copy, which is removed here.
         let generations = layout::generations(&self.path, Some(self.identity.generation))?;
         let is_free = |generation: &u32| {
             let path = layout::generation_path(&self.path, *generation);
@@ -359,7 +367,7 @@ impl Folder {
             .context("no number is left for another generation")
     }
 
-    /// Old logs only take room, so a failure to remove them does not keep the node from starting.
+    /// Removes all generations but the valid one. They only waste space, so a failed removal does not stop the node.
     fn remove_other_generations(&self) -> anyhow::Result<()> {
         let valid = self.identity.generation;
         let resolve = |generation| layout::generation_path(&self.path, generation).canonicalize().ok();
@@ -387,7 +395,7 @@ fn copy_snapshots(from: &Path, to: &Path, group: u16) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the id of the machine's present boot; `None` if the system does not tell it.
+/// Returns the machine's current boot id, or `None` if the system does not expose it.
 pub(super) fn boot_id() -> Option<String> {
     let id = fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned();
     if id.is_empty() {
@@ -400,7 +408,7 @@ pub(super) fn boot_id() -> Option<String> {
     Some(id)
 }
 
-/// Replaces a file as a whole: write, sync, rename, sync the folder.
+/// Replaces a file atomically and durably: writes a temporary file, syncs it, renames it, and syncs the folder.
 fn write_durably(folder: &Path, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
     let (torn, rename, renamed) = match name {
         NODE_FILE => (Point::NodeFileTorn, Point::NodeFileRename, Point::NodeFileRenamed),
@@ -409,9 +417,9 @@ fn write_durably(folder: &Path, name: &str, bytes: &[u8]) -> anyhow::Result<()> 
     };
     let replace = || -> io::Result<()> {
         let (temporary, target) = (folder.join(format!("{name}.tmp")), folder.join(name));
-        // A leftover may belong to another user, or be a symbolic link: it is replaced, not written through.
+        // A leftover file may belong to another user or be a symbolic link, so remove it instead of writing to it.
         files::remove_if_present(&temporary)?;
-        // The settings of the cluster hold its password.
+        // Only the owner may read the file, because the map's settings contain the cluster's password.
         let mut file = File::options()
             .create_new(true)
             .write(true)

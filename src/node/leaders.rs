@@ -1,4 +1,5 @@
-//! A node that restarts asks the others what they lead, so that it can redirect clients before its workers have links.
+//! Lets a restarting node redirect clients before its workers have links, by asking the other nodes which partitions
+//! they lead.
 
 use super::control::Control;
 use crate::worker::shared::NodeState;
@@ -11,12 +12,12 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 
-/// Wait between two questions to a node.
+/// Pause between two queries to a node.
 const QUERY_INTERVAL: Duration = Duration::from_millis(250);
-/// Time for its answer.
+/// Timeout for the answer to a query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks each other member at once, and again for as long as this node reads its data.
+/// Queries every other member now, and repeatedly for as long as this node is loading its data.
 pub(super) fn query_while_loading(control: &Rc<Control>, map: &ClusterMap) {
     for member in map.nodes.iter().filter(|member| member.id != control.node) {
         tokio::task::spawn_local(keep_querying(Rc::clone(control), member.id.clone()));
@@ -38,7 +39,8 @@ async fn keep_querying(control: Rc<Control>, node: NodeId) {
     }
 }
 
-/// `None`: it does not answer, or is of an older version.
+/// Asks a node which partitions it leads. Returns `None` if it does not answer, is too old, or belongs to another
+/// cluster.
 async fn query(control: &Control, node: &NodeId) -> Option<Leads> {
     let map = control.shared.map()?;
     let (mut stream, ack) = control.connect(&map, node).await.ok()?;

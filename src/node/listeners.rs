@@ -1,4 +1,5 @@
-//! The ports of clients, plain or with TLS: the node's, whose clients are dealt to the workers in turn, and each worker's own.
+//! Accepts clients, with or without TLS. The node's port assigns them to workers round-robin, and a worker's own port
+//! to that worker.
 
 use super::{ACCEPT_PAUSE, bind};
 use crate::config::{Config, NodeConfig};
@@ -16,17 +17,17 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 
-/// One port of clients.
+/// A listening client port.
 pub(super) struct Listener {
     pub(super) socket: TcpListener,
-    /// Whose it is; `None`: the whole node's.
+    /// The worker that owns the port, or `None` for the node's shared port.
     worker: Option<u16>,
 }
 
-/// The ports that the config file gives so many workers.
+/// Returns the per-worker ports for `workers` workers, or `None` if the config file sets none.
 ///
 /// # Errors
-/// They would run into another address of the file.
+/// The range of ports would overlap another address in the config file.
 pub(super) fn worker_ports(
     config: &Config,
     node: &NodeConfig,
@@ -42,10 +43,10 @@ pub(super) fn worker_ports(
     Ok(node.worker_port.map(|first| WorkerPorts { workers, first, tls_first: node.tls_worker_port }))
 }
 
-/// Opens the node's ports of one kind.
+/// Binds the node's client port and the workers' ports, either the TLS or the plaintext ones.
 ///
 /// # Errors
-/// One is taken.
+/// A port cannot be bound.
 pub(super) async fn listen(
     node: &NodeConfig,
     ports: Option<WorkerPorts>,
@@ -67,11 +68,11 @@ pub(super) async fn listen(
     Ok(listeners)
 }
 
-/// Where clients enter.
+/// Enforces the client limit, and passes accepted connections to the workers.
 pub(super) struct ClientAcceptor {
     shared: Arc<Shared>,
     inboxes: Vec<Arc<Inbox>>,
-    /// How many were dealt.
+    /// Round-robin counter for connections on the node's shared port.
     next: AtomicUsize,
 }
 
@@ -89,7 +90,7 @@ impl ClientAcceptor {
     }
 }
 
-/// Takes plain clients for as long as the node runs.
+/// Accepts plaintext clients for as long as the node runs.
 pub(super) async fn accept_clients(listener: Listener, acceptor: Arc<ClientAcceptor>) {
     loop {
         let stream = match listener.socket.accept().await {
@@ -107,7 +108,7 @@ pub(super) async fn accept_clients(listener: Listener, acceptor: Arc<ClientAccep
     }
 }
 
-/// Starts the thread that takes TLS clients. It ends when what is returned is dropped.
+/// Starts the thread that accepts TLS clients. It ends when the returned sender is dropped.
 pub(super) fn start_tls(
     listeners: Vec<Listener>,
     tls: Arc<Tls>,
@@ -125,7 +126,7 @@ pub(super) fn start_tls(
                 tls::serve(&socket, &tls, |client, _| acceptor.admit(client, worker)).await
             });
         }
-        // Nothing is ever sent: the error says that the sender was dropped.
+        // Nothing is ever sent, so this returns only when the sender is dropped.
         let _ = stopped.await;
         Ok::<_, std::io::Error>(())
     };

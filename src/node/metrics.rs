@@ -1,4 +1,4 @@
-//! What the node's metrics port answers: `/metrics`, `/health`, `/health/live`, `/health/settled`.
+//! The endpoints of the node's metrics port: `/metrics`, `/health`, `/health/live` and `/health/settled`.
 
 use super::settle::{LOADING, Unsettled};
 use crate::clock::{Clock as _, SystemClock};
@@ -12,20 +12,20 @@ use ringfort_session::metrics::{CONTENT_TYPE, Exposition, Kind, write_clients, w
 use ringfort_wire::GroupId;
 use std::sync::{Arc, OnceLock};
 
-/// Time without news after which a worker counts as stuck, µs; at rest it tells some each second.
+/// A worker counts as stuck if it has not published its status for this long. Even an idle one does so every second.
 const STUCK_US: u64 = 10_000_000;
 
-/// Where the answers come from.
+/// The state from which the endpoints are answered.
 pub(super) struct Metrics {
     pub(super) shared: Arc<Shared>,
-    /// The clients of the proxy within this node, once it runs.
+    /// The clients of the node's built-in proxy, once it runs.
     pub(super) proxy: OnceLock<Arc<Clients>>,
     pub(super) started_us: u64,
     pub(super) unsettled: Unsettled,
 }
 
 impl Metrics {
-    /// The answer to a path.
+    /// Returns the response for `path`, or `None` if there is no such endpoint.
     pub(super) fn answer(&self, path: &str) -> Option<Response> {
         let state = self.shared.state().as_str();
         match path {
@@ -37,7 +37,7 @@ impl Metrics {
         }
     }
 
-    /// Why the node should get no clients; `None`: it serves.
+    /// Returns why the node should get no clients, or `None` if it is ready.
     fn not_ready(&self) -> Option<String> {
         match self.shared.state() {
             NodeState::Loading => Some(LOADING.to_owned()),
@@ -53,7 +53,7 @@ impl Metrics {
         }
     }
 
-    /// Why the next node should not be restarted yet; `None`: it may be.
+    /// Returns why a rolling restart should not proceed to the next node yet, or `None` if it may.
     fn not_settled(&self) -> Option<String> {
         match self.shared.state() {
             NodeState::Leaving => self.not_ready(),
@@ -61,7 +61,7 @@ impl Metrics {
         }
     }
 
-    /// Why the process should be started again; `None`: it goes on.
+    /// Returns why the process should be restarted, or `None` if it is healthy.
     fn not_live(&self) -> Option<String> {
         let now_us = SystemClock.now().boot_us;
         let silent_us = |status: &WorkerStatus| now_us.saturating_sub(status.published_us);
@@ -101,7 +101,7 @@ impl Metrics {
     }
 }
 
-/// A metric of the groups: name, kind, help, its value for one group.
+/// A metric that is summed over groups: its name, kind, help text and value for one group.
 type OfGroups = (&'static str, Kind, &'static str, fn(&GroupStatus) -> u64);
 
 const SUMS: &[OfGroups] = &[

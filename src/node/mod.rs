@@ -1,6 +1,6 @@
-//! One cache node: builds every part, joins every thread, owns shutdown.
+//! The node process: opens the data folder and the ports, joins the cluster, starts the workers, and shuts them down.
 //!
-//! The calling thread runs the listeners, the bootstrap and the shutdown; each worker has a thread of its own.
+//! The calling thread runs the listeners, the startup and the shutdown. Each worker has its own thread.
 
 mod addresses;
 mod admissions;
@@ -42,44 +42,44 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::{LocalSet, spawn_local};
 
-/// Most connections of clients to one node, as Redis's `maxclients`.
+/// Maximum number of client connections to one node, like Redis's `maxclients`.
 pub const CLIENTS_MAX: u64 = 10_000;
-/// Time in which a stopping node hands its leaderships over.
+/// How long a stopping node waits for its leadership transfers.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Wait between two looks at whether it has.
+/// How often a stopping node checks whether its leadership transfers are done.
 const LEAVE_POLL: Duration = Duration::from_millis(10);
-/// Wait between two looks at what the process uses.
+/// How often the process's resource usage is sampled.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause after a failed accept (no file descriptors left), so that it does not spin.
+/// Pause after a failed accept, such as when file descriptors run out, so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// What a node is started with.
+/// The options that a node is started with.
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
-    /// The cluster as its file describes it.
+    /// The parsed config file.
     pub config: Config,
-    /// Which node of it this process is.
+    /// This node's id in the config file.
     pub id: NodeId,
-    /// Folder of the node's log and snapshots; made when missing.
+    /// Folder for the node's log and snapshots. It is created if missing.
     pub data_dir: PathBuf,
     /// Number of worker threads, at least 1.
     pub workers: usize,
     /// The certificate for TLS clients; needed when the node has a TLS address.
     pub tls: Option<Arc<Tls>>,
-    /// Whether to set the data folder aside and be seeded from the others.
+    /// Whether to move the existing data aside and copy it again from the other nodes (`--rebuild`).
     pub rebuild: bool,
 }
 
 /// Runs the node until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// The node could not start or had to stop; the text says why.
+/// The node could not start, or had to stop.
 pub fn run(options: NodeOptions) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     LocalSet::new().block_on(&runtime, run_node(options))
 }
 
-/// A worker's thread, and what it says at its end.
+/// A worker's index and the result that its thread ended with.
 type Ended = (u16, anyhow::Result<()>);
 
 async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
@@ -95,6 +95,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     let workers = u16::try_from(workers.max(1)).context("too many workers")?;
     let worker_ports = listeners::worker_ports(&config, &node, workers)?;
     failpoint::watch().context("the control file of failpoints")?;
+    // Lock the data folder and bind all ports first, so that a conflict shows before this node joins a cluster.
     if rebuild {
         folder::set_aside(&data_dir, &id)?;
     }
@@ -109,7 +110,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     for node in &config.nodes {
         shared.directory.add(node.id.clone(), node.told_peer());
     }
-    // Behind NAT a node may not reach the address that others use.
+    // Behind NAT, a node may be unable to reach its own advertised address.
     shared.directory.add(id.clone(), addresses::local_address(node.peer).to_string());
     let unsettled = settle::Unsettled::new(Some(settle::LOADING.to_owned()).into());
     let metrics = Arc::new(Metrics {
@@ -135,9 +136,11 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         unsettled,
         inboxes: RefCell::new(Vec::new()),
     });
+    // Serve the peer port before joining: nodes that form a cluster must answer each other's probes.
     spawn_local(Rc::clone(&control).serve(peer_listener));
     spawn_local(sample_process_usage(Arc::clone(&shared)));
     let mut stop = Stop::new()?;
+    // Until the workers run, clients get LOADING or a redirect.
     let mut waiting = Box::pin(waiting::serve(&listeners, &tls_listeners, tls.as_deref(), &shared));
     let map = tokio::select! {
         map = control.join_cluster(random()?) => map?,
@@ -151,15 +154,19 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         () = stop.requested() => return Ok(()),
     }
     failpoint::hit(Point::NodeMapKept)?;
+    // The stored map may have an outdated password. This call suspends admissions, so it comes before the map is
+    // published.
     let access_confirmed = control.confirm_access();
     shared.set_map(&map);
     if control.folder.has_run() {
         leaders::query_while_loading(&control, &map);
     }
     let kept = Arc::new(map.clone());
+    // In `buffered` mode, a machine crash may have lost acknowledged entries, so the replicas must be quarantined.
     let is_suspect =
         !map.fsync && control.folder.has_run() && control.folder.last_stop() == LastStop::Machine;
-    // Until then the workers write nothing: what a crash leaves is still judged by the last stop.
+    // The workers write nothing until this is set. If the start fails before that, the next start still classifies the
+    // logs by the same last stop.
     let may_work = Arc::new(OnceLock::new());
     let (inboxes, mut ended) = tokio::select! {
         started = start_workers(&control, &shared, map, is_suspect, &may_work) => {
@@ -169,7 +176,8 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     };
     drop(waiting);
     failpoint::hit(Point::NodeStarted)?;
-    // Which replicas are suspect is in their logs, durably.
+    // Overwrite the boot file only now that suspect replicas are durably marked in their logs. Otherwise a crash would
+    // erase the evidence that the machine had stopped.
     control.folder.record_boot()?;
     control.folder.record_run()?;
     may_work.get_or_init(|| ());
@@ -219,7 +227,8 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     tokio::select! {
         never = serve => match never {},
         end = ended.recv() => {
-            // Without the boot note the next start would quarantine every replica, although the disk has lost nothing.
+            // A worker failure may be a failed sync, so forget the boot. A failed replay is the exception: the disk has
+            // lost nothing, and the next start would needlessly quarantine every replica.
             if !matches!(&end, Some((_, Err(error))) if error.is::<ReplayFailed>()) {
                 control.folder.forget_boot();
             }
@@ -227,9 +236,10 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         }
         () = stop.requested() => {}
     }
+    // Planned stop: finish the proxy's requests, transfer leaderships, stop the workers, then record the clean stop.
     shared.set_state(NodeState::Leaving);
     let leave = async {
-        // What its clients have asked for is answered while this node still leads what it led.
+        // Let the built-in proxy answer its pending requests while this node is still the leader.
         if let Some(proxy) = proxy {
             proxy.finish().await;
         }
@@ -241,7 +251,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
             control.folder.forget_boot();
             return worker_ended(end);
         }
-        () = stop.requested() => {} // asked twice: do not wait
+        () = stop.requested() => {} // a second signal skips the wait
     }
     failpoint::hit(Point::StopLeft)?;
     for inbox in &inboxes {
@@ -263,12 +273,13 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
             "the cluster map could not be kept: an older one is there"
         );
     }
+    // This comes last, because it tells the next start that everything is synced.
     control.folder.record_clean_stop()?;
     tracing::info!(node = %id, "stopped");
     Ok(())
 }
 
-/// Hands all leaderships over, as far as others can take them in time.
+/// Transfers all leaderships to other nodes, waiting at most [`LEAVE_TIMEOUT`].
 async fn hand_over(shared: &Shared, inboxes: &[Arc<Inbox>]) {
     tracing::info!(node = %shared.node, "handing leaderships over");
     for inbox in inboxes {
@@ -291,7 +302,7 @@ fn worker_ended(end: Option<Ended>) -> anyhow::Result<()> {
     }
 }
 
-/// Adds the worker's folder to an error of its log that names only a file.
+/// Adds the worker's folder to a log error that names only a file.
 fn name_folder(error: anyhow::Error, folder: &Path) -> anyhow::Error {
     let folder = folder.display().to_string();
     let is_of_log = error.chain().any(|cause| cause.is::<LogError>());
@@ -302,7 +313,7 @@ fn name_folder(error: anyhow::Error, folder: &Path) -> anyhow::Error {
     }
 }
 
-/// Starts the workers and waits until all have loaded their snapshots. They begin to work when `may_work` is set.
+/// Starts the workers and waits until all have loaded their snapshots. They then block until `may_work` is set.
 async fn start_workers(
     control: &Control,
     shared: &Arc<Shared>,
@@ -342,7 +353,7 @@ async fn start_workers(
             let folder = options.folder.clone();
             let result = shell::run(options, || {
                 let _ = ready.blocking_send(());
-                // If it is never set, the process ends.
+                // This cannot hang: if startup fails before setting it, the process exits.
                 may_work.wait();
             });
             let _ = end.blocking_send((worker, result.map_err(|error| name_folder(error, &folder))));
@@ -360,7 +371,7 @@ async fn start_workers(
     Ok((inboxes, ended))
 }
 
-/// Keeps what INFO shows of the process up to date.
+/// Periodically samples the uptime and resource usage that INFO reports.
 async fn sample_process_usage(shared: Arc<Shared>) {
     let started = SystemClock.now();
     shared.memory_bytes.store(ringfort_net::process::machine_memory().unwrap_or(0), Ordering::Relaxed);
@@ -386,7 +397,7 @@ fn random() -> anyhow::Result<u128> {
     Ok(u128::from_le_bytes(bytes).max(1))
 }
 
-/// SIGTERM and SIGINT.
+/// Receives the signals that request a stop: SIGTERM and SIGINT.
 struct Stop {
     term: tokio::signal::unix::Signal,
     int: tokio::signal::unix::Signal,
@@ -395,7 +406,7 @@ struct Stop {
 impl Stop {
     fn new() -> anyhow::Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
-        // The handler stays when this is dropped: SIGHUP does not end the process.
+        // Ignore SIGHUP. Tokio's handler stays installed after the stream is dropped.
         drop(signal(SignalKind::hangup())?);
         Ok(Self { term: signal(SignalKind::terminate())?, int: signal(SignalKind::interrupt())? })
     }

@@ -1,7 +1,7 @@
-//! Finds out when every replica of this node has been in sync once: `/health/settled`.
+//! Detects when every replica on this node has caught up once since the start, for `/health/settled`.
 //!
-//! A follower cannot tell that it lags, since heartbeats name no index beyond its own log. So the leaders are asked where
-//! their logs end. A voter that has applied that much one round later is in sync.
+//! A follower cannot see that it lags, because heartbeats carry no index beyond its own log. So this module asks the
+//! leaders where their logs end. A voter that has applied that index one round later is in sync.
 
 use super::control::Control;
 use crate::shard::GroupStatus;
@@ -16,22 +16,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 
-/// Time in which a replica must reach its leader's end. Workers publish their indexes every 100 ms.
+/// Time that a replica has to reach its leader's last index. Workers publish their indexes every 100 ms.
 const ROUND: Duration = Duration::from_millis(300);
-/// Time for a leader to answer.
+/// Timeout for a leader's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why the next node must not be restarted yet; `None`: it may be.
+/// The reason why a rolling restart must not proceed to the next node yet, or `None` if it may.
 pub(super) type Unsettled = Arc<Mutex<Option<String>>>;
 
-/// The reason until the replicas run.
+/// The reason that is reported until the replicas run.
 pub(super) const LOADING: &str = "it finds its cluster or reads its data";
 
 /// The last index of each group's log.
 type LogEnds = BTreeMap<u16, u64>;
 
 impl Control {
-    /// Ends when all replicas that the map gives this node have been in sync.
+    /// Runs until each of this node's replicas in the map has been in sync once.
     pub(super) async fn settle(self: Rc<Self>) {
         let (mut settled, mut ends) = (BTreeSet::new(), LogEnds::new());
         while let Some(map) = self.shared.map() {
@@ -47,6 +47,7 @@ impl Control {
             if behind == 0 {
                 return;
             }
+            // For the replicas that are still behind, fetch the indexes that they must reach by the next round.
             statuses.retain(|status| !settled.contains(&status.replica));
             ends.clear();
             for leader in statuses.iter().filter_map(|status| status.leader.as_ref()).collect::<BTreeSet<_>>()
@@ -59,7 +60,7 @@ impl Control {
         }
     }
 
-    /// Of the groups that this node leads.
+    /// Returns the last log index of each group that this node leads.
     pub(super) fn log_ends(&self) -> LogEnds {
         self.shared
             .statuses()
@@ -75,7 +76,7 @@ impl Control {
         }
         let (mut stream, ack) = self.connect(map, leader).await?;
         if ack.feature_level < level::TRANSACTIONS {
-            // It does not know the question: what it has sent so far must do.
+            // An older leader does not support this request, so use the entries received so far as the goal.
             return Ok(self.shared.statuses().iter().map(|status| (status.id.0, status.last)).collect());
         }
         let mut bytes = Vec::new();

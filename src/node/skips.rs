@@ -1,4 +1,5 @@
-//! The file `skips.json` of a data folder: `ringfort recover --skip` writes it, and the node reads it at its start.
+//! The file `skips.json`, which lists what replicas must skip in their logs. `ringfort recover --skip` writes it, and
+//! the node reads it at startup.
 
 use super::folder::layout::{NODE_FILE, SKIPS_FILE};
 use crate::files::{self, PathContext as _};
@@ -12,7 +13,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// Most notes of a folder; the oldest go.
+/// Maximum number of skips in the file. The oldest are dropped first.
 const SKIPS_MAX: usize = 1024;
 
 pub(super) fn read(folder: &Path) -> anyhow::Result<Vec<Skip>> {
@@ -28,14 +29,14 @@ pub(super) fn read(folder: &Path) -> anyhow::Result<Vec<Skip>> {
     })
 }
 
-/// Notes that the folder's replica of a group is to skip something. Returns its node.
+/// Records that this folder's replica of `group` must skip the log position `place`. Returns the folder's node.
 ///
 /// # Errors
-/// It has no replica with that entry, or cannot be written.
+/// The node has no replica with that entry, or the folder cannot be read or written.
 pub(crate) fn record(folder: &Path, group: &MapGroup, place: LogPosition) -> anyhow::Result<NodeId> {
     let node = super::folder::owner(folder)?
         .with_context(|| format!("{} is missing", folder.join(NODE_FILE).display()))?;
-    // The one whose log goes on has no seat any more while it applies that.
+    // A recovery source has no seat while it applies the log of the previous incarnation.
     let recovery_source =
         group.recovery.iter().filter(|recovery| recovery.is_awaited).flat_map(|recovery| &recovery.from);
     let is_present = (place.index >> INCARNATION_SHIFT) + 1 == u64::from(group.incarnation);
@@ -56,7 +57,7 @@ fn write(folder: &Path, skips: &[Skip]) -> io::Result<()> {
     // In a container every run has the same process id, so an interrupted one may have left this name.
     files::remove_if_present(&temporary)?;
     let mut file = File::create_new(&temporary).at("create", &temporary)?;
-    // The node may run as another user than its operator.
+    // Make the file readable by all: the node may run as a different user than the operator.
     file.set_permissions(Permissions::from_mode(0o644)).at("set the permissions of", &temporary)?;
     file.write_all(&serde_json::to_vec_pretty(skips)?).at("write", &temporary)?;
     file.sync_all().at("sync", &temporary)?;

@@ -1,5 +1,5 @@
-//! Clients of a node that does not serve yet. A command with keys is redirected if another node is known to lead its partition,
-//! and else answered LOADING, as Redis does while it reads its data.
+//! Answers clients while the node is starting. A command with keys is redirected if another node is known to lead its
+//! partition. Otherwise it gets LOADING, as from a Redis that is loading its data.
 
 use super::listeners::Listener;
 use crate::clock::{Clock as _, SystemClock};
@@ -18,13 +18,13 @@ use std::task::Poll;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-/// What a command with keys is answered once the node knows the cluster.
+/// The error for a command that cannot be served or redirected yet.
 const LOADING: &str = "LOADING Ringfort is starting: it reads its data";
-/// Most clients at a time; further ones are told [`LOADING`] and turned away.
+/// Maximum number of clients during startup. Further ones get [`LOADING`] and are disconnected.
 const WAITING_MAX: usize = 1000;
 
-/// Serves clients for as long as it is polled. When it is dropped their connections close; they come back to a node that
-/// serves.
+/// Serves clients for as long as it is polled. Dropping it closes their connections, so that they reconnect to the
+/// running node.
 pub(super) async fn serve(
     listeners: &[Listener],
     tls_listeners: &[Listener],
@@ -70,9 +70,9 @@ async fn accept(
     }
 }
 
-/// Answers one client until it leaves; an error of its socket is its leaving.
+/// Serves one client until it disconnects or its socket fails.
 async fn answer(socket: ClientSocket, address: SocketAddr, shared: Arc<Shared>) -> io::Result<()> {
-    // Their number is bounded above.
+    // No limit here: `serve` already enforces `WAITING_MAX`.
     let Some(permit) = shared.clients.accept_socket(&socket, u64::MAX) else { return Ok(()) };
     let (stream, worker) = (ClientStream::new(socket)?, shared.clients.worker(usize::from(shared.workers)));
     let address = Address { peer: address.to_string(), ..Address::default() };
@@ -101,7 +101,7 @@ async fn answer(socket: ClientSocket, address: SocketAddr, shared: Arc<Shared>) 
         if session.is_over() {
             return Ok(());
         }
-        // The thread also runs the node's start, which a client that never pauses must not hold up.
+        // This thread also runs the node's startup, which a client that never pauses must not block.
         tokio::task::yield_now().await;
         if session.wants_next() {
             continue;
@@ -116,7 +116,7 @@ async fn answer(socket: ClientSocket, address: SocketAddr, shared: Arc<Shared>) 
     }
 }
 
-/// The redirection of a command whose partition another node leads.
+/// Returns the MOVED error for a command whose partition is led by another node.
 fn moved(ask: &ClientCommand<'_>, shared: &Shared, is_tls: bool) -> Option<String> {
     let (Slots::One(slot), false) = (ask.slots, ask.spec.scope == Scope::Cursor) else { return None };
     let map = shared.map()?;

@@ -3,7 +3,7 @@
 //! A data folder is often the top of a volume, and operators and their tools leave things in it: `lost+found`, `.snapshot`,
 //! copies, swap files. Any folder within it may be a mount point or a symbolic link. Therefore:
 //!
-//! - an entry is ours only if it has exactly a name that Ringfort gives, in the place where Ringfort gives it;
+//! - an entry is ours only if both its name and its location are exactly those that Ringfort uses;
 //! - files are removed one by one, and a folder only when it is empty;
 //! - a removal never follows a symbolic link, which might lead to a backup or to the logs in use.
 
@@ -27,7 +27,7 @@ pub(super) fn worker_path(generation: &Path, worker: u16) -> PathBuf {
     generation.join(format!("worker-{worker}"))
 }
 
-/// Whether a name at the top of a data folder is that of a file with the node's state, or of its next version.
+/// Whether `name`, at the top of a data folder, is one of the node's state files or a temporary version of one.
 pub(super) fn is_state_file(name: &str) -> bool {
     let stem = name.strip_suffix(".tmp");
     // `ringfort recover --skip` holds no lock, so its temporary file has the process id in its name.
@@ -37,8 +37,9 @@ pub(super) fn is_state_file(name: &str) -> bool {
         || process_id.and_then(parse_number::<u32>).is_some()
 }
 
-/// The generations of logs in a data folder whose valid one is `current`: that one, earlier ones, and those that directly follow
-/// it, which an interrupted change of the workers has left. So `logs-2024` is foreign. Without `current`, all count.
+/// Lists the generations of logs that are ours: `current`, all earlier ones, and those directly after it, which an
+/// interrupted redistribution left behind. So a folder such as `logs-2024` is foreign. If `current` is `None`, all
+/// count.
 pub(super) fn generations(folder: &Path, current: Option<u32>) -> io::Result<Vec<u32>> {
     let parse =
         |name: &str| parse_number::<u32>(name.strip_prefix("logs-")?).filter(|&generation| generation != 0);
@@ -55,12 +56,12 @@ pub(super) fn generations(folder: &Path, current: Option<u32>) -> io::Result<Vec
     Ok(generations)
 }
 
-/// The entries of a generation's folder that have the name of a worker's folder.
+/// Lists the entries of a generation's folder that are named like a worker's folder.
 pub(super) fn workers(generation: &Path) -> io::Result<Vec<PathBuf>> {
     paths(generation, |name| name.strip_prefix("worker-").and_then(parse_number::<u16>).is_some())
 }
 
-/// The segments and snapshots in a worker's folder.
+/// Lists the segments and snapshots in a worker's folder.
 pub(super) fn log_files(worker: &Path) -> io::Result<Vec<PathBuf>> {
     paths(worker, is_log_file)
 }

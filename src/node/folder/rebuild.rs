@@ -1,12 +1,12 @@
 //! `ringfort node --rebuild`: moves a node's own files into the subfolder `damaged-ID`, so that it starts empty and is seeded
 //! from the other nodes. Foreign entries stay where they are ([`super::layout`]).
 //!
-//! A node must never run on a part of its files: it would have forgotten votes and entries that it has acknowledged. So the steps
-//! are:
+//! A node must never run on only some of its files, because it would have forgotten votes and acknowledged entries.
+//! Hence these steps:
 //!
 //! 1. Rename `node.json` to `rebuilding.json`, durably. From here on every start finishes the rebuild before it does anything else.
-//! 2. Move the other files. An entry that cannot be moved, for example because it is on another volume, gets the ending
-//!    `.damaged-ID` in its place.
+//! 2. Move the other files. An entry that cannot be moved, for example because it is on another volume, is renamed in
+//!    place with the suffix `.damaged-ID`.
 //! 3. Move `rebuilding.json` too, as `node.json`.
 //!
 //! If an entry can be neither moved nor renamed, all steps are undone.
@@ -27,13 +27,14 @@ use std::path::{Path, PathBuf};
 
 /// The name of `node.json` while the other files are moved.
 const MARKER_FILE: &str = "rebuilding.json";
-/// The subfolder's name if `node.json` does not say the store id.
+/// The subfolder's name if the store id cannot be read from `node.json`.
 const DAMAGED_UNKNOWN: &str = "damaged-unknown";
 
 /// Sets the data of `node` aside, and removes the data that an earlier rebuild has set aside.
 ///
 /// # Errors
-/// The other nodes may have no majority without this folder, or the file system refuses. Nothing has been moved then.
+/// A group might lose its majority without this folder, or a file operation failed. Nothing has been moved in that
+/// case.
 pub(in crate::node) fn set_aside(folder: &Path, node: &NodeId) -> anyhow::Result<()> {
     if !exists(folder)? || !(exists(&folder.join(NODE_FILE))? || has_orphaned_logs(folder)?) {
         return Ok(());
@@ -69,11 +70,11 @@ pub(super) fn finish_interrupted(folder: &Path) -> anyhow::Result<()> {
 /// Deletes the data of a node that has left its cluster, and the folder itself unless foreign entries remain in it.
 ///
 /// # Errors
-/// The folder is in use, or the file system refuses.
+/// The folder is in use, or a file operation failed.
 pub(crate) fn delete_data(folder: &Path) -> anyhow::Result<()> {
     let _lock = lock(folder)?;
     let identity_file = if exists(&folder.join(MARKER_FILE))? { MARKER_FILE } else { NODE_FILE };
-    // The files are set aside first, so that a crash never leaves a part of them in use.
+    // Move the files aside first, so that a crash never leaves only some of them in use.
     Rebuild::new(folder, identity_file).run()?;
     remove_damaged(folder, None)?;
     files::remove_if_present(&folder.join(LOCK_FILE))?;
@@ -88,10 +89,10 @@ pub(super) fn has_orphaned_logs(folder: &Path) -> io::Result<bool> {
     Ok(layout::generations(folder, Some(1))?.into_iter().any(has_logs))
 }
 
-/// One run of the steps in the module's description.
+/// A rebuild in progress, with the renames that it would have to undo.
 struct Rebuild<'a> {
     folder: &'a Path,
-    /// `damaged-ID`.
+    /// The subfolder's name, `damaged-ID`.
     name: String,
     /// The valid generation of logs; `None` if `node.json` is unreadable.
     generation: Option<u32>,
@@ -118,12 +119,12 @@ impl<'a> Rebuild<'a> {
         }
     }
 
-    /// Returns the subfolder.
+    /// Moves the node's files, and returns the subfolder that holds them.
     fn run(mut self) -> anyhow::Result<PathBuf> {
         let (shown, is_resumed) = (self.folder.display(), exists(&self.folder.join(MARKER_FILE))?);
         if !is_resumed {
-            // This comes first because it frees room on a full disk. The subfolder of the same store is kept: version 0.2.0 may
-            // have moved a part of the files there.
+            // Remove earlier rebuilds first, which frees space on a full disk. Keep the subfolder of this same store,
+            // because version 0.2.0 may have moved some of its files there.
             let kept = Some(self.name.as_str()).filter(|&name| name != DAMAGED_UNKNOWN);
             if let Err(error) = remove_damaged(self.folder, kept) {
                 tracing::warn!(%error, "the data that an earlier --rebuild set aside is not removed: delete it by hand");
@@ -145,16 +146,17 @@ impl<'a> Rebuild<'a> {
         } else if !is_resumed {
             fs::write(&marker, "").at("create", &marker)?;
         }
+        // The marker must be durable before any other file moves.
         files::sync(self.folder)?;
         let mut emptied = Vec::new();
         for generation in layout::generations(self.folder, self.generation)? {
             self.move_generation(&layout::generation_path(self.folder, generation), &mut emptied)?;
         }
         let mut state_files = layout::paths(self.folder, layout::is_state_file)?;
-        // The map goes last: it tells `ringfort up` that the folder still holds data.
+        // Move the map last, because `ringfort up` takes it as the sign that the folder still holds data.
         state_files.sort_by_key(|file| file.ends_with(MAP_FILE));
         state_files.iter().try_for_each(|file| self.move_entry(file, file))?;
-        // The marker may go only when all other renames are durable.
+        // Move the marker only once all other renames are durable.
         self.sync_renames()?;
         self.move_entry(&marker, &node_file)?;
         emptied.iter().for_each(|folder| layout::remove_if_empty(folder));
@@ -196,7 +198,7 @@ impl<'a> Rebuild<'a> {
     fn move_entry(&mut self, entry: &Path, original: &Path) -> io::Result<()> {
         let target =
             self.folder.join(&self.name).join(original.strip_prefix(self.folder).unwrap_or(original));
-        // The password of the cluster is in its log.
+        // Only the owner may read the subfolder, because the log contains the cluster's password.
         let make_parent = |parent| fs::DirBuilder::new().recursive(true).mode(0o700).create(parent);
         let moved = target.parent().map_or(Ok(()), make_parent).and_then(|()| self.rename(entry, target));
         let Err(error) = moved else { return Ok(()) };
@@ -221,7 +223,7 @@ impl<'a> Rebuild<'a> {
     fn undo(&self) -> io::Result<()> {
         for Rename { from, to } in self.renames.iter().rev() {
             if to.ends_with(MARKER_FILE) {
-                // `node.json` may return only when all other files are back for good.
+                // Restore `node.json` only once all other files are durably back.
                 self.sync_renames()?;
             }
             fs::rename(to, from)?;

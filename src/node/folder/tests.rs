@@ -61,7 +61,7 @@ fn a_planned_stop_counts_until_the_next_start_with_or_without_a_boot_id() {
             assert_eq!(folder.last_stop(), LastStop::Process, "a start that ends early changes nothing");
         }
         start().record_boot().unwrap();
-        // Only the boot id can tell that the machine went on.
+        // Only the boot id can show that the machine kept running.
         let expected = if boot_id.is_some() { LastStop::Process } else { LastStop::Machine };
         assert_eq!(start().last_stop(), expected);
         let other = Folder::open(&path, &NodeId("n1".into()), 1, 7, Some("another boot".into())).unwrap();
@@ -154,7 +154,7 @@ fn another_number_of_workers_keeps_every_log() {
     fs::remove_dir_all(path).unwrap();
 }
 
-/// A folder that has run, with a segment for each worker.
+/// Creates a folder that has run, with a segment for each worker.
 fn used(path: &Path, workers: u16, store_id: u128) -> Folder {
     let folder = open(path, &NodeId("n1".into()), workers, store_id).unwrap();
     for worker in 0..workers {
@@ -230,7 +230,7 @@ fn what_cannot_be_moved_is_renamed_and_a_rebuild_that_cannot_finish_is_undone() 
     let path = temporary("stuck");
     let (n1, damaged) = (NodeId("n1".into()), format!("damaged-{:032x}", 7));
     used(&path, 1, 7).record_boot().unwrap();
-    // A file has the name of the subfolder, and a folder the name that `boot` would get instead.
+    // Block both ways of moving `boot`: a file occupies the subfolder's name, and a folder its fallback name.
     fs::write(path.join(&damaged), "").unwrap();
     fs::create_dir(path.join(format!("boot.{damaged}"))).unwrap();
     let error = format!("{:#}", set_aside(&path, &n1).unwrap_err());
