@@ -88,46 +88,46 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Below so much free disk no write is accepted: the log must have room for what is on its way.
+/// Free disk space below which writes are refused. The log must still have room for the entries in flight.
 pub const DISK_FREE_MIN: u64 = 256 << 20;
-/// A partition whose log is larger than this, and than its data, is compacted.
+/// A partition's log is compacted once it is larger than both this and the partition's data.
 pub const COMPACT_BYTES_MIN: u64 = 64 << 20;
 /// Ticks between two rounds of housekeeping (1 s).
 const HOUSEKEEPING_TICKS: u64 = 1000 / TICK_MS;
 /// Ticks between two campaigns of the first leader of a new group (30 ms).
 const FIRST_CAMPAIGN_TICKS: u64 = 30 / TICK_MS;
-/// Ticks between two attempts to hand leaderships over (50 ms).
+/// Ticks between two attempts to transfer leaderships (50 ms).
 const HAND_OVER_TICKS: u64 = 50 / TICK_MS;
-/// Ticks between two looks at expired keys and at the memory limit (100 ms).
+/// Ticks between two checks of expired keys and of the memory limit (100 ms).
 const EXPIRE_TICKS: u64 = 100 / TICK_MS;
-/// Ticks between two reports to the meta group of what changes of members have come to (200 ms; at rest 1 s); news is told at
-/// once.
+/// Ticks between repetitions of a membership report to the meta group (200 ms; 1 s when idle). A changed report is sent
+/// at once.
 const REPORT_TICKS: u64 = 200 / TICK_MS;
-/// Ticks between two publications of the groups' state, and two looks at their members (100 ms; at rest 1 s).
+/// Ticks between two publications of the groups' status, and two checks of their membership (100 ms; 1 s when idle).
 const PUBLISH_TICKS: u64 = 100 / TICK_MS;
 
-/// How a worker is started.
+/// Options for creating a [`WorkerCore`].
 #[derive(Debug, Clone)]
 pub struct WorkerOptions {
-    /// Its number.
+    /// The worker's number within its node.
     pub worker: u16,
-    /// The node.
+    /// The id of the worker's node.
     pub node: NodeId,
-    /// How the log opens.
+    /// Options for opening the log.
     pub log: LogOptions,
-    /// Whether these data have been used before: restarted voters stay silent for one election timeout.
+    /// Whether the data folder has been used before. Restarted voters stay silent for one election timeout.
     pub is_restart: bool,
-    /// Whether replicas have run on these data: then every group must be found in the log.
+    /// Whether replicas have run on this data folder. If so, every group must be found in the log.
     pub has_run: bool,
-    /// Whether the last writes may be missing, votes included: then the replicas of partitions stand aside.
+    /// Whether the last writes to the log, including votes, may be lost. If so, the partition replicas are quarantined.
     pub is_suspect: bool,
-    /// Seed of timeouts.
+    /// Seed for the randomised timeouts.
     pub seed: u64,
     /// Size of a partition's log at which it is compacted.
     pub compact_bytes_min: u64,
-    /// Free disk below which others are to lead, and writes are refused.
+    /// Free disk space, in bytes, below which writes are refused and other nodes should lead.
     pub disk_free_min: u64,
-    /// Bounds of what a replica has under way.
+    /// Limits on the work that a replica has in flight.
     pub limits: Limits,
 }
 struct LogReader<D: Disk>(Rc<RefCell<Log<D>>>);
@@ -220,27 +220,27 @@ impl<D: Disk> std::fmt::Debug for WorkerCore<D> {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Tells how to wake the worker for a turn, from any thread.
+    /// Sets the callback that wakes the worker for a turn. It may be called from any thread.
     pub fn set_wake(&self, wake: impl Fn() + Send + Sync + 'static) {
         self.clients.set_wake(wake);
     }
 
-    /// Facts that all workers share.
+    /// The state that all workers of the node share.
     pub fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
 
-    /// Whether replicas are here that stand aside.
+    /// Whether any replica on this worker is quarantined.
     pub fn has_quarantined_replicas(&self) -> bool {
         !self.quarantine.is_empty()
     }
 
-    /// The replica of a group that is here.
+    /// This worker's running replica of a group, if it has one.
     pub fn group(&self, id: GroupId) -> Option<&Group> {
         self.groups.get(id.0)
     }
 
-    /// All replicas that are here.
+    /// All running replicas on this worker.
     pub fn groups(&self) -> impl Iterator<Item = &Group> {
         self.groups.iter()
     }
@@ -250,32 +250,34 @@ impl<D: Disk> WorkerCore<D> {
         self.run_queue.push(group);
     }
 
-    /// Number of workers of a node, 1 while it is not known.
+    /// Number of workers of a node, or 1 while that is unknown.
     pub fn peer_workers(&self, node: &NodeId) -> u16 {
         self.ports.peer_workers(node).max(1)
     }
 
-    /// A node of this version is reachable, and has so many workers.
+    /// Records that a node of this version is reachable and has `workers` workers.
     pub fn peer_up(&mut self, node: NodeId, workers: u16) {
         self.peer_up_at(node, workers, ringfort_wire::FEATURE_LEVEL);
     }
 
-    /// A node is reachable, has so many workers, and knows feature levels up to `level`.
+    /// Records that a node is reachable, has `workers` workers, and knows feature levels up to `level`.
     pub fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16) {
         self.mark_active();
         self.ports.peer_up(node, workers, level);
+        // The node may have missed announcements while it was unreachable.
         self.announcements.is_due = true;
     }
 
-    /// A node is not reachable any more.
+    /// Records that a node is no longer reachable.
     pub fn peer_down(&mut self, node: &NodeId) {
         self.peer_worker_down(node, 0);
     }
 
-    /// The link to a worker of a node broke: what was on its way may be lost.
+    /// Records that the link to one worker of a node broke. Messages in flight may be lost.
     pub fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
         self.mark_active();
         self.ports.forget_peer(node, worker);
+        // Only worker 0 exists on every node, so only its link shows that the node itself is gone.
         if worker == 0 {
             self.shared.leaders.forget(node);
         }
@@ -284,11 +286,13 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Takes a frame of another node's worker.
+    /// Handles a frame from a worker of another node.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The frame is malformed. The caller drops the link.
     pub fn peer_frame(&mut self, kind: Kind, body: &[u8], now: Now) -> Result<(), WireError> {
+        // Count overdue ticks before the message. Counted after it, they would shorten the time for which this voter
+        // supports its leader, on which the leader's lease relies.
         self.pass_time(now);
         match kind {
             Kind::Raft => self.raft_frame(body),
@@ -303,11 +307,13 @@ impl<D: Disk> WorkerCore<D> {
         let (id, incarnation) = (r.u16()?, r.u32()?);
         let message = Message::decode(r.rest())?;
         if message.snapshot_index().is_some() {
-            return Err(r.malformed()); // snapshots come with their bytes
+            return Err(r.malformed()); // a snapshot must come on its own connection, with its bytes
         }
         if self.log_writer.is_failing() && message.is_append() {
-            return Ok(()); // there is no room for it; Raft sends again
+            return Ok(()); // the disk is full; the leader will resend
         }
+        // Drop messages for another incarnation or replica id: they are meant for a replica that ran here earlier, or
+        // has yet to start.
         if let Some(group) = self.groups.get_mut(id)
             && group.incarnation() == incarnation
             && group.raft().replica() == message.to()
@@ -318,13 +324,13 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Hands the frames to be sent to each worker of each node to `send`.
+    /// Passes the pending frames for each worker of each node to `send`.
     pub fn send_raft_output(&mut self, send: impl FnMut(&NodeId, u16, &[u8])) {
         let holds_answers = self.holds_answers();
         self.ports.send_to_peers(holds_answers, send);
     }
 
-    /// Whether a turn has something to do.
+    /// Whether a turn would have work to do.
     pub fn wants_turn(&self) -> bool {
         !self.run_queue.is_empty()
             || !self.batch.is_empty()
@@ -339,11 +345,12 @@ impl<D: Disk> WorkerCore<D> {
             || self.has_background_work()
     }
 
-    /// Does everything that the inputs since the last turn ask for; see the module's head.
+    /// Runs one turn, which processes all input since the last one. The module's documentation lists the steps.
     ///
     /// # Errors
-    /// The replica cannot go on (damaged data, a failed sync): the process must stop.
+    /// The worker cannot continue (damaged data, a failed sync). The process must stop.
     pub fn turn(&mut self, clock: &dyn Clock) -> anyhow::Result<()> {
+        // A tick cannot return its error to the shell, so it is reported here.
         if let Some(failure) = self.take_failure() {
             return Err(failure);
         }
@@ -365,6 +372,7 @@ impl<D: Disk> WorkerCore<D> {
         // 4. Run Raft rounds.
         let mut driven = self.run_queue.start_turn();
         self.run_rounds(&mut driven, clock, now)?;
+        // A group appears once for each round in which it ran.
         driven.sort_unstable();
         driven.dedup();
 
@@ -376,6 +384,7 @@ impl<D: Disk> WorkerCore<D> {
         let after = clock.now();
         self.record_commit_times(&driven, after);
         self.clients.set_now(after.boot_us);
+        // Check this before `finish_reads` drains the executed reads.
         let had_room = self.executed.has_room();
         self.finish_reads(after);
 
@@ -383,6 +392,7 @@ impl<D: Disk> WorkerCore<D> {
         if self.hub_service.is_some() {
             self.serve_hubs(&driven, after);
         }
+        // The local hub runs after the hub service, so that it gets this turn's events in this turn.
         if self.local_hub.hub.is_awake() || !self.ports.carried_messages.is_empty() {
             self.turn_hub(after);
         }
@@ -394,7 +404,7 @@ impl<D: Disk> WorkerCore<D> {
         self.recover_next()
     }
 
-    /// Executes the commands and hub requests that have arrived since the last turn, as far as they wait for nothing.
+    /// Executes the commands and hub requests that have arrived since the last turn, except those that must wait.
     #[inline]
     fn execute_input(&mut self, now: Now) {
         self.ports.now_us = now.boot_us;
@@ -410,6 +420,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Gives this turn's share of time to the work that takes several turns.
     #[inline]
     fn resume_long_work(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
+        // `continue_replay` runs the slices of long commands too.
         if !self.replays.is_empty() {
             self.continue_replay(clock, now)?;
         } else if self.has_long_work() {
@@ -432,6 +443,8 @@ impl<D: Disk> WorkerCore<D> {
                 if group.take_snapshot_wanted() {
                     self.snapshots.request(id);
                 }
+                // Schedule what is left for the next turn: the rounds are bounded, and serving reads may have started a
+                // ReadIndex round.
                 if group.raft().has_ready() || group.has_proposable() {
                     self.schedule(id);
                 }
@@ -458,6 +471,7 @@ impl<D: Disk> WorkerCore<D> {
             driven.iter().for_each(|&id| self.schedule(id));
         }
         self.run_queue.end_turn(driven);
+        // The duration matters only after a large reply, so other turns skip reading the clock.
         let took_us = match self.ports.is_large_taken() {
             true => clock.now().boot_us.saturating_sub(started.boot_us),
             false => 0,
@@ -465,32 +479,35 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.end_turn(started.boot_us + took_us, took_us);
     }
 
-    /// Takes work for the log thread.
+    /// Takes the jobs for the shell's background threads.
     pub fn take_jobs(&mut self) -> Vec<Job<D>> {
         std::mem::take(&mut self.jobs)
     }
 
-    /// What makes the log durable at a planned end.
+    /// Returns the job that makes the log durable at a planned stop.
     pub fn last_sync(&mut self) -> SyncJob<D> {
         self.log.borrow_mut().last_sync_job()
     }
 
-    /// [`WorkerCore::last_sync`] as version 0.1 offers it.
+    /// [`WorkerCore::last_sync`] with the signature of version 0.1. Always returns `Some`.
     pub fn take_last_sync(&mut self) -> Option<SyncJob<D>> {
         Some(self.last_sync())
     }
 
-    /// The log thread is done with a job.
+    /// Handles the result of a finished [`Job`].
     ///
     /// # Errors
-    /// A sync failed: what is on disk is unknown, and the process must stop.
+    /// A sync failed, so the contents of the disk are unknown. The process must stop.
     pub fn job_done(&mut self, done: JobDone<D>) -> anyhow::Result<()> {
         match done {
             JobDone::Synced(result) => {
+                // Never retry a failed sync: the kernel may have dropped the dirty pages, and a second sync would
+                // succeed without them.
                 result?;
                 self.log_writer.sync_finished();
                 self.release();
                 self.finish_removals()?;
+                // Writes that were made during this sync need another one.
                 if self.log_writer.awaits_sync() {
                     self.sync();
                 }
@@ -500,7 +517,7 @@ impl<D: Disk> WorkerCore<D> {
                 read.or_else(|error| self.handle_maintenance_error(error))?;
             }
             JobDone::Written(result) => self.piece_written(result)?,
-            // The log's files have their names in the same folder.
+            // A failed sync of a snapshot is fatal too, because the log's files are in the same folder.
             JobDone::Snapshot(_, _, Err(error)) if error.is_failed_sync() => return Err(error.into()),
             JobDone::Received(_, _, _, Err(error))
                 if error.downcast_ref().is_some_and(LogError::is_failed_sync) =>
@@ -516,11 +533,13 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Advances the clock by `ticks`; [`WorkerCore::pass_time`] says when, and by how many: none but the last is a multiple of
-    /// what a worker that rests wakes for.
+    /// Advances the worker by `ticks` ticks, and does the periodic work that is due.
+    ///
+    /// [`WorkerCore::pass_time`] decides when to call this. Only the last of the ticks may be a multiple of the idle
+    /// interval, or periodic work would be skipped.
     ///
     /// # Errors
-    /// The log cannot be maintained: the process must stop.
+    /// The log cannot be maintained. The process must stop.
     pub fn tick(&mut self, ticks: u64, now: Now) -> anyhow::Result<()> {
         self.ticks += ticks;
         self.libraries_allowance = Default::default();
@@ -533,12 +552,13 @@ impl<D: Disk> WorkerCore<D> {
         let is_fsync = self.view.map().is_some_and(|map| map.fsync);
         self.log_writer.check_sync_time(self.ticks, is_fsync);
         let is_disk_degraded = self.log_writer.is_disk_full() || self.log_writer.is_disk_slow();
+        // Tick every replica. Every 100 ms, also let it expire keys and follow the memory limit and script settings.
         for &id in &ids {
             let Some(group) = self.groups.get_mut(id) else { continue };
             group.set_disk_degraded(is_disk_degraded);
             let mut is_busy = group.tick(ticks, is_beat, &mut self.ports);
             if self.ticks.is_multiple_of(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {
-                // The links of a new cluster come up one by one; nobody else leads, so ask again soon.
+                // The links of a new cluster come up one by one, and nobody else leads yet, so campaign again soon.
                 group.campaign();
                 is_busy = true;
             }
@@ -556,23 +576,25 @@ impl<D: Disk> WorkerCore<D> {
         }
         self.tick_announcements(is_beat, now);
         self.remove_ended()?;
+        // Retry a write that found the disk full. There may be no round that would do so.
         if self.log_writer.is_failing() {
             self.write_log()?;
         }
         if (self.is_leaving || self.log_writer.is_failing()) && self.ticks.is_multiple_of(HAND_OVER_TICKS) {
             self.hand_over();
         }
-        // At rest there is little to do, and little news.
+        // An idle worker's status rarely changes, so it is published less often.
         let publishes_every = if self.is_idle() { HOUSEKEEPING_TICKS } else { PUBLISH_TICKS };
         let publishes = self.ticks.is_multiple_of(publishes_every);
         if !self.is_leaving && self.ticks.is_multiple_of(PUBLISH_TICKS) {
-            // One at a time: a return of leadership costs its partition a few milliseconds.
+            // Transfer one leadership at a time: each stalls its partition for a few milliseconds.
             let handed = self.groups.iter_mut().find_map(|g| g.transfer_to_preferred().then(|| g.id().0));
             if let Some(group) = handed {
                 self.schedule(group);
             }
         }
-        // While something moves, each of a replica's steps is done as soon as the one before it.
+        // While the cluster is changing, reconcile at every tick, so that each membership step follows the previous one
+        // promptly.
         let is_moving = self.ports.map.as_ref().is_some_and(|map| map.change.is_some());
         if is_moving || publishes {
             self.reconcile();
@@ -584,10 +606,11 @@ impl<D: Disk> WorkerCore<D> {
             self.publish_digests();
         }
         if publishes {
+            // Publish the groups before the worker's status. `View::node_json` reads them in the opposite order.
             self.publish();
             self.publish_status(now);
         }
-        // Frees dead segments, a small piece at a time, for commands wait meanwhile: at up to 6 MiB/s.
+        // Free dead log segments, one small piece per tick because commands wait meanwhile. That makes up to 6 MiB/s.
         for _ in 0..ticks {
             if self.log.borrow().has_staged() || self.log_writer.is_maintenance_paused(self.ticks) {
                 break;
@@ -604,7 +627,7 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Commands per second since the last call; one worker reckons for all.
+    /// Computes the node's commands per second since the last call. Worker 0 does this for all workers.
     fn update_command_rate(&mut self, now: Now) {
         if self.options.worker != 0 {
             return;
@@ -629,12 +652,12 @@ impl<D: Disk> WorkerCore<D> {
                 self.snapshots.request(id);
             }
         }
-        // `buffered` is synced every second; `fsync` has nothing left to sync.
+        // This is the periodic sync of `buffered` mode. In `fsync` mode there is nothing left to sync.
         self.sync();
         Ok(())
     }
 
-    /// The log thread has taken so long for a sync.
+    /// Records the duration of a log sync, µs.
     pub fn sync_took(&mut self, us: u64) {
         self.status.syncs.record(us);
     }
@@ -679,7 +702,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Begins to hand every leadership over, for a planned stop; repeated by ticks until it is done.
+    /// Starts transferring every leadership, for a planned stop. Ticks retry until [`WorkerCore::has_left`].
     pub fn leave(&mut self) {
         self.is_leaving = true;
         self.local_hub.hub.stop_claims();
@@ -695,19 +718,20 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Whether no group is led here that somebody else could lead, and no popped element depends on this worker.
+    /// Whether the worker may stop: it leads no group that another replica could lead, and no popped element is still
+    /// on its way to a client.
     pub fn has_left(&self) -> bool {
         !self.has_claims() && !self.groups.iter().any(|g| g.raft().is_leader() && !g.raft().is_singleton())
     }
 }
 
-/// The age up to which followers answer reads at once, µs.
+/// The staleness up to which followers answer reads without waiting, µs.
 fn read_age_us_max(map: &ClusterMap) -> u64 {
     let ms = map.setting_integer(settings::REPLICA_MAX_STALENESS_MS);
     u64::try_from(ms).unwrap_or(0).saturating_mul(1000)
 }
 
-/// Lack of room gives a snapshot up; anything else stops the process.
+/// Logs and ignores a full disk, which only abandons a snapshot. Returns any other error, which stops the process.
 fn ignore_disk_full(error: LogError) -> Result<(), LogError> {
     match error {
         LogError::Full { file } => {

@@ -1,35 +1,37 @@
-//! Who leads each partition, as a node tells its clients.
+//! A node's knowledge of who leads each partition, which it uses to redirect clients.
 //!
-//! Leaders [announce](ringfort_wire::leads) themselves, and a replica here knows whom it follows. The later office counts.
-//! An announcement lapses when it is not repeated, when the link to its node breaks, or when the replica here misses that leader.
+//! There are two sources: leaders [announce](ringfort_wire::leads) themselves, and a local replica knows whom it
+//! follows. The later leader term wins. An announcement expires when it is not repeated, when the link to its node
+//! breaks, or when the local replica loses that leader.
 
 use parking_lot::RwLock;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::leads::{self, LeaderTerm, Leads};
 
-/// Calls of [`Leaders::age`] for which an announcement holds (1.5 s).
+/// Lifetime of an announcement, in calls of [`Leaders::age`] (1.5 s).
 const LIFE: u8 = 15;
-/// The same once its node leads no more: during a hand-over that node knows best where to go.
+/// Remaining lifetime once the announcing node has stopped leading. During a leadership transfer that node knows best
+/// where to redirect.
 const LIFE_AFTER_FAREWELL: u8 = 3;
 
-/// One node's knowledge, shared by its workers.
+/// The known leader of each partition, shared by a node's workers.
 #[derive(Debug)]
 pub(crate) struct Leaders {
     own: NodeId,
-    /// By partition.
+    /// Indexed by partition.
     known: RwLock<Vec<Known>>,
 }
 
 #[derive(Debug, Default)]
 struct Known {
     announced: Option<(LeaderTerm, NodeId)>,
-    /// What is left of [`LIFE`]; 0: the announcement has lapsed.
+    /// Remaining lifetime of the announcement, counting down from [`LIFE`]; 0 once it has expired.
     life: u8,
     has_replica: bool,
-    /// Whether that replica still replays its log after a restart.
+    /// Whether the local replica is still replaying its log after a restart.
     is_replaying: bool,
-    /// The leader of that replica.
+    /// The leader that the local replica follows.
     followed: Option<(LeaderTerm, NodeId)>,
 }
 
@@ -54,18 +56,18 @@ impl Leaders {
         Self { own, known: RwLock::default() }
     }
 
-    /// Makes room for the partitions of a map.
+    /// Sizes the table for the partitions of a map.
     pub(super) fn follow_map(&self, map: &ClusterMap) {
         self.known.write().resize_with(map.partitions.get().into(), Known::default);
     }
 
-    /// The leader of a partition; `None`: it is not known.
+    /// The leader of a partition, or `None` if it is unknown.
     pub(super) fn of<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
         let all = self.known.read();
         let known = all.get(usize::from(partition.0))?;
         match known.leader() {
             Some(node) => map.node(node).map(|node| &node.id),
-            // Older versions announce nothing: the preferred leader is the best guess.
+            // Older versions send no announcements, so the preferred leader is the best guess.
             None if map.feature_level < leads::LEVEL && !known.has_replica => {
                 Some(map.groups.get(usize::from(partition.0))?.wanted_leader())
             }
@@ -73,18 +75,19 @@ impl Leaders {
         }
     }
 
-    /// Where to send a client that this node cannot serve.
+    /// The node to which a client is redirected: the partition's leader, unless that is unknown or this node.
     pub(crate) fn elsewhere<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
         self.of(partition, map).filter(|node| **node != self.own)
     }
 
-    /// Takes the announcement of a worker, of this node or another.
+    /// Records the announcement of a worker of this or another node.
     pub(crate) fn receive(&self, leads: &Leads) {
         let mut all = self.known.write();
         let after_farewell = if leads.node == self.own { 0 } else { LIFE_AFTER_FAREWELL };
         for (p, leader_term) in leads.partitions(all.len() as u16) {
             let known = &mut all[usize::from(p)];
             match leader_term {
+                // Announcements may arrive out of order. Ignore one from an earlier term while the later one is live.
                 Some(leader_term) if known.life != 0 && known.is_announced_after(leader_term) => {}
                 Some(leader_term) => {
                     let node =
@@ -98,9 +101,10 @@ impl Leaders {
         }
     }
 
-    /// Says whom the replica here follows.
+    /// Records whom the local replica follows; `None` if it has no leader.
     pub(super) fn follow(&self, partition: PartitionId, leader: Option<(LeaderTerm, NodeId)>) {
         if let Some(known) = self.known.write().get_mut(usize::from(partition.0)) {
+            // The replica has lost its leader, which also voids an announcement that is no newer than that leader.
             if leader.is_none() && known.announced <= known.followed {
                 known.life = 0;
             }
@@ -108,7 +112,7 @@ impl Leaders {
         }
     }
 
-    /// Says whether the replica here replays its log.
+    /// Records whether the local replica is replaying its log.
     pub(super) fn set_replaying(&self, partition: PartitionId, is_replaying: bool) {
         if let Some(known) = self.known.write().get_mut(usize::from(partition.0)) {
             known.is_replaying = is_replaying;
@@ -131,14 +135,14 @@ impl Leaders {
         self.known.read().iter().any(|known| known.is_replaying && known.leader().is_none())
     }
 
-    /// The replica here has ended.
+    /// Records that the local replica was removed.
     pub(super) fn end_replica(&self, partition: PartitionId) {
         if let Some(known) = self.known.write().get_mut(usize::from(partition.0)) {
             (known.has_replica, known.followed) = (false, None);
         }
     }
 
-    /// A node cannot be reached.
+    /// Expires the announcements of a node that is unreachable.
     pub(crate) fn forget(&self, node: &NodeId) {
         self.known
             .write()
@@ -147,14 +151,14 @@ impl Leaders {
             .for_each(|known| known.life = 0);
     }
 
-    /// 100 ms have passed.
+    /// Ages the announcements of other nodes. Called every 100 ms.
     pub(super) fn age(&self) {
         for known in self.known.write().iter_mut().filter(|known| !known.is_announced_by(&self.own)) {
             known.life = known.life.saturating_sub(1);
         }
     }
 
-    /// What this node leads, as if it had one worker.
+    /// The partitions that this node leads, as the announcement of a node with one worker.
     pub(crate) fn own_leads(&self) -> Leads {
         let all = self.known.read();
         let own =

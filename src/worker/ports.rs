@@ -1,4 +1,5 @@
-//! Where the effects of a worker's groups go: buffers of peers, of proxies' links and of clients.
+//! The output side of a worker: routes the messages and replies of its groups into the buffers of peers, proxy links
+//! and clients.
 
 pub use super::exchange::WorkerMessage;
 use super::exchange::{Item, Outbox};
@@ -24,7 +25,7 @@ use ringfort_wire::{ClusterMap, GroupId, MetaAnswer, level};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Answers to a client when its command was not, or not surely, executed.
+/// Error replies for a command that was not executed, or whose outcome is unknown.
 const NO_LEADER: &str = "CLUSTERDOWN The partition has no leader now; the command was not executed";
 pub(super) const LOADING: &str = "LOADING Ringfort is starting: a partition replays its log";
 const UNKNOWN: &str = "ERR outcome unknown: the leader stepped down while the write was in its log";
@@ -32,14 +33,15 @@ const BUSY: &str = "TRYAGAIN Too much is queued for the partition; the command w
 
 const REPLY_TOO_LARGE: &[u8] = b"-ERR the reply is too large; ask for fewer keys at once\r\n";
 
-/// What a read is answered whose reply finds no room.
+/// The reply to a read when too many reads with large replies are parked on its link.
 const TOO_MANY_LARGE: &[u8] =
     b"-TRYAGAIN Too many large replies are on their way to this proxy; the command was not executed\r\n";
 
-/// Most bytes of Raft messages kept for one peer that does not read; beyond, they are dropped (Raft sends again).
+/// Most bytes of Raft messages buffered for a peer that is not reading. Further ones are dropped, and Raft resends
+/// them.
 pub const PEER_BYTES_MAX: usize = 64 << 20;
 
-/// Room for Raft messages to one worker of a peer that is kept from turn to turn.
+/// Capacity that the buffer for one worker of a peer keeps between turns.
 const PEER_BYTES_KEPT: usize = 1 << 20;
 
 /// A proxy's link.
@@ -47,11 +49,11 @@ const PEER_BYTES_KEPT: usize = 1 << 20;
 pub(super) struct Link {
     /// The newest feature level that the proxy knows.
     pub(super) level: u16,
-    /// Received and not yet cut into frames.
+    /// Received bytes that do not form a whole frame yet.
     pub(super) input: Vec<u8>,
-    /// To be sent.
+    /// Replies that wait to be sent.
     pub(super) replies: LinkReplies,
-    /// Requests that are not answered.
+    /// Number of unanswered requests, which is the credit in use.
     pub(super) unanswered: usize,
 }
 
@@ -59,52 +61,52 @@ pub(super) struct Link {
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) session: Session,
-    /// Its commands that are not answered; its reads wait for the writes among them.
+    /// The client's unanswered commands. Its reads wait for the writes among them.
     pub(super) in_flight: InFlight,
-    /// Since when its input waits for the turn.
+    /// Since when the client's input has waited for the turn. `None` if it is not scheduled.
     pub(super) scheduled_at: Option<Now>,
-    /// Its reads that are not answered; a write on their slots waits for them.
+    /// The client's unanswered reads. A write to one of their slots waits for them.
     pub(super) reads: PendingReads,
-    /// Whether its next command is such a write.
+    /// Whether the next command is a write that waits for one of `reads`.
     pub(super) is_held: bool,
-    /// Whether its output waits for the turn of another worker, so that a pipeline's replies leave with one write.
+    /// Whether output is held until another worker has run a turn, so that a pipeline's replies leave in one write.
     pub(super) awaits_flush_ack: bool,
-    /// Whether the hub has put it among the touched clients: once is enough for any number of messages.
+    /// Whether the hub has added the client to `touched_clients`. Once is enough for any number of messages.
     pub(super) is_pushed: bool,
-    /// This worker, if the client came to its own port.
+    /// This worker's number if the client connected to the worker's own port; `None` for the node's port.
     pub(super) port_of: Option<u16>,
 }
 
 impl Client {
-    /// Whether a write of a slot has to wait for a read.
+    /// Whether a write to `slot` must wait for an unanswered read.
     #[inline]
     pub(super) fn is_read(&self, slot: Slot) -> bool {
         self.in_flight.touches(slot, &self.session) && self.reads.has(slot)
     }
 
-    /// Whether its next command can be executed.
+    /// Whether the client's next command can be executed.
     pub(super) fn wants_next(&self) -> bool {
         !self.is_held && self.session.wants_next()
     }
 }
 
-/// A command that is answered when all of its parts are.
+/// A command that is answered once all its parts have been.
 #[derive(Debug)]
 struct Gathering {
     gather: Gather,
     parent: Origin,
 }
 
-/// A node, as this worker sends to it.
+/// The outgoing state for another node.
 #[derive(Debug, Default)]
 struct Peer {
-    /// Number of its workers; 0 while that is not known.
+    /// Number of the node's workers; 0 while unknown.
     workers: u16,
-    /// The newest feature level that it knows; 0 while it is not linked.
+    /// The newest feature level that the node knows; 0 while it is not linked.
     level: u16,
-    /// Raft frames for each of them. The buffers stay from turn to turn.
+    /// Raft frames for each of the node's workers. The buffers are reused across turns.
     buffers: Vec<Vec<u8>>,
-    /// Whether more than answers to heartbeats is in them.
+    /// Whether the buffers hold anything but answers to heartbeats.
     is_urgent: bool,
 }
 
@@ -118,7 +120,7 @@ impl Peer {
     }
 }
 
-/// Buffers towards everyone else.
+/// A worker's buffers towards peers, proxies, clients and the node's other workers.
 #[derive(Debug)]
 pub(super) struct PortTable {
     pub(super) worker: u16,
@@ -131,24 +133,24 @@ pub(super) struct PortTable {
     peers: BTreeMap<NodeId, Peer>,
     /// Snapshots to be sent.
     pub(super) snapshots: Vec<(NodeId, GroupId, Message)>,
-    /// Answers to changes of the cluster map, by their numbers.
+    /// Answers to cluster map changes, by request number.
     pub(super) meta_answers: Vec<(u64, MetaAnswer)>,
-    /// Replies that carry publications, with their clients, until the hub's turn.
+    /// Replies that carry publications, with their clients. They wait for the hub's turn.
     pub(super) carried_messages: Vec<(u64, Ticket, Vec<u8>)>,
-    /// Replies to the orders of the hub, until its turn.
+    /// Replies to the hub's internal commands. They wait for the hub's turn.
     pub(super) internal_replies: Vec<(Ticket, Vec<u8>)>,
     /// Messages for the other workers of this node.
     pub(super) workers: Outbox,
-    /// Links and clients that have something to send.
+    /// Links and clients that have output to send.
     pub(super) touched_links: Vec<u64>,
     pub(super) touched_clients: Vec<u64>,
     /// Links that have been congested since the last progress check.
     congested_links: Vec<u64>,
-    /// Links with room that is reserved in this turn.
+    /// Links on which room was reserved in this turn.
     reserved_links: Vec<u64>,
     /// Whether a read with a large reply was executed in this turn.
     is_large_taken: bool,
-    /// Before this time no other one is.
+    /// Time before which no further read with a large reply is executed, µs.
     next_large_us: u64,
     pub(super) now_us: u64,
 }
@@ -179,12 +181,13 @@ impl PortTable {
         }
     }
 
-    /// Starts to gather the answers to the parts of a command for `parent`.
+    /// Starts gathering the replies to the parts of a command from `parent`. Returns the origin to use for the parts.
     pub(super) fn gather(&mut self, gather: Gather, parent: Origin) -> Origin {
         Origin::Gather { worker: self.worker, gather: self.gathers.insert(Gathering { gather, parent }) }
     }
 
     fn reply_anywhere(&mut self, origin: Origin, status: Status<'_>) {
+        // Proxies and meta requests get the status itself. For clients it is translated into a RESP reply below.
         let (slot, is_tls, is_scan) = match origin {
             Origin::None | Origin::Follower { .. } => return,
             Origin::Link { link, id } => return self.link_reply(link, &Reply { id, status }),
@@ -205,7 +208,7 @@ impl PortTable {
         }
     }
 
-    /// Takes a whole RESP reply for `origin`, wherever it is.
+    /// Delivers a complete RESP reply to `origin`, on this worker or another.
     pub(super) fn reply_bytes(&mut self, origin: Origin, bytes: &[u8]) {
         match origin {
             Origin::None | Origin::Follower { .. } => {}
@@ -224,12 +227,12 @@ impl PortTable {
         }
     }
 
-    /// Number of workers of a node; 0 while it was never reachable.
+    /// Number of workers of a node; 0 if it has never been reachable.
     pub(super) fn peer_workers(&self, node: &NodeId) -> u16 {
         self.peers.get(node).map_or(0, |peer| peer.workers)
     }
 
-    /// A node is reachable, has so many workers, and knows feature levels up to `level`.
+    /// Records that a node is reachable, has `workers` workers, and knows feature levels up to `level`.
     pub(super) fn peer_up(&mut self, node: NodeId, workers: u16, level: u16) {
         let peer = self.peers.entry(node).or_default();
         (peer.workers, peer.level) = (workers.max(1), level);
@@ -240,7 +243,8 @@ impl PortTable {
         self.peers.get(node).map(|peer| peer.level).filter(|&level| level != 0)
     }
 
-    /// Hands the frames for each worker of each node to `send`; where there are only answers to heartbeats they may be held.
+    /// Passes the frames for each worker of each node to `send`. With `holds_answers`, skips nodes for which there are
+    /// only answers to heartbeats.
     pub(super) fn send_to_peers(&mut self, holds_answers: bool, mut send: impl FnMut(&NodeId, u16, &[u8])) {
         for (node, peer) in &mut self.peers {
             if holds_answers && !peer.is_urgent {
@@ -255,8 +259,10 @@ impl PortTable {
         }
     }
 
-    /// What was to be sent to a node is dropped: the link to one of its workers broke. Only the first worker is always there, so
-    /// its link tells whether the node is: another one may be of a former process that had more workers.
+    /// Drops the frames for a node after the link to one of its workers broke.
+    ///
+    /// Only the link to worker 0 shows whether the node is up. Another link may belong to an earlier process that had
+    /// more workers.
     pub(super) fn forget_peer(&mut self, node: &NodeId, worker: u16) {
         if let Some(peer) = self.peers.get_mut(node) {
             if worker == 0 {
@@ -266,7 +272,8 @@ impl PortTable {
         }
     }
 
-    /// Sends a frame to one worker of each linked node that knows `level`: the one that heartbeats go to, if it has as many.
+    /// Sends a frame to one worker of each linked node that knows `level`. If the node has as many workers as this one,
+    /// that is the worker which gets the heartbeats.
     pub(super) fn send_to_nodes(&mut self, level: u16, frame: &[u8]) {
         for peer in self.peers.values_mut().filter(|peer| level <= peer.level) {
             peer.is_urgent = true;
@@ -277,7 +284,7 @@ impl PortTable {
         }
     }
 
-    /// Sends a report to the node that may lead the meta group.
+    /// Sends a report to a member of the meta group.
     pub(super) fn send_meta(&mut self, to: &NodeId, body: &[u8]) {
         let peer = self.peers.entry(to.clone()).or_default();
         peer.is_urgent = true;
@@ -296,10 +303,13 @@ impl PortTable {
         if answer.is_wrapped() {
             return self.keep_carried_messages(client, ticket, &answer);
         }
+        // The hub's internal commands use a client id that is not in the table. Replies to closed clients are dropped
+        // there.
         let Some(state) = self.clients.get_mut(client) else {
             return self.keep_internal_reply(client, ticket, &answer);
         };
         state.reads.remove(ticket);
+        // A held write checks again whether it still has to wait.
         state.is_held = false;
         state.session.answer_with(ticket, answer);
         if self.touched_clients.last() != Some(&client) {
@@ -328,7 +338,7 @@ impl PortTable {
         }
     }
 
-    /// Takes a large reply, without a copy where it stays on this worker.
+    /// Delivers a large reply, without copying it unless it goes to another worker.
     fn reply_pieces(&mut self, origin: Origin, pieces: Vec<Bytes>) {
         match origin {
             Origin::Link { link, id } => self.link_reply_large(link, id, pieces),
@@ -354,7 +364,7 @@ impl PortTable {
             self.touched_links.push(link);
         }
         match reply.status {
-            // A reply that fits no frame ends neither the node nor the link.
+            // A reply that fits in no frame becomes an error, so that it brings down neither the node nor the link.
             Status::Done(bytes) | Status::Refused(bytes) if bytes.len() > REPLY_BYTES_MAX => {
                 let reply = Reply { id: reply.id, status: Status::Refused(REPLY_TOO_LARGE) };
                 state.replies.put(&reply, &self.limits);
@@ -387,7 +397,7 @@ impl PortTable {
         }
     }
 
-    /// Tells the proxies that a partition is at a long command.
+    /// Reports to the proxies that a partition is running a long command.
     pub(super) fn report_working(&mut self, partition: PartitionId, overdue: Option<Overdue>) {
         for link in self.links.keys() {
             let Some(state) = self.links.get_mut(link) else { continue };
@@ -395,7 +405,8 @@ impl PortTable {
                 Some(overdue) if level::BOUNDS <= state.level => Working::Overdue(partition, overdue),
                 _ => Working::Partition(partition),
             };
-            // A lane that pauses between two attempts has no request here, and its deadlines must be postponed too.
+            // Report even to a link without requests: a lane that is between two attempts has none here, but its
+            // deadlines must be extended too.
             let is_wanted =
                 level::BOUNDS <= state.level || state.unanswered != 0 && level::LISTS <= state.level;
             if is_wanted && state.replies.put_working(working, &self.limits) {
@@ -404,7 +415,7 @@ impl PortTable {
         }
     }
 
-    /// Tells the proxies which of their requests only wait for other replies to be sent.
+    /// Reports to the proxies which of their requests only wait for other replies to be sent.
     pub(super) fn report_sending(&mut self) {
         for link in self.links.keys() {
             let Some(state) = self.links.get_mut(link).filter(|state| level::BOUNDS <= state.level) else {
@@ -420,7 +431,7 @@ impl PortTable {
         }
     }
 
-    /// The proxy has taken a part of a large reply: the next may follow.
+    /// Records that the proxy has consumed a part of a large reply, so that the next may follow.
     pub(super) fn part_taken(&mut self, link: u64) {
         if let Some(state) = self.links.get_mut(link) {
             state.replies.part_taken();
@@ -428,7 +439,7 @@ impl PortTable {
         }
     }
 
-    /// Nobody waits for the rest of a large reply: the next one may follow.
+    /// Drops the rest of a large reply that the proxy no longer wants, so that the next reply may follow.
     pub(super) fn drop_rest(&mut self, link: u64, id: u64) {
         if let Some(state) = self.links.get_mut(link) {
             state.replies.drop_rest(id);
@@ -436,7 +447,7 @@ impl PortTable {
         }
     }
 
-    /// The largest reply to a read for which this worker has time.
+    /// The largest read reply that this worker has time to produce now, in bytes.
     pub(super) fn large_room(&self) -> usize {
         match self.is_large_taken || self.now_us < self.next_large_us {
             true => self.limits.large_reply_bytes,
@@ -449,8 +460,10 @@ impl PortTable {
         self.is_large_taken
     }
 
-    /// The turn, which took so long, is over: what was reserved is put, or not needed. Copying values of megabytes takes
-    /// milliseconds, in which everyone else waits: they have at least twice as long before the next one.
+    /// Releases the room that was reserved in a turn which took `took_us`.
+    ///
+    /// Copying a value of several megabytes stalls all other clients for milliseconds. So after a large reply, the next
+    /// one waits twice as long as this turn took.
     pub(super) fn end_turn(&mut self, now_us: u64, took_us: u64) {
         if std::mem::take(&mut self.is_large_taken) {
             self.next_large_us = now_us + 2 * took_us;
@@ -465,7 +478,7 @@ impl PortTable {
         }
     }
 
-    /// The map that goes with `Done` is added when the answers are taken.
+    /// Queues the answer to a cluster map change. The map that accompanies `Done` is added when the answers are taken.
     fn meta_reply(&mut self, number: u64, status: Status<'_>) {
         let answer = match status {
             Status::Done(_) | Status::Opened(_) => MetaAnswer::Done(Vec::new()),
@@ -480,7 +493,7 @@ impl PortTable {
         self.meta_answers.push((number, answer));
     }
 
-    /// The reply to a step of a scan in a partition that is led here no more: nothing of it, on to the next one.
+    /// The reply to a SCAN step in a partition that is no longer led here: no keys, and a cursor to the next partition.
     fn continue_scan(&self, slot: Slot) -> Vec<u8> {
         let next = self.map.as_deref().map_or(0, |m| {
             let (_, last) = m.partitions.slots(m.partitions.of(slot));
@@ -494,7 +507,7 @@ impl PortTable {
         bytes
     }
 
-    /// What a client of the node's own port is told.
+    /// The error text for `status` that a client of the node's own port gets.
     fn client_text(&self, status: Status<'_>, slot: Slot, is_tls: bool) -> String {
         let moved = |map: &ClusterMap, node: &NodeId| {
             let address = map.client_address(node, map.partitions.of(slot), is_tls)?;
@@ -607,6 +620,8 @@ impl Ports for PortTable {
             self.snapshots.push((to.clone(), group, message.clone()));
             return;
         }
+        // The receiving worker depends on the peer's worker count. Until that is known the message is dropped, and Raft
+        // resends it.
         let Some(peer) = self.peers.get_mut(to).filter(|peer| peer.workers > 0) else { return };
         peer.is_urgent |= !message.is_idle_answer();
         let buffer = peer.buffer(worker_of(group, peer.workers));
@@ -620,7 +635,7 @@ impl Ports for PortTable {
     }
 }
 
-/// The worker of a node with `workers` workers that owns a group.
+/// The worker that owns a group on a node with `workers` workers.
 pub fn worker_of(group: GroupId, workers: u16) -> u16 {
     group.partition().map_or(0, |p| p.0 % workers.max(1))
 }
@@ -629,7 +644,7 @@ pub fn worker_of(group: GroupId, workers: u16) -> u16 {
 mod tests {
     use super::*;
 
-    /// Sends what a link has, and returns how much that was.
+    /// Drains a link's output, and returns its length.
     fn flush(ports: &mut PortTable, link: u64) -> usize {
         let replies = &mut ports.links.get_mut(link).unwrap().replies;
         let mut sent = 0;

@@ -1,5 +1,7 @@
-//! The replies of one proxy's link: a read is answered only when there is room for its reply, and a large reply leaves in
-//! parts, with small replies in between, so that who asks for much holds up nobody else.
+//! Flow control for the replies on one proxy link, so that a client that reads a lot does not hold up the others.
+//!
+//! A read is answered only when there is room for its reply. A large reply is sent in parts, which alternate with small
+//! replies.
 //!
 //! ```text
 //!  put --small--> small --\  in turn
@@ -8,16 +10,17 @@
 //!  park --------> parked: reads whose replies find no room; taken again by `take_parked` when there is
 //! ```
 //!
-//! Few parts are ahead of what the proxy has taken, so that a small reply never finds many before it in the sockets.
-//! A large reply of many parts is a bulk reply: each of its parts leaves when the caller lets it (`let_bulk`).
+//! Only a few parts may be unacknowledged by the proxy, so a small reply never queues behind many of them in the
+//! sockets. A large reply with many parts is a *bulk* reply: each of its parts needs the caller's permission
+//! (`let_bulk`).
 //!
 //! # Invariants
-//! - Replies to reads have at most `reply_room_bytes` and one small reply more, and one large reply; beside them those of the
-//!   worker's few [long reads](crate::shard::long), which begin only when there is room.
-//! - What is parked is within the link's credit, and waits as long as the link lasts.
-//! - Replies to writes are never parked. While a link is [congested](LinkReplies::is_congested), leaders pause the writes that
-//!   would add to it. A link that is too slow to be waited for has a bound beyond which a write is answered `Retry`, so that
-//!   the proxy asks the partition for the reply again.
+//! - Replies to reads occupy at most `reply_room_bytes`, plus one small and one large reply. The worker's few [long
+//!   reads](crate::shard::long) come on top, and start only when there is room.
+//! - Parked reads count against the link's credit, and wait for as long as the link lasts.
+//! - Replies to writes are never parked. While a link is [congested](LinkReplies::is_congested), leaders pause the
+//!   writes that would add to it. A link that is too slow to wait for has a limit beyond which a write is answered
+//!   `Retry`, so that the proxy asks the partition for the reply again.
 
 mod delayed;
 
@@ -30,10 +33,10 @@ use ringfort_wire::request::{Reply, ReplyPart, Status};
 use ringfort_wire::working::Working;
 use std::collections::{BTreeSet, VecDeque};
 
-/// Most reads with large replies that wait on one link, an eighth of its credit: who asks for values of megabytes leaves
-/// most of it to others.
+/// Most reads with large replies that are parked on one link. This is an eighth of its credit, which leaves most of it
+/// to other clients.
 pub(super) const PARKED_LARGE_MAX: usize = 1024;
-/// Most bytes of large replies that wait on one link: one of some megabytes from each of 64 partitions.
+/// Most bytes of large replies queued on one link: enough for a few megabytes from each of 64 partitions.
 const LARGE_BYTES_MAX: usize = 512 << 20;
 /// A link is congested when its large replies are this many times `reply_room_bytes`: 256 MiB by default.
 const CONGESTED_ROOMS: usize = 32;
@@ -41,31 +44,32 @@ const CONGESTED_ROOMS: usize = 32;
 /// Otherwise one stalled proxy would stop the partitions for everybody.
 const PROGRESS_CHECKS: u32 = 20;
 const PROGRESS_PARTS: u32 = 64;
-/// Capacity of a buffer that is kept when it is empty, bytes.
+/// Capacity that an emptied buffer keeps, bytes.
 const KEPT_BYTES: usize = 1 << 20;
-/// Parts of a reply from which on it is a bulk reply: as many bytes as for a client, with the limits of a process.
+/// Number of parts from which a reply is a bulk reply. With the production limits this is the same size as for a
+/// client.
 const BULK_PARTS: usize = 16;
 const _: () = assert!(BULK_PARTS * Limits::USUAL.large_reply_bytes == BULK_BYTES);
 
 /// A read that waits for room for its reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ParkedRead {
-    /// Its request's id.
+    /// The request's id.
     pub(super) id: u64,
     pub(super) group: GroupId,
     pub(super) session: u64,
     pub(super) seq: u64,
     pub(super) body: Vec<u8>,
-    /// Bytes that its reply had, or would have had.
+    /// Size that the reply had, or would have had, when the read was parked.
     pub(super) reply_bytes: usize,
 }
 
-/// A reply that leaves in parts.
+/// A reply that is sent in parts.
 #[derive(Debug)]
 pub(super) struct LargeReply {
     id: u64,
     whole_len: usize,
-    /// What is not in a part yet.
+    /// The bytes that have not been put into a part yet.
     pieces: VecDeque<Bytes>,
 }
 
@@ -79,7 +83,7 @@ impl LargeReply {
         BULK_PARTS * limits.large_reply_bytes <= self.whole_len
     }
 
-    /// Moves the next part to `out`; `false`: it was the last one.
+    /// Moves the next part to `out`. Returns `false` if it was the last.
     fn put_part(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let Some(piece) = self.pieces.front_mut() else { return false };
         let bytes = piece.split_to(piece.len().min(bytes_max.max(1)));
@@ -91,24 +95,24 @@ impl LargeReply {
     }
 }
 
-/// The replies that a proxy has not taken yet, and the reads that wait for that.
+/// The unsent replies of one proxy link, and the reads that wait for room among them.
 #[derive(Debug, Default)]
 pub(super) struct LinkReplies {
-    /// Being sent; the first `sent` bytes are with the system.
+    /// The buffer being sent. The socket has accepted its first `sent` bytes.
     current: Vec<u8>,
     sent: usize,
-    /// Whether that is a part of a large reply.
+    /// Whether `current` holds a part of a large reply.
     is_current_large: bool,
     /// Frames of small replies.
     small: Vec<u8>,
-    /// Large ones.
+    /// Large replies, oldest first. Only the first is being sent.
     large: VecDeque<LargeReply>,
     large_bytes: usize,
-    /// Parts of them that were sent, and that the proxy has not said to have taken.
+    /// Parts that were sent and that the proxy has not acknowledged yet.
     parts_ahead: usize,
     /// Whether the next part of a bulk reply may be sent.
     is_bulk_let: bool,
-    /// Room for the replies of reads that are executed in this turn.
+    /// Room reserved for the replies to reads that were executed in this turn.
     reserved_bytes: usize,
     is_large_reserved: bool,
     parked_small: VecDeque<ParkedRead>,
@@ -125,7 +129,7 @@ struct Progress {
 }
 
 impl LinkReplies {
-    /// The largest reply to a read for which there is room now.
+    /// The largest read reply for which there is room now, in bytes.
     pub(super) fn room(&self, limits: &Limits) -> usize {
         let current = if self.is_current_large { 0 } else { self.current.len() - self.sent };
         let small = current + self.small.len() + self.reserved_bytes;
@@ -137,7 +141,7 @@ impl LinkReplies {
         }
     }
 
-    /// Keeps room for a reply until the turn is over and the reply is put.
+    /// Reserves room for a reply until the end of the turn, by when the reply is queued.
     pub(super) fn reserve(&mut self, bytes: usize, limits: &Limits) {
         match limits.large_reply_bytes < bytes {
             true => self.is_large_reserved = true,
@@ -145,13 +149,13 @@ impl LinkReplies {
         }
     }
 
-    /// Forgets what was reserved: the turn is over.
+    /// Releases the turn's reservations.
     pub(super) fn end_turn(&mut self) {
         self.reserved_bytes = 0;
         self.is_large_reserved = false;
     }
 
-    /// Takes a reply of so many bytes.
+    /// Queues a reply. A large one becomes `Retry` if the link already holds too many.
     pub(super) fn put(&mut self, reply: &Reply<'_>, limits: &Limits) {
         match reply.status {
             Status::Done(bytes) if limits.large_reply_bytes < bytes.len() => {
@@ -184,12 +188,13 @@ impl LinkReplies {
         }
     }
 
-    /// Takes a reply that is made of small ones.
+    /// Queues a reply that combines small ones, as a single frame whatever its size.
     pub(super) fn put_whole(&mut self, reply: &Reply<'_>) {
         reply.encode(&mut self.small);
     }
 
-    /// Takes a frame that says what the node is working on. `false`: it is dropped, because the proxy does not read.
+    /// Queues a frame that reports what the node is working on. Returns `false` if it was dropped because the proxy is
+    /// not reading.
     pub(super) fn put_working(&mut self, working: Working, limits: &Limits) -> bool {
         // Replies to reads may fill their room while the proxy reads as fast as it can, so these frames get as much again.
         let has_room = self.small_bytes() < limits.reply_room_bytes.saturating_mul(2);
@@ -206,18 +211,18 @@ impl LinkReplies {
         partitions.chain(self.large.iter().map(|reply| Working::Request(reply.id))).collect()
     }
 
-    /// Takes small frames that answer no request.
+    /// Queues small frames that answer no request.
     pub(super) fn put_frames(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         encode(&mut self.small);
     }
 
-    /// Takes a large reply.
+    /// Queues a large reply.
     pub(super) fn put_large(&mut self, reply: LargeReply) {
         self.large_bytes += reply.whole_len;
         self.large.push_back(reply);
     }
 
-    /// The first large reply has left, or nobody wants it.
+    /// Removes the first large reply, which has been sent or is no longer wanted.
     fn pop_large(&mut self) {
         if let Some(reply) = self.large.pop_front() {
             self.large_bytes -= reply.whole_len;
@@ -236,13 +241,13 @@ impl LinkReplies {
         self.delayed.holds_up(id, group)
     }
 
-    /// A group whose reads may have waited for a reply that has left.
+    /// Takes a group whose reads may have been waiting for a reply that has now been sent.
     #[inline]
     pub(super) fn take_released(&mut self) -> Option<GroupId> {
         self.delayed.take_released()
     }
 
-    /// Keeps a read until there is room for its reply. `false`: too many wait for a large one.
+    /// Parks a read until there is room for its reply. Returns `false` if too many reads with large replies are parked.
     pub(super) fn park(&mut self, read: ParkedRead, limits: &Limits) -> bool {
         self.delayed.insert(read.id, read.group);
         if read.reply_bytes <= limits.large_reply_bytes {
@@ -261,32 +266,33 @@ impl LinkReplies {
         !self.parked_small.is_empty() || !self.parked_large.is_empty()
     }
 
-    /// The next read that waits no more, a small one first; none whose reply is larger than `most`.
+    /// Takes the next parked read whose reply now has room and is at most `most` bytes. Small replies go first.
     pub(super) fn take_parked(&mut self, most: usize, limits: &Limits) -> Option<ParkedRead> {
         let room = self.room(limits).min(most);
         let has_room = |read: &mut ParkedRead| read.reply_bytes <= room;
         self.parked_small.pop_front_if(has_room).or_else(|| self.parked_large.pop_front_if(has_room))
     }
 
-    /// Bytes of small replies that are not sent.
+    /// Bytes of small replies that have not been sent.
     pub(super) fn small_bytes(&self) -> usize {
         let current = if self.is_current_large { 0 } else { self.current.len() - self.sent };
         current + self.small.len()
     }
 
-    /// Whether nothing waits for the socket: what comes next must be told to whoever sends. Parts of large replies may wait
-    /// for something else.
+    /// Whether nothing waits for the socket, so that the shell must be notified of new output. Parts of large replies
+    /// may still wait for an acknowledgement or a pass.
     pub(super) fn is_flushed(&self) -> bool {
         self.sent == self.current.len() && self.small.is_empty()
     }
 
-    /// The proxy has taken a part. One that says so too often may have more ahead of it: that is its own loss.
+    /// Records that the proxy has consumed a part. A proxy that acknowledges too many only delays its own small
+    /// replies.
     pub(super) fn part_taken(&mut self) {
         self.parts_ahead = self.parts_ahead.saturating_sub(1);
         self.progress.parts = self.progress.parts.saturating_add(1);
     }
 
-    /// Nobody waits for the rest of a large reply that is under way; one that is all sent already stays so.
+    /// Drops the rest of large reply `id` if it is the one being sent. Otherwise does nothing.
     pub(super) fn drop_rest(&mut self, id: u64) {
         if self.large.front().is_some_and(|reply| reply.id == id) {
             self.pop_large();
@@ -300,12 +306,12 @@ impl LinkReplies {
             && self.large.front().is_some_and(|reply| reply.is_bulk(limits))
     }
 
-    /// Lets the next part of a bulk reply be sent, in its turn.
+    /// Allows the next part of a bulk reply to be sent.
     pub(super) fn let_bulk(&mut self) {
         self.is_bulk_let = true;
     }
 
-    /// The next bytes to send, and whether they are of a large reply.
+    /// The next bytes to send, and whether they belong to a large reply.
     pub(super) fn output(&mut self, limits: &Limits) -> (&[u8], bool) {
         if self.sent == self.current.len() {
             self.refill(limits);
@@ -313,13 +319,13 @@ impl LinkReplies {
         (&self.current[self.sent..], self.is_current_large)
     }
 
-    /// Forgets `count` bytes of the output, which have been sent.
+    /// Drops `count` sent bytes from the output.
     pub(super) fn sent(&mut self, count: usize) {
         self.sent += count;
         debug_assert!(self.sent <= self.current.len(), "more was sent than there was");
     }
 
-    /// All of `current` is sent: parts of large replies and small ones take turns.
+    /// Refills `current` once it is sent, alternating between parts of large replies and small replies.
     fn refill(&mut self, limits: &Limits) {
         self.sent = 0;
         self.current.clear();
@@ -330,6 +336,7 @@ impl LinkReplies {
             && let Some(reply) =
                 self.large.front_mut().filter(|reply| self.is_bulk_let || !reply.is_bulk(limits))
         {
+            // A permission covers one part of a bulk reply.
             self.is_bulk_let &= !reply.is_bulk(limits);
             self.is_current_large = true;
             self.parts_ahead += 1;
@@ -358,7 +365,7 @@ mod tests {
         ParkedRead { id, group, session: 0, seq: 0, body, reply_bytes }
     }
 
-    /// Sends everything, `step` bytes at a time; the ids in the order in which their replies are whole.
+    /// Sends everything, `step` bytes at a time. Returns the ids in the order in which their replies completed.
     fn send_all(replies: &mut LinkReplies, step: usize) -> Vec<u64> {
         let mut bytes = Vec::new();
         loop {

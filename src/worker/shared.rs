@@ -1,4 +1,5 @@
-//! What the workers of one node share: the cluster map, who leads, counters. Written seldom, read by all.
+//! State that the workers of one node share: the cluster map, the known leaders, and counters. It is written rarely and
+//! read by all.
 
 use super::leaders::Leaders;
 use super::status::WorkerStatus;
@@ -20,20 +21,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::watch;
 
-/// What a node is doing, as RINGFORT NODE tells it.
+/// A node's state, as RINGFORT NODE reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum NodeState {
-    /// It finds its cluster or reads its data.
+    /// The node is looking for its cluster or loading its data.
     Loading = 0,
-    /// It serves.
+    /// The node is serving.
     Up = 1,
-    /// It hands its leaderships over, to stop.
+    /// The node is transferring its leaderships before it stops.
     Leaving = 2,
 }
 
 impl NodeState {
-    /// The word for it.
+    /// The state's name in RINGFORT NODE.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Loading => "loading",
@@ -43,10 +44,10 @@ impl NodeState {
     }
 }
 
-/// Most links of a node's peer port that were greeted, whoever they are of; the next is refused and told so.
+/// Most links of any kind that a node's peer port accepts. A further one is refused with a reason.
 ///
-/// A cluster of n nodes and p proxies needs about (n - 1 + p) x workers x workers on each node, and a few for questions.
-/// On the nodes' own ports, channels count as n - 1 more proxies, and blocking pops as one.
+/// A cluster of n nodes and p proxies needs about (n - 1 + p) x workers x workers on each node, plus a few for queries.
+/// On the nodes' own ports, pub/sub counts as n - 1 more proxies, and blocking pops as one more.
 pub const LINKS_MAX: usize = 16_384;
 
 /// Counts the links of the peer port.
@@ -62,7 +63,7 @@ impl Links {
     }
 }
 
-/// A counted link; dropping it makes room.
+/// A link's place in the count of [`Links`]. Dropping it frees the place.
 #[derive(Debug)]
 pub struct LinkPermit(Arc<AtomicUsize>);
 
@@ -75,70 +76,72 @@ impl Drop for LinkPermit {
 /// The state that all workers of a node see.
 #[derive(Debug)]
 pub struct Shared {
-    /// This node.
+    /// This node's id.
     pub node: NodeId,
-    /// Its data folder's id.
+    /// The id of the node's data folder.
     pub store_id: u128,
     /// Number of workers.
     pub workers: u16,
-    /// Drawn at each start.
+    /// A random id that is chosen at each start.
     pub run_id: u128,
     /// The client port.
     pub client_port: u16,
     /// Most client connections.
     pub clients_max: u64,
     worker_ports: Option<WorkerPorts>,
-    /// Where nodes are looked for, besides where the map has them.
+    /// Where to look for nodes, in addition to their addresses in the map.
     pub(crate) directory: Directory,
-    /// What `ringfort recover --skip` had noted at the start.
+    /// The entries to skip that `ringfort recover --skip` had recorded when the node started.
     pub(crate) skips: Vec<crate::shard::skip::Skip>,
     state: AtomicU8,
     map: RwLock<Option<Arc<ClusterMap>>>,
     epoch: AtomicU64,
-    /// Tells of each newer epoch.
+    /// Notifies waiters of each new epoch.
     epochs: watch::Sender<u64>,
-    /// The cluster's feature level; 0 = none.
+    /// The cluster's feature level; 0 without a map.
     level: AtomicU16,
-    /// Epoch of the map in the data folder: the next start knows no older one.
+    /// Epoch of the map in the data folder. A restart never sees an older one.
     kept_epoch: AtomicU64,
     pub(crate) leaders: Arc<Leaders>,
     totals: Vec<Mutex<Totals>>,
     statuses: Vec<Mutex<Vec<GroupStatus>>>,
-    /// Of each worker's replicas: the keys of database 0, and those of them that expire.
+    /// For each worker and replica: the number of keys in database 0, and how many of them expire.
     first_databases: Vec<Mutex<BTreeMap<GroupId, [usize; 2]>>>,
     scripts: Vec<Mutex<BTreeMap<GroupId, ScriptStatus>>>,
     worker_statuses: Vec<Mutex<WorkerStatus>>,
-    /// The clients of the node's own port; one part for each worker, and the last for those of a node that does not serve yet.
+    /// The clients of the node's own port. It has one part per worker, and a last one for clients that connect before
+    /// the node serves.
     pub clients: Arc<Clients>,
-    /// How often somebody asked for the replicas' digests.
+    /// Number of requests for the replicas' digests so far.
     pub digests_asked: AtomicU64,
-    /// Of each worker: group, applied index, digest at it.
+    /// For each worker and replica: the group, its applied index, and the digest at that index.
     digests: Vec<Mutex<Vec<(GroupId, u64, u64)>>>,
-    /// Commands of the last second.
+    /// Commands executed in the last second.
     pub commands_per_s: AtomicU64,
-    /// Seconds since the start.
+    /// Seconds since the node started.
     pub uptime_s: AtomicU64,
-    /// What the process uses of the machine.
+    /// The process's resource usage.
     pub usage: Mutex<Usage>,
-    /// Memory of the machine, bytes; 0: the system does not tell.
+    /// The machine's memory in bytes; 0 if the system does not report it.
     pub memory_bytes: AtomicU64,
-    /// Of the state that the node sends to new replicas.
+    /// Rate limiter for the snapshots that the node sends.
     pub sending: Pace,
-    /// Of what it receives.
+    /// Rate limiter for the snapshots that the node receives.
     pub receiving: Pace,
 }
 
-/// A rate that all workers of a node keep together: who wants to go on waits for what went before.
+/// A byte rate limiter shared by all workers of a node. Each caller waits for the bytes that were admitted before its
+/// own.
 #[derive(Debug, Default)]
 pub struct Pace {
-    /// When all that was let through has had its time, µs since boot.
+    /// When all bytes admitted so far will have been paid for, µs since boot.
     free_us: AtomicU64,
-    /// Bytes that were let through.
+    /// Total bytes admitted.
     bytes: AtomicU64,
 }
 
 impl Pace {
-    /// How long to wait now, in µs, after so many bytes, so that they come to `bytes_per_s`.
+    /// Accounts for `bytes`, and returns how long the caller must wait to keep to `bytes_per_s`, µs.
     pub fn wait_us(&self, now_us: u64, bytes: u64, bytes_per_s: u64) -> u64 {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let takes_us = bytes.saturating_mul(1_000_000) / bytes_per_s.max(1);
@@ -147,7 +150,7 @@ impl Pace {
         next(before.unwrap_or_else(|same| same)).map_or(0, |free_us| free_us - now_us)
     }
 
-    /// Bytes so far.
+    /// Total bytes admitted so far.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -197,7 +200,7 @@ impl Shared {
         }
     }
 
-    /// Says that the workers listen on these ports.
+    /// Sets the ports on which the workers listen.
     pub fn with_worker_ports(self, worker_ports: Option<WorkerPorts>) -> Self {
         Self { worker_ports, ..self }
     }
@@ -207,7 +210,7 @@ impl Shared {
         self.worker_ports
     }
 
-    /// What the node is doing.
+    /// The node's current state.
     pub fn state(&self) -> NodeState {
         match self.state.load(Ordering::Relaxed) {
             0 => NodeState::Loading,
@@ -216,22 +219,22 @@ impl Shared {
         }
     }
 
-    /// Says what the node is doing from now on.
+    /// Sets the node's state.
     pub fn set_state(&self, state: NodeState) {
         self.state.store(state as u8, Ordering::Relaxed);
     }
 
-    /// The map; `None` before the cluster has formed.
+    /// The cluster map; `None` before the cluster has formed.
     pub fn map(&self) -> Option<Arc<ClusterMap>> {
         self.map.read().clone()
     }
 
-    /// Its epoch, 0 = none.
+    /// The epoch of the cluster map; 0 without a map.
     pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
     }
 
-    /// Takes a newer map; an older one changes nothing. Returns whether it was newer.
+    /// Installs `map` if it is newer than the current one. Returns whether it was.
     pub fn set_map(&self, map: &ClusterMap) -> bool {
         let mut current = self.map.write();
         if current.as_ref().is_some_and(|c| c.epoch >= map.epoch) {
@@ -241,18 +244,19 @@ impl Shared {
         self.clients.follow(map);
         self.leaders.follow_map(map);
         self.level.store(map.feature_level, Ordering::Release);
+        // Store the epoch last: workers poll it, and must then find everything above updated.
         self.epoch.store(map.epoch, Ordering::Release);
         drop(current);
         self.epochs.send_replace(map.epoch);
         true
     }
 
-    /// Says that the map of `epoch` is durable in the data folder.
+    /// Records that the map of `epoch` is durable in the data folder.
     pub fn set_kept(&self, epoch: u64) {
         self.kept_epoch.fetch_max(epoch, Ordering::Release);
     }
 
-    /// The epoch that the next start knows at least, 0 = none.
+    /// The epoch of the map in the data folder; 0 if there is none. A restart never sees an older one.
     pub fn kept_epoch(&self) -> u64 {
         self.kept_epoch.load(Ordering::Acquire)
     }
@@ -262,28 +266,29 @@ impl Shared {
         self.level.load(Ordering::Acquire)
     }
 
-    /// Whether a process that knows feature levels up to `known` may take part. The error calls it `who`, as its reader knows it.
+    /// Checks that a process which knows feature levels up to `known` may take part in the cluster. The error text
+    /// calls it `who`.
     ///
     /// # Errors
-    /// It may not.
+    /// The cluster's feature level is above `known`.
     pub fn admit(&self, who: &str, known: u16) -> Result<(), String> {
         let level = self.level();
         if level <= known { Ok(()) } else { Err(level::too_old(who, known, level)) }
     }
 
-    /// Waits until a process that knows feature levels up to `known` may take part no more.
+    /// Waits until the cluster's feature level rises above `known`.
     pub async fn outgrows(&self, known: u16) {
-        // The sender is here, so there is no error.
+        // This cannot fail, because `self` holds the sender.
         let _ = self.epochs.subscribe().wait_for(|_| known < self.level()).await;
     }
 
     /// Waits until there is a map newer than `epoch`.
     pub async fn newer_than(&self, epoch: u64) {
-        // The sender is here, so there is no error.
+        // This cannot fail, because `self` holds the sender.
         let _ = self.epochs.subscribe().wait_for(|_| self.epoch() > epoch).await;
     }
 
-    /// Publishes what a worker knows of its groups.
+    /// Publishes the status of a worker's replicas, including the leader that each follows.
     pub fn publish(&self, worker: u16, statuses: Vec<GroupStatus>) {
         let map = self.map();
         for status in &statuses {
@@ -298,7 +303,7 @@ impl Shared {
         }
     }
 
-    /// Publishes what a worker's replicas hold in the one database that a node's port has.
+    /// Publishes the key counts of a worker's replicas in database 0, the only one on a node's port.
     pub(super) fn publish_first_databases(&self, worker: u16, lens: BTreeMap<GroupId, [usize; 2]>) {
         if let Some(place) = self.first_databases.get(usize::from(worker)) {
             *place.lock() = lens;
@@ -309,7 +314,7 @@ impl Shared {
         self.first_databases.get(usize::from(worker_of(group, self.workers)))?.lock().get(&group).copied()
     }
 
-    /// Publishes what a worker's replicas tell of their scripts.
+    /// Publishes the script status of a worker's replicas.
     pub fn publish_scripts(&self, worker: u16, scripts: BTreeMap<GroupId, ScriptStatus>) {
         if let Some(place) = self.scripts.get(usize::from(worker)) {
             *place.lock() = scripts;
@@ -321,14 +326,14 @@ impl Shared {
         of_worker.and_then(|scripts| scripts.lock().get(&group).cloned()).unwrap_or_default()
     }
 
-    /// Publishes what a worker's replicas have counted.
+    /// Publishes the counters of a worker's replicas.
     pub(super) fn publish_totals(&self, worker: u16, totals: Totals) {
         if let Some(place) = self.totals.get(usize::from(worker)) {
             *place.lock() = totals;
         }
     }
 
-    /// What the replicas of one worker have counted; `None`: of all.
+    /// The counters of one worker's replicas, or of all workers' if `worker` is `None`.
     pub(crate) fn totals(&self, worker: Option<u16>) -> Totals {
         let mut sum = Totals::default();
         for (_, totals) in (0..).zip(&self.totals).filter(|(n, _)| worker.is_none_or(|worker| worker == *n)) {
@@ -344,19 +349,19 @@ impl Shared {
         }
     }
 
-    /// Publishes what a worker tells of itself.
+    /// Publishes a worker's metrics.
     pub fn publish_worker(&self, worker: u16, status: WorkerStatus) {
         if let Some(place) = self.worker_statuses.get(usize::from(worker)) {
             *place.lock() = status;
         }
     }
 
-    /// What the workers tell of themselves.
+    /// The last published metrics of each worker.
     pub fn worker_statuses(&self) -> Vec<WorkerStatus> {
         self.worker_statuses.iter().map(|status| status.lock().clone()).collect()
     }
 
-    /// What all workers know of their groups.
+    /// The last published status of every replica on the node, sorted by group.
     pub fn statuses(&self) -> Vec<GroupStatus> {
         let mut all: Vec<_> = self.statuses.iter().flat_map(|s| s.lock().clone()).collect();
         all.sort_by_key(|s| s.id);
@@ -364,35 +369,37 @@ impl Shared {
     }
 }
 
-/// One worker's view of [`Shared`], as the client sessions ask for it.
+/// One worker's view of [`Shared`], through which client sessions query the node.
 #[derive(Debug)]
 pub struct View {
     shared: Arc<Shared>,
     map: Option<Arc<ClusterMap>>,
-    /// The worker to whose own port the client came that asks now.
+    /// The worker to whose own port the current client is connected; `None` for the node's port.
     port_of: Option<u16>,
 }
 
 impl View {
-    /// The next questions are of a client of this worker's own port; `None`: of the node's.
+    /// Sets the port of the client whose commands come next: a worker's own port, or `None` for the node's.
     pub(super) fn set_port_of(&mut self, worker: Option<u16>) {
         self.port_of = worker;
     }
 
-    /// The worker that this client takes for a node. Until the map names the ports as they are, each serves the whole node:
-    /// a redirection could lead back to it, and a FLUSHALL on all announced ports could miss a worker.
+    /// The worker that the current client sees as a node of its own. `None` if its port serves the whole node.
+    ///
+    /// Every port serves the whole node until the map lists the actual worker ports. Otherwise a redirection could lead
+    /// back to the same port, and a FLUSHALL on all announced ports could miss a worker.
     pub(super) fn lone_worker(&self) -> Option<u16> {
         let worker = self.port_of?;
         (self.map()?.worker_ports(&self.shared.node) == self.shared.worker_ports).then_some(worker)
     }
 
-    /// Whether this client's port serves a group, if the node does.
+    /// Whether the current client's port serves a group, provided that the node does.
     pub(super) fn serves(&self, group: GroupId) -> bool {
         self.lone_worker().is_none_or(|worker| worker == worker_of(group, self.shared.workers))
     }
 
-    /// A slot from which on a scan of this node finds keys: `slot` itself if its partition is led here, else the first one
-    /// of the next partition that is; `None` when none is.
+    /// The slot at which a scan of this node continues: `slot` itself if its partition is led here, otherwise the first
+    /// slot of the next partition that is. `None` if there is no such partition.
     pub fn next_led(&self, slot: Slot) -> Option<Slot> {
         let partitions = self.map()?.partitions;
         let first = partitions.of(slot);
@@ -400,20 +407,20 @@ impl View {
         led.find(|p| self.serves(GroupId::of(*p))).map(|p| slot.max(partitions.slots(p).0))
     }
 
-    /// Looks at `shared`.
+    /// Creates a view of `shared`.
     pub fn new(shared: Arc<Shared>) -> Self {
         let map = shared.map();
         Self { shared, map, port_of: None }
     }
 
-    /// Follows a newer map. Cheap when there is none.
+    /// Picks up a newer map. Cheap if there is none.
     pub fn refresh(&mut self) {
         if self.map.as_ref().map_or(0, |m| m.epoch) != self.shared.epoch() {
             self.map = self.shared.map();
         }
     }
 
-    /// The map.
+    /// The cluster map as of the last refresh.
     pub fn cluster_map(&self) -> Option<&Arc<ClusterMap>> {
         self.map.as_ref()
     }
@@ -501,7 +508,7 @@ impl Host for View {
 }
 
 impl View {
-    /// Digests as of the last question; this one has them computed anew, within about 100 ms.
+    /// Returns the digests computed after the previous request, and requests new ones, which take about 100 ms.
     fn digest_json(&self) -> serde_json::Value {
         self.shared.digests_asked.fetch_add(1, Ordering::Relaxed);
         let mut all: Vec<_> = self.shared.digests.iter().flat_map(|d| d.lock().clone()).collect();
@@ -514,8 +521,8 @@ impl View {
     }
 
     fn node_json(&self) -> serde_json::Value {
-        // Before the groups, which each worker publishes before it: of a worker whose disk is full or slow here, there are no older
-        // leaderships below.
+        // Read the workers' status before the groups'. Workers publish in the opposite order, so the leaderships below
+        // are never older than a report of a full or slow disk.
         let workers = self.shared.worker_statuses();
         let is_disk_full = workers.iter().any(|worker| worker.is_disk_full);
         let is_disk_slow = workers.iter().any(|worker| worker.is_disk_slow);

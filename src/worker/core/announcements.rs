@@ -1,8 +1,8 @@
-//! What a worker tells unasked: what it [leads](ringfort_wire::leads), to every node and proxy, and its
-//! [tally](ringfort_wire::worker_stats), to proxies.
+//! Announcements: what a worker sends unasked. It sends the partitions that it [leads](ringfort_wire::leads) to every
+//! node and proxy, and its [worker stats](ringfort_wire::worker_stats) to proxies.
 //!
-//! Both are told when they change, and on each new link. Nodes are told again with some of the heartbeats, so that they notice
-//! silence. An idle proxy is sent nothing.
+//! Both are sent when they change, and on each new link. Nodes also get a repeat with some of the heartbeats, so that
+//! they notice silence. An idle proxy gets nothing.
 
 use super::{PUBLISH_TICKS, WorkerCore};
 use crate::clock::Now;
@@ -13,35 +13,36 @@ use ringfort_session::script_cache::IN_WORKER_STATS;
 use ringfort_wire::leads::{self, LeaderTerm, Leads};
 use ringfort_wire::worker_stats::WorkerStats;
 
-/// Time after which the next heartbeats take the announcement along.
+/// Time after which the announcement is repeated along with the next heartbeats, µs.
 const REPEAT_US: u64 = 450_000;
-/// Resident memory is told in such steps, or it would be news every second.
+/// Resident memory is rounded up to this step. Otherwise the stats would change every second.
 const RESIDENT_STEP_BYTES: u64 = 1 << 20;
 
-/// What was told, and who is still to be.
+/// The last announcement and worker stats, and who has yet to receive them.
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
-    /// By group, the term that was announced; 0: none.
+    /// The announced term, indexed by group; 0 if none.
     terms: Vec<u64>,
-    /// That announcement.
+    /// The last announcement, encoded.
     frame: Vec<u8>,
     announced_us: u64,
-    /// Whether the next turn announces.
+    /// Whether the next turn must announce.
     pub(super) is_due: bool,
-    /// Links of proxies that lack the last announcement or tally.
+    /// Proxy links that lack the latest announcement or worker stats.
     pub(super) stale_links: Vec<u64>,
     stats: WorkerStats,
-    /// Of replicas that have ended.
+    /// The counters of replicas that have been removed.
     past: Totals,
 }
 
 impl Announcements {
-    /// Looks whether a replica has come to lead, or leads no more.
+    /// Schedules an announcement if a replica has gained or lost leadership.
     #[inline]
     pub(super) fn check_leadership(&mut self, group: &Group) {
         let announced = self.terms.get(usize::from(group.id().0)).copied().unwrap_or(0);
         let term = if group.raft().is_leader() { group.raft().term() } else { 0 };
         if term != announced {
+            // Announce a loss at once, but a new leader only when it has applied an entry of its own term.
             self.is_due |= announced != 0 || announced_term(group).is_some();
         }
     }
@@ -54,7 +55,7 @@ fn announced_term(group: &Group) -> Option<LeaderTerm> {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Tells what is due.
+    /// Sends the announcements that are due.
     #[inline]
     pub(super) fn send_announcements(&mut self, now: Now) {
         if self.announcements.is_due {
@@ -65,7 +66,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Lets announcements age, and repeats this worker's.
+    /// Ages the announcements of other nodes, and repeats this worker's.
     pub(super) fn tick_announcements(&mut self, is_beat: bool, now: Now) {
         if self.options.worker == 0 && self.ticks.is_multiple_of(PUBLISH_TICKS) {
             self.shared.leaders.age();
@@ -96,6 +97,7 @@ impl<D: Disk> WorkerCore<D> {
         let mut frame = Vec::new();
         leads.encode(&mut frame);
         let is_changed = frame != self.announcements.frame;
+        // A worker that leads nothing says so once, and does not repeat it.
         if is_changed || !leads.offices.is_empty() {
             self.ports.send_to_nodes(leads::LEVEL, &frame);
         }
@@ -105,7 +107,8 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// A proxy that leaves its replies untaken is told later, and only the latest.
+    /// Sends the announcement and worker stats to the proxies that lack them. A link without room gets only the latest,
+    /// later.
     #[cold]
     fn announce_to_proxies(&mut self) {
         let limits = &self.options.limits;
@@ -126,7 +129,7 @@ impl<D: Disk> WorkerCore<D> {
         });
     }
 
-    /// Keeps the counts of a replica that ends, and forgets whom it followed.
+    /// Keeps the counters of a replica that is being removed, and forgets whom it followed.
     pub(super) fn retire(&mut self, group: &Group) {
         if let Some(partition) = group.id().partition() {
             self.announcements.past.add(&Totals::of(group));
@@ -136,7 +139,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Adds up what the replicas hold and have counted, for this node and for proxies.
+    /// Sums the replicas' sizes and counters, publishes them to the node, and updates the worker stats for proxies.
     pub(super) fn publish_totals(&mut self) {
         let (mut totals, mut replica_bytes, mut led_bytes) = (self.announcements.past, 0, Vec::new());
         for group in self.groups.iter() {

@@ -1,4 +1,5 @@
-//! Clients of the node's own port, and their commands on other workers of the node.
+//! Serves the clients of the node's own port on the general path, and forwards their commands to the workers that own
+//! the keys.
 
 use super::WorkerCore;
 use crate::clock::Now;
@@ -19,14 +20,14 @@ use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::{CommandBody, Status};
 
-/// Input that waits for the turn at which a client is not read any more.
+/// Bytes of input waiting for the turn at which a client's socket is no longer read.
 const SCHEDULED_BYTES_MAX: usize = 64 << 10;
 
-/// The end of a scan.
+/// The SCAN reply that ends a scan: cursor 0 and no keys.
 const SCAN_OVER: &[u8] = b"*2\r\n$1\r\n0\r\n*0\r\n";
 
 impl<D: Disk> WorkerCore<D> {
-    /// A client connected.
+    /// Registers a new client, and returns its id.
     pub fn client_open(&mut self, permit: clients::ConnectionPermit, address: &clients::Address) -> u64 {
         let session = Session::new(Mode::Node, permit, address, self.clients.clone());
         let port = address.local.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
@@ -50,25 +51,27 @@ impl<D: Disk> WorkerCore<D> {
         client
     }
 
-    /// A client came by TLS: it is told the nodes' TLS addresses.
+    /// Records that a client uses TLS, so that it is given the nodes' TLS addresses.
     pub fn client_set_tls(&mut self, client: u64) {
         if let Some(state) = self.ports.clients.get_mut(client) {
             state.session.set_tls();
         }
     }
 
-    /// A client is gone. What it asked for goes on; the answers are dropped.
+    /// Removes a client. Its commands are still executed, but their replies are dropped.
     pub fn client_close(&mut self, client: u64) {
+        // Execute the input that was waiting for the turn: a client may send a write and close at once.
         if let Some(then) = self.ports.clients.get(client).and_then(|state| state.scheduled_at) {
             self.run_general_path(client, then);
         }
+        // The hub may still need the session, in which case it removes the client later.
         let state = self.ports.clients.get_mut(client);
         if state.is_some_and(|state| self.local_hub.hub.close(client, &mut state.session)) {
             self.ports.clients.remove(client);
         }
     }
 
-    /// Takes bytes of a client.
+    /// Handles bytes received from a client.
     pub fn client_data(&mut self, client: u64, bytes: &[u8], now: Now) {
         self.mark_active();
         self.clients.set_now(now.boot_us);
@@ -79,16 +82,16 @@ impl<D: Disk> WorkerCore<D> {
         self.schedule_client(client, now);
     }
 
-    /// A client will send no more: its connection ends when what it sent is answered and the answers are sent.
+    /// Records that a client has closed its sending side. The connection ends once all its replies are sent.
     pub fn client_end_input(&mut self, client: u64) {
         if let Some(state) = self.ports.clients.get_mut(client) {
             state.session.end_input();
         }
     }
 
-    /// Executes the commands of a client that are decoded and within its bounds.
+    /// Executes a client's buffered commands on the general path, until one must wait or a limit is reached.
     pub(super) fn run_general_path(&mut self, client: u64, now: Now) {
-        // What another connection of this node has just set holds for the next command here.
+        // A setting that another connection to this node has just changed must hold for the next command here.
         self.view.refresh();
         self.view.set_port_of(self.ports.clients.get(client).and_then(|state| state.port_of));
         let mut crossed_to = None;
@@ -96,6 +99,7 @@ impl<D: Disk> WorkerCore<D> {
             && !state.is_held
         {
             let Some(command) = state.session.next(&self.view) else { break };
+            // Hold a write back while an earlier read of its slots is unanswered, or that read might see it.
             if command.spec.is_write && state.reads.conflicts_with(&command) {
                 state.session.put_back();
                 state.is_held = true;
@@ -103,6 +107,7 @@ impl<D: Disk> WorkerCore<D> {
             }
             let target = encode(&command, &self.view, &mut self.random, &mut self.scratch);
             let accepted = AcceptedCommand::record(&command, target, &mut state.reads, &mut state.in_flight);
+            // Track the keys before the read is sent, so that no change between the two is missed.
             if state.session.has_tracked() {
                 self.track_reads(client, now);
             }
@@ -121,7 +126,7 @@ impl<D: Disk> WorkerCore<D> {
             if state.session.is_paused() {
                 self.paused_clients.push(client);
             }
-            // Output that is there already is not held up, or a client that never pauses would get none.
+            // Hold the output only if there is none yet. Otherwise a client that never pauses would get no replies.
             if let Some(owner) = crossed_to
                 && 1 < state.session.unanswered()
                 && state.session.output().is_empty()
@@ -132,7 +137,7 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.touched_clients.push(client);
     }
 
-    /// Holds a client's output until another worker has had its turn, so that all replies leave with one send.
+    /// Holds a client's output until worker `owner` has run a turn, so that all replies leave in one write.
     pub(super) fn await_flush_ack(&mut self, client: u64, owner: u16) {
         if let Some(state) = self.ports.clients.get_mut(client)
             && !std::mem::replace(&mut state.awaits_flush_ack, true)
@@ -141,7 +146,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Sends a command, which is encoded in `scratch`, to its place. Returns the other worker that has its slot, if any.
+    /// Submits the command that is encoded in `scratch`. Returns the worker that owns its slot, if that is another one.
     pub(super) fn submit(&mut self, client: u64, accepted: AcceptedCommand, now: Now) -> Option<u16> {
         let AcceptedCommand { ticket, spec, protocol, access, target } = accepted;
         let (state, partitions) = (self.ports.clients.get(client)?, self.view.map()?.partitions);
@@ -184,11 +189,12 @@ impl<D: Disk> WorkerCore<D> {
         crossed_to
     }
 
-    /// Answers a command that came to this worker's own port and is another worker's, as a node of Redis Cluster would.
+    /// Redirects a command that arrived on this worker's own port but belongs to another worker, as a Redis Cluster
+    /// node would.
     fn redirect(&mut self, origin: Origin, command: Command, group: GroupId) {
         let Origin::Client { slot, is_tls, .. } = origin else { return };
         let address = group.partition().and_then(|partition| {
-            // Where no leader is known, the worker that owns the partition here says why.
+            // If no leader is known, redirect to this node's worker for the partition, which can say why.
             let node = self.view.leader_of(partition).unwrap_or(&self.options.node);
             self.view.map()?.client_address(node, partition, is_tls)
         });
@@ -200,7 +206,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Does what others asked of clients here, and lets go on who was paused.
+    /// Handles the signals that other connections have sent to this worker's clients, and resumes paused clients.
     pub(super) fn process_client_requests(&mut self, now: Now) {
         for client in self.clients.take_signalled() {
             if let Some(state) = self.ports.clients.get_mut(client) {
@@ -219,8 +225,8 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Cuts the clients that were silent for longer than the setting `timeout` allows, and gives back the buffers of those
-    /// that rest.
+    /// Disconnects clients that have been silent for longer than the `timeout` setting, and frees the buffers of idle
+    /// ones.
     pub(super) fn process_idle_clients(&mut self) {
         for client in self.ports.clients.keys() {
             if let Some(state) = self.ports.clients.get_mut(client) {
@@ -259,7 +265,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Executes a command on every partition that this worker leads; the answer is a part of the node's.
+    /// Executes a command on every partition that this worker leads, and sends the joined reply to `origin`.
     fn execute_everywhere(
         &mut self,
         origin: Origin,
@@ -286,8 +292,8 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Bytes to be sent to a client, and whether its connection ends after them. Call [`WorkerCore::client_sent`] with
-    /// what was sent.
+    /// The bytes to send to a client, and whether its connection ends after them. Report what was sent with
+    /// [`WorkerCore::client_sent`].
     pub fn client_output(&mut self, client: u64) -> Option<(&[u8], bool)> {
         let state = self.ports.clients.get_mut(client)?;
         let is_over = state.session.is_over();
@@ -299,7 +305,7 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.clients.get_mut(client).is_some_and(|state| state.session.is_bulk())
     }
 
-    /// So much was sent to a client, which may let it go on.
+    /// Drops `count` sent bytes from the client's output, and resumes decoding if that made room.
     pub fn client_sent(&mut self, client: u64, count: usize, now: Now) {
         let Some(state) = self.ports.clients.get_mut(client) else { return };
         state.session.sent(count);
@@ -321,7 +327,7 @@ impl<D: Disk> WorkerCore<D> {
         })
     }
 
-    /// Clients that may have something to send, or may go on, since the last call.
+    /// Takes the clients that may have output, and resumes those that can run their next command.
     pub fn take_touched_clients(&mut self, now: Now) -> Vec<u64> {
         let mut touched = std::mem::take(&mut self.ports.touched_clients);
         touched.sort_unstable();
@@ -331,6 +337,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.schedule_client(client, now);
             }
         }
+        // Resuming touches these clients again, but they are being returned already.
         self.ports.touched_clients.retain(|client| touched.binary_search(client).is_err());
         touched.retain(|&client| {
             self.ports.clients.get_mut(client).is_none_or(|state| {
@@ -341,7 +348,7 @@ impl<D: Disk> WorkerCore<D> {
         touched
     }
 
-    /// Takes a message of another worker of this node.
+    /// Handles a message from another worker of this node.
     pub fn worker_message(&mut self, message: WorkerMessage, now: Now) {
         if !matches!(&message, WorkerMessage::Batch(batch) if batch.is_quiet()) {
             self.mark_active();
@@ -363,7 +370,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     fn worker_batch(&mut self, mut batch: Batch, now: Now) {
-        // What the sender's clients have just set holds for their commands here.
+        // A setting that the sender's clients have just changed must hold for their commands here.
         self.view.refresh();
         self.clients.set_now(now.boot_us);
         for (item, bytes) in batch.drain() {
@@ -372,6 +379,7 @@ impl<D: Disk> WorkerCore<D> {
                     self.execute(origin, group, access, is_after_queued, bytes, now);
                 }
                 Item::Reply { client, ticket } => self.ports.client_reply(client, ticket, bytes),
+                // The acknowledgement leaves with this turn's batch, and so with the replies that are ready.
                 Item::FlushRequest { worker, client } => {
                     self.ports.workers.put(worker, Item::FlushAck { client }, &[])
                 }
@@ -392,13 +400,13 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.workers.reuse(batch);
     }
 
-    /// Takes the messages for other workers: at most one for each.
+    /// Takes the messages for the node's other workers, at most one for each.
     pub fn take_worker_output(&mut self) -> Vec<(u16, WorkerMessage)> {
         self.ports.workers.take()
     }
 }
 
-/// A command that a session has given out, without its arguments.
+/// A command that a session has decoded, without its arguments.
 pub(super) struct AcceptedCommand {
     ticket: Ticket,
     spec: &'static CommandSpec,
@@ -408,7 +416,7 @@ pub(super) struct AcceptedCommand {
 }
 
 impl AcceptedCommand {
-    /// Notes it among the unanswered commands of its client.
+    /// Records a command among its client's unanswered ones.
     #[inline]
     pub(super) fn record(
         command: &ClientCommand<'_>,
@@ -436,17 +444,17 @@ pub(super) enum Target {
     Slot(Slot),
     /// On every partition that the node leads.
     Everywhere,
-    /// A scan has nothing more to look at.
+    /// Nowhere: a scan has no partition left on this node.
     Nowhere,
 }
 
-/// Encodes a command into `body` (its former content goes) and says where it is executed.
+/// Encodes a command into `body`, replacing its contents, and returns where it is executed.
 fn encode(command: &ClientCommand<'_>, view: &View, random: &mut Random, body: &mut Vec<u8>) -> Target {
     let args = command.args.rest();
     body.clear();
     match command.slots {
         Slots::One(slot) if command.spec.scope == Scope::Cursor => {
-            // Where nothing is led here the scan goes on with what is.
+            // Skip the cursor ahead to the next partition that is led here.
             let Some(led) = view.next_led(slot) else { return Target::Nowhere };
             let cursor = Cursor::slot_start(led.0).number().to_string();
             let mut args: Vec<&[u8]> = args.collect();
@@ -456,7 +464,7 @@ fn encode(command: &ClientCommand<'_>, view: &View, random: &mut Random, body: &
             CommandBody::encode(body, command.spec.command as u16, command.protocol, args.iter());
             Target::Slot(led)
         }
-        // Its keys cannot be told, so it will be refused: by any partition.
+        // The command's keys cannot be determined, so any partition will refuse it.
         Slots::None if command.spec.scope == Scope::Slot => {
             CommandBody::encode(body, command.spec.command as u16, command.protocol, args);
             Target::Slot(view.next_led(Slot(0)).unwrap_or(Slot(0)))

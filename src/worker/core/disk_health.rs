@@ -1,26 +1,26 @@
-//! Whether the disk is so slow that another node should lead: a sync that is waited for has been under way for long.
+//! Detects a disk so slow that another node should lead: a sync that writes wait for has been in flight too long.
 //!
-//! A disk that stalls does not fail: heartbeats go on, so nobody would elect another leader, and every write of the partitions
-//! that are led here would wait for it. Time is counted in ticks: what passes while the process stands still is not the
-//! disk's fault.
+//! A stalled disk reports no error. Heartbeats continue, so nobody would elect another leader, and every write to the
+//! partitions led here would wait. Time is counted in ticks, so that a pause of the whole process is not blamed on the
+//! disk.
 
 use crate::shard::raft::TICK_MS;
 
-/// Longest that a sync may take. A disk that is well takes a tenth of that, also when it is busy; clients that wait twice as
-/// long would have been served by another leader.
+/// Longest that a sync may take. A healthy disk needs a tenth of this even when busy, and in twice this time another
+/// leader could have served the clients.
 pub(super) const SLOW_MS: u64 = 500;
-/// After a slow sync the disk counts as slow for so long: a disk that stalls is likely to do so again.
+/// How long the disk counts as slow after a slow sync. A disk that has stalled is likely to stall again.
 const COOLDOWN_MS: u64 = 10_000;
 
 const SLOW_TICKS: u64 = SLOW_MS / TICK_MS;
 const COOLDOWN_TICKS: u64 = COOLDOWN_MS / TICK_MS;
 
-/// Looks after the syncs of one log.
+/// Times the syncs of one log.
 #[derive(Debug, Default)]
 pub(super) struct DiskHealth {
-    /// When the sync that is under way began.
+    /// Tick at which the sync in flight started.
     since: Option<u64>,
-    /// Until then the disk counts as slow.
+    /// Tick until which the disk counts as slow.
     slow_until: u64,
     is_slow: bool,
 }
@@ -30,18 +30,18 @@ impl DiskHealth {
         self.since.is_some()
     }
 
-    /// A sync begins.
+    /// Records the start of a sync.
     pub(super) fn sync_started(&mut self, ticks: u64) {
         self.since = Some(ticks);
     }
 
-    /// It is done.
+    /// Records the end of the sync.
     pub(super) fn sync_finished(&mut self) {
         self.since = None;
     }
 
-    /// Judges; to be called at every tick. Returns the judgement when it is another one than before. If nothing waits for
-    /// syncs, none is too slow.
+    /// Updates whether the disk is slow, and returns the new value if it has changed. Call it at every tick. Unless
+    /// `is_waited_for`, no sync counts as slow.
     pub(super) fn update(&mut self, ticks: u64, is_waited_for: bool) -> Option<bool> {
         if self.since.is_some_and(|since| since + SLOW_TICKS < ticks) {
             self.slow_until = ticks + COOLDOWN_TICKS;
@@ -51,7 +51,7 @@ impl DiskHealth {
         (is_slow != was_slow).then_some(is_slow)
     }
 
-    /// The last judgement.
+    /// Whether the disk was slow at the last update.
     pub(super) fn is_slow(&self) -> bool {
         self.is_slow
     }

@@ -1,4 +1,5 @@
-//! Who is there, and who is down: the leader of the meta group listens and judges ([`crate::meta::down`]).
+//! Detects nodes that are down. Every node sends heartbeats to the meta group, whose leader marks the silent ones in
+//! the map ([`crate::meta::down`]).
 
 use super::{HOUSEKEEPING_TICKS, WorkerCore};
 use crate::log::Disk;
@@ -9,26 +10,27 @@ use ringfort_ring::NodeId;
 use ringfort_wire::{GroupId, MetaWrite};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longest pause between two words of a node that is there, ticks (3 s): they come every second.
+/// Longest gap between two heartbeats of a live node, in ticks (3 s). They are sent every second.
 const PAUSE_TICKS: u64 = 3 * HOUSEKEEPING_TICKS;
-/// Ticks for which a node that was down must have been there (5 s), so that one that restarts again and again is not.
+/// Ticks for which a node that was down must send heartbeats to count as back (5 s). A node in a restart loop thus
+/// stays down.
 const BACK_TICKS: u64 = 5 * HOUSEKEEPING_TICKS;
 
-/// What the leader of the meta group has heard.
+/// The node heartbeats that the meta group's leader has received.
 #[derive(Debug, Default)]
 pub(super) struct FailureDetector {
-    /// The term of its office; 0: it does not listen.
+    /// The leader term in which the detector runs; 0 while this worker does not lead.
     term: u64,
-    /// Tick at which it began to.
+    /// Tick at which the detector started in this term.
     since: u64,
-    /// Of each node the tick since when it has been heard without a pause, and when it was heard last.
+    /// For each node, the ticks of the first and last heartbeat of its current unbroken series.
     last_seen: BTreeMap<NodeId, (u64, u64)>,
-    /// The epoch, and who is down, of which the map needs to be told nothing.
+    /// The last epoch and set of down nodes that needed no change to the map.
     known: Option<(u64, BTreeSet<NodeId>)>,
 }
 
 impl FailureDetector {
-    /// A node says that it is there.
+    /// Records a node's heartbeat.
     fn record_heartbeat(&mut self, node: NodeId, ticks: u64) {
         let (first, last) = self.last_seen.entry(node).or_insert((ticks, ticks));
         if *last + PAUSE_TICKS < ticks {
@@ -37,7 +39,8 @@ impl FailureDetector {
         *last = ticks;
     }
 
-    /// Whether a node is down: silent for so long; or not back yet, if it was down.
+    /// Whether a node is down: it has been silent for `down_after` ticks or, if it `was_down`, has not been back for
+    /// long enough.
     fn is_down(&self, node: &NodeId, was_down: bool, ticks: u64, down_after: u64) -> bool {
         match self.last_seen.get(node) {
             Some((first, last)) if was_down => last + PAUSE_TICKS < ticks || ticks < first + BACK_TICKS,
@@ -48,7 +51,7 @@ impl FailureDetector {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Takes a node's word that it is there.
+    /// Handles a heartbeat from a node. Ignores one from a node that is not a member.
     pub(super) fn receive_node_heartbeat(&mut self, node: NodeId) {
         let is_member = self.ports.map.as_ref().is_some_and(|map| map.node(&node).is_some());
         if is_member {
@@ -56,7 +59,8 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Says that this node is there; who leads the meta group judges who is not. Every second, on one worker.
+    /// Sends this node's heartbeat and, on the meta group's leader, checks the other nodes. Runs every second, on
+    /// worker 0.
     pub(super) fn run_failure_detector(&mut self) {
         let Some(map) = self.ports.map.clone().filter(|_| self.options.worker == 0) else { return };
         if !is_monitored(&map) {
@@ -85,12 +89,13 @@ impl<D: Disk> WorkerCore<D> {
         };
         let (ticks, term) = (self.ticks, group.raft().term());
         let detector = &mut self.failure_detector;
+        // A new leader starts afresh, so that it counts only silence that it has observed itself.
         if detector.term != term {
             *detector = FailureDetector { term, since: ticks, ..FailureDetector::default() };
         }
         detector.last_seen.retain(|id, _| map.node(id).is_some());
         let down_after = u64::from(map.moving.down_after_s) * 1000 / TICK_MS;
-        // One that has not joined has nothing that could be elsewhere.
+        // Skip nodes that have never joined: they hold nothing that could move elsewhere.
         let members = map.nodes.iter().filter(|node| node.id != own && node.store_id != 0);
         let down: BTreeSet<NodeId> = members
             .filter(|node| detector.is_down(&node.id, node.is_down, ticks, down_after))

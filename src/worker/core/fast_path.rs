@@ -1,8 +1,11 @@
-//! The short way for clients of the node's own port: a read goes from the client's bytes to the table and its reply straight
-//! into the output, a write into the next log entry. Whatever does not qualify goes the long way, in its order.
+//! The fast path for clients of the node's own port.
 //!
-//! Bytes are only stored when they come. The turn takes the commands of all clients together, so that they wait for memory
-//! together even when nobody pipelines, and so that it reads the clock [after they came](crate::shard::fast_path).
+//! A read goes from the client's bytes to the store, and its reply straight into the output. A write goes into the next
+//! log entry. Other commands take the general path, without changing the order.
+//!
+//! Arriving bytes are only buffered. The turn then decodes the commands of all clients together, so that their cache
+//! misses overlap even without pipelining, and so that it reads the clock [after they
+//! arrived](crate::shard::fast_path).
 
 use super::WorkerCore;
 use super::clients::{AcceptedCommand, Target};
@@ -17,14 +20,15 @@ use ringfort_wire::GroupId;
 use smallvec::SmallVec;
 use std::ops::Range;
 
-/// Most commands of one client at a time, and how many of all clients are enough to be fetched together.
+/// Most commands in one client's run. Also the number of commands, over all clients, that is enough to prefetch
+/// together.
 const RUN_COMMANDS: usize = 32;
 
-/// The clients that wait for the turn, and memory for their commands.
+/// The clients that wait for the turn, and reusable buffers for their commands.
 #[derive(Debug, Default)]
 pub(super) struct FastPath {
     pub(super) clients: Vec<u64>,
-    /// Clients, and their shares of `commands`.
+    /// Each client's run: its range in `commands`.
     runs: Vec<(u64, Range<usize>)>,
     commands: Vec<DecodedCommand>,
     args: Vec<Range<usize>>,
@@ -34,12 +38,13 @@ pub(super) struct FastPath {
 struct DecodedCommand {
     fast: FastCommand,
     group: u16,
-    /// Of a read of a partition that is here.
+    /// The key's location, for a read of a partition on this worker.
     location: Option<KeyLocation>,
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Has a client's commands executed: by the next turn if they may go the short way, else now.
+    /// Queues a client for the next turn if its commands may use the fast path. Otherwise executes them now, on the
+    /// general path.
     pub(super) fn schedule_client(&mut self, client: u64, now: Now) {
         match self.ports.clients.get_mut(client) {
             Some(state) if state.scheduled_at.is_some() => {}
@@ -51,7 +56,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Executes what was planned. `now` was read after that.
+    /// Executes the commands of the queued clients. `now` must have been read after they were queued.
     pub(super) fn run_fast_path(&mut self, now: Now) {
         if self.fast_path.clients.is_empty() {
             return;
@@ -61,6 +66,7 @@ impl<D: Disk> WorkerCore<D> {
         while seen < fast_path.clients.len() {
             seen += self.decode_ahead(seen, &mut fast_path);
             for (client, run) in fast_path.runs.drain(..) {
+                // A client with more input goes to the back, so that a long pipeline does not delay the others.
                 if self.take_run(client, &fast_path.commands[run], &fast_path.args, now) {
                     fast_path.clients.push(client);
                 }
@@ -72,7 +78,8 @@ impl<D: Disk> WorkerCore<D> {
         self.fast_path = fast_path;
     }
 
-    /// Finds the next commands of some clients from the `first` on, and has their records fetched. Returns of how many.
+    /// Decodes a run for each of the next clients from `first` on, and prefetches their records. Returns the number of
+    /// clients.
     #[inline(never)]
     fn decode_ahead(&mut self, first: usize, fast_path: &mut FastPath) -> usize {
         let mut locations: SmallVec<[(&Store, KeyLocation); 2 * RUN_COMMANDS]> = SmallVec::new();
@@ -96,19 +103,21 @@ impl<D: Disk> WorkerCore<D> {
             }
             fast_path.runs.push((client, start..fast_path.commands.len()));
         }
-        // One that is alone would only wait for itself.
+        // A single prefetch has nothing to overlap with.
         if locations.len() > 1 {
             fetch_records(locations.iter().copied());
         }
         fast_path.runs.len()
     }
 
-    /// Takes a run of a client; returns whether another one may follow. If not, the rest of its input goes the long way.
+    /// Executes one run of a client, and returns whether another may follow. If not, the rest of its input takes the
+    /// general path.
     fn take_run(&mut self, client: u64, run: &[DecodedCommand], args: &[Range<usize>], now: Now) -> bool {
         let Some(state) = self.ports.clients.get(client) else { return false };
         self.view.set_port_of(state.port_of);
         let had_output = !state.session.output().is_empty();
         let (mut taken, mut crossed_to) = (0, None);
+        // Alternate between the two paths, so that the commands stay in order.
         while taken < run.len() {
             taken += self.take_fast_path(client, &run[taken..], args, now);
             match run.get(taken).and_then(|decoded| self.take_general_path(client, &decoded.fast, args, now))
@@ -136,7 +145,7 @@ impl<D: Disk> WorkerCore<D> {
         false
     }
 
-    /// Takes commands as long as they go the short way, and returns their number.
+    /// Executes the leading commands of `run` that qualify for the fast path, and returns their number.
     #[inline(never)]
     fn take_fast_path(
         &mut self,
@@ -155,6 +164,7 @@ impl<D: Disk> WorkerCore<D> {
             let is_allowed = spec.feature_level <= level && state.session.wants_next();
             let Some(group) = self.groups.get_mut(*id).filter(|_| is_allowed) else { return taken };
             if spec.is_write {
+                // A write must not overtake the client's unanswered read of the same slot.
                 if is_full || !group.takes_writes() || state.is_read(slot) {
                     return taken;
                 }
@@ -164,6 +174,7 @@ impl<D: Disk> WorkerCore<D> {
                     Origin::Client { worker, client, ticket: command.ticket, slot, is_tls, is_scan: false };
                 group.write_with(origin, command.args.body_bytes(), |body| command.encode(body));
             } else {
+                // A read must not overtake any unanswered command of the client on the same slot.
                 let is_free = self.executed.has_room() && !state.in_flight.touches(slot, &state.session);
                 let Some(location) = location.filter(|_| is_free) else { return taken };
                 let is_answered = state.session.answer_fast(fast, args, waited_us, |args, reply| {
@@ -182,12 +193,14 @@ impl<D: Disk> WorkerCore<D> {
                     continue;
                 }
             }
+            // The group has a write to propose, or a lease to renew.
             self.run_queue.push(*id);
         }
         run.len()
     }
 
-    /// Sends one command the long way, and returns the other worker that it went to, if any. `None`: it has to wait.
+    /// Submits one command on the general path. Returns `None` if it must wait, and otherwise the other worker that it
+    /// went to, if any.
     fn take_general_path(
         &mut self,
         client: u64,

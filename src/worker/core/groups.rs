@@ -1,9 +1,9 @@
-//! The replicas of a worker.
+//! The table of a worker's running replicas.
 
 use crate::shard::Group;
 
-/// Groups by their numbers. Those are small and have few gaps, and a turn asks for its groups again and again: so they stand
-/// in a table, and none is searched for.
+/// Groups indexed by id. Ids are small and dense, and a turn looks its groups up many times, so this is a table and not
+/// a map.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     table: Vec<Option<Box<Group>>>,
@@ -30,7 +30,7 @@ impl Groups {
         self.table.get_mut(usize::from(id))?.take().map(|group| *group)
     }
 
-    /// All of them, in the order of their numbers.
+    /// All groups, in order of id.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Group> {
         self.table.iter().flatten().map(Box::as_ref)
     }

@@ -1,4 +1,5 @@
-//! Joins a worker's turn to those who [watch](crate::worker::hubs) it. Until the first one comes that costs a branch.
+//! Calls the [hub service](crate::worker::hubs) from a worker's turn. Until the first hub attaches, this costs one
+//! branch.
 
 use super::WorkerCore;
 use crate::clock::Now;
@@ -13,14 +14,15 @@ fn group_of(partition: u16) -> u16 {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Whether anybody stands in a line of a partition that is led here.
+    /// Whether any client is in a wait queue of a partition that is led here.
     pub fn has_blocked_clients(&self) -> bool {
         self.hub_service.as_deref().is_some_and(HubService::has_blocked_clients)
     }
 
-    /// Takes the body of a [`HubRequest`].
+    /// Decodes and handles a [`HubRequest`].
     pub(super) fn take_hub_request(&mut self, route: HubRoute, body: &[u8]) -> Result<(), WireError> {
         let request = HubRequest::decode(body)?;
+        // The service is created on first use, and must then learn which partitions are led here.
         if self.hub_service.is_none() {
             self.hub_service = Some(Box::new(HubService::new(&self.options.limits)));
             self.check_leader_terms(0..self.run_queue.groups_len() as u16);
@@ -30,13 +32,16 @@ impl<D: Disk> WorkerCore<D> {
             .map_or(Ok(()), |hub_service| hub_service.take(route, &request, &mut self.ports))
     }
 
-    /// Whether the links are to be flushed before the peers: no follower may hear of a commit whose events have not left, or a
-    /// kill between the two would cut their subscribers. Asking clears it.
+    /// Whether links must be flushed before peers. Clears the flag.
+    ///
+    /// No follower may learn of a commit before its keyspace events are sent. A kill between the two would lose the
+    /// events and disconnect their subscribers.
     pub(in crate::worker) fn take_unsent_events(&mut self) -> bool {
         self.hub_service.as_deref_mut().is_some_and(HubService::take_unsent_events)
     }
 
-    /// At the start of a turn, before any office can end.
+    /// Acknowledges the last turn's publications, and assigns ReadIndex rounds to new hub requests. Runs at the start
+    /// of a turn, before any leader term can end.
     #[inline(never)]
     pub(super) fn prepare_hubs(&mut self, now: Now) {
         let Some(hub_service) = &mut self.hub_service else { return };
@@ -59,9 +64,11 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// After the turn has driven the groups `touched`. `now` was read after all publications had come.
+    /// Serves the hubs after the turn has driven the groups in `touched`. `now` must have been read after all
+    /// publications arrived.
     #[inline(never)]
     pub(super) fn serve_hubs(&mut self, touched: &[u16], now: Now) {
+        // End lost leader terms first, so that nothing below is served for them.
         self.check_leader_terms(touched.iter().copied());
         let Some(hub_service) = &mut self.hub_service else { return };
         let proven = |partition, leader_term| {
@@ -79,7 +86,7 @@ impl<D: Disk> WorkerCore<D> {
         hub_service.end_turn(&mut self.ports);
     }
 
-    /// A replica has ended, perhaps between two turns.
+    /// Ends the leader term of a replica that was removed, possibly between two turns.
     pub(super) fn end_leader_term(&mut self, partition: PartitionId) {
         if let Some(hub_service) = &mut self.hub_service {
             hub_service.answer_publishers(&mut self.ports);

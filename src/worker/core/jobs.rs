@@ -1,4 +1,4 @@
-//! Work for the log threads.
+//! Blocking work that the core hands to the shell's background threads.
 
 use super::snapshots::{Restore, RestorePermit};
 use crate::log::{
@@ -8,65 +8,66 @@ use crate::log::{
 use crate::shard::Machine;
 use crate::shard::raft::Message;
 
-/// Work for the log thread: it may block. Its outcome goes back by [`WorkerCore::job_done`](super::WorkerCore::job_done).
+/// Work that may block. The shell runs it on another thread, and passes the result to
+/// [`WorkerCore::job_done`](super::WorkerCore::job_done).
 #[derive(Debug)]
 pub enum Job<D: Disk> {
     /// Make the log durable.
     Sync(SyncJob<D>),
-    /// Read what the log copies out of an old segment.
+    /// Read the live records that the log copies out of an old segment.
     Rewrite(RewriteJob<D>),
-    /// Write the next bytes of a snapshot of an own group.
+    /// Write the next piece of a local replica's snapshot.
     Write {
-        /// The snapshot.
+        /// The snapshot's file.
         writer: SnapshotWriter<D>,
-        /// The bytes.
+        /// The piece to write.
         bytes: Vec<u8>,
-        /// Whether others wait for their snapshots, so that this one must not take longer than it needs.
+        /// Whether the snapshot is urgent, so that the thread must not pause after this piece.
         is_pressing: bool,
     },
-    /// Make a snapshot of an own group durable.
+    /// Make a local replica's snapshot durable.
     Snapshot {
-        /// The snapshot.
+        /// The job that syncs the file.
         job: SnapshotJob<D>,
-        /// The group.
+        /// The group's id.
         group: u16,
     },
-    /// End the reading of a received snapshot, or do all of it, and make the snapshot durable.
+    /// Restore a received snapshot, or finish restoring it, and make it durable.
     Received {
-        /// The snapshot.
+        /// The job that syncs the file.
         job: SnapshotJob<D>,
-        /// The Raft message that goes with it.
+        /// The Raft message that announced the snapshot.
         message: Message,
-        /// The group.
+        /// The group's id.
         group: u16,
-        /// What reads it.
+        /// The state being restored.
         restore: Restore,
-        /// The place of a state that was read as it came: all of it is read. `None`: it is in the file only.
+        /// `Some` if the state was restored as the bytes arrived. `None` if it must still be read from the file.
         permit: Option<RestorePermit>,
     },
-    /// Free what nobody needs any more: the state of many keys takes long.
+    /// Drop a value off the worker's thread, because freeing many keys takes long.
     Free(Box<dyn std::fmt::Debug + Send>),
 }
 
 /// Outcome of a [`Job`].
 #[derive(Debug)]
 pub enum JobDone<D: Disk> {
-    /// The log is durable up to this write.
+    /// The log is durable up to the write with this number.
     Synced(Result<u64, LogError>),
-    /// This can be copied.
+    /// The records read from an old segment, ready to be copied.
     Rewrite(Result<RewriteRead, LogError>),
-    /// The next bytes of a snapshot are in its file; the buffer that they were in is empty.
+    /// A snapshot piece is in its file. Returns the writer and the emptied buffer.
     Written(Result<(SnapshotWriter<D>, Vec<u8>), LogError>),
-    /// The snapshot of an own group is durable.
+    /// A local replica's snapshot is durable.
     Snapshot(u16, SnapshotHeader, Result<(), LogError>),
-    /// A received snapshot is durable, and this is its state.
+    /// A received snapshot is durable, and this is its restored state.
     Received(u16, SnapshotHeader, Message, anyhow::Result<Machine>),
-    /// Nothing is to be done.
+    /// A value was dropped. There is nothing to do.
     Freed,
 }
 
 impl<D: Disk> Job<D> {
-    /// Does the work; blocks for as long as the disk takes.
+    /// Runs the job, blocking for as long as the disk takes.
     pub fn run(self) -> JobDone<D> {
         match self {
             Self::Sync(job) => {
@@ -87,7 +88,8 @@ impl<D: Disk> Job<D> {
                 let header = job.header().clone();
                 let from_file = |restore: Restore| restore.run(job.open()?);
                 let restored = if permit.is_some() { restore.finish() } else { from_file(restore) };
-                // One that is no whole state is dropped with its job, before it has its name.
+                // Run the job only after a successful restore, so that an invalid snapshot never gets its final file
+                // name.
                 let machine = restored.and_then(|machine| Ok(job.run().map(|()| machine)?));
                 JobDone::Received(group, header, message, machine)
             }

@@ -15,7 +15,7 @@ const UNCOUNTED_BYTES: usize = 64 << 10;
 /// The groups that hold many bytes of replies.
 #[derive(Debug)]
 pub(super) struct KeptReplies {
-    /// In the order in which they came to hold them.
+    /// Group ids, in the order in which they came to hold their replies.
     holders: Vec<u16>,
     pub(super) bytes_max: usize,
 }

@@ -54,7 +54,7 @@ impl Lifecycle {
         self.is_starting
     }
 
-    /// Records that those replicas have started.
+    /// Records that the replicas of the stored map have started.
     pub(super) fn finish_start(&mut self) {
         self.is_starting = false;
     }

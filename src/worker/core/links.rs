@@ -1,4 +1,4 @@
-//! Requests of proxies.
+//! Decodes the requests on proxy links, and submits reads and writes to their groups.
 
 use super::WorkerCore;
 use crate::clock::Now;
@@ -17,28 +17,28 @@ use ringfort_wire::frame::{self, Kind, WireError};
 use ringfort_wire::many::ReadMany;
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody, Request, RequestKind, Status};
 
-/// What a write is answered while the disk is almost full; Redis's prefix for a server that cannot persist.
+/// The reply to a write while the disk is almost full. MISCONF is Redis's prefix for a server that cannot persist.
 const DISK_FULL: &[u8] =
     b"-MISCONF Ringfort refuses writes: the disk of the leader is almost full; free space or add a node\r\n";
 
-/// What a command is answered that the cluster's feature level does not have.
+/// The reply to a command that needs a higher feature level than the cluster's.
 pub(super) const LEVEL_TOO_LOW: &[u8] =
     b"-ERR this command is not supported by the feature level of the cluster\r\n";
 
 impl<D: Disk> WorkerCore<D> {
-    /// The link of a proxy of this version opened.
+    /// Registers the link of a proxy of this version, and returns its id.
     pub fn link_open(&mut self) -> u64 {
         self.link_open_at(ringfort_wire::FEATURE_LEVEL)
     }
 
-    /// The link of a proxy opened that knows feature levels up to `level`.
+    /// Registers the link of a proxy that knows feature levels up to `level`, and returns its id.
     pub fn link_open_at(&mut self, level: u16) -> u64 {
         let link = self.ports.links.insert(Link { level, ..Link::default() });
         self.announcements.stale_links.push(link);
         link
     }
 
-    /// A proxy's link closed. What it asked for goes on; the answers are dropped.
+    /// Removes a proxy's link. Its requests are still executed, but their replies are dropped.
     pub fn link_close(&mut self, link: u64) {
         self.ports.links.remove(link);
         if let Some(hub_service) = &mut self.hub_service {
@@ -46,10 +46,10 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Takes bytes of a proxy's link.
+    /// Handles bytes received on a proxy's link.
     ///
     /// # Errors
-    /// They are malformed, or beyond the link's credit: drop the link.
+    /// The bytes are malformed, or exceed the link's credit. The caller drops the link.
     pub fn link_data(&mut self, link: u64, bytes: &[u8], now: Now) -> Result<(), WireError> {
         self.mark_active();
         self.ports.now_us = now.boot_us;
@@ -64,7 +64,7 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Takes the whole frames at the start of `input`; returns their length.
+    /// Handles the complete frames at the start of `input`, and returns their total length.
     fn requests(&mut self, link: u64, input: &[u8], now: Now) -> Result<usize, WireError> {
         let mut start = 0;
         while let Some(frame) = frame::next(&input[start..])? {
@@ -124,7 +124,8 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Proposes a new session. The leader names its bound in the log, so that all replicas apply the same one.
+    /// Proposes a new session. The leader puts the session's limit in the entry, so that all replicas apply the same
+    /// one.
     fn open_session(&mut self, id: GroupId, submission: Submission<'_>) {
         let bound = u32::try_from(self.options.limits.reply_room_bytes / 4).unwrap_or(u32::MAX).to_le_bytes();
         let has_bounds = self.view.map().is_some_and(|map| ringfort_wire::level::BOUNDS <= map.feature_level);
@@ -143,6 +144,7 @@ impl<D: Disk> WorkerCore<D> {
             let Some(is_queued) = self.provide_functions(id, submission.origin, submission.body) else {
                 return;
             };
+            // If the functions that it calls are still queued, the read must wait until they are applied.
             submission.is_after_queued |= is_queued;
         }
         let Some(group) = self.groups.get_mut(id.0) else {
@@ -160,7 +162,7 @@ impl<D: Disk> WorkerCore<D> {
 
     pub(super) fn submit_write(&mut self, id: GroupId, kind: OpKind, submission: Submission<'_>) {
         let level = self.view.map().map_or(0, |map| map.feature_level);
-        // The meta group's operations are no commands of clients.
+        // Operations of the meta group are not client commands.
         let is_command = kind == OpKind::Command && id != GroupId::META;
         if is_command
             && may_call(submission.body)
@@ -170,6 +172,7 @@ impl<D: Disk> WorkerCore<D> {
             return;
         }
         let is_full = self.log_writer.is_disk_full();
+        // Only the leader refuses a write. Any other replica must redirect it, because the leader may well accept it.
         match self.groups.get_mut(id.0) {
             Some(group) if group.raft().is_leader() && is_command && level < level_of(submission.body) => {
                 self.ports.reply(submission.origin, Status::Refused(LEVEL_TOO_LOW));
@@ -183,10 +186,11 @@ impl<D: Disk> WorkerCore<D> {
         self.schedule(id.0);
     }
 
-    /// Returns whether the functions that a command needs are among its group's queued writes; `None`: it is answered.
+    /// Makes sure that a group has the functions that a command calls. Returns whether they are among its queued
+    /// writes, or `None` if the command was refused and has been answered.
     #[inline(never)]
     fn provide_functions(&mut self, id: GroupId, origin: Origin, command: &[u8]) -> Option<bool> {
-        // Another worker may have sent it, with a map that came a moment ago.
+        // The command may come from another worker that already has a newer map.
         self.view.refresh();
         let (Some(group), Some(map)) = (self.groups.get_mut(id.0), self.view.map()) else {
             return Some(false);
@@ -195,14 +199,15 @@ impl<D: Disk> WorkerCore<D> {
         provided.map_err(|status| self.ports.reply(origin, status)).ok()
     }
 
-    /// Bytes to be sent on a link, and whether they are of a large reply. Call [`WorkerCore::link_sent`] with what was
-    /// sent; there may be more then. Of a bulk reply there is a part for each [`WorkerCore::link_let_bulk`].
+    /// The next bytes to send on a link, and whether they belong to a large reply. Report what was sent with
+    /// [`WorkerCore::link_sent`], after which there may be more. A bulk reply yields one part per
+    /// [`WorkerCore::link_let_bulk`].
     pub fn link_output(&mut self, link: u64) -> (&[u8], bool) {
         let Some(state) = self.ports.links.get_mut(link) else { return (&[], false) };
         state.replies.output(&self.options.limits)
     }
 
-    /// Lets one part of a bulk reply be sent.
+    /// Allows one part of a bulk reply to be sent.
     pub fn link_let_bulk(&mut self, link: u64) {
         if let Some(state) = self.ports.links.get_mut(link) {
             state.replies.let_bulk();
@@ -214,7 +219,7 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.links.get(link).is_some_and(|state| state.replies.has_bulk(&self.options.limits))
     }
 
-    /// So much was sent on a link: reads that waited for room are executed.
+    /// Drops `count` sent bytes from a link's output, and executes the parked reads for which that made room.
     pub fn link_sent(&mut self, link: u64, count: usize, now: Now) {
         if let Some(state) = self.ports.links.get_mut(link) {
             state.replies.sent(count);
@@ -222,7 +227,7 @@ impl<D: Disk> WorkerCore<D> {
         self.unpark(link, now);
     }
 
-    /// Executes the reads of a link whose replies have found room.
+    /// Executes the parked reads of a link whose replies now have room.
     fn unpark(&mut self, link: u64, now: Now) {
         self.ports.now_us = now.boot_us;
         while let most = self.ports.large_room()
@@ -234,7 +239,7 @@ impl<D: Disk> WorkerCore<D> {
             let read = Submission { origin, session, seq, acked: 0, is_after_queued: false, body: &body };
             self.submit_read(group, read, Arrival::Unparked, now);
         }
-        // Reads that waited behind a reply which has left may go on.
+        // Resume the reads that were waiting behind a reply which has now been sent.
         while let Some(group) = self.ports.links.get_mut(link).and_then(|state| state.replies.take_released())
         {
             if self.groups.get(group.0).is_some_and(Group::has_waiting_reads) {
@@ -243,7 +248,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// As [`Self::unpark`], for all links: the worker may have time again.
+    /// Calls [`Self::unpark`] for every link, since the pause after a large reply may have ended.
     pub(super) fn unpark_all(&mut self, now: Now) {
         for link in self.ports.links.keys() {
             if self.ports.links.get(link).is_some_and(|state| state.replies.has_parked()) {
@@ -252,13 +257,13 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Whether a link should be read: not while its proxy leaves too many replies untaken.
+    /// Whether a link should be read. False while too many of its replies are unsent.
     pub fn link_wants_input(&self, link: u64) -> bool {
         let limit = self.options.limits.reply_room_bytes;
         self.ports.links.get(link).is_some_and(|state| state.replies.small_bytes() < limit)
     }
 
-    /// Links that have something to send since the last call.
+    /// Takes the links that have gained output since the last call.
     pub fn take_touched_links(&mut self, now: Now) -> Vec<u64> {
         let mut touched = std::mem::take(&mut self.ports.touched_links);
         touched.sort_unstable();
@@ -270,8 +275,8 @@ impl<D: Disk> WorkerCore<D> {
     }
 }
 
-/// The feature level that a command needs of every node. A number that this version does not know might be executed by some
-/// replicas and not by others: no level is enough for it, nor for what is no command.
+/// The feature level that every node needs for a command. `u16::MAX` for a malformed body or an unknown command number,
+/// which some replicas might execute and others not.
 pub(super) fn level_of(body: &[u8]) -> u16 {
     let Ok(body) = CommandBody::decode(body) else { return u16::MAX };
     let level = Command::from_u16(body.command).map_or(u16::MAX, |command| command.spec().feature_level);

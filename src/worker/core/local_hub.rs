@@ -1,7 +1,8 @@
-//! The [hub](ringfort_session::hub) of the clients of a node's own port: the same as a proxy's.
+//! The [hub](ringfort_session::hub) for the clients of a node's own port. It is the same hub as in a proxy.
 //!
-//! It reaches its own worker directly, and the others of its node through their queues. Once a client uses channels it also has links to
-//! the workers of all other nodes, which take it for a proxy. Its [`Forwarder`] shares these links, and has those opened that it lacks.
+//! It reaches its own worker directly, and the node's other workers through their queues. Once a client uses channels,
+//! it also links to the workers of all other nodes, which treat it as a proxy. Its [`Forwarder`] shares these links,
+//! and requests any others that it needs.
 
 use super::{WorkerCore, WorkerOptions};
 use crate::clock::Now;
@@ -20,23 +21,23 @@ use ringfort_session::{Host as _, Session, Ticket};
 use ringfort_wire::{ClusterMap, GroupId, Kind, WireError, frame};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a command may take, µs; as in a proxy by default.
+/// Time allowed for a command, µs. The same as a proxy's default.
 const DEADLINE_US: u64 = 5_000_000;
-/// The number of this node in its hub's links. The courier's links to it have another one.
+/// This node's number in the hub's in-process links. The forwarder's connections to this node use another number.
 const HOME: usize = 0;
 
 #[derive(Debug)]
 pub(super) struct LocalHub {
     pub(super) hub: Hub,
-    /// Whether it has got something to do since its last turn.
+    /// Whether the hub has gained work since its last turn.
     pub(super) is_due: bool,
-    /// By their numbers in links.
+    /// Node ids, indexed by `LinkId::node`.
     nodes: Vec<NodeId>,
     /// The links that are up, each with its node's number of workers.
     up: BTreeMap<LinkId, u16>,
-    /// From the first blocking pop on.
+    /// Created at the first blocking pop.
     forwarder: Option<Box<Forwarder>>,
-    /// Frames for those links.
+    /// Frames to send on the links in `up`.
     output: Vec<(LinkId, Vec<u8>)>,
 }
 
@@ -75,7 +76,7 @@ impl LocalHub {
         })
     }
 
-    /// Returns whether the courier needs further turns.
+    /// Runs a turn of the forwarder. Returns whether it needs more.
     fn turn_forwarder(&mut self, now: Now) -> bool {
         let Some(forwarder) = &mut self.forwarder else { return false };
         forwarder.turn(now.boot_us, |node, worker, frames| {
@@ -85,7 +86,7 @@ impl LocalHub {
     }
 }
 
-/// The number of a node in links that are connections: never [`HOME`].
+/// A node's number in links that are real connections, assigned on first use. Never [`HOME`].
 fn number_of(node: &NodeId, nodes: &mut Vec<NodeId>) -> usize {
     nodes.iter().rposition(|known| known == node).filter(|number| *number != HOME).unwrap_or_else(|| {
         nodes.push(node.clone());
@@ -113,7 +114,8 @@ impl HubClients for PortTable {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// The workers to which links are to be opened, on the channel of requests. One that is up stays, wanted or not.
+    /// The workers to which the hub needs a link on the request channel. An open link stays open even when it is no
+    /// longer needed.
     pub fn wanted_hub_links(&self) -> BTreeSet<(NodeId, u16)> {
         let (mut wanted, home) = (BTreeSet::new(), &self.options.node);
         let Some(map) = &self.ports.map else { return wanted };
@@ -122,6 +124,7 @@ impl<D: Disk> WorkerCore<D> {
                 wanted.extend((0..self.peer_workers(id)).map(|worker| (id.clone(), worker)));
             }
         }
+        // The forwarder needs only this node for a partition that is led here, and otherwise every replica's node.
         for partition in self.local_hub.forwarder.iter().flat_map(|forwarder| forwarder.partitions()) {
             let (group, is_led) = (GroupId::of(partition), self.view.leader_of(partition) == Some(home));
             let nodes = map.group(group).into_iter().flat_map(|group| group.peers()).map(|seat| &seat.node);
@@ -133,11 +136,11 @@ impl<D: Disk> WorkerCore<D> {
         wanted
     }
 
-    /// Such a link is up, to a node with so many workers.
+    /// Registers a hub link to one worker of a node that has `workers` workers.
     pub fn hub_link_up(&mut self, node: &NodeId, worker: u16, workers: u16) -> LinkId {
         let LocalHub { hub, nodes, up, forwarder, .. } = &mut self.local_hub;
         let link = LinkId { node: number_of(node, nodes), worker };
-        // Those lead to a process that is gone.
+        // Links that were made with another worker count lead to a process that is gone.
         up.retain(|other, had| other.node != link.node || *had == workers);
         up.insert(link, workers);
         forwarder.iter_mut().for_each(|forwarder| forwarder.link_up(node, worker, workers));
@@ -147,7 +150,7 @@ impl<D: Disk> WorkerCore<D> {
         link
     }
 
-    /// It is lost.
+    /// Removes a hub link that broke, and drops its unsent frames.
     pub fn hub_link_down(&mut self, link: LinkId) {
         let LocalHub { hub, nodes, up, forwarder, output, .. } = &mut self.local_hub;
         up.remove(&link);
@@ -156,15 +159,15 @@ impl<D: Disk> WorkerCore<D> {
         output.retain(|(to, _)| *to != link);
     }
 
-    /// Whether a pop of a blocking command is under way, or its element on the way back.
+    /// Whether the pop of a blocking command is in flight, or a popped element is being put back.
     pub fn has_claims(&self) -> bool {
         self.local_hub.hub.has_claims()
     }
 
-    /// Takes the whole frames at the start of what came on it, and returns their length.
+    /// Handles the complete frames at the start of `bytes`, received on a hub link. Returns their total length.
     ///
     /// # Errors
-    /// They are malformed: drop the link.
+    /// A frame is malformed. The caller drops the link.
     pub fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError> {
         self.clients.set_now(now.boot_us);
         let (LocalHub { hub, nodes, forwarder, .. }, mut start) = (&mut self.local_hub, 0);
@@ -184,14 +187,15 @@ impl<D: Disk> WorkerCore<D> {
         Ok(start)
     }
 
-    /// Takes the frames to send on those links.
+    /// Takes the frames to send on the hub links.
     pub fn take_hub_output(&mut self) -> Vec<(LinkId, Vec<u8>)> {
         std::mem::take(&mut self.local_hub.output)
     }
 
     #[inline(never)]
     pub(super) fn turn_hub(&mut self, now: Now) {
-        // In this turn, so that an invalidation leaves with the reply to its write.
+        // Deliver this worker's own events in the same turn, so that an invalidation leaves with the reply to its
+        // write.
         let own = LinkId { node: HOME, worker: self.options.worker };
         let events = self.hub_service.as_mut().map_or_else(Vec::new, |all| all.take_own_events(own.worker));
         let taken = self.hub_link_data(own, &events, now);
@@ -212,10 +216,11 @@ impl<D: Disk> WorkerCore<D> {
         if self.local_hub.turn_forwarder(now) {
             self.mark_active();
         }
+        // An internal command may have been answered at once, which the hub handles in the next turn.
         self.local_hub.is_due |= !self.ports.internal_replies.is_empty();
     }
 
-    /// Comes before the command that a client's session has just given out is sent anywhere.
+    /// Registers the keys of a client's read for client-side caching. Must run before the read is submitted.
     #[cold]
     pub(super) fn track_reads(&mut self, client: u64, now: Now) {
         if let Some(state) = self.ports.clients.get_mut(client) {
@@ -252,7 +257,7 @@ impl<D: Disk> WorkerCore<D> {
         self.execute(origin, group, access, false, &command.body, now);
     }
 
-    /// Takes frames of the hub of a worker of this node.
+    /// Handles requests from the hub of a worker of this node.
     pub(super) fn take_local_hub_requests(&mut self, worker: u16, mut frames: &[u8], now: Now) {
         self.ports.now_us = now.boot_us;
         while let Ok(Some(frame)) = frame::next(frames) {
@@ -262,7 +267,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Takes notes of a worker of this node.
+    /// Handles hub events from a worker of this node, and acknowledges them.
     pub(super) fn take_local_hub_events(&mut self, worker: u16, frames: &[u8], now: Now) {
         let taken = self.hub_link_data(LinkId { node: HOME, worker }, frames, now);
         debug_assert_eq!(taken, Ok(frames.len()), "a worker sends whole hub events");

@@ -1,4 +1,4 @@
-//! The share of a worker's time that long commands get ([`crate::shard::long`]).
+//! Schedules the slices of long commands ([`crate::shard::long`]), so that they get a bounded share of a worker's time.
 
 use super::WorkerCore;
 use super::groups::Groups;
@@ -13,17 +13,17 @@ use std::collections::VecDeque;
 /// Most slices of one turn.
 const SLICES_MAX: usize = 16;
 
-/// The groups that have long work; they take turns.
+/// The groups that have long work, served round-robin.
 #[derive(Debug, Default)]
 pub(super) struct LongWork {
     groups: VecDeque<u16>,
-    /// When the last slice ended, µs; `None`: no work was left then.
+    /// When the last slice ended, µs. `None` if no work was left then.
     paused_us: Option<u64>,
     pub(super) scripts: ScriptMemory,
 }
 
 impl LongWork {
-    /// Notes that a group has long work, if it has.
+    /// Queues a group if it has long work.
     #[inline]
     pub(super) fn enqueue(&mut self, group: &Group) {
         if group.has_long_work() {
@@ -53,7 +53,7 @@ impl LongWork {
         })
     }
 
-    /// Notes that a group has long work, if it has, and gives it the next slice.
+    /// Queues a group at the front if it has long work, so that it gets the next slice.
     pub(super) fn enqueue_first(&mut self, group: &Group) {
         self.enqueue(group);
         if let Some(position) = self.groups.iter().position(|&id| id == group.id().0) {
@@ -63,7 +63,7 @@ impl LongWork {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Whether a long command is under way.
+    /// Whether a long command is in progress.
     pub fn has_long_work(&self) -> bool {
         !self.long.groups.is_empty()
     }
@@ -74,7 +74,8 @@ impl<D: Disk> WorkerCore<D> {
         self.long.groups.iter().any(|&id| !self.long.is_paused(id, &self.groups, &self.ports))
     }
 
-    /// Does a slice of long work; under load more of them, for half as long as everything else has taken since the last one.
+    /// Runs one slice of long work. Under load it runs more, for up to half the time that other work has taken since
+    /// the last slice.
     pub(super) fn run_long_slices(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
         let share_us = self.long.paused_us.take().map_or(0, |us| now.boot_us.saturating_sub(us) / 2);
         for _ in 0..SLICES_MAX {
@@ -89,6 +90,7 @@ impl<D: Disk> WorkerCore<D> {
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.after_apply(group, &mut self.ports);
             }
+            // An unfinished group goes to the back of the queue.
             self.long.enqueue(group);
             if KeptReplies::counts(group) {
                 self.kept_replies.bound(id, &mut self.groups);
@@ -100,6 +102,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.schedule(id);
                 self.begin_long_reads(after);
             }
+            // Also stop if the clock has not advanced: the share could not be measured then.
             if has_finished || after.boot_us == now.boot_us || now.boot_us + share_us <= after.boot_us {
                 break;
             }
@@ -107,7 +110,8 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Tells the proxies which of their requests are being worked on. Without that they would take the silence for a failure.
+    /// Reports to the proxies which of their requests are still being worked on. Otherwise they would take the silence
+    /// for a failure.
     pub(super) fn report_working(&mut self) {
         self.ports.report_sending();
         let is_working = |group: &&Group| {
@@ -123,7 +127,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Gives the free places to the long reads that have waited longest.
+    /// Gives the free long-read permits to the reads that have waited longest.
     fn begin_long_reads(&mut self, now: Now) {
         let waiting =
             self.groups.iter().filter_map(|group| Some((group.long_read_waits_since()?, group.id().0)));

@@ -1,4 +1,8 @@
-//! Replicas come and go as the cluster map says, and groups take them in: see [`crate::shard::membership`].
+//! Starts and removes replicas as the cluster map requires, and drives the membership changes of their groups.
+//!
+//! The map says which seats a group should have. The group's leader changes the Raft membership step by step
+//! ([`crate::shard::membership`]) and reports its progress to the meta group, which updates the map. Reports may be
+//! lost, so they are repeated until the map reflects them.
 
 use super::start::seats_of;
 use super::{Job, REPORT_TICKS, WorkerCore, read_age_us_max};
@@ -10,19 +14,20 @@ use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
 use ringfort_wire::{ClusterMap, GroupId, MetaWrite};
 
-/// Most new replicas to which the leaders of one worker send state at a time.
+/// Most new replicas that the leaders of one worker seed with state at a time.
 const SEEDING_MAX: usize = 2;
 
 impl<D: Disk> WorkerCore<D> {
-    /// Takes a newer map: replicas learn of each other, those without a seat end, new ones begin.
+    /// Adopts a newer cluster map: updates each replica's peers, removes the replicas without a seat, and starts new
+    /// ones.
     pub(super) fn follow_map(&mut self) -> anyhow::Result<()> {
         self.ports.map = self.view.cluster_map().cloned();
         self.ports.map.iter().for_each(|map| self.local_hub.follow_map(map));
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         self.read_age_us_max = read_age_us_max(&map);
-        // The new replicas of this node's seats are in that other folder: here they would vote a second time. A node that
-        // has left the cluster ends its replicas, and goes on telling clients where to go; so does one that is a member again,
-        // until it is taken in.
+        // If the map knows this node by another data folder, its seats belong to the replicas in that folder, and
+        // running them here would let them vote twice. A node that has left the cluster just removes its replicas and
+        // keeps redirecting clients. So does a node that was added again, until it has joined (store id 0).
         let own = map.node(&self.options.node);
         anyhow::ensure!(
             own.is_none_or(|node| [0, self.shared.store_id].contains(&node.store_id)),
@@ -52,10 +57,11 @@ impl<D: Disk> WorkerCore<D> {
             }
         }
         self.follow_quarantined(&map)?;
+        // Start new replicas last: a group's old replica must be marked for removal before its successor is considered.
         self.start_missing(&map)
     }
 
-    /// Ends a replica; its log stays.
+    /// Stops a replica and returns it. Its log stays.
     pub(super) fn forget_group(&mut self, id: u16) -> Option<Group> {
         let mut group = self.groups.remove(id)?;
         self.retire(&group);
@@ -65,26 +71,27 @@ impl<D: Disk> WorkerCore<D> {
         Some(group)
     }
 
-    /// The map has forgotten a replica that ran here or stood aside: its log and snapshot go.
+    /// Starts deleting the log and snapshot of a running or quarantined replica that the map no longer lists.
     pub(super) fn end_replica(&mut self, id: u16) -> anyhow::Result<()> {
         let epoch = self.ports.map.as_ref().map_or(0, |map| map.epoch);
         self.lifecycle.remove(id, epoch);
         self.remove_ended()
     }
 
-    /// Removes the logs of replicas that have ended, as soon as no start can have a map that still seats them: without its
-    /// log such a replica would be taken for a new one, and would vote again under its old id.
+    /// Stages the removal of ended replicas' logs, once the stored map no longer seats them. Otherwise a restart with
+    /// the older map would take such a replica for a new one, and it would vote again under its old id.
     pub(super) fn remove_ended(&mut self) -> anyhow::Result<()> {
         Ok(self.lifecycle.stage_removals(&mut self.log.borrow_mut(), self.shared.kept_epoch())?)
     }
 
-    /// Begins the replicas that the map seats here and that are not here yet.
+    /// Starts the replicas that the map seats on this worker and that are not running yet.
     fn start_missing(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
         for (id, _) in map.all_groups() {
             let is_here = self.groups.get(id.0).is_some() || self.quarantine.contains(id.0);
+            // Wait until the removal of the group's previous replica is durable.
             if !is_here && !self.lifecycle.is_removing(id.0) {
                 let recovered = self.log.borrow().group(id.0);
-                // When this process started, its map did not know the replica yet; now none does any more.
+                // The log may hold a replica that the map at startup did not know yet, and that has left since.
                 if recovered.as_ref().is_some_and(|r| has_left(map, r)) {
                     self.end_replica(id.0)?;
                 } else {
@@ -95,7 +102,7 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Removes the snapshots of replicas whose end is durable; new ones may begin.
+    /// Deletes the snapshots of replicas whose removal is durable, and starts their successors.
     pub(super) fn finish_removals(&mut self) -> anyhow::Result<()> {
         let synced = self.log.borrow().synced();
         let done = self.lifecycle.take_durable(synced);
@@ -111,14 +118,15 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Every led group does its next step towards the members that the map wants.
+    /// Takes the next membership step in every group led here, and reports the progress to the meta group.
     pub(super) fn reconcile(&mut self) {
         let mut seeding = self.groups.iter().filter(|g| g.is_seeding()).count();
         let (mut arrived, mut gone, mut moved) = (Vec::new(), Vec::new(), Vec::new());
         for group in self.groups.iter_mut() {
             let id = group.id().0;
             let spec = self.ports.map.as_ref().and_then(|m| m.group(GroupId(id)));
-            // A group of which one replica is seeded may begin with its next: it would never be done else.
+            // A group that is already seeding one replica may start its next despite the limit. Otherwise it would
+            // never finish.
             match group.reconcile(seeding >= SEEDING_MAX && !group.is_seeding()) {
                 Step::Change(change) => {
                     seeding += usize::from(matches!(change, Change::AddLearner(_)));
@@ -127,6 +135,8 @@ impl<D: Disk> WorkerCore<D> {
                 Step::Transfer(_) => moved.push(id),
                 Step::Lacking(replicas) => gone.push((id, replicas)),
                 Step::Done => {
+                    // Report the leaving replicas that are out of the group. A recovery that the map still awaits needs
+                    // a report even if none has left.
                     let left = spec.map_or(&[][..], |s| &s.leaving[..]).iter().map(|s| s.replica);
                     let members = group.raft().membership();
                     let left: Vec<u64> = left.filter(|&replica| !members.contains(replica)).collect();
@@ -137,7 +147,7 @@ impl<D: Disk> WorkerCore<D> {
                 }
                 Step::Wait => {}
             }
-            // One may vote while another is still waited for.
+            // Report new voters at any step: one replica may vote while another is still catching up.
             let unproven = spec.into_iter().flat_map(|s| s.joining.iter().chain(&s.returned)).copied();
             let voters = &group.raft().membership().voters;
             let new: Vec<u64> = unproven.filter(|replica| voters.contains(replica)).collect();
@@ -148,7 +158,7 @@ impl<D: Disk> WorkerCore<D> {
         for id in moved {
             self.schedule(id);
         }
-        // News is said at once, and all of it again until the map shows it.
+        // Send a changed report at once, and repeat it until the map reflects it.
         let is_due = self.ticks.is_multiple_of(REPORT_TICKS);
         let (is_arrival, is_departure) = self.lifecycle.update_reports(&arrived, &gone);
         if !arrived.is_empty() && (is_due || is_arrival) {
@@ -159,7 +169,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Tells whoever leads the meta group: a message to each that may.
+    /// Sends a report to every member of the meta group, since any of them may be its leader.
     pub(super) fn report_to_meta(&mut self, write: &MetaWrite) {
         let Some(map) = self.ports.map.clone() else { return };
         let body = write.to_json();
@@ -174,11 +184,11 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// A leader somewhere reports what its group has done. Who does not lead the meta group says nothing: the report comes
-    /// again.
+    /// Handles another node's report to the meta group. A worker that does not lead the meta group ignores it, since
+    /// the sender repeats it.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The report is malformed. The caller drops the link.
     pub fn meta_report(&mut self, body: &[u8]) -> Result<(), WireError> {
         match MetaWrite::from_json(body) {
             Ok(MetaWrite::Arrived(_) | MetaWrite::Left(_) | MetaWrite::Aside(_) | MetaWrite::Reseat(_)) => {
@@ -190,10 +200,11 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Puts a [`MetaWrite`] into the meta group's log, if this worker leads it; nobody is answered.
+    /// Proposes a [`MetaWrite`] if this worker leads the meta group, and otherwise drops it. Nobody gets a reply.
     pub fn propose_meta_write(&mut self, body: &[u8]) {
         let Some(group) = self.groups.get_mut(GroupId::META.0) else { return };
         let is_known = matches!(group.machine(), Machine::Meta(m) if m.map().is_some());
+        // Drop it also while another write is queued. Reports are repeated, and must not pile up.
         if group.raft().is_leader() && is_known && !group.has_proposable() {
             let submission = Submission {
                 origin: Origin::None,
@@ -209,29 +220,29 @@ impl<D: Disk> WorkerCore<D> {
     }
 }
 
-/// What a worker does with a replica that its log names.
+/// What a worker must do with a replica that it finds in its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReplicaState {
-    /// It goes on.
+    /// The replica has a seat, and runs.
     Seated,
-    /// It stands aside.
+    /// The replica is quarantined: it keeps its log but does not run.
     Quarantined,
-    /// Its state is what its group starts anew with.
+    /// The group's next incarnation starts from this replica's state.
     RecoverySource,
-    /// It has left its group: its log goes.
+    /// The replica has left its group, and its log is deleted.
     Left,
-    /// The map is older than the replica: it waits for a newer one.
+    /// The map is older than the replica, which waits for a newer one.
     Unknown,
 }
 
-/// Whether the log names a replica that has left its group.
+/// Whether the replica found in the log has left its group.
 pub(super) fn has_left(map: &ClusterMap, recovered: &Recovered) -> bool {
     let identity = &recovered.identity;
     *identity != Identity::default()
         && classify_replica(map, GroupId(recovered.group), identity) == ReplicaState::Left
 }
 
-/// Judges a replica that the log names by the map.
+/// Classifies a replica found in the log according to the cluster map.
 pub(super) fn classify_replica(map: &ClusterMap, id: GroupId, identity: &Identity) -> ReplicaState {
     let Identity { replica, incarnation, standing } = *identity;
     match map.group(id) {
@@ -240,6 +251,7 @@ pub(super) fn classify_replica(map: &ClusterMap, id: GroupId, identity: &Identit
         Some(group) if standing == Standing::Active && group.node_of(replica).is_some() => {
             ReplicaState::Seated
         }
+        // Replica ids are assigned in order. One below `next_replica` that the map does not list has been removed.
         _ if replica < map.next_replica => ReplicaState::Left,
         _ => ReplicaState::Unknown,
     }

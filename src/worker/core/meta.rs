@@ -1,4 +1,5 @@
-//! The meta group of this node: its map, and changes that clients and proxies ask of it.
+//! Connects a worker to the meta group: publishes its cluster map, and submits the changes that clients and proxies
+//! request.
 
 use super::WorkerCore;
 use crate::log::Disk;
@@ -10,11 +11,11 @@ use ringfort_wire::settings;
 use ringfort_wire::{GroupId, MetaAnswer, MetaWrite, level};
 
 impl<D: Disk> WorkerCore<D> {
-    /// Takes a change of the cluster map; [`Self::take_meta_answers`] gives its answer under this number.
+    /// Submits a cluster map change. [`Self::take_meta_answers`] returns its answer under `number`.
     pub fn meta_write(&mut self, number: u64, body: &[u8]) {
         match checked(body).and_then(|write| self.check_level(write)) {
             Ok(write) => {
-                // Libraries may take megabytes, and the checks change nothing in them.
+                // Function libraries may be megabytes and the checks do not alter them, so skip encoding them again.
                 let body =
                     if matches!(write, MetaWrite::Functions(_)) { body.to_vec() } else { write.to_json() };
                 let submission = Submission {
@@ -31,7 +32,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Refuses a feature level that somebody who takes part does not know, as the leader of the meta group sees it.
+    /// On the meta group's leader, refuses to raise the feature level beyond what any node or linked proxy knows.
     fn check_level(&self, write: MetaWrite) -> Result<MetaWrite, String> {
         let (&MetaWrite::Level(level), Some(map)) = (&write, &self.ports.map) else { return Ok(write) };
         let leads = self.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader());
@@ -65,7 +66,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Takes the answers to changes since the last call. When a change is done, this node has a map that shows it.
+    /// Takes the answers to cluster map changes. When one reports success, this node's map already contains the change.
     pub fn take_meta_answers(&mut self) -> Vec<(u64, MetaAnswer)> {
         let mut answers = std::mem::take(&mut self.ports.meta_answers);
         if !answers.is_empty() {
@@ -80,19 +81,20 @@ impl<D: Disk> WorkerCore<D> {
         answers
     }
 
-    /// Takes the changes that clients of this worker ask of the meta group, with their numbers.
+    /// Takes the meta requests of this worker's clients, with their numbers.
     pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaWrite)> {
         self.meta_requests.take()
     }
 
-    /// What became of one: done, or the text of an error reply. After a change this node has the map that shows it.
+    /// Answers a meta request with success or the text of an error reply. On success this node's map already contains
+    /// the change.
     pub fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
         if let Some((client, ticket)) = self.meta_requests.end(number) {
             self.ports.client_reply(client, ticket, &meta_requests::reply(outcome));
         }
     }
 
-    /// Follows the meta group's map, and gives it its first one.
+    /// Publishes the meta group's map to the node. If the group has no map yet, its leader proposes the initial one.
     pub(super) fn follow_meta(&mut self) {
         let Some(group) = self.groups.get_mut(GroupId::META.0) else { return };
         let Machine::Meta(machine) = group.machine() else { return };
@@ -118,7 +120,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 }
 
-/// Reads a change and judges it, before it is in the log: there every version must take it.
+/// Decodes and validates a change before it is logged. Once it is in the log, every version must accept it.
 fn checked(body: &[u8]) -> Result<MetaWrite, String> {
     match MetaWrite::from_json(body).map_err(|error| format!("ERR {error}"))? {
         MetaWrite::Set(pairs) => {
@@ -132,7 +134,7 @@ fn checked(body: &[u8]) -> Result<MetaWrite, String> {
         | MetaWrite::Functions(_)
         | MetaWrite::Lead(..)
         | MetaWrite::Drain(..)) => Ok(write),
-        // An operator's word; what the others need, they find out themselves.
+        // Only an operator can accept data loss. The cluster starts the other recoveries itself.
         write @ MetaWrite::Recover { accept_loss: true, .. } => Ok(write),
         write @ (MetaWrite::Apply(_) | MetaWrite::Abort | MetaWrite::Level(_)) => Ok(write),
         MetaWrite::Replace { .. }

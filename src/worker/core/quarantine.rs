@@ -1,12 +1,16 @@
-//! Replicas that stand aside, and the one among them whose state goes on: see [`crate::meta::recover`].
+//! Quarantined replicas, and restarting a group from one of them. [`crate::meta::recover`] describes the protocol.
 //!
-//! A replica that stands aside does not run: it has no [`Group`](crate::shard::Group), so it neither votes nor acknowledges
-//! nor serves. Its log stays, and says in its identity that it stands aside, so that no restart forgets it.
+//! A quarantined replica does not run: it has no [`Group`](crate::shard::Group), so it neither votes, acknowledges nor
+//! serves. Its log stays, and the identity record in it marks the quarantine, so that a restart does not forget it.
 //!
-//! The heir's conversion is driven by the map, and a crash at any step of it is harmless: all of the old log is applied to
-//! a copy of the state, which becomes a durable snapshot of the new incarnation; then **one** write to the log names the
-//! new replica and drops the old entries; the replica starts when that is durable. Before that write everything is done
-//! again, from the same log; after it there is nothing left to do.
+//! The map names the *recovery source* from which a group's next incarnation starts. Converting it takes three steps:
+//!
+//! 1. The whole old log is applied to a copy of the state, which becomes a durable snapshot of the new incarnation.
+//! 2. **One** log write names the new replica and drops the old entries.
+//! 3. The replica starts once that write is durable.
+//!
+//! A crash is harmless at any point. Before that write the conversion is repeated from the same log; after it nothing
+//! is left to do.
 
 use super::log_writer::WRITE_RETRY_TICKS;
 use super::members::{ReplicaState, classify_replica};
@@ -21,13 +25,14 @@ use ringfort_wire::meta::QUARANTINE_REPORTS_MAX;
 use ringfort_wire::{ClusterMap, GroupId, MetaWrite, QuarantineReport};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Ticks without a leader after which a replica of a group that cannot go on stands aside (3 s): several elections.
+/// Ticks without a leader after which a replica of a group that has lost its majority is quarantined (3 s, several
+/// elections).
 const LEADERLESS_TICKS: u64 = 3_000 / TICK_MS;
-/// Ticks that the meta group waits for the last replicas of a group that cannot go on (60 s).
+/// Ticks that the meta group waits for the remaining replicas of such a group to report (60 s).
 const RECOVERY_WAIT_TICKS: u64 = 60_000 / TICK_MS;
-/// Bytes of log entries that the heir's conversion reads at a time.
+/// Bytes of log entries that are read at a time when a recovery source is converted.
 const READ_BYTES: usize = 8 << 20;
-/// Bytes of the heir's snapshot that are made at a time.
+/// Bytes of the recovery source's snapshot that are encoded at a time.
 const SNAPSHOT_BYTES: usize = 256 << 10;
 
 /// The quarantined replicas of one worker, and the timers that lead into and out of quarantine.
@@ -49,7 +54,7 @@ pub(super) struct Quarantine {
 #[derive(Debug)]
 struct QuarantinedReplica {
     identity: Identity,
-    /// Term and index of its last entry.
+    /// Term and index of the replica's last entry.
     end: (u64, u64),
     /// Number of the write that must be durable before the quarantine is reported. `None` until it has reached the file.
     write: Option<u64>,
@@ -115,10 +120,12 @@ impl Quarantine {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Notes, durably after the next write, that the replicas found in the log may lack what was not synced.
+    /// Marks the partition replicas found in the log as suspect, since they may have lost unsynced records. Durable
+    /// with the next write and sync.
     pub(super) fn mark_suspect(&mut self, recovered: &mut [Recovered]) -> Result<(), LogError> {
         for r in recovered {
             let is_running = r.identity != Identity::default() && r.identity.standing == Standing::Active;
+            // The meta group is never suspect, because it always waits for the sync.
             if r.group != GroupId::META.0 && is_running {
                 r.identity.standing = Standing::Suspect;
                 self.log.borrow_mut().stage_identity(r.group, &r.identity)?;
@@ -132,7 +139,8 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// The same for the replicas that are to [skip] something: they must not apply their logs, and count for no majority.
+    /// Marks the replicas that must [skip] an entry as suspect. They must not apply their logs, and count towards no
+    /// majority.
     pub(super) fn quarantine_skipping(&mut self, recovered: &mut [Recovered]) -> Result<(), LogError> {
         for r in recovered
             .iter_mut()
@@ -147,11 +155,11 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Keeps a replica that does not run.
+    /// Registers a replica found in the log as quarantined.
     pub(super) fn keep_quarantined(&mut self, recovered: &Recovered, write: Option<u64>) {
         let snapshot = machine_index(self.snapshots.files(), recovered.group);
         let term = recovered.terms.last().map_or(recovered.mark.term, |&(_, term)| term);
-        // A crash between a snapshot and the log's mark leaves a snapshot that is ahead of all entries.
+        // A crash between writing a snapshot and recording it in the log can leave the snapshot ahead of all entries.
         let end = match self.snapshots.files().open(recovered.group) {
             Ok(Some(reader)) if recovered.last_index < snapshot => (reader.header().term, snapshot),
             _ => (term, recovered.last_index),
@@ -159,7 +167,7 @@ impl<D: Disk> WorkerCore<D> {
         self.quarantine.insert(recovered.group, recovered.identity, end, write);
     }
 
-    /// Stands aside with a whole log: its group cannot go on, and is to start anew.
+    /// Quarantines a running replica whose log is intact, because its group has lost its majority and must restart.
     fn withdraw(&mut self, id: u16) -> Result<(), LogError> {
         let Some(group) = self.forget_group(id) else { return Ok(()) };
         let identity = Identity {
@@ -174,11 +182,13 @@ impl<D: Disk> WorkerCore<D> {
         let term = group.raft().term_at(group.raft().last_index()).unwrap_or(0);
         let end = (term, group.raft().last_index());
         self.log.borrow_mut().stage_identity(id, &identity)?;
+        // The quarantine is reported only once this record is durable. Otherwise a restart could revive a replica that
+        // the meta group counts as stopped.
         self.quarantine.insert(id, identity, end, None);
         Ok(())
     }
 
-    /// Follows a newer map: replicas that stand aside end when their seats are others', and the heirs take over.
+    /// Adopts a newer map: removes the quarantined replicas that have been replaced, and queues the recovery sources.
     pub(super) fn follow_quarantined(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
         let ids: Vec<u16> = self.quarantine.replicas.keys().copied().collect();
         for id in ids {
@@ -200,8 +210,11 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Replicas that have been without a leader for long, in groups that cannot have one, stand aside; those that do are
-    /// reported until the map shows them; and who leads sees to it that new ones take their seats. Every 100 ms.
+    /// Advances quarantines; called every 100 ms.
+    ///
+    /// Quarantines the replicas that stay leaderless in a group that cannot elect a leader. Once a second it also
+    /// reports quarantines that the map does not show yet, and leaders request new replicas for their groups'
+    /// quarantined seats.
     pub(super) fn process_quarantined(&mut self) -> anyhow::Result<()> {
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         let ticks = self.ticks;
@@ -210,6 +223,8 @@ impl<D: Disk> WorkerCore<D> {
         for group in self.groups.iter() {
             let id = group.id().0;
             let Some(spec) = map.group(GroupId(id)).filter(|_| id != GroupId::META.0) else { continue };
+            // A leader that has applied an entry of its own term has a working majority, so the quarantined replicas
+            // can be replaced.
             if group.raft().is_leader() && group.raft().is_own_term_applied() {
                 reseats.extend(spec.asides.iter().map(|aside| (id, aside.replica)));
             }
@@ -219,6 +234,7 @@ impl<D: Disk> WorkerCore<D> {
                 withdrawn.push(id);
             }
         }
+        // A quarantine must be recorded in the log, so it waits while the disk is full.
         if !self.log_writer.is_failing() {
             for id in withdrawn {
                 self.quarantine.leaderless.remove(&id);
@@ -240,7 +256,8 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// The meta group's leader has a group start anew of which a majority stands aside, when the others stay unheard.
+    /// On the meta group's leader, restarts each group of which a majority is quarantined, once the other replicas have
+    /// failed to report in time.
     fn recover_after_timeout(&mut self, map: &ClusterMap) {
         let leads = self.groups.get(GroupId::META.0).is_some_and(|meta| meta.raft().is_leader());
         let waiting: Vec<(u16, u32, bool)> = map
@@ -259,15 +276,15 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Whether a state waits to go on, and there may be room for its snapshot.
+    /// Whether a recovery source is waiting, and the disk may have room for its snapshot.
     pub(super) fn can_recover(&self) -> bool {
         !self.quarantine.recovery_sources.is_empty()
             && !self.log_writer.is_failing()
             && self.quarantine.recover_again_at <= self.ticks
     }
 
-    /// Turns one replica whose state goes on into the founder of the next incarnation. One at a time: between two of them
-    /// the worker does its other duties.
+    /// Converts one recovery source into the founder of its group's next incarnation. Only one per turn, so that the
+    /// worker does its other work in between.
     pub(super) fn recover_next(&mut self) -> anyhow::Result<()> {
         let Some(id) = self.quarantine.recovery_sources.front().copied().filter(|_| self.can_recover())
         else {
@@ -277,11 +294,12 @@ impl<D: Disk> WorkerCore<D> {
         let is_source = |replica: &QuarantinedReplica| {
             classify_replica(&map, GroupId(id), &replica.identity) == ReplicaState::RecoverySource
         };
+        // The map may have changed since the replica was queued.
         if !self.quarantine.replicas.get(&id).is_some_and(is_source) {
             self.quarantine.recovery_sources.pop_front();
             return Ok(());
         }
-        // Its last write must be in the log that is read.
+        // Write the replica's staged records first, because the conversion reads them from the log.
         self.write_log()?;
         if self.log_writer.is_failing() {
             return Ok(());
@@ -293,11 +311,13 @@ impl<D: Disk> WorkerCore<D> {
         }
         self.quarantine.recovery_sources.pop_front();
         self.quarantine.replicas.remove(&id);
+        // The founder starts in `finish_removals`, once the staged records are durable.
         self.lifecycle.replace(id);
         self.write_log()
     }
 
-    /// Stages the founder of the group's present incarnation, with the state that `old` holds; with none it is empty.
+    /// Stages the log records that found the group's current incarnation with the state of `old`, or with empty state
+    /// if `old` is `None`.
     pub(super) fn stage_next_incarnation(
         &mut self,
         map: &ClusterMap,
@@ -316,9 +336,10 @@ impl<D: Disk> WorkerCore<D> {
         let conf: bytes::Bytes = Membership::founded(&[replica]).encode().into();
         let reader = self.snapshots.files().open(id.0)?;
         let term = match reader.as_ref().map(|reader| reader.header()) {
-            // A crash came behind it.
+            // The snapshot exists already: an earlier attempt crashed after making it.
             Some(header) if header.incarnation == incarnation => header.term,
             _ => {
+                // Rebuild the state from the old snapshot and every entry in the log, committed or not.
                 let mut machine = new_machine(map, id);
                 let mut next = 1;
                 if let Some(reader) = reader.filter(|_| old.is_some()) {
@@ -339,7 +360,7 @@ impl<D: Disk> WorkerCore<D> {
                         let log = self.log.borrow();
                         for entry in log.read(id.0, next, old.last_index + 1, READ_BYTES)? {
                             next = entry.index + 1;
-                            // Who took part does not matter any more.
+                            // Skip membership entries: the new incarnation has its own members.
                             if entry.kind == ENTRY_NORMAL {
                                 let data = skip::without(
                                     &self.shared.skips,
@@ -374,11 +395,13 @@ impl<D: Disk> WorkerCore<D> {
                     is_done = machine.snapshot_next(SNAPSHOT_BYTES, &mut bytes);
                     bytes.chunks(crate::log::CHUNK_BYTES_MAX).try_for_each(|chunk| writer.chunk(chunk))?;
                 }
+                // Sync the snapshot before the old entries are dropped below.
                 writer.finish()?.run()?;
                 self.snapshots.files_mut().complete(id.0, index)?;
                 term
             }
         };
+        // These records go out in one write, so a crash leaves either the old replica or the new one.
         let mut log = self.log.borrow_mut();
         log.stage_remove_group(id.0)?;
         log.stage_identity(id.0, &Identity { replica, incarnation, standing: Standing::Active })?;

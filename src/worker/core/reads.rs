@@ -1,6 +1,10 @@
-//! Reads that came together and are executed together: while one is executed, the processor fetches what the others will
-//! look at. A read alone waits for memory four times where keys are many, some 100 ns each: for its slot, the segment, the
-//! bucket and the record.
+//! Executes reads in batches, so that their cache misses overlap.
+//!
+//! In a large store a single read waits for memory four times, about 100 ns each: for its slot, segment, bucket and
+//! record. So reads are queued as they arrive, and the turn prefetches for many of them before it executes any.
+//!
+//! A read on the general path is answered in two steps: it is executed, and its reply is released once a later reading
+//! of the clock shows that the lease still holds.
 
 mod many;
 
@@ -20,9 +24,9 @@ use ringfort_wire::{FEATURE_LEVEL, GroupId};
 use smallvec::SmallVec;
 use std::ops::Range;
 
-/// Reads that are fetched together; the processor fetches about so many lines at once.
+/// Reads that are prefetched together. A CPU fetches about this many cache lines at once.
 const BATCH_READS: usize = 32;
-/// Most reads that wait for the turn, and bytes of their commands; beyond, they go the long way at once.
+/// Most reads, and command bytes, that wait for the turn. At either limit the batch runs at once, on the general path.
 const QUEUED_READS: usize = 4096;
 const BATCH_BYTES: usize = 256 << 10;
 
@@ -53,8 +57,8 @@ struct BatchedRead {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Takes a read of a partition of this worker, to be executed by the next turn at the latest. `allows_follower`: a follower
-    /// may answer.
+    /// Queues a read of one of this worker's partitions, to be executed by the next turn at the latest. If
+    /// `allows_follower`, a follower may answer it.
     pub(super) fn queue_read(
         &mut self,
         group: GroupId,
@@ -62,13 +66,14 @@ impl<D: Disk> WorkerCore<D> {
         allows_follower: bool,
         now: Now,
     ) {
-        // While an upgrade is not finished, some nodes may not know the command: it has one answer everywhere.
+        // During an upgrade some nodes may not know the command. Refuse it, so that every node gives the same answer.
         if let Some(map) = self.view.map()
             && map.feature_level < FEATURE_LEVEL
             && map.feature_level < level_of(read.body)
         {
             return self.ports.reply(read.origin, Status::Refused(LEVEL_TOO_LOW));
         }
+        // Start the first prefetch now, so that the slot is in the cache when the turn runs.
         let store = self.groups.get(group.0).and_then(Group::store);
         let location = store.and_then(|store| {
             let location = locate_key(store, read.body)?;
@@ -87,14 +92,17 @@ impl<D: Disk> WorkerCore<D> {
             body: start..self.batch.bodies.len(),
             location,
         });
+        // A full batch runs outside a turn. It may not use the fast path, which needs a time read after the reads
+        // arrived.
         if self.batch.reads.len() >= QUEUED_READS || self.batch.bodies.len() >= BATCH_BYTES {
             self.execute_batch(now, false);
         }
     }
 
-    /// Executes the reads that are queued, in their order. `now` was read after they came.
+    /// Executes the queued reads in order. `now` must have been read after they arrived.
     pub(super) fn execute_reads(&mut self, now: Now) {
-        // A part that is declined at the end of the turn is asked again, and no read behind it may be answered by then.
+        // No fast path while multi-key reads are pending: the proxy resends a part that is declined at the end of the
+        // turn, and no later read may have been answered by then.
         self.execute_batch(now, self.batch.many.is_empty());
     }
 
@@ -105,7 +113,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         let mut batch = std::mem::take(&mut self.batch);
         for reads in batch.reads.chunks(BATCH_READS) {
-            // One that is alone would only wait for itself.
+            // A single prefetch has nothing to overlap with.
             if reads.len() > 1 {
                 let of_store =
                     |read: &BatchedRead| Some((self.groups.get(read.group.0)?.store()?, read.location?));
@@ -134,7 +142,8 @@ impl<D: Disk> WorkerCore<D> {
         self.batch = batch;
     }
 
-    /// The [short way](crate::shard::fast_path) for a read of a proxy or of another worker; `None`: it has to go the long one.
+    /// Answers a read from a proxy or another worker on the [fast path](crate::shard::fast_path). `None` if it must
+    /// take the general path.
     fn answer_on_fast_path(
         &mut self,
         read: &BatchedRead,
@@ -146,6 +155,7 @@ impl<D: Disk> WorkerCore<D> {
             command.spec().scope == Scope::Slot && !command.spec().is_write && !body.is_no_touch;
         let group = self.groups.get_mut(read.group.0)?;
         let (room, small_bytes) = (self.ports.room(read.origin), self.options.limits.large_reply_bytes);
+        // The fast path replies at once, so the read must not overtake a write or an earlier read of its connection.
         if !is_eligible
             || !self.executed.has_room()
             || !group.has_applied_before(submission)
@@ -164,12 +174,14 @@ impl<D: Disk> WorkerCore<D> {
             self.scratch.shrink_to(small_bytes);
             return None;
         }
+        // Renew the lease before it runs out, so that later reads stay on the fast path.
         if group.must_renew(now) {
             self.schedule(read.group.0);
         }
         if self.scratch.len() <= small_bytes {
             self.ports.reply_bytes(read.origin, &self.scratch);
         } else {
+            // A large reply leaves in parts. Hold the connection's later reads back so that they do not overtake it.
             self.ports.reserve(read.origin, self.scratch.len());
             self.ports.delay_later_reads(read.group, read.origin);
             self.ports.reply_owned(read.origin, std::mem::take(&mut self.scratch));
@@ -177,7 +189,8 @@ impl<D: Disk> WorkerCore<D> {
         Some(())
     }
 
-    /// Answers the reads that were executed before `after`.
+    /// Answers the executed reads that the lease or a ReadIndex round covers. `after` must have been read after they
+    /// were executed.
     pub(super) fn finish_reads(&mut self, after: Now) {
         self.finish_many(after);
         let mut executed = std::mem::take(&mut self.executed);
@@ -188,11 +201,12 @@ impl<D: Disk> WorkerCore<D> {
                 if let Some(age_us) = age_us {
                     self.status.follower_reads.record(age_us);
                 }
+                // A read that the lease no longer covers now waits for a ReadIndex round.
                 if group.has_reads_to_serve(after) {
                     self.schedule(id.0);
                 }
             }
-            // It has ended since.
+            // The replica was removed after it executed the read.
             None => self.ports.reply(read.origin(), Status::NotHere(self.shared.epoch())),
         });
         self.executed = executed;

@@ -58,7 +58,7 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Starts the replay of every partition that has committed entries behind its snapshot.
+    /// Starts the replay of every partition that has committed entries after its snapshot.
     pub(super) fn begin_replay(&mut self) {
         for group in self.groups.iter_mut() {
             let Some(partition) = group.id().partition() else { continue };
@@ -85,8 +85,8 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Reads a batch for the first group that needs one, unless a group in front of it is still at a recent batch. Returns whether
-    /// it did.
+    /// Reads a batch for the first group that needs one, unless an earlier group is still applying a recent batch.
+    /// Returns whether it read one.
     fn read_next_batch(&mut self) -> bool {
         for replaying in &mut self.replays.0 {
             let Some(group) = self.groups.get_mut(replaying.group.0).filter(|group| group.is_replaying())

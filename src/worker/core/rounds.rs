@@ -1,4 +1,7 @@
-//! Step 4 of [the turn](super): from queued writes to the log, and from there to the state.
+//! Step 4 of [the turn](super): proposes queued writes, appends them to the log, and applies what is committed.
+//!
+//! A *round* takes the pending Raft work of every scheduled group, like one `Ready` of etcd's raft, and writes the
+//! records of all groups together.
 
 use super::kept_replies::KeptReplies;
 use super::{Job, WorkerCore};
@@ -12,13 +15,14 @@ use ringfort_store::{KeyLocation, Store};
 use ringfort_wire::GroupId;
 use smallvec::SmallVec;
 
-/// Operations, of all groups of a round, of which the processor fetches at once what they look at: some hundred KiB.
+/// Most operations, over all groups of a round, whose records are prefetched together. That is a few hundred KiB of CPU
+/// cache.
 const FETCH_OPS: usize = 256;
-/// Most rounds of one turn: what is applied in one may let more be proposed.
+/// Most rounds in one turn. A turn needs several, because applying entries may allow more to be proposed.
 const ROUNDS_MAX: usize = 16;
 
 impl<D: Disk> WorkerCore<D> {
-    /// Drives the groups that have something to do, and adds them to `driven`.
+    /// Runs Raft rounds until no group has work or the limit is reached. Appends the groups that ran to `driven`.
     pub(super) fn run_rounds(
         &mut self,
         driven: &mut Vec<u16>,
@@ -35,19 +39,24 @@ impl<D: Disk> WorkerCore<D> {
                 self.run_queue.start_driving(id);
                 self.drive(id, now)?;
             }
+            // These entries are committed already, so their replies need not wait for this round's write.
             self.apply_taken()?;
             self.write_log()?;
             self.clients.set_now(clock.now().boot_us);
+            // The write may itself commit entries, as it does in a group with one replica.
             self.apply_written(&driven[before..])?;
         }
+        // Parts of multi-key reads that could not run before the rounds may be able to now.
         self.execute_uncovered(now);
         Ok(())
     }
 
+    /// Runs one round of a group: proposes, sends, and stages its records for the log. Writes and applies nothing.
     pub(super) fn drive(&mut self, id: u16, now: Now) -> anyhow::Result<()> {
         let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
         group.propose(now, &mut self.ports);
         let round = group.take_round(&mut self.ports);
+        // Install an accepted snapshot first: its log record must precede the entries that follow the snapshot.
         if let Some((index, term)) = round.and_then(|round| round.snapshot) {
             self.install(id, index, term)?;
         }
@@ -68,32 +77,35 @@ impl<D: Disk> WorkerCore<D> {
                 failpoint::hit(Point::LogHardState)?;
                 log.stage_hard_state(id, &state)?;
             }
+            // The round's votes and acknowledgements stay held until these records are durable.
             self.log_writer.add_round(id, number);
         } else if group.holds_messages() {
-            // They wait only for what is ahead of them: there may be no further write for long.
+            // The round wrote nothing, so its messages wait only for the group's earlier rounds. Do not tie them to the
+            // next write, which may be far off.
             if !self.log_writer.add_round_behind_last(id, number) {
                 group.persisted(number, &mut self.ports);
             }
         }
-        // The map may also have come with a snapshot.
+        // Always visit the meta group: a new map may have come in a snapshot, with no entry to apply.
         if group.has_taken() || id == GroupId::META.0 {
             self.run_queue.push_to_apply(id);
         } else if group.has_work() {
             self.schedule(id);
         }
+        // Only a round that writes counts as activity, or heartbeats would keep the worker from idling.
         if !round.is_empty() {
             self.mark_active();
         }
         Ok(())
     }
 
-    /// Spares those of these groups another round that only have to apply what was just written.
+    /// Applies at once, without another round, in those of `ids` whose only work is to apply what was just written.
     fn apply_written(&mut self, ids: &[u16]) -> anyhow::Result<()> {
         self.run_queue.skip_round(ids, |id| self.groups.get_mut(id).is_some_and(Group::take_committed));
         self.apply_taken()
     }
 
-    /// Applies what the groups have taken.
+    /// Applies the committed entries that the groups have taken from Raft.
     pub(super) fn apply_taken(&mut self) -> anyhow::Result<()> {
         let Some(mut taken) = self.run_queue.take_to_apply() else { return Ok(()) };
         self.fetch_ahead(&taken);
@@ -102,12 +114,14 @@ impl<D: Disk> WorkerCore<D> {
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.before_apply(group, &mut self.ports);
             }
+            // Applying pauses before an entry for which the worker lacks script memory, or the link lacks room.
             group.admit_scripts(self.long.scripts.admits_new_runs());
             group.admit_large_replies(!self.ports.is_congested_for(group));
             group.apply_taken(&mut self.ports).map_err(anyhow::Error::msg)?;
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.after_apply(group, &mut self.ports);
             }
+            // An entry that did not finish continues in slices, in later turns.
             self.long.enqueue(group);
             let has_work = group.has_work();
             if KeptReplies::counts(group) {
@@ -124,20 +138,20 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Has the processor fetch what the operations look at that all these groups apply next.
+    /// Prefetches the records that the next operations of these groups will touch, so that their cache misses overlap.
     fn fetch_ahead(&mut self, ids: &[u16]) {
         let mut locations: SmallVec<[(&Store, KeyLocation); 64]> = SmallVec::new();
         for group in ids.iter().filter_map(|&id| self.groups.get(id)) {
             let room = FETCH_OPS.saturating_sub(locations.len());
             group.upcoming_locations(room, &mut |store, location| locations.push((store, location)));
         }
-        // One that is alone would only wait for itself.
+        // A single prefetch has nothing to overlap with.
         if locations.len() > 1 {
             fetch_records(locations.iter().copied());
         }
     }
 
-    /// Writes what is staged, and lets go of what needs no sync.
+    /// Writes the staged records, releases the rounds that need no sync, and starts a sync for the rest.
     pub(super) fn write_log(&mut self) -> anyhow::Result<()> {
         if !self.log.borrow().has_staged() || self.log_writer.is_backing_off(self.ticks) {
             return Ok(());
@@ -149,7 +163,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.lifecycle.write_succeeded(write);
                 self.quarantine.write_succeeded(write);
             }
-            // Nothing is acknowledged, the staged records stay and are tried again; others may lead meanwhile.
+            // Nothing is acknowledged. The records stay staged and are retried, and other nodes may lead meanwhile.
             Err(LogError::Full { file }) => {
                 if self.log_writer.write_failed(self.ticks) {
                     tracing::error!(file, "the disk is full: writes are refused until there is room");
@@ -161,6 +175,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         self.release();
         let synced = self.log.borrow().synced();
+        // Sync only if something waits for it. Otherwise housekeeping syncs once a second.
         if self.log_writer.awaits_sync()
             || self.lifecycle.awaits_sync()
             || self.quarantine.awaits_sync(synced)
@@ -170,7 +185,7 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Tells the groups what has become as durable as their mode asks.
+    /// Notifies the groups of the rounds that are now as durable as their mode requires.
     pub(super) fn release(&mut self) {
         let synced = self.log.borrow().synced();
         let is_fsync = self.view.map().is_some_and(|m| m.fsync);

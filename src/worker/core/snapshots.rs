@@ -1,4 +1,11 @@
-//! Snapshots: written for compaction, sent to followers, received from leaders, installed.
+//! A worker's snapshots: built to compact the log, sent to followers, and received from leaders.
+//!
+//! A snapshot is built one piece per turn, and the snapshot thread writes and syncs it, so commands continue meanwhile.
+//! A received snapshot is restored and synced first, and only then offered to Raft, which installs or rejects it.
+//!
+//! # Invariants
+//! - The log drops entries only after the snapshot that covers them is durable.
+//! - A worker builds one snapshot at a time, and each group has at most one received snapshot that waits for Raft.
 
 use super::start::machine_index;
 use super::{Job, WorkerCore, ignore_disk_full};
@@ -17,25 +24,26 @@ use ringfort_wire::GroupId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// From so many groups on that wait for a snapshot, each is made as fast as it can: the log grows meanwhile.
+/// Number of waiting groups from which snapshots are built without pauses, because the log grows meanwhile.
 const PRESSING_GROUPS: usize = 4;
 
-/// A snapshot to be sent to a node: the shell opens a connection and copies the bytes.
+/// A snapshot to send to another node. The shell opens a connection and copies the bytes.
 #[derive(Debug)]
 pub struct SnapshotSend<D: Disk> {
-    /// The node.
+    /// The receiving node.
     pub to: NodeId,
-    /// The group.
+    /// The group whose state the snapshot holds.
     pub group: GroupId,
-    /// Its incarnation.
+    /// The group's incarnation.
     pub incarnation: u32,
-    /// The Raft message that goes with it.
+    /// The Raft message that announces the snapshot.
     pub message: Message,
-    /// The bytes.
+    /// Reads the snapshot's file.
     pub reader: SnapshotReader<D>,
 }
 
-/// A snapshot that is being received: it is written to a file and, if not too many are, read into a fresh state as it comes.
+/// A snapshot that is being received. It is written to a file and, if a permit was free, also restored into fresh state
+/// as it arrives.
 #[derive(Debug)]
 pub struct SnapshotReceive<D: Disk> {
     group: u16,
@@ -45,14 +53,14 @@ pub struct SnapshotReceive<D: Disk> {
     restore: Option<(Restore, RestorePermit)>,
 }
 
-/// One of the [`restores_at_once`](crate::shard::Limits::restores_at_once); it is free again when this is gone.
+/// One of the [`restores_at_once`](crate::shard::Limits::restores_at_once) permits. Dropping it frees the permit.
 pub(super) type RestorePermit = Arc<()>;
 
 impl<D: Disk> SnapshotReceive<D> {
-    /// Takes the next bytes.
+    /// Consumes the next bytes of the snapshot.
     ///
     /// # Errors
-    /// They are damaged, or no such state, or the disk does not take them: give the transfer up.
+    /// The bytes are damaged or are no valid state, or the file cannot be written. The caller aborts the transfer.
     pub fn write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         let mut restored = Ok(());
         self.file.write(bytes, |content| {
@@ -64,25 +72,25 @@ impl<D: Disk> SnapshotReceive<D> {
     }
 }
 
-/// A snapshot that was received: what it is of, and its state.
+/// A received snapshot's header, and the state restored from it.
 #[derive(Debug)]
 pub(super) struct Received {
     header: SnapshotHeader,
     machine: Machine,
 }
 
-/// A snapshot of an own group that is being made: turns read the state in small steps, and the snapshot thread writes what
-/// was read, since a file's write may wait for memory or for the disk.
+/// A snapshot of a local replica that is being built. Turns encode the state in small pieces, and the snapshot thread
+/// writes them, because a file write may block on memory or the disk.
 #[derive(Debug)]
 struct Building<D: Disk> {
     group: u16,
-    /// `None` while the thread writes.
+    /// `None` while the snapshot thread is writing a piece.
     writer: Option<SnapshotWriter<D>>,
-    /// What the next step reads into; empty between two steps.
+    /// The buffer for the next piece. Empty between steps.
     piece: Vec<u8>,
-    /// Whether all was read.
+    /// Whether the whole state has been encoded.
     is_read: bool,
-    /// Whether it ends with the write that is under way.
+    /// Whether the snapshot is dropped once the write in flight finishes.
     is_given_up: bool,
 }
 
@@ -170,7 +178,7 @@ impl<D: Disk> Snapshots<D> {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Takes the snapshots to be sent. Each ends with [`WorkerCore::snapshot_sent`].
+    /// Takes the snapshots to send. The caller reports the outcome of each with [`WorkerCore::snapshot_sent`].
     pub fn take_snapshot_sends(&mut self) -> Vec<SnapshotSend<D>> {
         let mut out = Vec::new();
         for (to, group, message) in std::mem::take(&mut self.ports.snapshots) {
@@ -183,7 +191,7 @@ impl<D: Disk> WorkerCore<D> {
                     self.snapshot_unreadable(group, message.snapshot_index().unwrap_or(0), &error);
                     self.snapshot_sent(group, message.to(), false);
                 }
-                // Another one has replaced it meanwhile: Raft will ask again, for what is there then.
+                // The snapshot is missing or has been replaced. Raft will ask again, for whichever is current then.
                 _ => {
                     self.snapshot_sent(group, message.to(), false);
                     self.snapshots.request(group.0);
@@ -193,7 +201,7 @@ impl<D: Disk> WorkerCore<D> {
         out
     }
 
-    /// A snapshot was delivered, or could not be.
+    /// Reports to Raft whether a snapshot was delivered to `replica`.
     pub fn snapshot_sent(&mut self, group: GroupId, replica: u64, is_delivered: bool) {
         self.status.snapshots_sent += u64::from(is_delivered);
         if let Some(state) = self.groups.get_mut(group.0) {
@@ -202,11 +210,11 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// The snapshot of a group at `index` cannot be read from the disk, or is not what was written: makes another one.
+    /// Handles a snapshot file at `index` that is unreadable or damaged, by building a new snapshot of the group.
     pub fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
         let Some(state) = self.groups.get_mut(group.0) else { return };
         if machine_index(&self.snapshots.files, group.0) != index {
-            return; // another one has replaced it meanwhile
+            return; // a newer snapshot has replaced it already
         }
         let error = cause(error);
         tracing::error!(%group, index, error, "a snapshot on disk is unusable: it will be rebuilt");
@@ -214,8 +222,8 @@ impl<D: Disk> WorkerCore<D> {
         self.snapshots.request(group.0);
     }
 
-    /// Old segments of the log were not freed. An entry that cannot be read back is not moved: once it is applied a snapshot of
-    /// the state takes its place.
+    /// Handles a failure to free old log segments. An unreadable entry cannot be copied out of its segment, so a
+    /// snapshot replaces it once it is applied.
     pub(super) fn handle_maintenance_error(&mut self, error: LogError) -> Result<(), LogError> {
         let LogError::Unreadable { group, index, source } = error else { return ignore_disk_full(error) };
 
@@ -223,6 +231,7 @@ impl<D: Disk> WorkerCore<D> {
         if is_applied {
             self.snapshots.request(group);
         }
+        // Log the error once per entry, not at every retry.
         if self.log_writer.pause_maintenance(group, index, self.ticks) {
             let error = cause(&source);
             tracing::error!(
@@ -233,10 +242,11 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Starts to receive a snapshot; `None` when it is not for a replica that is here, or another one of the group waits for Raft.
+    /// Starts receiving a snapshot. `None` if it is not for a replica on this worker, or another snapshot of the group
+    /// still waits for Raft.
     ///
     /// # Errors
-    /// The message is malformed, or the disk takes no file.
+    /// The message is malformed, or the file cannot be created.
     pub fn receive_snapshot(
         &mut self,
         group: u16,
@@ -249,7 +259,8 @@ impl<D: Disk> WorkerCore<D> {
             return Ok(None);
         }
         failpoint::hit(Point::SnapshotReceive)?;
-        // One count is the worker's own.
+        // One reference is the worker's own, hence `<=`. Without a permit the snapshot is restored from its file
+        // afterwards.
         let has_permit = Arc::strong_count(&self.snapshots.restoring) <= self.options.limits.restores_at_once;
         let restore =
             has_permit.then(|| (Restore::of(state.machine()), Arc::clone(&self.snapshots.restoring)));
@@ -257,22 +268,26 @@ impl<D: Disk> WorkerCore<D> {
         Ok(Some(SnapshotReceive { group, incarnation, message, file, restore }))
     }
 
-    /// The group that a snapshot is for, if its replica is here and no other snapshot of it waits for Raft.
+    /// The replica that a snapshot is addressed to, if it runs here and no other snapshot of its group waits for Raft.
     fn receiver_of(&self, group: u16, incarnation: u32, message: &Message) -> Option<&Group> {
         let is_ours = |g: &&Group| g.incarnation() == incarnation && g.raft().replica() == message.to();
         self.groups.get(group).filter(is_ours).filter(|_| !self.snapshots.received.contains_key(&group))
     }
 
-    /// All bytes of a snapshot have come. Returns its group and index; `None` when another one of the group came just before
-    /// and Raft has not judged it yet: what becomes of that one must not touch the file of this one, which may have its name.
+    /// Finishes receiving a snapshot, and queues the job that restores and syncs it. Returns its group and index.
+    ///
+    /// Returns `None` if the replica is gone, or if another snapshot of the group arrived just before and Raft has not
+    /// decided on it yet. The two may share a file name, so discarding that one could delete this one's file.
     ///
     /// # Errors
-    /// They are incomplete or damaged.
+    /// The snapshot is incomplete or damaged.
     pub fn snapshot_received(&mut self, receive: SnapshotReceive<D>) -> anyhow::Result<Option<(u16, u64)>> {
         let SnapshotReceive { group, incarnation, message, file, restore } = receive;
         let whole = self.whole_snapshot(group, &message, file);
+        // Check again: during the transfer the replica may have been removed, or another snapshot may have arrived.
         let state = self.receiver_of(group, incarnation, &message);
         let (Ok(job), Some(state)) = (&whole, state) else {
+            // Free the restored state on the snapshot thread, because dropping many keys takes long.
             self.jobs.extend(restore.map(|restore| Job::Free(Box::new(restore))));
             return whole.map(|_| None);
         };
@@ -281,6 +296,7 @@ impl<D: Disk> WorkerCore<D> {
             Some((restore, permit)) => (restore, Some(permit)),
             None => (Restore::of(state.machine()), None),
         };
+        // Reserve the group, so that no other snapshot is accepted while this one is synced.
         self.snapshots.received.insert(group, None);
         self.jobs.extend(whole.map(|job| Job::Received { job, message, group, restore, permit }));
         Ok(Some(id))
@@ -304,12 +320,12 @@ impl<D: Disk> WorkerCore<D> {
         Ok(job)
     }
 
-    /// Begins a snapshot of every group that wants one, one after the other, and reads the next bytes of its state.
+    /// Encodes the next piece of the snapshot being built, first starting one for the next waiting group if necessary.
     pub(super) fn build_snapshot(&mut self) -> Result<(), LogError> {
         if self.snapshots.building.is_none() && !self.begin_snapshot()? {
             return Ok(());
         }
-        // Room on the disk comes by snapshots.
+        // A full disk makes the snapshot urgent, because only a snapshot lets the log shrink.
         let is_pressing = PRESSING_GROUPS <= self.snapshots.wanted.len() || self.log_writer.is_disk_full();
         let Some(building) = &mut self.snapshots.building else { return Ok(()) };
         let (Some(_), Some(group)) = (&building.writer, self.groups.get_mut(building.group)) else {
@@ -317,16 +333,18 @@ impl<D: Disk> WorkerCore<D> {
         };
         let step_bytes = self.options.limits.snapshot_step_bytes;
         building.is_read = group.snapshot_next(step_bytes, &mut building.piece);
-        // Until it is in the file this worker waits, so that others have the processor between two steps.
+        // The writer leaves with the job, so the next piece waits until this one is written. That frees the CPU between
+        // steps.
         let bytes = std::mem::take(&mut building.piece);
         self.jobs.extend(building.writer.take().map(|writer| Job::Write { writer, bytes, is_pressing }));
         Ok(())
     }
 
-    /// Begins a snapshot of the next group that wants one; whether there was one.
+    /// Starts a snapshot of the next waiting group. Returns whether one was started.
     fn begin_snapshot(&mut self) -> Result<bool, LogError> {
         let Some(id) = self.snapshots.wanted.pop_front() else { return Ok(false) };
         let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
+        // A partly applied entry must not be captured, so the group goes to the back of the queue.
         if group.is_busy() {
             self.snapshots.wanted.push_back(id);
         }
@@ -354,7 +372,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// A piece of the snapshot that is being built is in its file, or did not fit.
+    /// Handles the result of writing one piece of the snapshot being built.
     pub(super) fn piece_written(
         &mut self,
         result: Result<(SnapshotWriter<D>, Vec<u8>), LogError>,
@@ -365,7 +383,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         let finished = result.and_then(|(writer, piece)| {
             if building.is_read {
-                // One that a large value has made grow is not kept.
+                // Keep the buffer for the next snapshot, unless a large value has inflated it.
                 if piece.capacity() <= 4 * self.options.limits.snapshot_step_bytes {
                     self.snapshots.spare_piece = piece;
                 }
@@ -394,10 +412,12 @@ impl<D: Disk> WorkerCore<D> {
         header: SnapshotHeader,
         result: Result<(), LogError>,
     ) -> anyhow::Result<()> {
+        // The replica may have been removed during the sync.
         let Some(group) = self.groups.get_mut(id) else {
             self.snapshots.files.discard(id, header.index)?;
             return Ok(());
         };
+        // The log is still complete, so the group loses nothing by this failure.
         if let Err(error) = result {
             group.snapshot_abort();
             let error = format!("{:#}", anyhow::Error::from(error));
@@ -405,13 +425,13 @@ impl<D: Disk> WorkerCore<D> {
             return Ok(());
         }
         if !group.needs_snapshot(header.index) {
-            // A received one overtook it.
+            // A newer snapshot was received and installed meanwhile.
             self.snapshots.files.discard(id, header.index)?;
             return Ok(());
         }
         self.snapshots.files.complete(id, header.index)?;
         failpoint::hit(Point::SnapshotMark)?;
-        // Only now may the log before it go.
+        // Truncate the log only now: a crash before the snapshot is durable would lose these entries.
         let members = Membership::decode(&header.conf)?;
         let mark = SnapshotPoint { index: header.index, term: header.term, conf: header.conf };
         self.log.borrow_mut().stage_mark(id, &mark, true)?;
@@ -438,7 +458,7 @@ impl<D: Disk> WorkerCore<D> {
                 return Ok(());
             }
         };
-        // It becomes the current one when Raft accepts it; until then the older one stays.
+        // The snapshot becomes current only if Raft accepts it. The group's next round installs or discards it.
         if let Some(group) = self.groups.get_mut(id) {
             group.step(message, &mut self.ports);
             self.snapshots.received.insert(id, Some(Received { header, machine }));
@@ -460,11 +480,12 @@ impl<D: Disk> WorkerCore<D> {
         self.snapshots.files.discard(id, header.index)
     }
 
-    /// Whether there is work that no input asks for, so that turns must go on.
+    /// Whether a snapshot or a recovery needs further turns, even without input.
     pub fn has_background_work(&self) -> bool {
         self.snapshots.has_work() || self.can_recover()
     }
 
+    /// Replaces a replica's state with the received snapshot that Raft has accepted, and drops its log entries.
     pub(super) fn install(&mut self, id: u16, index: u64, term: u64) -> anyhow::Result<()> {
         self.status.snapshots_installed += 1;
         failpoint::hit(Point::SnapshotInstall)?;
@@ -475,17 +496,20 @@ impl<D: Disk> WorkerCore<D> {
                 anyhow::anyhow!("group {id}: the snapshot at {index} that Raft accepted is not here")
             })?;
         let conf = header.conf;
+        // A snapshot that is being built reads the state that is about to be replaced.
         self.snapshots.give_up_building(id);
         let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
         group.snapshot_abort();
         self.jobs.push(Job::Free(Box::new(group.install(machine))));
+        // The snapshot was synced before Raft saw it, so the log may drop its entries.
         self.log.borrow_mut().stage_mark(id, &SnapshotPoint { index, term, conf }, false)?;
         failpoint::pass(Point::SnapshotInstalled);
         Ok(())
     }
 }
 
-/// What is wrong with a file. That a damaged one ends a node is for its start, when it has nothing else.
+/// Describes a file error, omitting the advice that a damaged file stops the node. That holds only at startup, when
+/// there is no other copy of the state.
 pub(super) fn cause(error: &LogError) -> String {
     match error {
         LogError::Damaged { file, offset, what } => format!("{file} is damaged at byte {offset}: {what}"),
@@ -494,17 +518,17 @@ pub(super) fn cause(error: &LogError) -> String {
     }
 }
 
-/// Reads a snapshot into a fresh state; on any thread.
+/// Restores a snapshot into fresh state. Can run on any thread.
 #[derive(Debug)]
 pub enum Restore {
-    /// Of a partition.
+    /// A partition's state, restored incrementally.
     Partition(Box<MachineRestorer>),
-    /// Of the meta group: its bytes, read at the end.
+    /// The meta group's state. Its bytes are collected, and decoded at the end.
     Meta(Vec<u8>),
 }
 
 impl Restore {
-    /// For a state of the same kind.
+    /// Creates a restorer for the same kind of state machine as `kind`.
     pub(super) fn of(kind: &Machine) -> Self {
         match kind {
             Machine::Partition(machine) => Self::Partition(Box::new(machine.restorer())),
@@ -512,23 +536,23 @@ impl Restore {
         }
     }
 
-    /// Reads it all.
+    /// Restores a whole snapshot from its file.
     ///
     /// # Errors
-    /// It is damaged, or no such state.
+    /// The file is damaged or holds no valid state.
     pub(super) fn run<D: Disk>(mut self, mut reader: SnapshotReader<D>) -> anyhow::Result<Machine> {
         while let Some(chunk) = reader.next_chunk()? {
             self.push(&chunk)?;
-            // Whoever serves commands has the processor now, and not only when this thread's slice is over.
+            // Yield, so that a worker gets the CPU now and not only when this thread's time slice ends.
             std::thread::yield_now();
         }
         self.finish()
     }
 
-    /// Reads the next bytes, of any number.
+    /// Consumes the next bytes, which may be split anywhere.
     ///
     /// # Errors
-    /// They are of no such state.
+    /// The bytes are no valid state.
     fn push(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         match self {
             Self::Partition(restorer) => restorer.push(bytes).map_err(anyhow::Error::msg),
@@ -539,10 +563,10 @@ impl Restore {
         }
     }
 
-    /// Ends the snapshot.
+    /// Returns the restored state.
     ///
     /// # Errors
-    /// It is incomplete, or no such state.
+    /// The snapshot is incomplete or holds no valid state.
     pub(super) fn finish(self) -> anyhow::Result<Machine> {
         match self {
             Self::Partition(restorer) => {

@@ -1,4 +1,4 @@
-//! A worker's start: its log, its snapshots, and a replica of every group that is its own.
+//! Starts a worker: opens its log and snapshots, repairs what a crash left half done, and starts its replicas.
 
 use super::fast_path::FastPath;
 use super::groups::Groups;
@@ -28,22 +28,23 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 impl<D: Disk> WorkerCore<D> {
-    /// Opens the worker's log and snapshots and starts a replica of every group of `map` that is this worker's.
+    /// Opens the worker's log and snapshots, and starts its replica of every group that `map` assigns to it.
     ///
     /// # Errors
-    /// The data folder cannot be read or is damaged; the sentence says what to do.
+    /// The data folder is unreadable or damaged. The message tells the operator what to do.
     pub fn new(
         options: WorkerOptions,
         shared: Arc<Shared>,
         map: &ClusterMap,
         disk: D,
     ) -> anyhow::Result<Self> {
+        // Check before opening the log, which would create a first segment.
         let is_log_lost = options.has_run && !has_log(&disk)?;
         let (log, recovered) = Log::open(disk.clone(), options.log)?;
         let snapshots = SnapshotFiles::load(disk)?;
         let log = Rc::new(RefCell::new(log));
         let mut ports = PortTable::new(options.worker, options.limits, Arc::clone(&shared.leaders));
-        // A newer map is followed in the first turn.
+        // If the shared map is newer than `map`, the first turn adopts it.
         ports.map = shared.map().filter(|shared| shared.epoch == map.epoch);
         let mut core = Self {
             view: View::new(Arc::clone(&shared)),
@@ -88,6 +89,7 @@ impl<D: Disk> WorkerCore<D> {
         if core.options.is_suspect {
             core.mark_suspect(&mut recovered)?;
         }
+        // Make the quarantines durable before any replica starts.
         core.write_durably()?;
         let recovered = recovered.into_iter().map(|r| (r.group, r)).collect::<BTreeMap<_, _>>();
         for (id, _) in map.all_groups() {
@@ -100,20 +102,23 @@ impl<D: Disk> WorkerCore<D> {
         Ok(core)
     }
 
-    /// Removes what is left of replicas that the map has forgotten; returns the others.
+    /// Deletes the logs and snapshots of replicas that have left their groups. Returns the remaining replicas.
     fn clear_left(&mut self, map: &ClusterMap, recovered: Vec<Recovered>) -> anyhow::Result<Vec<Recovered>> {
         let (left, stays): (Vec<_>, Vec<_>) = recovered.into_iter().partition(|r| has_left(map, r));
         for r in &left {
             tracing::info!(group = r.group, replica = r.identity.replica, "the replica has left its group");
             self.log.borrow_mut().stage_remove_group(r.group)?;
         }
+        // The removals must be durable before the snapshots are deleted, or a crash would leave a log without its
+        // snapshot.
         self.write_durably()?;
         let snapshots: Vec<u16> = self.snapshots.files().current().map(|(group, _)| group).collect();
         for id in snapshots {
             let is_founder = map.group(GroupId(id)).is_some_and(|group| {
                 group.replica_on(&self.options.node).is_some_and(|r| group.founders().contains(&r))
             });
-            // A crash came between the removal of the log and that of the snapshot; if not, the log is lost.
+            // A snapshot without a log is left over from a crash between the two removals. Keep it if it is a
+            // founder's, or if the whole log is lost.
             if !stays.iter().any(|r| r.group == id) && !is_founder && !self.lifecycle.is_log_lost() {
                 self.snapshots.files_mut().remove(id)?;
             }
@@ -121,7 +126,7 @@ impl<D: Disk> WorkerCore<D> {
         Ok(stays)
     }
 
-    /// Starts the replica of a group that is to run on this worker, if there is one.
+    /// Starts or quarantines this worker's replica of a group, if it should have one.
     pub(super) fn start_seated(
         &mut self,
         map: &ClusterMap,
@@ -131,11 +136,11 @@ impl<D: Disk> WorkerCore<D> {
         if worker_of(id, self.shared.workers) != self.options.worker {
             return Ok(());
         }
-        // The log says which replica is here: one that leaves still runs until the map forgets it.
+        // The log decides which replica is here, because a leaving replica keeps running until the map drops it.
         let replica = match recovered {
             Some(r) if r.identity != Identity::default() => match classify_replica(map, id, &r.identity) {
                 ReplicaState::Seated => Some(r.identity.replica),
-                // What was read of the log is durable.
+                // What was read from the log is durable, so these quarantines wait for no write (`Some(0)`).
                 ReplicaState::Quarantined => {
                     self.keep_quarantined(r, Some(0));
                     return Ok(());
@@ -150,19 +155,21 @@ impl<D: Disk> WorkerCore<D> {
             _ => map.group(id).and_then(|group| group.replica_on(&self.options.node)),
         };
         let Some(replica) = replica else { return Ok(()) };
+        // `spec` is `Some` only if the map seats a replica of which the log has no record.
         let spec = map.group(id).filter(|_| recovered.is_none() && !self.lifecycle.is_log_lost());
         let begins_empty = |spec: &MapGroup| {
             spec.founders() == [replica]
                 && spec.recovery.as_ref().is_some_and(|r| r.is_awaited && r.from.is_none())
         };
         if spec.is_some_and(begins_empty) {
-            // All that the group had is given up.
+            // The group restarts empty: all of its data has been given up.
             self.stage_next_incarnation(map, id, None)?;
             self.write_durably()?;
             let founder = self.log.borrow().group(id.0);
             return self.start_group(map, id, replica, founder.as_ref());
         }
-        // Its log went when a newer map than the one that was kept gave its seat to another.
+        // A founder without a log has run before. Its log was removed when a map newer than the stored one gave its
+        // seat away.
         if spec.is_some_and(|spec| self.options.has_run && spec.founders().contains(&replica)) {
             tracing::warn!(
                 group = %id, replica,
@@ -170,8 +177,8 @@ impl<D: Disk> WorkerCore<D> {
             );
             return Ok(());
         }
-        // Or it is a later one, whose log went so, or never became durable: what it promised is forgotten, so it stands aside
-        // for a new one.
+        // A later replica's log was removed in the same way, or never became durable. Either way it has forgotten its
+        // votes, so it is quarantined until a new replica replaces it.
         if spec.is_some() && self.lifecycle.is_starting() && self.options.has_run && id != GroupId::META {
             let identity = Identity {
                 replica,
@@ -185,13 +192,14 @@ impl<D: Disk> WorkerCore<D> {
         self.start_group(map, id, replica, recovered)
     }
 
-    /// Writes what is staged and waits until it is durable.
+    /// Writes the staged records and blocks until they are durable.
     fn write_durably(&mut self) -> anyhow::Result<()> {
         self.log.borrow_mut().write()?;
         let job = self.log.borrow_mut().sync_job();
         job.map_or(Ok(()), |job| job.run().map_err(anyhow::Error::from))
     }
 
+    /// Starts a replica from its snapshot and log, or with empty state if it is new.
     fn start_group(
         &mut self,
         map: &ClusterMap,
@@ -223,8 +231,10 @@ impl<D: Disk> WorkerCore<D> {
         if let Some(reader) = self.snapshots.files().open(id.0)? {
             let header = reader.header().clone();
             machine = Restore::of(&machine).run(reader)?;
-            // A crash between the snapshot and the log's mark leaves a snapshot that is ahead of the mark.
+            // A crash after writing a snapshot, but before recording it in the log, leaves it ahead of the log's
+            // snapshot point.
             if header.index > mark.index {
+                // Keep the entries after the snapshot only if the log agrees with it at its index (Raft §7).
                 let keep_log = log.term(id.0, header.index) == Some(header.term);
                 mark = SnapshotPoint { index: header.index, term: header.term, conf: header.conf };
                 log.stage_mark(id.0, &mark, keep_log)?;
@@ -277,7 +287,7 @@ impl<D: Disk> WorkerCore<D> {
         };
         let reader = Rc::new(LogReader(Rc::clone(&self.log)));
         let mut group = Group::new(start, reader).map_err(|e| anyhow::anyhow!("group {id}: {e}"))?;
-        // Of a group that starts anew nobody else can be the first leader.
+        // The sole founder of a restarted group campaigns at once, since nobody else can be its first leader.
         let is_first = group.raft().is_singleton() && last_index == mark_index && spec.recovery.is_some();
         if group.awaits_first_leader() || is_first {
             group.campaign();
@@ -298,6 +308,7 @@ pub(super) fn new_machine(map: &ClusterMap, id: GroupId) -> Machine {
     }
 }
 
+/// The log index of a group's current snapshot, or 0 if it has none.
 pub(super) fn machine_index<D: Disk>(snapshots: &SnapshotFiles<D>, group: u16) -> u64 {
     snapshots.current().find(|(id, _)| *id == group).map_or(0, |(_, index)| index)
 }
@@ -306,7 +317,7 @@ fn has_log<D: Disk>(disk: &D) -> anyhow::Result<bool> {
     Ok(disk.list()?.iter().any(|name| crate::log::names::is_segment(name)))
 }
 
-/// What a map says of a group to its replica `replica`.
+/// The seats of a group in the cluster map, as seen by its replica `replica`.
 pub(super) fn seats_of(map: &ClusterMap, id: GroupId, spec: &MapGroup, replica: u64) -> Seats {
     let wanted: Vec<u64> = spec.seats.iter().map(|s| s.replica).collect();
     let preferred = spec.replica_on(spec.wanted_leader()).unwrap_or(0);
@@ -326,8 +337,10 @@ pub(super) fn seats_of(map: &ClusterMap, id: GroupId, spec: &MapGroup, replica: 
     }
 }
 
-/// The order in which a group's voters campaign: the preferred leader first, the others in an order that differs from
-/// group to group, so that a dead node's leaderships spread over all others; those on drained nodes last.
+/// A replica's position in the order in which a group's voters campaign.
+///
+/// The preferred leader comes first, and replicas on drained nodes last. The order of the others differs from group to
+/// group, so that a dead node's leaderships spread over all remaining nodes.
 fn campaign_rank(group: GroupId, voters: &[u64], preferred: u64, drained: &[u64], replica: u64) -> usize {
     let mut order = voters.to_vec();
     order.sort_by_key(|&v| {
@@ -336,6 +349,6 @@ fn campaign_rank(group: GroupId, voters: &[u64], preferred: u64, drained: &[u64]
         key[2..].copy_from_slice(&v.to_le_bytes());
         (v != preferred, drained.contains(&v), twox_hash::XxHash3_64::oneshot(&key))
     });
-    // One that leaves comes last.
+    // A leaving replica is not among the voters, and comes last.
     order.iter().position(|&v| v == replica).unwrap_or(order.len())
 }

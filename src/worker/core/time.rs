@@ -1,18 +1,17 @@
-//! How time passes for a worker: in ticks, counted by the clock, one by one while anything goes on and several at once while
-//! it rests.
+//! Converts the clock into ticks: one at a time while the worker is active, and several at once while it is idle.
 //!
-//! A wake costs a machine tens of microseconds, whatever is done then. So a worker that rests wakes for every
-//! [`IDLE_TICKS`]th tick only, when it also sends its heartbeats, and its answers to the heartbeats of others, which wait for
-//! that. Whoever counts on either counts at least [`ELECTION_TICKS_MIN`] ticks, and hears of it twice as often. Workers that
-//! rest wake at the same time, if their clocks agree: no wake is spent on what arrives a little later.
+//! Every wake-up costs tens of microseconds, whatever it does. So an idle worker wakes only every [`IDLE_TICKS`] ticks.
+//! It then sends its own heartbeats, and its answers to other leaders' heartbeats, which it holds back until then. A
+//! peer that relies on either waits at least [`ELECTION_TICKS_MIN`] ticks, more than twice that interval. Idle workers
+//! whose wall clocks agree wake at the same moment, so their messages cause no extra wake-ups.
 //!
 //! # Invariants
-//! - Between two moments no more ticks are counted than have passed, and one: ticks that are due are counted **before** a
-//!   message is taken ([`WorkerCore::peer_frame`] does so), so a voter that has just heard its leader keeps to it for as long
-//!   as the lease counts on ([`crate::shard::lease`]).
-//! - Ticks never burst: after a stall no more are counted than were to be slept through.
-//! - A worker rests only while all of its replicas are [calm](Group::is_quiescent): a follower that misses its leader counts every
-//!   tick, so elections are as prompt as ever.
+//! - Between any two moments, at most one tick more is counted than has elapsed. Due ticks are counted **before** a
+//!   message is handled (see [`WorkerCore::peer_frame`]), so a voter that has just heard from its leader supports it
+//!   for as long as the lease assumes ([`crate::shard::lease`]).
+//! - Ticks never burst: after a stall, no more are counted than the worker meant to sleep through.
+//! - A worker is idle only while all its replicas are [quiescent](Group::is_quiescent). A follower that misses its
+//!   leader counts every tick, so idling does not delay elections.
 
 use super::WorkerCore;
 use crate::clock::Now;
@@ -20,39 +19,39 @@ use crate::log::Disk;
 use crate::shard::Group;
 use crate::shard::raft::{ELECTION_TICKS_MIN, HEARTBEAT_TICKS, TICK_MS};
 
-/// Ticks between two heartbeats, and two wakes, of a worker that rests (100 ms).
+/// Ticks between two wake-ups, and so two heartbeats, of an idle worker (100 ms).
 const IDLE_TICKS: u64 = 2 * HEARTBEAT_TICKS as u64;
 const _: () = assert!(2 * IDLE_TICKS < ELECTION_TICKS_MIN as u64, "an answer that is held comes in time");
-/// Ticks without anything after which a worker rests (200 ms).
+/// Ticks without activity after which a worker becomes idle (200 ms).
 const ACTIVE_TICKS: u64 = 200 / TICK_MS;
-/// Ticks before its rest from which on it is looked at whether a worker may.
+/// For this many ticks before it would become idle, a worker checks for ongoing work.
 const NOTICE_TICKS: u64 = 5;
 const TICK_US: u64 = TICK_MS * 1000;
 const IDLE_MS: u64 = IDLE_TICKS * TICK_MS;
 
-/// Ticks between two looks whether its rest is in step with that of the other nodes (1 s).
+/// Ticks between two alignments of an idle worker's wake-ups with the wall clock (1 s).
 const ALIGN_TICKS: u64 = 10 * IDLE_TICKS;
 
-/// What has been counted.
+/// The state of a worker's tick counting.
 #[derive(Debug, Default)]
 pub(super) struct Time {
-    /// Time up to which ticks are counted, µs; 0: none was.
+    /// Time up to which ticks have been counted, µs; 0 before the first tick.
     ticked_us: u64,
-    /// How many may have passed unseen when the next are counted: until then the worker meant to sleep.
+    /// Ticks that the worker meant to sleep through, which is the most that it may count at once.
     promised: u64,
-    /// Tick from which on the worker rests.
+    /// Tick at which the worker becomes idle.
     idle_at: u64,
-    /// Tick from which on it is looked whether it rests in step.
+    /// Tick from which the wake-ups are aligned again.
     align_at: u64,
-    /// Whether heartbeats have fallen due since messages were sent last.
+    /// Whether heartbeats have become due since messages were last sent.
     is_beat: bool,
-    /// What went wrong in a tick, for the next turn.
+    /// An error from a tick, which the next turn returns.
     failure: Option<anyhow::Error>,
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Counts the ticks that have passed; returns whether there were any. To be called at [`WorkerCore::next_tick_us`] and
-    /// before what peers have sent is taken. What goes wrong is what the next turn ends with.
+    /// Counts the ticks that have elapsed, and returns whether there were any. Call it at [`WorkerCore::next_tick_us`],
+    /// and before handling messages from peers. An error in a tick is returned by the next turn.
     pub fn pass_time(&mut self, now: Now) -> bool {
         if self.time.ticked_us == 0 {
             self.time.ticked_us = now.boot_us.saturating_sub(TICK_US);
@@ -66,6 +65,8 @@ impl<D: Disk> WorkerCore<D> {
             self.ticks % IDLE_TICKS + ticks <= IDLE_TICKS,
             "what is done at its multiples is not passed over"
         );
+        // After a stall, drop the missed ticks. Catching up would fire election timeouts before the waiting messages
+        // are read.
         let is_late = ticks < passed;
         self.time.ticked_us = if is_late { now.boot_us } else { self.time.ticked_us + ticks * TICK_US };
         if let Err(error) = self.tick(ticks, now) {
@@ -77,13 +78,14 @@ impl<D: Disk> WorkerCore<D> {
         true
     }
 
-    /// Has a worker that rests wake at the multiples of its wait on the wall's clock. So do all whose clocks agree, and what
-    /// they send each other finds them awake. Ticks may come later for it, never earlier.
+    /// Aligns an idle worker's wake-ups with multiples of the idle interval on the wall clock. Workers whose clocks
+    /// agree then wake together, and their messages find each other awake. This may delay ticks, but never advances
+    /// them.
     fn align_idle_wakes(&mut self, now: Now) {
         if !self.is_idle() || !self.ticks.is_multiple_of(IDLE_TICKS) || self.ticks < self.time.align_at {
             return;
         }
-        // At most once in so long, however the clock jumps.
+        // Limit how often this happens, however the wall clock jumps.
         self.time.align_at = self.ticks + ALIGN_TICKS;
         let mut next_us = now.boot_us + (IDLE_MS - now.wall_ms % IDLE_MS) * 1000;
         let mut ticks = (next_us - self.time.ticked_us) / TICK_US;
@@ -94,20 +96,22 @@ impl<D: Disk> WorkerCore<D> {
         let counted_us = next_us - ticks * TICK_US;
         debug_assert!(self.time.ticked_us <= counted_us, "a voter's ticks never come earlier");
         self.time.ticked_us = counted_us;
+        // Skip the worker's own count forward so that the wake-up falls on a multiple of `IDLE_TICKS`. Replicas do not
+        // see these ticks.
         self.ticks += IDLE_TICKS - ticks;
     }
 
-    /// When the next ticks are to be counted, µs of the clock that counts the time since boot.
+    /// When the next ticks are due, µs since boot.
     pub fn next_tick_us(&self) -> u64 {
         self.time.ticked_us + self.stride() * TICK_US
     }
 
-    /// What went wrong in a tick.
+    /// Takes the error of a failed tick, if there was one.
     pub(super) fn take_failure(&mut self) -> Option<anyhow::Error> {
         self.time.failure.take()
     }
 
-    /// Ticks until the next wake: of one that rests, until its next heartbeats.
+    /// Ticks until the next wake-up: 1, or for an idle worker the ticks until its next heartbeats.
     fn stride(&self) -> u64 {
         if self.is_idle() { IDLE_TICKS - self.ticks % IDLE_TICKS } else { 1 }
     }
@@ -116,12 +120,12 @@ impl<D: Disk> WorkerCore<D> {
         self.time.idle_at <= self.ticks
     }
 
-    /// Something goes on.
+    /// Keeps the worker out of idle mode for the next 200 ms.
     pub(super) fn mark_active(&mut self) {
         self.time.idle_at = self.ticks + ACTIVE_TICKS;
     }
 
-    /// Looks whether something goes on that nobody has said, if the worker would rest soon.
+    /// If the worker is about to become idle, checks for ongoing work that does not call [`Self::mark_active`] itself.
     fn check_activity(&mut self) {
         if self.ticks + NOTICE_TICKS < self.time.idle_at {
             return;
@@ -144,7 +148,8 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Whether leaders are to send heartbeats in this tick: all at once, so that they share their messages.
+    /// Whether leaders send heartbeats in this tick. All groups do so together, so that they share one write to each
+    /// peer.
     pub(super) fn is_beat(&mut self) -> bool {
         let every = if self.is_idle() { IDLE_TICKS } else { HEARTBEAT_TICKS as u64 };
         let is_beat = self.ticks.is_multiple_of(every);
@@ -152,7 +157,7 @@ impl<D: Disk> WorkerCore<D> {
         is_beat
     }
 
-    /// Whether what can wait for the next heartbeats is to wait for them.
+    /// Whether answers to heartbeats are held back until this worker's own next heartbeats.
     pub(super) fn holds_answers(&mut self) -> bool {
         let was_beat = std::mem::take(&mut self.time.is_beat);
         self.is_idle() && !was_beat

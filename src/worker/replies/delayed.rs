@@ -1,6 +1,7 @@
-//! The reads of one link whose replies leave late: they are parked, take long, or have a reply in parts.
+//! Keeps the read replies of one connection in order when one of them is late.
 //!
-//! Later reads of the same connection and group wait for them, so that the replies of those reads leave in their order.
+//! A read is late if it is parked, runs long, or has a reply that is sent in parts. Later reads of the same connection
+//! and group wait for it.
 
 use ringfort_wire::GroupId;
 use ringfort_wire::request::{CONNECTION_SHIFT, connection_of};
@@ -9,9 +10,9 @@ use std::collections::BTreeMap;
 /// The reads of one link that are parked, take long or have a large reply. Each stays here until its reply has left.
 #[derive(Debug, Default)]
 pub(super) struct DelayedReads {
-    /// By the id of the request, so the reads of one connection stand together.
+    /// The group of each delayed read, by request id. The ids of one connection are adjacent.
     groups: BTreeMap<u64, GroupId>,
-    /// Groups of the reads that were removed, until the worker has looked at them.
+    /// Groups of the reads that were removed, until the worker has checked them for waiting reads.
     released: Vec<GroupId>,
 }
 
@@ -20,7 +21,7 @@ impl DelayedReads {
         self.groups.insert(id, group);
     }
 
-    /// The reply to request `id` has left, or nothing can pass it any more.
+    /// Removes request `id`, because its reply has been sent or can no longer be overtaken.
     #[inline]
     pub(super) fn release(&mut self, id: u64) {
         if !self.groups.is_empty() {

@@ -1,7 +1,8 @@
-//! [Reads of many partitions](ringfort_wire::many) in one request of a proxy.
+//! Serves bundles: proxy requests that carry [reads of many partitions](ringfort_wire::many).
 //!
-//! A part is executed when a read that came in its place would be: with its batch, or else when the turn has applied what is
-//! committed. So neither overtakes the other. Every request is answered by the next turn.
+//! A part is executed at the same point as a single read that arrived in its place: with the read batch, or else after
+//! the turn has applied what is committed. So neither kind overtakes the other. Every request is answered by the next
+//! turn; a part that cannot be served by then is declined, and the proxy resends it alone.
 
 use super::{WorkerCore, level_of};
 use crate::clock::Now;
@@ -18,22 +19,22 @@ use ringfort_wire::{FEATURE_LEVEL, GroupId};
 use smallvec::SmallVec;
 use std::ops::Range;
 
-/// Bytes of the parts of one turn, with their commands and replies, from which on others are declined.
+/// Most bytes that the parts of one turn may hold, including commands and replies. Further ones are declined.
 const BYTES_MAX: usize = 16 << 20;
-/// Room in each buffer that is kept from turn to turn, bytes.
+/// Capacity that each buffer keeps between turns, bytes.
 const KEPT_BYTES: usize = 256 << 10;
-/// Parts for which the processor fetches at once.
+/// Parts that are prefetched together.
 const FETCH_PARTS: usize = 32;
-/// None of these takes long.
+/// The commands allowed in a bundle. None of them runs long.
 const COMMANDS: [u16; 3] = [Command::MGet as u16, Command::Exists as u16, Command::Touch as u16];
 
-/// The requests since the last turn.
+/// The bundles that have arrived since the last turn.
 #[derive(Debug, Default)]
 pub(super) struct ManyReads {
-    /// Link, id and parts of each.
+    /// For each request: its link, its id, and its range in `parts`.
     requests: Vec<(u64, u64, Range<usize>)>,
     parts: Vec<Part>,
-    /// So many of them were tried.
+    /// Number of leading `parts` that have been tried at least once.
     tried_len: usize,
     bodies: Vec<u8>,
     replies: Vec<u8>,
@@ -45,7 +46,7 @@ struct Part {
     group: u16,
     body: Range<usize>,
     reply: Range<usize>,
-    /// `Uncovered` until it is tried.
+    /// The part's outcome; `Uncovered` until it is tried.
     read: PartRead,
 }
 
@@ -71,7 +72,7 @@ impl ManyReads {
 }
 
 impl<D: Disk> WorkerCore<D> {
-    /// Takes a request that has its credit.
+    /// Queues a bundle. The caller has already charged it to the link's credit.
     pub(in crate::worker::core) fn queue_many(&mut self, link: u64, request: &ReadMany<'_>) {
         let (many, origin) = (&mut self.batch.many, Origin::Link { link, id: request.id });
         if BYTES_MAX < many.bytes() + request.parts.len() {
@@ -80,6 +81,8 @@ impl<D: Disk> WorkerCore<D> {
         let level = self.view.map().map_or(0, |map| map.feature_level);
         let first = many.parts.len();
         for (partition, body) in many::parts(request.parts) {
+            // Decline a part with another command or an invalid partition. The group of a declined part is only a
+            // placeholder.
             let is_known = CommandBody::decode(body).is_ok_and(|body| COMMANDS.contains(&body.command))
                 && (FEATURE_LEVEL <= level || level_of(body) <= level);
             let (group, read) = match is_known && usize::from(partition.0) < PARTS_MAX {
@@ -93,7 +96,7 @@ impl<D: Disk> WorkerCore<D> {
         many.requests.push((link, request.id, first..many.parts.len()));
     }
 
-    /// Executes the parts that came since the last call.
+    /// Executes the parts that have arrived since the last call.
     pub(super) fn execute_many(&mut self, now: Now) {
         while self.batch.many.tried_len < self.batch.many.parts.len() {
             let next = self.batch.many.tried_len
@@ -104,12 +107,12 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Executes the parts that no lease covered before the turn's rounds.
+    /// Retries the parts that no lease covered before the turn's rounds.
     pub(in crate::worker::core) fn execute_uncovered(&mut self, now: Now) {
         self.execute_parts(0..self.batch.many.tried_len, now);
     }
 
-    /// Has the processor fetch what the first key of each part leads to.
+    /// Prefetches the record of each part's first key.
     fn fetch_parts(&self, parts: Range<usize>) {
         let find = |part: &Part| {
             let store = self.groups.get(part.group)?.store()?;
@@ -129,7 +132,7 @@ impl<D: Disk> WorkerCore<D> {
             if self.batch.many.parts[at].read != PartRead::Uncovered {
                 continue;
             }
-            // A large reply leaves in parts of its own.
+            // A part with a large reply is declined, because large replies must be sent in pieces.
             let most =
                 BYTES_MAX.saturating_sub(self.batch.many.bytes()).min(self.options.limits.large_reply_bytes);
             let ManyReads { parts, bodies, replies, .. } = &mut self.batch.many;
@@ -146,18 +149,21 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Answers all requests, with the parts whose leases still cover `after`. Other reads are answered after them.
+    /// Answers every bundle, with the replies of the parts whose lease still holds at `after`. Must run before other
+    /// reads are answered.
     pub(super) fn finish_many(&mut self, after: Now) {
         if self.batch.many.is_empty() {
             return;
         }
-        // The commands are not needed any more.
+        // The commands are no longer needed, so their buffer is reused for the answers.
         let ManyReads { requests, parts, bodies: answers, replies, .. } = &mut self.batch.many;
         for (link, id, range) in requests.drain(..) {
             let Some(state) = self.ports.links.get_mut(link) else { continue };
             answers.clear();
             for part in &parts[range] {
                 let mut answer = None;
+                // Check the lease again: it may have ended while the part was executed. A part without an answer is
+                // declined.
                 if let PartRead::Executed { term, applied_index } = part.read
                     && self.groups.get_mut(part.group).is_some_and(|group| group.finish_part(term, after))
                 {
