@@ -1,4 +1,4 @@
-//! Workers of several nodes on one thread; messages and the ends of disk jobs are passed on by hand.
+//! Runs the workers of several nodes on one thread. The tests deliver messages and finish disk jobs by hand.
 
 mod bounds;
 mod clients;
@@ -48,7 +48,7 @@ pub(super) fn start(n: u64, map: &ClusterMap, disk: &MemDisk, has_run: bool) -> 
     core
 }
 
-/// Passes on what one node has for another one.
+/// Delivers the frames that `from` has for `to`, and drops those for other nodes.
 fn deliver(from: &mut WorkerCore<MemDisk>, to: &mut WorkerCore<MemDisk>) {
     from.send_raft_output(|node, _, bytes| {
         let mut rest = bytes;
@@ -71,7 +71,7 @@ fn finish(core: &mut WorkerCore<MemDisk>, jobs: Vec<Job<MemDisk>>) {
 fn an_answer_that_waits_for_a_sync_is_sent_though_nothing_is_written_after_it() {
     let map = ClusterMap { fsync: true, ..sample_map() };
     let [mut n1, mut n2] = [1, 2].map(|n| start(n, &map, &MemDisk::new(), false));
-    // The votes of n2 wait for its disk; n1 asks again.
+    // Hold back the syncs of n2, so that its votes wait and n1 asks again.
     let mut held = Vec::new();
     let mut has_more = false;
     while !has_more {
@@ -94,7 +94,7 @@ fn an_answer_that_waits_for_a_sync_is_sent_though_nothing_is_written_after_it() 
     assert!(n2.log_writer.pending_groups().is_empty(), "{:?}", n2.log_writer);
 }
 
-/// A clock that stands at this time.
+/// A clock that always shows the given time.
 struct At(Now);
 
 impl Clock for At {
@@ -137,28 +137,28 @@ fn leaving_idle_mode_loses_no_ticks() {
     assert!(n1.next_tick_us() <= woken_us + 10_000, "and now each by itself");
 }
 
-/// Three nodes that hear each other without delay; each wakes when it must or when it is sent something.
+/// Three nodes with instant links. Each wakes at its next tick, or when it receives a message.
 struct Cluster {
     nodes: Vec<WorkerCore<MemDisk>>,
     now_us: u64,
-    /// What the wall's clock shows beyond the time since boot.
+    /// How far the wall clock is ahead of the time since boot.
     wall_ahead_ms: u64,
-    /// How often each was woken.
+    /// How often each node has been woken.
     wakes: [u64; 3],
-    /// A node whose disk stalls, and what waits for it.
+    /// A node whose disk is stalled, and the jobs that wait for it.
     stalled: Option<(usize, Vec<Job<MemDisk>>)>,
-    /// Most turns of a node at a time. With 1, long work takes time.
+    /// Most turns that a node runs per wake-up. With 1, long work takes simulated time.
     turns_max: usize,
 }
 
 impl Cluster {
-    /// Nodes that were just started.
+    /// Creates three nodes that have just started.
     fn new(map: &ClusterMap, now_us: u64) -> Self {
         let nodes = (1..=3).map(|n| start(n, map, &MemDisk::new(), false)).collect();
         Self { nodes, now_us, wall_ahead_ms: 0, wakes: [0; 3], stalled: None, turns_max: usize::MAX }
     }
 
-    /// Lets time pass. `is_off`: a node that is gone.
+    /// Advances time by `us`. Nodes for which `is_off` holds neither run nor receive messages.
     fn run(&mut self, us: u64, is_off: impl Fn(usize) -> bool) {
         let until_us = self.now_us + us;
         while self.now_us < until_us {
@@ -204,7 +204,7 @@ impl Cluster {
         }
     }
 
-    /// The terms of all groups that are led by one node of these, in the order of the groups.
+    /// The terms of all groups that one of `nodes` leads, in order of group id.
     fn led_terms(&self, nodes: &[usize]) -> Vec<u64> {
         let groups = || nodes.iter().flat_map(|n| self.nodes[*n].groups());
         let mut terms: Vec<_> =
@@ -224,7 +224,7 @@ fn idle_nodes_wake_rarely_keep_their_leaders_and_detect_one_that_is_gone() {
     cluster.wakes = [0; 3];
     cluster.run(10_000_000, |_| false);
     assert_eq!(cluster.led_terms(&[0, 1, 2]), terms, "nobody campaigned");
-    // Ten wakes a second of its own, and those for what the two others send.
+    // Each node wakes ten times a second by itself, and also for the messages of the other two.
     assert!(cluster.wakes.iter().all(|wakes| (100..450).contains(wakes)), "{:?}", cluster.wakes);
     let led = cluster.led_terms(&[1, 2]).len();
     assert!(led < terms.len(), "the first node leads some");
@@ -272,7 +272,7 @@ fn a_leader_whose_disk_stalls_has_others_lead_and_leads_again_when_it_is_quick()
     cluster.stalled = Some((0, Vec::new()));
     cluster.run(2_000_000, |_| false);
     assert_eq!(cluster.led_terms(&[0]).len(), own, "nothing waits for the disk");
-    // One that changes nothing: there is no such key.
+    // Submit a write that changes nothing: the key does not exist.
     let led = cluster.nodes[0].groups().find(|group| group.raft().is_leader()).unwrap().id();
     let body = [&[0; 8][..], b"k"].concat();
     let write = Submission {

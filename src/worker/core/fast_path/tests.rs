@@ -8,7 +8,7 @@ use ringfort_ring::slot_of;
 use ringfort_session::clients::Address;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, frame};
 
-/// A clock that stands at so many µs.
+/// A clock that always shows the given time, in µs.
 struct At(u64);
 
 impl Clock for At {
@@ -17,7 +17,7 @@ impl Clock for At {
     }
 }
 
-/// Three nodes, the first of which leads the key `k` under a lease, and has a client.
+/// Three nodes. The first has a client, and leads the key `k` under a lease.
 struct Trio {
     nodes: [WorkerCore<MemDisk>; 3],
     client: u64,
@@ -75,7 +75,7 @@ impl Trio {
     }
 }
 
-/// Commands that are parted by `;`, as client libraries send them.
+/// Encodes `;`-separated commands as client libraries send them.
 fn encoded(commands: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     commands
@@ -95,7 +95,7 @@ fn reads_on_the_fast_path_are_answered_in_place() {
 #[test]
 fn the_lease_is_checked_against_a_time_after_the_read_arrived() {
     let mut trio = Trio::new();
-    // The thread has slept between its look at the clock and its look at the socket.
+    // Simulate a thread that was suspended between reading the clock and reading the socket.
     trio.send(&encoded("GET k"));
     trio.clock.0 += 1_000_000;
     trio.nodes[0].turn(&trio.clock).unwrap();

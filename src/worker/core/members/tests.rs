@@ -9,7 +9,7 @@ use ringfort_ring::NodeId;
 use ringfort_wire::map::{MapNode, MapSeat};
 use std::sync::Arc;
 
-/// The group whose seats change; its members are first on n2 and n3 only.
+/// The group whose seats change. Its first members are only on n2 and n3.
 const GROUP: GroupId = GroupId(5);
 
 fn n1() -> NodeId {
@@ -22,7 +22,7 @@ fn without_n1() -> ClusterMap {
     map
 }
 
-/// The same map later, with a new replica of the group on n1 or without any there.
+/// The next epoch of `map`, in which the group has `replica` on n1, or no replica there.
 fn later(map: &ClusterMap, replica: Option<u64>) -> ClusterMap {
     let mut map = ClusterMap { epoch: map.epoch + 1, ..map.clone() };
     let others = map.groups[4].seats.iter().filter(|s| s.node != n1()).cloned();
@@ -37,13 +37,13 @@ fn start(map: &ClusterMap, disk: &MemDisk, has_run: bool) -> WorkerCore<MemDisk>
     crate::worker::core::tests::start(1, map, disk, has_run)
 }
 
-/// Lets the worker follow a map that its node keeps, and its log thread do all it has to.
+/// Gives the worker a map that is durable in its data folder, and runs the turns and jobs that follow.
 fn follow(core: &mut WorkerCore<MemDisk>, map: &ClusterMap) {
     core.shared.set_kept(map.epoch);
     follow_unkept(core, map);
 }
 
-/// The same with a map that is not kept yet.
+/// Gives the worker a map that is not durable yet, and runs the turns and jobs that follow.
 fn follow_unkept(core: &mut WorkerCore<MemDisk>, map: &ClusterMap) {
     core.shared.set_map(map);
     for _ in 0..3 {
@@ -74,7 +74,7 @@ fn a_replica_begins_leaves_and_ends_as_the_map_says_and_after_restarts() {
     assert!(!members.contains(fresh) && members.voters.len() == 2, "the group began without it: {members:?}");
     assert!(!core.group(GROUP).unwrap().raft().is_leader());
 
-    // Restarts with the map that seats it, and with an older one, which cannot judge it.
+    // Restart with the map that seats the replica, and then with an older one that does not know it.
     drop(core);
     assert_eq!(replica(&start(&seated, &disk, true)), Some(fresh));
     let mut core = start(&first, &disk, true);
@@ -82,7 +82,7 @@ fn a_replica_begins_leaves_and_ends_as_the_map_says_and_after_restarts() {
     follow(&mut core, &seated);
     assert_eq!(replica(&core), Some(fresh), "the same one, with its log");
 
-    // It runs while it leaves, and ends when the map forgets it.
+    // The replica runs while it is leaving, and ends when the map drops it.
     let leaving = later(&seated, None);
     follow(&mut core, &leaving);
     assert_eq!(replica(&core), Some(fresh));
@@ -95,7 +95,7 @@ fn a_replica_begins_leaves_and_ends_as_the_map_says_and_after_restarts() {
     assert!(other.log.borrow().group(GROUP.0).is_none(), "its log is gone");
     drop(other);
 
-    // A new seat is another replica.
+    // A new seat on the same node gets a new replica id.
     let again = later(&gone, Some(gone.next_replica));
     let mut core = start(&gone, &disk, true);
     follow(&mut core, &again);
@@ -192,7 +192,7 @@ fn is_quarantined(core: &WorkerCore<MemDisk>) -> bool {
     core.group(GROUP).is_none() && core.quarantine.contains(GROUP.0)
 }
 
-/// Entries of the group that leave a session behind.
+/// Writes two log entries for the group, each of which opens a session.
 fn write_entries(core: &WorkerCore<MemDisk>) {
     let mut builder = ringfort_wire::entry::EntryBuilder::default();
     let open = ringfort_wire::entry::Op {
@@ -213,7 +213,7 @@ fn write_entries(core: &WorkerCore<MemDisk>) {
     log.sync_job().unwrap().run().unwrap();
 }
 
-/// The map in which all replicas of the group have stood aside, that of n1 with the longest log.
+/// The map after all replicas of the group were quarantined, with the longest log on n1.
 fn next_incarnation(map: &ClusterMap) -> ClusterMap {
     let mut map = map.clone();
     for seat in map.groups[4].seats.clone() {
@@ -320,7 +320,7 @@ fn the_log_of_a_replica_that_ended_stays_until_no_start_can_take_it_for_a_new_on
     core.log.borrow_mut().stage_hard_state(GROUP.0, &promise).unwrap();
     follow_unkept(&mut core, &without);
     assert_eq!(replica(&core), None);
-    // It starts with a map from before the replica, and a node that is behind tells it of the one that seats it.
+    // Restart with a map from before the replica existed. A lagging node then sends the map that seats it.
     let mut core = again(core, &first, &disk, false);
     follow_unkept(&mut core, &seated);
     let term = core.group(GROUP).expect("it goes on").raft().term();
@@ -341,7 +341,7 @@ fn a_group_restarts_with_all_that_the_recovery_source_holds_whenever_it_crashes(
         let mut core = again(core, &map, &disk, true);
         assert!(is_quarantined(&core));
         let next = next_incarnation(&map);
-        // Some of these end between two steps of the conversion, or with what was not synced lost.
+        // Depending on the seed, kill the node between two steps of the conversion, or lose its unsynced writes too.
         if seed > 0 {
             core.shared.set_map(&next);
             for _ in 0..1 + seed % 3 {

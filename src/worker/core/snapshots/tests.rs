@@ -11,9 +11,9 @@ use ringfort_wire::frame;
 use ringfort_wire::request::CommandBody;
 
 const GROUP: GroupId = GroupId(5);
-/// What is found in files.
+/// A value that tests can search for in files.
 const VALUE: &[u8] = b"a value to be found in files";
-/// Ticks within which whatever can happen has happened (5 s).
+/// Ticks to wait for a condition before a test fails (5 s).
 const TICKS_MAX: usize = 500;
 
 #[derive(Clone, Copy)]
@@ -25,7 +25,7 @@ impl Clock for At {
     }
 }
 
-/// Three nodes of one worker, with instant disks and links; one of them may be cut off.
+/// Three nodes with one worker each, and instant disks and links. One of them may be disconnected.
 struct Trio {
     map: ClusterMap,
     disks: Vec<MemDisk>,
@@ -33,7 +33,7 @@ struct Trio {
     cut: Option<usize>,
     /// Whether every snapshot is sent twice at once.
     is_doubled: bool,
-    /// How many of the next transfers are damaged on their way.
+    /// How many of the next transfers are corrupted in transit.
     damaged_transfers: usize,
     now: Now,
 }
@@ -58,7 +58,7 @@ impl Trio {
         (0..3).find(|n| leads(n) && self.group(*n).raft().is_own_term_applied())
     }
 
-    /// Lets one tick pass, and all that follows from it.
+    /// Advances time by one tick, and runs the turns that follow from it.
     fn tick(&mut self) {
         self.now.boot_us += TICK_MS * 1000;
         self.now.wall_ms += TICK_MS;
@@ -113,7 +113,7 @@ impl Trio {
             match send.reader.next_raw(50, &mut bytes) {
                 Ok(0) => break,
                 Ok(_) => {
-                    // In the middle of the state, some of which is taken in by then.
+                    // Corrupt the middle of the state, when part of it has been restored already.
                     if is_damaged && piece == 4 {
                         bytes[0] ^= 1;
                     }
@@ -150,7 +150,7 @@ impl Trio {
         panic!("{what}: not within {TICKS_MAX} ticks: {groups:#?}");
     }
 
-    /// Writes a few entries, which all that are not cut off apply.
+    /// Writes one entry per key, and waits until all connected nodes have applied them.
     fn write(&mut self, keys: std::ops::Range<u8>) {
         self.until("a leader", |trio| trio.leader().is_some());
         let leader = self.leader().expect("it was awaited");
@@ -175,7 +175,7 @@ impl Trio {
         self.until("the others have it", Self::is_equal);
     }
 
-    /// Whether all that are not cut off have applied the same.
+    /// Whether all connected nodes have applied the whole log and have the same state.
     fn is_equal(&self) -> bool {
         let applied = |n: usize| (self.group(n).raft().applied_index(), self.group(n).digest());
         let last = (0..3).map(|n| self.group(n).raft().last_index()).max();
@@ -189,7 +189,8 @@ impl Trio {
         self.cores[n] = start(&self.map, n, &self.disks[n], true);
     }
 
-    /// Flips a bit in the last file of a kind: where it last has these bytes, or in its middle.
+    /// Flips a bit in the last file whose name starts with `kind`: at the last occurrence of `bytes`, or in the middle
+    /// if that is `None`.
     fn damage(&self, n: usize, kind: &str, bytes: Option<&[u8]>) {
         use crate::log::{Disk as _, DiskFile as _};
         let disk = &self.disks[n];
@@ -216,7 +217,8 @@ fn start(map: &ClusterMap, n: usize, disk: &MemDisk, has_run: bool) -> WorkerCor
 
 #[test]
 fn a_follower_that_needs_an_entry_that_decayed_gets_a_snapshot() {
-    // Without a snapshot on disk; with one that the follower is beyond; and when it comes twice at once.
+    // Three cases: no snapshot on disk, a snapshot that the follower is already past, and a snapshot sent twice at
+    // once.
     for (has_snapshot, is_doubled) in [(false, false), (true, false), (true, true)] {
         let mut trio = Trio { is_doubled, ..Trio::new() };
         if has_snapshot {
@@ -228,7 +230,7 @@ fn a_follower_that_needs_an_entry_that_decayed_gets_a_snapshot() {
         let absent = (trio.leader().expect("it wrote") + 1) % 3;
         trio.cut = Some(absent);
         trio.write(10..14);
-        // From now on they have these entries on disk only.
+        // After a restart, the other two have these entries only on disk.
         let others: Vec<usize> = (0..3).filter(|n| *n != absent).collect();
         others.iter().for_each(|&n| trio.restart(n));
         trio.until("a new leader", |trio| trio.leader().is_some() && trio.is_equal());
@@ -264,7 +266,7 @@ fn a_snapshot_given_up_while_a_piece_is_written_ends_with_that_piece() {
 
 #[test]
 fn a_damaged_snapshot_is_not_sent_but_rebuilt() {
-    // Its first bytes, which its reader needs, and others that only pass by.
+    // Damage either the header, which is needed to open the file, or bytes that are only read while sending.
     for damaged in [Some(&b"RFSNAPSH"[..]), None] {
         let mut trio = Trio::new();
         let absent = (trio.leader().expect("it wrote") + 1) % 3;
@@ -287,7 +289,7 @@ fn a_damaged_snapshot_is_not_sent_but_rebuilt() {
 
 #[test]
 fn a_snapshot_that_is_damaged_on_its_way_is_refused_and_the_next_one_serves() {
-    // Read as it comes, or from its file when it is whole.
+    // Restore the snapshot either as it arrives, or from its file once it is complete.
     for restores_at_once in [4, 0] {
         let mut trio = Trio::new();
         trio.cores.iter_mut().for_each(|core| core.options.limits.restores_at_once = restores_at_once);

@@ -1,4 +1,4 @@
-//! The order of a connection's reads, and the bounds on what all partitions of a worker hold.
+//! Tests of the order of a connection's reads, and of the limits that all partitions of a worker share.
 
 use super::*;
 use ringfort_resp::{Command, Protocol};
@@ -9,7 +9,7 @@ use ringfort_wire::request::{CONNECTION_SHIFT, CommandBody, Reply, ReplyPart, Re
 use ringfort_wire::working::Working;
 use std::collections::BTreeMap;
 
-/// Longer than one part of a reply, and than a client's room.
+/// Larger than one part of a reply, and than the room in a client's output.
 const LARGE_BYTES: usize = 2 << 20;
 
 /// A proxy's link to the leader of the keys with the tag `k`.
@@ -17,7 +17,7 @@ struct Leader {
     cluster: Cluster,
     n: usize,
     link: u64,
-    /// The whole replies that have come on the link; of a large one only its length.
+    /// The complete replies received on the link, by request id. A large reply is recorded as "large".
     replies: Vec<(u64, String)>,
     received_bytes: usize,
     reports: Vec<Working>,
@@ -66,7 +66,7 @@ impl Leader {
         by_partition.into_iter().filter(|(p, _)| is_led(p)).map(|(_, key)| key).collect()
     }
 
-    /// Gives the node a request without a turn.
+    /// Sends the node a request without running a turn.
     fn send(&mut self, request: &Request<'_>) {
         let (mut frame, link, now) = (Vec::new(), self.link, self.now());
         request.encode(&mut frame);
@@ -290,7 +290,7 @@ fn scripts_in_many_partitions_share_one_bound_on_memory() {
     for key in &keys {
         leader.submit(1, key, RequestKind::Write, &encode(Command::Eval, &[script, "1", key]));
     }
-    // The others only take the entries, so that the leader's turns can be looked at one by one.
+    // A follower only appends the entries, so that the leader's turns can be checked one by one.
     let (n, now, mut most_bytes) = (leader.n, leader.now(), 0);
     let [node, follower] = leader.cluster.nodes.get_disjoint_mut([n, (n + 1) % 3]).unwrap();
     node.turn(&At(now)).unwrap();

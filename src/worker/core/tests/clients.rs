@@ -1,4 +1,4 @@
-//! What a client of a node's port sees of time, counts and restarts.
+//! Tests of expiry, counters and restarts, as a client of a node's port sees them.
 
 use super::*;
 use ringfort_ring::slot_of;
@@ -12,13 +12,13 @@ impl Cluster {
         cluster
     }
 
-    /// The node with the latest office in the partition of the keys with the tag `k`.
+    /// The leader with the highest term in the partition of the hash tag `k`.
     fn leader(&self) -> usize {
         let raft = |n: &usize| self.nodes[*n].group(group()).unwrap().raft();
         (0..3).filter(|n| raft(n).is_leader()).max_by_key(|n| raft(n).term()).unwrap()
     }
 
-    /// What node `n` has answered after 20 ms.
+    /// Sends `lines` to node `n` as a new client, and returns what it has answered after 20 ms.
     pub(super) fn call(&mut self, n: usize, lines: &str) -> String {
         let now = |of: &Self| Now { wall_ms: of.now_us / 1000 + of.wall_ahead_ms, ..at(of.now_us) };
         let place = self.nodes[n].shared.clients.accept(10).unwrap();

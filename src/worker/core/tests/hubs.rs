@@ -1,4 +1,4 @@
-//! What a leader tells the hubs that watch it.
+//! Tests of the events that a leader sends to its attached hubs.
 
 mod blocking;
 

@@ -1,4 +1,4 @@
-//! Reads of many partitions in one request.
+//! Tests of bundles: reads of many partitions in one request.
 
 use super::*;
 use ringfort_resp::{Command, Protocol};
@@ -53,7 +53,8 @@ impl Linked {
         self.cluster.run(5_000, |_| false);
     }
 
-    /// The answers in the first reply of a turn.
+    /// Sends `frames`, runs one turn with `clock`, and returns the parts' answers from the first reply. `None` is a
+    /// declined part.
     fn ask_by(&mut self, frames: &[u8], clock: &dyn Clock) -> Vec<Option<String>> {
         let (node, now) = (&mut self.cluster.nodes[self.leader], at(self.cluster.now_us));
         node.link_data(self.link, frames, now).unwrap();
@@ -114,7 +115,7 @@ fn each_part_is_answered_or_declined_before_the_reads_behind_it() {
 
 #[test]
 fn a_part_whose_lease_ends_before_the_check_is_declined() {
-    /// A second passes after each look.
+    /// A clock that advances by a second each time it is read.
     struct Stalling(Cell<u64>);
     impl Clock for Stalling {
         fn now(&self) -> Now {

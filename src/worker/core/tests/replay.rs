@@ -1,10 +1,10 @@
-//! Restarts with a slow entry in the log of the partition of the key `k`.
+//! Tests of restarts with a slow entry in the log of the partition of the key `k`.
 
 use super::clients::group;
 use super::*;
 use ringfort_ring::slot_of;
 
-/// Takes some thousand slices: several seconds at one turn per millisecond.
+/// A script that takes a few thousand slices, which is several seconds at one turn per millisecond.
 const SLOW_INCR: &str = "EVAL \"for i = 1, 1e7 do end return redis.call('incr', KEYS[1])\" 1 k";
 const LOADING: &str = "-LOADING Ringfort is starting: a partition replays its log\r\n";
 
@@ -23,7 +23,7 @@ impl Cluster {
         for line in [SLOW_INCR, "INCR k", "SET {k}last v"] {
             cluster.call_leader("k", line);
         }
-        // This log is the longer one, so it comes behind the slow entry.
+        // Make this log the longer one, so that it is replayed after the slow entry has started.
         for line in ["INCR other", &format!("SET {{other}}last {}", "v".repeat(1000))] {
             cluster.call_leader("other", line);
         }
@@ -83,13 +83,13 @@ fn a_replica_that_replays_redirects_votes_and_appends_but_does_not_lead() {
     let moved = format!("-MOVED {} {}\r\n", slot_of(b"k").0, sample_map().nodes[new].client);
     assert_eq!(cluster.call(old, "INCR k\r\nREADONLY\r\nGET k"), format!("{moved}+OK\r\n{moved}"));
     assert!(cluster.call(old, "DBSIZE").starts_with(':'));
-    // Not even a hand-over makes it lead.
+    // Not even a leadership transfer makes the replaying replica lead.
     let replica = cluster.slow_group(old).raft().replica();
     assert!(cluster.nodes[new].groups.get_mut(group().0).unwrap().transfer(Some(replica)));
     cluster.run(100_000, |_| false);
     assert_eq!(cluster.leader_of("k"), Some(new));
 
-    // The third node needs its vote to be elected, and its log to commit.
+    // The third node needs the replaying replica's vote to be elected, and its acknowledgements to commit.
     cluster.run(1_000_000, |n| n == new);
     let third = cluster.slow_group(3 - old - new).raft();
     assert!(third.is_leader() && third.is_own_term_applied());

@@ -1,4 +1,4 @@
-//! The offers that a leader makes for one list, and the pops of its own clients.
+//! Tests of a leader's offers for one list, and of the blocking pops of its own clients.
 
 use super::*;
 use ringfort_ring::slot_of;
@@ -17,7 +17,7 @@ impl HubLinks {
         led.unwrap()
     }
 
-    /// The lower its number, the longer it has waited.
+    /// Enters a wait entry for the led key. The lower its `id`, the longer it has waited.
     fn enter(&mut self, link: u64, id: u64) {
         let (key, partition, office) = self.led();
         let (waited_us, need, key) = ((10 - id) * 1_000_000, WaitKind::List, key.as_bytes());
@@ -38,7 +38,7 @@ impl HubLinks {
         );
     }
 
-    /// A new client of the first node sends a command.
+    /// Sends a command as a new client of the first node, and returns the client's id.
     fn ask(&mut self, line: &str) -> u64 {
         let node = &mut self.cluster.nodes[0];
         let client = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
@@ -51,7 +51,7 @@ impl HubLinks {
         self.run();
     }
 
-    /// Lets time pass, with links from the first node's hub to each node, until something holds.
+    /// Advances time until `holds` is true, carrying frames over the links from the first node's hub to each node.
     fn run_linked(&mut self, links: &[(LinkId, u64)], holds: impl Fn(&[WorkerCore<MemDisk>]) -> bool) {
         for _ in 0..2000 {
             let (nodes, now) = (&mut self.cluster.nodes, at(self.cluster.now_us));
@@ -127,7 +127,7 @@ fn an_element_is_put_back_at_the_next_leader_before_its_node_stops() {
     assert_eq!(hubs.cluster.nodes[0].wanted_hub_links().len(), 1, "only the one to itself");
     hubs.cluster.nodes[0].client_close(client);
     hubs.cluster.nodes[0].leave();
-    // The pop's reply is still on its link when others lead.
+    // The pop's reply is still on its link when the other nodes take over.
     hubs.cluster.run(500_000, |_| false);
     assert!(hubs.cluster.led_terms(&[0]).is_empty() && !hubs.cluster.nodes[0].has_left());
     assert_eq!(keys(&hubs.cluster.nodes[1]), 0);
