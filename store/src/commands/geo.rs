@@ -1,4 +1,4 @@
-//! Sorted sets of places: GEOADD, GEOPOS, GEOHASH, GEODIST.
+//! GEOADD, GEOPOS, GEOHASH and GEODIST. As in Redis, locations are members of a sorted set, with geohashes as scores.
 
 mod query;
 mod search;
@@ -23,10 +23,10 @@ use crate::{
 };
 use text::{parse_point, parse_unit, write_distance, write_point};
 
-/// Steps of work to write the coordinates or the distance of a member in decimal.
+/// Steps of work to format a member's coordinates or distance in decimal.
 const TEXT_STEPS: usize = 8;
 
-/// `GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]`: as ZADD.
+/// `GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]`. Replies as ZADD does.
 pub(super) fn geoadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, args @ ..] = args else { return Err(CommandError::Arity("geoadd")) };
     let is_flag = |arg: &&&[u8]| ["nx", "xx", "ch"].iter().any(|name| is_option(arg, name));
@@ -93,7 +93,7 @@ fn point_of(set: SortedSet<'_>, member: &[u8]) -> Option<Point> {
 mod tests {
     use crate::commands::testing::Session;
 
-    /// The stored distance has all its digits: they are part of what the log means.
+    /// A stored distance is checked to its last digit: it is replicated state, so replaying a log must reproduce it.
     #[test]
     fn places_are_the_same_on_every_machine() {
         Session::new().script(

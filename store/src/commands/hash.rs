@@ -1,4 +1,4 @@
-//! Hashes: HSET, HGET and their kin. HSCAN has a file of its own.
+//! Hash commands, such as HSET and HGET. HSCAN is in `collection::scan`, and field expiry in `field_expiry`.
 
 pub(super) mod field_expiry;
 
@@ -26,8 +26,8 @@ use crate::{
     },
 };
 
-/// `HGET key field`, `HMGET key field [field ...]`, `HEXISTS key field`, `HSTRLEN key field`, `HLEN key`. A hash that is
-/// not there has no fields.
+/// `HGET key field`, `HMGET key field [field ...]`, `HEXISTS key field`, `HSTRLEN key field`, `HLEN key`. A missing key
+/// counts as an empty hash.
 pub(super) fn read(
     reader: &mut Reader<'_>,
     command: Command,
@@ -36,6 +36,7 @@ pub(super) fn read(
 ) -> Done {
     let arity = CommandError::Arity(command.spec().name);
     let [key, fields @ ..] = args else { return Err(arity) };
+    // Only HMGET's work grows with its arguments, so only it may need to pause.
     if let (Command::HMGet, [_, ..]) = (command, fields) {
         return reader.walk(&[key], fields, reply, async |inputs, call| {
             let hash = inputs.first().hash()?.at(inputs.now_ms);
@@ -95,7 +96,7 @@ pub(super) fn hrandfield(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
     })
 }
 
-/// `HSET key field value [field value ...]`: how many of the fields are new. `HMSET` with the same arguments: OK.
+/// `HSET key field value [field value ...]`: the number of fields added. `HMSET` does the same, but replies OK.
 pub(super) fn hset(
     store: &mut Store,
     command: Command,
@@ -105,9 +106,11 @@ pub(super) fn hset(
     let arity = CommandError::Arity(command.spec().name);
     let [key, pairs @ ..] = args else { return Err(arity) };
     let (pairs @ [_, ..], []) = pairs.as_chunks::<2>() else { return Err(arity) };
+    // The estimated cost decides whether the change runs at once or as a task over several turns.
     let (place, cost) =
         (store.place_for_write(key)?, |hash: &HashMut| pairs.len() * (CHANGE + hash.scan_steps()));
     store.edit_in_turns((place, key), pairs.as_flattened(), reply, cost, async move |hash, call| {
+        // Take the pairs from `call.args`: a task outlives the request's buffer, and has its own copy of them.
         let (pairs, mut added) = (call.args.as_chunks::<2>().0, 0);
         hash.expect(pairs.len());
         for [field, value] in pairs {
@@ -123,7 +126,7 @@ pub(super) fn hset(
     })
 }
 
-/// `HSETNX key field value`: whether the field is new; else it keeps its value.
+/// `HSETNX key field value`: 1 if the field was added, 0 if it already exists and keeps its value.
 pub(super) fn hsetnx(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, field, value] = args else { return Err(CommandError::Arity("hsetnx")) };
     let place = store.place_for_write(key)?;
@@ -135,12 +138,12 @@ pub(super) fn hsetnx(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     Ok(())
 }
 
-/// `HDEL key field [field ...]`: how many were there.
+/// `HDEL key field [field ...]`: the number of fields removed.
 pub(super) fn hdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     remove_each(store, "hdel", args, reply, CHANGE, HashMut::remove)
 }
 
-/// `HINCRBY key field increment`: the sum.
+/// `HINCRBY key field increment`: the field's new value.
 pub(super) fn hincrby(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, field, increment] = args else { return Err(CommandError::Arity("hincrby")) };
     let increment = parse_i64(increment).ok_or(CommandError::NotInteger)?;
@@ -157,7 +160,7 @@ pub(super) fn hincrby(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter
     Ok(())
 }
 
-/// `HINCRBYFLOAT key field increment`: the sum, in the digits of Redis's `long double`.
+/// `HINCRBYFLOAT key field increment`: the field's new value, with the precision of Redis's `long double`.
 pub(super) fn hincrbyfloat(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, field, increment] = args else { return Err(CommandError::Arity("hincrbyfloat")) };
     store.count_work(conversion_steps(increment));
@@ -177,6 +180,7 @@ pub(super) fn hincrbyfloat(store: &mut Store, args: &[&[u8]], reply: &mut ReplyW
         hash.update(field, Element::new(sum.as_bytes()));
         Ok(sum)
     });
+    // Count the conversion before returning an error, because a failed command has done that work too.
     store.count_work(steps);
     let sum = sum?;
     store.count_work(conversion_steps(sum.as_bytes()));
@@ -184,7 +188,7 @@ pub(super) fn hincrbyfloat(store: &mut Store, args: &[&[u8]], reply: &mut ReplyW
     Ok(())
 }
 
-/// The hash of a key; an empty one if there is none.
+/// Returns the hash at a key, without its expired fields. A missing key gives an empty hash.
 pub(super) fn find<'a>(reader: &mut Reader<'a>, key: &[u8]) -> Result<Hash<'a>, CommandError> {
     Ok(reader.get(key)?.map(Record::hash).transpose()?.unwrap_or_default().at(reader.now_ms()))
 }

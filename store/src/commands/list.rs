@@ -1,4 +1,5 @@
-//! Lists: LPUSH, LRANGE and their kin. What looks for elements, and what moves them to another list, have files of their own.
+//! List commands, such as LPUSH and LRANGE. Searches by value are in `search`, and commands on several lists in
+//! `moves`.
 
 pub(super) mod moves;
 pub(super) mod search;
@@ -33,10 +34,10 @@ pub(super) enum End {
 }
 
 impl End {
-    /// Reads an argument.
+    /// Parses LEFT or RIGHT.
     ///
     /// # Errors
-    /// It is none.
+    /// The argument is neither.
     pub(super) fn parse(text: &[u8]) -> Result<Self, CommandError> {
         match text {
             text if is_option(text, "left") => Ok(Self::Left),
@@ -45,7 +46,7 @@ impl End {
         }
     }
 
-    /// The numbers of so many elements at this end of a list, of which there are as many.
+    /// Returns the indexes of the `count` elements at this end of a list of `len`. Requires `count <= len`.
     fn numbers(self, len: usize, count: usize) -> Range<usize> {
         match self {
             Self::Left => 0..count,
@@ -53,36 +54,38 @@ impl End {
         }
     }
 
-    /// Puts one element at this end of a list.
+    /// Pushes one element onto this end of a list.
     pub(super) fn push(self, list: &mut ListMut, text: &[u8]) {
         list.expect(text.len());
         self.push_expected(list, text);
     }
 
+    /// Pushes an element whose size has already been passed to `ListMut::expect`.
     fn push_expected(self, list: &mut ListMut, text: &[u8]) {
         let at = if self == Self::Left { 0 } else { list.as_list().len() };
         list.insert(at, Element::new(text));
     }
 
-    /// The element at this end.
+    /// Returns the element at this end, or `None` if the list is empty.
     pub(super) fn peek(self, list: List<'_>) -> Option<Element<'_>> {
         let last = list.len().checked_sub(1)?;
         list.nth(if self == Self::Left { 0 } else { last })
     }
 
-    /// Removes the element at this end after `see` saw it; returns whether there was one.
+    /// Passes the element at this end to `see`, then removes it. Returns `false` if the list is empty.
     pub(super) fn pop(self, list: &mut ListMut, see: impl FnOnce(Element<'_>)) -> bool {
         let last = list.as_list().len().checked_sub(1);
         last.map(|last| list.pop(if self == Self::Left { 0 } else { last }, see)).is_some()
     }
 
-    /// Removes so many elements at this end, or all, and writes them as an array, the outermost one first.
+    /// Removes up to `count` elements from this end, and writes them as an array, outermost first.
     ///
     /// # Errors
-    /// They do not fit a reply; nothing has happened then.
+    /// The elements do not fit in a reply. The list is then unchanged.
     pub(super) async fn take(self, list: &mut ListMut, count: usize, call: &mut Call<'_>) -> Done {
         let view = list.as_list();
         let (len, count) = (view.len(), count.min(view.len()));
+        // Write before removing, so that a reply that is too long loses no elements.
         match self {
             Self::Left => write_items(view.iter_at(0), count, call).await?,
             Self::Right => write_items(view.iter_back(), count, call).await?,
@@ -94,7 +97,7 @@ impl End {
     }
 }
 
-/// `LLEN key`, `LINDEX key index`. A list that is not there is empty.
+/// `LLEN key`, `LINDEX key index`. A missing key counts as an empty list.
 pub(super) fn read(
     reader: &mut Reader<'_>,
     command: Command,
@@ -103,7 +106,7 @@ pub(super) fn read(
 ) -> Done {
     let arity = CommandError::Arity(command.spec().name);
     let [key, numbers @ ..] = args else { return Err(arity) };
-    // Redis looks at the key before it looks at an index.
+    // As in Redis, check the key before parsing the index.
     let found = reader.get(key)?.map(Record::list).transpose()?;
     if !reader.expired.is_empty() {
         return Ok(());
@@ -133,7 +136,7 @@ pub(super) fn lrange(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     })
 }
 
-/// `LPUSH key element [element ...]`, `RPUSH`, and `LPUSHX`, `RPUSHX`, which make no list: its length.
+/// `LPUSH key element [element ...]`, `RPUSH`, `LPUSHX`, `RPUSHX`: the new length. The X forms do not create a list.
 pub(super) fn push(
     store: &mut Store,
     command: Command,
@@ -223,22 +226,23 @@ pub(super) fn ltrim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
     store.count_work(steps);
     rest.into_iter().for_each(|part| store.garbage.push_large(part));
     if is_same {
-        // Redis tells of it all the same.
+        // Redis reports a write even if nothing was trimmed.
         store.changes.push_written(place.name(key));
     }
     reply.ok();
     Ok(())
 }
 
-/// Steps of work to cut both ends off a list, beyond the pass over a compact one that every change is charged.
+/// Returns the steps to trim both ends of a list. A compact list costs nothing extra, since every change is already
+/// charged one pass over it.
 fn keep_steps(list: List<'_>) -> usize {
     if list.is_large() { 2 * SPLIT } else { 0 }
 }
 
-/// Writes the first `count` of these elements, which there are, as an array.
+/// Writes the first `count` of `items` as an array. There must be at least that many.
 ///
 /// # Errors
-/// They do not fit a reply.
+/// The elements do not fit in a reply.
 async fn write_items<'a>(
     items: impl Iterator<Item = Element<'a>>,
     count: usize,
@@ -248,23 +252,23 @@ async fn write_items<'a>(
     call.write_all(count, items.take(count), write_element).await.map_err(|_| CommandError::ItemsTooLong)
 }
 
-/// The text of an element, for one who changes the list that has it.
+/// Copies an element's bytes, so that the collection that holds it can be changed.
 pub(super) fn copy(element: Element<'_>) -> Vec<u8> {
     element.text(&mut Digits::default()).to_vec()
 }
 
-/// Reads an index.
+/// Parses an integer argument, such as an index.
 pub(super) fn parse(number: &[u8]) -> Result<i64, CommandError> {
     parse_i64(number).ok_or(CommandError::NotInteger)
 }
 
-/// The number of the element with this index, which counts from the end when it is negative.
+/// Resolves an index, which counts from the end if it is negative. Returns `None` if it is out of range.
 fn place_of(index: i64, len: usize) -> Option<usize> {
     let n = if index < 0 { index + len as i64 } else { index };
     usize::try_from(n).ok().filter(|n| *n < len)
 }
 
-/// The numbers of the elements between two indexes; both ends belong to them.
+/// Resolves two inclusive indexes, negative ones counting from the end, to a range within `0..len`.
 pub(super) fn numbers_of((start, stop): (i64, i64), len: usize) -> Range<usize> {
     let from_front = |index: i64| if index < 0 { index + len as i64 } else { index };
     let (start, stop) = (from_front(start).max(0), from_front(stop).min(len as i64 - 1));

@@ -1,4 +1,5 @@
-//! Sets: SADD, SISMEMBER and their kin. What joins several sets, and SSCAN, have files of their own.
+//! Set commands, such as SADD and SISMEMBER. Commands that combine sets are in `algebra`, and SSCAN in
+//! `collection::scan`.
 
 pub(super) mod algebra;
 
@@ -24,7 +25,7 @@ use crate::{
     types::{Collection as _, Set, SetMut, compact::Elements, element::Element},
 };
 
-/// `SISMEMBER key member`, `SMISMEMBER key member [member ...]`, `SCARD key`. A set that is not there is empty.
+/// `SISMEMBER key member`, `SMISMEMBER key member [member ...]`, `SCARD key`. A missing key counts as an empty set.
 pub(super) fn read(
     reader: &mut Reader<'_>,
     command: Command,
@@ -77,7 +78,7 @@ pub(super) fn srandmember(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut R
     })
 }
 
-/// `SADD key member [member ...]`: how many are new.
+/// `SADD key member [member ...]`: the number of members added.
 pub(super) fn sadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, members @ ..] = args else { return Err(CommandError::Arity("sadd")) };
     let (place, cost) =
@@ -96,12 +97,12 @@ pub(super) fn sadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
     })
 }
 
-/// `SREM key member [member ...]`: how many were there.
+/// `SREM key member [member ...]`: the number of members removed.
 pub(super) fn srem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     remove_each(store, "srem", args, reply, CHANGE, SetMut::remove)
 }
 
-/// `SMOVE source destination member`: whether the source had it.
+/// `SMOVE source destination member`: 1 if the member was in the source, otherwise 0.
 pub(super) fn smove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [source, target, member] = args else { return Err(CommandError::Arity("smove")) };
     let (from, to) = (store.place(source)?, store.place_for_write(target)?);
@@ -113,6 +114,7 @@ pub(super) fn smove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
     let set = record.set()?;
     let (has_member, search_steps) = (set.contains(member), set.search_steps());
     store.count_work(search_steps);
+    // Check the destination's type before changing anything, so that an error cannot lose the member.
     store.touch(to, target, now_ms).map(Record::set).transpose()?;
     if has_member && source != target {
         store.changes.cause = Cause::Event(Event::SRem);
@@ -127,7 +129,8 @@ pub(super) fn smove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
     Ok(())
 }
 
-/// `SPOP key [count]`: random members, which are removed; the same ones on every replica, by the seed of the operation.
+/// `SPOP key [count]`: random members, which are removed. All replicas get the same `seed`, so they pop the same
+/// members.
 pub(super) fn spop(store: &mut Store, seed: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let (key, count) = match args {
         [key] => (key, None),
@@ -145,6 +148,8 @@ pub(super) fn spop(store: &mut Store, seed: u64, args: &[&[u8]], reply: &mut Rep
             None if len == 0 => call.reply.null(),
             None => {}
         }
+        // The members borrow from the set, so copy them while writing the reply. Remove them only afterwards: a reply
+        // that is too long must leave the set unchanged.
         let mut popped = Vec::new();
         call.write_all(
             popped_len,
@@ -164,7 +169,7 @@ pub(super) fn spop(store: &mut Store, seed: u64, args: &[&[u8]], reply: &mut Rep
     })
 }
 
-/// The set of a key; an empty one if there is none.
+/// Returns the set at a key. A missing key gives an empty set.
 fn find<'a>(reader: &mut Reader<'a>, key: &[u8]) -> Result<Set<'a>, CommandError> {
     Ok(reader.get(key)?.map(Record::set).transpose()?.unwrap_or_default())
 }
@@ -249,7 +254,7 @@ mod tests {
         );
     }
 
-    /// The members in a reply.
+    /// Returns the members in a reply.
     fn members(reply: &str) -> BTreeSet<String> {
         reply.split('|').skip(1).filter(|word| !word.starts_with('$')).map(str::to_owned).collect()
     }

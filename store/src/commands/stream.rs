@@ -1,5 +1,5 @@
-//! The commands of streams. Each looks at its arguments and its key in the order in which Redis 7.2 does, so that of two mistakes
-//! the same one is told.
+//! Stream commands. Each validates its arguments and its key in the same order as Redis 7.2, so that a command with two
+//! mistakes gets the same error.
 
 mod add;
 mod claim;
@@ -26,7 +26,7 @@ pub(super) use payload::{deserialize, serialize};
 use super::{Done, list::parse};
 use crate::{Store, error::CommandError, keyspace::Reader, task::Started};
 
-/// Executes one that may change a stream.
+/// Executes a stream command that may write.
 pub(super) fn write(
     store: &mut Store,
     command: Command,
@@ -47,7 +47,7 @@ pub(super) fn write(
     }
 }
 
-/// Executes one that changes nothing.
+/// Executes a read-only stream command.
 #[inline(never)]
 pub(super) fn read(
     reader: &mut Reader<'_>,
@@ -65,17 +65,17 @@ pub(super) fn read(
     }
 }
 
-/// Reads a number of which a negative one counts as 0.
+/// Parses an integer, and clamps a negative one to 0.
 fn parse_clamped(text: &[u8]) -> Result<u64, CommandError> {
     parse(text).map(|number| number.try_into().unwrap_or(0))
 }
 
-/// A limit of which 0 means none.
+/// Converts a limit in which 0 means unlimited.
 fn or_all(count: u64) -> usize {
     if count == 0 { usize::MAX } else { count as usize }
 }
 
-/// The name of the subcommand, such as `xinfo|groups`.
+/// Validates the subcommand and its arity, and returns its full name, such as `xinfo|groups`.
 fn subcommand(command: Command, args: &[&[u8]]) -> Result<&'static str, CommandError> {
     let spec = command.spec().judge(args.iter().copied());
     spec.map(|spec| spec.name).map_err(|error| CommandError::Quoting(error.as_bytes().into()))

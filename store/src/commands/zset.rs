@@ -1,4 +1,5 @@
-//! Sorted sets: ZADD, ZSCORE and their kin. Ranges, and what joins several sorted sets, have files of their own.
+//! Sorted set commands, such as ZADD and ZSCORE. Range commands are in `ranges`, and commands that combine sets in
+//! `algebra`.
 
 pub(super) mod algebra;
 pub(super) mod ranges;
@@ -23,8 +24,8 @@ use crate::{
     types::{Collection as _, SortedSet, SortedSetMut, element::Element, score},
 };
 
-/// `ZCARD key`, `ZSCORE key member`, `ZMSCORE key member [member ...]`, `ZRANK key member [WITHSCORE]`, `ZREVRANK` with the same
-/// arguments. A sorted set that is not there is empty.
+/// `ZCARD key`, `ZSCORE key member`, `ZMSCORE key member [member ...]`, `ZRANK key member [WITHSCORE]`, `ZREVRANK`. A
+/// missing key counts as an empty sorted set.
 pub(super) fn read(
     reader: &mut Reader<'_>,
     command: Command,
@@ -89,22 +90,22 @@ pub(super) fn zrandmember(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut R
 /// The options of ZADD.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Adding {
-    /// Members that are there keep their scores.
+    /// NX: existing members keep their scores.
     is_nx: bool,
-    /// No member is added.
+    /// XX: no member is added.
     is_xx: bool,
-    /// Scores only rise.
+    /// GT: a score may only increase.
     is_gt: bool,
-    /// Scores only fall.
+    /// LT: a score may only decrease.
     is_lt: bool,
-    /// Changed scores are counted as well.
+    /// CH: the reply also counts members whose score changed.
     is_ch: bool,
-    /// What is given is added to the score.
+    /// INCR: the given number is added to the score.
     is_incr: bool,
 }
 
 impl Adding {
-    /// Reads the options, and returns what stands behind them.
+    /// Parses the leading options, and returns the remaining arguments.
     pub(super) fn take<'a, 'b>(&mut self, mut args: &'a [&'b [u8]]) -> &'a [&'b [u8]] {
         while let [option, rest @ ..] = args {
             let flag = match option {
@@ -122,15 +123,15 @@ impl Adding {
         args
     }
 
-    /// Whether it has both NX and XX.
+    /// Whether both NX and XX are set.
     pub(super) fn is_contradictory(self) -> bool {
         self.is_nx && self.is_xx
     }
 
-    /// The score that a member gets; `None`: it stays as it is.
+    /// Returns a member's new score, or `None` if the options leave the member unchanged or absent.
     ///
     /// # Errors
-    /// It would be NaN.
+    /// The new score would be NaN.
     fn score(self, old: Option<f64>, given: f64) -> Result<Option<f64>, CommandError> {
         let Some(old) = old else { return Ok((!self.is_xx).then_some(given)) };
         if self.is_nx {
@@ -145,8 +146,10 @@ impl Adding {
     }
 }
 
-/// `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]`: how many members are new, with CH also how many
-/// have another score; with INCR the score, or nil if it stays as it is. `ZINCRBY key increment member`: the score.
+/// `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]`: the number of members added, plus those
+/// changed with CH. With INCR, the new score, or nil if an option prevented the update.
+///
+/// `ZINCRBY key increment member`: the new score.
 pub(super) fn zadd(
     store: &mut Store,
     command: Command,
@@ -166,12 +169,13 @@ pub(super) fn zadd(
         return Err(CommandError::SeveralIncrements);
     }
     store.count_work(pairs.iter().map(|[score, _]| score.len() / PARSED_BYTES_PER_STEP).sum());
+    // Parse all scores before changing anything, so that a bad one cannot leave a partial write.
     let parse = |[score, _]: &[&[u8]; 2]| score::parse(score).ok_or(CommandError::NotFloat);
     let scores = pairs.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
     add(store, key, adding, pairs, scores, reply)
 }
 
-/// Gives each member, which is the last argument of its entry, its score.
+/// Adds or updates members, for ZADD and GEOADD. Each entry ends with its member, and `scores` has one score per entry.
 pub(super) fn add<const WIDTH: usize>(
     store: &mut Store,
     key: &[u8],
@@ -213,7 +217,7 @@ pub(super) fn add<const WIDTH: usize>(
     })
 }
 
-/// `ZREM key member [member ...]`: how many were there.
+/// `ZREM key member [member ...]`: the number of members removed.
 pub(super) fn zrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     remove_each(store, "zrem", args, reply, 2 * CHANGE, SortedSetMut::remove)
 }
@@ -234,15 +238,16 @@ impl End {
         }
     }
 
-    /// Removes so many entries at this end, or all, and writes them, the outermost one first.
+    /// Removes up to `count` entries from this end and writes them, outermost first.
     ///
     /// # Errors
-    /// They do not fit a reply; nothing has happened then.
+    /// The entries do not fit in a reply. The set is then unchanged.
     async fn take(self, set: &mut SortedSetMut, count: usize, shape: Shape, call: &mut Call<'_>) -> Done {
         let view = set.as_sorted_set();
         let (len, count) = (view.len(), count.min(view.len()));
         let numbers = if self == Self::Min { 0..count } else { len - count..len };
         let taken = view.range(numbers.clone(), self == Self::Max).take(count);
+        // Write before removing, so that a reply that is too long loses no members.
         shape.write_head(count, &mut call.reply);
         call.write_all(count, taken, |entry, reply| write_ranked(shape, entry, reply)).await?;
         call.garbage.extend(set.remove_range(numbers, &mut call.pace).await);
@@ -263,7 +268,7 @@ pub(super) fn pop(
         [key, count] => (key, Some(parse_count(count)?)),
         _ => return Err(CommandError::Syntax),
     };
-    // A single member stands by itself in RESP3 too.
+    // Without a count, the member and its score form a flat array even in RESP3.
     let shape = if count.is_some() { Shape::new(true, reply) } else { Shape::Flat };
     let (place, count) = (store.place(key)?, count.unwrap_or(1));
     store.edit_in_turns((place, key), &[], reply, pop_cost(count), async move |set, call| {
@@ -271,7 +276,7 @@ pub(super) fn pop(
     })
 }
 
-/// `ZMPOP numkeys key [key ...] MIN|MAX [COUNT count]`: the first key that is there, and its members; nil if none is.
+/// `ZMPOP numkeys key [key ...] MIN|MAX [COUNT count]`: the first existing key and the members popped from it, or nil.
 pub(super) fn zmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let (keys, end, count) = parse_several(args, "zmpop", End::parse)?;
     for key in keys {
@@ -291,17 +296,17 @@ pub(super) fn zmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
     Ok(None)
 }
 
-/// The steps to pop so many members.
+/// Returns the cost estimate for popping up to `count` members.
 fn pop_cost(count: usize) -> impl FnOnce(&SortedSetMut) -> usize {
     move |set| count.min(set.as_sorted_set().len()) * 2 * CHANGE
 }
 
-/// The sorted set of a key; an empty one if there is none.
+/// Returns the sorted set at a key. A missing key gives an empty set.
 pub(super) fn find<'a>(reader: &mut Reader<'a>, key: &[u8]) -> Result<SortedSet<'a>, CommandError> {
     Ok(reader.get(key)?.map(Record::sorted_set).transpose()?.unwrap_or_default())
 }
 
-/// Writes a member, and its score if it is wanted.
+/// Writes a member, and its score if `shape` includes values.
 pub(super) fn write_ranked(shape: Shape, entry: (Element<'_>, f64), reply: &mut ReplyWriter<'_>) {
     shape.write(entry, |score, reply| reply.double(score), reply);
 }

@@ -16,11 +16,11 @@ use crate::{
     },
 };
 
-/// What a search is asked for.
+/// The parsed arguments of a geo search.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Query {
     pub(super) area: Area,
-    /// Metres of the unit in which distances are told.
+    /// Length in metres of the unit in which distances are returned.
     pub(super) unit_m: f64,
     pub(super) options: Options,
 }
@@ -29,7 +29,7 @@ pub(crate) struct Query {
 pub(super) struct Options {
     pub(super) order: Option<Order>,
     pub(super) count: Option<usize>,
-    /// Whether the first members that are found will do.
+    /// ANY: stop at the first COUNT matches, instead of finding the nearest ones.
     pub(super) is_any: bool,
     pub(super) has_distance: bool,
     pub(super) has_score: bool,
@@ -43,7 +43,7 @@ pub(super) enum Order {
     FarthestFirst,
 }
 
-/// What was read so far.
+/// The arguments parsed so far.
 #[derive(Default)]
 struct Draft<'a> {
     member: Option<Point>,
@@ -57,13 +57,13 @@ struct Draft<'a> {
 type Args<'a, 'b> = &'b [&'a [u8]];
 
 impl Query {
-    /// The key that is searched.
+    /// Returns the key to search.
     pub(crate) fn source<'a>(command: Command, args: &[&'a [u8]]) -> Result<&'a [u8], CommandError> {
         let key = args.get(usize::from(command == Command::GeoSearchStore));
         key.copied().ok_or_else(|| CommandError::Arity(command.spec().name))
     }
 
-    /// Reads all arguments, given what that key holds. Also returns the key for the result, if it is stored.
+    /// Parses all arguments, given the sorted set at the source key. Also returns the destination key, if there is one.
     pub(crate) fn parse<'a>(
         command: Command,
         args: &[&'a [u8]],
@@ -77,7 +77,7 @@ impl Query {
         Ok((draft.finish(command)?, draft.target))
     }
 
-    /// Most members that it finds. O(log n).
+    /// Returns an upper bound on the number of results, in O(log n).
     pub(crate) fn len_max(&self, set: SortedSet<'_>) -> usize {
         let rank = |score| set.rank(Boundary::of_score(score, false));
         let len: usize = self.area.scores().map(|scores| rank(scores.end) - rank(scores.start)).sum();
@@ -86,14 +86,14 @@ impl Query {
 }
 
 impl Options {
-    /// How much is told of a member beside its text.
+    /// Returns how many of WITHDIST, WITHHASH and WITHCOORD are set.
     pub(super) fn details_len(&self) -> usize {
         usize::from(self.has_distance) + usize::from(self.has_score) + usize::from(self.has_point)
     }
 }
 
 impl<'a> Draft<'a> {
-    /// Reads what stands before the options, and returns those.
+    /// Parses the positional arguments, and returns the options that follow them.
     fn take_head<'b>(
         &mut self,
         command: Command,
@@ -119,7 +119,7 @@ impl<'a> Draft<'a> {
                 [_, member, radius, unit, rest @ ..],
             ) => {
                 self.member = Some(centre_of(set, member)?);
-                // Without the key Redis does not look at the circle either.
+                // If the key is missing, Redis does not validate the radius or its unit.
                 self.circle =
                     Some(if set.len() == 0 { parse_circle(b"0", b"m") } else { parse_circle(radius, unit) }?);
                 Ok(rest)
@@ -128,7 +128,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Reads an option, and returns what stands behind its arguments.
+    /// Parses one option with its values, and returns the remaining arguments.
     fn take_option<'b>(
         &mut self,
         command: Command,
@@ -183,6 +183,7 @@ impl<'a> Draft<'a> {
         }
         let centre = self.member.or(self.point).ok_or(GeoError::NoCentre(name))?;
         let (shape, unit_m) = self.circle.or(self.rectangle).ok_or(GeoError::NoShape(name))?;
+        // As in Redis, COUNT without ANY implies ASC unless an order is given.
         match (options.count, options.is_any) {
             (None, true) => return Err(GeoError::AnyWithoutCount),
             (Some(_), false) => options.order = options.order.or(Some(Order::NearestFirst)),
@@ -192,7 +193,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Where a member is. Without the key nothing is found, wherever that is.
+/// Returns a member's location, as the centre of a search. If the key is missing, any point will do, since nothing can
+/// match.
 fn centre_of(set: SortedSet<'_>, member: &[u8]) -> Result<Point, GeoError> {
     if set.len() == 0 { Ok(Point::default()) } else { point_of(set, member).ok_or(GeoError::NoMember) }
 }

@@ -1,5 +1,7 @@
-//! GEOSEARCH, GEOSEARCHSTORE and the GEORADIUS family. Members at the same distance stay in the order in which they were found,
-//! which follows from the content alone.
+//! GEOSEARCH, GEOSEARCHSTORE and the GEORADIUS family.
+//!
+//! Members at equal distances stay in the order in which they were found. That order depends only on the set's content,
+//! so replicas agree.
 
 use ringfort_resp::{Command, ReplyWriter};
 
@@ -19,11 +21,12 @@ use crate::{
     types::{Entry, SortedSet, SortedSetMut, element::Element, geo::Point},
 };
 
-/// Steps to tell whether a member lies in the area.
+/// Steps to check whether a member lies in the area.
 const MEASURE: usize = 2;
-/// Members beyond twice the COUNT that are gathered before the worst are dropped.
+/// Matches beyond twice the COUNT that are collected before the worst are dropped.
 const SPARE_LEN: usize = 32;
-/// From so many members on there is room for all that may come: to grow would copy megabytes in one turn.
+/// Number of matches at which room is reserved for all possible ones, because growing later would copy megabytes in one
+/// turn.
 const RESERVED_LEN_MIN: usize = 1 << 14;
 
 #[derive(Debug, Clone, Copy)]
@@ -46,8 +49,8 @@ pub(crate) fn search(
     })
 }
 
-/// `GEOSEARCHSTORE`, `GEORADIUS`, `GEORADIUSBYMEMBER`. With a destination, how many members that has now: it holds nothing else
-/// then, and does not expire.
+/// `GEOSEARCHSTORE`, `GEORADIUS`, `GEORADIUSBYMEMBER`. With a destination, replies with the size of the result, which
+/// replaces the destination's value and expiry.
 pub(crate) fn search_and_store(
     store: &mut Store,
     now_ms: u64,
@@ -115,7 +118,7 @@ impl Query {
         Ok(SortedSetMut::of(entries, bytes, inputs.thresholds(), &mut call.pace).await)
     }
 
-    /// The members that are asked for, in their order.
+    /// Returns the matching members in their final order.
     async fn find<'a>(&self, set: SortedSet<'a>, pace: &mut Pace) -> Vec<Found<'a>> {
         let Options { order, count, is_any, .. } = self.options;
         let count = count.unwrap_or(usize::MAX).min(set.len());
@@ -123,6 +126,8 @@ impl Query {
         let by_distance =
             |a: &Found<'_>, b: &Found<'_>| (sign * a.distance_m).total_cmp(&(sign * b.distance_m));
         let (mut all, mut worst) = (Vec::new(), f64::INFINITY);
+        // Each geohash cell that covers the area is a range of scores. Cells extend beyond the area, so every member is
+        // tested.
         'cells: for scores in self.area.scores() {
             pace.spend(2 * set.search_steps()).await;
             let entries = set.range(set.rank(Boundary::of_score(scores.start, false))..set.len(), false);
@@ -137,6 +142,8 @@ impl Query {
                 if is_any && all.len() == count {
                     break 'cells;
                 } else if all.len() == 2 * count + SPARE_LEN {
+                    // Keep memory proportional to COUNT: retain the best matches, and from now on skip any that are no
+                    // better.
                     pace.sort(&mut all, 0, by_distance).await;
                     all.truncate(count);
                     worst = all.last().map_or(worst, |last| sign * last.distance_m);

@@ -1,4 +1,4 @@
-//! Places, lengths and errors in the words of the geo commands.
+//! Parses and formats the coordinates and distances of geo commands, and defines their errors.
 
 use ringfort_resp::{Protocol, ReplyWriter};
 
@@ -15,10 +15,10 @@ const UNITS_M: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), (
 const DISTANCE_DECIMALS: u32 = 4;
 const DEGREE_DECIMALS: u32 = 17;
 
-/// Why a geo command was refused.
+/// An error of a geo command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum GeoError {
-    /// With the bits of both coordinates.
+    /// The coordinates are out of range. Holds the bits of longitude and latitude, because `f64` is not `Eq`.
     #[error("ERR invalid longitude,latitude pair {:.6},{:.6}", f64::from_bits(*.0), f64::from_bits(*.1))]
     OffMap(u64, u64),
     #[error("ERR unsupported unit provided. please use M, KM, FT, MI")]
@@ -52,12 +52,12 @@ pub(super) fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Co
     }
 }
 
-/// The metres of a unit.
+/// Parses a unit, and returns its length in metres.
 pub(super) fn parse_unit(text: &[u8]) -> Result<f64, GeoError> {
     UNITS_M.iter().find(|(name, _)| is_option(text, name)).map(|(_, metres)| *metres).ok_or(GeoError::Unit)
 }
 
-/// A circle, and the metres of its unit.
+/// Parses a radius and its unit. Returns the circle, and the unit's length in metres.
 pub(super) fn parse_circle(radius: &[u8], unit: &[u8]) -> Result<(Shape, f64), GeoError> {
     let radius = score::parse(radius).ok_or(GeoError::NotNumeric("radius"))?;
     if radius < 0.0 {
@@ -66,7 +66,7 @@ pub(super) fn parse_circle(radius: &[u8], unit: &[u8]) -> Result<(Shape, f64), G
     parse_unit(unit).map(|unit_m| (Shape::Circle { radius_m: radius * unit_m }, unit_m))
 }
 
-/// A box, and the metres of its unit.
+/// Parses a width, a height and their unit. Returns the box, and the unit's length in metres.
 pub(super) fn parse_box(width: &[u8], height: &[u8], unit: &[u8]) -> Result<(Shape, f64), GeoError> {
     let width = score::parse(width).ok_or(GeoError::NotNumeric("width"))?;
     let height = score::parse(height).ok_or(GeoError::NotNumeric("height"))?;
@@ -76,7 +76,7 @@ pub(super) fn parse_box(width: &[u8], height: &[u8], unit: &[u8]) -> Result<(Sha
     parse_unit(unit).map(|unit_m| (Shape::Box { width_m: width * unit_m, height_m: height * unit_m }, unit_m))
 }
 
-/// A string in RESP3 too.
+/// Writes a distance with four decimals, as a bulk string even in RESP3.
 pub(super) fn write_distance(distance: f64, reply: &mut ReplyWriter<'_>) {
     reply.bulk(fixed(distance, DISTANCE_DECIMALS, &mut DecimalBuf::default()));
 }
@@ -97,16 +97,17 @@ pub(super) fn write_point(point: Point, reply: &mut ReplyWriter<'_>) {
     }
 }
 
-/// For a sign, a point and the digits of 64 bits.
+/// Room for a sign, a decimal point and the 20 digits of a `u64`.
 type DecimalBuf = [u8; 22];
 
-/// A number with so many decimals, all of whose digits fit 64 bits. `format!` takes to long arithmetic for as many.
+/// Formats a number with a fixed number of decimals. Its digits, without the point, must fit in a `u64`. `format!`
+/// would fall back to big-number arithmetic at this precision.
 fn fixed(number: f64, decimals: u32, room: &mut DecimalBuf) -> &[u8] {
     let bits = number.abs().to_bits();
     let (mantissa, shift) =
         (bits & ((1 << 52) - 1) | 1 << 52, 1075_u64.saturating_sub(bits >> 52).clamp(1, 127));
     let scaled = u128::from(mantissa) * u128::from(10_u64.pow(decimals));
-    // Halves go to the even neighbour.
+    // Round half to even.
     let mut digits = ((scaled + (1 << (shift - 1)) - 1 + (scaled >> shift & 1)) >> shift) as u64;
     let (mut start, point) = (room.len(), room.len() - 1 - decimals as usize);
     room[point] = b'.';

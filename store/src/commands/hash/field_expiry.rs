@@ -1,4 +1,4 @@
-//! Fields that expire: HEXPIRE and HTTL with their kin, HPERSIST, HGETEX, HSETEX, and HGETDEL.
+//! Commands for hash fields that expire: the HEXPIRE and HTTL families, HPERSIST, HGETEX, HSETEX and HGETDEL.
 
 mod args;
 
@@ -19,7 +19,7 @@ use crate::{
 };
 use args::{Condition, Expiry, Query, parse_fields};
 
-/// What is answered for a field.
+/// Redis's per-field reply codes.
 const NO_FIELD: i64 = -2;
 const NO_EXPIRY: i64 = -1;
 const UNCHANGED: i64 = 0;
@@ -29,10 +29,10 @@ const DELETED: i64 = 2;
 /// Steps to change the expiry of a short field.
 const FIELD_STEPS: usize = 4 * CHANGE;
 
-/// Fields whose values are weighed to tell whether a command takes long; with more it does anyway.
+/// Maximum number of fields whose value sizes enter the cost estimate. With more fields, a command is long anyway.
 const WEIGHED_MAX: usize = 1024;
 
-/// Most that a value is longer in a reply than encoded.
+/// Maximum number of bytes by which a value is longer in a reply than in its encoding.
 const REPLY_OVERHEAD_BYTES: usize = 20;
 
 /// `HTTL key FIELDS numfields field [field ...]`, `HPTTL`, `HEXPIRETIME`, `HPEXPIRETIME`. Seconds are rounded up.
@@ -61,7 +61,7 @@ pub(crate) fn read(
     })
 }
 
-/// Executes any of the others.
+/// Executes a write: the HEXPIRE family, HPERSIST, HGETEX, HSETEX or HGETDEL.
 pub(crate) fn write(
     store: &mut Store,
     command: Command,
@@ -72,10 +72,12 @@ pub(crate) fn write(
     let (now_ms, is_set) = (store.usage.log_time_ms, command == Command::HSetEx);
     let place = if is_set { store.place_for_write(key)? } else { store.place(key)? };
     let query = Query::parse(command, args, now_ms);
+    // Except in HSETEX, a key of another type is reported before an error in the arguments.
     if query.is_err() && !is_set {
         store.touch(place, key, now_ms).map(Record::hash).transpose()?;
     }
     let Query { fields, expiry, condition } = query?;
+    // Choose the keyspace events that the edit reports if it changes the hash.
     store.changes.cause = match (expiry, is_set) {
         (Expiry::At(_), true) => Cause::Both(Event::HSet, Event::HExpire),
         (Expiry::Past(_), true) => Cause::Both(Event::HSet, Event::HDel),
@@ -106,7 +108,7 @@ pub(crate) fn write(
     })
 }
 
-/// Sets all fields or none, and replies which.
+/// Executes HSETEX: sets all fields and replies 1, or sets none and replies 0 if FNX or FXX fails.
 async fn set(hash: &mut HashMut, expiry: Expiry, condition: Option<Condition>, call: &mut Call<'_>) {
     let pairs = call.args.as_chunks::<2>().0;
     if let Some(condition) = condition {
@@ -133,8 +135,9 @@ async fn set(hash: &mut HashMut, expiry: Expiry, condition: Option<Condition>, c
     call.reply.integer(1);
 }
 
-/// Replies the values and changes the fields, unless the reply may be too long.
+/// Executes HGETEX or HGETDEL: replies with the values, and applies `expiry` to the fields.
 async fn get(hash: &mut HashMut, expiry: Expiry, call: &mut Call<'_>) -> Done {
+    // Bound the reply's size in a first pass, so that the command fails before any field has changed.
     let mut bytes = 0;
     for field in call.args {
         bytes += REPLY_OVERHEAD_BYTES + value_len(hash, field);
@@ -152,7 +155,7 @@ async fn get(hash: &mut HashMut, expiry: Expiry, call: &mut Call<'_>) -> Done {
     Ok(())
 }
 
-/// Changes the expiry of a field; returns what is answered for it, and the steps of the work.
+/// Changes the expiry of one field. Returns the field's reply code and the steps spent.
 fn change(
     hash: &mut HashMut,
     field: Element<'_>,

@@ -1,4 +1,4 @@
-//! What takes elements from one list of several: LMOVE, RPOPLPUSH, LMPOP.
+//! LMOVE, RPOPLPUSH and LMPOP, the list commands that take several keys.
 
 use ringfort_resp::ReplyWriter;
 
@@ -14,18 +14,19 @@ use crate::{
 };
 
 impl End {
-    /// What happens to a list when elements are pushed here.
+    /// The keyspace event for a push at this end.
     fn pushed(self) -> Event {
         if self == Self::Left { Event::LPush } else { Event::RPush }
     }
 
-    /// What happens to a list when elements are popped here.
+    /// The keyspace event for a pop at this end.
     fn popped(self) -> Event {
         if self == Self::Left { Event::LPop } else { Event::RPop }
     }
 }
 
-/// `LMOVE source destination LEFT|RIGHT LEFT|RIGHT`, `RPOPLPUSH source destination`: the element; nil without a source.
+/// `LMOVE source destination LEFT|RIGHT LEFT|RIGHT`, `RPOPLPUSH source destination`: the moved element, or nil if the
+/// source is missing.
 pub(crate) fn lmove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let (source, target, from, to) = match args {
         [source, target] => (source, target, End::Right, End::Left),
@@ -38,10 +39,12 @@ pub(crate) fn lmove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
         return Ok(());
     };
     let text = from.peek(record.list()?).map(copy).unwrap_or_default();
+    // Check the destination's type before changing anything, so that an error cannot lose the element.
     store.touch(target_place, target, now_ms).map(Record::list).transpose()?;
     store.changes.cause = Cause::Event(to.pushed());
     if source == target {
-        // One opening of the list, but two changes.
+        // Pop and push in one edit, so that a list of one element is not deleted in between. The second change is
+        // charged here.
         store.count_work(CHANGE);
         store.edit(source_place, source, |list: &mut ListMut| {
             from.pop(list, |_| {});
@@ -64,7 +67,8 @@ pub(crate) fn lmove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
     Ok(())
 }
 
-/// `LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count]`: the first key that is there, and its elements; nil if none is.
+/// `LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count]`: the first existing key and the elements popped from it, or
+/// nil.
 pub(crate) fn lmpop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let (keys, end, count) = parse_several(args, "lmpop", End::parse)?;
     for key in keys {

@@ -1,4 +1,4 @@
-//! What looks for elements of a list by their content: LPOS, LINSERT, LREM.
+//! LPOS, LINSERT and LREM, which search a list by value.
 
 use ringfort_resp::ReplyWriter;
 
@@ -13,10 +13,10 @@ use crate::{
     types::{List, ListMut, element::Element},
 };
 
-/// Elements of a large list that are removed between two looks at the pace.
+/// Elements of a large list that are removed between two chances to pause.
 const REMOVED_AT_ONCE: usize = 16;
 
-/// The elements with their numbers, from an end on.
+/// Iterates over the elements with their indexes, starting at the given end.
 fn numbered(list: List<'_>, from: End) -> impl Iterator<Item = (usize, Element<'_>)> {
     let (forward, back) = match from {
         End::Left => (Some((0..).zip(list.iter_at(0))), None),
@@ -25,7 +25,7 @@ fn numbered(list: List<'_>, from: End) -> impl Iterator<Item = (usize, Element<'
     forward.into_iter().flatten().chain(back.into_iter().flatten())
 }
 
-/// The number of the next element that has this text.
+/// Returns the index of the next element that equals `text`.
 async fn find<'a>(
     elements: impl Iterator<Item = (usize, Element<'a>)>,
     text: &[u8],
@@ -34,7 +34,7 @@ async fn find<'a>(
     let wanted = Element::new(text);
     let wanted_len = wanted.encoded_len();
     for (n, element) in elements {
-        // Elements of different lengths differ without a look at their bytes.
+        // Elements of different lengths are unequal without comparing their bytes.
         let compared_bytes = if element.encoded_len() == wanted_len { wanted_len } else { 0 };
         pace.spend(1 + compared_bytes / BYTES_PER_STEP).await;
         if element == wanted {
@@ -44,7 +44,7 @@ async fn find<'a>(
     None
 }
 
-/// The steps to look at all elements.
+/// Returns the steps to search the whole list.
 fn search_cost(list: &ListMut) -> usize {
     list.as_list().len() + list.as_list().bytes_len() / BYTES_PER_STEP
 }
@@ -53,11 +53,11 @@ fn search_cost(list: &ListMut) -> usize {
 #[derive(Debug, Clone, Copy)]
 struct Search {
     from: End,
-    /// Matches that are passed over.
+    /// Number of matches to skip, from RANK.
     passed: usize,
-    /// How many are told, as an array.
+    /// Maximum number of matches to return, from COUNT. `None` returns a single match without an array.
     count: Option<usize>,
-    /// Elements that are looked at.
+    /// Maximum number of elements to examine, from MAXLEN.
     most: usize,
 }
 
@@ -114,7 +114,7 @@ pub(crate) fn lpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     })
 }
 
-/// `LINSERT key BEFORE|AFTER pivot element`: the length; -1 without the pivot, 0 without the list.
+/// `LINSERT key BEFORE|AFTER pivot element`: the new length, -1 if the pivot is missing, or 0 if the key is missing.
 pub(crate) fn linsert(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, side, pivot, text] = args else { return Err(CommandError::Arity("linsert")) };
     let is_behind = match side {
@@ -137,7 +137,8 @@ pub(crate) fn linsert(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter
     })
 }
 
-/// `LREM key count element`: how many were removed, from the end on when `count` is negative; 0: all.
+/// `LREM key count element`: the number of elements removed. A negative `count` searches from the tail, and 0 removes
+/// all matches.
 pub(crate) fn lrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, count, wanted] = args else { return Err(CommandError::Arity("lrem")) };
     let count = parse_long(count)?;
@@ -156,7 +157,8 @@ pub(crate) fn lrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
         if from == End::Right {
             numbers.reverse();
         }
-        // A compact list is written anew each time.
+        // Remove from the back, so that the remaining indexes stay valid. Each removal rewrites a compact list, so that
+        // gets a single batch.
         for last in numbers.rchunks(if list.as_list().is_large() { REMOVED_AT_ONCE } else { usize::MAX }) {
             let steps = if list.as_list().is_large() { last.len() * CHANGE } else { list.as_list().len() };
             list.remove(last);
@@ -167,7 +169,7 @@ pub(crate) fn lrem(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
     })
 }
 
-/// An integer whose negation is one too.
+/// Parses an integer that can be negated, which excludes `i64::MIN`.
 fn parse_long(number: &[u8]) -> Result<i64, CommandError> {
     match parse_i64(number) {
         None => Err(CommandError::NotInteger),

@@ -1,6 +1,7 @@
-//! What joins several sets: SINTER, SUNION, SDIFF, the same to be stored, and SINTERCARD.
+//! Commands that combine sets: SINTER, SUNION, SDIFF, their STORE forms, and SINTERCARD.
 //!
-//! Large sets have one order, so they are walked side by side where that is less work than to search in them.
+//! All large sets iterate in the same *canonical order*, by hash. They are therefore walked side by side, as in a merge
+//! join, whenever that is cheaper than one lookup per member.
 
 use core::{cmp::Reverse, iter::Peekable};
 use std::collections::{BTreeSet, BinaryHeap};
@@ -17,17 +18,17 @@ use crate::{
     types::{Collection as _, Set, SetMut, element::Element},
 };
 
-/// To search for a member takes as long as to walk over so many.
+/// Number of members that can be iterated in the time of one lookup.
 const WALKED_PER_SEARCH: usize = 16;
 
-/// What is done with several sets.
+/// How the sets are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Operation {
-    /// What is in all of them.
+    /// Members of every set.
     Intersection,
-    /// What is in any of them.
+    /// Members of at least one set.
     Union,
-    /// What is in the first one alone.
+    /// Members of the first set and of no other.
     Difference,
 }
 
@@ -64,7 +65,7 @@ pub(crate) fn read(
     })
 }
 
-/// `SINTERCARD numkeys key [key ...] [LIMIT limit]`: how many members all of the sets have, but `limit` at most.
+/// `SINTERCARD numkeys key [key ...] [LIMIT limit]`: the size of the intersection, capped at `limit` unless that is 0.
 pub(crate) fn sintercard(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [count, keys @ ..] = args else { return Err(CommandError::Arity("sintercard")) };
     let count = parse_i64(count).and_then(|count| usize::try_from(count).ok()).filter(|count| *count != 0);
@@ -90,8 +91,8 @@ pub(crate) fn sintercard(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
     })
 }
 
-/// `SINTERSTORE destination key [key ...]`, `SUNIONSTORE` and `SDIFFSTORE` with the same arguments: how many members the
-/// destination has now. It holds nothing else then, and does not expire.
+/// `SINTERSTORE destination key [key ...]`, `SUNIONSTORE`, `SDIFFSTORE`: the size of the result. It replaces the
+/// destination's value and expiry.
 pub(crate) fn write(
     store: &mut Store,
     command: Command,
@@ -122,8 +123,8 @@ pub(crate) fn write(
     )
 }
 
-/// The keys, each once: a set that is named a thousand times is looked at once. The first one of a difference stands for
-/// itself.
+/// Removes duplicate keys, so that a set named a thousand times is read once. The first key of a difference does not
+/// count as seen, because repeating it subtracts the set from itself.
 fn without_repetition<'a>(operation: Operation, keys: &[&'a [u8]]) -> Vec<&'a [u8]> {
     let mut seen = BTreeSet::new();
     let is_new =
@@ -131,13 +132,13 @@ fn without_repetition<'a>(operation: Operation, keys: &[&'a [u8]]) -> Vec<&'a [u
     keys.iter().enumerate().filter(is_new).map(|(_, key)| *key).collect()
 }
 
-/// Sets that are to be joined.
+/// The inputs of one set operation.
 struct Join<'a> {
     operation: Operation,
-    /// That whose members are looked for in the others comes first.
+    /// The sets that were not merged into `compact`. The first supplies the members that are looked up in the others.
     sets: Vec<Set<'a>>,
-    /// The members of the compact sets that are united, or taken away. As one set, so that no more than the result is held,
-    /// however many there are.
+    /// The compact inputs of a union, or those subtracted in a difference, merged into one set. Memory thus grows with
+    /// their distinct members, not with the number of inputs.
     compact: SetMut,
 }
 
@@ -159,14 +160,15 @@ impl<'a> Join<'a> {
                 pace.spend(CHANGE / 2 + join.compact.scan_steps()).await;
             }
         }
+        // The smallest set supplies the candidates, which minimises the lookups.
         if operation == Operation::Intersection {
             join.sets.sort_by_key(|set| set.len());
         }
         Ok(join)
     }
 
-    /// The members of the result, each once, in an order that is the same on every replica: that of the set from which they
-    /// come, or the canonical one.
+    /// Returns the distinct members of the result. The order is the same on every replica: either that of the set that
+    /// supplies them, or canonical order.
     async fn members(&self, pace: &mut Pace) -> Members<'_> {
         let (compact, is_in_others) = (self.compact.as_set(), self.operation == Operation::Intersection);
         let mut others = Vec::new();
@@ -189,9 +191,10 @@ impl<'a> Join<'a> {
     }
 }
 
-/// Those candidates that are in all other sets, or in none.
+/// An iterator over the result: the candidates that are in all of `others` if `is_in_others`, otherwise in none of
+/// them.
 struct Members<'a> {
-    /// A member of several united sets comes once for each, in a row.
+    /// Possible members. In a union, a member appears once per set that has it, consecutively.
     candidates: Box<dyn Iterator<Item = Element<'a>> + 'a>,
     last: Option<Element<'a>>,
     others: Vec<Other<'a>>,
@@ -218,7 +221,7 @@ impl<'a> Members<'a> {
     }
 }
 
-/// The members of all sets in canonical order, each as often as it occurs.
+/// Merges the sets in canonical order, keeping duplicates.
 fn merged<'a>(sets: impl Iterator<Item = Set<'a>>) -> impl Iterator<Item = Element<'a>> {
     let mut rest: Vec<_> = sets.map(in_order).collect();
     let heads = rest.iter_mut().enumerate().filter_map(|(n, members)| Some(Reverse((members.next()?, n))));
@@ -230,7 +233,7 @@ fn merged<'a>(sets: impl Iterator<Item = Set<'a>>) -> impl Iterator<Item = Eleme
     })
 }
 
-/// Steps of work to start a walk [in order](in_order): a compact set is sorted first.
+/// Returns the steps to start iterating [in canonical order](in_order). A compact set must be sorted first.
 fn start_steps(set: Set<'_>) -> usize {
     if set.is_large() { SEARCH } else { 1 + 2 * set.len() }
 }
@@ -248,11 +251,11 @@ fn in_order(set: Set<'_>) -> InOrder<'_> {
     Box::new(members.into_iter())
 }
 
-/// A set in which the members of another one are looked for, one after the other.
+/// A set in which the members of the first set are looked up, one after another.
 enum Other<'a> {
-    /// By a search for each.
+    /// Each member gets its own lookup.
     Searched(Set<'a>),
-    /// By a walk beside them, for they come in canonical order.
+    /// The set is iterated alongside the members, which must arrive in canonical order.
     Walked(Peekable<InOrder<'a>>),
 }
 
@@ -262,7 +265,7 @@ impl<'a> Other<'a> {
         if is_walk { Self::Walked(in_order(set).peekable()) } else { Self::Searched(set) }
     }
 
-    /// Returns whether the set has a member, and the steps of work that it took to find out.
+    /// Returns whether the set contains `member`, and the steps spent.
     fn contains(&mut self, member: Element<'_>) -> (bool, usize) {
         match self {
             Self::Searched(set) => (set.contains(member), set.search_steps()),
@@ -354,7 +357,7 @@ mod tests {
         );
     }
 
-    /// Adds every `step`-th number from `start` on, `len` of them, or texts if `is_text`.
+    /// Adds `len` members: every `step`-th number from `start`, as non-integer strings if `is_text`.
     fn fill(
         session: &mut Session,
         key: &[u8],

@@ -1,4 +1,4 @@
-//! What changes the entries of a stream: XADD, XTRIM, XDEL, XSETID.
+//! XADD, XTRIM, XDEL and XSETID, which change a stream's entries or its ID counters.
 
 use ringfort_resp::{Command, ReplyWriter};
 
@@ -19,10 +19,10 @@ use crate::{
     },
 };
 
-/// Most entries that `~` removes without a LIMIT, as in Redis.
+/// Maximum number of entries that `~` trims without a LIMIT, as in Redis.
 const DEFAULT_LIMIT: u64 = 10_000;
 
-/// What trimming keeps.
+/// The trimming threshold: MAXLEN or MINID.
 #[derive(Debug, Clone, Copy)]
 enum Bound {
     MaxLen(u64),
@@ -40,7 +40,7 @@ struct Options {
 }
 
 impl Options {
-    /// Takes them off the arguments, up to XADD's ID.
+    /// Parses the options and removes them from `args`. For XADD, this ends with the entry's ID.
     fn take(command: Command, args: &mut &[&[u8]]) -> Result<Self, CommandError> {
         let (mut options, is_add) = (Self::default(), command == Command::XAdd);
         while options.id.is_none()
@@ -86,13 +86,15 @@ impl Options {
         Ok(())
     }
 
-    /// Trims a stream; returns how many entries went, and what is to be freed little by little.
+    /// Trims a stream. Returns the number of entries removed, and any part that must be freed incrementally.
     fn trim(&self, stream: &mut Stream) -> (u64, Option<Body>) {
         let mut excess = match self.bound {
             None => 0,
             Some(Bound::MaxLen(len)) => stream.len().saturating_sub(len),
             Some(Bound::MinId(id)) => stream.entries.rank(id),
         };
+        // Redis's `~` removes only whole nodes. Imitate that with a logical block length, because our leaves differ
+        // between replicas.
         if self.is_approximate {
             excess = excess.min(or_all(self.limit.unwrap_or(DEFAULT_LIMIT)) as u64);
             if excess < stream.len() {
@@ -103,12 +105,14 @@ impl Options {
     }
 }
 
-/// Steps of work to remove so many of the first entries: few go one by one, and many by a cut.
+/// Returns the steps to remove the first `trimmed` entries: a few are removed one by one, and many by splitting the
+/// tree.
 fn trim_steps(trimmed: u64) -> usize {
     (trimmed as usize * CHANGE).min(SPLIT)
 }
 
-/// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value [field value ...]`: the ID.
+/// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value [field value ...]`: the new
+/// entry's ID.
 pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let Some(key) = args.split_off_first() else { return Err(CommandError::Arity("xadd")) };
     let options = Options::take(Command::XAdd, &mut args)?;
@@ -124,6 +128,7 @@ pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrite
         reply.null();
         return Ok(());
     }
+    // A generated ID uses the log time, so every replica generates the same one.
     let id = wanted.after(stream.map_or(StreamId::MIN, |stream| stream.last_id), now_ms)?;
     let mut memory = core::mem::take(&mut store.memory);
     let entry = Entry::new(id, args.iter().copied(), &mut memory).ok_or(StreamError::EntryTooLarge)?;
@@ -152,7 +157,7 @@ pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrite
     Ok(())
 }
 
-/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`: how many entries went.
+/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`: the number of entries removed.
 pub(super) fn xtrim(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let key = args.split_off_first().ok_or(CommandError::Arity("xtrim"))?;
     let options = Options::take(Command::XTrim, &mut args)?;
@@ -169,13 +174,14 @@ pub(super) fn xtrim(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrit
     Ok(())
 }
 
-/// `XDEL key id [id ...]`: how many entries went.
+/// `XDEL key id [id ...]`: the number of entries removed.
 pub(super) fn xdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, ids @ ..] = args else { return Err(CommandError::Arity("xdel")) };
     if store.touch_stream(key)?.is_none() {
         reply.integer(0);
         return Ok(None);
     }
+    // Parse all IDs first, so that a bad one cannot leave a partial deletion.
     let ids = ids::all_exact(ids)?;
     store.edit_streams_in_turns(&[key], &[], reply, ids.len() * CHANGE, async move |stream, call| {
         let mut deleted = 0;

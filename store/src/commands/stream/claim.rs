@@ -1,4 +1,4 @@
-//! XCLAIM and XAUTOCLAIM. What does not fit the reply is not claimed.
+//! XCLAIM and XAUTOCLAIM. An entry that does not fit in the reply is not claimed.
 
 use ringfort_resp::ReplyWriter;
 
@@ -18,14 +18,16 @@ use crate::{
     types::stream::{Group, Stream, StreamId},
 };
 
-/// Steps in which an entry is found and changes its consumer.
+/// Steps to find an entry and assign it to another consumer.
 const CLAIM: usize = 4 * CHANGE;
-/// XAUTOCLAIM's COUNT: without one, the greatest, and how many pending entries it looks at for each. All as in Redis.
+/// XAUTOCLAIM's default COUNT, as in Redis.
 const DEFAULT_COUNT: usize = 100;
+/// XAUTOCLAIM's maximum COUNT, as in Redis.
 const COUNT_MAX: i64 = i64::MAX / 16;
+/// Pending entries that XAUTOCLAIM examines per unit of COUNT, as in Redis.
 const LOOKS_PER_COUNT: usize = 10;
 
-/// Which entries are claimed, and what becomes of them.
+/// The options of a claim: which entries qualify, and their new delivery time and count.
 #[derive(Debug, Default)]
 struct Terms {
     idle_ms_min: u64,
@@ -36,13 +38,15 @@ struct Terms {
     last_id: StreamId,
 }
 
-/// What became of an ID.
+/// The result of trying to claim one ID.
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     Claimed,
+    /// The entry was skipped, because it is not pending or has not been idle for long enough.
     Passed,
-    /// Its entry is gone, so it is pending no more.
+    /// The entry no longer exists, so its ID was removed from the pending entries list.
     Deleted,
+    /// The reply is full. Nothing was changed.
     NoRoom,
 }
 
@@ -52,7 +56,7 @@ impl Terms {
         Ok(Self { idle_ms_min, ..Self::default() })
     }
 
-    /// Reads the options of XCLAIM.
+    /// Parses the options of XCLAIM.
     fn parse(&mut self, mut args: &[&[u8]], now_ms: u64) -> Done {
         let mut idle_or_time = None;
         while let Some(name) = args.split_off_first() {
@@ -73,11 +77,12 @@ impl Terms {
                 return Err(quoting("ERR Unrecognized XCLAIM option '{}'", &[name]));
             }
         }
+        // A delivery time that is negative or in the future is replaced by the current time, as in Redis.
         self.delivered_ms = idle_or_time.and_then(|ms| ms.try_into().ok()).filter(|ms| *ms <= now_ms);
         Ok(())
     }
 
-    /// Claims an entry and writes it, if `reserved` bytes of the reply stay free.
+    /// Tries to claim one entry and write it, leaving `reserved` bytes of the reply free.
     async fn claim(
         &self,
         stream: &mut Stream,
@@ -120,7 +125,7 @@ fn number(text: &[u8], what: &str, command: &str) -> Result<i64, CommandError> {
 }
 
 fn find<'a>(store: &'a mut Store, key: &[u8], name: &[u8]) -> Result<(&'a Stream, Group), CommandError> {
-    // The group and the consumer are stored again, whatever is claimed.
+    // The group and the consumer are written back even if nothing is claimed.
     store.count_work(2 * CHANGE);
     let found = store.touch_stream(key)?.and_then(|stream| Some((stream, stream.groups.group(name)?)));
     found.ok_or_else(|| no_key_or_group(key, name))
@@ -132,6 +137,7 @@ pub(super) fn xclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     let now_ms = store.usage.log_time_ms;
     let (stream, _) = find(store, key, group)?;
     let mut terms = Terms::new(idle, "XCLAIM")?;
+    // The first argument that is not an ID starts the options.
     let ids: Vec<_> = rest.iter().map_while(|text| ids::exact(text).ok()).collect();
     terms.parse(&rest[ids.len()..], now_ms)?;
     let cost = ids.len() * (CLAIM + entry_steps(stream));
@@ -146,7 +152,8 @@ pub(super) fn xclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     })
 }
 
-/// `XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]`: where to go on, the entries, the deleted IDs.
+/// `XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]`: the next cursor, the claimed entries,
+/// and the IDs of deleted entries.
 pub(super) fn xautoclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, name, consumer, idle, start, options @ ..] = args else {
         return Err(CommandError::Arity("xautoclaim"));
@@ -173,6 +180,7 @@ pub(super) fn xautoclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
         let (mut next, mut len, mut deleted) = (first(stream, start), 0, Vec::new());
         for _ in 0..looks {
             let Some(id) = next.filter(|_| len + deleted.len() < count) else { break };
+            // Reserve room for the deleted IDs, which are written after the entries.
             match terms.claim(stream, &mut visit, id, deleted.len() * REPLY_ID_BYTES_MAX, call).await {
                 Outcome::Claimed => len += 1,
                 Outcome::Passed => {}

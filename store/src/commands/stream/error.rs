@@ -1,11 +1,11 @@
-//! Why a command of streams was refused, in Redis's own words.
+//! The errors of stream commands, with Redis's texts.
 
 use crate::{KEY_BYTES_MAX, commands::c_str, error::CommandError};
 
-/// Most bytes of a subcommand that an error repeats.
+/// Maximum number of bytes of a subcommand that an error quotes.
 const SUBCOMMAND_BYTES_MAX: usize = 128;
 
-/// The refusals that repeat no argument.
+/// The stream errors that quote no argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StreamError {
     #[error("ERR Invalid stream ID specified as stream command argument")]
@@ -86,14 +86,14 @@ pub(crate) enum StreamError {
     BusyGroup,
 }
 
-/// An error with an argument in the place of each `{}`.
+/// Builds an error by replacing each `{}` in `text` with an argument.
 pub(super) fn quoting(text: &str, args: &[&[u8]]) -> CommandError {
     let args = args.iter().map(|arg| c_str(&arg[..arg.len().min(KEY_BYTES_MAX)])).chain([&[][..]]);
     let parts = text.split("{}").zip(args).flat_map(|(text, arg)| [text.as_bytes(), arg]);
     CommandError::Quoting(parts.flatten().copied().collect())
 }
 
-/// Of a stream that is there.
+/// The error for a missing consumer group of a stream that exists.
 pub(super) fn no_group(key: &[u8], group: &[u8]) -> CommandError {
     quoting("NOGROUP No such consumer group '{}' for key name '{}'", &[group, key])
 }

@@ -1,4 +1,4 @@
-//! XGROUP, and what every command of a consumer does to its group.
+//! XGROUP, and the group and consumer bookkeeping that XREADGROUP, XCLAIM and XAUTOCLAIM share.
 
 use ringfort_resp::{Command, ReplyWriter};
 
@@ -15,10 +15,10 @@ use crate::{
     types::stream::{Consumer, Group, Groups, Pending, Stream, StreamId},
 };
 
-/// Steps in which a pending entry or a consumer is found and removed.
+/// Steps to find and remove a pending entry or a consumer.
 const REMOVAL: usize = 3 * CHANGE;
 
-/// A group and a consumer while a command of that consumer runs.
+/// Working copies of a group and a consumer during one command. [`Visit::end`] writes them back to the stream.
 pub(super) struct Visit<'a> {
     names: [&'a [u8]; 2],
     pub(super) group: Group,
@@ -26,7 +26,8 @@ pub(super) struct Visit<'a> {
 }
 
 impl<'a> Visit<'a> {
-    /// Finds both by their names; the consumer is made if need be. `None` without the group.
+    /// Looks up the group and the consumer by name, and creates the consumer if needed. Returns `None` if the group is
+    /// missing.
     pub(super) fn begin(stream: &mut Stream, names: [&'a [u8]; 2], now_ms: u64) -> Option<Self> {
         let groups = &mut stream.groups;
         let group = groups.group(names[0])?;
@@ -38,7 +39,7 @@ impl<'a> Visit<'a> {
         self.consumer.seen_ms
     }
 
-    /// Has an entry be pending with the consumer.
+    /// Assigns an entry to this consumer in the pending entries list, and marks the consumer as active.
     pub(super) fn take(&mut self, groups: &mut Groups, id: StreamId, delivered_ms: u64, deliveries: u64) {
         groups.put_pending(
             &self.group,
@@ -47,7 +48,7 @@ impl<'a> Visit<'a> {
         self.consumer.active_ms = Some(self.now_ms());
     }
 
-    /// Stores both; returns the event of a new consumer.
+    /// Stores the group and the consumer. Returns the keyspace event to report if the consumer is new.
     pub(super) fn end(self, stream: &mut Stream) -> Option<Event> {
         stream.groups.put_group(self.names[0], &self.group);
         stream
@@ -76,7 +77,8 @@ pub(super) fn xgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
 struct Position<'a> {
     key: &'a [u8],
     name: &'a [u8],
-    /// `None`: `$`. A mistake in it is told only after those of key and group.
+    /// The ID, or `None` for `$`. An error here is deferred, because errors about the key and the group take
+    /// precedence.
     id: Result<Option<StreamId>, CommandError>,
     makes_stream: bool,
     entries_read: Option<u64>,

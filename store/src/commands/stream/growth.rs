@@ -1,4 +1,4 @@
-//! How much the commands of streams may make the keyspace [grow](crate::eviction::growth).
+//! Estimates how much a stream command can [grow](crate::eviction::growth) the keyspace.
 
 use ringfort_rdb::{payload::StreamPieces, stream::Piece};
 use ringfort_resp::Command;
@@ -15,14 +15,15 @@ use crate::{
     },
 };
 
-/// Most bytes of the length of a text, or of the number of an entry's fields.
+/// Maximum encoded size of a string's length, or of an entry's field count.
 const LENGTH_BYTES_MAX: u64 = 5;
 const PENDING_BYTES: u64 = 2 * LOGICAL_ROW_BYTES;
 
-/// Most logical bytes that a write adds.
+/// Returns an upper bound on the logical bytes that a stream write adds.
 pub(crate) fn growth_max(store: &Store, database: u8, command: Command, args: &[&[u8]]) -> u64 {
     let find = |key: &[u8]| store.stream_at(Name { key, database }, 0);
-    // One with an expiry may be gone by then.
+    // The overhead of creating the stream. A key with an expiry may be gone when the write is applied, so it counts as
+    // missing.
     let stream_bytes = |key: &[u8]| match store.exists_at(Name { key, database }, u64::MAX) {
         true => 0,
         false => LOGICAL_OVERHEAD_BYTES + key.len() as u64 + COLLECTION_BYTES_MAX + LOGICAL_STREAM_BYTES,
@@ -54,10 +55,11 @@ pub(crate) fn growth_max(store: &Store, database: u8, command: Command, args: &[
     }
 }
 
-/// Most bytes of the stream of a payload, and of an expiry. Of a long one the first pieces stand for the rest.
+/// Estimates the logical bytes of a restored stream, including an expiry. A long payload is extrapolated from its first
+/// pieces.
 pub(crate) fn restored_bytes(mut pieces: StreamPieces<'_>) -> u64 {
     let (all, mut bytes) = (pieces.bytes_left() as u64, 0);
-    // Deleted entries come to nothing, but take their time.
+    // Bound the bytes read as well: deleted entries add no size, but take time to parse.
     while bytes.max(all - pieces.bytes_left() as u64) < SAMPLE_BYTES
         && let Some(piece) = pieces.next()
     {
@@ -69,7 +71,7 @@ pub(crate) fn restored_bytes(mut pieces: StreamPieces<'_>) -> u64 {
             Ok(Piece::Group(group)) => row_bytes(&group.name),
             Ok(Piece::Consumer(consumer)) => 2 * row_bytes(&consumer.name),
             Ok(Piece::Pending(_) | Piece::Owned(_)) => LOGICAL_ROW_BYTES,
-            Err(_) => return 0, // it will be refused
+            Err(_) => return 0, // RESTORE will reject this payload
         };
     }
     LOGICAL_EXPIRY_BYTES

@@ -1,17 +1,17 @@
-//! IDs in arguments.
+//! Parses stream IDs in command arguments.
 
 use super::StreamError;
 use crate::{commands::c_str, number::parse_i64, types::stream::StreamId};
 
-/// Longest text of an ID, bytes.
+/// Maximum length of an ID argument, in bytes.
 const TEXT_BYTES_MAX: usize = 127;
 
-/// The ID that XADD is asked for.
+/// The ID argument of XADD.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// `*`.
+    /// `*`: generate the whole ID.
     Any,
-    /// `ms-*`.
+    /// `ms-*`: generate the sequence number within this millisecond.
     Within(u64),
     Exactly(StreamId),
 }
@@ -25,7 +25,7 @@ impl Wanted {
         }
     }
 
-    /// The ID of the entry behind `last`.
+    /// Returns the ID for a new entry after `last`. Fails if it would not be greater than `last`.
     pub(super) fn after(self, last: StreamId, now_ms: u64) -> Result<StreamId, StreamError> {
         let least = last.successor().ok_or(StreamError::Exhausted)?;
         match self {
@@ -37,22 +37,22 @@ impl Wanted {
     }
 }
 
-/// Reads an ID as XREAD does: `ms-seq`, or `ms` for `ms-0`.
+/// Parses an ID as XREAD does: `ms-seq`, or `ms` for `ms-0`. Returns `None` if it is malformed.
 pub fn parse_stream_id(text: &[u8]) -> Option<StreamId> {
     exact(text).ok()
 }
 
-/// The same with Redis's error.
+/// Parses `ms-seq`, or `ms` for `ms-0`, and fails with Redis's error.
 pub(super) fn exact(text: &[u8]) -> Result<StreamId, StreamError> {
     completed(text, 0)
 }
 
-/// Reads several.
+/// Parses each argument with [`exact`].
 pub(super) fn all_exact(texts: &[&[u8]]) -> Result<Vec<StreamId>, StreamError> {
     texts.iter().map(|text| exact(text)).collect()
 }
 
-/// Reads an ID, `-` or `+`; `seq` completes one that has none.
+/// Parses an ID, `-` or `+`. `seq` is used if the ID has no sequence number.
 pub(super) fn bound(text: &[u8], seq: u64) -> Result<StreamId, StreamError> {
     match c_str(text) {
         b"-" => Ok(StreamId::MIN),
@@ -61,7 +61,7 @@ pub(super) fn bound(text: &[u8], seq: u64) -> Result<StreamId, StreamError> {
     }
 }
 
-/// Reads the first ID of a range.
+/// Parses the lower bound of a range, and returns it as an inclusive ID. A `(` prefix makes the argument exclusive.
 pub(super) fn start(text: &[u8]) -> Result<StreamId, StreamError> {
     match text {
         [b'(', before @ ..] => exact(before)?.successor().ok_or(StreamError::IntervalStart),
@@ -69,7 +69,7 @@ pub(super) fn start(text: &[u8]) -> Result<StreamId, StreamError> {
     }
 }
 
-/// Reads the last ID of a range.
+/// Parses the upper bound of a range, and returns it as an inclusive ID. A `(` prefix makes the argument exclusive.
 pub(super) fn end(text: &[u8]) -> Result<StreamId, StreamError> {
     match text {
         [b'(', behind @ ..] => completed(behind, u64::MAX)?.predecessor().ok_or(StreamError::IntervalEnd),
@@ -89,7 +89,8 @@ fn halves(text: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
     Some((halves.next()?, halves.next()))
 }
 
-/// Redis tries its own strict form, and then C's `strtoull`, which takes spaces, a sign and zeroes in front.
+/// Parses one half of an ID as Redis does: strictly at first, then like C's `strtoull`, which accepts leading spaces, a
+/// sign and leading zeroes.
 fn number(text: &[u8]) -> Option<u64> {
     if let Some(number) = parse_i64(text) {
         return number.try_into().ok();

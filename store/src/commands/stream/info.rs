@@ -16,7 +16,7 @@ use crate::{
     types::stream::{Consumer, Group, Groups, Stream, StreamId},
 };
 
-/// Entries, and pending entries of each group and consumer, that FULL shows without a COUNT.
+/// Default COUNT of FULL. It limits the entries, and the pending entries of each group and consumer.
 const DEFAULT_COUNT: usize = 10;
 
 /// `XINFO STREAM key [FULL [COUNT count]]`, `XINFO GROUPS key`, `XINFO CONSUMERS key group`.
@@ -103,13 +103,13 @@ async fn full(stream: &Stream, count: usize, call: &mut Call<'_>) -> Done {
     Ok(())
 }
 
-/// Writes the name of a field, whose value comes next.
+/// Writes the name of a reply field, and returns the writer for its value.
 fn field<'a, 'b>(name: &str, call: &'a mut Call<'b>) -> &'a mut ReplyWriter<'b> {
     call.reply.bulk(name.as_bytes());
     &mut call.reply
 }
 
-/// Begins the fields of a group or a consumer.
+/// Starts the map of `fields` pairs that describes a group or a consumer, and writes its name.
 async fn begin_named(fields: usize, name: &[u8], call: &mut Call<'_>) -> Done {
     call.reply.map(fields);
     field("name", call);
@@ -119,6 +119,7 @@ async fn begin_named(fields: usize, name: &[u8], call: &mut Call<'_>) -> Done {
 }
 
 fn write_counters(stream: &Stream, call: &mut Call<'_>) {
+    // There is no radix tree here, so its sizes are estimated from the stream's logical size.
     let blocks = stream.len().div_ceil(stream.block_len()) as i64;
     field("length", call).integer(stream.len() as i64);
     field("radix-tree-keys", call).integer(blocks);

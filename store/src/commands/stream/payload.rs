@@ -1,4 +1,4 @@
-//! Streams for DUMP and RESTORE, piece by piece.
+//! Serialises streams for DUMP and rebuilds them for RESTORE, in pieces so that the work can pause.
 
 use ringfort_rdb::{
     PayloadError, ReadError, StreamEntries, StreamPending, Texts,
@@ -19,20 +19,22 @@ use crate::{
     },
 };
 
-/// Most entries that are written in one piece, and the bytes that end it before.
+/// Maximum number of entries that are serialised in one batch.
 const BATCH_LEN: usize = 100;
+/// Size in bytes at which a batch ends early.
 const BATCH_BYTES: u64 = 16 << 10;
-/// Bytes of a payload that are read in a step. They may be compressed, and all of deleted entries.
+/// Payload bytes that are read in one step. The rate is low because they may be compressed, or hold only deleted
+/// entries.
 const READ_BYTES_PER_STEP: usize = 8;
-/// The consumer of a pending entry until one names it.
+/// Placeholder owner of a pending entry, until a consumer in the payload lists it.
 const NOBODY: u64 = 0;
 
 const INCONSISTENT: CommandError = CommandError::Payload(PayloadError::Value(ReadError::Damaged("a stream")));
 
-/// The type and the content of a stream, in the oldest form that loses nothing.
+/// Serialises a stream as its RDB type code and content, in the oldest format that loses nothing.
 ///
 /// # Errors
-/// It fits no reply.
+/// The payload does not fit in a reply.
 pub(in crate::commands) async fn serialize(
     stream: &Stream,
     pace: &mut Pace,
@@ -55,6 +57,7 @@ pub(in crate::commands) async fn serialize(
         blocks += form::blocks(&batch, &mut out);
         spend(&out, batch.len() * SEARCH + bytes as usize / BYTES_PER_STEP, pace)?.await;
     }
+    // The number of blocks is known only now, so the header is inserted in front of them.
     let mut head = vec![form::code(stream.groups.has_consumers())];
     write::len(blocks, &mut head);
     out.splice(..0, head);
@@ -100,16 +103,17 @@ fn spend(out: &[u8], steps: usize, pace: &mut Pace) -> Result<Pause, CommandErro
     if out.len() <= REPLY_BYTES_MAX { Ok(pace.spend(steps)) } else { Err(CommandError::DumpTooLong) }
 }
 
-/// The stream of a payload.
+/// Rebuilds a stream from the pieces of a payload.
 ///
 /// # Errors
-/// It is damaged, too large, or breaks an invariant of streams.
+/// The payload is damaged or too large, or breaks an invariant of streams.
 pub(in crate::commands) async fn deserialize(
     pieces: StreamPieces<'_>,
     call: &mut Call<'_>,
 ) -> Result<Stream, CommandError> {
     let mut builder = Builder::default();
     if let Err(error) = builder.add_all(pieces, &mut call.pace).await {
+        // The partial stream may be large, so free it incrementally instead of dropping it here.
         call.garbage.push(builder.stream.into_body());
         return Err(error);
     }
@@ -120,10 +124,11 @@ pub(in crate::commands) async fn deserialize(
 #[derive(Default)]
 struct Builder {
     stream: Stream,
-    /// Those to which the next pieces belong.
+    /// The group to which the next pieces belong.
     group: Option<Group>,
+    /// Number of the consumer to which the next owned IDs belong.
     consumer: u64,
-    /// Pending entries that no consumer has named yet.
+    /// Number of pending entries that no consumer has listed yet. Must be 0 at the end.
     unowned: u64,
 }
 
@@ -150,7 +155,7 @@ impl Builder {
         if self.unowned == 0 && self.stream.is_consistent() { Ok(()) } else { Err(INCONSISTENT) }
     }
 
-    /// Adds a piece that stands behind the entries; `None` when it contradicts those before.
+    /// Adds a piece that follows the entries. Returns `None` if it contradicts the earlier pieces.
     fn add(&mut self, piece: Piece) -> Option<()> {
         let (stream, check) = (&mut self.stream, |holds: bool| holds.then_some(()));
         let groups = &mut stream.groups;

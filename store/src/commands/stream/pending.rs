@@ -12,7 +12,7 @@ use crate::{
     types::stream::{Group, Groups, StreamId},
 };
 
-/// `XACK key group id [id ...]`: how many were pending.
+/// `XACK key group id [id ...]`: the number of IDs that were pending.
 pub(super) fn xack(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, name, ids @ ..] = args else { return Err(CommandError::Arity("xack")) };
     let Some(group) = store.touch_stream(key)?.and_then(|stream| stream.groups.group(name)) else {
@@ -71,6 +71,7 @@ pub(super) fn xpending(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Repl
     })
 }
 
+/// Writes the summary form of XPENDING: the total, the lowest and highest ID, and the count per consumer.
 async fn summarize(groups: &Groups, group: &Group, call: &mut Call<'_>) -> Done {
     call.reply.array(4);
     call.reply.integer(groups.pending_len(group, None) as i64);
@@ -98,12 +99,13 @@ async fn summarize(groups: &Groups, group: &Group, call: &mut Call<'_>) -> Done 
 
 async fn list(groups: &Groups, group: &Group, filter: &Filter, now_ms: u64, call: &mut Call<'_>) -> Done {
     let consumer = filter.consumer.as_ref().map(|name| groups.consumer(group, name));
+    // An unknown consumer gives an empty list. Without this, it would be treated as no filter.
     let (count, mut len) = (if matches!(consumer, Some(None)) { 0 } else { filter.count }, 0);
     for pending in groups.pending_from(group, consumer.flatten().as_ref(), filter.start).1 {
         if len == count || filter.end < pending.id {
             break;
         }
-        // The entries of one consumer are searched one by one, and those of the group stand in a row.
+        // One consumer's entries need a lookup each, whereas the group's are stored consecutively.
         call.pace.spend(if consumer.is_some() { SEARCH } else { 2 }).await;
         if filter.idle_ms_min <= pending.idle_ms(now_ms) {
             call.pace.spend(SEARCH).await;

@@ -1,6 +1,6 @@
-//! XREAD and XREADGROUP. Neither waits here: BLOCK is checked and has no effect, as within MULTI.
+//! XREAD and XREADGROUP. Neither blocks in the store: BLOCK is validated and then ignored, as inside MULTI.
 //!
-//! A reply that would be too large has fewer entries, as with a smaller COUNT: the reader asks again anyway.
+//! A reply that would be too large is shortened, as if COUNT were smaller. The client gets the rest with its next read.
 
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 
@@ -21,19 +21,20 @@ use crate::{
     types::stream::{Pending, Stream, StreamId},
 };
 
-/// Steps in which an entry becomes pending.
+/// Steps to add an entry to the pending entries list.
 const DELIVERY: usize = 2 * CHANGE;
-/// Most bytes of the names of group and consumer, times the streams: each has them copied and compared. Any names do for one.
+/// Limit on the combined length of the group and consumer names times the number of streams, because the names are
+/// copied and compared for each stream. With one stream, any names fit.
 const NAMES_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
-/// The arguments.
+/// The parsed arguments of XREAD or XREADGROUP.
 #[derive(Debug, Default)]
 pub(super) struct Query<'a> {
     pub(super) count: usize,
-    /// The names of group and consumer.
+    /// The group name and the consumer name, if GROUP was given.
     pub(super) names: Option<[&'a [u8]; 2]>,
     pub(super) is_noack: bool,
-    /// Keys, and as many IDs.
+    /// The arguments after STREAMS: the keys, followed by one ID per key.
     pub(super) streams: &'a [&'a [u8]],
 }
 
@@ -132,14 +133,17 @@ pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
     let query = Query::parse(Command::XReadGroup, args, now_ms)?;
     let Query { count, is_noack, .. } = query;
     let (names, (keys, ids)) = (query.names.ok_or(StreamError::MissingGroup)?, query.keys_and_ids());
+    // Validate every stream and estimate the cost before delivering anything, because the edit below cannot fail.
     let (mut histories, mut cost, mut longest) = (Vec::with_capacity(keys.len()), 0_usize, 0);
     for (key, id) in keys.iter().zip(ids) {
         let (history, steps) = check(store, key, names[0], id, count)?;
         histories.push(history);
-        // Of a key that is named twice, what was just delivered is pending too.
+        // If a key is named twice, the entries just delivered are pending too, so a history may be as long as any
+        // earlier read.
         longest = steps.max(longest);
         cost = cost.saturating_add(if history.is_some() { longest } else { steps });
     }
+    // The closure is called once per key, in order. `next` is the index of the current key.
     let (mut next, mut served) = (0, 0);
     store.edit_streams_in_turns(keys, &[&names, keys].concat(), reply, cost, async move |stream, call| {
         let (&names, keys) = call.args.split_first_chunk()?;
@@ -156,13 +160,14 @@ pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
         if next == keys.len() {
             call.write_head(|reply| write_head(served, reply));
         }
-        // Group and consumer are searched and stored by their names, for each stream again.
+        // The group and the consumer are looked up and stored by name, again for each stream.
         call.pace.spend(3 * CHANGE + 2 * (names[0].len() + names[1].len()) / BYTES_PER_STEP).await;
         visit.end(stream)
     })
 }
 
-/// Checks one stream of XREADGROUP. Returns where the pending entries begin, if these are asked for, and the steps that it takes.
+/// Validates one stream of XREADGROUP. Returns the ID from which to reread pending entries (`None` asks for new
+/// entries), and the estimated steps.
 fn check(
     store: &mut Store,
     key: &[u8],
@@ -189,7 +194,7 @@ fn check(
     Ok((history, CHANGE + len.min(count) * (DELIVERY + entry_steps(stream))))
 }
 
-/// Writes entries that the group has not had yet; returns how many, if any.
+/// Delivers entries that the group has not read yet. Returns their number, or `None` if none was delivered.
 async fn deliver_new(
     stream: &mut Stream,
     visit: &mut Visit<'_>,
@@ -199,6 +204,7 @@ async fn deliver_new(
 ) -> Option<usize> {
     let (from, mut len) = (visit.group.last_id.successor().filter(|from| *from <= stream.last_id)?, 0);
     for entry in stream.entries.rising(from).take(count) {
+        // Check for room before advancing the group, or an entry would count as delivered without being sent.
         if !call.has_room_for(entry.reply_bytes_max()) {
             break;
         }
@@ -213,7 +219,8 @@ async fn deliver_new(
     (len != 0).then_some(len)
 }
 
-/// Writes the consumer's pending entries; returns how many. `None`: there is no room for any, and 0 would say that it has none.
+/// Delivers the consumer's pending entries again, and returns their number. Returns `None` if the reply has no room for
+/// any, because an empty list would claim that nothing is pending.
 async fn deliver_again(
     stream: &mut Stream,
     visit: &Visit<'_>,
@@ -235,6 +242,7 @@ async fn deliver_again(
             stream.groups.put_pending(&visit.group, &Pending { delivered_ms, deliveries, ..pending });
             call.write_entry(&entry).await;
         } else {
+            // The entry was deleted while pending. As in Redis, reply with its ID and nil.
             call.reply.array(2);
             write_id(pending.id, &mut call.reply);
             call.reply.null_array();
@@ -245,7 +253,7 @@ async fn deliver_again(
     Some(len)
 }
 
-/// What stands before so many streams.
+/// Writes the header of a reply with `len` streams, or nil if there are none.
 fn write_head(len: usize, reply: &mut ReplyWriter<'_>) {
     match reply.protocol() {
         _ if len == 0 => reply.null_array(),
@@ -254,7 +262,7 @@ fn write_head(len: usize, reply: &mut ReplyWriter<'_>) {
     }
 }
 
-/// What stands before so many entries of one.
+/// Writes a stream's key and the header for its `len` entries.
 fn write_stream_head(key: &[u8], len: usize, reply: &mut ReplyWriter<'_>) {
     if reply.protocol() == Protocol::Resp2 {
         reply.array(2);

@@ -1,4 +1,4 @@
-//! IDs and entries in replies.
+//! Writes stream IDs and entries in replies.
 
 use ringfort_resp::ReplyWriter;
 
@@ -10,13 +10,14 @@ use crate::{
     types::stream::{ENTRY_BYTES_MAX, Entry, Stream, StreamId},
 };
 
-/// Longest text of an ID.
+/// Maximum length of an ID as text: two 20-digit numbers and a dash.
 const ID_BYTES_MAX: usize = 41;
-/// Most bytes of an ID in a reply.
+/// Maximum size of an ID in a reply, with its framing.
 pub(super) const REPLY_ID_BYTES_MAX: usize = ID_BYTES_MAX + 7;
-/// Bytes at which a reply that may have fewer entries ends: the largest entry fits, and the heads still to come do.
+/// Size at which a reply that can be shortened stops taking entries. It admits the largest entry, and leaves room below
+/// the reply limit for the headers still to be written.
 const FILLED_BYTES_MAX: usize = ENTRY_BYTES_MAX.midpoint(REPLY_BYTES_MAX);
-/// Steps in which an entry of a few short fields is written.
+/// Steps to write an entry with a few short fields.
 const ENTRY_STEPS: usize = 3;
 
 pub(super) fn write_id(id: StreamId, reply: &mut ReplyWriter<'_>) {
@@ -34,18 +35,18 @@ pub(super) fn write_id(id: StreamId, reply: &mut ReplyWriter<'_>) {
     reply.bulk(&text[start..]);
 }
 
-/// About the steps in which an entry of this stream is written.
+/// Estimates the steps to write an average entry of this stream.
 pub(super) fn entry_steps(stream: &Stream) -> usize {
     ENTRY_STEPS + (stream.entries.sum().bytes / stream.len().max(1)) as usize / BYTES_PER_STEP
 }
 
 impl Call<'_> {
-    /// Whether so many more bytes go into a reply that ends early rather than be refused.
+    /// Whether `bytes` more fit in a reply that is shortened, rather than rejected, when it is full.
     pub(super) fn has_room_for(&self, bytes: usize) -> bool {
         self.reply.len() - self.start + bytes <= FILLED_BYTES_MAX
     }
 
-    /// Writes an entry, and counts it.
+    /// Writes an entry and counts the work. The caller awaits the returned pause.
     #[inline]
     pub(super) fn write_entry(&mut self, entry: &Entry<'_>) -> Pause {
         let (len, fields) = entry.fields();
@@ -62,7 +63,7 @@ impl Call<'_> {
     /// Writes entries as an array.
     ///
     /// # Errors
-    /// They do not fit a reply.
+    /// The entries do not fit in a reply.
     pub(super) async fn write_entries<'e>(&mut self, entries: impl Iterator<Item = Entry<'e>>) -> Done {
         let (start, mut len) = (self.reply.len(), 0);
         for entry in entries {
@@ -74,7 +75,7 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// As [`Call::write`], with an error that names no cursor.
+    /// Like [`Call::write`], but its error does not suggest a cursor command, since streams have none.
     pub(super) fn write_part(
         &mut self,
         write: impl FnOnce(&mut ReplyWriter<'_>),
@@ -82,7 +83,7 @@ impl Call<'_> {
         self.write(write).map_err(|_| CommandError::ItemsTooLong)
     }
 
-    /// Has `head` write what stands before all that came since the buffer had `start` bytes.
+    /// Inserts what `head` writes at offset `start` of the buffer, before the parts written since then.
     pub(super) fn write_at(&mut self, start: usize, head: impl FnOnce(&mut ReplyWriter<'_>)) {
         let tail = self.reply.len();
         head(&mut self.reply);

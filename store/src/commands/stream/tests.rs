@@ -1,4 +1,4 @@
-//! What a comparison with Redis cannot show: times, limits, events, and streams of many leaves.
+//! Stream tests for what the comparison with Redis cannot cover: times, limits, events, and streams with many leaves.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ fn id(ms: u64) -> StreamId {
     StreamId { ms, seq: 0 }
 }
 
-/// A stream `t` of the IDs 1 to `len`, with a group `g`.
+/// Creates a session with a stream `t` that has the IDs 1 to `len`, and a group `g`.
 fn filled(len: u64, value: &[u8]) -> Session {
     let mut session = Session::of_tag();
     session.run("XGROUP CREATE t g 0 MKSTREAM");
@@ -26,7 +26,7 @@ fn filled(len: u64, value: &[u8]) -> Session {
     session
 }
 
-/// The stream that its image gives, written in parts of so many bytes; and the image.
+/// Encodes a stream's image in parts of `part_bytes`, and decodes it again. Returns the decoded stream and the image.
 fn through_image(stream: &Stream, part_bytes: usize) -> (Stream, Vec<u8>) {
     let (mut image, mut next) = (Vec::new(), 0);
     while let written @ 1.. = stream.write_items(next, part_bytes, &mut image) {
@@ -309,10 +309,10 @@ fn deleted_entries_of_a_payload_count_as_work() {
     let (mut entries, mut block) = (rdb::StreamEntries::default(), Vec::new());
     entries.push(id(1), ["f", "v".repeat(10_000).as_str()]);
     rdb::write::stream::blocks(&entries, &mut block);
-    // Around the name stand the numbers of valid and of deleted entries, and the flags of the first.
+    // The counts of live and deleted entries precede the field name, and the first entry's flags follow it.
     let name = block.iter().position(|byte| *byte == b'f').unwrap();
     (block[name - 7], block[name - 5], block[name + 4]) = (0, 1, 3);
-    // It ends behind its blocks.
+    // The payload is truncated after its blocks.
     let mut payload = [vec![rdb::write::stream::code(false), 30], block.repeat(30)].concat();
     rdb::write::seal(10, &mut payload);
     let (mut session, args) = (Session::of_tag(), [&b"t"[..], b"0", &payload]);

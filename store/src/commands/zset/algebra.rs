@@ -1,7 +1,7 @@
-//! What joins several sorted sets, and sets, whose members count as having score 1: ZUNION, ZINTER, ZDIFF, the same to be
-//! stored, and ZINTERCARD.
+//! Commands that combine sorted sets: ZUNION, ZINTER, ZDIFF, their STORE forms, and ZINTERCARD. An input may also be an
+//! ordinary set, whose members have score 1.
 //!
-//! Members are gathered in the order of their hashes, which large collections of both types have, and then sorted by score.
+//! Members are collected in hash order, which large collections of both types provide, and then sorted by score.
 
 use ringfort_resp::{Command, ReplyWriter};
 
@@ -21,18 +21,18 @@ use crate::{
     types::{Entry, Set, SortedSet, SortedSetMut, element::Element, score, value::Value},
 };
 
-/// What is done with several sorted sets.
+/// How the inputs are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Operation {
-    /// What is in all of them.
+    /// Members of every input.
     Intersection,
-    /// What is in any of them.
+    /// Members of at least one input.
     Union,
-    /// What is in the first one alone.
+    /// Members of the first input and of no other.
     Difference,
 }
 
-/// What becomes of the scores that a member has in several sorted sets.
+/// The AGGREGATE option: how to combine a member's scores from several inputs.
 #[derive(Debug, Clone, Copy)]
 enum Aggregate {
     Sum,
@@ -41,7 +41,7 @@ enum Aggregate {
 }
 
 impl Aggregate {
-    /// As in Redis, a sum that is no number is 0.
+    /// Combines two scores. As in Redis, a sum that is NaN becomes 0.
     fn of(self, a: f64, b: f64) -> f64 {
         match self {
             Self::Sum => number_or_0(a + b),
@@ -56,7 +56,7 @@ fn number_or_0(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
-/// One of the sorted sets.
+/// One input: a sorted set, or an ordinary set whose members have score 1.
 #[derive(Debug, Clone, Copy)]
 enum Source<'a> {
     Scored(SortedSet<'a>),
@@ -98,22 +98,22 @@ impl<'a> Source<'a> {
     }
 }
 
-/// What a command is asked for, but for its keys.
+/// The operation of a command, and its options.
 #[derive(Debug)]
 struct Options {
     operation: Operation,
-    /// A factor for the scores of each sorted set.
+    /// One multiplier per input, applied to its scores.
     weights: Vec<f64>,
     aggregate: Aggregate,
     has_scores: bool,
-    /// Most members that ZINTERCARD counts.
+    /// The count at which ZINTERCARD stops.
     limit: usize,
 }
 
 /// Some of a command's arguments.
 type Args<'a, 'b> = &'a [&'b [u8]];
 
-/// Divides `numkeys key [key ...] [options]` into the keys and the options.
+/// Splits `numkeys key [key ...] [options]` into the keys and the options.
 fn split<'a, 'b>(command: Command, args: Args<'a, 'b>) -> Result<(Args<'a, 'b>, Args<'a, 'b>), CommandError> {
     let [count, rest @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let count = parse_i64(count).ok_or(CommandError::NotInteger)?;
@@ -172,23 +172,24 @@ impl Options {
     }
 }
 
-/// Sorted sets that are to be joined.
+/// The inputs and options of one operation.
 struct Join<'a> {
     options: Options,
-    /// With their weights.
+    /// The inputs, each with its weight.
     sources: Vec<(Source<'a>, f64)>,
-    /// Bytes of an entry, on average.
+    /// Average size of an input entry, in bytes.
     entry_bytes: usize,
 }
 
 impl<'a> Join<'a> {
-    /// As Redis, it looks at the keys before it looks at the options.
+    /// Opens the inputs and parses the options. As in Redis, a key of the wrong type is reported before a bad option.
     fn new(command: Command, inputs: Inputs<'a>, options: &[&[u8]]) -> Result<Self, CommandError> {
         let sources = inputs.values.iter().map(|value| Source::of(*value)).collect::<Result<Vec<_>, _>>()?;
         let options = Options::parse(command, sources.len(), options)?;
         let mut sources: Vec<_> = sources.into_iter().zip(options.weights.iter().copied()).collect();
         if options.operation != Operation::Difference {
-            // The smallest first, as in Redis: the order in which several scores are added up shows in the last digits.
+            // Smallest first, as in Redis, because the order in which scores are added affects the last digits of the
+            // sum.
             sources.sort_by_key(|(source, _)| source.len());
         }
         let (len, bytes) =
@@ -196,7 +197,7 @@ impl<'a> Join<'a> {
         Ok(Self { options, sources, entry_bytes: bytes / len.max(1) })
     }
 
-    /// The entries of the result in any order, and about how many bytes they have.
+    /// Returns the entries of the result in no particular order, and an estimate of their size in bytes.
     async fn entries(&self, pace: &mut Pace) -> (Vec<Entry<'a>>, usize) {
         let mut entries = Vec::new();
         if self.options.operation == Operation::Union {
@@ -209,8 +210,8 @@ impl<'a> Join<'a> {
         (entries, bytes)
     }
 
-    /// The entries of a union. Equal members are folded whenever the entries have doubled, so that memory follows the result, not
-    /// the sum of the sources.
+    /// Computes a union. Duplicates are merged whenever the number of entries has doubled, so that memory grows with
+    /// the result, not with the sum of the inputs.
     async fn unite(&self, pace: &mut Pace) -> Vec<Entry<'a>> {
         let expected = self.sources.iter().rev().take(3).map(|(source, _)| source.len()).sum();
         pace.expect(expected).await;
@@ -228,7 +229,7 @@ impl<'a> Join<'a> {
         entries
     }
 
-    /// Makes one entry of those of each member, in the order in which they came.
+    /// Merges the entries of each member into one, aggregating their scores in input order.
     async fn fold(&self, entries: &mut Vec<Entry<'a>>, pace: &mut Pace) {
         let bytes = entries.len() * self.entry_bytes;
         pace.sort(entries, bytes, Entry::by_hash).await;
@@ -246,7 +247,7 @@ impl<'a> Join<'a> {
         entries.truncate(last + 1);
     }
 
-    /// Has `take` take the members of an intersection or a difference, up to the limit. Returns how many they are.
+    /// Calls `take` for each member of an intersection or difference, up to the limit. Returns their number.
     async fn each_common(&self, pace: &mut Pace, mut take: impl FnMut(Element<'a>, f64)) -> usize {
         let [(first, weight), others @ ..] = &self.sources[..] else { return 0 };
         let Options { operation, aggregate, limit, .. } = self.options;
@@ -297,9 +298,9 @@ pub(crate) fn read(
     })
 }
 
-/// `ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS ...] [AGGREGATE ...]`, `ZINTERSTORE` with the same arguments,
-/// `ZDIFFSTORE destination numkeys key [key ...]`: how many members the destination has now. It holds nothing else then, and does
-/// not expire.
+/// `ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS ...] [AGGREGATE ...]`, `ZINTERSTORE` with the same
+/// arguments, `ZDIFFSTORE destination numkeys key [key ...]`: the size of the result. It replaces the destination's
+/// value and expiry.
 pub(crate) fn write(
     store: &mut Store,
     command: Command,

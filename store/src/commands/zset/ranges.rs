@@ -1,7 +1,7 @@
-//! Ranges of sorted sets, by number, by score and by member: ZRANGE in all its forms, ZRANGESTORE, ZCOUNT, ZREMRANGEBYSCORE and
-//! their kin.
+//! Commands on ranges of a sorted set, by rank, by score or lexicographically: all forms of ZRANGE, ZRANGESTORE,
+//! ZCOUNT, ZLEXCOUNT and the ZREMRANGEBY family.
 //!
-//! Every range is first turned into the numbers of its entries, which a sorted set finds as fast as a member.
+//! Every range is first converted to ranks, called *numbers* here. A sorted set finds a rank as fast as a member.
 
 use core::ops::Range;
 
@@ -24,7 +24,7 @@ use crate::{
     types::{Entry, SortedSet, SortedSetMut, element::Digits, score},
 };
 
-/// By what a range is given.
+/// The kind of a range: by rank, by score (BYSCORE) or by member (BYLEX).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum By {
     Number,
@@ -32,28 +32,28 @@ enum By {
     Member,
 }
 
-/// A range.
+/// The two bounds of a range.
 #[derive(Debug, Clone, Copy)]
 enum Span<'a> {
-    /// Both ends belong to it, negative ones count from the end.
+    /// Inclusive ranks. Negative ones count from the end.
     Numbers(i64, i64),
     Scores(Boundary<'a>, Boundary<'a>),
     Members(Edge<'a>, Edge<'a>),
 }
 
-/// An end of a range of members.
+/// One bound of a lexicographic range.
 #[derive(Debug, Clone, Copy)]
 enum Edge<'a> {
-    /// `-`: before all.
+    /// `-`: before all members.
     First,
-    /// `+`: behind all.
+    /// `+`: after all members.
     Last,
-    /// Before a member or behind it.
+    /// Just before `member`, or just after it if `is_behind`.
     At { member: &'a [u8], is_behind: bool },
 }
 
 impl<'a> Edge<'a> {
-    /// Reads `-`, `+`, `[member` or `(member`.
+    /// Parses `-`, `+`, `[member` or `(member`. `is_max` says that this is the upper bound.
     fn parse(text: &'a [u8], is_max: bool) -> Result<Self, CommandError> {
         match text {
             [b'[', member @ ..] => Ok(Self::At { member, is_behind: is_max }),
@@ -64,10 +64,10 @@ impl<'a> Edge<'a> {
         }
     }
 
-    /// How many entries stand before it.
+    /// Returns the number of entries before this bound.
     ///
-    /// Where all scores are equal it is as fast as any other search. Else Redis promises nothing; here the answer follows
-    /// from the content alone, for replicas must agree.
+    /// If all scores are equal, this is one ordinary search. Otherwise Redis leaves the result unspecified. Here it
+    /// depends only on the set's content, because replicas must agree.
     fn rank(self, set: SortedSet<'_>) -> usize {
         let (member, is_behind) = match self {
             Self::First => return 0,
@@ -77,6 +77,7 @@ impl<'a> Edge<'a> {
         if let Some(score) = only_score(set) {
             return set.rank(Boundary::of_member(score, member, is_behind));
         }
+        // Bisect by rank rather than descend the tree, whose shape differs between replicas.
         let is_before = |n| {
             let mut digits = Digits::default();
             set.nth(n).is_some_and(|(other, _)| {
@@ -98,7 +99,7 @@ impl<'a> Edge<'a> {
 }
 
 impl<'a> Span<'a> {
-    /// Reads both ends, the lower one first.
+    /// Parses the lower and the upper bound.
     fn parse(by: By, min: &'a [u8], max: &'a [u8]) -> Result<Self, CommandError> {
         Ok(match by {
             By::Number => Self::Numbers(parse(min)?, parse(max)?),
@@ -107,7 +108,7 @@ impl<'a> Span<'a> {
         })
     }
 
-    /// Steps of work to find its [numbers](Span::numbers), and the first of its entries.
+    /// Returns the steps to compute the range's [ranks](Span::numbers) and to find its first entry.
     fn search_steps(self, set: SortedSet<'_>) -> usize {
         let searches = match self {
             Self::Numbers(..) => 1,
@@ -119,7 +120,8 @@ impl<'a> Span<'a> {
         searches * set.search_steps()
     }
 
-    /// The numbers of the entries in it. `is_reversed`: its own numbers count from the end.
+    /// Returns the ascending ranks of the entries in the range. With `is_reversed`, rank bounds count from the highest
+    /// score.
     fn numbers(self, set: SortedSet<'_>, is_reversed: bool) -> Range<usize> {
         let (start, end) = match self {
             Self::Numbers(start, stop) => {
@@ -133,13 +135,13 @@ impl<'a> Span<'a> {
     }
 }
 
-/// The score that all members have, if they have the same one.
+/// Returns the score that all members share, or `None` if their scores differ.
 fn only_score(set: SortedSet<'_>) -> Option<f64> {
     let score = |n| set.nth(n).map_or(0.0, |(_, score)| score);
     Some(score(0)).filter(|first| *first == score(set.len().saturating_sub(1)))
 }
 
-/// Reads `score` or `(score`, which leaves out the score itself.
+/// Parses an inclusive bound `score`, or an exclusive bound `(score`.
 fn parse_score(text: &[u8], is_max: bool) -> Result<Boundary<'static>, CommandError> {
     let (text, is_behind) = match text {
         [b'(', text @ ..] => (text, !is_max),
@@ -148,20 +150,20 @@ fn parse_score(text: &[u8], is_max: bool) -> Result<Boundary<'static>, CommandEr
     score::parse_bound(text).map(|score| Boundary::of_score(score, is_behind)).ok_or(CommandError::ScoreBound)
 }
 
-/// What ZRANGE and its kin are asked for behind the key.
+/// The arguments after the key of a command of the ZRANGE family.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Query<'a> {
     span: Span<'a>,
     is_reversed: bool,
-    /// How many entries of the range are passed over; negative: all.
+    /// LIMIT's offset: the number of entries to skip. A negative one skips all.
     offset: i64,
-    /// How many come then; negative: all.
+    /// LIMIT's count: the number of entries to return. A negative one returns all.
     count: i64,
     has_scores: bool,
 }
 
 impl<'a> Query<'a> {
-    /// Reads `min max` and the options that a command takes.
+    /// Parses `min max` and the options that `command` accepts.
     pub(crate) fn parse(command: Command, args: &[&'a [u8]]) -> Result<Self, CommandError> {
         let (mut by, mut is_reversed) = match command {
             Command::ZRevRange => (Some(By::Number), Some(true)),
@@ -195,12 +197,13 @@ impl<'a> Query<'a> {
             By::Member if has_scores => return Err(CommandError::ScoresByMember),
             By::Member | By::Score => {}
         }
+        // A reversed range by score or member gives its upper bound first.
         let is_swapped = is_reversed && by != By::Number;
         let (min, max) = if is_swapped { (max, min) } else { (min, max) };
         Ok(Self { span: Span::parse(by, min, max)?, is_reversed, offset, count, has_scores })
     }
 
-    /// The numbers of the entries that are asked for.
+    /// Returns the ascending ranks of the selected entries, after applying LIMIT.
     pub(crate) fn numbers(&self, set: SortedSet<'_>) -> Range<usize> {
         let Range { start, end } = self.span.numbers(set, self.is_reversed);
         let passed = usize::try_from(self.offset).unwrap_or(usize::MAX).min(end - start);
@@ -213,8 +216,8 @@ impl<'a> Query<'a> {
     }
 }
 
-/// `ZRANGE key min max [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`, and the older commands, each for one form of
-/// it.
+/// `ZRANGE key min max [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`, and the older commands, such as
+/// ZREVRANGE, that each provide one of its forms.
 pub(crate) fn zrange(
     reader: &mut Reader<'_>,
     command: Command,
@@ -233,8 +236,8 @@ pub(crate) fn zrange(
     })
 }
 
-/// `ZRANGESTORE destination source min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]`: how many members the destination has
-/// now. It holds nothing else then, and does not expire.
+/// `ZRANGESTORE destination source min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]`: the size of the result. It
+/// replaces the destination's value and expiry.
 pub(crate) fn zrangestore(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [target, source, args @ ..] = args else { return Err(CommandError::Arity("zrangestore")) };
     store.compute_into(target, &[source], args, reply, async |inputs, call| {
@@ -272,7 +275,8 @@ pub(crate) fn zcount(
     Ok(())
 }
 
-/// `ZREMRANGEBYRANK key start stop`, `ZREMRANGEBYSCORE key min max`, `ZREMRANGEBYLEX key min max`: how many were there.
+/// `ZREMRANGEBYRANK key start stop`, `ZREMRANGEBYSCORE key min max`, `ZREMRANGEBYLEX key min max`: the number of
+/// members removed.
 pub(crate) fn zremrange(
     store: &mut Store,
     now_ms: u64,

@@ -1,4 +1,4 @@
-//! The arguments behind the key of HEXPIRE and its kin, with the errors of Redis 8.
+//! Parses the arguments after the key of the field expiry commands, with the errors of Redis 8.
 
 use ringfort_resp::Command;
 
@@ -11,42 +11,46 @@ use crate::{
 
 type Words<'a> = &'a [&'a [u8]];
 
-/// Bytes of an unknown argument that its error shows.
+/// Maximum number of bytes of an unknown argument that the error quotes.
 const SHOWN_BYTES_MAX: usize = 512;
 
 const FIELDS_TWICE: CommandError = Refused("FIELDS keyword specified multiple times");
 const NO_FIELDS: CommandError = Refused("missing FIELDS argument");
 
-/// What becomes of the expiry of a field.
+/// The change to make to a field's expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expiry {
     Keep,
     Never,
-    /// Milliseconds since 1970.
+    /// Expire at this time, in Unix milliseconds.
     At(u64),
-    /// Its time has come: the field goes.
+    /// The given time is not in the future, so the field is deleted.
     Past(u64),
 }
 
-/// What the old expiry must be (NX, XX, GT, LT). For HSETEX `None` and `Any` speak of the fields (FNX, FXX).
+/// A condition on a field's current expiry or, for HSETEX, on the field's existence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Condition {
+    /// NX: the field has no expiry. FNX: none of the fields exists.
     None,
+    /// XX: the field has an expiry. FXX: all of the fields exist.
     Any,
+    /// GT: the current expiry is earlier than the new one.
     Earlier,
+    /// LT: the current expiry is later than the new one, or there is none.
     Later,
 }
 
-/// What a command is asked for.
+/// The parsed arguments of a write.
 pub(super) struct Query<'a> {
-    /// Of HSETEX: fields and values in turns.
+    /// The fields. For HSETEX, alternating fields and values.
     pub(super) fields: Words<'a>,
     pub(super) expiry: Expiry,
     pub(super) condition: Option<Condition>,
 }
 
 impl<'a> Query<'a> {
-    /// Reads that of a command that writes.
+    /// Parses the arguments after the key of a write.
     pub(super) fn parse(command: Command, args: Words<'a>, now_ms: u64) -> Result<Self, CommandError> {
         let plain = |expiry| Ok(Self { fields: parse_fields(args)?, expiry, condition: None });
         let (unit_ms, base_ms) = match command {
@@ -62,7 +66,7 @@ impl<'a> Query<'a> {
         Self::parse_conditions(parse_time(command, time, (unit_ms, base_ms), now_ms)?, args)
     }
 
-    /// Reads `[NX | XX | GT | LT] FIELDS numfields field [field ...]`, in any order.
+    /// Parses `[NX | XX | GT | LT] FIELDS numfields field [field ...]`, in any order.
     fn parse_conditions(expiry: Expiry, mut args: Words<'a>) -> Result<Self, CommandError> {
         const NAMES: [(&str, Condition); 4] = [
             ("nx", Condition::None),
@@ -87,7 +91,7 @@ impl<'a> Query<'a> {
         if are_several { Err(Refused("Multiple condition flags specified")) } else { Ok(query) }
     }
 
-    /// Reads the options and fields of HGETEX or HSETEX, in any order.
+    /// Parses the options and fields of HGETEX or HSETEX, in any order.
     fn parse_options(command: Command, mut args: Words<'a>, now_ms: u64) -> Result<Self, CommandError> {
         let is_set = command == Command::HSetEx;
         let (usual, other, other_name, twice) = if is_set {
@@ -128,7 +132,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// Reads `FIELDS numfields field [field ...]` and nothing else.
+/// Parses exactly `FIELDS numfields field [field ...]`, and returns the fields.
 pub(super) fn parse_fields(args: Words<'_>) -> Result<Words<'_>, CommandError> {
     match args {
         [word, len, fields @ ..] if is_option(word, "fields") => match parse_i64(len) {
@@ -140,7 +144,7 @@ pub(super) fn parse_fields(args: Words<'_>) -> Result<Words<'_>, CommandError> {
     }
 }
 
-/// Takes a number and as many entries of `width` words.
+/// Takes `numfields` off `args`, then that many entries of `width` words. `invalid` is the error text for a bad count.
 fn take_fields<'a>(
     args: &mut Words<'a>,
     width: usize,
