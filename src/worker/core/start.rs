@@ -38,7 +38,7 @@ impl<D: Disk> WorkerCore<D> {
         map: &ClusterMap,
         disk: D,
     ) -> anyhow::Result<Self> {
-        // Check before opening the log, which would create a first segment.
+        // A data folder on which replicas have run must have log segments. If it has none, their votes are lost.
         let is_log_lost = options.has_run && !has_log(&disk)?;
         let (log, recovered) = Log::open(disk.clone(), options.log)?;
         let snapshots = SnapshotFiles::load(disk)?;
