@@ -129,14 +129,12 @@ struct Read<O> {
     connection: u16,
 }
 
-/// Identifies the request of a lane that a reply belongs to.
+/// Identifies the request of a lane that a reply belongs to. `Read` holds a key of `Lane::reads_sent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum What {
-    /// The request to open a session.
     Open,
     Write { session: u64, seq: u64 },
     Skip { session: u64, seq: u64 },
-    /// A read, by its key in `Lane::reads_sent`.
     Read(u64),
 }
 
