@@ -1,6 +1,7 @@
-//! What a script publishes travels in front of its reply, and whoever holds the client publishes it.
+//! Messages that a script publishes travel in front of its reply, and the worker that has the client publishes them.
 //!
-//! So `apply` needs no way to channels, and a session that keeps the reply through a failover keeps both.
+//! This way `apply` needs no access to channels, and the messages survive a failover together with the session's stored
+//! reply.
 //!
 //! | size | field |
 //! | --- | --- |
@@ -34,13 +35,13 @@ pub fn is_wrapped(reply: &[u8]) -> bool {
     reply.first() == Some(&MARK)
 }
 
-/// The list and the reply behind it; `None`: it carries none, or is malformed.
+/// Splits a reply into its list of publications and the reply proper. Returns `None` if it has no list or is malformed.
 pub fn split(reply: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut r = Reader::new(reply.strip_prefix(&[MARK])?, "publications");
     Some((r.bytes().ok()?, r.rest()))
 }
 
-/// The publications of a list, as [`put`] took them.
+/// Iterates over a list of publications, yielding the arguments of each [`put`].
 pub fn publications(list: &[u8]) -> impl Iterator<Item = (bool, &[u8], &[u8])> {
     let mut r = Reader::new(list, "publications");
     core::iter::from_fn(move || Some((r.u8().ok()? != 0, r.bytes().ok()?, r.bytes().ok()?)))

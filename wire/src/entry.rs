@@ -1,4 +1,4 @@
-//! What a log entry of a partition holds: one turn's writes.
+//! The format of a partition's log entry, which batches the writes of one turn.
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
@@ -29,28 +29,28 @@ pub enum OpKind {
     Skip = 3,
     /// Deletes a key if its expiry is exactly the one given.
     Expire = 4,
-    /// Sets how much memory the partition may use, and what happens beyond.
+    /// Sets the partition's memory limit and eviction policy.
     Limit = 5,
-    /// Deletes a key to make room, if its record is exactly the one that was judged.
+    /// Evicts a key, unless its record has changed since it was chosen.
     Evict = 6,
-    /// Has changes of keys marked for a while, for WATCH; from [`crate::level::TRANSACTIONS`] on.
+    /// Turns on the recording of key changes for a while, for WATCH. Needs [`crate::level::TRANSACTIONS`].
     Track = 7,
 }
 
 /// One operation of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Op<'a> {
-    /// What it does.
+    /// The kind of operation.
     pub kind: OpKind,
     /// The database of the key that is expired or evicted, below 16. A command carries its own.
     pub database: u8,
-    /// Session, 0 = none.
+    /// The session id; 0 for none.
     pub session: u64,
-    /// Its number in the session.
+    /// The operation's sequence number in its session.
     pub seq: u64,
     /// Replies up to this seq may be forgotten.
     pub acked: u64,
-    /// See the table above.
+    /// The payload, whose format depends on `kind`; see the [module's documentation](self).
     pub body: &'a [u8],
 }
 
@@ -58,7 +58,7 @@ pub struct Op<'a> {
 pub const ENTRY_HEADER_BYTES: usize = 22;
 /// Bytes before an operation's body.
 pub const OP_HEADER_BYTES: usize = 29;
-/// Most operations of one entry: the position in it must fit the low 16 bits of a session id.
+/// Maximum number of operations in one entry. An operation's position must fit in the low 16 bits of a session id.
 pub const OPS_MAX: usize = 1 << 16;
 
 /// Capacity that a builder keeps for its next entry.
@@ -92,7 +92,8 @@ impl EntryBuilder {
         self.push_with(op, op.body.len(), |body| body.extend_from_slice(op.body));
     }
 
-    /// The same with another body than its own: the `body_bytes` that `encode` appends.
+    /// Appends an operation whose body is written by `encode`, which must append exactly `body_bytes`. Ignores
+    /// `op.body`.
     #[inline]
     pub fn push_with(&mut self, op: &Op<'_>, body_bytes: usize, encode: impl FnOnce(&mut Vec<u8>)) {
         assert!(self.len() < OPS_MAX, "an entry holds at most {OPS_MAX} operations");
@@ -119,7 +120,7 @@ impl EntryBuilder {
         read_ops(self.bytes.get(ENTRY_HEADER_BYTES..).unwrap_or_default(), self.count)
     }
 
-    /// Appends all operations of another one.
+    /// Appends all operations of another builder.
     pub fn append(&mut self, other: &Self) {
         assert!(self.len() + other.len() <= OPS_MAX, "an entry holds at most {OPS_MAX} operations");
         if self.bytes.is_empty() {
@@ -129,8 +130,8 @@ impl EntryBuilder {
         self.count += other.count;
     }
 
-    /// Takes off the operations that would not have been pushed if an operation whose body makes the entry longer than `bytes_max`,
-    /// or that is one more than `ops_max`, began another entry. The first operation always stays.
+    /// Splits the entry at the first operation whose body would take it past `bytes_max`, or after `ops_max`
+    /// operations. Returns the rest, or `None` if everything fits. The first operation always stays.
     pub fn split_off(&mut self, bytes_max: usize, ops_max: usize) -> Option<Self> {
         if self.bytes_len() <= bytes_max && self.len() <= ops_max {
             return None;
@@ -161,9 +162,9 @@ impl EntryBuilder {
         self.finish_at(crate::FEATURE_LEVEL, log_time_ms, seed)
     }
 
-    /// The same for a cluster that may be at an earlier feature level.
+    /// Like [`Self::finish`], for a cluster at the feature level `level`.
     pub fn finish_at(&mut self, level: u16, log_time_ms: u64, seed: u64) -> Vec<u8> {
-        // One copy costs less than to grow a new buffer for each entry.
+        // Copying out of a small buffer costs less than growing a new one for each entry.
         let is_kept = self.bytes.capacity() <= BUFFER_KEPT_BYTES;
         let mut bytes = if is_kept { self.bytes.clone() } else { core::mem::take(&mut self.bytes) };
         self.bytes.clear();
@@ -172,7 +173,7 @@ impl EntryBuilder {
         bytes[2..10].copy_from_slice(&log_time_ms.to_le_bytes());
         bytes[10..18].copy_from_slice(&seed.to_le_bytes());
         bytes[18..22].copy_from_slice(&self.count.to_le_bytes());
-        // It is kept for a while: without the room that its growth left.
+        // The entry stays in memory for a while, so free its spare capacity.
         bytes.shrink_to_fit();
         self.count = 0;
         bytes
@@ -182,18 +183,18 @@ impl EntryBuilder {
 /// An entry's header and operations.
 #[derive(Debug, Clone, Copy)]
 pub struct Entry<'a> {
-    /// See the table above.
+    /// The feature level whose rules apply to this entry.
     pub feature_level: u16,
-    /// See the table above.
+    /// The leader's wall clock in ms since 1970, never below that of the previous entry.
     pub log_time_ms: u64,
-    /// See the table above.
+    /// The seed for commands that use random values.
     pub seed: u64,
     count: u32,
     ops: &'a [u8],
 }
 
 impl<'a> Entry<'a> {
-    /// The feature level of an entry; 0 of an empty one, which does nothing.
+    /// The feature level of an encoded entry; 0 for an empty entry, which does nothing.
     pub fn level_of(bytes: &[u8]) -> u16 {
         bytes.first().map_or(0, |&level| level.into())
     }
@@ -209,7 +210,7 @@ impl<'a> Entry<'a> {
     /// Reads the header.
     ///
     /// # Errors
-    /// It is malformed, or of another draft of its feature level.
+    /// The header is malformed, or the entry is of another draft of its feature level.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(bytes, "log entry");
         Ok(Self {

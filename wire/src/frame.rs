@@ -1,4 +1,4 @@
-//! Frames: length, kind, body.
+//! Framing: every message between Ringfort's processes is a length, a kind and a body.
 
 /// Largest frame: one command of the largest size with its headers, or one batch of log entries.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
@@ -6,7 +6,7 @@ pub const FRAME_BYTES_MAX: usize = 64 << 20;
 /// Bytes before a frame's body.
 pub const FRAME_HEADER_BYTES: usize = 5;
 
-/// Longest wait that [`Kind::MapGet`] may ask for; a longer one is cut to it.
+/// Maximum wait that [`Kind::MapGet`] may request, in ms. A longer one is capped.
 pub const MAP_WAIT_MS_MAX: u32 = 10_000;
 
 /// What a frame holds.
@@ -15,61 +15,63 @@ pub const MAP_WAIT_MS_MAX: u32 = 10_000;
 pub enum Kind {
     /// Opens a link ([`crate::hello::Hello`]).
     Hello = 1,
-    /// Accepts it ([`crate::hello::HelloAck`]).
+    /// Accepts a link ([`crate::hello::HelloAck`]).
     HelloAck = 2,
-    /// Refuses it; the body is a sentence.
+    /// Refuses a link. The body is the reason, as text.
     HelloRefuse = 3,
     /// Asks the side that connects to prove that it knows the peer secret; see [`crate::hello`].
     Challenge = 4,
-    /// That proof.
+    /// The answer to a challenge.
     Proof = 5,
     /// A command for a partition ([`crate::Request`]).
     Request = 10,
-    /// Its answer ([`crate::Reply`]).
+    /// The reply to a request ([`crate::Reply`]).
     Reply = 11,
-    /// A part of a large one ([`crate::request::ReplyPart`]).
+    /// One part of a large reply ([`crate::request::ReplyPart`]).
     ReplyPart = 12,
-    /// The proxy has taken one of those; no body. A node sends so few ahead of that (its limit `parts_ahead`) that a small
-    /// reply never finds many bytes before it.
+    /// Acknowledges one part of a large reply; no body. A node sends only a few unacknowledged parts (its limit
+    /// `parts_ahead`), so a small reply never queues behind many bytes.
     PartTaken = 13,
-    /// Nobody waits for the rest of the large reply to this request (id, 8 bytes), some parts of which have come: its client
-    /// is gone, or it was given up. The request is answered for both sides; parts on their way are taken as any others.
+    /// Cancels the rest of a large reply, because its client is gone or it has timed out. The body is the request id (8
+    /// bytes). Both sides treat the request as answered, and parts in transit are acknowledged as usual.
     RestUnwanted = 14,
     /// A node is working on requests that it has not answered ([`crate::working`]).
     Working = 15,
     /// Reads of several partitions ([`crate::many`]). Only to nodes that know [`crate::many::LEVEL`].
     ReadMany = 16,
-    /// What a worker leads ([`crate::leads`]), to proxies and nodes. On a control link an empty one asks a node for its own.
+    /// The partitions that a worker leads ([`crate::leads`]), sent to proxies and nodes. On a control link, an empty
+    /// body asks the node for its announcements.
     Leads = 17,
-    /// What a worker holds and has counted ([`crate::worker_stats`]), to proxies.
+    /// A worker's memory use and counters ([`crate::worker_stats`]), sent to proxies.
     Tally = 18,
-    /// Asks for the cluster map if its epoch is above the one in the body (8 bytes); the answer may wait for such a map
-    /// for so many milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]).
+    /// Requests the cluster map if it is newer than an epoch (8 bytes). The node may wait for such a map for the given
+    /// number of milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]).
     MapGet = 20,
-    /// The cluster map, as JSON; an empty body when the asker's epoch is the newest.
+    /// The cluster map, as JSON. The body is empty if the node has no newer map.
     Map = 21,
     /// A change for the meta group ([`crate::MetaWrite`]).
     MetaWrite = 22,
-    /// Its answer ([`crate::MetaAnswer`]).
+    /// The answer to a meta write ([`crate::MetaAnswer`]).
     MetaAnswer = 23,
-    /// What a hub wants to hear of, or publishes ([`crate::hub::HubRequest`]). Only to nodes that know [`crate::hub::LEVEL`].
+    /// A hub's request to a worker ([`crate::hub::HubRequest`]). Sent only to nodes that know [`crate::hub::LEVEL`].
     Watch = 24,
-    /// What it is told ([`crate::hub::HubEvent`]).
+    /// A worker's event for a hub ([`crate::hub::HubEvent`]).
     Note = 25,
     /// A Raft message of one group.
     Raft = 30,
-    /// Announces a snapshot: length and the Raft message that goes with it.
+    /// Starts a snapshot transfer, with the snapshot's length and its Raft message.
     SnapshotBegin = 31,
-    /// The next bytes of it.
+    /// The next bytes of a snapshot.
     SnapshotChunk = 32,
-    /// Its end.
+    /// Ends a snapshot transfer.
     SnapshotEnd = 33,
-    /// On a link of Raft messages: what a group tells the meta group ([`crate::MetaWrite::Left`]), never answered. On a control
-    /// link: a node asks to be taken in ([`crate::MetaWrite::Replace`]); the answer says why not, or nothing.
+    /// On a Raft link, a group's report to the meta group ([`crate::MetaWrite::Left`]), which is never answered. On a
+    /// control link, a node's request to be admitted ([`crate::MetaWrite::Replace`]), whose answer is empty or the
+    /// reason for refusing.
     MetaReport = 34,
     /// Asks a node for its state before a cluster exists.
     Probe = 40,
-    /// The answer ([`crate::hello::ProbeAck`]).
+    /// The answer to a probe ([`crate::hello::ProbeAck`]).
     ProbeAck = 41,
     /// Asks a node where the logs of the groups that it leads end; no body. The answer is of the same kind: a JSON object of
     /// group numbers and indexes. Only to nodes that know [`crate::level::TRANSACTIONS`].
@@ -77,7 +79,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The kind of a number; `None` for a number that this version does not know.
+    /// The kind with this number; `None` if this version does not know it.
     pub const fn from_u8(n: u8) -> Option<Self> {
         Some(match n {
             1 => Self::Hello,
@@ -113,7 +115,7 @@ impl Kind {
     }
 }
 
-/// Why bytes of a peer are not what they should be: drop the link.
+/// A peer sent invalid bytes. The link should be dropped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// A frame longer than [`FRAME_BYTES_MAX`], or of length zero.
@@ -130,21 +132,22 @@ pub enum WireError {
 /// A frame at the start of a buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// What it holds.
+    /// The kind of frame.
     pub kind: Kind,
-    /// Its body.
+    /// The bytes after the header.
     pub body: &'a [u8],
-    /// Bytes of the buffer that it takes.
+    /// The size of the whole frame, including its header.
     pub consumed: usize,
 }
 
-/// Cuts the first frame out of `buf`; `None` while it is incomplete.
+/// Parses the first frame in `buf`. Returns `None` while it is incomplete.
 ///
 /// # Errors
-/// The length or the kind is impossible: drop the link.
+/// The length or the kind is invalid. The caller should drop the link.
 pub fn next(buf: &[u8]) -> Result<Option<Frame<'_>>, WireError> {
     let Some(header) = buf.first_chunk::<4>() else { return Ok(None) };
     let len = u32::from_le_bytes(*header) as usize;
+    // Check the length before the body has arrived, so that a bad peer cannot make the caller buffer gigabytes.
     if len == 0 || len > FRAME_BYTES_MAX {
         return Err(WireError::FrameLength(len));
     }
@@ -172,7 +175,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads `bytes`; `what` names them in errors.
+    /// Creates a reader of `bytes`. `what` names them in errors.
     pub const fn new(bytes: &'a [u8], what: &'static str) -> Self {
         Self { rest: bytes, what }
     }
@@ -185,39 +188,39 @@ impl<'a> Reader<'a> {
     /// The next `N` bytes.
     ///
     /// # Errors
-    /// Fewer are left.
+    /// Fewer than `N` bytes are left.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
         let (head, rest) = self.rest.split_first_chunk::<N>().ok_or_else(|| self.malformed())?;
         self.rest = rest;
         Ok(*head)
     }
 
-    /// One byte. # Errors: none is left.
+    /// Reads one byte, or fails if none is left.
     pub fn u8(&mut self) -> Result<u8, WireError> {
         Ok(self.array::<1>()?[0])
     }
 
-    /// Two bytes. # Errors: fewer are left.
+    /// Reads a little-endian `u16`, or fails if too few bytes are left.
     pub fn u16(&mut self) -> Result<u16, WireError> {
         Ok(u16::from_le_bytes(self.array()?))
     }
 
-    /// Four bytes. # Errors: fewer are left.
+    /// Reads a little-endian `u32`, or fails if too few bytes are left.
     pub fn u32(&mut self) -> Result<u32, WireError> {
         Ok(u32::from_le_bytes(self.array()?))
     }
 
-    /// Eight bytes. # Errors: fewer are left.
+    /// Reads a little-endian `u64`, or fails if too few bytes are left.
     pub fn u64(&mut self) -> Result<u64, WireError> {
         Ok(u64::from_le_bytes(self.array()?))
     }
 
-    /// Sixteen bytes. # Errors: fewer are left.
+    /// Reads a little-endian `u128`, or fails if too few bytes are left.
     pub fn u128(&mut self) -> Result<u128, WireError> {
         Ok(u128::from_le_bytes(self.array()?))
     }
 
-    /// Bytes behind a four-byte length. # Errors: fewer are left.
+    /// Reads bytes with a four-byte length prefix, or fails if too few are left.
     pub fn bytes(&mut self) -> Result<&'a [u8], WireError> {
         let len = self.u32()? as usize;
         let (head, rest) = self.rest.split_at_checked(len).ok_or_else(|| self.malformed())?;
@@ -225,12 +228,12 @@ impl<'a> Reader<'a> {
         Ok(head)
     }
 
-    /// UTF-8 text behind a four-byte length. # Errors: fewer bytes are left, or they are not UTF-8.
+    /// Reads text with a four-byte length prefix, or fails if it is truncated or not UTF-8.
     pub fn text(&mut self) -> Result<&'a str, WireError> {
         core::str::from_utf8(self.bytes()?).map_err(|_| self.malformed())
     }
 
-    /// All that is left.
+    /// The unread bytes.
     pub const fn rest(self) -> &'a [u8] {
         self.rest
     }
@@ -241,7 +244,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends a question for a map newer than `epoch`; the answer may wait for `wait_ms`.
+/// Appends a request for a map newer than `epoch`. The node may wait up to `wait_ms` for one.
 pub fn put_map_get(out: &mut Vec<u8>, epoch: u64, wait_ms: u32) {
     put(out, Kind::MapGet, |out| {
         out.extend_from_slice(&epoch.to_le_bytes());
@@ -249,7 +252,7 @@ pub fn put_map_get(out: &mut Vec<u8>, epoch: u64, wait_ms: u32) {
     });
 }
 
-/// Appends bytes behind a four-byte length.
+/// Appends bytes with a four-byte length prefix.
 pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
     out.extend_from_slice(bytes);

@@ -1,4 +1,4 @@
-//! Libraries of functions: what the cluster map holds of them, and the changes that clients ask for.
+//! Function libraries as the cluster map stores them, and the changes that clients request.
 //!
 //! An FCALL travels as the client sent it, with one more argument: the [version](Functions::version) that its sender knows (8).
 //! It runs in that version or a later one. Two [commands](crate::request::CommandBody) are internal:
@@ -13,11 +13,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Most [bytes](Library::bytes) of all libraries.
+/// Maximum total [size](Library::bytes) of all libraries.
 pub const LIBRARIES_BYTES_MAX: usize = 4 << 20;
-/// Most functions of all libraries: a call looks through their names.
+/// Maximum number of functions in all libraries. A call searches their names linearly.
 pub const FUNCTIONS_MAX: usize = 4096;
-/// The error beyond either.
+/// The error for exceeding [`LIBRARIES_BYTES_MAX`] or [`FUNCTIONS_MAX`].
 pub const TOO_LARGE: &str =
     "ERR all libraries together hold at most 4 MiB and 4096 functions; delete some first";
 
@@ -29,44 +29,44 @@ pub const NOT_FOUND: &str = "ERR Function not found";
 pub struct Functions {
     /// The epoch at which `libraries` changed last.
     pub version: u64,
-    /// Ordered by name.
+    /// The libraries, ordered by name.
     pub libraries: Vec<Library>,
-    /// Of the last changes, oldest first.
+    /// The outcomes of the latest changes, oldest first.
     pub receipts: VecDeque<ChangeOutcome>,
-    /// The epoch of the last receipt that was dropped.
+    /// The epoch of the last outcome that was dropped from `receipts`.
     pub forgotten_epoch: u64,
 }
 
-/// What one FUNCTION LOAD has loaded.
+/// A library, as loaded by one FUNCTION LOAD.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Library {
-    /// From its first line.
+    /// The name from the first line of the code.
     pub name: Text,
-    /// All of its text.
+    /// The complete source code.
     pub code: Text,
-    /// What the code registers.
+    /// The functions that the code registers.
     pub functions: Vec<Function>,
-    /// The first version that has it with this code.
+    /// The first [version](Functions::version) that contains the library with this code.
     pub version: u64,
 }
 
-/// What a library has registered.
+/// A function that a library has registered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Function {
-    /// Unique in the cluster, in either case.
+    /// The name, which is unique in the cluster, ignoring case.
     pub name: Text,
-    /// For people.
+    /// An optional description for users.
     pub description: Option<Text>,
     /// The bits of `ringfort_script::Flags`.
     pub flags: u8,
 }
 
-/// What became of a [`Change`]. One that is sent again finds it, and is not made twice.
+/// The recorded outcome of a [`Change`], which keeps a resent change from being applied twice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeOutcome {
-    /// Of the change.
+    /// The id of the change.
     pub id: u64,
-    /// Of the first map that holds it.
+    /// The epoch of the first map that contains this outcome.
     pub epoch: u64,
     /// The client's error, if it was refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -76,15 +76,15 @@ pub struct ChangeOutcome {
 /// FUNCTION LOAD, DELETE, FLUSH or RESTORE.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Random, and the same each time that it is sent.
+    /// A random id, which stays the same when the change is resent.
     pub id: u64,
-    /// Of a map from before it was first sent.
+    /// The epoch of a map from before the change was first sent.
     pub known_epoch: u64,
-    /// Whether it succeeds if all is as it wants already: cluster clients send one command to every node.
+    /// Whether the change succeeds if it is already in effect. Cluster clients send the same command to every node.
     pub may_repeat: bool,
-    /// What becomes of the present libraries.
+    /// What happens to the existing libraries.
     pub action: Action,
-    /// The new ones.
+    /// The libraries to add.
     pub libraries: Vec<Library>,
 }
 
@@ -92,41 +92,42 @@ pub struct Change {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// All stay, and a name that is taken is an error.
+    /// Keeps all existing libraries. A name that is taken is an error.
     Load,
-    /// The same, with the error of FUNCTION RESTORE.
+    /// Like `Load`, but with the error message of FUNCTION RESTORE.
     Append,
-    /// Those with the name of a new one go.
+    /// Removes the libraries that have the name of a new one.
     Replace,
-    /// All go.
+    /// Removes all libraries.
     Flush,
-    /// This one goes.
+    /// Removes the named library.
     Delete(Text),
 }
 
-/// Shared bytes. In JSON each is the character of its number, since Lua code need not be UTF-8.
+/// A shared byte string. JSON stores each byte as the character with that code, because Lua code need not be UTF-8.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Text(Arc<[u8]>);
 
 impl Functions {
-    /// Those of all libraries.
+    /// The functions of all libraries.
     pub fn all(&self) -> impl Iterator<Item = &Function> {
         self.libraries.iter().flat_map(|library| &library.functions)
     }
 
-    /// The function of a name in either case.
+    /// Finds a function by name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<&Function> {
         self.all().find(|function| function.name.eq_ignore_ascii_case(name))
     }
 
-    /// What became of a change, if that is still known.
+    /// The outcome of a change, if it is still recorded.
     pub fn outcome(&self, id: u64) -> Option<&ChangeOutcome> {
         self.receipts.iter().find(|outcome| outcome.id == id)
     }
 }
 
 impl Library {
-    /// Of its code, names and descriptions. A rare control character counts as in JSON, which so takes twice this at most.
+    /// The size of the library's code, names and descriptions. Control characters other than whitespace count six
+    /// bytes, as in JSON, so the JSON form is at most twice this size.
     pub fn bytes(&self) -> usize {
         let texts =
             self.functions.iter().flat_map(|function| function.description.iter().chain([&function.name]));
@@ -151,7 +152,7 @@ impl Deref for Text {
 }
 
 impl fmt::Display for Text {
-    /// Shows its beginning.
+    /// Shows the first 128 bytes, escaped.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self[..self.len().min(128)].escape_ascii())
     }

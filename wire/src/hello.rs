@@ -9,11 +9,13 @@
 //!                                            or HelloRefuse: a sentence
 //! ```
 //!
-//! MAC is HMAC-SHA-256 under the peer secret over the label and the parts named, each behind its length as 8 bytes; `Hello`
-//! and `HelloAck` stand for their bodies without the proof. So a proof holds for this link, in this direction, for these
-//! ids and workers, and for no other; the secret itself is not sent. Neither side acts on any other frame before it has
-//! seen the other's proof, and until then a frame may have [`HANDSHAKE_BYTES_MAX`]. With a secret on one side only, that
-//! one refuses. What follows the handshake is neither encrypted nor signed.
+//! MAC is HMAC-SHA-256 under the peer secret, over the label and the listed parts, each with an 8-byte length prefix.
+//! `Hello` and `HelloAck` stand for their bodies without the proof. A proof is thus valid only for this link,
+//! direction, ids and workers, and the secret itself is never sent.
+//!
+//! Neither side acts on any other frame before it has checked the other's proof, and until then frames are limited to
+//! [`HANDSHAKE_BYTES_MAX`]. If only one side has a secret, the link is refused. Traffic after the handshake is neither
+//! encrypted nor signed.
 //!
 //! Body of `Hello`:
 //!
@@ -43,7 +45,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"RGF2");
 const CONNECTS: &[u8] = b"ringfort peer 2: connects";
 const ANSWERS: &[u8] = b"ringfort peer 2: answers";
 
-/// Told to a side without a secret by one that has one.
+/// The refusal that a node with a secret sends to a peer without one.
 const LACKS: &str = "the node asks for the peer secret, and the process that connects has none: set peer_secret_file to \
                      the same secret in the config file of every machine";
 const HAS: &str = "the process that connects has a peer secret, and the node has none: set peer_secret_file to the same \
@@ -54,7 +56,7 @@ const UNPROVEN: &str = "the node did not prove that it knows the peer secret: it
                         peer_secret_file holds another secret";
 const ORDER: &str = "the other side does not speak this version of the peer protocol";
 
-/// What a link is for; the three kinds travel on separate connections, so that none waits for another.
+/// The purpose of a link. Each kind uses its own connections, so that none delays another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Channel {
@@ -151,11 +153,11 @@ pub struct HelloAck {
     pub feature_level: u16,
     /// The cluster, 0 while the node knows none.
     pub cluster_id: u128,
-    /// Its store id.
+    /// The id of the node's data folder.
     pub store_id: u128,
-    /// Its number of workers: partition p is on worker p mod workers.
+    /// The node's number of workers. Partition p is on worker p mod `workers`.
     pub workers: u16,
-    /// Its node id.
+    /// The id of the answering node.
     pub node: String,
 }
 
@@ -171,7 +173,7 @@ impl HelloAck {
         out
     }
 
-    /// Reads a frame's body; what stands behind it is the proof.
+    /// Decodes a frame's body. Also returns the remaining bytes, which are the proof.
     fn decode(body: &[u8]) -> Result<(Self, &[u8]), WireError> {
         let mut r = Reader::new(body, "hello answer");
         let ack = Self {
@@ -185,7 +187,7 @@ impl HelloAck {
     }
 }
 
-/// The side that connects.
+/// The handshake of the side that connects.
 #[derive(Debug)]
 pub struct Initiator<'a> {
     secret: Option<&'a PeerSecret>,
@@ -194,17 +196,17 @@ pub struct Initiator<'a> {
 }
 
 impl<'a> Initiator<'a> {
-    /// Appends the first frame. `nonce` is random, and of use only with a secret.
+    /// Starts a handshake and appends its first frame. `nonce` must be random, and is used only with a secret.
     pub fn new(hello: Hello, secret: Option<&'a PeerSecret>, nonce: Nonce, out: &mut Vec<u8>) -> Self {
         let start = out.len() + frame::FRAME_HEADER_BYTES;
         Hello { nonce: secret.map(|_| nonce), ..hello }.encode(out);
         Self { secret, hello: out[start..].to_vec(), challenge: None }
     }
 
-    /// Takes a frame and appends what to send; the answer to the hello ends the handshake.
+    /// Handles a frame and appends any response to `out`. Returns the node's answer once the handshake is complete.
     ///
     /// # Errors
-    /// The link is refused, by the node or by this side: the sentence says why. Close it.
+    /// Either side refused the link, for the reason given. The caller should close it.
     pub fn take(&mut self, kind: Kind, body: &[u8], out: &mut Vec<u8>) -> Result<Option<HelloAck>, String> {
         match (kind, self.secret) {
             (Kind::HelloRefuse, _) => Err(String::from_utf8_lossy(body).into_owned()),
@@ -218,6 +220,7 @@ impl<'a> Initiator<'a> {
             (Kind::HelloAck, secret) => {
                 let (ack, proof) = HelloAck::decode(body).map_err(|_| ORDER)?;
                 if let Some(secret) = secret {
+                    // A node that skipped the challenge has proved nothing, and must not bypass the secret.
                     let nonce = self.challenge.as_ref().ok_or(UNPROVEN)?;
                     let parts: [&[u8]; 3] = [&self.hello, nonce, &ack.body()];
                     if !secret.is_proof(ANSWERS, &parts, proof) {
@@ -231,27 +234,28 @@ impl<'a> Initiator<'a> {
     }
 }
 
-/// The node that is connected to.
+/// The handshake of the node that accepts a connection.
 #[derive(Debug)]
 pub struct Responder<'a> {
     secret: Option<&'a PeerSecret>,
     nonce: Nonce,
-    /// The hello and its body.
+    /// The hello and its encoded body, which the proofs cover.
     hello: Option<(Hello, Vec<u8>)>,
 }
 
 impl<'a> Responder<'a> {
-    /// `nonce` is random, and of use only with a secret.
+    /// Starts a handshake. `nonce` must be random, and is used only with a secret.
     pub fn new(secret: Option<&'a PeerSecret>, nonce: Nonce) -> Self {
         Self { secret, nonce, hello: None }
     }
 
-    /// Takes a frame and appends what to send. A hello that comes back is proven: judge it, and accept it or refuse it.
+    /// Handles a frame and appends any response to `out`. Returns the hello once it is authenticated; the caller then
+    /// calls [`Self::accept`] or [`refuse`].
     ///
     /// # Errors
-    /// The link is refused; the sentence says why, and is in `out` as well. Send that and close the link.
+    /// The link is refused, for the reason given. The caller should send the refusal in `out` and close the link.
     pub fn take(&mut self, kind: Kind, body: &[u8], out: &mut Vec<u8>) -> Result<Option<Hello>, String> {
-        // The draft is checked after the proof, so that a stranger learns nothing about this build.
+        // Check the draft only after the proof, so that an unauthenticated peer learns nothing about this build.
         let proven = self.try_take(kind, body, out).map_err(str::to_owned);
         proven
             .and_then(|hello| {
@@ -307,12 +311,12 @@ pub fn refuse(why: &str, out: &mut Vec<u8>) {
     frame::put(out, Kind::HelloRefuse, |out| out.extend_from_slice(why.as_bytes()));
 }
 
-/// What a node says of itself before a cluster exists.
+/// A node's answer to a probe, from which a new cluster is formed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeAck {
-    /// Its node id.
+    /// The node's id.
     pub node: String,
-    /// Its store id.
+    /// The id of the node's data folder.
     pub store_id: u128,
     /// Hash of the membership in its config file.
     pub config_hash: u64,
@@ -334,7 +338,7 @@ impl ProbeAck {
     /// Reads a frame's body.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The body is malformed.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "probe answer");
         Ok(Self {

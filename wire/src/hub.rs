@@ -1,14 +1,17 @@
-//! Watches: a *hub* tells a node's worker what its clients want to hear of ([`HubRequest`]), and is sent [`HubEvent`]s.
+//! The protocol behind pub/sub, blocking commands and client-side caching. A *hub* sends [`HubRequest`]s to a node's
+//! worker on behalf of its clients, and receives [`HubEvent`]s.
 //!
-//! Each worker that holds clients has a hub. Nothing of this enters a log; it ends with the link and is set again.
+//! Every worker that has clients has a hub. None of this state is logged: it ends with the link, and the hub sets it up
+//! again.
 //!
 //! ```text
 //!  hub     Attach, Subscribe .., Sync                    Publish
 //!  worker                         Synced, Office ..        Message (to hubs), Published      Farewell
 //! ```
 //!
-//! A frame's body is the number of its variant (1) and the fields in their order; bytes stand behind their length (4).
-//! A note that names a partition belongs to the last [`HubEvent::Office`] of that partition on its link.
+//! A frame's body is the number of its variant (1 byte), then the fields in order. Byte strings have a length prefix (4
+//! bytes). An event that names a partition belongs to the leader term in the last [`HubEvent::Office`] for that
+//! partition on its link.
 
 mod codec;
 
@@ -18,15 +21,15 @@ use codec::{Field, messages};
 
 /// The feature level that a node must know to be sent a [`HubRequest`].
 pub const LEVEL: u16 = crate::level::SCRIPTS;
-/// Most subscriptions of one hub; a link with more is dropped.
+/// Maximum number of subscriptions of one hub. A link with more is dropped.
 pub const SUBSCRIPTIONS_MAX: usize = 1_000_000;
-/// Most bytes of their names.
+/// Maximum total size of one hub's subscription names, in bytes.
 pub const NAMES_BYTES_MAX: usize = 64 << 20;
-/// Longest of them.
+/// Maximum length of one subscription name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64 << 10;
-/// Most bytes of one hub's places in lines.
+/// Maximum total size of one hub's entries in wait queues, in bytes.
 pub const WAIT_ENTRIES_BYTES_MAX: usize = 256 << 20;
-/// What a place counts beside its key and group.
+/// The bytes that a wait entry counts in addition to its key and group.
 pub const WAIT_ENTRY_BYTES: usize = 256;
 
 /// What can be subscribed to. Each kind has its own names.
@@ -43,10 +46,10 @@ pub enum Topic {
 }
 
 impl Topic {
-    /// All of them, by their numbers.
+    /// All topics, indexed by their wire number.
     pub const ALL: [Self; 4] = [Self::Channel, Self::Pattern, Self::Shard, Self::Prefix];
 
-    /// Whether a subscription to a name may get keyspace events. Of patterns it errs towards yes.
+    /// Whether a subscription to `name` may receive keyspace events. For patterns it may give false positives.
     pub fn may_receive_events(self, name: &[u8]) -> bool {
         const HEAD: &[u8] = b"__key";
         match self {
@@ -59,23 +62,23 @@ impl Topic {
     }
 }
 
-/// What stands for a tracked key. As in Redis, it is the same in all databases.
+/// The hash that identifies a tracked key. As in Redis, tracking ignores the database.
 pub fn key_hash(key: &[u8]) -> u64 {
     twox_hash::XxHash3_64::oneshot(key)
 }
 
-/// What a waiter needs of its key.
+/// What a blocked client is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WaitKind {
     /// An element of a list.
     List,
     /// A member of a sorted set.
     SortedSet,
-    /// A later entry of a stream; all who wait get it.
+    /// A newer entry of a stream, which every waiting client receives.
     Stream,
-    /// An entry that its group has not read.
+    /// A stream entry that the consumer group has not read.
     Group,
-    /// No key: followers that hold what is applied now.
+    /// Not a key, but followers that have everything applied so far (WAIT).
     Followers,
 }
 
@@ -83,89 +86,97 @@ impl WaitKind {
     const ALL: [Self; 5] = [Self::List, Self::SortedSet, Self::Stream, Self::Group, Self::Followers];
 }
 
-/// Numbers of eight bytes each.
+/// A list of encoded 64-bit numbers.
 pub type Numbers<'a> = &'a [[u8; 8]];
 
 messages! {
-    /// What a hub tells a worker. What names an office is dropped unless the worker holds that office.
+    /// A message from a hub to a worker. One that names a leader term (`office`) is dropped unless the worker leads in
+    /// that term.
     HubRequest in Watch {
-        /// Begins anew, without watches. It ends what this hub has attached under a lower serial, on any link.
-        /// `is_foreign`: the hub is another node's, whose clients hear nothing of keys here.
+        /// Starts afresh with no subscriptions, and ends this hub's attachments with a lower serial on any link.
+        /// `is_foreign` marks the hub of another node, whose clients get no events about keys here.
         1 Attach { hub: u64, serial: u64, is_foreign: bool }
-        /// Asks for [`HubEvent::Synced`]. The first one ends the attaching.
+        /// Requests [`HubEvent::Synced`]. The first `Sync` completes the attachment.
         2 Sync { serial: u64 }
-        /// So many clients have subscribed to a name, which notes call `id`; 0 ends it. Followers keep it too.
+        /// Sets the number of clients subscribed to a name; 0 unsubscribes. Events refer to it by `id`. Followers store
+        /// it too.
         3 Subscribe { id: u64, topic: Topic, subscribers: u32, name: &'a [u8] }
-        /// Comes before a hub's first publication in an office. `receipts`: pairs of a hub and the last number that was
-        /// [acknowledged](HubEvent::Published) as sent to it.
+        /// Precedes a hub's first publication in a leader term. `receipts` holds pairs of a hub and the last
+        /// publication number that was [acknowledged](HubEvent::Published) as sent to it.
         4 Resume { partition: u16, office: LeaderTerm, receipts: Numbers<'a> }
-        /// Numbers rise for each hub and partition, and stay when a publication is sent again.
+        /// Publishes a message. `number` increases per hub and partition, and stays the same when the message is
+        /// resent.
         5 Publish { partition: u16, office: LeaderTerm, number: u64, topic: Topic, channel: &'a [u8], payload: &'a [u8] }
-        /// Asks for the subscribers of a channel; of [`Topic::Pattern`], for the number of patterns.
+        /// Requests the number of subscribers of a channel or, for [`Topic::Pattern`], the number of patterns.
         6 Count { question: u64, part: u32, topic: Topic, name: &'a [u8] }
-        /// Asks for the channels that match, in the partitions that the worker leads.
+        /// Requests the matching channels in the partitions that the worker leads.
         7 List { question: u64, topic: Topic, pattern: &'a [u8] }
-        /// A waiter takes the place `id` in the line of a key. `is_first`: no leader has answered for it yet.
-        /// `after`: the ID that its command names for the stream.
+        /// Adds a blocked client to a key's wait queue, as entry `id`. `is_first` means that no leader has answered for
+        /// it yet. `after` is the stream ID given in its command.
         8 Enter {
             partition: u16, office: LeaderTerm, id: u64, waited_us: u64, is_first: bool,
             need: WaitKind, database: u8, key: &'a [u8], group: &'a [u8], after: &'a [u8]
         }
-        /// It gives an offer back, and keeps its place.
+        /// Declines an offer. The entry keeps its position in the wait queue.
         9 Pass { partition: u16, id: u64 }
-        /// It leaves the line.
+        /// Removes an entry from its wait queue.
         10 Leave { partition: u16, id: u64 }
-        /// The [`EventLetters`](crate::settings::EventLetters) in the map of that epoch, which the worker may not have yet.
+        /// Passes on the [`EventLetters`](crate::settings::EventLetters) from the map of `epoch`, which the worker may
+        /// not have yet.
         30 Notify { epoch: u64, letters: u16 }
-        /// Asks for [`HubEvent::Changed`] of the key with this [`key_hash`].
+        /// Requests [`HubEvent::Changed`] for the key with this [`key_hash`].
         31 Track { partition: u16, office: LeaderTerm, hash: u64 }
-        /// Takes that back.
+        /// Stops tracking a key.
         32 Untrack { partition: u16, hash: u64 }
-        /// Asks for [`HubEvent::Vouched`]. `asked_us`: now, by the hub's clock.
+        /// Requests [`HubEvent::Vouched`]. `asked_us` is the current time on the hub's clock.
         33 Probe { partition: u16, office: LeaderTerm, asked_us: u64 }
     }
 }
 
 messages! {
-    /// What a worker tells a hub.
+    /// A message from a worker to a hub.
     HubEvent in Note {
-        /// All that came before this [`HubRequest::Sync`] is set.
+        /// All requests before this [`HubRequest::Sync`] have taken effect.
         1 Synced { serial: u64 }
-        /// The worker leads. No office between `previous_term` and this one has served. `has_told`: this one has, before the
-        /// hub was attached.
+        /// The worker leads the partition in this term, and no leader between `previous_term` and this one has served.
+        /// `has_told` means that this leader had already served before the hub attached.
         2 Office { partition: u16, office: LeaderTerm, previous_term: u64, has_told: bool }
-        /// The last note of an office.
+        /// The last event of a leader term.
         3 Farewell { partition: u16 }
-        /// The worker lives; every 200 ms at most.
+        /// A heartbeat, sent at most every 200 ms.
         4 Beat {}
-        /// The hub has not kept up and is attached no more.
+        /// The hub has fallen behind and was detached.
         5 Forgot {}
         /// A publication, for the subscriptions `ids`.
         6 Message { partition: u16, publisher: u64, number: u64, ids: Numbers<'a>, channel: &'a [u8], payload: &'a [u8] }
-        /// A hub that has not seen this message has missed it.
+        /// Names a message that the hub should already have received. If it has not, it has missed it.
         7 Due { partition: u16, publisher: u64, number: u64 }
-        /// A publication was sent to so many subscribers. `hubs`: those that should get it.
+        /// Acknowledges a publication with its number of subscribers. `hubs` lists the hubs that should receive it.
         8 Published { partition: u16, number: u64, subscribers: u64, hubs: Numbers<'a> }
-        /// Answers [`HubRequest::Count`], or [`HubRequest::List`] with as many of `count` names (4 + n each) as fit.
+        /// Answers [`HubRequest::Count`] or [`HubRequest::List`]. For a list, `names` has as many of the `count` names
+        /// as fit, each with a length prefix.
         9 Answer { question: u64, part: u32, count: u64, names: &'a [u8] }
-        /// Answers [`HubRequest::Enter`]. `is_faulty`: a claim would get an error. `after`: the ID behind which it reads.
+        /// Answers [`HubRequest::Enter`]. `is_faulty` means that a pop would fail with an error. `after` is the stream
+        /// ID after which the client reads.
         10 Entered { partition: u16, id: u64, is_offered: bool, is_faulty: bool, after: &'a [u8] }
-        /// So many followers hold what a place of [`WaitKind::Followers`] asks about.
+        /// The number of followers that have what an entry of [`WaitKind::Followers`] waits for.
         20 Held { partition: u16, id: u64, followers: u16 }
-        /// The key may have something for this waiter.
+        /// The key may now have something for this wait entry.
         11 Offer { partition: u16, id: u64 }
-        /// A keyspace event, with its place in the log and within its entry, for the subscriptions `ids`.
+        /// A keyspace event for the subscriptions `ids`, with its log index and its position within that entry.
         12 Event { partition: u16, index: u64, number: u64, ids: Numbers<'a>, channel: &'a [u8], payload: &'a [u8] }
-        /// All events up to this entry have been sent, as far as they were subscribed to.
+        /// All subscribed keyspace events up to this log index have been sent.
         30 Told { partition: u16, index: u64 }
-        /// Follows [`HubEvent::Office`] while events are on: it sends none up to this entry.
+        /// Follows [`HubEvent::Office`] if keyspace events are enabled. This leader sends no events up to this log
+        /// index.
         31 Untold { partition: u16, index: u64 }
-        /// A tracked key has changed, or has had to make room. `author`: the request on this link that did it, or this hub's
-        /// client on the node's port; only then does the key stay tracked. 0: anything else.
+        /// A tracked key has changed, or was evicted from the tracking table. If the change came from this hub,
+        /// `author` is its request on this link or its client on the node's port, and the key stays tracked. Otherwise
+        /// `author` is 0.
         13 Changed { partition: u16, hash: u64, author: u64 }
         /// A key with the prefixes `ids` has changed.
         32 Prefixed { partition: u16, author: u64, ids: Numbers<'a>, key: &'a [u8] }
-        /// All changes have been sent that were acknowledged when this [`HubRequest::Probe`] came.
+        /// All changes that had been acknowledged when this [`HubRequest::Probe`] arrived have been sent.
         33 Vouched { partition: u16, asked_us: u64 }
         /// Any key of the partition may have changed, and none is tracked any more.
         14 Flushed { partition: u16 }
@@ -173,7 +184,7 @@ messages! {
 }
 
 impl HubEvent<'_> {
-    /// The partition to whose office it belongs.
+    /// The partition whose leader term this event belongs to; `None` for events about the link as a whole.
     pub fn partition(&self) -> Option<u16> {
         match *self {
             Self::Office { partition, .. }

@@ -6,19 +6,19 @@
 //! | 4 + n | the node |
 //! | 2, 4, 8 each | partition, incarnation, term; by rising partition |
 //!
-//! The list is whole: a partition of that worker which is missing is not led there. So the next frame mends a lost or late one.
-//! It is a hint where to ask; no guarantee rests on it.
+//! The list is complete: a worker does not lead any of its partitions that is missing. So each frame repairs the effect
+//! of a lost or late one. It is only a routing hint, and no guarantee depends on it.
 
 use crate::frame::{self, Kind, Reader, WireError};
 use ringfort_ring::{NodeId, PartitionId};
 
-/// The feature level that a process must know to be sent this frame, or a [tally](crate::worker_stats).
+/// The feature level that a process must know to be sent this frame or [worker stats](crate::worker_stats).
 pub const LEVEL: u16 = crate::level::TRANSACTIONS;
 
-/// One leader's time in a partition; a later one is greater.
+/// Identifies one leader's period of leading a partition. A later one compares greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderTerm {
-    /// Of the group. Terms start again with each.
+    /// The group's incarnation. Raft terms start again in each.
     pub incarnation: u32,
     /// Raft's term.
     pub term: u64,
@@ -27,13 +27,13 @@ pub struct LeaderTerm {
 /// What one worker leads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leads {
-    /// Its node.
+    /// The worker's node.
     pub node: NodeId,
-    /// Its number.
+    /// The worker's number.
     pub worker: u16,
-    /// How many the node has.
+    /// The node's number of workers.
     pub workers: u16,
-    /// Where it has applied an entry of its own term, by rising partition.
+    /// The partitions that the worker leads and in which it has applied an entry of its own term, in ascending order.
     pub offices: Vec<(PartitionId, LeaderTerm)>,
 }
 
@@ -55,7 +55,7 @@ impl Leads {
     /// Reads the frame's body.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The body is malformed.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "list of led partitions");
         let (worker, workers) = (r.u16()?, r.u16()?);
@@ -72,7 +72,7 @@ impl Leads {
         Ok(Self { node: NodeId(node.to_owned()), worker, workers, offices })
     }
 
-    /// Each of the worker's partitions among the first `count`, with its office if it leads there.
+    /// Each partition below `count` that belongs to this worker, with its leader term if the worker leads it.
     pub fn partitions(&self, count: u16) -> impl Iterator<Item = (u16, Option<LeaderTerm>)> {
         (self.worker..count).step_by(self.workers.max(1).into()).map(|p| {
             let found = self.offices.binary_search_by_key(&p, |(partition, _)| partition.0);

@@ -1,4 +1,5 @@
-//! Internal frames (proxy <-> node, node <-> node), log entries and the cluster map: no I/O.
+//! The formats that Ringfort's processes exchange and store: frames, log entries and the cluster map. There is no I/O
+//! here.
 //!
 //! All integers are little-endian. A frame on a link is
 //!
@@ -8,17 +9,17 @@
 //! | 4 | 1 | [`Kind`] |
 //! | 5 | .. | body |
 //!
-//! - [`frame`]: cutting frames out of a buffer, and the little reader and writer that all bodies use.
+//! - [`frame`]: splitting a buffer into frames, and the helpers that read and write their bodies.
 //! - [`hello`]: the handshake that opens every link, and the frames by which an empty cluster forms.
 //! - [`request`]: a command for one partition and its answer.
-//! - [`transaction`]: WATCH and EXEC as such commands.
+//! - [`transaction`]: how WATCH and EXEC are encoded as requests.
 //! - [`script`]: the commands about scripts; [`functions`]: libraries of functions.
 //! - [`many`]: a read of several partitions in one request.
-//! - [`leads`], [`worker_stats`]: what a worker leads, and what it has counted.
-//! - [`hub`]: what clients want to hear of, and the notes that tell it; [`carried`]: what a script publishes.
+//! - [`leads`], [`worker_stats`], [`working`]: a worker's reports of its leadership, its counters and its progress.
+//! - [`hub`]: requests and events for pub/sub, blocking commands and tracking; [`carried`]: what a script publishes.
 //! - [`entry`]: what a Raft log entry of a partition holds.
 //! - [`map`]: the cluster map with its epoch.
-//! - [`meta`]: changes that a client asks of the meta group.
+//! - [`meta`]: changes to the cluster map, which the meta group makes.
 //! - [`secret`]: the peer secret and its proofs.
 //! - [`settings`]: the table of the cluster's settings.
 
@@ -56,7 +57,7 @@ impl GroupId {
     /// The meta group.
     pub const META: Self = Self(0);
 
-    /// The group that replicates `partition`, which is one of at most 1024: a number from outside is checked first.
+    /// The group that replicates `partition`. There are at most 1024 partitions; validate an untrusted number first.
     pub const fn of(partition: ringfort_ring::PartitionId) -> Self {
         Self(partition.0 + 1)
     }
@@ -81,7 +82,7 @@ impl core::fmt::Display for GroupId {
 
 /// The newest feature level that this version knows; see [`level`].
 ///
-/// A frame or a field that a level brought is sent only to a side whose `Hello` or `HelloAck` names that level.
+/// A frame or field that a level introduced is sent only to a peer whose `Hello` or `HelloAck` reports that level.
 pub const FEATURE_LEVEL: u16 = level::NEWEST;
 
 pub use crate::compat::root::*;

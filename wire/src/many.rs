@@ -7,8 +7,9 @@
 //! | 0 | 2 | partition |
 //! | 2 | 4 + n | the command with the keys of that partition ([`CommandBody`](crate::request::CommandBody)) |
 //!
-//! It takes the credit of one request, and is answered by one [`Reply`](crate::Reply), never in parts, **before** any read that
-//! came behind it on its link. `Done` holds this for each part, in their order; any other status declines all.
+//! It uses the credit of one request. It is answered by one [`Reply`](crate::Reply), never in parts, and **before** any
+//! read that followed it on its link. Any status but `Done` declines all parts. `Done` holds the following for each
+//! part, in order:
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
@@ -16,20 +17,21 @@
 //! | 1 | 8 | the partition's applied index when it was read |
 //! | 9 | 4 + n | the reply, in RESP |
 //!
-//! A part waits for nothing. One that is declined is asked again as a [`Request`](crate::Request), which may wait, and is told
-//! why not. So is one that must see a write which is not answered yet.
+//! A part never waits on the node. A declined part is resent as a [`Request`](crate::Request), which may wait and whose
+//! reply gives a reason. A part that must see an unanswered write is sent as such a request from the start.
 
 use crate::frame::{self, Kind, Reader, WireError};
 use ringfort_ring::PartitionId;
 
-/// The feature level that a node names in its handshake if it knows the frame. That of the cluster does not matter.
+/// The feature level that a node must report in its handshake to be sent this frame. The cluster's level does not
+/// matter.
 pub const LEVEL: u16 = crate::level::TRANSACTIONS;
-/// Most parts of one request: no cluster has more partitions.
+/// Maximum number of parts in one request, which is the maximum number of partitions.
 pub const PARTS_MAX: usize = 1024;
-/// Bytes of a frame beside its parts.
+/// Size of the frame without its parts, in bytes.
 pub const HEADER_BYTES: usize = frame::FRAME_HEADER_BYTES + 8;
 
-/// A request as it stands in a frame.
+/// The body of a [`Kind::ReadMany`] frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadMany<'a> {
     /// Chosen by the sender, unique on the link.
@@ -41,9 +43,9 @@ pub struct ReadMany<'a> {
 /// The answer to one part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answered<'a> {
-    /// The last entry that the read has seen.
+    /// The partition's applied index at the time of the read.
     pub applied_index: u64,
-    /// In RESP.
+    /// The reply, in RESP.
     pub reply: &'a [u8],
 }
 
@@ -59,7 +61,7 @@ impl<'a> ReadMany<'a> {
     /// Reads a frame's body.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The body is malformed. The caller should drop the link.
     pub fn decode(body: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "read of many partitions");
         let request = Self { id: r.u64()?, parts: r.rest() };
@@ -100,7 +102,7 @@ pub fn put_answer(out: &mut Vec<u8>, answer: Option<Answered<'_>>) {
     out.extend_from_slice(reply);
 }
 
-/// The answer to each part, as far as they are well-formed.
+/// The answer to each part, with `None` for a declined one. Ends at the first malformed answer.
 pub fn answers(bytes: &[u8]) -> impl Iterator<Item = Option<Answered<'_>>> {
     let mut r = Reader::new(bytes, "answer to a part of a read");
     let next = move || match r.u8().ok()? {

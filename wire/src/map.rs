@@ -1,4 +1,7 @@
-//! The cluster map: who is a member, where each partition's replicas are, at which epoch.
+//! The cluster map: the members, the placement of each partition's replicas, and the settings, versioned by an epoch.
+//!
+//! The map says which replicas a group *should* have, its *seats*. The group's own Raft log decides which replicas
+//! actually vote, and the group reports its progress to the meta group.
 
 mod access;
 mod functions;
@@ -12,21 +15,21 @@ use ringfort_ring::{NodeId, PartitionCount, PartitionId, Seats};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What stands before the map of a cluster above the first level, in files and on the wire. Version 0.1.0 looks at no level: it
-/// stops here, and shows the text, where it would read entries that it cannot execute.
+/// The prefix of a serialised map above the first feature level. Version 0.1.0 does not check levels. This prefix makes
+/// its parser fail and print the text, before it can read log entries that it cannot execute.
 const GUARD: &[u8] = br#"{"feature_level":"of a cluster that needs Ringfort 0.2.0 or newer","#;
 
 /// Membership and placement at one epoch. The meta group owns it; everyone else holds a copy with its epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMap {
-    /// Random id, minted when the cluster forms.
+    /// A random id, generated when the cluster forms.
     #[serde(with = "hex")]
     pub cluster_id: u128,
     /// The cluster's name.
     pub name: String,
-    /// Version; grows with every change.
+    /// The map's version, which increases with every change.
     pub epoch: u64,
-    /// P.
+    /// The number of partitions.
     pub partitions: PartitionCount,
     /// Replicas wanted for each partition.
     pub replicas: u16,
@@ -38,24 +41,25 @@ pub struct ClusterMap {
     pub meta: MapGroup,
     /// The shard groups; index = partition.
     pub groups: Vec<MapGroup>,
-    /// The next replica id to mint.
+    /// The next unused replica id.
     pub next_replica: u64,
-    /// The cluster's [feature level](level): every process that takes part knows it.
+    /// The cluster's [feature level](level), which every participating process must support.
     pub feature_level: u16,
-    /// Settings that CONFIG SET changes, by their names in Redis (`requirepass`, `maxmemory`, ...); absent: the default.
-    /// May hold a secret: not for clients.
+    /// The settings changed by CONFIG SET, under their Redis names. A missing one has its default. May contain a
+    /// password, so it must not be shown to clients.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
     /// How replicas are moved.
     #[serde(default)]
     pub moving: Moving,
-    /// Ids of nodes that left the cluster: none of them comes back.
+    /// Ids of the nodes that have left the cluster. They can never rejoin.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_nodes: BTreeSet<NodeId>,
-    /// Epoch at which members, weights or targets changed last by somebody's wish: a plan is made from it.
+    /// The epoch of the last requested change to members, weights or targets. A plan names it, so that a stale plan is
+    /// refused.
     #[serde(default)]
     pub planned_epoch: u64,
-    /// The change of the members that is under way.
+    /// The membership change in progress, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub change: Option<MapChange>,
 }
@@ -63,69 +67,69 @@ pub struct ClusterMap {
 /// How replicas are moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moving {
-    /// Bytes that a node sends, and receives, in a second at most.
+    /// Maximum bytes per second that a node sends, and that it receives.
     pub bytes_per_s: u64,
-    /// Replicas that a node receives at the same time at most.
+    /// Maximum number of replicas that a node receives at the same time.
     pub at_once: u16,
     /// Seconds after which a node that does not answer has its replicas replaced.
     pub down_after_s: u32,
 }
 
 impl Default for Moving {
-    /// What a config file says that does not speak of it.
+    /// The values for a config file that sets none of them.
     fn default() -> Self {
         Self { bytes_per_s: 64 << 20, at_once: 2, down_after_s: 300 }
     }
 }
 
-/// A change of the members that is under way, and what to go back to if it is given up.
+/// A membership change in progress, with the state to restore if it is aborted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapChange {
-    /// When it was asked for first, ms since 1970.
+    /// When the change was first requested, in ms since 1970.
     pub at_ms: u64,
-    /// Replicas that some node has to receive for it, counted when it was asked for last.
+    /// Number of replicas that must be transferred, counted when the change was last requested.
     pub total: u32,
-    /// Whether it is on its way back.
+    /// Whether the change is being rolled back.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_abort: bool,
-    /// Whether nobody asked for it: a node is down, or is back.
+    /// Whether the cluster started the change itself, because a node went down or came back.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_repair: bool,
-    /// The members before it.
+    /// The members before the change.
     pub nodes: Vec<MapNode>,
-    /// Replicas wanted for each partition before it.
+    /// The number of replicas per partition before the change.
     pub replicas: u16,
-    /// How replicas moved before it.
+    /// The limits on moving replicas before the change.
     pub moving: Moving,
 }
 
 /// A member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapNode {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Where Redis clients reach it.
+    /// The address for Redis clients.
     pub client: String,
-    /// Where Redis clients reach it by TLS; `None`: nowhere.
+    /// The address for Redis clients that use TLS; `None` if the node has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_client: Option<String>,
-    /// Where nodes and proxies reach it.
+    /// The address for other nodes and proxies.
     pub peer: String,
-    /// Its share.
+    /// The node's relative share of the replicas.
     pub weight: u32,
-    /// Its failure domain.
+    /// The node's failure domain.
     pub zone: String,
-    /// The data folder that holds its replicas; 0: it has not joined yet.
+    /// The id of the node's data folder; 0 until the node has joined.
     #[serde(with = "hex")]
     pub store_id: u128,
-    /// Whether it is to be forgotten once no replica is on it.
+    /// Whether the node will be removed once it holds no replica.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_leaving: bool,
-    /// Whether it is to lead nothing that somebody else can lead.
+    /// Whether the node should lead no group that another node can lead.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_drained: bool,
-    /// Whether it has not been heard of for so long that its replicas are to be on other nodes, if there is room, until it is
-    /// back.
+    /// Whether the node has been unreachable for so long that its replicas move to other nodes, if there is room, until
+    /// it returns.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_down: bool,
 }
@@ -133,67 +137,69 @@ pub struct MapNode {
 /// One Raft group's replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapGroup {
-    /// Raised when a group is re-founded from one survivor; frames of another incarnation are dropped.
+    /// Incremented when the group restarts after losing its majority. Frames of another incarnation are dropped.
     pub incarnation: u32,
-    /// Its replicas, ordered by node: those that are wanted. The group's own log says who takes part.
+    /// The replicas that the group should have, ordered by node. Its own log decides which ones actually take part.
     pub seats: Vec<MapSeat>,
-    /// Replicas that had a seat and may still take part; the group forgets them when they do not any more.
+    /// Replicas that have lost their seat but may still take part. They are removed once the group reports that they
+    /// have left.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<MapSeat>,
     /// Replicas that were given a seat and are not known to vote yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub joining: Vec<u64>,
-    /// Replicas that came back from `leaving` to a seat, and are not known to vote still. One that does not never will.
+    /// Replicas that were leaving and got their seat back, but may have lost their vote meanwhile. One that has lost it
+    /// never votes again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returned: Vec<u64>,
-    /// Those of `leaving` whose data folders are lost.
+    /// The replicas in `leaving` whose data folders are lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<u64>,
-    /// Epoch at which an exchange of replicas was turned round last, 0: none was. The group does nothing more for older maps
-    /// before it says that such a change is done.
+    /// The epoch at which an exchange of replicas was last reversed; 0 for never. Before the group reports such a
+    /// change as done, it must have stopped acting on older maps.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub turned_epoch: u64,
-    /// Where its replicas are to be, and who is to lead, if that is not so yet.
+    /// The placement and leader that the group is moving towards; `None` once it has them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<Seats>,
-    /// Where they were before the change that is under way, if that has touched them.
+    /// The placement before the membership change in progress, if that change affects this group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Seats>,
-    /// The voters with which the group began, once they differ from those of `seats`.
+    /// The voters with which the group started. Empty until they differ from `seats`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     founders: Vec<u64>,
-    /// The node that leads when it can, and is not drained.
+    /// The preferred leader, which leads whenever it can and is not drained.
     pub leader: NodeId,
-    /// The one that leads instead while that one is drained.
+    /// The node that leads instead while the preferred leader is drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deputy: Option<NodeId>,
-    /// Replicas that stand aside: they will not take part again under their ids. Each waits until a leader lets a new one
-    /// take its seat, or until its group starts anew.
+    /// Quarantined replicas, which will never take part again under their ids. Each waits until a leader lets a new
+    /// replica take its seat, or until the group restarts in a new incarnation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub asides: Vec<MapQuarantine>,
-    /// How the group came to its incarnation; `None` for the first.
+    /// How the current incarnation started; `None` for the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<MapRecovery>,
-    /// When an operator accepted that the group starts anew from what is left (ms since 1970), until it does.
+    /// When an operator accepted data loss so that the group can restart, in ms since 1970. Cleared by the restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss_accepted_ms: Option<u64>,
-    /// Of the meta group only: what nodes have told it of their workers' ports ([`ClusterMap::worker_ports`]).
+    /// The worker ports that nodes have reported ([`ClusterMap::worker_ports`]). Meta group only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     worker_ports: Vec<worker_ports::NodePorts>,
-    /// Of the meta group only: [`ClusterMap::functions`].
+    /// The function libraries ([`ClusterMap::functions`]). Meta group only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     functions: Option<Box<crate::functions::Functions>>,
-    /// Of the meta group only: the last changes of who is admitted ([`ClusterMap::access_outdated_ms`]), oldest first.
+    /// Recent changes of the access settings ([`ClusterMap::access_outdated_ms`]), oldest first. Meta group only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     access_changes: Vec<access::AccessChange>,
 }
 
-/// A replica that stands aside, and where its log ends.
+/// A quarantined replica, and the end of its log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapQuarantine {
     /// The replica.
     pub replica: u64,
-    /// Whether the end of its log may be missing; if not, it stood aside because others are suspect.
+    /// Whether the end of its log may be missing. If not, it was quarantined only because other replicas are suspect.
     pub is_suspect: bool,
     /// Term of its last entry.
     pub term: u64,
@@ -201,23 +207,23 @@ pub struct MapQuarantine {
     pub index: u64,
 }
 
-/// How a group started anew.
+/// The record of how a group restarted in a new incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapRecovery {
-    /// When, ms since 1970.
+    /// The time of the restart, in ms since 1970.
     pub at_ms: u64,
-    /// The replica of the incarnation before whose state goes on, and its node; `None`: the group began empty.
+    /// The recovery source: the old replica whose state was kept, and its node. `None` if the group restarted empty.
     pub from: Option<MapSeat>,
-    /// How many of its replicas had said where their logs end.
+    /// Number of replicas that had reported the end of their log.
     pub heard: u16,
-    /// How many of those were suspect.
+    /// Number of reporting replicas that were suspect.
     pub suspects: u16,
     /// How many replicas there were.
     pub replicas: u16,
     /// Whether an operator accepted that more than the last second may be lost.
     #[serde(default)]
     pub is_loss_accepted: bool,
-    /// Whether it is not known yet that the group has begun.
+    /// Whether the new incarnation has yet to be confirmed as running.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_awaited: bool,
 }
@@ -225,14 +231,14 @@ pub struct MapRecovery {
 /// One replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapSeat {
-    /// Its node.
+    /// The node that holds the replica.
     pub node: NodeId,
-    /// Raft's id of it; never reused.
+    /// The replica's Raft id, which is never reused.
     pub replica: u64,
 }
 
 impl ClusterMap {
-    /// The group of an id; `None` when P is smaller.
+    /// The group with this id; `None` if the cluster has no such partition.
     pub fn group(&self, id: GroupId) -> Option<&MapGroup> {
         match id.partition() {
             None => Some(&self.meta),
@@ -251,7 +257,7 @@ impl ClusterMap {
         self.nodes.iter().find(|n| n.id == *id)
     }
 
-    /// The map as JSON, in the form of its level.
+    /// Serialises the map as JSON, in the format of its feature level.
     pub fn to_json(&self) -> Vec<u8> {
         let mut json = serde_json::to_vec(self).expect("a map has only string keys and plain values");
         let draft = level::draft_of(self.feature_level);
@@ -267,9 +273,9 @@ impl ClusterMap {
     /// Reads a map from JSON and checks that it is consistent.
     ///
     /// # Errors
-    /// A sentence that says what is wrong; of a map of a later version or of another draft, what to do.
+    /// A message that says what is wrong and, for a map of a later version or another draft, what to do.
     pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
-        /// What of a map every later version keeps.
+        /// The fields that the map of every later version will still have.
         #[derive(Deserialize)]
         struct Level {
             feature_level: u16,
@@ -280,7 +286,7 @@ impl ClusterMap {
             Some(rest) => &[b"{", rest].concat(),
             None => bytes,
         };
-        // The level is judged first: the map of another level or draft may have fields that this build cannot parse.
+        // Check the level first: a map of another level or draft may have fields that this build cannot parse.
         if let Ok(Level { feature_level: level, feature_level_draft: draft }) = serde_json::from_slice(json) {
             if level::NEWEST < level {
                 return Err(format!("cluster map: {}", level::too_old("this process", level::NEWEST, level)));
@@ -313,7 +319,7 @@ impl ClusterMap {
 }
 
 impl MapNode {
-    /// Where a client that came by TLS, or that did not, is sent.
+    /// The address to give to a client, depending on whether it connected by TLS.
     pub fn address(&self, is_tls: bool) -> &str {
         match &self.tls_client {
             Some(address) if is_tls => address,
@@ -323,7 +329,7 @@ impl MapNode {
 }
 
 impl MapGroup {
-    /// A group that begins with these seats.
+    /// Creates the first incarnation of a group with these seats.
     pub fn new(seats: Vec<MapSeat>, leader: NodeId) -> Self {
         Self {
             incarnation: 1,
@@ -347,8 +353,10 @@ impl MapGroup {
         }
     }
 
-    /// Starts the group anew with `seats`, all of which are new, from the state of `recovery.from`: its node's new replica
-    /// is the only founder. Without one, that of the first seat is, and begins empty.
+    /// Restarts the group in a new incarnation with `seats`, all of which are new replicas.
+    ///
+    /// The only founding voter is the new replica on the node of `recovery.from`, whose state it takes over. Without a
+    /// recovery source it is the first seat, which starts empty.
     pub fn refound(&mut self, seats: Vec<MapSeat>, recovery: MapRecovery) {
         let heir = recovery.from.as_ref().and_then(|from| seats.iter().find(|seat| seat.node == from.node));
         self.founders = heir.or_else(|| seats.first()).map(|seat| seat.replica).into_iter().collect();
@@ -365,53 +373,53 @@ impl MapGroup {
         self.loss_accepted_ms = None;
     }
 
-    /// The group, of which nothing is left, is founded by the new replica `replica` alone.
+    /// Makes the new replica `replica` the only founder of a group that has lost all its data.
     pub fn found_by(&mut self, replica: u64) {
         self.founders = vec![replica];
         self.joining.retain(|&joining| joining != replica);
         self.leaving.retain(|seat| self.seats.iter().all(|other| other.node != seat.node));
     }
 
-    /// Whether the founder of this incarnation takes over what `replica` of the incarnation `of` holds.
+    /// Whether this incarnation takes over the state that `replica` held in the earlier incarnation `of`.
     pub fn is_recovered_from(&self, replica: u64, of: u32) -> bool {
         let from = self.recovery.as_ref().and_then(|r| r.from.as_ref());
         of < self.incarnation && from.is_some_and(|from| from.replica == replica)
     }
 
-    /// The replicas whose logs count when the group starts anew: those that are seated, and those that leave, are not lost,
-    /// and were not replaced by another one of the same node, for such a one is of no use any more.
+    /// The replicas whose logs are considered in a recovery: all seated ones, and the leaving ones that are neither
+    /// lost nor replaced by another replica on the same node.
     pub fn counted(&self) -> impl Iterator<Item = &MapSeat> {
         let is_left =
             |seat: &&MapSeat| self.replica_on(&seat.node).is_none() && !self.lost.contains(&seat.replica);
         self.seats.iter().chain(self.leaving.iter().filter(is_left))
     }
 
-    /// Whether a replica's log counts when the group starts anew.
+    /// Whether a replica's log is considered in a recovery; see [`Self::counted`].
     pub fn counts(&self, replica: u64) -> bool {
         self.counted().any(|seat| seat.replica == replica)
     }
 
-    /// Whether so many replicas are suspect, or lost, that the others may be no majority.
+    /// Whether so many replicas are suspect or lost that the rest may not be a majority.
     pub fn lacks_majority(&self) -> bool {
         let is_suspect =
             |seat: &MapSeat| self.quarantined(seat.replica).is_some_and(|report| report.is_suspect);
-        // One that takes the place of a lost replica may not vote yet.
+        // A replica that replaces a lost one may not be a voter yet, so it does not count as healthy.
         let is_new = |seat: &MapSeat| self.leaving.iter().any(|old| old.node == seat.node);
         let healthy = self.seats.iter().filter(|seat| !is_suspect(seat) && !is_new(seat)).count();
         self.asides.iter().any(|report| report.is_suspect) && healthy * 2 <= self.seats.len()
     }
 
-    /// Whether replicas without a leader are to stand aside, so that their group can start anew.
+    /// Whether replicas that have no leader should quarantine themselves, so that the group can be recovered.
     pub fn is_given_up(&self) -> bool {
         self.lacks_majority() || self.loss_accepted_ms.is_some()
     }
 
-    /// What is known of a replica that stands aside.
+    /// The quarantine record of a replica; `None` if it is not quarantined.
     pub fn quarantined(&self, replica: u64) -> Option<&MapQuarantine> {
         self.asides.iter().find(|report| report.replica == replica)
     }
 
-    /// The voters with which the group began, before any change that is in its log.
+    /// The voters with which the group started, before any membership change in its log.
     pub fn founders(&self) -> Vec<u64> {
         if self.founders.is_empty() {
             return self.seats.iter().map(|s| s.replica).collect();
@@ -424,14 +432,15 @@ impl MapGroup {
         self.seats.iter().chain(&self.leaving)
     }
 
-    /// The nodes of every replica that may take part: who leads may be one that leaves.
+    /// The nodes of all replicas that may take part. This includes leaving ones, because one of them may still lead.
     pub fn nodes(&self) -> BTreeSet<&NodeId> {
         self.peers().map(|seat| &seat.node).collect()
     }
 
-    /// Wants these replicas from now on. Those that had a seat and have none now leave; those that were leaving come back;
-    /// the new ones must have ids that were never used.
+    /// Replaces the seats. Replicas that lose their seat start leaving, and leaving ones that get a seat return. New
+    /// replicas must have ids that were never used.
     pub fn set_seats(&mut self, seats: Vec<MapSeat>) {
+        // Record the founders before the seats change: until now they may have been implied by the seats.
         self.founders = self.founders();
         let before = core::mem::replace(&mut self.seats, seats);
         for seat in self.seats.iter().filter(|seat| !before.contains(seat)) {
@@ -448,15 +457,15 @@ impl MapGroup {
         self.drop_quarantines();
     }
 
-    /// Who does not count any more is not waited for.
+    /// Drops the quarantine records of replicas that a recovery no longer considers, so that it does not wait for them.
     fn drop_quarantines(&mut self) {
         let mut asides = core::mem::take(&mut self.asides);
         asides.retain(|report| self.counts(report.replica));
         self.asides = asides;
     }
 
-    /// Gives the seat on `node`, if there is one, to the new replica `replica`; the old one leaves. Returns whether there
-    /// was one.
+    /// Gives the seat on `node` to the new replica `replica`, and marks the old one as leaving and lost. Returns
+    /// `false` if the node has no seat.
     pub fn reseat(&mut self, node: &NodeId, replica: u64) -> bool {
         let is_seated = self.replica_on(node).is_some();
         if is_seated {
@@ -470,12 +479,12 @@ impl MapGroup {
         is_seated
     }
 
-    /// The node that is to lead now.
+    /// The node that should lead now.
     pub fn wanted_leader(&self) -> &NodeId {
         self.deputy.as_ref().unwrap_or(&self.leader)
     }
 
-    /// What leaves and is on `node` is lost: it does not come back.
+    /// Marks the leaving replicas on `node` as lost, so that they cannot return.
     pub fn lose(&mut self, node: &NodeId) {
         let on_node = self.leaving.iter().filter(|seat| seat.node == *node).map(|seat| seat.replica);
         let news: Vec<u64> = on_node.filter(|replica| !self.lost.contains(replica)).collect();
@@ -483,8 +492,8 @@ impl MapGroup {
         self.drop_quarantines();
     }
 
-    /// Forgets replicas that take part no more. The seats of those among them that came back to one go to new ones with ids
-    /// from `next_replica` on. Returns whether that changes anything.
+    /// Removes replicas that have left the group. If one of them had got its seat back, a new replica takes that seat,
+    /// with an id from `next_replica`. Returns whether anything changed.
     pub fn forget(&mut self, replicas: &[u64], next_replica: &mut u64) -> bool {
         let before = self.leaving.len();
         self.leaving.retain(|seat| !replicas.contains(&seat.replica));
@@ -492,6 +501,7 @@ impl MapGroup {
         let mut is_changed = self.leaving.len() < before;
         let founders = self.founders();
         for seat in &mut self.seats {
+            // The group removed this replica before it saw the seat return, and a replica id is used only once.
             if replicas.contains(&seat.replica) && self.returned.contains(&seat.replica) {
                 self.returned.retain(|replica| *replica != seat.replica);
                 seat.replica = *next_replica;
@@ -505,19 +515,19 @@ impl MapGroup {
         is_changed
     }
 
-    /// Whether a seated replica may not vote yet, or no more.
+    /// Whether a seated replica is not known to be a voter.
     pub fn is_unproven(&self, replica: u64) -> bool {
         self.joining.contains(&replica) || self.returned.contains(&replica)
     }
 
-    /// The nodes of its seats, and who is preferred to lead.
+    /// The nodes of the group's seats, and its preferred leader.
     pub fn placed(&self) -> Seats {
         let mut replicas: Vec<NodeId> = self.seats.iter().map(|seat| seat.node.clone()).collect();
         replicas.sort_unstable();
         Seats { replicas, leader: self.leader.clone() }
     }
 
-    /// Whether its members are those that its seats want, as far as the map knows: then the next of them may change.
+    /// Whether the group's members match its seats, as far as the map knows. Only then may the next seat change.
     pub fn is_settled(&self) -> bool {
         self.leaving.is_empty()
             && self.joining.is_empty()
@@ -525,7 +535,7 @@ impl MapGroup {
             && !self.is_recovering()
     }
 
-    /// Whether replicas stand aside, or the group is starting anew.
+    /// Whether any replica is quarantined, or the group is restarting in a new incarnation.
     pub fn is_recovering(&self) -> bool {
         !self.asides.is_empty()
             || self.loss_accepted_ms.is_some()

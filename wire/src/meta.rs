@@ -1,11 +1,11 @@
-//! Changes that a client asks of the meta group, and the answers.
+//! Changes to the cluster map that clients and nodes request from the meta group, and the answers.
 //!
 //! | frame | body |
 //! | --- | --- |
 //! | [`Kind::MetaWrite`] | a [`MetaWrite`] as JSON |
 //! | [`Kind::MetaAnswer`] | 1 byte: 0 done, 1 not the leader, 2 refused, 3 ask again; then the map as JSON, the leader's node id, the error, nothing |
 //!
-//! Every [`MetaWrite`] is idempotent: who did not hear an answer asks again.
+//! Every [`MetaWrite`] is idempotent, so a sender that gets no answer simply retries.
 
 use crate::frame::{self, Kind, Reader, WireError};
 use crate::map::{MapQuarantine, Moving, WorkerPorts};
@@ -14,29 +14,29 @@ use ringfort_ring::{NodeId, Seats};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Most settings that the map holds.
+/// Maximum number of settings in the map.
 pub const SETTINGS_MAX: usize = 256;
-/// Most bytes of their names and values.
+/// Maximum total size of the settings' names and values, in bytes.
 pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
 
 /// A change of the cluster map that depends on the map at the moment it is made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MetaWrite {
-    /// Give these settings these values (see [`crate::settings`]); the others stay.
+    /// Changes the given [settings](crate::settings), and keeps the others.
     Set(BTreeMap<String, String>),
-    /// Name this address as the one where a node takes clients by TLS; `None`: it takes none.
+    /// Sets a node's address for TLS clients; `None` if it has none.
     TlsClient(NodeId, Option<SocketAddr>),
-    /// Name these ports as those of a node's workers; `None`: they have none of their own. From
-    /// [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
+    /// Sets the ports of a node's workers; `None` if they have none of their own. Needs
+    /// [`level::TRANSACTIONS`](crate::level::TRANSACTIONS).
     WorkerPorts(NodeId, Option<WorkerPorts>),
-    /// Name these addresses as those of a node. From [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
+    /// Sets a node's addresses. Needs [`level::TRANSACTIONS`](crate::level::TRANSACTIONS).
     Addresses(Addresses),
-    /// The leader of this partition is to be this node, which holds a replica of it.
+    /// Makes a node the preferred leader of a partition. The node must hold one of its replicas.
     Lead(u16, NodeId),
-    /// This node is to lead nothing that somebody else can lead; `false`: it leads again as before.
+    /// With `true`, drains a node: it leads no group that another node can lead. `false` undoes that.
     Drain(NodeId, bool),
-    /// A node's data folder is lost: every replica that was in it is replaced by a new one in the folder that it has now.
+    /// Replaces every replica in a node's lost data folder with a new one in its current folder.
     Replace {
         /// The node.
         node: NodeId,
@@ -45,110 +45,114 @@ pub enum MetaWrite {
         /// The folder that the node has now.
         new_store: String,
     },
-    /// Make the members these, and have the partitions where this says.
+    /// Sets the members and the target placement of the partitions.
     Apply(Box<Apply>),
-    /// Give the change of the members up that is under way: go back to what was before it.
+    /// Aborts the membership change in progress, and restores the previous state.
     Abort,
-    /// This node is there. Only said to the leader of the meta group, never written to its log.
+    /// A node's heartbeat to the leader of the meta group. It is never written to the log.
     Here(NodeId),
-    /// Its leader judges who is down.
+    /// Sets which nodes are down, as determined by the leader of the meta group.
     Down(Box<Down>),
-    /// The cluster's feature level is to be this one from now on; a lower one changes nothing. Its leader asks first whether
-    /// everybody knows it.
+    /// Raises the cluster's feature level; a lower level changes nothing. The meta leader first checks that everyone
+    /// supports it.
     Level(u16),
-    /// In these groups these replicas vote now.
+    /// Reports, per group, the replicas that have become voters.
     Arrived(Vec<(u16, Vec<u64>)>),
-    /// In these groups these replicas take part no more.
+    /// Reports, per group, the replicas that no longer take part.
     Left(Vec<(u16, Vec<u64>)>),
-    /// These replicas stand aside.
+    /// Reports quarantined replicas.
     Aside(Vec<QuarantineReport>),
-    /// In these groups, which have a leader, these replicas stand aside: their seats are for new ones.
+    /// Gives the seats of quarantined replicas to new ones, in groups that have a leader. Holds pairs of group and
+    /// replica.
     Reseat(Vec<(u16, u64)>),
-    /// This group is to start anew from what is left, if it has still this incarnation.
+    /// Restarts a group from its surviving data, if it is still in the given incarnation.
     Recover {
         /// The group.
         group: u16,
-        /// Its incarnation now.
+        /// The group's current incarnation.
         incarnation: u32,
         /// Whether an operator accepts that more than the last second of writes may be lost.
         #[serde(default)]
         accept_loss: bool,
     },
-    /// Change the libraries of functions; a receipt in the map tells the outcome. From [`level::SCRIPTS`](crate::level::SCRIPTS) on.
+    /// Changes the function libraries. The outcome is recorded in the map. Needs
+    /// [`level::SCRIPTS`](crate::level::SCRIPTS).
     Functions(Box<crate::functions::Change>),
 }
 
-/// Where a node is reached, each as `HOST:PORT`.
+/// A node's addresses, each as `HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
     /// The node.
     pub node: NodeId,
-    /// Its data folder, as hexadecimal digits.
+    /// The id of the node's data folder, as hexadecimal digits.
     pub store: String,
-    /// By Redis clients.
+    /// The address for Redis clients.
     pub client: String,
-    /// By those that use TLS.
+    /// The address for Redis clients that use TLS.
     pub tls_client: Option<String>,
-    /// By nodes and proxies.
+    /// The address for other nodes and proxies.
     pub peer: String,
 }
 
-/// Who is to be a member from now on, and where the replicas are to be in the end.
+/// A planned membership change: the new members and the final placement of the replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Apply {
-    /// The [`planned_epoch`](crate::ClusterMap::planned_epoch) of the map that it was planned from: compare and set.
+    /// The [`planned_epoch`](crate::ClusterMap::planned_epoch) of the map that the plan is based on, for
+    /// compare-and-set.
     pub planned_epoch: u64,
     /// The members, ordered by id; all others leave.
     pub nodes: Vec<Member>,
-    /// Replicas of each partition.
+    /// Number of replicas of each partition.
     pub replicas: u16,
     /// How replicas move.
     pub moving: Moving,
-    /// Where each partition is to be.
+    /// The target placement of each partition.
     pub partitions: Vec<Seats>,
-    /// Where the meta group is to be.
+    /// The target placement of the meta group.
     pub meta: Seats,
 }
 
-/// Who is down, and where the replicas are to be meanwhile.
+/// The nodes that are down, and the placement of the replicas until they return.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Down {
-    /// The [`planned_epoch`](crate::ClusterMap::planned_epoch) of the map that it was planned from: compare and set.
+    /// The [`planned_epoch`](crate::ClusterMap::planned_epoch) of the map that the plan is based on, for
+    /// compare-and-set.
     pub planned_epoch: u64,
     /// The members that are down; all others are not.
     pub nodes: Vec<NodeId>,
-    /// Where each partition is to be.
+    /// The target placement of each partition.
     pub partitions: Vec<Seats>,
-    /// Where the meta group is to be.
+    /// The target placement of the meta group.
     pub meta: Seats,
 }
 
-/// A member as it is wanted.
+/// The desired configuration of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Where Redis clients reach it.
+    /// The address for Redis clients.
     pub client: String,
-    /// Where nodes and proxies reach it.
+    /// The address for other nodes and proxies.
     pub peer: String,
-    /// Its share.
+    /// The node's relative share of the replicas.
     pub weight: u32,
-    /// Its failure domain.
+    /// The node's failure domain.
     pub zone: String,
 }
 
-/// Most replicas that one [`MetaWrite::Aside`] names.
+/// Maximum number of reports in one [`MetaWrite::Aside`].
 pub const QUARANTINE_REPORTS_MAX: usize = 256;
 
-/// What a replica that stands aside says of itself.
+/// A quarantined replica's report to the meta group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuarantineReport {
-    /// Its group.
+    /// The replica's group.
     pub group: u16,
     /// The incarnation of the group in which it took part.
     pub incarnation: u32,
-    /// Who it is, and where its log ends.
+    /// The replica's id and the end of its log.
     #[serde(flatten)]
     pub aside: MapQuarantine,
 }
@@ -159,25 +163,25 @@ impl MetaWrite {
         serde_json::to_vec(self).expect("a change has only string keys and plain values")
     }
 
-    /// Reads it.
+    /// Parses a change from JSON.
     ///
     /// # Errors
-    /// It is none, or none that this version knows.
+    /// The bytes are not a change that this version knows.
     pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
         serde_json::from_slice(bytes).map_err(|e| format!("change of the cluster map: {e}"))
     }
 }
 
-/// What became of a [`MetaWrite`].
+/// The outcome of a [`MetaWrite`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MetaAnswer {
-    /// It is made; a map, as JSON, that shows it.
+    /// The change is applied. Holds a map that includes it, as JSON.
     Done(Vec<u8>),
-    /// Not made: this node does not lead the meta group; the node that does, when known (else empty).
+    /// Not applied, because this node does not lead the meta group. Holds the leader's node id, or is empty if unknown.
     NotLeader(String),
-    /// Not made, and it never will be; the text of the error reply.
+    /// Not applied, and it never will be. Holds the text of the error reply.
     Refused(String),
-    /// It may or may not be made: ask again.
+    /// The outcome is unknown. Retry.
     Again,
 }
 
@@ -199,7 +203,7 @@ impl MetaAnswer {
     /// Reads a frame's body.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The body is malformed.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "answer of the meta group");
         let (tag, rest) = (r.u8()?, r.rest());

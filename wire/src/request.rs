@@ -1,7 +1,8 @@
-//! A command for one partition and its answer.
+//! Requests to a partition, and their replies.
 //!
-//! Exactly-once (RIFL, Lee et al. 2015): a write carries its session and a sequence number; the partition executes only
-//! `seq = last + 1` and keeps the replies above `acked`, so that a write which is sent again is answered, not repeated.
+//! Writes are executed exactly once (RIFL, Lee et al. 2015). A write carries its session id and a sequence number
+//! (seq). The partition executes only `seq = last + 1` and keeps the replies above `acked`, so a resent write gets the
+//! stored reply instead of running again.
 //!
 //! Request body:
 //!
@@ -11,14 +12,15 @@
 //! | 8 | 2 | partition |
 //! | 10 | 1 | [`RequestKind`] |
 //! | 11 | 8 | session (0 = none) |
-//! | 19 | 8 | seq: of a write, its number in the session; of a read, the write which it must see (0 = none) |
+//! | 19 | 8 | seq: for a write, its number in the session; for a read, the write that it must see (0 = none) |
 //! | 27 | 8 | acked: every reply up to this seq has arrived and may be forgotten |
 //! | 35 | .. | command ([`CommandBody`]), for reads and writes |
 //!
-//! Reply body: id (8), [`Status`] (1), and what the status says.
+//! Reply body: id (8), [`Status`] (1), and the payload of that status.
 //!
-//! Body of a part of a large reply ([`ReplyPart`]): id (8), length of the whole (4), its next bytes. When so many have come
-//! they are what `Status::Done` would hold. The parts of one reply follow each other, with other replies in between.
+//! A large reply is sent as several [`ReplyPart`]s, each with the id (8), the total length (4) and the next bytes.
+//! Joined, they are the payload of `Status::Done`. The parts of one reply arrive in order, and other replies may come
+//! between them.
 //!
 //! Command:
 //!
@@ -29,9 +31,9 @@
 //! | 3 | 4 | count of arguments, the name not included |
 //! | 7 | .. | each argument: length (4), bytes |
 //!
-//! **Credit.** A sender has at most [`CREDIT_REQUESTS`] unanswered requests, of [`CREDIT_BYTES`] altogether, on one link;
-//! every reply gives its request's credit back, and a sender without credit keeps its requests. A node drops a link with
-//! more unanswered requests than that; it counts requests, not their bytes.
+//! **Credit.** A sender has at most [`CREDIT_REQUESTS`] unanswered requests on a link, totalling at most
+//! [`CREDIT_BYTES`]. Each reply returns its request's credit, and a sender without credit waits. A node drops a link
+//! that has too many unanswered requests; it does not check their bytes.
 
 use crate::frame::{self, FRAME_BYTES_MAX, Kind, Reader, WireError, put_bytes};
 use core::num::NonZeroU16;
@@ -39,21 +41,22 @@ use ringfort_resp::Protocol;
 use ringfort_ring::PartitionId;
 use smallvec::SmallVec;
 
-/// Most unanswered requests on one link.
+/// Maximum number of unanswered requests on one link.
 pub const CREDIT_REQUESTS: usize = 8192;
-/// Most bytes of unanswered requests on one link; one request alone may be larger.
+/// Maximum bytes of unanswered requests on one link. A single request may be larger.
 pub const CREDIT_BYTES: usize = 64 << 20;
-/// Most unanswered writes of one session; a partition keeps at most so many replies for it.
+/// Maximum number of unanswered writes of one session, and so of the replies that a partition keeps for it.
 pub const SESSION_WINDOW: u64 = 1024;
-/// Most sessions of one partition; the least recently used one gives way.
+/// Maximum number of sessions of one partition. The least recently used one is evicted.
 pub const SESSIONS_MAX: usize = 4096;
 
-/// The bits of a request's id from this one on name a connection.
+/// The bits of a request id from this one upwards hold a connection number; see [`connection_of`].
 pub const CONNECTION_SHIFT: u32 = 48;
 
-/// The proxy's number of the client's connection that a read comes from. A node keeps the reads of one connection and
-/// partition in their order. `None`: the read has no order to keep. Connections may share a number; they then wait for each
-/// other.
+/// Extracts from a read's request id the number that the proxy has given to the client's connection.
+///
+/// A node executes the reads of one connection and partition in order. `None` means that the read needs no ordering.
+/// Connections may share a number, and their reads then wait for each other.
 #[inline]
 pub fn connection_of(id: u64) -> Option<NonZeroU16> {
     NonZeroU16::new((id >> CONNECTION_SHIFT) as u16)
@@ -67,24 +70,24 @@ pub enum RequestKind {
     Read = 1,
     /// A command that goes through the log.
     Write = 2,
-    /// A new session; answered by [`Status::Opened`].
+    /// Opens a session. The answer is [`Status::Opened`].
     OpenSession = 3,
-    /// Gives a sequence number up: if it was not executed yet it never will be.
+    /// Uses up a seq without a command. If the write with that seq has not been executed yet, it never will be.
     Skip = 4,
 }
 
-/// A request as it stands in a frame.
+/// The body of a request frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request<'a> {
     /// Chosen by the sender, unique on the link.
     pub id: u64,
-    /// The partition of its keys.
+    /// The partition of the command's keys.
     pub partition: PartitionId,
-    /// What it asks for.
+    /// The kind of request.
     pub kind: RequestKind,
-    /// Session, 0 = none.
+    /// The session id; 0 for none.
     pub session: u64,
-    /// See the table above.
+    /// For a write or skip, its number in the session. For a read, the write that it must see, or 0.
     pub seq: u64,
     /// Every reply up to this seq has arrived.
     pub acked: u64,
@@ -113,7 +116,7 @@ impl<'a> Request<'a> {
     /// Reads a frame's body.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The body is malformed. The caller should drop the link.
     pub fn decode(body: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "request");
         let id = r.u64()?;
@@ -132,34 +135,34 @@ impl<'a> Request<'a> {
 /// Outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status<'a> {
-    /// Done; the reply for the client, in RESP.
+    /// Executed. Holds the reply for the client, in RESP.
     Done(&'a [u8]),
-    /// Not executed: this node does not lead the partition; the node that does, when known (else empty).
+    /// Not executed, because this node does not lead the partition. Holds the leader's node id, or is empty if unknown.
     NotLeader(&'a str),
-    /// The leader lost its office with the write in the log: it may or may not be executed. Send the same seq again.
+    /// The leader was deposed with the write in its log, so it may or may not be executed. Resend it with the same seq.
     Retry,
-    /// Not executed: the session's last executed seq is this one. Send again from the next on.
+    /// Not executed. Holds the session's last executed seq; resend from the next one.
     ///
-    /// If the request had that next seq, its session is full of replies: acknowledge them first.
+    /// If the request did have that next seq, the session is full of replies, which must be acknowledged first.
     Gap(u64),
-    /// The session does not exist (any more). Whether its unanswered writes were executed is unknown.
+    /// The session does not exist, or no longer does. Whether its unanswered writes were executed is unknown.
     NoSession,
-    /// Not executed: too much is queued here. Send again later.
+    /// Not executed, because too much is queued on the node. Retry later.
     Busy,
     /// The new session's id.
     Opened(u64),
-    /// Not executed, and it never will be; an error for the client, in RESP.
+    /// Not executed, and it never will be. Holds the error for the client, in RESP.
     Refused(&'a [u8]),
-    /// Not executed: no replica of the partition is here; this node's map has the epoch given.
+    /// Not executed, because this node has no replica of the partition. Holds the epoch of the node's map.
     NotHere(u64),
 }
 
-/// A reply as it stands in a frame.
+/// The body of a reply frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reply<'a> {
     /// The request's id.
     pub id: u64,
-    /// What became of it.
+    /// The outcome of the request.
     pub status: Status<'a>,
 }
 
@@ -203,7 +206,7 @@ impl<'a> Reply<'a> {
     /// Reads a frame's body.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The body is malformed. The caller should drop the link.
     pub fn decode(body: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "reply");
         let id = r.u64()?;
@@ -223,14 +226,14 @@ impl<'a> Reply<'a> {
     }
 }
 
-/// A part of a reply that is too large to hold up the others on its link.
+/// One part of a large reply, which is split so that it does not delay the other replies on its link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplyPart<'a> {
     /// The request's id.
     pub id: u64,
-    /// Bytes of the whole reply.
+    /// Length of the whole reply, in bytes.
     pub whole_len: u32,
-    /// The next of them.
+    /// The next bytes of the reply.
     pub bytes: &'a [u8],
 }
 
@@ -247,7 +250,7 @@ impl<'a> ReplyPart<'a> {
     /// Reads a frame's body.
     ///
     /// # Errors
-    /// It is malformed: drop the link.
+    /// The body is malformed. The caller should drop the link.
     pub fn decode(body: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "part of a reply");
         let part = Self { id: r.u64()?, whole_len: r.u32()?, bytes: r.rest() };
@@ -258,32 +261,32 @@ impl<'a> ReplyPart<'a> {
     }
 }
 
-/// The arguments of a command: up to four take no allocation.
+/// The arguments of a command. Up to four need no allocation.
 pub type Args<'a> = SmallVec<[&'a [u8]; 4]>;
 
-/// A command as requests and log entries carry it: encoded once, by whoever parsed the client's bytes.
+/// A command in the form that requests and log entries carry. It is encoded once, by the process that parsed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommandBody<'a> {
     /// Number of the command ([`ringfort_resp::Command`]).
     pub command: u16,
     /// Protocol of the reply.
     pub protocol: Protocol,
-    /// Whether reading a key is no use of it, for eviction (CLIENT NO-TOUCH).
+    /// Whether the command leaves the LRU and LFU data of its keys unchanged (CLIENT NO-TOUCH).
     pub is_no_touch: bool,
     database: u8,
     argc: u32,
     args: &'a [u8],
 }
 
-/// Where the protocol's byte stands in a command.
+/// Offset of the byte that holds the protocol, the database and the no-touch flag.
 const PROTOCOL_AT: usize = 2;
-/// Bit of that byte: the keys are read without being used.
+/// The no-touch flag in the protocol byte.
 const NO_TOUCH: u8 = 0x80;
-/// Bits of that byte: the database, from [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
+/// Position of the database in the protocol byte, from [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
 const DATABASE_SHIFT: u8 = 2;
 const DATABASE_BITS: u8 = (DATABASES - 1) << DATABASE_SHIFT;
 
-/// Databases are numbered below this.
+/// The number of databases.
 pub const DATABASES: u8 = 16;
 
 impl<'a> CommandBody<'a> {
@@ -308,14 +311,14 @@ impl<'a> CommandBody<'a> {
         }
     }
 
-    /// Marks an encoded command: reading its keys is no use of them.
+    /// Sets the no-touch flag of an encoded command.
     pub fn mark_no_touch(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(PROTOCOL_AT) {
             *byte |= NO_TOUCH;
         }
     }
 
-    /// Gives an encoded command of database 0 another one.
+    /// Sets the database of an encoded command, which must still be 0.
     #[inline]
     pub fn mark_database(body: &mut [u8], database: u8) {
         if let Some(byte) = body.get_mut(PROTOCOL_AT) {
@@ -323,15 +326,15 @@ impl<'a> CommandBody<'a> {
         }
     }
 
-    /// The database of its keys.
+    /// The database that the command runs in.
     pub fn database(&self) -> u8 {
         self.database
     }
 
-    /// Reads the header; the arguments follow by [`CommandBody::args`].
+    /// Decodes the header. [`CommandBody::args`] decodes the arguments.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The header is malformed.
     #[inline]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(bytes, "command");
@@ -346,13 +349,13 @@ impl<'a> CommandBody<'a> {
         Ok(Self { command, protocol, is_no_touch: byte & NO_TOUCH != 0, database, argc, args: r.rest() })
     }
 
-    /// The first argument, of most commands a key; `None` when there is none, or it is malformed.
+    /// The first argument, which for most commands is a key; `None` if it is missing or malformed.
     #[inline]
     pub fn first_arg(&self) -> Option<&'a [u8]> {
         Reader::new(self.args, "command arguments").bytes().ok().filter(|_| self.argc > 0)
     }
 
-    /// The arguments, if they are two.
+    /// The arguments, if there are exactly two.
     #[inline]
     pub fn two_args(&self) -> Option<[&'a [u8]; 2]> {
         let mut r = Reader::new(self.args, "command arguments");
@@ -363,7 +366,7 @@ impl<'a> CommandBody<'a> {
     /// The arguments.
     ///
     /// # Errors
-    /// They are malformed.
+    /// The arguments are malformed.
     #[inline]
     pub fn args(&self) -> Result<Args<'a>, WireError> {
         let mut args = Args::new();

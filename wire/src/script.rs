@@ -15,32 +15,33 @@
 use ringfort_resp::parse_i64;
 use ringfort_ring::{SLOTS, Slot};
 
-/// The body stays until it is flushed.
+/// Marks a script from SCRIPT LOAD, which is kept until it is flushed.
 pub const LOADED: &[u8] = b"loaded";
-/// The body stays while it is among the last ones of EVAL.
+/// Marks a script from EVAL, which is kept only while it is among the most recent ones.
 pub const EVALUATED: &[u8] = b"evaluated";
 
-/// Longest body, bytes: it is compiled in one piece.
+/// Maximum size of a script in bytes. It is limited because compiling cannot pause.
 pub const BODY_BYTES_MAX: usize = 1 << 20;
-/// The error for a longer one.
+/// The error for a script longer than [`BODY_BYTES_MAX`].
 pub const BODY_TOO_LONG: &str = "ERR a script has at most 1 MiB; pass data as arguments";
 
 /// The error for an unknown SHA1.
 pub const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
-/// Ends a script without KEYS whose first key is of another partition; the slot follows. It has changed nothing.
+/// The error of a script without KEYS whose first key belongs to another partition. The slot is appended. The script
+/// has changed nothing.
 pub const ELSEWHERE: &str = "CROSSSLOT Pass the keys of this script in KEYS: it did not reach slot ";
 
-/// The slot that a reply names by [`ELSEWHERE`].
+/// The slot in an [`ELSEWHERE`] error; `None` for any other reply.
 pub fn elsewhere(reply: &[u8]) -> Option<Slot> {
     let digits = reply.strip_prefix(b"-")?.strip_prefix(ELSEWHERE.as_bytes())?.strip_suffix(b"\r\n")?;
     u16::try_from(parse_i64(digits)?).ok().filter(|slot| *slot < SLOTS).map(Slot)
 }
 
-/// Reads `numkeys`, behind which stand `following` arguments.
+/// Parses the `numkeys` argument, which is followed by `following` arguments.
 ///
 /// # Errors
-/// Redis's text.
+/// The count is invalid. The text is Redis's.
 #[inline]
 pub fn count_keys(numkeys: &[u8], following: usize) -> Result<usize, &'static str> {
     let count = parse_i64(numkeys).ok_or("ERR value is not an integer or out of range")?;

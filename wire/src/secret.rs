@@ -1,4 +1,4 @@
-//! The secret that the nodes and proxies of a cluster share, and how they prove to know it.
+//! The secret that a cluster's nodes and proxies share, and the proofs by which they show that they know it.
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
@@ -28,10 +28,10 @@ impl core::fmt::Debug for PeerSecret {
 }
 
 impl PeerSecret {
-    /// The secret in a file's bytes; one line end behind it does not belong to it.
+    /// Reads the secret from a file's contents, ignoring one trailing line ending.
     ///
     /// # Errors
-    /// It is too short or too long: a sentence.
+    /// The secret is too short or too long.
     pub fn new(file: &[u8]) -> Result<Self, String> {
         let bytes = file.strip_suffix(b"\n").unwrap_or(file);
         let bytes = bytes.strip_suffix(b"\r").unwrap_or(bytes);
@@ -46,12 +46,12 @@ impl PeerSecret {
         Ok(Self { mac })
     }
 
-    /// HMAC-SHA-256 of `label` and `parts`, each behind its length.
+    /// HMAC-SHA-256 of `label` and `parts`, each with a length prefix.
     pub(crate) fn prove(&self, label: &[u8], parts: &[&[u8]]) -> [u8; PROOF_BYTES] {
         self.over(label, parts).finalize().into_bytes().into()
     }
 
-    /// Whether `proof` is [`Self::prove`] of the same; the time does not tell where it differs.
+    /// Whether `proof` equals [`Self::prove`] of `label` and `parts`. Compares in constant time.
     pub(crate) fn is_proof(&self, label: &[u8], parts: &[&[u8]], proof: &[u8]) -> bool {
         self.over(label, parts).verify_slice(proof).is_ok()
     }
@@ -59,6 +59,7 @@ impl PeerSecret {
     fn over(&self, label: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
         let mut mac = self.mac.clone();
         for part in core::iter::once(&label).chain(parts) {
+            // Without the length, bytes could move from one part to the next and give the same MAC.
             mac.update(&(part.len() as u64).to_le_bytes());
             mac.update(part);
         }

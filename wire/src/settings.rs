@@ -1,7 +1,8 @@
 //! Settings of the whole cluster under Redis's names: the one table of CONFIG GET and CONFIG SET.
 //!
-//! A setting that can be changed lives in [`ClusterMap::settings`](crate::ClusterMap), in the form that CONFIG GET shows;
-//! one that is missing there has its default. The others are there for tools that ask: each says why it never changes.
+//! A setting that can be changed is stored in [`ClusterMap::settings`](crate::ClusterMap), in the form that CONFIG GET
+//! shows, and has its default if it is missing there. The fixed settings exist for tools that query them, and each has
+//! a reason why it cannot change.
 
 mod events;
 mod table;
@@ -13,29 +14,30 @@ pub use table::ALL;
 
 /// Limit of the distinct data of the cluster, bytes; 0 = none.
 pub const MAXMEMORY: &str = "maxmemory";
-/// What gives way at the limit.
+/// The eviction policy.
 pub const MAXMEMORY_POLICY: &str = "maxmemory-policy";
-/// Keys that eviction looks at for each victim.
+/// Number of keys that eviction samples for each victim.
 pub const MAXMEMORY_SAMPLES: &str = "maxmemory-samples";
 /// How slowly the access counter of OBJECT FREQ grows.
 pub const LFU_LOG_FACTOR: &str = "lfu-log-factor";
-/// Minutes in which that counter loses one.
+/// Minutes after which the LFU access counter is decremented.
 pub const LFU_DECAY_TIME: &str = "lfu-decay-time";
-/// Most fields of a compact hash.
+/// Maximum number of fields of a compact hash.
 pub const HASH_MAX_LISTPACK_ENTRIES: &str = "hash-max-listpack-entries";
 /// Longest field or value of a compact hash, bytes.
 pub const HASH_MAX_LISTPACK_VALUE: &str = "hash-max-listpack-value";
-/// Most members of a compact set of integers.
+/// Maximum number of members of a compact set of integers.
 pub const SET_MAX_INTSET_ENTRIES: &str = "set-max-intset-entries";
-/// Most members of another compact set.
+/// Maximum number of members of any other compact set.
 pub const SET_MAX_LISTPACK_ENTRIES: &str = "set-max-listpack-entries";
 /// Longest member of a compact set, bytes.
 pub const SET_MAX_LISTPACK_VALUE: &str = "set-max-listpack-value";
-/// Most members of a compact sorted set.
+/// Maximum number of members of a compact sorted set.
 pub const ZSET_MAX_LISTPACK_ENTRIES: &str = "zset-max-listpack-entries";
 /// Longest member of a compact sorted set, bytes.
 pub const ZSET_MAX_LISTPACK_VALUE: &str = "zset-max-listpack-value";
-/// Age up to which a follower answers reads of READONLY clients at once, ms; 0: each asks the leader.
+/// How stale a follower may be and still answer READONLY clients at once, in ms. With 0, it checks with the leader for
+/// each read.
 pub const REPLICA_MAX_STALENESS_MS: &str = "replica-max-staleness-ms";
 /// Milliseconds of a script after which its partition answers BUSY; 0 = never.
 pub const BUSY_REPLY_THRESHOLD: &str = "busy-reply-threshold";
@@ -49,11 +51,11 @@ pub const NOTIFY_KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 pub const REQUIREPASS: &str = "requirepass";
 /// Whether only loopback clients are served while there is no password. Unless it is set, the config file decides.
 pub const PROTECTED_MODE: &str = "protected-mode";
-/// Seconds after which a silent client is cut; 0 = never.
+/// Seconds after which an idle client is disconnected; 0 = never.
 pub const TIMEOUT: &str = "timeout";
-/// Most client connections of one process.
+/// Maximum number of client connections of one process.
 pub const MAXCLIENTS: &str = "maxclients";
-/// µs from which on a command is in the slow log; 0 = every one, negative = none.
+/// Commands that take at least this many µs enter the slow log; 0 = all, negative = none.
 pub const SLOWLOG_LOG_SLOWER_THAN: &str = "slowlog-log-slower-than";
 /// Entries that the slow log keeps.
 pub const SLOWLOG_MAX_LEN: &str = "slowlog-max-len";
@@ -72,9 +74,9 @@ pub enum Kind {
     Memory,
     /// A whole number.
     Integer {
-        /// Smallest.
+        /// The minimum, inclusive.
         min: i64,
-        /// Largest.
+        /// The maximum, inclusive.
         max: i64,
     },
     /// `yes` or `no`.
@@ -90,32 +92,32 @@ pub enum Kind {
 /// One setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Setting {
-    /// Its name in Redis, in lower case.
+    /// The name in Redis, in lower case.
     pub name: &'static str,
-    /// The name under which its value is kept: another one if this is only an older name of that setting.
+    /// The name under which the value is stored. It differs from `name` for an older alias.
     pub kept_as: &'static str,
-    /// Its values.
+    /// The type of its values.
     pub kind: Kind,
-    /// Its value when nobody set it; of a fixed one, its only value.
+    /// The default value, which for a fixed setting is the only one.
     pub default: &'static str,
     /// Why it cannot be changed; `None` when it can.
     pub fixed: Option<&'static str>,
-    /// The [feature level](crate::level) of the cluster from which on it can be changed.
+    /// The lowest [feature level](crate::level) at which it can be changed.
     pub level: u16,
     /// What it does, one line; empty for a fixed one.
     pub doc: &'static str,
 }
 
-/// The setting of a name, in any case of letters.
+/// Finds a setting by name, ignoring case.
 pub fn find(name: &[u8]) -> Option<&'static Setting> {
     ALL.iter().find(|s| name.eq_ignore_ascii_case(s.name.as_bytes()))
 }
 
 impl Setting {
-    /// A value in the form in which it is kept.
+    /// Validates a value and returns it in the form in which it is stored.
     ///
     /// # Errors
-    /// The value is not one of this setting: what Redis says behind its `CONFIG SET failed`.
+    /// The value is invalid. The text is what Redis appends to `CONFIG SET failed`.
     pub fn parse(&self, value: &[u8]) -> Result<String, String> {
         if value.len() > VALUE_BYTES_MAX {
             return Err(format!("argument must be at most {VALUE_BYTES_MAX} bytes"));
@@ -142,7 +144,7 @@ impl Setting {
         }
     }
 
-    /// Its value in `map`.
+    /// The setting's value in `map`, or its default.
     pub fn value<'a>(&'a self, map: Option<&'a ClusterMap>) -> &'a str {
         map.and_then(|map| map.settings.get(self.kept_as)).map_or(self.default, String::as_str)
     }
@@ -168,12 +170,12 @@ impl ClusterMap {
     }
 }
 
-/// Reads the arguments of CONFIG SET behind the word SET: names and values in turn.
+/// Parses the name and value pairs of CONFIG SET.
 ///
-/// What is left after it are settings to change; none when all were fixed ones with the value that they have.
+/// Returns the settings to change. A fixed setting that is given its own value is accepted and left out.
 ///
 /// # Errors
-/// The text of the error reply; then nothing is to be changed.
+/// The text of the error reply. No setting may be changed then.
 pub fn parse_pairs(args: &[&[u8]]) -> Result<BTreeMap<String, String>, String> {
     let (pairs, rest) = args.as_chunks::<2>();
     if !rest.is_empty() {
@@ -205,10 +207,11 @@ pub fn parse_pairs(args: &[&[u8]]) -> Result<BTreeMap<String, String>, String> {
     Ok(values)
 }
 
-/// Takes out what is no setting yet at the feature level of a cluster: as all fixed ones, it can be set to its default.
+/// Removes the settings that need a higher feature level than `level`. Like fixed ones, they may be set to their
+/// default.
 ///
 /// # Errors
-/// Another value is asked for.
+/// Such a setting is given a value other than its default.
 pub fn of_level(mut pairs: BTreeMap<String, String>, level: u16) -> Result<BTreeMap<String, String>, String> {
     let later = |name: &str| find(name.as_bytes()).filter(|setting| level < setting.level);
     let wrong = pairs.iter().find(|(name, value)| later(name).is_some_and(|s| s.default != value.as_str()));
@@ -226,14 +229,14 @@ fn failed(name: &[u8], why: &str) -> String {
     format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}")
 }
 
-/// Whether the only value of a fixed setting is asked for: tools set what they rely on.
+/// Whether `value` equals a fixed setting's value. This is allowed because tools set the values that they rely on.
 fn is_same(default: &str, value: &[u8]) -> bool {
     let bytes = |text: &str| memory(text).filter(|_| !text.is_empty());
     value.eq_ignore_ascii_case(default.as_bytes())
         || core::str::from_utf8(value).is_ok_and(|v| bytes(v).is_some_and(|n| bytes(default) == Some(n)))
 }
 
-/// Bytes with Redis's units; nothing at all is 0, as in Redis.
+/// Parses a size with Redis's units. An empty string is 0, as in Redis.
 fn memory(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
@@ -250,7 +253,7 @@ fn memory(text: &str) -> Option<u64> {
     if text.is_empty() {
         return Some(0);
     }
-    // `setting_integer` gives it as a signed number.
+    // The size must fit an `i64`, which `setting_integer` returns.
     number.parse::<u64>().ok()?.checked_mul(factor).filter(|bytes| i64::try_from(*bytes).is_ok())
 }
 

@@ -1,15 +1,16 @@
-//! What a worker holds and has counted, for a proxy's INFO: [`Kind::Tally`].
+//! A worker's memory use and counters, which it sends to proxies for INFO in a [`Kind::Tally`] frame.
 //!
 //! The body is the fields of [`WorkerStats`] in their order: 8 bytes for each number, 2 for each partition.
-//! Expired fields come last, as if of partition 65535, and only if there are any: all proxies know that form then.
+//! The count of expired hash fields comes last, as if it were partition 65535. It is sent only if it is not zero, and
+//! by then all proxies understand it.
 
 use crate::frame::{self, Kind, Reader, WireError};
 use ringfort_ring::PartitionId;
 
-/// No partition: the number behind it is that of expired fields.
+/// The pseudo-partition whose number is the count of expired hash fields.
 const FIELDS: PartitionId = PartitionId(u16::MAX);
 
-/// What happened to keys. Each event is counted by one replica: the one that answered, or that led.
+/// Counters of key events. Each event is counted by only one replica: the one that answered, or the leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct KeyEvents {
     /// Keys that were read and found.
@@ -18,7 +19,7 @@ pub struct KeyEvents {
     pub misses: u64,
     /// Keys deleted at their expiry.
     pub expired: u64,
-    /// Fields of hashes deleted at theirs.
+    /// Hash fields deleted at their expiry.
     pub expired_fields: u64,
     /// Keys deleted to make room.
     pub evicted: u64,
@@ -43,12 +44,12 @@ impl KeyEvents {
     }
 }
 
-/// The figures of one worker.
+/// The statistics of one worker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WorkerStats {
-    /// Differs after each start of the process.
+    /// An id that changes with each start of the process.
     pub run: u64,
-    /// Since that start.
+    /// The counters since the process started.
     pub events: KeyEvents,
     /// The worker's even share of the memory of its process.
     pub resident_bytes: u64,
@@ -78,7 +79,7 @@ impl WorkerStats {
     /// Reads the frame's body.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The body is malformed.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "worker stats");
         let run = r.u64()?;

@@ -1,7 +1,7 @@
 //! The frame [`Kind::Working`], by which a node tells a proxy to keep waiting.
 //!
-//! A proxy takes a silent node for a dead one, and gives a command up after some seconds. A node that is merely slow therefore
-//! repeats this frame every 100 ms. The length of the body tells its form:
+//! A proxy treats a silent node as dead, and times a command out after a few seconds. A node that is merely slow
+//! therefore repeats this frame every 100 ms. The length of the body determines its form:
 //!
 //! | size | body | only to proxies that know |
 //! | --- | --- | --- |
@@ -28,9 +28,9 @@ pub enum Working {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Overdue {
-    /// One that EVAL or EVALSHA started.
+    /// A script started by EVAL or EVALSHA.
     Script = 1,
-    /// One that FCALL started.
+    /// A function started by FCALL.
     Function = 2,
 }
 

@@ -1,4 +1,4 @@
-//! Derives the bytes of watches and notes from their declarations.
+//! Derives the encoding of hub requests and hub events from their declarations.
 
 use super::{Numbers, Topic, WaitKind};
 use crate::frame::{Reader, WireError, put_bytes};
@@ -99,7 +99,7 @@ macro_rules! messages {
             /// Reads the frame's body.
             ///
             /// # Errors
-            /// It is malformed: drop the link.
+            /// The body is malformed. The caller should drop the link.
             pub fn decode(body: &'a [u8]) -> Result<Self, WireError> {
                 let mut r = Reader::new(body, concat!(stringify!($kind), " frame"));
                 let message = match r.u8()? {

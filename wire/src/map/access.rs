@@ -1,5 +1,5 @@
-//! When the settings that admit clients were changed. A process that gets a map late learns from this which of its
-//! connections it admitted after the change, by settings that no longer held.
+//! Records when the settings that admit clients were changed. A process that receives a map late uses this to find the
+//! connections that it admitted under outdated settings.
 
 use super::ClusterMap;
 use crate::settings::{PROTECTED_MODE, REQUIREPASS};
@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 /// The settings that decide who is admitted.
 pub const ACCESS_SETTINGS: [&str; 2] = [REQUIREPASS, PROTECTED_MODE];
 
-/// Most changes that the map remembers. A process that has missed all of them trusts none of its connections.
+/// Maximum number of changes that the map remembers. A process that has missed all of them trusts none of its
+/// connections.
 const CHANGES_MAX: usize = 16;
 
 /// One change of the access settings.

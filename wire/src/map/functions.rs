@@ -1,4 +1,4 @@
-//! The libraries of functions within the map. They may take megabytes, so who follows the map gets them only when they change.
+//! The function libraries in the map. They may take megabytes, so map updates include them only when they have changed.
 
 use super::ClusterMap;
 use crate::functions::Functions;
@@ -13,19 +13,20 @@ impl ClusterMap {
         self.meta.functions.as_deref().unwrap_or(&NONE)
     }
 
-    /// The same, for the meta group to change. From [`level::SCRIPTS`](crate::level::SCRIPTS) on.
+    /// The cluster's libraries, for the meta group to change. Needs [`level::SCRIPTS`](crate::level::SCRIPTS).
     pub fn functions_mut(&mut self) -> &mut Functions {
         self.meta.functions.get_or_insert_default()
     }
 
-    /// A copy that tells nothing of them.
+    /// A copy of the map without the function libraries.
     pub fn without_functions(&self) -> Self {
         let mut map = self.clone();
         map.meta.functions = None;
         map
     }
 
-    /// [`ClusterMap::to_json`] for one who has the map of `epoch`.
+    /// Like [`ClusterMap::to_json`], but omits the libraries if a receiver that has the map of `epoch` already has
+    /// them.
     pub fn to_json_after(&self, epoch: u64) -> Vec<u8> {
         if !self.has_libraries_of(epoch) {
             return self.to_json();
@@ -35,10 +36,11 @@ impl ClusterMap {
         map.to_json()
     }
 
-    /// Reads what [`ClusterMap::to_json_after`] has written for the epoch of `known`, or for 0.
+    /// Parses the output of [`ClusterMap::to_json_after`] for the epoch of `known`, or for 0. Omitted libraries are
+    /// copied from `known`.
     ///
     /// # Errors
-    /// As [`ClusterMap::from_json`].
+    /// The map is invalid; see [`ClusterMap::from_json`].
     pub fn from_json_after(bytes: &[u8], known: Option<&Self>) -> Result<Self, String> {
         let mut map = Self::from_json(bytes)?;
         if let Some(known) = known.filter(|known| map.has_libraries_of(known.epoch)) {

@@ -4,19 +4,19 @@ use super::{ClusterMap, MapNode};
 use ringfort_ring::{NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 
-/// The ports of a node's workers: worker w listens on the first one + w, at the IP of the node's address for clients.
+/// The client ports of a node's workers. Worker w listens on port `first` + w, at the IP of the node's client address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerPorts {
     /// Number of workers.
     pub workers: u16,
     /// The port of worker 0.
     pub first: u16,
-    /// Its port for TLS; `None`: clients that come by TLS see the node as a whole.
+    /// The TLS port of worker 0. With `None`, TLS clients use the node's single TLS address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_first: Option<u16>,
 }
 
-/// What one node has told the meta group.
+/// The worker ports that one node has reported to the meta group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct NodePorts {
     node: NodeId,
@@ -49,14 +49,15 @@ impl ClusterMap {
         self.meta.worker_ports.iter().find(|told| told.node == *node).map(|told| told.ports)
     }
 
-    /// Names the ports of a member's workers, and forgets those of former members.
+    /// Records the ports of a member's workers, and drops those of former members.
     pub fn set_worker_ports(&mut self, node: &NodeId, ports: Option<WorkerPorts>) {
         let all = &mut self.meta.worker_ports;
         all.retain(|told| told.node != *node && self.nodes.iter().any(|member| member.id == told.node));
         all.extend(ports.map(|ports| NodePorts { node: node.clone(), ports }));
     }
 
-    /// Where a client is sent for a partition on `node`: to its worker, if that has a port. `None`: no such member.
+    /// The address to give to a client for a partition on `node`: its worker's port if it has one, else the node's.
+    /// Returns `None` if the node is not a member.
     ///
     /// As in Redis, an IPv6 address has no brackets: clients split at the last colon.
     pub fn client_address(&self, node: &NodeId, partition: PartitionId, is_tls: bool) -> Option<String> {

@@ -1,8 +1,8 @@
 //! The letters of `notify-keyspace-events`.
 
-/// By their bits, in the order in which CONFIG GET shows them.
+/// The letters in bit order, which is also the order in which CONFIG GET shows them.
 const LETTERS: &[u8] = b"g$lshzxetdnKE";
-/// What `A` stands for: the first ten.
+/// The classes that `A` stands for: the first ten letters.
 const ALL_CLASSES: u16 = (1 << 10) - 1;
 
 const UNKNOWN: &str = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
@@ -13,12 +13,12 @@ const NO_MISSES: &str = "Ringfort publishes no events of missed reads; leave out
 pub struct EventLetters(pub u16);
 
 impl EventLetters {
-    /// Those of a cluster.
+    /// The letters that are set in a cluster's map.
     pub fn of(map: &crate::ClusterMap) -> Self {
         Self::parse(map.setting(super::NOTIFY_KEYSPACE_EVENTS)).unwrap_or_default()
     }
 
-    /// Whether a letter is among them.
+    /// Whether `letter` is set.
     pub fn has(self, letter: u8) -> bool {
         bit(letter).is_some_and(|bit| self.0 & bit != 0)
     }
